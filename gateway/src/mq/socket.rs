@@ -58,6 +58,9 @@ pub(crate) struct MqServer {
 /// call hears why.
 const QUIESCE_IDLE: Duration = Duration::from_secs(1);
 
+// A put whose body goes into a file first must be open alone, or those behind it would overtake it.
+const _: () = assert!(mq_channel::UNANSWERED_BYTES_MAX <= store::BODY_FILE_BYTES);
+
 /// Why a connection ended other than in order.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Ended {
@@ -90,7 +93,7 @@ pub(crate) async fn serve(server: Arc<MqServer>, accepted: Accepted) {
     let counted = server.count.enter();
     async {
         tracing::debug!("connected");
-        // The core never waits for a connection. One call of a conversation is open at a time, so as many answers wait.
+        // The core never waits for a connection. The machine bounds the calls that are open, and so the answers that wait.
         let (out, answers) = mpsc::unbounded_channel();
         let machine = ServerConnection::new(Arc::clone(&server.config), clock::now().instant);
         let Accepted { pipe, peer, over_limit, exposed, permit } = accepted;
@@ -235,7 +238,12 @@ impl Socket<'_> {
                     self.quiet_since = clock::now().instant;
                 }
                 worked = self.works.next() => self.worked(worked).await?,
-                Some(answer) = self.answers.recv() => self.answer(answer).await?,
+                Some(answer) = self.answers.recv() => {
+                    self.answer(answer)?;
+                    while let Ok(answer) = self.answers.try_recv() {
+                        self.answer(answer)?;
+                    }
+                }
                 () = Instance::hung_up(instance), if self.pending.is_empty() => return Err(Ended::ByOperator),
                 read = self.pipe.read(), if self.machine.wants_input() => match read? {
                     Some(bytes) => {
@@ -492,7 +500,7 @@ impl Socket<'_> {
     }
 
     /// The core has answered.
-    async fn answer(&mut self, mut answer: ToMq) -> Result<(), Ended> {
+    fn answer(&mut self, mut answer: ToMq) -> Result<(), Ended> {
         // None: the conversation has ended meanwhile.
         let Some(pending) = self.pending.remove(&answer.call) else { return Ok(()) };
         let Some(state) = self.conversations.get_mut(&pending.conversation) else { return Ok(()) };

@@ -33,4 +33,4 @@ pub use event::{CallId, ChannelRequest, ChannelTerms, Event};
 pub use reply::{AsyncPuts, OpenDefaults, PutObject, Reply};
 pub use request::{Connect, Password, Request};
 pub use segments::{SegmentLengthError, bypasses_client_exits, whole_segments};
-pub use server::{HELD_BYTES_MAX, ServerConfig, ServerConnection};
+pub use server::{HELD_BYTES_MAX, ServerConfig, ServerConnection, UNANSWERED_BYTES_MAX};

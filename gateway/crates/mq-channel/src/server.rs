@@ -13,14 +13,15 @@
 //! MQDISC a deadline runs, since clients never time out (mq-wire-observed.md 2).
 //!
 //! Memory of a connection: of each conversation at most one call of the agreed MAXMSGL and 8 KiB that is being joined,
-//! and what the owner holds of an open one; of all of them together [`HELD_BYTES_MAX`] of calls that wait behind puts
-//! that are not answered, and what the owner pushed at once; and one segment.
+//! and what the owner holds of an open one, or of [`UNANSWERED_BYTES_MAX`] of puts; of all of them together
+//! [`HELD_BYTES_MAX`] of calls that wait behind puts that are not answered, and what the owner pushed at once; and one segment.
 
 mod conversation;
 mod form;
 mod heartbeat;
 mod open;
 mod state;
+mod unanswered;
 mod xa;
 
 use std::collections::VecDeque;
@@ -37,6 +38,7 @@ use crate::reply::Reply;
 use crate::security;
 use crate::server::open::Goes;
 use crate::server::state::State;
+pub use crate::server::unanswered::UNANSWERED_BYTES_MAX;
 
 /// What does not differ between the connections of a queue manager.
 #[derive(Debug, Clone, PartialEq, Eq)]

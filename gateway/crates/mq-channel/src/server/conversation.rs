@@ -9,8 +9,8 @@
 //!                          Connected ──DISCINT──> Dead          (Calling)
 //! ```
 //!
-//! One call is open at a time. A client that does not wait for the answer of a put sends the next call at once: that
-//! one is held until the put was answered, and counts what became of it (mq-wire-observed-base.md 4.2).
+//! One call is open at a time, or several puts whose answers the client does not wait for (`Putting`, in the place of
+//! `Calling`). What it sends behind these is held until they are done and counted (mq-wire-observed-base.md 4.2).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -22,6 +22,7 @@ use mq_wire::{
 
 use super::form::{self, Asked, Form};
 use super::heartbeat::Heartbeat;
+use super::unanswered::Unanswered;
 use super::{Shared, xa};
 use crate::error::{ConnectionError, OwnerError, PeerError};
 use crate::event::{CallId, Event};
@@ -61,6 +62,8 @@ enum State {
     Identifying(Identity),
     /// A call is open.
     Calling(Box<Calling>),
+    /// Puts are open that the client does not wait for.
+    Putting(Unanswered),
     /// Connected, no call is open.
     Connected {
         /// Since when.
@@ -122,7 +125,7 @@ impl Conversation {
     pub(crate) fn name(&self) -> &'static str {
         match &self.state {
             State::Identifying(_) => "before MQCONN",
-            State::Calling(_) => "while a call is open",
+            State::Calling(_) | State::Putting(_) => "while a call is open",
             State::Connected { .. } => "between two calls",
             State::Disconnected => "after MQDISC",
             State::Dead(_) => "after it was given up",
@@ -133,7 +136,7 @@ impl Conversation {
     pub(crate) fn call_bytes_max(&self, agreed: &Agreed) -> usize {
         match self.state {
             State::Identifying(_) | State::Disconnected | State::Dead(_) => CALL_OVERHEAD_BYTES,
-            State::Calling(_) | State::Connected { .. } => agreed.call_bytes_max(),
+            State::Calling(_) | State::Putting(_) | State::Connected { .. } => agreed.call_bytes_max(),
         }
     }
 
@@ -169,8 +172,11 @@ impl Conversation {
                 Ok(())
             }
             State::Identifying(_) | State::Connected { .. } if is_call => self.called(&arrived, around),
-            State::Calling(calling) if is_call && calling.form.silent().is_some() => {
+            State::Putting(_) if is_call => {
                 self.held.push_back(arrived);
+                if self.held.len() == 1 {
+                    self.open_further_puts(around);
+                }
                 Ok(())
             }
             State::Dead(reason) if is_call => {
@@ -202,8 +208,18 @@ impl Conversation {
         uid: &mut Identity,
         around: &mut Around<'_>,
     ) -> Result<(), ConnectionError> {
-        let calling = match std::mem::replace(&mut self.state, State::Disconnected) {
-            State::Calling(calling) if calling.call == call => calling,
+        match std::mem::replace(&mut self.state, State::Disconnected) {
+            State::Calling(calling) if calling.call == call => self.replied(*calling, reply, around)?,
+            State::Putting(mut puts) => {
+                if !puts.reply(call, reply.outcome())? {
+                    self.state = State::Putting(puts);
+                    return Ok(());
+                }
+                for (form, (cc, reason)) in puts.outcomes() {
+                    self.count(form, cc, reason);
+                }
+                self.state = State::Connected { since: around.now };
+            }
             // Given up meanwhile.
             dead @ State::Dead(_) => {
                 self.state = dead;
@@ -213,8 +229,7 @@ impl Conversation {
                 self.state = other;
                 return Err(OwnerError::NoSuchCall.into());
             }
-        };
-        self.replied(*calling, reply, around)?;
+        }
         while matches!(self.state, State::Connected { .. })
             && let Some(next) = self.held.pop_front()
         {
@@ -223,9 +238,9 @@ impl Conversation {
         Ok(())
     }
 
-    /// Whether the client waits for the answer to a call.
-    pub(crate) fn is_awaited(&self, call: CallId) -> bool {
-        !matches!(&self.state, State::Calling(open) if open.call == call && open.form.silent().is_some())
+    /// Whether the client waits for the answer to what is open.
+    pub(crate) fn is_awaited(&self) -> bool {
+        !matches!(self.state, State::Putting(_))
     }
 
     /// It was not connected in time, nothing was asked for the channel's disconnect interval, or the owner ends it.
@@ -308,6 +323,13 @@ impl Conversation {
                 return Ok(());
             }
         };
+        if form.silent().is_some() {
+            let mut puts = Unanswered::default();
+            puts.add(self.emit(request, around), form, arrived.body.len());
+            self.state = State::Putting(puts);
+            self.open_further_puts(around);
+            return Ok(());
+        }
         let mut backing_out = None;
         if let (Request::Connect(connect), Some(identity)) = (&mut request, identity) {
             connect.user = identity.user;
@@ -332,6 +354,22 @@ impl Conversation {
         let to = Address::of(&arrived.header);
         self.state = State::Calling(Box::new(Calling { call, to, form, heartbeat, backing_out }));
         Ok(())
+    }
+
+    /// Unanswered puts that are next join those that are open. Whatever else is next, wrong or right, is read again in its turn.
+    fn open_further_puts(&mut self, around: &mut Around<'_>) {
+        while let Some(next) = self.held.front()
+            && matches!(next.header.segment_type, SegmentType::MQPUT | SegmentType::MQPUT1)
+            && matches!(&self.state, State::Putting(puts) if puts.has_room_for(next.body.len()))
+            && let Ok(Asked::Owner(request, form)) = self.read(next, around)
+            && form.silent().is_some()
+        {
+            let call = self.emit(request, around);
+            if let State::Putting(puts) = &mut self.state {
+                puts.add(call, form, next.body.len());
+            }
+            self.held.pop_front();
+        }
     }
 
     fn read(&self, arrived: &Arrived, around: &mut Around<'_>) -> Result<Asked, ConnectionError> {
@@ -373,8 +411,7 @@ impl Conversation {
         around: &mut Around<'_>,
     ) -> Result<(), ConnectionError> {
         let Calling { to, form, backing_out, .. } = calling;
-        let (cc, reason) = reply.outcome();
-        let done = cc != CompCode::FAILED;
+        let done = reply.outcome().0 != CompCode::FAILED;
         if backing_out == Some(BackingOut::BeforeDisconnect) && done {
             let call = self.emit(Request::Disconnect, around);
             let backing_out = Some(BackingOut::Disconnect);
@@ -385,13 +422,9 @@ impl Conversation {
         if form.is_commit() || form.is_back() || form.is_disconnect() {
             self.unit_failed &= !done;
         }
-        if form.silent().is_some() {
-            self.count(&form, cc, reason);
-        } else {
-            self.remember(&form, &reply);
-            let message = self.message(form, backing_out.is_some(), reply, around)?;
-            around.shared.outbound.call(to, &message);
-        }
+        self.remember(&form, &reply);
+        let message = self.message(form, backing_out.is_some(), reply, around)?;
+        around.shared.outbound.call(to, &message);
         if is_over {
             self.disconnected(around);
         } else {

@@ -130,7 +130,7 @@ impl Open {
 
     /// Whether the client waits for the answer to a call.
     pub(crate) fn is_awaited(&self, call: CallId) -> bool {
-        self.conversations.get(&call.conversation).is_none_or(|conversation| conversation.is_awaited(call))
+        self.conversations.get(&call.conversation).is_none_or(Conversation::is_awaited)
     }
 
     /// The queue manager stops. Says whether a status should follow: without sharing a client that was just answered

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use mq_channel::{
     CallId, ChannelTerms, ConnectionError, Event, HELD_BYTES_MAX, OpenDefaults, PeerError, Reply, Request,
-    ServerConnection,
+    ServerConnection, UNANSWERED_BYTES_MAX,
 };
 use mq_wire::{
     ApiHeader, Body, Call, CapFlags1, CapFlags2, CapFlags3, CompCode, ConnAuth, ConnectBody, GetBody,
@@ -490,18 +490,21 @@ fn puts_without_answers_are_counted() {
 #[test]
 fn what_comes_behind_a_put_without_answer_waits_for_its_turn() {
     let mut socket = Socket::connected(ChannelTerms::default());
-    let length = 20_000;
-    let puts = 2 + HELD_BYTES_MAX / length;
-    for _ in 0..=puts {
+    let length = 30_000;
+    let together = UNANSWERED_BYTES_MAX / length;
+    let rounds = 2 + HELD_BYTES_MAX / UNANSWERED_BYTES_MAX;
+    for _ in 0..rounds * together {
         socket.call(1, SegmentType::MQPUT, async_put(PutOptions::NO_SYNCPOINT, length));
     }
     socket.call(1, SegmentType::MQCMIT, Call::Empty);
     assert!(!socket.server.wants_input(), "enough is held");
-    for _ in 0..=puts {
-        let (_, call, request) = socket.asked();
-        assert!(matches!(request, Request::Put { .. }), "{request:?}");
-        assert_eq!(socket.server.poll_event(), None, "one at a time");
-        socket.reply(call, put_done());
+    for _ in 0..rounds {
+        let open: Vec<_> = (0..together).map(|_| socket.asked()).collect();
+        for (_, call, request) in open {
+            assert!(matches!(request, Request::Put { .. }), "{request:?}");
+            assert_eq!(socket.server.poll_event(), None, "before all that are open are done");
+            socket.reply(call, put_done());
+        }
     }
     assert!(socket.server.wants_input());
     let (_, call, request) = socket.asked();
@@ -509,6 +512,22 @@ fn what_comes_behind_a_put_without_answer_waits_for_its_turn() {
     assert!(socket.is_silent());
     socket.reply(call, Reply::DONE);
     assert_eq!(socket.answer(1).0, SegmentType::MQCMIT_REPLY);
+}
+
+#[test]
+fn the_first_failure_is_told_in_whatever_order_puts_are_done() {
+    let mut socket = Socket::connected(ChannelTerms::default());
+    for _ in 0..2 {
+        socket.call(1, SegmentType::MQPUT, async_put(PutOptions::NO_SYNCPOINT, 3));
+    }
+    socket.call(1, SegmentType::MQSTAT, stat(0));
+    let [first, second] = [socket.asked().1, socket.asked().1];
+    socket.reply(second, Reply::failed(Reason::PUT_INHIBITED));
+    socket.reply(first, Reply::failed(Reason::Q_FULL));
+    let (_, call, _) = socket.asked();
+    socket.reply(call, Reply::DONE);
+    let (.., Call::Stat(body)) = socket.answer(1) else { panic!() };
+    assert_eq!((body.sts.reason, body.sts.put_failure_count), (Reason::Q_FULL, 2));
 }
 
 #[test]
