@@ -55,6 +55,16 @@ impl Core {
             Some(queue) => queues.lock_next(now, &queue, holder, messages_max, bytes_max),
             None => queues.next_commands(now, holder, messages_max, bytes_max),
         };
+        self.give_locked(locked, answer, turn);
+    }
+
+    /// Answers from the open batch: who drains a queue does not wait for a sync between two of its own.
+    pub(super) fn give_locked(
+        &self,
+        locked: Result<Vec<qmgr::Locked>, Reason>,
+        answer: LockAnswer,
+        turn: &mut Turn,
+    ) {
         match locked {
             // Moved messages can be read when the batch is with the store.
             Ok(locked) if turn.moved => turn.locked.push((answer, locked)),

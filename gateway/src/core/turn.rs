@@ -442,9 +442,15 @@ impl Core {
     }
 
     pub(super) fn apply(&mut self, command: Command, turn: &mut Turn) {
-        // What the command server wants is answered from the open batch, or waits for its position by itself.
-        turn.hurry |=
-            !matches!(command, Command::Mq { .. } | Command::LockNext { .. } | Command::Exchange { .. });
+        // What sources and the command server want is answered from the open batch, or waits for its position by itself.
+        turn.hurry |= !matches!(
+            command,
+            Command::Mq { .. }
+                | Command::Lock { .. }
+                | Command::HandOver { .. }
+                | Command::LockNext { .. }
+                | Command::Exchange { .. }
+        );
         match command {
             Command::MqOpened { conn, out } => {
                 self.mq.insert(conn, out);
@@ -542,12 +548,7 @@ impl Core {
                     queues.drain(queue, &further);
                     queues.lock_next_of_drained(now, holder, messages_max, bytes_max)
                 };
-                match locked {
-                    Ok(locked) => turn.locked.push((answer, locked)),
-                    Err(reason) => {
-                        reply(answer, Err(reason));
-                    }
-                }
+                self.give_locked(locked, answer, turn);
             }
             Command::Runs { kind, name, process } => {
                 self.queue_manager.runs(turn.qmgr_now(), kind, name, process);
