@@ -26,9 +26,11 @@ impl<const N: usize> Chars<N> {
 
     /// The field with exactly these bytes; from the first zero byte on it is blank.
     pub fn from_bytes(mut bytes: [u8; N]) -> Self {
-        let Some(end) = bytes.iter().position(|b| *b == 0) else {
+        // Without an early end, so that many bytes are looked at in one instruction: most fields have no zero.
+        if !bytes.iter().fold(false, |found, byte| found | (*byte == 0)) {
             return Self { bytes, zeros_from: u16::MAX };
-        };
+        }
+        let end = bytes.iter().position(|byte| *byte == 0).unwrap_or(N);
         bytes[end..].fill(b' ');
         Self { bytes, zeros_from: u16::try_from(end).unwrap_or(u16::MAX) }
     }
@@ -61,7 +63,7 @@ impl<const N: usize> Chars<N> {
 
     /// Whether there is nothing but blanks.
     pub fn is_blank(&self) -> bool {
-        self.trimmed().is_empty()
+        *self == Self::BLANK
     }
 
     /// The text without trailing blanks; bytes outside of ASCII come as Latin-1.

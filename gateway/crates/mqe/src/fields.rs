@@ -45,11 +45,14 @@ pub enum Value {
     Fields(Fields),
 }
 
+const BYTES: u8 = 0xC0;
+const ASCII: u8 = 0xC1;
+
 impl Value {
     fn code(&self) -> u8 {
         match self {
-            Self::Bytes(_) => 0xC0,
-            Self::Ascii(_) => 0xC1,
+            Self::Bytes(_) => BYTES,
+            Self::Ascii(_) => ASCII,
             Self::Unicode(_) => 0xC2,
             Self::Boolean(_) => 0xC3,
             Self::Byte(_) => 0xC4,
@@ -153,7 +156,7 @@ impl Fields {
 
     /// The canonical bytes.
     pub fn to_bytes(&self) -> Bytes {
-        // About what a field of an envelope takes: to grow is to copy.
+        // About what a field takes: to grow is to copy.
         let mut out = BytesMut::with_capacity(2 + 32 * self.len());
         self.encode(&mut out);
         out.freeze()
@@ -164,9 +167,7 @@ impl Fields {
         // `set` keeps the number of fields below VALUES_MAX, which fits.
         out.put_u16(self.0.len() as u16);
         for (name, value) in &self.0 {
-            out.put_u8(name.len() as u8);
-            out.put_slice(name.as_bytes());
-            out.put_u8(value.code());
+            put_head(out, name, value.code());
             encode_value(value, out);
         }
     }
@@ -209,6 +210,47 @@ impl Fields {
     }
 }
 
+/// Writes the canonical bytes of an object that is never built: each message has an envelope, and building it costs an
+/// allocation a field. Names must come in ascending order.
+pub(crate) struct FieldsWriter {
+    out: BytesMut,
+    count: u16,
+    last: &'static str,
+}
+
+impl FieldsWriter {
+    pub(crate) fn with_capacity(bytes: usize) -> Self {
+        let mut out = BytesMut::with_capacity(bytes);
+        out.put_u16(0);
+        Self { out, count: 0, last: "" }
+    }
+
+    pub(crate) fn value(&mut self, name: &'static str, value: &Value) {
+        encode_value(value, self.begin(name, value.code()));
+    }
+
+    pub(crate) fn bytes(&mut self, name: &'static str, bytes: &[u8]) {
+        put_counted(self.begin(name, BYTES), bytes);
+    }
+
+    /// Characters: ASCII where they are, else bytes.
+    pub(crate) fn text(&mut self, name: &'static str, text: &[u8]) {
+        put_counted(self.begin(name, if text.is_ascii() { ASCII } else { BYTES }), text);
+    }
+
+    pub(crate) fn finish(mut self) -> Bytes {
+        self.out[..2].copy_from_slice(&self.count.to_be_bytes());
+        self.out.freeze()
+    }
+
+    fn begin(&mut self, name: &'static str, code: u8) -> &mut BytesMut {
+        debug_assert!(is_name(name.as_bytes()) && self.last < name);
+        (self.count, self.last) = (self.count + 1, name);
+        put_head(&mut self.out, name, code);
+        &mut self.out
+    }
+}
+
 /// Whether the bytes may be a field name: visible ASCII without the punctuation that names forbid (mqe.md 1.1, 1.2).
 pub fn is_name(name: &[u8]) -> bool {
     (1..=255).contains(&name.len())
@@ -243,6 +285,12 @@ fn check(name: &str, value: &Value) -> Result<(), FieldError> {
         }
         _ => Ok(()),
     }
+}
+
+fn put_head(out: &mut BytesMut, name: &str, code: u8) {
+    out.put_u8(name.len() as u8);
+    out.put_slice(name.as_bytes());
+    out.put_u8(code);
 }
 
 fn encode_value(value: &Value, out: &mut BytesMut) {
@@ -314,8 +362,8 @@ fn decode_value(
         at.error(WHAT, DecodeErrorKind::TooLarge { found: max + 1, max })
     })?;
     Ok(match code {
-        0xC0 => Value::Bytes(Bytes::copy_from_slice(cursor.counted(WHAT, usize::MAX)?)),
-        0xC1 => {
+        BYTES => Value::Bytes(Bytes::copy_from_slice(cursor.counted(WHAT, usize::MAX)?)),
+        ASCII => {
             let bytes = cursor.counted(WHAT, usize::MAX)?;
             let text = std::str::from_utf8(bytes).ok().filter(|text| text.is_ascii());
             Value::Ascii(text.ok_or_else(|| at.error(WHAT, DecodeErrorKind::Text))?.to_owned())

@@ -13,7 +13,7 @@ use store::BodyFile;
 
 use crate::DeviceName;
 use crate::convert::RawHeaders;
-use crate::fields::{Fields, Value};
+use crate::fields::{Fields, FieldsWriter, Value};
 use crate::wire::{DecodeError, DecodeErrorKind};
 
 /// The longest envelope that is accepted, in bytes.
@@ -45,6 +45,9 @@ pub struct DeviceMessage {
     /// takes it away. It never leaves the gateway.
     pub file: Option<BodyFile>,
 }
+
+/// Room for an envelope with ids and context.
+const ENVELOPE_BYTES_USUAL: usize = 448;
 
 /// Tenths of a second to milliseconds (mqe.md 4.5).
 const EXPIRY_UNIT_MS: u64 = 100;
@@ -138,49 +141,55 @@ impl DeviceMessage {
     pub fn envelope(&self) -> Bytes {
         let md = &self.descriptor;
         let base = plain();
-        let mut fields = Fields::new();
-        text(&mut fields, QUEUE, self.queue.0);
-        text(&mut fields, ORIGIN, self.origin_qmgr.0);
-        text(&mut fields, VIA_QUEUE, self.via_queue.0);
-        text(&mut fields, VIA_QMGR, self.via_qmgr.0);
+        let mut writer = FieldsWriter::with_capacity(ENVELOPE_BYTES_USUAL);
+        let out = &mut writer;
+        // In the order of the names.
+        id(out, ACCOUNTING, &md.accounting_token.0);
+        text(out, APPL_IDENTITY, &md.appl_identity_data);
+        text(out, APPL_ORIGIN, &md.appl_origin_data);
+        number(out, BACKOUT_COUNT, md.backout_count, base.backout_count);
+        number(out, CCSID, md.ccsid.0, base.ccsid.0);
+        id(out, CORRELATION_ID, &md.correl_id.0);
+        number(out, ENCODING, md.encoding.0, base.encoding.0);
         if let Some(at) = self.expiry_ms {
-            fields.put(EXPIRES, Value::Long(i64::try_from(at).unwrap_or(i64::MAX)));
+            out.value(EXPIRES, &Value::Long(i64::try_from(at).unwrap_or(i64::MAX)));
+        }
+        number(out, FEEDBACK, md.feedback.0, base.feedback.0);
+        number(out, FLAGS, md.msg_flags.bits() as i32, 0);
+        text(out, FORMAT, &md.format);
+        id(out, GROUP, &md.group_id.0);
+        number(out, SEQUENCE_IN_GROUP, md.msg_seq_number, base.msg_seq_number);
+        if let Some(RawHeaders { encoding, ccsid, bytes }) = &self.headers {
+            out.bytes(HEADERS, bytes);
+            out.value(HEADERS_CCSID, &Value::Int(ccsid.0));
+            out.value(HEADERS_ENCODING, &Value::Int(encoding.0));
+        }
+        id(out, MESSAGE_ID, &md.msg_id.0);
+        number(out, OFFSET, md.offset, base.offset);
+        text(out, ORIGIN, &self.origin_qmgr.0);
+        number(out, ORIGINAL_LENGTH, md.original_length, base.original_length);
+        if self.is_persistent() {
+            out.value(PERSISTENT, &Value::Boolean(true));
         }
         if md.priority != base.priority {
-            fields.put(PRIORITY, Value::Byte(self.priority()));
-        }
-        if self.is_persistent() {
-            fields.put(PERSISTENT, Value::Boolean(true));
-        }
-        for (name, value, default) in
-            numbers(md).into_iter().zip(numbers(&base)).map(|(a, b)| (a.0, a.1, b.1))
-        {
-            if value != default {
-                fields.put(name, Value::Int(value));
-            }
-        }
-        id(&mut fields, MESSAGE_ID, &md.msg_id.0);
-        id(&mut fields, CORRELATION_ID, &md.correl_id.0);
-        id(&mut fields, ACCOUNTING, &md.accounting_token.0);
-        id(&mut fields, GROUP, &md.group_id.0);
-        text(&mut fields, FORMAT, md.format);
-        text(&mut fields, REPLY_TO_Q, md.reply_to_q.0);
-        text(&mut fields, REPLY_TO_Q_MGR, md.reply_to_q_mgr.0);
-        text(&mut fields, USER, md.user_identifier);
-        text(&mut fields, APPL_IDENTITY, md.appl_identity_data);
-        text(&mut fields, PUT_APPL_NAME, md.put_appl_name);
-        text(&mut fields, PUT_DATE, md.put_date);
-        text(&mut fields, PUT_TIME, md.put_time);
-        text(&mut fields, APPL_ORIGIN, md.appl_origin_data);
-        if let Some(RawHeaders { encoding, ccsid, bytes }) = &self.headers {
-            fields.put(HEADERS, Value::Bytes(bytes.clone()));
-            fields.put(HEADERS_ENCODING, Value::Int(encoding.0));
-            fields.put(HEADERS_CCSID, Value::Int(ccsid.0));
+            out.value(PRIORITY, &Value::Byte(self.priority()));
         }
         if !self.properties.is_empty() {
-            fields.put(PROPERTIES, Value::Fields(self.properties.clone()));
+            out.value(PROPERTIES, &Value::Fields(self.properties.clone()));
         }
-        fields.to_bytes()
+        text(out, PUT_APPL_NAME, &md.put_appl_name);
+        number(out, PUT_APPL_TYPE, md.put_appl_type.0, base.put_appl_type.0);
+        text(out, PUT_DATE, &md.put_date);
+        text(out, PUT_TIME, &md.put_time);
+        text(out, QUEUE, &self.queue.0);
+        text(out, REPLY_TO_Q, &md.reply_to_q.0);
+        text(out, REPLY_TO_Q_MGR, &md.reply_to_q_mgr.0);
+        number(out, REPORT, md.report.bits() as i32, 0);
+        number(out, TYPE, md.msg_type.0, base.msg_type.0);
+        text(out, USER, &md.user_identifier);
+        text(out, VIA_QMGR, &self.via_qmgr.0);
+        text(out, VIA_QUEUE, &self.via_queue.0);
+        writer.finish()
     }
 
     /// The message that an envelope and a payload make. Fields that are not in the list are left out.
@@ -311,40 +320,20 @@ fn plain() -> Mqmd {
     Mqmd { version: 2, priority: 0, persistence: Persistence::NOT_PERSISTENT, ..Mqmd::default() }
 }
 
-/// The whole-number fields of a descriptor that travel as they are.
-fn numbers(md: &Mqmd) -> [(&'static str, i32); 11] {
-    [
-        (REPORT, md.report.bits() as i32),
-        (TYPE, md.msg_type.0),
-        (FEEDBACK, md.feedback.0),
-        (ENCODING, md.encoding.0),
-        (CCSID, md.ccsid.0),
-        (BACKOUT_COUNT, md.backout_count),
-        (PUT_APPL_TYPE, md.put_appl_type.0),
-        (SEQUENCE_IN_GROUP, md.msg_seq_number),
-        (OFFSET, md.offset),
-        (FLAGS, md.msg_flags.bits() as i32),
-        (ORIGINAL_LENGTH, md.original_length),
-    ]
+fn number(out: &mut FieldsWriter, name: &'static str, value: i32, default: i32) {
+    if value != default {
+        out.value(name, &Value::Int(value));
+    }
 }
 
 fn wrong(what: &'static str, kind: DecodeErrorKind) -> DecodeError {
     DecodeError { what, offset: 0, kind }
 }
 
-/// Characters: ASCII where they are, else bytes.
-fn text<const N: usize>(fields: &mut Fields, name: &'static str, value: Chars<N>) {
-    if value.is_blank() {
-        return;
+fn text<const N: usize>(out: &mut FieldsWriter, name: &'static str, value: &Chars<N>) {
+    if !value.is_blank() {
+        out.text(name, value.trimmed());
     }
-    let bytes = value.trimmed();
-    fields.put(
-        name,
-        match std::str::from_utf8(bytes) {
-            Ok(text) if text.is_ascii() => Value::Ascii(text.to_owned()),
-            _ => Value::Bytes(Bytes::copy_from_slice(bytes)),
-        },
-    );
 }
 
 fn chars<const N: usize>(fields: &Fields, name: &'static str) -> Result<Chars<N>, DecodeError> {
@@ -365,9 +354,9 @@ fn chars<const N: usize>(fields: &Fields, name: &'static str) -> Result<Chars<N>
     Ok(Chars::from_bytes(padded))
 }
 
-fn id(fields: &mut Fields, name: &'static str, value: &[u8]) {
+fn id(out: &mut FieldsWriter, name: &'static str, value: &[u8]) {
     if value.iter().any(|b| *b != 0) {
-        fields.put(name, Value::Bytes(Bytes::copy_from_slice(value)));
+        out.bytes(name, value);
     }
 }
 

@@ -42,8 +42,13 @@ fn parts(wall_ms: u64) -> Parts {
 /// PutDate and PutTime: `YYYYMMDD` and `HHMMSSTH`, GMT (mq-objects.md 1.2).
 pub fn put_date_time(wall_ms: u64) -> (Chars<8>, Chars<8>) {
     let Parts { year, month, day, hour, minute, second, hundredth } = parts(wall_ms);
-    let date = format!("{year:04}{month:02}{day:02}");
-    (Chars::cut(&date), Chars::cut(&format!("{hour:02}{minute:02}{second:02}{hundredth:02}")))
+    (digits([year / 100, year, month, day]), digits([hour, minute, second, hundredth]))
+}
+
+/// The last two digits of each. Every put has them: no string is made for that.
+fn digits(numbers: [u64; 4]) -> Chars<8> {
+    let pairs = numbers.map(|number| [number / 10, number]);
+    Chars::from_bytes(std::array::from_fn(|at| b'0' + (pairs[at / 2][at % 2] % 10) as u8))
 }
 
 /// Dates of definitions: `YYYY-MM-DD` and `HH.MM.SS` (mq-objects.md 3.2).
