@@ -1,5 +1,7 @@
 //! Attributes with their values: what a command sets, or all that an object has.
 
+use std::sync::Arc;
+
 use mq_wire::ObjectName;
 
 use crate::kind::ObjectKind;
@@ -13,8 +15,8 @@ use crate::words::{Attribute, Keyword};
 /// typed getters answer `None` for an attribute that is not there or is of another type.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Attributes(
-    /// Sorted. Each object has some fifty, and a tree of them takes twice the memory.
-    Vec<(Attribute, Value)>,
+    /// Sorted. Each object has some fifty, and nearly all values are those of the object that it was made from: they are shared.
+    Vec<(Attribute, Arc<Value>)>,
 );
 
 impl Attributes {
@@ -36,7 +38,7 @@ impl Attributes {
 
     /// The value of one.
     pub fn get(&self, attribute: Attribute) -> Option<&Value> {
-        self.find(attribute).ok().map(|at| &self.0[at].1)
+        self.find(attribute).ok().map(|at| &*self.0[at].1)
     }
 
     /// The value of a number.
@@ -95,6 +97,11 @@ impl Attributes {
 
     /// Sets one.
     pub fn set(&mut self, attribute: Attribute, value: Value) {
+        self.set_shared(attribute, Arc::new(value));
+    }
+
+    /// Sets one to a value that others have too.
+    pub fn set_shared(&mut self, attribute: Attribute, value: Arc<Value>) {
         // Records and other objects give them in order.
         if self.0.last().is_none_or(|(last, _)| *last < attribute) {
             return self.0.push((attribute, value));
@@ -107,14 +114,14 @@ impl Attributes {
 
     /// Takes over each value of the others.
     pub fn merge(&mut self, others: &Self) {
-        for (attribute, value) in others.iter() {
-            self.set(attribute, value.clone());
+        for (attribute, value) in &others.0 {
+            self.set_shared(*attribute, Arc::clone(value));
         }
     }
 
     /// Each with its value.
     pub fn iter(&self) -> impl Iterator<Item = (Attribute, &Value)> {
-        self.0.iter().map(|(attribute, value)| (*attribute, value))
+        self.0.iter().map(|(attribute, value)| (*attribute, &**value))
     }
 
     /// Whether this one is there.

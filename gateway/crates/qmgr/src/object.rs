@@ -28,6 +28,8 @@
 //! little-endian. Bytes behind the last attribute are left for later versions, which may append without a new number.
 //! A temporary dynamic queue has no record. The object number is the owner of the queue's messages in the store.
 
+use std::sync::Arc;
+
 use bytes::{BufMut, Bytes, BytesMut};
 use mq_wire::{Chars, ObjectName, QName};
 use mqsc::{Attribute, Attributes, Keyword, Name, ObjectKind, Space, Value};
@@ -250,6 +252,15 @@ impl Definition {
 
     /// The definition of a record.
     pub(crate) fn decode(key: &[u8], record: &[u8]) -> Result<Self, RecordError> {
+        Self::decode_next(key, record, &mut LastDecoded::default())
+    }
+
+    /// The same for one of many: attributes whose bytes are as in the record before are not read again, and share their values.
+    pub(crate) fn decode_next<'a>(
+        key: &'a [u8],
+        record: &'a [u8],
+        LastDecoded(last): &mut LastDecoded<'a>,
+    ) -> Result<Self, RecordError> {
         let mut reader = Record { key, rest: record };
         let version = reader.byte()?;
         if version != VERSION {
@@ -263,11 +274,13 @@ impl Definition {
         let dynamic = if reader.byte()? == 0 { Dynamic::Predefined } else { Dynamic::Permanent };
         let count = u16::from_le_bytes(reader.take()?);
         let mut attributes = Attributes::with_capacity(count.into());
-        for _ in 0..count {
-            let word = reader.short()?;
-            let attribute =
-                Attribute::from_word(word).ok_or_else(|| reader.damaged("an attribute is not known"))?;
-            attributes.set(attribute, reader.value(0)?);
+        for at in 0..usize::from(count) {
+            match last.get(at).map(|known| reader.rest.strip_prefix(known.bytes)) {
+                Some(Some(rest)) => reader.rest = rest,
+                Some(None) => last[at] = reader.attribute()?,
+                None => last.push(reader.attribute()?),
+            }
+            attributes.set_shared(last[at].attribute, Arc::clone(&last[at].value));
         }
         Ok(Self { kind, name, number, created_ms, altered_ms, dynamic, attributes })
     }
@@ -321,6 +334,16 @@ fn put_value(out: &mut BytesMut, value: &Value) {
     }
 }
 
+/// The attribute that was last read at each place of a record.
+#[derive(Default)]
+pub(crate) struct LastDecoded<'a>(Vec<Decoded<'a>>);
+
+struct Decoded<'a> {
+    bytes: &'a [u8],
+    attribute: Attribute,
+    value: Arc<Value>,
+}
+
 /// A record being read.
 struct Record<'a> {
     key: &'a [u8],
@@ -360,6 +383,14 @@ impl<'a> Record<'a> {
     fn short(&mut self) -> Result<&'a str, RecordError> {
         let length = self.byte()?;
         self.text(length.into())
+    }
+
+    fn attribute(&mut self) -> Result<Decoded<'a>, RecordError> {
+        let before = self.rest;
+        let attribute =
+            Attribute::from_word(self.short()?).ok_or_else(|| self.damaged("an attribute is not known"))?;
+        let value = Arc::new(self.value(0)?);
+        Ok(Decoded { bytes: &before[..before.len() - self.rest.len()], attribute, value })
     }
 
     fn value(&mut self, depth: u8) -> Result<Value, RecordError> {
@@ -416,6 +447,13 @@ mod tests {
             };
             let (key, record) = (definition.key(), definition.encode());
             assert_eq!(Definition::decode(&key, &record).unwrap(), definition);
+            for before in [*kind, ObjectKind::AliasQueue] {
+                let before =
+                    Definition { attributes: Attributes::defaults(before), ..definition.clone() }.encode();
+                let mut last = LastDecoded::default();
+                Definition::decode_next(&key, &before, &mut last).unwrap();
+                assert_eq!(Definition::decode_next(&key, &record, &mut last).unwrap(), definition);
+            }
             let longer = [&record[..], b"later"].concat();
             assert_eq!(Definition::decode(&key, &longer).unwrap(), definition, "later versions may append");
             for length in 0..record.len() {

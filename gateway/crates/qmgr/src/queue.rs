@@ -194,7 +194,8 @@ pub(crate) fn bury(entry: &Entry, commit: &mut Commit) {
 #[derive(Debug, Default)]
 pub(crate) struct Directory {
     names: BTreeMap<QName, u64>,
-    objects: BTreeMap<u64, Object>,
+    /// Boxed: numbers come in their order, which leaves the nodes of a tree half empty.
+    objects: BTreeMap<u64, Box<Object>>,
     /// Initiation queues with the queues that name them.
     initiated: BTreeSet<(QName, u64)>,
 }
@@ -203,14 +204,14 @@ impl Directory {
     pub(crate) fn add(&mut self, object: Object) {
         self.note_initiation(object.number(), QName::BLANK, object.facts.trigger.init_q);
         self.names.insert(object.definition.queue_name(), object.number());
-        self.objects.insert(object.number(), object);
+        self.objects.insert(object.number(), Box::new(object));
     }
 
     pub(crate) fn remove(&mut self, number: u64) -> Option<Object> {
         let object = self.objects.remove(&number)?;
         self.names.remove(&object.definition.queue_name());
         self.note_initiation(number, object.facts.trigger.init_q, QName::BLANK);
-        Some(object)
+        Some(*object)
     }
 
     /// INITQ of a queue was that, and is this.
@@ -233,15 +234,15 @@ impl Directory {
     }
 
     pub(crate) fn by_name(&self, name: QName) -> Option<&Object> {
-        self.objects.get(self.names.get(&name)?)
+        self.get(self.number(name)?)
     }
 
     pub(crate) fn get(&self, number: u64) -> Option<&Object> {
-        self.objects.get(&number)
+        self.objects.get(&number).map(Box::as_ref)
     }
 
     pub(crate) fn get_mut(&mut self, number: u64) -> Option<&mut Object> {
-        self.objects.get_mut(&number)
+        self.objects.get_mut(&number).map(Box::as_mut)
     }
 
     pub(crate) fn local(&self, number: u64) -> Option<&Local> {
@@ -255,12 +256,12 @@ impl Directory {
     /// Those from a name on, in the order of their names.
     pub(crate) fn from(&self, start: Bound<QName>) -> impl Iterator<Item = &Object> {
         let numbers = self.names.range((start, Bound::Unbounded)).map(|(_, number)| number);
-        numbers.filter_map(|number| self.objects.get(number))
+        numbers.filter_map(|number| self.get(*number))
     }
 
     /// All, in the order of their names.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Object> {
-        self.names.values().filter_map(|number| self.objects.get(number))
+        self.names.values().filter_map(|number| self.get(*number))
     }
 }
 

@@ -20,7 +20,7 @@ use crate::held::{Held, Table};
 use crate::index::{Entry, Flags};
 use crate::local::Holder;
 use crate::manager::QueueManager;
-use crate::object::{Definition, Dynamic, is_other, key};
+use crate::object::{Definition, Dynamic, LastDecoded, is_other, key};
 use crate::queue::{Directory, Expired, Object};
 use crate::running::Running;
 use crate::settings::Settings;
@@ -279,19 +279,19 @@ struct Read {
 impl Read {
     fn all(recovered: &Recovered, now: Now) -> Result<Self, RecordError> {
         let mut read = Self { numbers_reserved: 1, ..Self::default() };
-        let mut expired = BTreeMap::new();
+        let (mut expired, mut last) = (BTreeMap::new(), LastDecoded::default());
         for (key, value) in &recovered.keyed {
             let damaged =
                 |what| RecordError::Damaged { key: String::from_utf8_lossy(key).into_owned(), what };
             let number = || <[u8; 8]>::try_from(&value[..]).map(u64::from_le_bytes);
             match key.get(..2) {
                 Some(b"qQ") => {
-                    let definition = Definition::decode(key, value)?;
+                    let definition = Definition::decode_next(key, value, &mut last)?;
                     read.highest_number = read.highest_number.max(definition.number);
                     read.directory.add(Object::new(definition, Position::default()));
                 }
                 _ if is_other(key) => {
-                    let definition = Definition::decode(key, value)?;
+                    let definition = Definition::decode_next(key, value, &mut last)?;
                     read.highest_number = read.highest_number.max(definition.number);
                     read.others.push(definition);
                 }
