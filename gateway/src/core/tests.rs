@@ -513,7 +513,7 @@ fn a_display_over_many_queues_is_made_in_steps() {
             break;
         }
     }
-    assert_eq!((lengths.iter().max(), lengths.iter().sum::<usize>()), (Some(&16), 2_500));
+    assert_eq!((lengths.iter().max(), lengths.iter().sum::<usize>()), (Some(&4), 2_500));
 }
 
 #[test]

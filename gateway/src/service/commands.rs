@@ -16,7 +16,11 @@ use crate::core::{Command, CoreHandle, Lane, MqscResult, Shown, Stopped};
 use crate::report::{MqscAnswer, MqscRequest};
 
 /// Bytes of text at which an answer ends, and whoever asked goes on from there.
-const TEXT_BYTES: usize = 256 * 1024;
+const TEXT_BYTES: usize = 64 * 1024;
+/// Objects of a DISPLAY that are gathered for one wait for the disk.
+const GATHERED_OBJECTS: usize = 32;
+/// Objects that are printed before other tasks have their turn.
+const PRINTED_OBJECTS_MAX: usize = 4;
 
 /// Does a command, and says what runmqsc shows. Nothing is told before it is on disk.
 pub(crate) async fn run(core: &CoreHandle, request: &MqscRequest, who: Who) -> Result<MqscAnswer, String> {
@@ -30,7 +34,10 @@ pub(crate) async fn run(core: &CoreHandle, request: &MqscRequest, who: Who) -> R
     let outcome = if let MqscCommand::Display(display) = command {
         let mut steps = Steps::new(core, display, after);
         while let Some(objects) = steps.next().await.map_err(stopped)? {
-            text.extend(objects.iter().map(mqsc::print_object));
+            for some in objects.chunks(PRINTED_OBJECTS_MAX) {
+                text.extend(some.iter().map(mqsc::print_object));
+                tokio::task::yield_now().await;
+            }
             if let Some(after) = steps.after().filter(|_| text.len() >= TEXT_BYTES) {
                 return Ok(MqscAnswer { text, failed: false, after: Some(after.to_string()) });
             }
@@ -67,7 +74,12 @@ pub(crate) async fn execute(
     Ok(outcome)
 }
 
-async fn apply(core: &CoreHandle, command: MqscCommand, user: Option<UserId>) -> Result<Outcome, Stopped> {
+/// The same without a line in the audit trail.
+pub(super) async fn apply(
+    core: &CoreHandle,
+    command: MqscCommand,
+    user: Option<UserId>,
+) -> Result<Outcome, Stopped> {
     let moves = if let MqscCommand::Move { from, to, .. } = command { Some((from, to)) } else { None };
     let command = Box::new(command);
     let ask = |answer| match user {
@@ -113,12 +125,20 @@ impl<'a> Steps<'a> {
 
     /// Some more objects, perhaps none; nothing at the end.
     pub(crate) async fn next(&mut self) -> Result<Option<Vec<DisplayedObject>>, Stopped> {
-        let Some(after) = self.next.take() else { return Ok(None) };
-        let (display, user) = (Arc::clone(&self.display), self.user);
-        let Shown { objects, after, needs } =
-            self.core.ask(Lane::Control, |answer| Command::Show { display, user, after, answer }).await?;
+        if self.next.is_none() {
+            return Ok(None);
+        }
+        let (mut objects, mut needs) = (Vec::new(), None);
+        while let Some(after) = self.next.take_if(|_| objects.len() < GATHERED_OBJECTS) {
+            let (display, user) = (Arc::clone(&self.display), self.user);
+            let shown: Shown =
+                self.core.ask(Lane::Control, |answer| Command::Show { display, user, after, answer }).await?;
+            objects.extend(shown.objects);
+            (self.next, needs) = (shown.after.map(Some), needs.max(shown.needs));
+            // Else this task and the core hand the thread to each other, and sockets wait.
+            tokio::task::yield_now().await;
+        }
         self.core.durable(needs).await.map_err(|_| Stopped)?;
-        self.next = after.map(Some);
         self.found |= !objects.is_empty();
         Ok(Some(objects))
     }

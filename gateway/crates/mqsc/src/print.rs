@@ -132,7 +132,7 @@ fn item(row: &Row, value: &Value, text: fn(&str) -> String) -> String {
     match value {
         Value::Flag(true) => word.to_string(),
         Value::Flag(false) => format!("NO{word}"),
-        value => format!("{word}({})", plain(row.values(), value, text)),
+        value => [word.word(), "(", &plain(row.values(), value, text), ")"].concat(),
     }
 }
 
@@ -160,12 +160,14 @@ pub(crate) fn quoted(text: &str) -> String {
 
 /// Two columns: the first 40 wide, for what has fewer than 38 characters; the second for what has at most 36.
 fn columns(items: &[String]) -> String {
-    let mut lines = String::new();
+    let (mut lines, blanks) = (String::with_capacity(44 * items.len()), " ".repeat(40));
     let mut first: Option<&str> = None;
     for item in items {
         let length = item.chars().count();
         match first.take() {
-            Some(left) if length <= 36 => _ = writeln!(lines, "   {left:<40}{item}"),
+            Some(left) if length <= 36 => {
+                lines.extend(["   ", left, &blanks[left.chars().count()..], item, "\n"])
+            }
             Some(left) => _ = writeln!(lines, "   {left}\n   {item}"),
             None if length >= 38 => _ = writeln!(lines, "   {item}"),
             None => first = Some(item),

@@ -15,7 +15,7 @@ use crate::verb::Now;
 /// Objects that one step looks at.
 const STEP_OBJECTS_MAX: usize = 1_000;
 /// Objects that one step shows. With all attributes each costs more than a put, and applications wait meanwhile.
-const STEP_SHOWN_MAX: usize = 16;
+const STEP_SHOWN_MAX: usize = 4;
 
 /// Where a DISPLAY goes on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

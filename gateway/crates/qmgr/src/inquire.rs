@@ -4,6 +4,7 @@ use bytes::{BufMut, BytesMut};
 use mq_wire::{CompCode, ObjectName, OpenOptions, QName, Reason, Selector};
 use mqsc::{Attribute, Attributes, Keyword, ObjectKind, Value, row, row_by_selector};
 
+use crate::clock::definition_date_time;
 use crate::connection::Target;
 use crate::manager::{Answer, QueueManager};
 use crate::object::{Definition, Dynamic};
@@ -150,14 +151,13 @@ impl QueueManager {
         if let Some(value) = definition.attributes.get(attribute) {
             return Some(value.clone());
         }
-        let [(created_date, created_time), (altered_date, altered_time)] = Self::dates(definition);
         let count = |number: u64| Value::Int(i32::try_from(number).unwrap_or(i32::MAX));
         let level = self.settings.command_level;
         Some(match attribute {
-            Attribute::CRDATE => Value::Text(created_date),
-            Attribute::CRTIME => Value::Text(created_time),
-            Attribute::ALTDATE => Value::Text(altered_date),
-            Attribute::ALTTIME => Value::Text(altered_time),
+            Attribute::CRDATE => Value::Text(definition_date_time(definition.created_ms).0),
+            Attribute::CRTIME => Value::Text(definition_date_time(definition.created_ms).1),
+            Attribute::ALTDATE => Value::Text(definition_date_time(definition.altered_ms).0),
+            Attribute::ALTTIME => Value::Text(definition_date_time(definition.altered_ms).1),
             Attribute::CURDEPTH => count(local?.depth()),
             Attribute::IPPROCS => count(local?.open_input.into()),
             Attribute::OPPROCS => count(local?.open_output.into()),

@@ -12,7 +12,6 @@ use crate::asked::Asked;
 use crate::authority::{Refused, Rules};
 use crate::channels::Channels;
 use crate::clearing::Clearing;
-use crate::clock::definition_date_time;
 use crate::connection::Connection;
 use crate::drain::Drained;
 use crate::events::{Event, Qualifier, Subject, Told};
@@ -502,11 +501,6 @@ impl QueueManager {
         let object = self.directory.get(number)?;
         let changed = object.local.as_ref().map_or(Position::default(), |local| local.changed);
         needs(object.position.max(changed))
-    }
-
-    /// The definition of the queue manager or a queue, with the kind, for MQINQ and DISPLAY.
-    pub(crate) fn dates(definition: &Definition) -> [(String, String); 2] {
-        [definition_date_time(definition.created_ms), definition_date_time(definition.altered_ms)]
     }
 
     /// A channel's kind is needed where only its name is known.

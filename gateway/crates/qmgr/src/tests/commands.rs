@@ -163,7 +163,7 @@ fn a_display_of_many_objects_goes_in_steps() {
         }
     };
     let (lengths, names) = steps(&qm, "DISPLAY QUEUE(*)");
-    assert_eq!((lengths.iter().max(), names.len()), (Some(&16), 2_500 + start));
+    assert_eq!((lengths.iter().max(), names.len()), (Some(&4), 2_500 + start));
     assert!(names.is_sorted());
     assert_eq!(names, shown(&mut qm, "DISPLAY QUEUE(*)"));
     assert_eq!(steps(&qm, "DISPLAY QMODEL(Q.*)").0, [0, 0, 0], "those of other kinds are looked at too");
