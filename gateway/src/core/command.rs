@@ -105,7 +105,13 @@ pub(crate) enum Command {
     Peer(super::PeerCommand),
     /// Of the task of an outbox.
     Outbox { command: OutboxCommand },
-    /// Run a command of a script.
+    /// Run commands of a script, up to one whose outcome ends it.
+    Script {
+        commands: Vec<mqsc::Command>,
+        ends: fn(&mqsc::Outcome) -> bool,
+        answer: oneshot::Sender<(Vec<mqsc::Outcome>, Position)>,
+    },
+    /// Run a command of an administrator.
     Mqsc { command: Box<mqsc::Command>, answer: oneshot::Sender<MqscResult> },
     /// Run a command of somebody who may do what the authority records say.
     MqscAs { user: UserId, command: Box<mqsc::Command>, answer: oneshot::Sender<MqscResult> },

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use mq_wire::{QName, Reason, UserId};
-use mqsc::{Display, DisplayedObject};
+use mqsc::{Display, DisplayedObject, Outcome};
 use qmgr::{DisplayCursor, Holder, Putter, UnitPut};
 use store::{BodyFile, Commit, Id, Position};
 use tokio::sync::oneshot;
@@ -81,6 +81,23 @@ impl Core {
             }
             Err(reason) => reply(answer, Err(reason)),
         }
+    }
+
+    /// What became of the commands that were run, and when that is on disk.
+    pub(super) fn script(
+        &mut self,
+        commands: &[mqsc::Command],
+        ends: fn(&Outcome) -> bool,
+        turn: &mut Turn,
+    ) -> (Vec<Outcome>, Position) {
+        let mut outcomes = Vec::with_capacity(commands.len());
+        for command in commands {
+            if outcomes.last().is_some_and(ends) {
+                break;
+            }
+            outcomes.push(self.queue_manager.run(turn.qmgr_now(), command, &mut turn.batch, &mut turn.mq));
+        }
+        (outcomes, self.position(turn))
     }
 
     /// One step of a DISPLAY.

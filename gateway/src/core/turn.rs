@@ -601,6 +601,7 @@ impl Core {
                 }
                 reply(answer, result);
             }
+            Command::Script { commands, ends, answer } => reply(answer, self.script(&commands, ends, turn)),
             Command::MqscAs { user, command, answer } => {
                 let (now, batch) = (turn.qmgr_now(), &mut turn.batch);
                 let outcome = self.queue_manager.run_as(user, now, &command, batch, &mut turn.mq);

@@ -5,7 +5,11 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use mqsc::{Command as MqscCommand, Outcome, Refusal, Script};
 
+use super::commands;
 use crate::core::{Command, CoreHandle, Lane};
+
+/// Commands that go to the core together.
+const STEP_COMMANDS_MAX: usize = 256;
 
 /// Applies the scripts. An error anywhere: nothing is applied. An object that exists already is a warning; another
 /// failure ends the start unless `go_on`.
@@ -21,10 +25,7 @@ pub(crate) async fn apply(core: &CoreHandle, files: &[PathBuf], go_on: bool) -> 
         anyhow::bail!("no script was applied:\n{}", mistakes.join("\n"));
     }
     for script in scripts {
-        // As a task, beside the core's: from the main thread each command would wake two threads. The set ends it with us.
-        let (core, mut task) = (core.connection(), tokio::task::JoinSet::new());
-        task.spawn(async move { run(&core, script, go_on).await });
-        task.join_all().await.into_iter().collect::<anyhow::Result<()>>()?;
+        run(core, script, go_on).await?;
     }
     Ok(())
 }
@@ -36,38 +37,40 @@ fn read(file: &Path) -> anyhow::Result<Script> {
 
 async fn run(core: &CoreHandle, script: Script, go_on: bool) -> anyhow::Result<()> {
     let (mut done, mut warned, mut needs) = (0, 0, None);
-    for located in script.commands {
-        // Checked above: every command of the script could be read.
-        let Ok(command) = located.command else { continue };
-        if command == MqscCommand::End {
-            break;
-        }
-        let place = format!("{}:{}", script.name, located.place.line);
-        let result = core
-            .ask(Lane::Control, |answer| Command::Mqsc { command: Box::new(command), answer })
-            .await
-            .context("the core ended")?;
-        // One wait for all: a script of twenty thousand definitions is not twenty thousand syncs.
-        needs = needs.max(result.needs);
-        match result.outcome {
-            // What a script that is applied again and again meets: it is so already.
-            Outcome::Failed(refusal @ (Refusal::Exists { .. } | Refusal::State { .. })) => {
-                warned += 1;
-                tracing::warn!(place, "{}: {refusal}", refusal.amq());
-            }
-            Outcome::Failed(refusal) if go_on => {
-                warned += 1;
-                tracing::warn!(place, "{}: {refusal}", refusal.amq());
-            }
-            Outcome::Failed(refusal) => {
-                anyhow::bail!("{place}: {}: {refusal}; the commands before it were applied", refusal.amq());
-            }
-            outcome => {
+    let ends = if go_on { |_: &Outcome| false } else { is_error };
+    // Checked above: every command of the script could be read.
+    let read =
+        script.commands.into_iter().filter_map(|located| Some((located.place.line, located.command.ok()?)));
+    let mut left = read.take_while(|(_, command)| *command != MqscCommand::End).peekable();
+    while left.peek().is_some() {
+        let (lines, outcomes) =
+            if let Some((line, command)) = left.next_if(|(_, command)| goes_alone(command)) {
+                (vec![line], vec![commands::apply(core, command, None).await?])
+            } else {
+                let together = std::iter::from_fn(|| left.next_if(|(_, command)| !goes_alone(command)));
+                let (lines, commands) = together.take(STEP_COMMANDS_MAX).unzip();
+                let (outcomes, position) =
+                    core.ask(Lane::Control, |answer| Command::Script { commands, ends, answer }).await?;
+                // One wait for all: a script of twenty thousand definitions is not twenty thousand syncs.
+                needs = Some(position);
+                (lines, outcomes)
+            };
+        for (line, outcome) in lines.into_iter().zip(outcomes) {
+            let place = || format!("{}:{line}", script.name);
+            let Outcome::Failed(refusal) = &outcome else {
                 done += 1;
-                for line in mqsc::print_outcome(&outcome).lines() {
-                    tracing::debug!(place, "{line}");
-                }
+                tracing::debug!(place = place(), "{}", mqsc::print_outcome(&outcome).trim_end());
+                continue;
+            };
+            if ends(&outcome) {
+                anyhow::bail!(
+                    "{}: {}: {refusal}; the commands before it were applied",
+                    place(),
+                    refusal.amq()
+                );
             }
+            warned += 1;
+            tracing::warn!(place = place(), "{}: {refusal}", refusal.amq());
         }
     }
     if core.durable(needs).await.is_err() {
@@ -75,4 +78,17 @@ async fn run(core: &CoreHandle, script: Script, go_on: bool) -> anyhow::Result<(
     }
     tracing::info!(script = %script.name, done, warned, "script applied");
     Ok(())
+}
+
+/// Whether it is more than a step of the queue manager.
+fn goes_alone(command: &MqscCommand) -> bool {
+    matches!(command, MqscCommand::Move { .. } | MqscCommand::PingChannel { .. })
+}
+
+fn is_error(outcome: &Outcome) -> bool {
+    match outcome {
+        // What a script that is applied again and again meets: it is so already.
+        Outcome::Failed(Refusal::Exists { .. } | Refusal::State { .. }) => false,
+        other => matches!(other, Outcome::Failed(_)),
+    }
 }

@@ -63,3 +63,19 @@ fn of_a_script_with_a_mistake_nothing_is_applied() {
         assert_eq!(reason(app.open(queue, "", OpenOptions::INQUIRE)), Reason::UNKNOWN_OBJECT_NAME, "{queue}");
     }
 }
+
+#[test]
+fn a_script_at_the_start_moves_messages() {
+    let mut service = Service::start(GATEWAY);
+    let mut app = Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
+    app.put_one("DEV.QUEUE.1", "", "goes along").unwrap();
+    service.kill();
+    fs::write(
+        service.folder().join("move.mqsc"),
+        "DEFINE QLOCAL(NEW)\nMOVE QLOCAL(DEV.QUEUE.1) TOQLOCAL(NEW)\n",
+    )
+    .unwrap();
+    let mut service = service.with(&["--mqsc", "move.mqsc"]);
+    service.restart();
+    assert_eq!(["DEV.QUEUE.1", "NEW"].map(|queue| service.depth(queue)), [0, 1]);
+}
