@@ -116,7 +116,7 @@ impl Core {
         if let Some(user) = user {
             objects = self.queue_manager.visible(user, objects);
         }
-        let needs = Some(turn.batch.position()).filter(|_| !turn.batch.is_empty());
+        let needs = Some(self.position(turn));
         reply(answer, Shown { objects, after, needs });
     }
 

@@ -442,12 +442,13 @@ impl Core {
     }
 
     pub(super) fn apply(&mut self, command: Command, turn: &mut Turn) {
-        // What sources and the command server want is answered from the open batch, or waits for its position by itself.
+        // What sources, the command server and DISPLAY want is answered from the open batch, or waits for its position by itself.
         turn.hurry |= !matches!(
             command,
             Command::Mq { .. }
                 | Command::Lock { .. }
                 | Command::HandOver { .. }
+                | Command::Show { .. }
                 | Command::LockNext { .. }
                 | Command::Exchange { .. }
         );

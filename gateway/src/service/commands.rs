@@ -18,7 +18,7 @@ use crate::report::{MqscAnswer, MqscRequest};
 /// Bytes of text at which an answer ends, and whoever asked goes on from there.
 const TEXT_BYTES: usize = 64 * 1024;
 /// Objects of a DISPLAY that are gathered for one wait for the disk.
-const GATHERED_OBJECTS: usize = 32;
+const GATHERED_OBJECTS: usize = 64;
 /// Objects that are printed before other tasks have their turn.
 const PRINTED_OBJECTS_MAX: usize = 4;
 
