@@ -1,0 +1,449 @@
+//! The rules of "Moving a device" (ARCHITECTURE.md) in every order of events, for two gateways and one device.
+//! It tries the rules, and uses none of the crate's code.
+//!
+//! Messages and moves are bounded; faults are not. A step is one durable unit, and a batch holds one message.
+//! Left to the seeded schedules: order, tombstones, the device's puts, limits, removal, a third gateway.
+//! `Leaving` is `Home` here, since they differ in puts alone.
+
+use std::collections::{BTreeSet, HashMap, VecDeque};
+
+#[test]
+fn the_rules_do_no_harm() {
+    for (messages, moves, has_delays) in [(2, 1, false), (1, 2, false), (1, 1, true), (0, 4, true)] {
+        check(Model { messages, moves, has_delays, without: None }, None);
+    }
+}
+
+#[test]
+fn every_rule_is_needed() {
+    for (rule, moves, harm) in [
+        (Rule::AliasIsKept, 1, Harm::DeliveredTwice),
+        (Rule::AliasTravelsOn, 1, Harm::DeliveredTwice),
+        (Rule::AliasEndsAtResume, 2, Harm::DeliveredTwice),
+        (Rule::DoubtHoldsOffExpiry, 1, Harm::ExpiredAndDelivered),
+        (Rule::HeldDoesNotExpire, 1, Harm::ExpiredAndDelivered),
+        (Rule::SenderKeepsUntilAnswered, 1, Harm::Lost),
+        (Rule::AskSettlesLastBatch, 1, Harm::DeliveredTwice),
+        (Rule::EndWaitsForMessages, 1, Harm::DeliveredTwice),
+        (Rule::BeginWaitsForOwnBatch, 2, Harm::DeliveredTwice),
+        (Rule::EndIsRemembered, 1, Harm::Stuck),
+        (Rule::AbandonWaitsForAnswer, 1, Harm::ServedByBoth),
+        (Rule::AbandonCanBeTooLate, 1, Harm::ServedByBoth),
+        (Rule::LateBeginIsFenced, 1, Harm::Stuck),
+    ] {
+        let has_delays = rule == Rule::LateBeginIsFenced;
+        check(
+            Model { messages: usize::from(!has_delays), moves, has_delays, without: Some(rule) },
+            Some(harm),
+        );
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Rule {
+    AliasIsKept,
+    /// Else the second hop names a message by the uid of the gateway between, which the device never saw.
+    AliasTravelsOn,
+    /// Else one that is handed out anew travels under the name of its earlier hand-out.
+    AliasEndsAtResume,
+    DoubtHoldsOffExpiry,
+    HeldDoesNotExpire,
+    SenderKeepsUntilAnswered,
+    AskSettlesLastBatch,
+    EndWaitsForMessages,
+    BeginWaitsForOwnBatch,
+    EndIsRemembered,
+    AbandonWaitsForAnswer,
+    AbandonCanBeTooLate,
+    /// `NeverBegun` stores nothing, so only the newer link keeps out a BEGIN that ABANDON has overtaken.
+    LateBeginIsFenced,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Harm {
+    Lost,
+    DeliveredTwice,
+    ExpiredAndDelivered,
+    ServedByBoth,
+    Stuck,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Model {
+    messages: usize,
+    /// Orders of an operator; the return after an abandon is not counted.
+    moves: u8,
+    /// Requests and answers can cross, and outlive their link. Else they arrive at once or never: fewer states.
+    has_delays: bool,
+    without: Option<Rule>,
+}
+
+#[derive(Clone, Default, PartialEq, Eq, Hash)]
+struct World {
+    gateways: [Gateway; 2],
+    /// Where the device has resumed, unless it is offline.
+    session: Option<usize>,
+    /// What the device has stored, and not seen confirmed.
+    notes: BTreeSet<Uid>,
+    fates: Vec<Fate>,
+    moves: u8,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
+struct Fate {
+    deliveries: u8,
+    is_expired: bool,
+}
+
+#[derive(Clone, Default, PartialEq, Eq, Hash)]
+struct Gateway {
+    role: Role,
+    move_number: u8,
+    /// The last move whose END it took.
+    ended: u8,
+    queue: Vec<Entry>,
+    /// The sender's uid of the last batch taken.
+    last: Option<Uid>,
+    /// A batch that it has forwarded may have been taken without its knowing.
+    is_unsure: bool,
+    link: Link,
+    /// A request of its own on a broken link: it can still arrive.
+    late: Option<Request>,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
+enum Role {
+    Home,
+    Frozen,
+    #[default]
+    Away,
+    Arriving,
+    Abandoning,
+    Returning,
+    Regaining,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
+struct Link {
+    has_asked: bool,
+    has_begun: bool,
+    request: Option<Request>,
+    answer: Option<Answer>,
+}
+
+/// Each hop makes a new one.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+struct Uid {
+    message: usize,
+    hops: u8,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+struct Entry {
+    uid: Uid,
+    is_in_doubt: bool,
+    alias: Option<Uid>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum Request {
+    Ask,
+    Begin(u8),
+    Batch(Entry),
+    End(u8),
+    Abandon(u8),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum Answer {
+    Last(Option<Uid>),
+    Begun,
+    Ended,
+    NeverBegun,
+    Returning,
+    Refused,
+}
+
+/// Offers a step: its name, whether it can happen, and what it does.
+type Offer<'a> = dyn FnMut(&'static str, bool, &dyn Fn(&mut World)) + 'a;
+
+impl Model {
+    fn has(self, rule: Rule) -> bool {
+        self.without != Some(rule)
+    }
+
+    fn local_steps(self, at: usize, world: &World, step: &mut Offer) {
+        let Gateway { role, move_number, ref queue, .. } = world.gateways[at];
+        step("put", world.fates.len() < self.messages, &|w| {
+            let uid = Uid { message: w.fates.len(), hops: 0 };
+            w.gateways[at].queue.push(Entry { uid, is_in_doubt: false, alias: None });
+            w.fates.push(Fate::default());
+        });
+        for (index, entry) in queue.iter().enumerate() {
+            let is_kept = (role != Role::Home && self.has(Rule::HeldDoesNotExpire))
+                || (entry.is_in_doubt && self.has(Rule::DoubtHoldsOffExpiry));
+            step("expire", !is_kept, &|w| {
+                w.gateways[at].queue.remove(index);
+                w.fates[entry.uid.message].is_expired = true;
+            });
+        }
+        step("move", role == Role::Home && world.moves < self.moves, &|w| {
+            w.gateways[at].open(Role::Frozen, move_number + 1);
+            (w.session, w.moves) = (None, w.moves + 1);
+        });
+        let abandoned = if self.has(Rule::AbandonWaitsForAnswer) { Role::Abandoning } else { Role::Home };
+        step("abandon", role == Role::Frozen, &|w| w.gateways[at].role = abandoned);
+        step("restart", true, &|w| {
+            w.gateways.iter_mut().for_each(Gateway::lose_link);
+            w.gateways[1 - at].late = None;
+            w.gateways[at].is_unsure = role == Role::Away && !queue.is_empty();
+            w.session.take_if(|session| *session == at);
+        });
+    }
+
+    fn device_steps(self, at: usize, world: &World, step: &mut Offer) {
+        let Gateway { role, ref queue, .. } = world.gateways[at];
+        let is_online = world.session == Some(at);
+        for (name, is_heard) in [("resume", true), ("resume, answer lost", false)] {
+            step(name, role == Role::Home, &|w| {
+                w.gateways[at].resume(&world.notes, self);
+                w.session = is_heard.then_some(at);
+                w.notes.retain(|_| !is_heard);
+            });
+        }
+        for (index, entry) in queue.iter().enumerate().filter(|_| is_online) {
+            let is_noted = world.notes.contains(&entry.uid);
+            step("hand out", !entry.is_in_doubt, &|w| w.gateways[at].queue[index].is_in_doubt = true);
+            step("device stores", entry.is_in_doubt && !is_noted, &|w| {
+                w.fates[entry.uid.message].deliveries += 1;
+                w.notes.insert(entry.uid);
+            });
+            // A confirm that is lost is one that is not made.
+            for (name, is_heard) in [("confirm", true), ("confirm, answer lost", false)] {
+                step(name, is_noted, &|w| {
+                    w.gateways[at].queue.remove(index);
+                    w.notes.retain(|uid| !is_heard || *uid != entry.uid);
+                });
+            }
+        }
+    }
+
+    fn link_steps(self, at: usize, world: &World, step: &mut Offer) {
+        let Gateway { link, late, .. } = world.gateways[at];
+        step("link lost", link != Link::default(), &|w| w.gateways[at].lose_link());
+        if let Some(request) = late {
+            step("late request arrives", true, &|w| {
+                w.gateways[at].late = None;
+                w.gateways[1 - at].handle_request(request, self);
+            });
+        }
+        if let Some(answer) = link.answer {
+            step("answer arrives", true, &|w| w.gateways[at].handle_answer(answer, self));
+        } else if let Some(request) = link.request {
+            let is_fenced = self.has(Rule::LateBeginIsFenced) || !matches!(late, Some(Request::Begin(_)));
+            step("request arrives", true, &|w| {
+                w.gateways[at].late.take_if(|_| is_fenced);
+                w.gateways[at].link.request = None;
+                w.gateways[at].link.answer = Some(w.gateways[1 - at].handle_request(request, self));
+            });
+        } else if let Some((name, request)) = world.gateways[at].next_request(self) {
+            step(name, self.has_delays, &|w| w.gateways[at].send(request, self));
+            for (name, arrivals) in [(name, 2), ("answer lost", 1), ("request lost", 0)] {
+                step(name, !self.has_delays, &|w| {
+                    w.gateways[at].send(request, self);
+                    let arrived = w.gateways[at].link.request.take().filter(|_| arrivals > 0);
+                    match arrived.map(|request| w.gateways[1 - at].handle_request(request, self)) {
+                        Some(answer) if arrivals > 1 => w.gateways[at].handle_answer(answer, self),
+                        _ => w.gateways[at].lose_link(),
+                    }
+                });
+            }
+        }
+    }
+}
+
+impl Gateway {
+    fn open(&mut self, role: Role, move_number: u8) {
+        (self.role, self.move_number) = (role, move_number);
+        (self.link.has_asked, self.link.has_begun) = (false, false);
+    }
+
+    fn lose_link(&mut self) {
+        // A late ASK changes nothing.
+        self.late = self.link.request.filter(|request| *request != Request::Ask).or(self.late);
+        self.link = Link::default();
+    }
+
+    fn resume(&mut self, notes: &BTreeSet<Uid>, model: Model) {
+        self.queue.retain(|entry| {
+            let is_named = notes.iter().any(|uid| *uid == entry.uid || Some(*uid) == entry.alias);
+            !(entry.is_in_doubt && is_named)
+        });
+        for entry in &mut self.queue {
+            entry.is_in_doubt = false;
+            entry.alias.take_if(|_| model.has(Rule::AliasEndsAtResume));
+        }
+    }
+
+    fn next_request(&self, model: Model) -> Option<(&'static str, Request)> {
+        let batch = self.queue.first().map(|entry| ("BATCH", Request::Batch(*entry)));
+        let request = match self.role {
+            Role::Home | Role::Arriving => None,
+            Role::Regaining => Some(("ABANDON again", Request::Abandon(self.move_number - 1))),
+            Role::Away => batch,
+            Role::Abandoning => Some(("ABANDON", Request::Abandon(self.move_number))),
+            _ if !self.link.has_begun => Some(("BEGIN", Request::Begin(self.move_number))),
+            _ if batch.is_some() && model.has(Rule::EndWaitsForMessages) => batch,
+            Role::Frozen | Role::Returning => Some(("END", Request::End(self.move_number))),
+        }?;
+        Some(if self.link.has_asked { request } else { ("ASK", Request::Ask) })
+    }
+
+    fn send(&mut self, request: Request, model: Model) {
+        self.link.request = Some(request);
+        if let Request::Batch(sent) = request {
+            self.is_unsure = self.role == Role::Away;
+            self.queue.retain(|entry| *entry != sent || model.has(Rule::SenderKeepsUntilAnswered));
+        }
+    }
+
+    fn handle_request(&mut self, request: Request, model: Model) -> Answer {
+        let current = self.move_number;
+        let has_ended = |id, rule| id == self.ended && model.has(rule);
+        let is_open = matches!(self.role, Role::Arriving | Role::Regaining);
+        match request {
+            Request::Ask => Answer::Last(self.last),
+            Request::Batch(entry) if self.role != Role::Away => self.take(entry, model),
+            Request::Begin(id) | Request::End(id) if has_ended(id, Rule::EndIsRemembered) => Answer::Ended,
+            Request::Abandon(id) if has_ended(id, Rule::AbandonCanBeTooLate) => Answer::Ended,
+            Request::Begin(id) if is_open && id == current => Answer::Begun,
+            Request::Begin(_) if self.is_unsure && model.has(Rule::BeginWaitsForOwnBatch) => Answer::Refused,
+            Request::Begin(id) if self.role == Role::Away && id > current => {
+                self.open(Role::Arriving, id);
+                Answer::Begun
+            }
+            Request::End(id) if is_open && id == current => {
+                (self.role, self.ended, self.last) = (Role::Home, id, None);
+                Answer::Ended
+            }
+            Request::Abandon(id) if self.role == Role::Arriving && id == current => {
+                self.open(Role::Returning, id + 1);
+                Answer::Returning
+            }
+            Request::Abandon(id) if self.role == Role::Returning && id + 1 == current => Answer::Returning,
+            Request::Abandon(_) => Answer::NeverBegun,
+            _ => Answer::Refused,
+        }
+    }
+
+    fn take(&mut self, entry: Entry, model: Model) -> Answer {
+        let known_as = entry.alias.filter(|_| model.has(Rule::AliasTravelsOn)).unwrap_or(entry.uid);
+        let alias = (entry.is_in_doubt && model.has(Rule::AliasIsKept)).then_some(known_as);
+        self.queue.push(Entry { uid: Uid { hops: entry.uid.hops + 1, ..entry.uid }, alias, ..entry });
+        self.last = Some(entry.uid);
+        Answer::Last(self.last)
+    }
+
+    fn handle_answer(&mut self, answer: Answer, model: Model) {
+        self.link.answer = None;
+        match (answer, self.role) {
+            (Answer::Last(uid), _) => {
+                if self.link.has_asked || model.has(Rule::AskSettlesLastBatch) {
+                    self.queue.retain(|entry| Some(entry.uid) != uid);
+                }
+                self.link.has_asked = true;
+                self.is_unsure = false;
+            }
+            (Answer::Begun, Role::Frozen | Role::Returning) => self.link.has_begun = true,
+            (Answer::Ended, Role::Frozen | Role::Returning | Role::Abandoning) => self.role = Role::Away,
+            (Answer::NeverBegun, Role::Abandoning | Role::Regaining) => self.role = Role::Home,
+            (Answer::Returning, Role::Abandoning) => self.open(Role::Regaining, self.move_number + 1),
+            _ => {}
+        }
+    }
+}
+
+impl World {
+    fn shows(&self, harm: Harm) -> bool {
+        let is_queued =
+            |message| self.gateways.iter().flat_map(|g| &g.queue).any(|e| e.uid.message == message);
+        let mut fates = self.fates.iter();
+        match harm {
+            Harm::Lost => {
+                fates.enumerate().any(|(message, fate)| *fate == Fate::default() && !is_queued(message))
+            }
+            Harm::DeliveredTwice => fates.any(|fate| fate.deliveries > 1),
+            Harm::ExpiredAndDelivered => fates.any(|fate| fate.deliveries > 0 && fate.is_expired),
+            Harm::ServedByBoth => self.gateways.iter().all(|gateway| gateway.role == Role::Home),
+            Harm::Stuck => false,
+        }
+    }
+
+    fn is_end(&self) -> bool {
+        let has_idle =
+            |role| self.gateways.iter().any(|gateway| gateway.role == role && gateway.queue.is_empty());
+        has_idle(Role::Home) && has_idle(Role::Away) && self.notes.is_empty()
+    }
+}
+
+/// A step into a state: from which, its name, and at which gateway.
+type Edge = (usize, &'static str, usize);
+
+/// Looks for the expected harm, or for all if none is expected, and prints the shortest way to it.
+fn check(model: Model, expected: Option<Harm>) {
+    let mut harms = vec![Harm::Lost, Harm::DeliveredTwice, Harm::ExpiredAndDelivered, Harm::ServedByBoth];
+    harms.retain(|harm| expected.is_none_or(|expected| expected == *harm));
+    let mut edges = vec![Vec::new()];
+    let found = explore(model, &harms, &mut edges);
+    let (mut state, mut trace) = (found.map_or(0, |(_, state)| state), String::new());
+    while state != 0 {
+        let (from, name, at) = edges[state][0];
+        (state, trace) = (from, format!("\n  {}: {name}{trace}", ["A", "B"][at]));
+    }
+    println!("{model:?}: {} states{trace}", edges.len());
+    assert_eq!(found.map(|(harm, _)| harm), expected, "{model:?}");
+}
+
+fn explore(model: Model, harms: &[Harm], edges: &mut Vec<Vec<Edge>>) -> Option<(Harm, usize)> {
+    let mut start = World::default();
+    start.gateways[0].role = Role::Home;
+    let mut seen = HashMap::from([(start.clone(), 0)]);
+    let mut open = VecDeque::from([(start, 0)]);
+    let mut ends = Vec::new();
+    while let Some((world, from)) = open.pop_front() {
+        if let Some(harm) = harms.iter().find(|harm| world.shows(**harm)) {
+            return Some((*harm, from));
+        }
+        ends.extend(world.is_end().then_some(from));
+        for at in 0..2 {
+            let step: &mut Offer = &mut |name, can_happen, change| {
+                let Some(mut next) = can_happen.then(|| world.clone()) else { return };
+                change(&mut next);
+                let to = *seen.entry(next).or_insert_with_key(|next| {
+                    open.push_back((next.clone(), edges.len()));
+                    edges.push(Vec::new());
+                    edges.len() - 1
+                });
+                edges[to].push((from, name, at));
+            };
+            model.local_steps(at, &world, step);
+            model.device_steps(at, &world, step);
+            model.link_steps(at, &world, step);
+        }
+    }
+    first_stuck(ends, edges).map(|state| (Harm::Stuck, state))
+}
+
+/// Walks back from the ends. A way out that needs an operator, a fault or expiry does not count.
+fn first_stuck(mut open: Vec<usize>, edges: &[Vec<Edge>]) -> Option<usize> {
+    let is_progress = |name: &str| {
+        !name.ends_with("lost") && !["put", "expire", "move", "abandon", "restart"].contains(&name)
+    };
+    let mut can_end = vec![false; edges.len()];
+    while let Some(state) = open.pop() {
+        if !std::mem::replace(&mut can_end[state], true) {
+            open.extend(edges[state].iter().filter(|(_, name, _)| is_progress(name)).map(|(from, ..)| from));
+        }
+    }
+    can_end.iter().position(|can_end| !can_end)
+}
