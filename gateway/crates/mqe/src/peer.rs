@@ -205,6 +205,10 @@ impl MoveId {
         Self { number: self.number.wrapping_add(1), ..self }
     }
 
+    pub(crate) fn previous(self) -> Self {
+        Self { number: self.number.wrapping_sub(1), ..self }
+    }
+
     pub(crate) fn write(self, out: &mut Vec<u8>) {
         out.put_u32(self.number);
         out.put_u64(self.ordered_ms);

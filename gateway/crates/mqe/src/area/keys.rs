@@ -17,6 +17,7 @@
 //! | `dK` number id | parked message: when |
 //! | `dV` number | of a device that has moved or is moving: role, other gateway, move, receipts (`moving/stay.rs`) |
 //! | `dW` number id | the uid under which the device may have a message that came in doubt |
+//! | `dG` name | of a device that was removed: the moves that had brought it |
 //! | `dE` | counters of devices that are forgotten: removed, or never known |
 //! | `dI` | identities of the store, each with its first start |
 //! | `dN` | the number of the next device |
@@ -45,6 +46,7 @@ pub(super) const OWED: &[u8] = b"dO";
 pub(super) const PARKED: &[u8] = b"dK";
 pub(super) const STAY: &[u8] = b"dV";
 pub(super) const ALIAS: &[u8] = b"dW";
+pub(super) const ENDED_MOVES: &[u8] = b"dG";
 pub(super) const FORGOTTEN: &[u8] = b"dE";
 pub(super) const IDENTITIES: &[u8] = b"dI";
 pub(super) const NEXT_NUMBER: &[u8] = b"dN";
@@ -89,6 +91,10 @@ pub(super) fn tombstone(number: u32, id: Id) -> Vec<u8> {
 
 pub(super) fn stay(number: u32) -> Vec<u8> {
     [STAY, &number.to_be_bytes()].concat()
+}
+
+pub(super) fn ended_moves(name: &DeviceName) -> Vec<u8> {
+    [ENDED_MOVES, name.trimmed()].concat()
 }
 
 pub(super) fn alias(number: u32, id: Id) -> Vec<u8> {

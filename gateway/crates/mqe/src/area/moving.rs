@@ -25,7 +25,7 @@ use super::device::Flags;
 use super::sessions::spread_ms;
 use super::{Area, AreaEffect, OnboardError, keys};
 use crate::frame::{ErrorCode, Frame};
-use crate::peer::MoveId;
+use crate::peer::{MoveId, list, put_list};
 use crate::wire::Cursor;
 use crate::{ConnId, DecodeError, DeviceName, Now, RequestId, StoreIdentity, Uid};
 
@@ -75,6 +75,8 @@ pub(super) struct Moves {
     due: BTreeMap<QMgrName, BTreeSet<(Instant, u32)>>,
     /// Devices whose entries a move has asked for: they stay in memory until it tries again.
     pub(super) wanted: BTreeSet<u32>,
+    /// Moves that brought devices which were removed since. Their senders may not have heard of their ends.
+    ended: BTreeMap<DeviceName, Vec<MoveId>>,
     /// The newest link from each other gateway.
     links: BTreeMap<QMgrName, ConnId>,
 }
@@ -122,12 +124,24 @@ impl Moves {
         Ok(())
     }
 
+    pub(super) fn recover_ended(&mut self, device: DeviceName, value: &[u8]) -> Result<(), DecodeError> {
+        self.ended.insert(device, list(&mut Cursor::new(value), MoveId::read)?);
+        Ok(())
+    }
+
     /// The device is removed in the unit of this commit.
-    pub(super) fn forget(&mut self, number: u32, commit: &mut Commit) {
+    pub(super) fn forget(&mut self, (number, device): (u32, &DeviceName), commit: &mut Commit) {
         self.schedule(number, None);
         self.keep_aliases(number, |_| false, commit);
-        if self.stays.remove(&number).is_some() {
-            commit.remove(keys::stay(number));
+        let Some(stay) = self.stays.remove(&number) else { return };
+        commit.remove(keys::stay(number));
+        for id in stay.receipts.iter().map(|receipt| receipt.ended).filter(|id| *id != MoveId::default()) {
+            self.ended.entry(*device).or_default().push(id);
+        }
+        if let Some(ended) = self.ended.get(device) {
+            let mut value = Vec::new();
+            put_list(ended, &mut value, |id, out| id.write(out));
+            commit.set(keys::ended_moves(device), value);
         }
     }
 
@@ -206,7 +220,8 @@ impl Area {
         let role = match self.moves.role(number) {
             Role::Leaving => Role::Home,
             Role::Frozen => Role::Abandoning,
-            Role::Abandoning | Role::Regaining => return Ok(()),
+            // The other gateway is asked again.
+            role @ (Role::Abandoning | Role::Regaining) => role,
             _ => return Err(MoveError::NotLeaving(*device)),
         };
         self.set_role(now, number, role, Commit::default(), batch);

@@ -161,7 +161,7 @@ impl Area {
             commit.remove(keys::former_token(number));
         }
         self.forget_releases(number, usize::MAX, &mut commit);
-        self.moves.forget(number, &mut commit);
+        self.moves.forget((number, device), &mut commit);
         self.retiring.set(number, false);
         self.crowded.told.remove(&number);
         self.notices.tell(*device, NoticeKind::Removed, "it has no messages any more, and is gone");

@@ -265,6 +265,10 @@ impl Area {
                 self.next_number = self.next_number.max(number);
                 return Ok(());
             }
+            Some(keys::ENDED_MOVES) => {
+                let device = DeviceName::stored(&key[2..]).ok_or_else(unknown)?;
+                return self.moves.recover_ended(device, value).map_err(unreadable);
+            }
             Some(keys::FORGOTTEN) => {
                 self.forgotten.counts = Counts::from_bytes(value).ok_or_else(unknown)?;
                 return Ok(());

@@ -48,6 +48,11 @@ impl Area {
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
     ) -> Result<Answer, String> {
+        if let Request::Begin(id) | Request::End(id, _) | Request::Abandon(id) = &request
+            && self.moves.ended.get(&device).is_some_and(|ended| ended.contains(id))
+        {
+            return Ok(Answer::Ended);
+        }
         let found = self
             .devices
             .number(&device)
@@ -153,7 +158,10 @@ impl Area {
         let (_, first) = messages.first().ok_or("the batch is empty")?;
         let bytes = first.payload.len() as u64;
         self.fits(&device, first)
-            .and_then(|_| self.total_room(bytes, Usage::default()))
+            // What fills this gateway may be the rest of the device's own messages, which cannot leave before these are back.
+            .and_then(
+                |_| if role == Role::Regaining { Ok(()) } else { self.total_room(bytes, Usage::default()) },
+            )
             .and_then(|()| {
                 // These are not new. If a disabled device refused them its move would never end, and nobody could enable it.
                 if role.receives() { Ok(()) } else { self.make_room(number, now, bytes, device, batch) }

@@ -106,7 +106,11 @@ impl Area {
             (Answer::Ended, Role::Frozen | Role::Abandoning | Role::Returning) => {
                 self.leave(now, number, batch);
             }
-            (Answer::NeverBegun, Role::Abandoning) => {
+            // It has the word now.
+            (Answer::Returning, Role::Regaining) => return,
+            // While it was giving the device back, only a gateway that has lost its store says so.
+            (Answer::NeverBegun, Role::Abandoning | Role::Regaining) => {
+                stay.ahead.splice(0..0, std::mem::take(&mut stay.incoming));
                 self.set_role(now, number, Role::Home, Commit::default(), batch);
             }
             (Answer::Returning, Role::Abandoning) => {
@@ -182,6 +186,7 @@ impl Area {
         let up_to = |last| Some(Id::from_u64(0)..=last);
         let (first, rest) = match (stay.role, stay.progress.begun) {
             (Role::Abandoning, _) => return Some(Request::Abandon(stay.id)),
+            (Role::Regaining, _) => return Some(Request::Abandon(stay.id.previous())),
             (Role::Frozen | Role::Returning, None) => return Some(Request::Begin(stay.id)),
             (Role::Frozen, Some(newest)) => (&stay.ahead, up_to(newest)),
             (Role::Returning, Some(_)) => (&stay.incoming, None),

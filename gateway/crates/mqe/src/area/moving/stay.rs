@@ -72,7 +72,7 @@ impl Role {
     }
 
     pub(super) fn sends(self) -> bool {
-        self != Self::Home && !self.receives()
+        !matches!(self, Self::Home | Self::Arriving)
     }
 }
 

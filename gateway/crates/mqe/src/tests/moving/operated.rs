@@ -1,7 +1,7 @@
 //! A move meets what else an operator does with a device.
 
 use super::world::{A, B, World};
-use super::{ENDED, SENT, moving};
+use super::{BEGUN, ENDED, SENT, moving};
 use crate::area::{Access, Credential, MoveError, NoticeKind, OnboardError, Removal, Role, TokenDigest};
 use crate::tests::pair::name;
 
@@ -84,4 +84,42 @@ fn a_device_that_is_being_removed_is_not_moved() {
     world.gates[A].give(1, 0);
     assert_eq!(remove(&mut world, A, Removal::Drain), Ok(false));
     assert_eq!((world.order(A, B), world.role(A)), (Err(MoveError::Retiring(name(0))), Role::Home));
+}
+
+#[test]
+fn a_device_that_was_removed_does_not_come_back_by_a_move_whose_end_was_not_heard() {
+    for abandons in [false, true] {
+        let mut world = moving(ENDED - 1);
+        world.cut(A, B);
+        assert_eq!(remove(&mut world, B, Removal::Purge), Ok(true));
+        world.gates[B].sync_all();
+        world.crash(B);
+        if abandons {
+            world.abandon(A).unwrap();
+        }
+        world.finish();
+        assert_eq!((world.role(A), world.gates[B].area.device_count()), (Role::Away, 0));
+    }
+}
+
+#[test]
+fn a_full_gateway_takes_back_what_it_had_sent() {
+    let mut world = moving(SENT);
+    world.abandon(A).unwrap();
+    world.gates[A].give(3, 0);
+    world.gates[A].settings.total_messages_max = 1;
+    world.crash(A);
+    assert_eq!((world.peace(), world.at), (vec![1, 2, 3], A));
+}
+
+#[test]
+fn an_empty_gateway_in_the_place_of_a_lost_one_frees_a_device_that_was_coming_back() {
+    let mut world = moving(BEGUN);
+    world.abandon(A).unwrap();
+    world.gates[A].sync_all();
+    world.steps(A, B, 3);
+    assert_eq!(world.role(A), Role::Regaining);
+    std::mem::swap(&mut world.gates[B], &mut World::new().gates[B]);
+    world.cut(A, B);
+    assert_eq!((world.peace(), world.at), (vec![1, 2], A));
 }
