@@ -4,13 +4,13 @@
 //! nowhere else: a device is taken out of them when it is lent for a change, and added again when the next one is.
 
 use super::Classes;
-use super::device::Device;
+use super::device::{Device, Flags};
 use crate::DeviceName;
 
 /// What some devices hold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Usage {
-    /// How many they are.
+    /// How many they are, without those that are moved or under way.
     pub devices: u64,
     /// Their messages, in whatever state.
     pub messages: u64,
@@ -21,7 +21,11 @@ pub struct Usage {
 impl Usage {
     fn of(device: &Device) -> Self {
         let messages = (device.messages() + device.clearing()) as u64;
-        Self { devices: u64::from(device.is_known()), messages, bytes: device.bytes }
+        Self {
+            devices: u64::from(device.is_known() && !device.flags.is(Flags::HELD)),
+            messages,
+            bytes: device.bytes,
+        }
     }
 
     fn with(self, other: Self, change: fn(u64, u64) -> u64) -> Self {

@@ -2,7 +2,9 @@
 
 use super::world::{A, B, World};
 use super::{BEGUN, ENDED, SENT, moving};
-use crate::area::{Access, Credential, MoveError, NoticeKind, OnboardError, Removal, Role, TokenDigest};
+use crate::area::{
+    Access, Class, Credential, MoveError, NoticeKind, OnboardError, Policy, Removal, Role, TokenDigest,
+};
 use crate::tests::pair::name;
 
 fn remove(world: &mut World, at: usize, how: Removal) -> Result<bool, OnboardError> {
@@ -122,4 +124,24 @@ fn an_empty_gateway_in_the_place_of_a_lost_one_frees_a_device_that_was_coming_ba
     std::mem::swap(&mut world.gates[B], &mut World::new().gates[B]);
     world.cut(A, B);
     assert_eq!((world.peace(), world.at), (vec![1, 2], A));
+}
+
+#[test]
+fn a_device_that_was_moved_counts_in_no_class_here() {
+    let mut world = moving(0);
+    let (name, pattern, policy) = ("all".to_owned(), "*".to_owned(), Policy::default());
+    world.gates[A].settings.classes.named.push(Class {
+        name,
+        pattern,
+        policy,
+        total_messages_max: 9,
+        total_bytes_max: 9_999,
+    });
+    world.crash(A);
+    let members = |world: &World| world.gates[A].area.class_usage().next().unwrap().1.devices;
+    assert_eq!(members(&world), 1);
+    world.finish();
+    assert_eq!(members(&world), 0);
+    world.crash(A);
+    assert_eq!(members(&world), 0);
 }
