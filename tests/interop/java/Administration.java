@@ -8,6 +8,7 @@ import com.ibm.mq.MQQueue;
 import com.ibm.mq.MQQueueManager;
 import com.ibm.mq.constants.CMQC;
 import com.ibm.mq.constants.CMQCFC;
+import com.ibm.mq.constants.CMQZC;
 import com.ibm.mq.headers.pcf.MQCFBS;
 import com.ibm.mq.headers.pcf.PCFException;
 import com.ibm.mq.headers.pcf.PCFMessage;
@@ -113,6 +114,17 @@ public final class Administration {
             request.addParameter(CMQC.MQCA_TOPIC_NAME, "*");
             same(true, names(request, CMQCFC.MQCACF_TOPIC_NAMES).contains("SYSTEM.DEFAULT.TOPIC"));
         });
+        check("what a user may do", () -> {
+            PCFMessage request = new PCFMessage(CMQCFC.MQCMD_INQUIRE_ENTITY_AUTH);
+            request.addParameter(CMQCFC.MQIACF_AUTH_OPTIONS, CMQCFC.MQAUTHOPT_CUMULATIVE);
+            request.addParameter(CMQCFC.MQCACF_ENTITY_NAME, "app");
+            request.addParameter(CMQCFC.MQIACF_ENTITY_TYPE, CMQZC.MQZAET_PRINCIPAL);
+            request.addParameter(CMQCFC.MQIACF_OBJECT_TYPE, CMQC.MQOT_Q);
+            request.addParameter(CMQCFC.MQCACF_OBJECT_NAME, "DEV.QUEUE.1");
+            int[] may = agent.send(request)[0].getIntListParameterValue(CMQCFC.MQIACF_AUTHORIZATION_LIST);
+            same(true, Arrays.stream(may).anyMatch(one -> one == CMQCFC.MQAUTH_OUTPUT));
+            same(false, Arrays.stream(may).anyMatch(one -> one == CMQCFC.MQAUTH_DELETE));
+        });
         check("connections", () -> {
             PCFMessage request = new PCFMessage(CMQCFC.MQCMD_INQUIRE_CONNECTION);
             request.addParameter(new MQCFBS(CMQCFC.MQBACF_GENERIC_CONNECTION_ID, new byte[0]));
@@ -134,6 +146,13 @@ public final class Administration {
             PCFMessage request = queue(CMQCFC.MQCMD_CREATE_Q, QUEUE);
             request.addParameter(CMQC.MQIA_Q_TYPE, CMQC.MQQT_LOCAL);
             reason(CMQCFC.MQRCCF_OBJECT_ALREADY_EXISTS, request);
+        });
+        check("copy to another type", () -> {
+            PCFMessage request = new PCFMessage(CMQCFC.MQCMD_COPY_Q);
+            request.addParameter(CMQCFC.MQCACF_FROM_Q_NAME, QUEUE);
+            request.addParameter(CMQCFC.MQCACF_TO_Q_NAME, "ALIAS");
+            request.addParameter(CMQC.MQIA_Q_TYPE, CMQC.MQQT_ALIAS);
+            reason(CMQCFC.MQRCCF_LIKE_OBJECT_WRONG_TYPE, request);
         });
         check("change", () -> {
             PCFMessage request = queue(CMQCFC.MQCMD_CHANGE_Q, QUEUE);

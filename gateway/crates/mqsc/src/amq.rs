@@ -72,6 +72,7 @@ messages! {
     NOT_FOUND = 8147 Error "Object not found.";
     IN_USE = 8148 Error "Object in use.";
     EXISTS = 8150 Error "Object already exists.";
+    LIKE_OF_OTHER_TYPE = 8152 Error "The object of LIKE is of another type.";
     NO_CONNECTION_NAME = 8214 Error "CONNAME is missing.";
     CHANNEL_EXISTS = 8226 Error "Channel already exists.";
     CHANNEL_NOT_FOUND = 8227 Error "Channel not found.";

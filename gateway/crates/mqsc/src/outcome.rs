@@ -125,6 +125,14 @@ pub enum Refusal {
         /// The reason code.
         reason: Reason,
     },
+    /// LIKE names an object of another type.
+    #[error("{name} is no {kind}; LIKE needs an object of the same type")]
+    Unlike {
+        /// What is being defined.
+        kind: ObjectKind,
+        /// What LIKE names.
+        name: Name,
+    },
 }
 
 impl Refusal {
@@ -135,6 +143,7 @@ impl Refusal {
             Self::NoneFound { kinds, .. } => kinds.iter().next().map_or(Amq::NOT_FOUND, Amq::not_found),
             Self::Exists { kind, .. } if kind.is_channel() => Amq::CHANNEL_EXISTS,
             Self::Exists { .. } => Amq::EXISTS,
+            Self::Unlike { .. } => Amq::LIKE_OF_OTHER_TYPE,
             Self::InUse { .. } => Amq::IN_USE,
             Self::NotEmpty { .. } => Amq::QUEUE_NOT_EMPTY,
             Self::Missing { attribute: Attribute::CONNAME, .. } => Amq::NO_CONNECTION_NAME,

@@ -359,3 +359,15 @@ fn what_is_answered_creates_the_same_again() {
         assert_eq!(created, Ok(expected), "{kind}");
     }
 }
+
+#[test]
+fn saved_status_of_channels() {
+    check(
+        "DISPLAY CHSTATUS(*) SAVED ALL",
+        CommandId::INQUIRE_CHANNEL_STATUS,
+        vec![text(P::CACH_CHANNEL_NAME, "*"), int(P::IACH_CHANNEL_INSTANCE_TYPE, 1012)],
+    );
+    let attributes = vec![(Attribute::SAVED, Value::Flag(true))];
+    let saved = DisplayedObject { kind: ObjectKind::ChannelStatus, name: Name::BLANK, attributes };
+    assert!(mqsc::pcf::parameters(&saved).contains(&int(P::IACH_CHANNEL_INSTANCE_TYPE, 1012)));
+}

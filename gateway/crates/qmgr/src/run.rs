@@ -87,7 +87,14 @@ impl QueueManager {
         out: &mut Vec<Effect>,
     ) -> Result<(), Refusal> {
         let (kind, name) = (define.kind, define.name);
+        let kind_of = |name: Name| match kind.is_queue() {
+            true => self.kind_of(name.queue()),
+            false => self.others.get(&(kind.space(), name)).map(|definition| definition.kind),
+        };
         let mut attributes = match define.like {
+            Some(like) if kind_of(like).is_some_and(|other| other != kind) => {
+                return Err(Refusal::Unlike { kind, name: like });
+            }
             Some(like) => {
                 let lender = self.definition(kind, like).ok_or(Refusal::NotFound { kind, name: like })?;
                 lender.attributes.clone()
@@ -95,10 +102,7 @@ impl QueueManager {
             None => self.lent(kind),
         };
         attributes.merge(&define.attributes);
-        let existing = match kind.is_queue() {
-            true => self.kind_of(name.queue()),
-            false => self.others.get(&(kind.space(), name)).map(|definition| definition.kind),
-        };
+        let existing = kind_of(name);
         if existing.is_some_and(|other| !define.replace || other != kind) {
             return Err(Refusal::Exists { kind, name });
         }

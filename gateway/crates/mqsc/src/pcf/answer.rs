@@ -4,6 +4,7 @@ use mq_wire::pcf::{CommandId, Control, Header, Message, Parameter, ParameterId};
 use mq_wire::{CompCode, Reason};
 
 use super::family::{Family, NO_ID, name_id};
+use super::inquire::{CURRENT_CHANNEL, SAVED_CHANNEL};
 use super::{Wrong, reason, value};
 use crate::kind::ObjectKind;
 use crate::outcome::{DisplayedObject, Outcome, Refusal};
@@ -214,8 +215,9 @@ pub fn parameters(object: &DisplayedObject) -> Vec<Parameter> {
         parameters.push(Parameter::int(id, number));
     }
     if kind == ObjectKind::ChannelStatus {
-        // MQOT_CURRENT_CHANNEL
-        parameters.push(Parameter::int(ParameterId::IACH_CHANNEL_INSTANCE_TYPE, 1011));
+        let is_saved = object.attributes.contains(&(Attribute::SAVED, Value::Flag(true)));
+        let instance = if is_saved { SAVED_CHANNEL } else { CURRENT_CHANNEL };
+        parameters.push(Parameter::int(ParameterId::IACH_CHANNEL_INSTANCE_TYPE, instance));
     }
     parameters.extend(
         object

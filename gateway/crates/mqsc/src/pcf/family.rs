@@ -169,6 +169,13 @@ static FAMILIES: &[Family] = &[
         PLAIN,
         P::IACF_AUTH_PROFILE_ATTRS,
     ),
+    shown(
+        only(O::EntityAuthority),
+        C::INQUIRE_ENTITY_AUTH,
+        P::CACF_OBJECT_NAME,
+        PLAIN,
+        P::IACF_AUTH_PROFILE_ATTRS,
+    ),
     // Without a type it is the first of them.
     shown(
         Kinds::of(&[O::QueueStatus, O::QueueHandle]),

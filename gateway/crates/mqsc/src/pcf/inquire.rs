@@ -4,7 +4,7 @@ use mq_wire::pcf::{Parameter, ParameterId, ParameterValue};
 use mq_wire::{NameError, Reason};
 
 use super::Wrong;
-use super::arguments::{Arguments, is_filter, unknown, wrong_name, wrong_structure};
+use super::arguments::{Arguments, as_text, is_filter, unknown, wrong_name, wrong_structure};
 use super::family::{Family, NO_ID};
 use super::value;
 use crate::command::{Display, Pattern, Show};
@@ -18,13 +18,16 @@ use crate::words::Attribute;
 const WITHOUT_EFFECT: &[ParameterId] = &[
     ParameterId::IACF_CLUSTER_INFO,
     ParameterId::IACF_OPEN_TYPE,
-    ParameterId::IACH_CHANNEL_INSTANCE_TYPE,
     ParameterId::IACH_MATCH,
     ParameterId::CACF_SERVICE_COMPONENT,
 ];
 
 /// MQOT_ALL
 pub(super) const EVERY_OBJECT_TYPE: i32 = 1001;
+
+/// MQOT_CURRENT_CHANNEL and MQOT_SAVED_CHANNEL
+pub(super) const CURRENT_CHANNEL: i32 = 1011;
+pub(super) const SAVED_CHANNEL: i32 = 1012;
 
 /// INQUIRE of objects: all their attributes unless some are listed.
 pub(super) fn objects(family: &Family, arguments: &mut Arguments<'_>) -> Result<Display, Wrong> {
@@ -35,6 +38,8 @@ pub(super) fn objects(family: &Family, arguments: &mut Arguments<'_>) -> Result<
     }
     if family.name == ParameterId::BACF_CONNECTION_ID {
         connection(&mut display, arguments)?;
+    } else if family.kinds.contains(ObjectKind::EntityAuthority) {
+        entity(&mut display, arguments)?;
     } else if family.has_name() {
         display.pattern = pattern(family, arguments)?;
     }
@@ -56,6 +61,11 @@ pub(super) fn objects(family: &Family, arguments: &mut Arguments<'_>) -> Result<
         }
         None => family.kinds,
     };
+    if family.kinds.contains(ObjectKind::ChannelStatus)
+        && arguments.int(ParameterId::IACH_CHANNEL_INSTANCE_TYPE)? == Some(SAVED_CHANNEL)
+    {
+        display.select.push((Attribute::SAVED, Value::Flag(true)));
+    }
     if let Some(listed) = arguments.optional(family.attributes) {
         display.show = show(family, listed)?;
     }
@@ -92,6 +102,26 @@ fn pattern(family: &Family, arguments: &mut Arguments<'_>) -> Result<Pattern, Wr
         NameError::Blank => Wrong::parameter(Reason::CCF_OBJECT_NAME_ERROR, family.name),
         error => wrong_name(family.name, family.length(), &error),
     })
+}
+
+/// Whose authority, and over what. Whatever the options say, it is what holds: by all profiles and groups together.
+fn entity(display: &mut Display, arguments: &mut Arguments<'_>) -> Result<(), Wrong> {
+    // Programs differ in the order of these.
+    let mut needed = |id| arguments.optional(id).ok_or(Wrong::parameter(Reason::CCF_PARM_MISSING, id));
+    needed(ParameterId::IACF_AUTH_OPTIONS)?;
+    let name = Value::Text(as_text(needed(ParameterId::CACF_ENTITY_NAME)?)?.to_owned());
+    // MQZAET_PRINCIPAL and MQZAET_GROUP
+    let whose = match needed(ParameterId::IACF_ENTITY_TYPE)?.value {
+        ParameterValue::Int(1) => Attribute::PRINCIPAL,
+        ParameterValue::Int(2) => Attribute::GROUP,
+        _ => return Err(Wrong::parameter(Reason::CCF_PARM_VALUE_ERROR, ParameterId::IACF_ENTITY_TYPE)),
+    };
+    display.select.push((whose, Value::List(vec![name])));
+    select(display, needed(ParameterId::IACF_OBJECT_TYPE)?)?;
+    if let Some(object) = arguments.text(ParameterId::CACF_OBJECT_NAME)? {
+        display.pattern = Pattern::of_profile(object);
+    }
+    Ok(())
 }
 
 /// Bytes of a connection's identifier that are the same for all of a queue manager.
@@ -168,7 +198,7 @@ fn show(family: &Family, listed: &Parameter) -> Result<Show, Wrong> {
 /// A value that an object must have to be told.
 fn select(display: &mut Display, parameter: &Parameter) -> Result<(), Wrong> {
     let selects = display.kinds.iter().any(|kind| {
-        matches!(kind, ObjectKind::ChannelStatus | ObjectKind::AuthorityRecord)
+        matches!(kind, ObjectKind::ChannelStatus | ObjectKind::AuthorityRecord | ObjectKind::EntityAuthority)
             || Kinds::CHANNEL_AUTHS.contains(kind)
     });
     let row = display.kinds.iter().filter(|_| selects).find_map(|kind| row_by_selector(kind, parameter.id.0));

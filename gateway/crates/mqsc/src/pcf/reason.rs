@@ -93,6 +93,7 @@ pub(super) fn refused(refusal: &Refusal) -> Wrong {
         }
         Refusal::Exists { kind, .. } if kind.is_channel() => (Reason::CCF_CHANNEL_ALREADY_EXISTS, None),
         Refusal::Exists { .. } => (Reason::CCF_OBJECT_ALREADY_EXISTS, None),
+        Refusal::Unlike { .. } => (Reason::CCF_LIKE_OBJECT_WRONG_TYPE, None),
         Refusal::InUse { .. } => (Reason::CCF_OBJECT_OPEN, None),
         Refusal::NotEmpty { .. } => (Reason::Q_NOT_EMPTY, None),
         Refusal::Attribute { attribute, .. } => {

@@ -67,6 +67,11 @@ pub(super) fn read(row: &Row, value: &ParameterValue) -> Result<Value, ValueErro
         (ValueType::Text { .. } | ValueType::Name, ParameterValue::Text { text, .. }) => {
             values.read_one(text, true)?
         }
+        (ValueType::Text { .. }, ParameterValue::Bytes(bytes))
+            if row.selector().is_some_and(|id| BYTES.contains(&id)) =>
+        {
+            Value::Text(hexadecimal(bytes))
+        }
         _ => return Err(ValueError::WrongType),
     };
     row.check(&value)?;

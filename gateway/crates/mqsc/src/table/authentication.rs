@@ -89,7 +89,7 @@ pub(super) static AUTHORITY: &[Row] = &[
 /// Behind the record that decides about a connection: as whom it acts, or why it is refused.
 pub(super) static CHANNEL_CHECK: &[Row] = &[
     shown(Kinds::of(&[O::ChannelCheck]), MCAUSER, 3527, text(64)),
-    shown(Kinds::of(&[O::ChannelCheck]), DESCR, 3570, text(1024)),
+    shown(Kinds::of(&[O::ChannelCheck]), DESCR, 2118, text(1024)),
 ];
 
 /// MQCHK

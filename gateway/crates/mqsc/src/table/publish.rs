@@ -6,7 +6,7 @@ use Initial::{Blank, Int, Text, Word};
 use ValueType::{Choice, Name};
 
 use super::choices::{NO_YES, SWITCH};
-use super::{Attribute, Initial, Row, UNNUMBERED, ValueType, int, set, shown, text};
+use super::{Attribute, Initial, Row, ValueType, int, set, shown, text};
 use crate::kind::{Kinds, ObjectKind};
 use crate::words::Keyword as K;
 
@@ -53,12 +53,12 @@ pub(super) static SUBSCRIPTION: &[Row] = &[
     shown(S, CRTIME, 2005, text(8)),
     set(S, DEST, 3154, Name, Blank).never(),
     set(S, DESTCLAS, 1273, Choice(&[(K::MANAGED, 1), (K::PROVIDED, 2)]), Word(K::PROVIDED)).never(),
-    set(S, DESTCORL, UNNUMBERED, text(48), Blank).never(),
+    set(S, DESTCORL, 7015, text(48), Blank).never(),
     set(S, DESTQMGR, 3153, Name, Blank).never(),
     set(S, DURABLE, 1274, Choice(&[(K::NO, 2), (K::YES, 1)]), Word(K::YES)).never(),
     set(S, EXPIRY, 1244, UNLIMITED, Int(-1)).never(),
     set(S, PSPROP, 1271, SUBSCRIPTION_PROPERTIES, Word(K::MSGPROP)).never(),
-    set(S, PUBACCT, UNNUMBERED, text(64), Blank).never(),
+    set(S, PUBACCT, 7010, text(64), Blank).never(),
     set(S, PUBAPPID, 3135, text(32), Blank).never(),
     set(S, PUBPRTY, 1283, SUBSCRIPTION_PRIORITY, Int(-3)).never(),
     set(S, REQONLY, 1280, NO_YES, Word(K::NO)).never(),
@@ -83,13 +83,13 @@ pub(super) static COMM_INFO: &[Row] = &[
     set(C, COMMEV, 232, Choice(&[(K::DISABLED, 0), (K::ENABLED, 1), (K::EXCEPTION, 2)]), Word(K::DISABLED))
         .never(),
     set(C, DESCR, 2111, text(64), Blank),
-    set(C, ENCODING, UNNUMBERED, ENCODING_OF, Int(-1)).never(),
-    set(C, GRPADDR, UNNUMBERED, text(264), Text("239.0.0.0")).never(),
-    set(C, MCHBINT, UNNUMBERED, int(0, 999_999), Int(2_000)).never(),
-    set(C, MCPROP, UNNUMBERED, MULTICAST_PROPERTIES, Word(K::ALL)).never(),
-    set(C, MONINT, UNNUMBERED, int(0, 999_999), Int(60)).never(),
-    set(C, MSGHIST, UNNUMBERED, int(-1, MAX), Int(100)).never(),
-    set(C, NSUBHIST, UNNUMBERED, Choice(&[(K::NONE, 0), (K::ALL, 1)]), Word(K::NONE)).never(),
+    set(C, ENCODING, 1243, ENCODING_OF, Int(-1)).never(),
+    set(C, GRPADDR, 3562, text(264), Text("239.0.0.0")).never(),
+    set(C, MCHBINT, 1628, int(0, 999_999), Int(2_000)).never(),
+    set(C, MCPROP, 1626, MULTICAST_PROPERTIES, Word(K::ALL)).never(),
+    set(C, MONINT, 81, int(0, 999_999), Int(60)).never(),
+    set(C, MSGHIST, 1625, int(-1, MAX), Int(100)).never(),
+    set(C, NSUBHIST, 1627, Choice(&[(K::NONE, 0), (K::ALL, -1)]), Word(K::NONE)).never(),
     set(C, PORT, 1522, int(0, 65_535), Int(1_414)).never(),
     set(C, TYPE, 223, Choice(&[(K::MULTICAST, 1)]), Word(K::MULTICAST)).never(),
 ];
@@ -113,4 +113,4 @@ const DELIVERY: ValueType = Choice(&[(K::ASPARENT, 0), (K::ALL, 1), (K::ALLDUR, 
 const SUBSCRIPTION_PROPERTIES: ValueType =
     Choice(&[(K::NONE, 0), (K::COMPAT, 1), (K::RFH2, 2), (K::MSGPROP, 3)]);
 const MULTICAST_PROPERTIES: ValueType =
-    Choice(&[(K::ALL, 15), (K::REPLY, 2), (K::USER, 1), (K::NONE, 0), (K::COMPAT, 16)]);
+    Choice(&[(K::ALL, -1), (K::REPLY, 2), (K::USER, 1), (K::NONE, 0), (K::COMPAT, -2)]);
