@@ -203,7 +203,13 @@ impl Tokens {
         let (mut report, mut set) = (OperationReport::default(), 0);
         for (some, secrets) in devices.chunks(REQUEST_DEVICES_MAX).zip(secrets.chunks(REQUEST_DEVICES_MAX)) {
             let done = self.devices.service.operated(&operation(some.to_vec()));
-            let done = done.with_context(|| format!("stopped after {set} of {} devices", devices.len()))?;
+            let done = done.with_context(|| {
+                // It is not removed: where the answer was lost, its tokens are in force.
+                let kept = self.out.as_ref().map(|file| {
+                    format!(" ({0} is kept: --file {0} goes on with its tokens)", file.display())
+                });
+                format!("stopped after {set} of {} devices{}", devices.len(), kept.unwrap_or_default())
+            })?;
             set += some.len();
             if prints {
                 io::stdout().write_all(secrets.concat().as_bytes())?;
