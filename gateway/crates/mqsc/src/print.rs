@@ -166,7 +166,7 @@ fn columns(items: &[String]) -> String {
         let length = item.chars().count();
         match first.take() {
             Some(left) if length <= 36 => {
-                lines.extend(["   ", left, &blanks[left.chars().count()..], item, "\n"])
+                lines.extend(["   ", left, &blanks[left.chars().count()..], item, "\n"]);
             }
             Some(left) => _ = writeln!(lines, "   {left}\n   {item}"),
             None if length >= 38 => _ = writeln!(lines, "   {item}"),

@@ -10,11 +10,13 @@ use crate::event::CallId;
 /// Bytes of the unanswered puts of a conversation that are open together. A longer put is open alone.
 pub const UNANSWERED_BYTES_MAX: usize = 256 * 1024;
 
+type Outcome = (CompCode, Reason);
+
 /// Puts that are open together.
 #[derive(Debug, Default)]
 pub(super) struct Unanswered {
     /// In the order of their calls, each with its reply once that has come.
-    puts: Vec<(CallId, Form, Option<(CompCode, Reason)>)>,
+    puts: Vec<(CallId, Form, Option<Outcome>)>,
     bytes: usize,
     replies: usize,
 }
@@ -30,7 +32,7 @@ impl Unanswered {
     }
 
     /// Replies come in any order. Says whether it was the last one.
-    pub(super) fn reply(&mut self, call: CallId, outcome: (CompCode, Reason)) -> Result<bool, OwnerError> {
+    pub(super) fn reply(&mut self, call: CallId, outcome: Outcome) -> Result<bool, OwnerError> {
         let found = self.puts.binary_search_by_key(&call.number, |(open, ..)| open.number);
         let Ok((.., slot @ None)) = found.map(|at| &mut self.puts[at]) else {
             return Err(OwnerError::NoSuchCall);
@@ -41,7 +43,7 @@ impl Unanswered {
     }
 
     /// In the order of the calls: MQSTAT tells of the first that failed.
-    pub(super) fn outcomes(&self) -> impl Iterator<Item = (&Form, (CompCode, Reason))> {
+    pub(super) fn outcomes(&self) -> impl Iterator<Item = (&Form, Outcome)> {
         self.puts.iter().filter_map(|(_, form, outcome)| Some((form, (*outcome)?)))
     }
 }
