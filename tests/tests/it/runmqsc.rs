@@ -234,16 +234,7 @@ fn a_dump_makes_the_same_objects_again() {
         assert_eq!(applied.status.code(), Some(0), "{}", text(&applied));
         assert_eq!(dump(&other, &[]), dumped, "{form:?}");
     }
-    // These, of subscriptions and multicast, have no number in PCF here.
-    let unnumbered =
-        ["DESTCORL", "ENCODING", "GRPADDR", "MCHBINT", "MCPROP", "MONINT", "MSGHIST", "NSUBHIST", "PUBACCT"];
-    let numbered = dumped
-        .split_inclusive('\n')
-        .filter(|line| !unnumbered.iter().any(|word| line.trim().starts_with(word)));
-    assert_eq!(
-        dump(&service, &["--connect", &service.server("DEV.ADMIN.SVRCONN")]),
-        numbered.collect::<String>()
-    );
+    assert_eq!(dump(&service, &["--connect", &service.server("DEV.ADMIN.SVRCONN")]), dumped);
     let one = dump(&service, &["-t", "queue", "-n", "K.L", "-o", "1line"]);
     assert_eq!((one.lines().count(), one.contains("MAXDEPTH(7)")), (2, true), "{one}");
     service.stop();
