@@ -199,10 +199,7 @@ fn wait_for(service: &Service, messages: u64) {
     wait::until("the messages", TIME, || {
         // A report looks at every device: not too often.
         wait::pause(Duration::from_millis(250));
-        let status = service.status();
-        let on_queues: u64 =
-            status["queues"].as_array().unwrap().iter().map(|q| q["depth"].as_u64().unwrap()).sum();
-        (on_queues == 0 && status["area"]["messages"] == messages).then_some(())
+        (service.depth("GATE1") == 0 && service.status()["area"]["messages"] == messages).then_some(())
     });
 }
 
