@@ -35,8 +35,10 @@ pub(crate) async fn run(core: &CoreHandle, request: &MqscRequest, who: Who) -> R
         let mut steps = Steps::new(core, display, after);
         while let Some(objects) = steps.next().await.map_err(stopped)? {
             for some in objects.chunks(PRINTED_OBJECTS_MAX) {
+                if !text.is_empty() {
+                    give_way().await;
+                }
                 text.extend(some.iter().map(mqsc::print_object));
-                tokio::task::yield_now().await;
             }
             if let Some(after) = steps.after().filter(|_| text.len() >= TEXT_BYTES) {
                 return Ok(MqscAnswer { text, failed: false, after: Some(after.to_string()) });
@@ -135,8 +137,9 @@ impl<'a> Steps<'a> {
                 self.core.ask(Lane::Control, |answer| Command::Show { display, user, after, answer }).await?;
             objects.extend(shown.objects);
             (self.next, needs) = (shown.after.map(Some), needs.max(shown.needs));
-            // Else this task and the core hand the thread to each other, and sockets wait.
-            tokio::task::yield_now().await;
+            if self.next.is_some() {
+                give_way().await;
+            }
         }
         self.core.durable(needs).await.map_err(|_| Stopped)?;
         self.found |= !objects.is_empty();
@@ -150,6 +153,13 @@ impl<'a> Steps<'a> {
             false => Outcome::displayed(Vec::new(), self.display.kinds, self.display.pattern),
         }
     }
+}
+
+/// Between the steps of a long DISPLAY. The thread yields too: Linux likes to queue a thread that it wakes behind the one that
+/// runs, although another core is idle, and a put then waits for a millisecond of DISPLAY.
+async fn give_way() {
+    std::thread::yield_now();
+    tokio::task::yield_now().await;
 }
 
 /// Definitions of all objects of these kinds and names, as commands that make them again.

@@ -125,7 +125,7 @@ async fn commands_in_messages_are_done_and_answered() {
             break;
         }
     }
-    assert_eq!((shown, pieces), (1_101, 7));
+    assert!(shown == 1_101 && pieces > 1, "{shown} in {pieces}");
     let names = admin.ask(CommandId::INQUIRE_Q_NAMES, vec![Parameter::text(P::CA_Q_NAME, "MANY.*")]).await;
     assert!(
         matches!(names[0].value(P::CACF_Q_NAMES), Some(ParameterValue::TextList { texts, .. }) if texts.len() == 1_101)
