@@ -26,6 +26,7 @@ mod park;
 mod password;
 mod re_drive;
 mod registry;
+mod reload;
 mod route;
 mod run;
 mod runmqdlq;
@@ -81,6 +82,8 @@ enum Command {
     Init(init::InitArgs),
     /// Say all that is wrong with the configuration and the scripts; change nothing
     Check(check::CheckArgs),
+    /// Apply the changed configuration file to the running service: devices, classes, limits, rights, exits
+    Reload(reload::ReloadArgs),
     /// Show queue manager, listeners, devices and store of the running service, and what is wrong
     Status(status::StatusArgs),
     /// Enrol, watch, pause, move and remove the devices of the running service
@@ -169,6 +172,7 @@ pub fn main(registry: Registry) -> ExitCode {
         Command::Demo(args) => demo::run(&args),
         Command::Init(args) => init::run(&args),
         Command::Check(args) => check::run(&args, &registry),
+        Command::Reload(args) => reload::run(&args),
         Command::Status(args) => status::run(&args),
         Command::Devices(args) => devices::run(&args),
         Command::Messages(args) => messages::run(&args),

@@ -1,6 +1,7 @@
 //! The configuration: defaults, over them the file, over it the environment, over that the flags. All that is wrong
 //! with a file is reported, each with its place. What the values mean is for those who use them.
 
+mod changes;
 mod class;
 mod nearest;
 mod peer;
@@ -397,7 +398,8 @@ pub fn sections() -> [(&'static str, &'static [&'static str]); 8] {
     ]
 }
 
-fn file_to_read(named: Option<&Path>) -> Option<PathBuf> {
+/// The file that is named, else the default one if it is there.
+pub(crate) fn file_to_read(named: Option<&Path>) -> Option<PathBuf> {
     match named {
         Some(file) => Some(file.to_owned()),
         None => Some(PathBuf::from(DEFAULT_FILE)).filter(|file| file.exists()),

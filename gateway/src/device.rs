@@ -11,11 +11,9 @@ mod puts;
 mod rights;
 mod traffic;
 
-use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
-use mqe::area::{Area, AreaSettings, Classes, ParkLimits, RecoverError};
+use mqe::area::{Area, AreaSettings, FleetRules, RecoverError};
 use mqe::frame::{FRAME_BYTES_MAX, Limits};
 use mqe::{Now, StoreIdentity};
 use store::{Batch, Recovered};
@@ -24,7 +22,7 @@ use tokio_util::task::TaskTracker;
 
 pub(crate) use connection::DeviceServer;
 pub(crate) use peer_link::peers;
-pub(crate) use policy::{classes, token_digest};
+pub(crate) use policy::{fleet_rules, token_digest};
 pub(crate) use rights::{At, DeviceRights};
 pub(crate) use traffic::Traffic;
 
@@ -48,35 +46,22 @@ pub(crate) fn start(server: &Arc<DeviceServer>, listener: net::Listener, tracker
 /// The area as the configuration wants it, with what was recovered.
 pub(crate) fn area(
     config: &Config,
-    classes: Classes,
+    rules: FleetRules,
     identity: &Identity,
     recovered: &Recovered,
     now: Moment,
     batch: &mut Batch,
 ) -> Result<Area, RecoverError> {
-    let devices = &config.devices;
-    let (onboarding, logins) = policy::onboarding(config);
     let settings = AreaSettings {
-        onboarding,
         limits: limits(config),
-        logins,
         peers: config.peers.iter().map(|peer| (peer.name, peer.redirect().to_owned())).collect(),
-        classes,
-        total_messages_max: policy::limit(devices.total_messages_max).unwrap_or(u64::MAX),
-        total_bytes_max: policy::limit(devices.total_bytes_max)
-            .unwrap_or_else(|| half_of_disk(&config.store.directory)),
         history_events_max: config.admin.trace_events_max as usize,
         index_bytes_max: config.store.index_bytes_max,
-        park: ParkLimits {
-            messages_max: config.park.messages_max,
-            bytes_max: config.park.bytes_max,
-            time_max: Duration::from_secs(u64::from(config.park.hours_max) * 3600),
-        },
-        ..AreaSettings::new(config.gateway.name, StoreIdentity(identity.store))
+        ..AreaSettings::new(config.gateway.name, StoreIdentity(identity.store)).with_rules(rules)
     };
     let now = Now { wall_ms: now.wall_ms, instant: now.instant };
     let mut area = Area::new(settings, recovered, now, batch)?;
-    for name in &devices.listed {
+    for name in &config.devices.listed {
         if let Ok(device) = mqe::DeviceName::try_from(*name)
             && area.device(&device).is_none()
             && let Err(error) = area.add_device(device, batch)
@@ -97,16 +82,5 @@ pub(crate) fn limits(config: &Config) -> Limits {
         window_bytes_max: devices.window_bytes_max,
         wait_ms_max: devices.long_poll_seconds_max.saturating_mul(1000),
         ..Limits::default()
-    }
-}
-
-/// The most that all devices together may have: half of the disk (INTERFACE.md 2).
-fn half_of_disk(directory: &Path) -> u64 {
-    match rustix::fs::statvfs(directory) {
-        Ok(disk) => disk.f_blocks.saturating_mul(disk.f_frsize) / 2,
-        Err(error) => {
-            tracing::warn!(%error, directory = %directory.display(), "the size of the disk cannot be told: devices have no common limit");
-            u64::MAX
-        }
     }
 }

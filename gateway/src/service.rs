@@ -5,10 +5,12 @@ mod command_server;
 mod commands;
 mod identity;
 mod initiator;
+mod machinery;
 mod move_messages;
 mod offline;
 mod operate;
 mod programs;
+mod reload;
 mod route;
 mod runs;
 mod scripts;
@@ -23,9 +25,11 @@ use backend::Backend;
 use command_server::CommandServer;
 pub(crate) use commands::definition_filter;
 pub(crate) use identity::Identity;
+use machinery::FromConfig;
 pub(crate) use offline::Offline;
-pub(crate) use operate::ReloadExits;
 use programs::{Programs, Surroundings};
+pub(crate) use reload::Invocation;
+use reload::Reloader;
 use route::Ways;
 use runs::Runs;
 use signals::{Asked, Signals};
@@ -42,11 +46,10 @@ use std::time::Duration;
 use anyhow::Context;
 use mq_wire::QMgrName;
 use mqe::DeviceName;
-use mqe::outbox::{Outbox, TargetSettings};
 use mqe_exits::channel::ExitHost;
 use mqe_exits::{Chain, Registry, Rule};
 use qmgr::{ExitNames, Holder, RunRequest};
-use store::{Batch, Journal, OpenOptions, Recovered, Store};
+use store::{Journal, OpenOptions, Recovered, Store};
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -54,11 +57,11 @@ use tokio_util::task::TaskTracker;
 
 use crate::admin::{self, AdminBackend, AdminBounds, Endpoints, Stage};
 use crate::channels::{AtWork, ChannelServer, Starter, exit_names};
-use crate::clock::{self, Moment};
+use crate::clock;
 use crate::config::{Config, Segments, SourceSection};
 use crate::core::{
-    Announcer, Bodies, Command, ConnectionCount, Core, CoreHandle, Durable, Lane, Machinery, Machines,
-    OutboxBell, ToChannels, Wiring,
+    Announcer, Bodies, Command, ConnectionCount, Core, CoreHandle, Durable, Lane, OutboxBell, ToChannels,
+    Wiring,
 };
 use crate::device::{self, DeviceServer};
 use crate::mq::{self, MqServer};
@@ -73,17 +76,17 @@ use crate::source::{
 use crate::users::Users;
 
 /// Runs the service until a signal ends it, or the journal fails and cannot be recovered.
-pub(crate) async fn run(config: Config, reload: ReloadExits) -> anyhow::Result<()> {
+pub(crate) async fn run(config: Config, invocation: Invocation) -> anyhow::Result<()> {
     // First of all, so that a stop that comes during the start is one in order too.
     let mut signals = Signals::listen()?;
     let directory = config.store.directory.clone();
     let config = Arc::new(config);
-    let (core, parts) = start_core(&config, exit_names(&reload.registry)).await?;
-    let registry = &reload.registry;
+    let (core, parts) = start_core(&config, exit_names(&invocation.registry)).await?;
+    let registry = &invocation.registry;
     let chain = start_chain(&config, registry).await?;
     let rule = undelivered_rule(&config, registry)?;
     let sockets = Sockets::listen(&config)?;
-    let mut service = Service::new(&config, parts, Arc::new(chain), Arc::new(rule), reload.clone(), sockets)?;
+    let mut service = Service::new(&config, parts, Arc::new(chain), Arc::new(rule), invocation, sockets)?;
     let mut core_task = tokio::spawn(core.serve());
     let started = tokio::select! {
         outcome = service.start(&config) => outcome,
@@ -105,13 +108,8 @@ pub(crate) async fn run(config: Config, reload: ReloadExits) -> anyhow::Result<(
                 Asked::End => break Ok(()),
                 Asked::Reload => {
                     // Beside the service: a start of exits may take seconds.
-                    let (reload, chain) = (reload.clone(), Arc::clone(&service.chain));
-                    tokio::spawn(async move {
-                        if let Err(error) = reload.reload(&chain).await {
-                            tracing::error!(error, "SIGHUP: the exits stay as they are");
-                        }
-                        tracing::warn!("SIGHUP reloads the exits; the rest of the configuration needs a restart");
-                    });
+                    let reloader = Arc::clone(&service.backend.reloader);
+                    service.tracker.spawn(async move { reloader.hang_up().await });
                 }
             },
             failed = &mut core_task => break Err(core_ended(failed)),
@@ -168,7 +166,7 @@ pub(crate) struct Parts {
     commands: Arc<Notify>,
     run_requests: mpsc::UnboundedReceiver<RunRequest>,
     channel_requests: mpsc::UnboundedReceiver<ToChannels>,
-    users: Arc<Users>,
+    in_force: FromConfig,
     outboxes: BTreeMap<String, Arc<OutboxBell>>,
     serving: Arc<AtomicBool>,
 }
@@ -202,7 +200,12 @@ pub(crate) async fn core_on(
     let outboxes: BTreeMap<String, Arc<OutboxBell>> = bells.collect();
     let (runs, run_requests) = mpsc::unbounded_channel();
     let (channels, channel_requests) = mpsc::unbounded_channel();
-    let users = Arc::new(Users::open(&config.store.directory)?);
+    let in_force = FromConfig {
+        config: Arc::clone(config),
+        rules: device::fleet_rules(config)?,
+        exits,
+        users: Arc::new(Users::open(&config.store.directory)?),
+    };
     let wiring = Wiring {
         audit: crate::audit::Audit::new(&config.store.directory, config.admin.audit_file_bytes_max),
         announcer,
@@ -216,12 +219,7 @@ pub(crate) async fn core_on(
         device_puts: config.device_puts(),
         device_rights: device::DeviceRights::of(config),
         serving: Arc::clone(&serving),
-        machinery: Arc::new(FromConfig {
-            config: Arc::clone(config),
-            classes: device::classes(config)?,
-            exits,
-            users: Arc::clone(&users),
-        }),
+        machinery: Arc::new(in_force.clone()),
     };
     let (core, identity) = Core::start(store, recovered, durable, wiring).await?;
     let handle = core.handle();
@@ -232,55 +230,12 @@ pub(crate) async fn core_on(
         arrived,
         commands,
         run_requests,
-        users,
+        in_force,
         channel_requests,
         outboxes,
         serving,
     };
     Ok((core, parts))
-}
-
-/// Queue manager and area as the configuration wants them.
-#[derive(Debug)]
-struct FromConfig {
-    /// Read once: a recovery of the journal does not depend on the files of the keys.
-    classes: mqe::area::Classes,
-    config: Arc<Config>,
-    exits: ExitNames,
-    users: Arc<Users>,
-}
-
-impl Machinery for FromConfig {
-    fn machines(&self, recovered: &Recovered, now: Moment, batch: &mut Batch) -> anyhow::Result<Machines> {
-        let config = &self.config;
-        let identity = Identity::recover(recovered, config.queue_manager.name, now, batch)?;
-        let queue_manager = qmgr::QueueManager::new(
-            qmgr::Settings {
-                dev_objects: config.queue_manager.dev_objects,
-                services: config.queue_manager.services,
-                adopts_channels: config.queue_manager.adopt_channels,
-                exits: self.exits.clone(),
-                hash_key: identity.hash_key,
-                accounts: Arc::<Users>::clone(&self.users),
-                exposed: !config.queue_manager.listen.ip().is_loopback(),
-                listener: Some(config.queue_manager.listen),
-                insecure: config.insecure,
-                ..qmgr::Settings::new(config.queue_manager.name, identity.qmgr_id, config.gateway.name)
-            },
-            recovered,
-            qmgr::Now { wall_ms: now.wall_ms, instant: now.instant },
-            batch,
-        )?;
-        let area = device::area(config, self.classes.clone(), &identity, recovered, now, batch)?;
-        let target = |source: &SourceSection| TargetSettings {
-            name: config.source_name(source),
-            messages_max: source.outbox_messages_max,
-            bytes_max: source.outbox_bytes_max,
-        };
-        let targets: Vec<TargetSettings> = config.sources.iter().map(target).collect();
-        let outbox = Outbox::new(&targets, recovered, batch)?;
-        Ok(Machines { queue_manager, area, outbox, identity })
-    }
 }
 
 /// The tasks around the core.
@@ -318,7 +273,7 @@ impl Service {
         parts: Parts,
         chain: Arc<Chain>,
         rule: Arc<Rule>,
-        reload: ReloadExits,
+        invocation: Invocation,
         sockets: Sockets,
     ) -> anyhow::Result<Self> {
         let Parts {
@@ -328,7 +283,7 @@ impl Service {
             arrived,
             commands,
             run_requests,
-            users,
+            in_force,
             channel_requests,
             outboxes,
             serving,
@@ -341,7 +296,7 @@ impl Service {
         let count = Arc::new(ConnectionCount::default());
         let exit_limit = Duration::from_millis(config.queue_manager.channel_exit_limit_ms.into());
         let channels = Arc::new(ChannelServer {
-            exits: ExitHost::new(Arc::clone(&reload.registry), config.gateway_names(), exit_limit),
+            exits: ExitHost::new(Arc::clone(&invocation.registry), config.gateway_names(), exit_limit),
             core: core.connection(),
             q_mgr: config.queue_manager.name,
             q_mgr_id: identity.qmgr_id,
@@ -358,7 +313,7 @@ impl Service {
             core: core.connection(),
             config: Arc::new(mq::server_config(&config.queue_manager, identity.qmgr_id, handshake)?),
             bodies: bodies.clone(),
-            users,
+            users: Arc::clone(&in_force.users),
             quiesce: intake.clone(),
             stop: connections.clone(),
             count,
@@ -464,7 +419,12 @@ impl Service {
             backup: Arc::default(),
             gateway: config.gateway.name.to_string(),
             ways: Ways::new(config, core.connection(), Arc::clone(&chain)),
-            reload: reload.clone(),
+            reloader: Arc::new(Reloader {
+                invocation,
+                core: core.connection(),
+                chain: Arc::clone(&chain),
+                in_force: in_force.into(),
+            }),
             started: clock::now().instant,
         });
         Ok(Self {

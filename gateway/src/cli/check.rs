@@ -89,7 +89,7 @@ fn check(args: &CheckArgs, registry: &Registry) -> Findings {
     if let Err(error) = registry.rule(&gateway.undelivered, &gateway.undelivered_data, Duration::ZERO) {
         findings.problems.push(Problem::of_values(format!("[gateway] undelivered: {error}")));
     }
-    if let Err(error) = crate::device::classes(&config) {
+    if let Err(error) = crate::device::fleet_rules(&config) {
         findings.problems.push(Problem::of_values(format!("{error:#}")));
     }
     for source in &config.sources {

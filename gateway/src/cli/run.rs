@@ -9,8 +9,8 @@ use clap::Args;
 use mqe_exits::Registry;
 
 use super::PROGRAM;
-use crate::config::{Config, Devices, LogFormat, Overrides, QueueManager, Section};
-use crate::service::{self, ReloadExits};
+use crate::config::{Config, Devices, LogFormat, Overrides, QueueManager, Section, file_to_read};
+use crate::service::{self, Invocation};
 use crate::{telemetry, users};
 
 /// Threads of the runtime at least: one that is busy must not hold up all connections.
@@ -65,7 +65,9 @@ pub(super) fn run(args: RunArgs, registry: Registry) -> anyhow::Result<()> {
         log_format: args.log_format,
         insecure: args.insecure,
     };
-    let config = Config::load(args.config.as_deref(), &overrides)?;
+    // Settled once: to a reload a file that has gone is an error, and not the wish for all defaults.
+    let file = file_to_read(args.config.as_deref());
+    let config = Config::load(file.as_deref(), &overrides)?;
     if !args.insecure {
         refuse_exposed(&config)?;
     }
@@ -77,10 +79,7 @@ pub(super) fn run(args: RunArgs, registry: Registry) -> anyhow::Result<()> {
         .enable_all()
         .build()
         .context("cannot start the runtime")?
-        .block_on(service::run(
-            config,
-            ReloadExits { file: args.config, overrides, registry: Arc::new(registry) },
-        ))
+        .block_on(service::run(config, Invocation { file, overrides, registry: Arc::new(registry) }))
 }
 
 /// INTERFACE.md 2: nobody is let in from outside by mistake.

@@ -48,6 +48,10 @@ impl Section for DeviceClass {
         DeviceName::of_class(&self.name).map(drop).map_err(|error| error.to_string())
     }
 
+    fn shown(&self, key: &str) -> String {
+        if key == "name" { self.name.clone() } else { self.devices.shown(key) }
+    }
+
     fn rebase(&mut self, key: &str, folder: &Path) {
         self.devices.rebase(key, folder);
     }

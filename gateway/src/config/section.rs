@@ -19,6 +19,9 @@ pub trait Section: Default {
 
     /// Lets the relative paths that were set start from this folder.
     fn rebase(&mut self, key: &str, folder: &Path);
+
+    /// The value of one of [`Section::KEYS`], for people.
+    fn shown(&self, key: &str) -> String;
 }
 
 /// Reads a section; what is wrong goes to the source, and its key keeps the default.
@@ -102,6 +105,13 @@ macro_rules! section {
                     _ => {}
                 }
                 Ok(())
+            }
+
+            fn shown(&self, key: &str) -> String {
+                match key {
+                    $(stringify!($key) => $crate::config::changes::Shown::shown(&self.$key),)+
+                    _ => String::new(),
+                }
             }
 
             fn rebase(&mut self, key: &str, folder: &std::path::Path) {

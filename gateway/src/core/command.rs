@@ -105,6 +105,11 @@ pub(crate) enum Command {
     Peer(super::PeerCommand),
     /// Of the task of an outbox.
     Outbox { command: OutboxCommand },
+    /// Go on with another configuration.
+    Reconfigure {
+        new: Box<super::Reconfiguration>,
+        answer: oneshot::Sender<(Result<Vec<String>, String>, Position)>,
+    },
     /// Run commands of a script, up to one whose outcome ends it.
     Script {
         commands: Vec<mqsc::Command>,

@@ -31,14 +31,7 @@ impl Core {
     ) -> Result<OperationReport, String> {
         let name = |name: &str| DeviceName::new(name).map_err(|error| format!("{name}: {error}"));
         let done = match operation {
-            Operation::AddDevice { device } => {
-                let device = name(device)?;
-                if self.is_own_name(&device) {
-                    return Err(format!("{device} is a name of the gateway itself: no device can have it"));
-                }
-                self.area.add_device(device, &mut turn.batch).map_err(|error| error.to_string())?;
-                vec![format!("device {device} is known")]
-            }
+            Operation::AddDevice { device } => self.add_device(name(device)?, turn)?,
             Operation::ResetDevice { device } => {
                 let device = name(device)?;
                 self.area.reset_device(&device, &mut turn.batch).map_err(|error| error.to_string())?;
@@ -71,6 +64,7 @@ impl Core {
             }
             Operation::Source { .. }
             | Operation::RemoveMessage { .. }
+            | Operation::Reload { .. }
             | Operation::ReloadExits
             | Operation::ResolveChannel { .. } => Vec::new(),
         };

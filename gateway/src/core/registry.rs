@@ -74,13 +74,24 @@ impl Core {
             .collect()
     }
 
+    pub(super) fn may_be_device(&self, device: &DeviceName) -> Result<(), String> {
+        if self.is_own_name(device) {
+            return Err(format!("{device} is a name of the gateway itself: no device can have it"));
+        }
+        Ok(())
+    }
+
+    pub(super) fn add_device(&mut self, device: DeviceName, turn: &mut Turn) -> Done {
+        self.may_be_device(&device)?;
+        self.area.add_device(device, &mut turn.batch).map_err(said)?;
+        Ok(vec![format!("device {device} is known")])
+    }
+
     /// All of them or none. The same token again is no error, so that a list that was cut short can be sent again.
     pub(super) fn enrol_devices(&mut self, devices: &[DeviceToken], turn: &mut Turn) -> Done {
         let tokens = read_tokens(devices)?;
         for (device, token) in &tokens {
-            if self.is_own_name(device) {
-                return Err(format!("{device} is a name of the gateway itself: no device can have it"));
-            }
+            self.may_be_device(device)?;
             match self.area.standing(device).map(|(_, standing)| standing.credential) {
                 Ok(Credential::Token(old)) if old != *token => {
                     return Err(format!("device {device} has a token already: `devices rotate` replaces it"));
@@ -144,15 +155,15 @@ impl Core {
         let device = name(device)?;
         let messages =
             self.area.device(&device).map_or(0, |view| view.waiting + view.in_doubt + view.arriving);
-        let (how, fate) = match mode {
-            RemoveMode::Refuse => (Removal::Refuse, "gone"),
-            RemoveMode::Drain => (Removal::Drain, "fetched"),
-            RemoveMode::Return => (Removal::Return, "returned to the dead-letter queue"),
-            RemoveMode::Purge => (Removal::Purge, "purged"),
+        let fate = match mode {
+            RemoveMode::Refuse => "gone",
+            RemoveMode::Drain => "fetched",
+            RemoveMode::Return => "returned to the dead-letter queue",
+            RemoveMode::Purge => "purged",
         };
         let gone = self
             .area
-            .retire(turn.mqe_now(), &device, how, force, &mut turn.batch, &mut turn.area)
+            .retire(turn.mqe_now(), &device, mode.into(), force, &mut turn.batch, &mut turn.area)
             .map_err(said)?;
         Ok(vec![match (gone, messages) {
             (true, 0) => format!("device {device} is removed"),
@@ -198,6 +209,17 @@ impl Core {
             tracing::warn!(%device, event = kind.name(), "{text}");
         } else {
             tracing::debug!(%device, event = kind.name(), "{text}");
+        }
+    }
+}
+
+impl From<RemoveMode> for Removal {
+    fn from(mode: RemoveMode) -> Self {
+        match mode {
+            RemoveMode::Refuse => Self::Refuse,
+            RemoveMode::Drain => Self::Drain,
+            RemoveMode::Return => Self::Return,
+            RemoveMode::Purge => Self::Purge,
         }
     }
 }

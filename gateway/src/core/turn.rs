@@ -637,6 +637,9 @@ impl Core {
                 let outcome = self.operate(&operation, turn);
                 reply(answer, outcome.map(|report| (report, self.position(turn))));
             }
+            Command::Reconfigure { new, answer } => {
+                reply(answer, (self.reconfigure(*new, turn), self.position(turn)));
+            }
             Command::Route { queue, q_mgr, answer } => {
                 reply(answer, self.queue_manager.explain_route(queue, q_mgr));
             }

@@ -4,15 +4,36 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context;
-use mqe::area::{Class, Classes, LoginSettings, Onboarding, Policy, TOKEN_BYTES_MIN, TokenDigest, WhenFull};
+use mqe::area::{
+    Class, Classes, FleetRules, LoginSettings, Onboarding, ParkLimits, Policy, TOKEN_BYTES_MIN, TokenDigest,
+    WhenFull,
+};
 
 use crate::config::{self, Config, DeviceClass, Devices};
 
 /// The longest token, so that an enrolment key and a token fit into a HELLO together.
 const TOKEN_BYTES_MAX: usize = 1_000;
 
-/// The classes with their enrolment keys, whose files are read.
-pub(crate) fn classes(config: &Config) -> anyhow::Result<Classes> {
+/// The rules of a configuration; the files of its enrolment keys are read.
+pub(crate) fn fleet_rules(config: &Config) -> anyhow::Result<FleetRules> {
+    let devices = &config.devices;
+    let (onboarding, logins) = onboarding(config);
+    Ok(FleetRules {
+        onboarding,
+        logins,
+        classes: classes(config)?,
+        total_messages_max: limit(devices.total_messages_max).unwrap_or(u64::MAX),
+        total_bytes_max: limit(devices.total_bytes_max)
+            .unwrap_or_else(|| half_of_disk(&config.store.directory)),
+        park: ParkLimits {
+            messages_max: config.park.messages_max,
+            bytes_max: config.park.bytes_max,
+            time_max: Duration::from_secs(u64::from(config.park.hours_max) * 3600),
+        },
+    })
+}
+
+fn classes(config: &Config) -> anyhow::Result<Classes> {
     let class = |DeviceClass { name, devices }: &DeviceClass| {
         Ok(Class {
             name: name.clone(),
@@ -27,7 +48,7 @@ pub(crate) fn classes(config: &Config) -> anyhow::Result<Classes> {
 }
 
 /// Which names become devices by themselves, and who is let in.
-pub(super) fn onboarding(config: &Config) -> (Onboarding, LoginSettings) {
+fn onboarding(config: &Config) -> (Onboarding, LoginSettings) {
     let devices = &config.devices;
     let all = config.classes.iter().map(|class| &class.devices).chain([devices]);
     let patterns: Vec<String> = all.map(|devices| devices.pattern.to_string()).collect();
@@ -47,7 +68,7 @@ pub(super) fn onboarding(config: &Config) -> (Onboarding, LoginSettings) {
 }
 
 /// In the configuration 0 is no limit.
-pub(super) fn limit<T: Default + PartialEq>(value: T) -> Option<T> {
+fn limit<T: Default + PartialEq>(value: T) -> Option<T> {
     (value != T::default()).then_some(value)
 }
 
@@ -83,4 +104,15 @@ fn policy(devices: &Devices) -> anyhow::Result<Policy> {
 
 fn enrolment_key(file: &Path) -> anyhow::Result<TokenDigest> {
     token_digest(std::fs::read_to_string(file)?.trim())
+}
+
+/// The most that all devices together may have: half of the disk (INTERFACE.md 2).
+fn half_of_disk(directory: &Path) -> u64 {
+    match rustix::fs::statvfs(directory) {
+        Ok(disk) => disk.f_blocks.saturating_mul(disk.f_frsize) / 2,
+        Err(error) => {
+            tracing::warn!(%error, directory = %directory.display(), "the size of the disk cannot be told: devices have no common limit");
+            u64::MAX
+        }
+    }
 }

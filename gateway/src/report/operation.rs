@@ -39,6 +39,15 @@ pub enum Operation {
         /// For which device; none is all.
         device: Option<String>,
     },
+    /// The configuration file is read again, and followed as far as that needs no restart: all of that, or nothing.
+    Reload {
+        /// What becomes of the messages of devices that are not listed any more.
+        #[serde(default)]
+        mode: RemoveMode,
+        /// Only say what would change.
+        #[serde(default)]
+        dry_run: bool,
+    },
     /// The exits are started anew from the configuration file.
     ReloadExits,
     /// A batch of a message channel that is in doubt is committed or backed out.

@@ -9,7 +9,7 @@ use mqe_exits::Chain;
 use store::tools::Snapshot;
 use tokio::sync::Mutex;
 
-use super::operate::ReloadExits;
+use super::reload::Reloader;
 use super::route::Ways;
 use super::{commands, operate, trigger, watch};
 use crate::admin::{AdminBackend, BackupError, Problem};
@@ -40,7 +40,7 @@ pub(super) struct Backend {
     pub(super) backup: Arc<Mutex<()>>,
     pub(super) gateway: String,
     pub(super) ways: Ways,
-    pub(super) reload: ReloadExits,
+    pub(super) reloader: Arc<Reloader>,
     pub(super) started: std::time::Instant,
 }
 

@@ -1,45 +1,14 @@
 //! What an operator does with the tasks of the service: sources, outboxes, exits. The rest is the core's.
 
-use std::fmt;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use mq_wire::ChannelName;
-use mqe_exits::{Chain, Registry};
 
 use super::backend::Backend;
 use crate::channels;
-use crate::config::{Config, Overrides};
 use crate::core::{Command, Lane, OutboxCommand};
 use crate::report::{ClearedOutbox, Operation, OperationReport, SourceAct};
 use crate::source::{SourceControl, SourceKind, Wanted};
-
-/// What a reload of the exits reads.
-#[derive(Clone)]
-pub(crate) struct ReloadExits {
-    pub(crate) file: Option<PathBuf>,
-    pub(crate) overrides: Overrides,
-    pub(crate) registry: Arc<Registry>,
-}
-
-impl fmt::Debug for ReloadExits {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ReloadExits").field("file", &self.file).finish_non_exhaustive()
-    }
-}
-
-impl ReloadExits {
-    /// Starts the exits of the configuration file as it is now, and goes on with them.
-    pub(crate) async fn reload(&self, chain: &Chain) -> Result<Vec<String>, String> {
-        let config =
-            Config::load(self.file.as_deref(), &self.overrides).map_err(|problems| problems.to_string())?;
-        let new = super::start_chain(&config, &self.registry).await.map_err(|error| format!("{error:#}"))?;
-        let exits = new.status().exits.into_iter().map(|exit| exit.name).collect();
-        chain.reload(new).await;
-        tracing::info!(?exits, "the exits were started anew");
-        Ok(exits)
-    }
-}
 
 /// Does it; an error says what to do instead.
 pub(super) async fn operate(backend: &Backend, operation: Operation) -> Result<OperationReport, String> {
@@ -51,9 +20,14 @@ pub(super) async fn operate(backend: &Backend, operation: Operation) -> Result<O
             let done = super::watch::remove(&backend.core, &device, id, force).await;
             Ok(OperationReport { done: vec![done.map_err(|problem| problem.detail)?] })
         }
+        Operation::Reload { mode, dry_run } => {
+            let reloader = Arc::clone(&backend.reloader);
+            // A task, so that it is not left half done when whoever asked goes away.
+            let reloaded = tokio::spawn(async move { reloader.reload(mode, dry_run).await }).await;
+            reloaded.map_err(|error| error.to_string())?.map(|done| OperationReport { done })
+        }
         Operation::ReloadExits => {
-            let exits = backend.reload.reload(&backend.chain).await?;
-            let done = format!("the exits were started anew: {}", exits.join(", "));
+            let done = backend.reloader.exits().await.map_err(|error| format!("{error:#}"))?;
             Ok(OperationReport { done: vec![done] })
         }
         Operation::ResolveChannel { channel, commit, force, dry_run } => {

@@ -4,6 +4,7 @@
 mod channels;
 mod command_server;
 mod order;
+mod reload;
 mod remote;
 
 use std::collections::BTreeMap;
@@ -76,14 +77,18 @@ impl Running {
         let names = [config.gateway.name];
         let chain = Chain::start(&Registry::with_shipped(), config.chain(), names, None).await.unwrap();
         let registry = Arc::new(Registry::with_shipped());
-        let reload = ReloadExits { file: None, overrides: crate::config::Overrides::default(), registry };
+        let invocation = Invocation {
+            file: Some(folder.path().join(reload::FILE)),
+            overrides: crate::config::Overrides::default(),
+            registry,
+        };
         let rule = Registry::with_shipped().rule("fleet", "", Duration::from_secs(1)).unwrap();
         let mut service = Service::new(
             &config,
             parts,
             Arc::new(chain),
             Arc::new(rule),
-            reload,
+            invocation,
             Sockets::listen(&config).unwrap(),
         )
         .unwrap();

@@ -10,7 +10,7 @@ use crate::config::{Config, Overrides};
 use crate::core::Announcer;
 use crate::core::faulty::{Disk, Faulty};
 use crate::net;
-use crate::service::{ReloadExits, Service, Sockets, core_on, undelivered_rule};
+use crate::service::{Invocation, Service, Sockets, core_on, undelivered_rule};
 
 /// Milliseconds that a sync takes at most, and one in three.
 const SYNC_MAX: u64 = 4;
@@ -35,13 +35,13 @@ async fn run(config: Arc<Config>, disk: Arc<Disk>) -> turmoil::Result {
     let names = config.gateway_names().to_vec();
     let chain = Chain::builder(&registry, config.chain()).gateway_names(names).as_tasks().start().await?;
     let rule = undelivered_rule(&config, &registry)?;
-    let reload = ReloadExits { file: None, overrides: Overrides::default(), registry };
+    let invocation = Invocation { file: None, overrides: Overrides::default(), registry };
     let sockets = Sockets {
         mq: net::Listener::Simulated(Listener::bind(config.queue_manager.listen.port()).await?),
         devices: net::Listener::Simulated(Listener::bind(config.devices.listen.port()).await?),
         admin: None,
     };
-    let mut service = Service::new(&config, parts, Arc::new(chain), Arc::new(rule), reload, sockets)?;
+    let mut service = Service::new(&config, parts, Arc::new(chain), Arc::new(rule), invocation, sockets)?;
     let core = tokio::spawn(core.serve());
     service.start(&config).await?;
     service.serving(true);

@@ -79,3 +79,8 @@ fn mqsc(service: &Service, text: &str) -> String {
     std::fs::write(&file, format!("{text}\n")).unwrap();
     tool(service, &["runmqsc", "-f", &file.display().to_string()])
 }
+
+/// Replaces the configuration of a service that was started with one.
+fn configure(service: &Service, text: &str) {
+    std::fs::write(service.folder().join("under-test.toml"), text).unwrap();
+}

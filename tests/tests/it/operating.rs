@@ -11,7 +11,7 @@ use mq_wire::{GetOptions, OpenOptions};
 use pretty_assertions::assert_eq;
 use serde_json::Value;
 
-use crate::{DEVICE_SIM, GATEWAY, refused, tool};
+use crate::{DEVICE_SIM, GATEWAY, configure, refused, tool};
 
 const TIME: Duration = Duration::from_secs(30);
 
@@ -69,11 +69,6 @@ fn a_source_that_is_paused_moves_nothing_and_holds_nothing() {
     assert!(unknown.contains("there is no source hw; there are local, hq"), "{unknown}");
 }
 
-/// The exits of a service whose configuration is a file of its folder.
-fn configure(service: &Service, exits: &str) {
-    std::fs::write(service.folder().join("under-test.toml"), exits).unwrap();
-}
-
 fn exits(service: &Service) -> Vec<String> {
     let exits: Vec<Value> = serde_json::from_str(&tool(service, &["exits", "list", "--json"])).unwrap();
     exits.iter().map(|exit| exit["name"].as_str().unwrap().to_owned()).collect()
@@ -117,12 +112,12 @@ fn exits_are_loaded_anew_by_sighup_and_a_mistake_leaves_those_that_run() {
     };
     configure(&service, &format!("{REWRITE}[[exit]]\nname = \"log\"\nkind = \"audit\"\n"));
     service.process().hang_up();
-    logged(&service, "the rest of the configuration needs a restart", 1);
+    logged(&service, "SIGHUP: the configuration was reloaded", 1);
     assert_eq!(exits(&service), ["rewrite", "log"]);
     configure(&service, NO_SUCH);
     service.process().hang_up();
-    logged(&service, "the rest of the configuration needs a restart", 2);
-    assert!(service.log().contains("SIGHUP: the exits stay as they are"), "{}", service.log());
+    logged(&service, "SIGHUP: the configuration was not reloaded", 1);
+    assert!(service.log().contains("destination-rewriter"), "{}", service.log());
     assert_eq!(exits(&service), ["rewrite", "log"]);
     app(&service).put_one("ORDERS%DEV00001", "GATE1", "it still works").unwrap();
     assert_eq!(device(&service, "DEV00001").pull(1)[0]["payload"], "it still works");

@@ -14,7 +14,7 @@ use mqe::frame::{Frame, PutOutcome};
 use mqe::{DeviceMessage, Incarnation, SessionId};
 use pretty_assertions::assert_eq;
 
-use crate::{DEVICE_SIM, GATEWAY, refused, tool};
+use crate::{DEVICE_SIM, GATEWAY, configure, refused, tool};
 
 const TIME: Duration = Duration::from_secs(30);
 const PUMPS: &str = "[[class]]\nname = 'pumps'\npattern = 'PUMP*'\n";
@@ -272,4 +272,80 @@ fn p65_devices_that_stay_away_are_retired_by_a_filter_after_a_dry_run() {
     assert_eq!(devices(&service, "remove --file stale --dry-run"), "A\nC\n");
     assert_eq!(devices(&service, "remove --file stale"), "device A is removed\ndevice C is removed\n");
     assert_eq!(service.status()["area"]["devices"], 1);
+}
+
+/// Devices `PUMP<n>` are listed, and no others let in.
+fn listing(pumps: std::ops::Range<u32>, more: &str) -> String {
+    let names: Vec<_> = pumps.map(|number| format!("PUMP{number}")).collect();
+    format!("[devices]\nonboarding = 'listed'\nlisted = {names:?}\n{more}\n")
+}
+
+#[test]
+fn p73_a_changed_configuration_is_applied_to_the_running_service() {
+    let (service, mut app) = start(&listing(0..2, ""));
+    for text in ["a", "b", "c"] {
+        app.put_one("ORDERS%PUMP0", "GATE1", text).unwrap();
+    }
+    service.wait_until_handed_over();
+    let connected = device(&service, "PUMP1").start_pull(&["--max", "1", "--wait", "60"]);
+    wait::until("a session", TIME, || (service.status()["device_connections"] == 1).then_some(()));
+    assert_eq!(tool(&service, &["reload"]), "no change\n");
+
+    let wanted = listing(0..12, &format!("messages_max = 2\n{PUMPS}[limits]\ngrace_seconds = 3"));
+    configure(&service, &format!("{wanted}{}nonsense = 1", "\n".repeat(49 - wanted.lines().count())));
+    assert!(refused(&service, &["reload"]).contains("under-test.toml:50:"));
+    configure(&service, &wanted);
+    let said = tool(&service, &["reload", "--dry-run"]);
+    for line in [
+        "messages_max: 100000 -> 2",
+        "PUMP11 would become known",
+        "needs a restart: [limits] grace_seconds: 10 -> 3",
+    ] {
+        assert!(said.contains(line), "{said}");
+    }
+    assert_eq!(service.status()["area"]["devices"], 2);
+
+    assert_eq!(tool(&service, &["reload"]).matches("is known").count(), 10);
+    assert_eq!(tool(&service, &["reload"]), "needs a restart: [limits] grace_seconds: 10 -> 3\n");
+    app.put_one("ORDERS%/pumps", "GATE1", "to all").unwrap();
+    assert_eq!(letters(&mut app, 1), ["2053 ORDERS%PUMP0"]);
+    assert!(connected.wait(TIME).succeeded().stdout.contains("to all"));
+    assert_eq!(service.status()["device_connections_total"], 1);
+    assert_eq!(pulled(&service, "PUMP0", 3), ["a", "b", "c"]);
+}
+
+#[test]
+fn p73_a_device_with_messages_leaves_the_list_only_with_a_word_on_them() {
+    for mode in ["purge", "return", "drain"] {
+        let (mut service, mut app) = start(&listing(0..2, ""));
+        app.put_one("ORDERS%PUMP1", "GATE1", "kept").unwrap();
+        service.wait_until_handed_over();
+        configure(&service, &listing(2..3, ""));
+        let known =
+            |service: &Service| ["PUMP0", "PUMP1", "PUMP2"].map(|name| service.device(name).is_some());
+        assert!(refused(&service, &["reload"]).contains("PUMP1 still has 1 messages"));
+        assert_eq!(known(&service), [true, true, false]);
+        tool(&service, &["reload", "--mode", mode]);
+        match mode {
+            "return" => assert_eq!(letters(&mut app, 1), ["2052 ORDERS%PUMP1"]),
+            "drain" => assert_eq!(pulled(&service, "PUMP1", 1), ["kept"]),
+            _ => {}
+        }
+        service.kill();
+        service.restart();
+        wait::until(mode, TIME, || (known(&service) == [false, false, true]).then_some(()));
+    }
+}
+
+#[test]
+fn a_new_class_counts_what_its_members_have_and_its_rights_hold_at_once() {
+    let (service, mut app) = start(&listing(0..2, ""));
+    app.put_one("ORDERS%PUMP0", "GATE1", "fills the class").unwrap();
+    service.wait_until_handed_over();
+    configure(&service, &listing(0..2, &format!("{PUMPS}total_messages_max = 1\nmay_put = []")));
+    tool(&service, &["reload"]);
+    app.put_one("ORDERS%PUMP1", "GATE1", "one too many").unwrap();
+    assert_eq!(letters(&mut app, 1), ["2053 ORDERS%PUMP1"]);
+    let pushed = device(&service, "PUMP1").start_push("DEV.QUEUE.1", &["up".to_owned()], &[]).wait(TIME);
+    assert!(pushed.stderr.contains("2035"), "{}", pushed.stderr);
 }

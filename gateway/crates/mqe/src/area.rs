@@ -36,6 +36,7 @@ mod queue;
 mod recover;
 mod rest;
 mod retire;
+mod rules;
 mod sessions;
 mod settle;
 mod standing;
@@ -70,13 +71,14 @@ pub use park::{ParkLimits, ParkedView};
 pub use puts::{PutCheck, PutGone};
 pub use recover::RecoverError;
 pub use retire::Removal;
+pub use rules::FleetRules;
 pub use standing::{Access, Credential, Standing, TOKEN_BYTES_MIN, TokenDigest};
 pub use usage::Usage;
 pub use view::{DeviceView, MessageState, MessageView};
 
 use devices::Devices;
 
-/// What an area is told once.
+/// What an area is told at its start.
 #[derive(Debug, Clone)]
 pub struct AreaSettings {
     /// The gateway's name.

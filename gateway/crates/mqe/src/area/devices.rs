@@ -39,6 +39,16 @@ impl Devices {
         Self { sums: Sums::new(classes), ..Self::default() }
     }
 
+    /// Makes the sums anew for other classes; `evicted` says how many entries of a device are not in memory.
+    pub(super) fn regroup(&mut self, classes: &Classes, evicted: impl Fn(u32) -> usize) {
+        let mut sums = Sums::new(classes);
+        for device in self.starting_at(0) {
+            sums.add(device);
+            sums.evicted(&device.name, evicted(device.number));
+        }
+        (self.sums, self.lent) = (sums, None);
+    }
+
     /// What the members of a class hold, or all.
     pub(super) fn usage(&self, class: Option<usize>) -> Usage {
         self.sums.get(class, self.lent.and_then(|number| self.get(number)))

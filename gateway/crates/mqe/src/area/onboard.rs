@@ -4,7 +4,7 @@ use mq_wire::QMgrName;
 use store::{Batch, Commit};
 
 use super::device::{Device, Flags};
-use super::{Area, AreaEffect, Counter, NoticeKind, keys, matches};
+use super::{Area, AreaEffect, Counter, NoticeKind, Removal, keys, matches};
 use crate::frame::{ErrorCode, Frame};
 use crate::{DeviceName, RequestId};
 
@@ -123,10 +123,7 @@ impl Area {
         let Some(found) = self.devices.get(number) else {
             return Err(OnboardError::Unknown { device: *device });
         };
-        let messages = found.messages() + found.clearing() + self.cold.count(number);
-        if messages > 0 {
-            return Err(OnboardError::HasMessages { device: *device, messages });
-        }
+        self.may_retire(device, Removal::Refuse, false)?;
         let mut commit = Commit::default();
         self.forgotten.add(&found.counts, &mut commit);
         commit.remove(keys::device(device));

@@ -68,33 +68,44 @@ impl Area {
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
     ) -> Result<bool, OnboardError> {
-        let number = self.settled_number(device)?;
-        let standing = self.devices.get(number).map(Device::standing).unwrap_or_default();
-        let away = self.moves.view(number).filter(|view| view.role == Role::Away);
-        let in_doubt = self.devices.get(number).map_or(0, Device::in_doubt);
-        let access = match (how, self.remove_device(device, batch, out)) {
-            (_, Ok(())) => return Ok(true),
-            (Removal::Refuse, Err(error)) => return Err(error),
-            (Removal::Drain, _) if standing.paused || !standing.access.may_connect() => {
-                return Err(OnboardError::CannotDrain { device: *device });
-            }
-            (Removal::Drain, _) => Access::Draining,
-            _ if in_doubt > 0 && !force => {
-                return Err(OnboardError::InDoubt { device: *device, messages: in_doubt });
-            }
-            (Removal::Return, _) => Access::Returning,
-            (Removal::Purge, _) => Access::Purging,
+        let Some(access) = self.may_retire(device, how, force)? else {
+            return self.remove_device(device, batch, out).map(|()| true);
         };
-        match away {
-            None => self.set_access(device, access, batch, out)?,
-            Some(view) if how == Removal::Drain => {
-                return Err(OnboardError::Moved { device: *device, peer: view.peer });
-            }
+        let number = self.settled_number(device)?;
+        if self.moves.role(number) == Role::Away {
             // What the other gateway has not taken ends here.
-            Some(_) => self.store_standing(number, Standing { access, ..standing }, None, batch),
+            let standing = self.devices.get(number).map(Device::standing).unwrap_or_default();
+            self.store_standing(number, Standing { access, ..standing }, None, batch);
+        } else {
+            self.set_access(device, access, batch, out)?;
         }
         self.retire_step(number, STEP_MAX, now, batch, out);
         Ok(self.devices.get(number).is_none())
+    }
+
+    /// Why [`Area::retire`] would refuse; else the state that the device would be in, or none if it would be gone at once.
+    pub fn may_retire(
+        &self,
+        device: &DeviceName,
+        how: Removal,
+        force: bool,
+    ) -> Result<Option<Access>, OnboardError> {
+        let (number, device) = (self.settled_number(device)?, *device);
+        let found = self.devices.get(number).ok_or(OnboardError::Unknown { device })?;
+        let (standing, in_doubt) = (found.standing(), found.in_doubt());
+        let messages = found.messages() + found.clearing() + self.cold.count(number);
+        match (how, self.moves.view(number).filter(|view| view.role == Role::Away)) {
+            _ if messages == 0 => Ok(None),
+            (Removal::Refuse, _) => Err(OnboardError::HasMessages { device, messages }),
+            (Removal::Drain, Some(away)) => Err(OnboardError::Moved { device, peer: away.peer }),
+            (Removal::Drain, None) if standing.paused || !standing.access.may_connect() => {
+                Err(OnboardError::CannotDrain { device })
+            }
+            (Removal::Drain, None) => Ok(Some(Access::Draining)),
+            _ if in_doubt > 0 && !force => Err(OnboardError::InDoubt { device, messages: in_doubt }),
+            (Removal::Return, _) => Ok(Some(Access::Returning)),
+            (Removal::Purge, _) => Ok(Some(Access::Purging)),
+        }
     }
 
     /// Goes on with removals.

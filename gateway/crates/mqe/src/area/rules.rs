@@ -1,0 +1,35 @@
+//! The settings that can change while the area runs.
+
+use super::{Area, AreaSettings, Classes, LoginSettings, Onboarding, ParkLimits};
+
+/// Who is let in, and how much is kept. Each field is that of [`AreaSettings`].
+#[derive(Debug, Clone)]
+#[expect(missing_docs, reason = "explained once, in the settings")]
+pub struct FleetRules {
+    pub onboarding: Onboarding,
+    pub logins: LoginSettings,
+    pub classes: Classes,
+    pub total_messages_max: u64,
+    pub total_bytes_max: u64,
+    pub park: ParkLimits,
+}
+
+impl AreaSettings {
+    /// The same with these rules.
+    pub fn with_rules(self, rules: FleetRules) -> Self {
+        let FleetRules { onboarding, logins, classes, total_messages_max, total_bytes_max, park } = rules;
+        Self { onboarding, logins, classes, total_messages_max, total_bytes_max, park, ..self }
+    }
+}
+
+impl Area {
+    /// From now on these hold. No message and no session ends here. Other patterns of classes cost a look at every device.
+    pub fn set_rules(&mut self, rules: FleetRules) {
+        let [old, new] =
+            [self.classes(), &rules.classes].map(|classes| classes.named.iter().map(|class| &class.pattern));
+        if old.ne(new) {
+            self.devices.regroup(&rules.classes, |number| self.cold.count(number));
+        }
+        self.settings = self.settings.clone().with_rules(rules);
+    }
+}

@@ -1,0 +1,205 @@
+//! How two configurations differ, and which part of that a running service can follow.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use mq_wire::{QMgrName, QName, UserId};
+
+use super::{
+    Address, Addresses, ByteOrder, Config, DeliveryOrder, Destinations, DevicePattern, Devices, LogFormat,
+    LogLevel, MessageContext, Onboarding, PutsWhenStopped, QueuePattern, Section, Segments, Separator,
+    WhenFull,
+};
+
+/// Bytes of a value that are shown: `listed` can have thousands of names.
+const SHOWN_BYTES_MAX: usize = 100;
+
+impl Config {
+    /// This one with all of `wanted` that needs no restart.
+    pub(crate) fn reloaded(&self, wanted: &Self) -> Self {
+        // The socket, and what WELCOME has promised to those who are connected.
+        let Devices {
+            listen,
+            heartbeat_seconds,
+            window_messages_max,
+            window_bytes_max,
+            long_poll_seconds_max,
+            ..
+        } = self.devices;
+        let Self { devices, classes, park, exits, .. } = wanted.clone();
+        let devices = Devices {
+            listen,
+            heartbeat_seconds,
+            window_messages_max,
+            window_bytes_max,
+            long_poll_seconds_max,
+            ..devices
+        };
+        Self { devices, classes, park, exits, ..self.clone() }
+    }
+
+    /// A line for each thing that is otherwise in `new`.
+    pub(crate) fn changes(&self, new: &Self) -> Vec<String> {
+        // Each by its name, so that a new section cannot be forgotten.
+        let Self {
+            queue_manager,
+            gateway,
+            sources,
+            exits,
+            park,
+            devices,
+            classes,
+            peers,
+            store,
+            admin,
+            log,
+            limits,
+            insecure: _,
+        } = self;
+        let mut lines = [
+            of_section(queue_manager, &new.queue_manager),
+            of_section(gateway, &new.gateway),
+            of_list(sources, &new.sources),
+            of_section(park, &new.park),
+            of_section(devices, &new.devices),
+            of_list(classes, &new.classes),
+            of_list(peers, &new.peers),
+            of_section(store, &new.store),
+            of_section(admin, &new.admin),
+            of_section(log, &new.log),
+            of_section(limits, &new.limits),
+        ]
+        .concat();
+        if *exits != new.exits {
+            // Without their data, which may be secret.
+            let names: Vec<String> = new.exits.iter().map(|exit| exit.display_name().to_string()).collect();
+            lines.push(format!("[[exit]]: the chain has changed, and is {}", names.shown()));
+        }
+        lines
+    }
+}
+
+fn of_section<S: Section>(old: &S, new: &S) -> Vec<String> {
+    of_keys(&format!("[{}]", S::NAME), old, new)
+}
+
+fn of_list<S: Section>(old: &[S], new: &[S]) -> Vec<String> {
+    let name = |table: &S| table.shown("name");
+    let [before, after] = [old, new].map(|tables| Vec::from_iter(tables.iter().map(name)).join(", "));
+    let title = format!("[[{}]]", S::NAME);
+    let mut lines = Vec::from_iter(line(&title, format!("[{before}]"), format!("[{after}]")));
+    // Each is compared once: sources need not have names.
+    let mut left: Vec<&S> = old.iter().collect();
+    for table in new {
+        if let Some(at) = left.iter().position(|known| name(known) == name(table)) {
+            lines.extend(of_keys(&format!("{title} {}", name(table)), left.remove(at), table));
+        }
+    }
+    lines
+}
+
+fn of_keys<S: Section>(title: &str, old: &S, new: &S) -> Vec<String> {
+    S::KEYS.iter().filter_map(|key| line(&format!("{title} {key}"), old.shown(key), new.shown(key))).collect()
+}
+
+fn line(what: &str, old: String, new: String) -> Option<String> {
+    let cut = |text: String| match text.floor_char_boundary(SHOWN_BYTES_MAX) {
+        end if end < text.len() => format!("{}...", &text[..end]),
+        _ => text,
+    };
+    (old != new).then(|| format!("{what}: {} -> {}", cut(old), cut(new)))
+}
+
+/// A value as people read it. Values that differ look different.
+pub(super) trait Shown {
+    fn shown(&self) -> String;
+}
+
+macro_rules! shown_as_displayed {
+    ($($ty:ty)+) => { $(
+        impl Shown for $ty {
+            fn shown(&self) -> String {
+                self.to_string()
+            }
+        }
+    )+ };
+}
+
+shown_as_displayed! {
+    bool u32 u64 SocketAddr QMgrName QName UserId Address ByteOrder DeliveryOrder DevicePattern LogFormat LogLevel
+    MessageContext Onboarding PutsWhenStopped Segments Separator WhenFull
+}
+
+impl Shown for String {
+    fn shown(&self) -> String {
+        format!("{self:?}")
+    }
+}
+
+impl Shown for PathBuf {
+    fn shown(&self) -> String {
+        self.display().to_string()
+    }
+}
+
+impl Shown for QueuePattern {
+    fn shown(&self) -> String {
+        self.0.to_string()
+    }
+}
+
+impl Shown for Addresses {
+    fn shown(&self) -> String {
+        self.0.shown()
+    }
+}
+
+impl Shown for Destinations {
+    fn shown(&self) -> String {
+        self.q_mgr.as_ref().map_or_else(|| self.queue.clone(), |q_mgr| format!("{}@{q_mgr}", self.queue))
+    }
+}
+
+impl<T: Shown> Shown for Option<T> {
+    fn shown(&self) -> String {
+        self.as_ref().map_or_else(|| "(none)".to_owned(), T::shown)
+    }
+}
+
+impl<T: Shown> Shown for Vec<T> {
+    fn shown(&self) -> String {
+        format!("[{}]", Vec::from_iter(self.iter().map(T::shown)).join(", "))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[track_caller]
+    fn check(old: &str, new: &str, now: &[&str], after_restart: &[&str]) {
+        let [old, new] = [old, new].map(|text| Config::parse("f.toml".as_ref(), text).0);
+        assert_eq!(old.changes(&old.reloaded(&new)), now);
+        assert_eq!(old.reloaded(&new).changes(&new), after_restart);
+    }
+
+    #[test]
+    fn each_change_is_made_now_or_needs_a_restart() {
+        check("", super::super::ANNOTATED, &[], &[]);
+        check(
+            "",
+            "[devices]\nmay_put = ['A']\nheartbeat_seconds = 5",
+            &["[devices] may_put: [*@*] -> [A]"],
+            &["[devices] heartbeat_seconds: 60 -> 5"],
+        );
+        let [a, b] = ["a", "b"].map(|name| format!("[[class]]\nname = '{name}'\npattern = '{name}*'\n"));
+        check(
+            &format!("{a}{b}"),
+            &format!("{b}{a}releases_max = 3"),
+            &["[[class]]: [a, b] -> [b, a]", "[[class]] a releases_max: 10 -> 3"],
+            &[],
+        );
+        let sources = "[[source]]\nwait_seconds = 1\n[[source]]\n";
+        check(sources, &format!("{sources}start = false"), &[], &["[[source]] \"\" start: true -> false"]);
+    }
+}

@@ -1,0 +1,76 @@
+//! The core's part of a reload: other rules for devices, and the devices that the configuration lists. All of it or nothing.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use mqe::DeviceName;
+use mqe::area::{FleetRules, OnboardError, Role};
+use store::Room;
+
+use super::recovery::Machinery;
+use super::turn::{Core, Turn};
+use crate::device::DeviceRights;
+use crate::report::RemoveMode;
+
+/// What is to hold from now on.
+#[derive(Debug)]
+pub(crate) struct Reconfiguration {
+    pub(crate) rules: FleetRules,
+    pub(crate) rights: DeviceRights,
+    /// So that a recovery of the journal does not bring the old rules back.
+    pub(crate) machinery: Arc<dyn Machinery>,
+    pub(crate) listed: BTreeSet<DeviceName>,
+    pub(crate) listed_before: BTreeSet<DeviceName>,
+    /// How those go that are not listed any more.
+    pub(crate) mode: RemoveMode,
+    pub(crate) dry_run: bool,
+}
+
+impl Core {
+    /// A sentence for each device that comes or goes, or for each that is in the way.
+    pub(super) fn reconfigure(
+        &mut self,
+        new: Reconfiguration,
+        turn: &mut Turn,
+    ) -> Result<Vec<String>, String> {
+        let comes: Vec<_> = new.listed.iter().filter(|device| self.area.device(device).is_none()).collect();
+        let goes: Vec<_> = new
+            .listed_before
+            .difference(&new.listed)
+            .filter(|device| self.goes_if_unlisted(device))
+            .collect();
+        let refusals =
+            goes.iter().filter_map(|device| self.area.may_retire(device, new.mode.into(), false).err());
+        let mut problems: Vec<String> = refusals.map(|refusal| refusal.to_string()).collect();
+        problems.extend(comes.iter().filter_map(|device| self.may_be_device(device).err()));
+        if let Some(device) = comes.first().filter(|_| self.store.room() == Room::Short) {
+            problems.push(OnboardError::NoRoom { device: **device }.to_string());
+        }
+        if !problems.is_empty() {
+            return Err(problems.join("\n"));
+        }
+        if new.dry_run {
+            let added = comes.iter().map(|device| format!("device {device} would become known"));
+            return Ok(added
+                .chain(goes.iter().map(|device| format!("device {device} would be removed")))
+                .collect());
+        }
+        let mut done = Vec::new();
+        for device in comes {
+            done.extend(self.add_device(*device, turn)?);
+        }
+        for device in goes {
+            done.extend(self.remove_device(&device.to_string(), new.mode, false, turn)?);
+        }
+        self.area.set_rules(new.rules);
+        (self.wiring.device_rights, self.wiring.machinery) = (new.rights, new.machinery);
+        Ok(done)
+    }
+
+    /// Not one that is going already, nor one that was moved: it may have yet to be redirected.
+    fn goes_if_unlisted(&self, device: &DeviceName) -> bool {
+        self.area.device(device).is_some_and(|view| {
+            !view.standing.access.is_retiring() && view.moving.is_none_or(|moving| moving.role != Role::Away)
+        })
+    }
+}

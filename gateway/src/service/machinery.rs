@@ -1,0 +1,58 @@
+//! What the core makes its machines of, at the start and after each recovery.
+
+use std::sync::Arc;
+
+use mqe::area::FleetRules;
+use mqe::outbox::{Outbox, TargetSettings};
+use qmgr::ExitNames;
+use store::{Batch, Recovered};
+
+use super::Identity;
+use crate::clock::Moment;
+use crate::config::{Config, SourceSection};
+use crate::core::{Machinery, Machines};
+use crate::device;
+use crate::users::Users;
+
+/// Queue manager and area as the configuration wants them.
+#[derive(Debug, Clone)]
+pub(super) struct FromConfig {
+    /// Read once: a recovery of the journal does not depend on the files of the keys.
+    pub(super) rules: FleetRules,
+    pub(super) config: Arc<Config>,
+    pub(super) exits: ExitNames,
+    pub(super) users: Arc<Users>,
+}
+
+impl Machinery for FromConfig {
+    fn machines(&self, recovered: &Recovered, now: Moment, batch: &mut Batch) -> anyhow::Result<Machines> {
+        let config = &self.config;
+        let identity = Identity::recover(recovered, config.queue_manager.name, now, batch)?;
+        let queue_manager = qmgr::QueueManager::new(
+            qmgr::Settings {
+                dev_objects: config.queue_manager.dev_objects,
+                services: config.queue_manager.services,
+                adopts_channels: config.queue_manager.adopt_channels,
+                exits: self.exits.clone(),
+                hash_key: identity.hash_key,
+                accounts: Arc::<Users>::clone(&self.users),
+                exposed: !config.queue_manager.listen.ip().is_loopback(),
+                listener: Some(config.queue_manager.listen),
+                insecure: config.insecure,
+                ..qmgr::Settings::new(config.queue_manager.name, identity.qmgr_id, config.gateway.name)
+            },
+            recovered,
+            qmgr::Now { wall_ms: now.wall_ms, instant: now.instant },
+            batch,
+        )?;
+        let area = device::area(config, self.rules.clone(), &identity, recovered, now, batch)?;
+        let target = |source: &SourceSection| TargetSettings {
+            name: config.source_name(source),
+            messages_max: source.outbox_messages_max,
+            bytes_max: source.outbox_bytes_max,
+        };
+        let targets: Vec<TargetSettings> = config.sources.iter().map(target).collect();
+        let outbox = Outbox::new(&targets, recovered, batch)?;
+        Ok(Machines { queue_manager, area, outbox, identity })
+    }
+}

@@ -1,0 +1,171 @@
+//! The configuration file is read again while the service runs. Whatever can be refused is tried before anything changes. Which
+//! keys are followed is said by `Config::reloaded`.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use anyhow::Context;
+use mqe::DeviceName;
+use mqe::area::{Classes, TokenDigest};
+use mqe_exits::{Chain, Registry};
+use tokio::sync::Mutex;
+
+use super::machinery::FromConfig;
+use super::start_chain;
+use crate::audit::{Entry, Who};
+use crate::config::{Config, Overrides};
+use crate::core::{Command, CoreHandle, Lane, Reconfiguration};
+use crate::device::{self, DeviceRights};
+use crate::report::RemoveMode;
+
+/// How the service was started.
+pub(crate) struct Invocation {
+    /// The configuration that was read; none if there was no file.
+    pub(crate) file: Option<PathBuf>,
+    pub(crate) overrides: Overrides,
+    pub(crate) registry: Arc<Registry>,
+}
+
+pub(super) struct Reloader {
+    pub(super) invocation: Invocation,
+    pub(super) core: CoreHandle,
+    pub(super) chain: Arc<Chain>,
+    /// Held for the length of a reload.
+    pub(super) in_force: Mutex<FromConfig>,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Extent {
+    DryRun,
+    Changes,
+    /// Also exits that are as they were: they may have files of their own.
+    ChangesAndExits,
+}
+
+impl Reloader {
+    /// Says what has changed, and what needs a restart.
+    pub(super) async fn reload(&self, mode: RemoveMode, dry_run: bool) -> Result<Vec<String>, String> {
+        let extent = if dry_run { Extent::DryRun } else { Extent::Changes };
+        self.follow(mode, extent).await.map_err(|error| format!("{error:#}"))
+    }
+
+    /// SIGHUP.
+    pub(super) async fn hang_up(&self) {
+        let outcome = self
+            .follow(RemoveMode::Refuse, Extent::ChangesAndExits)
+            .await
+            .map_err(|error| format!("{error:#}"));
+        let entry = Entry::new(Who::named("signal", "SIGHUP"), "reload", serde_json::Value::Null);
+        self.core
+            .audit()
+            .record_unsynced(entry.ended(&outcome).with_result(serde_json::json!(outcome.as_ref().ok())))
+            .await;
+        match outcome {
+            Ok(_) => tracing::info!("SIGHUP: the configuration was reloaded"),
+            Err(error) => tracing::error!(error, "SIGHUP: the configuration was not reloaded"),
+        }
+    }
+
+    /// Starts the exits of the file anew, and leaves the rest of it alone.
+    pub(super) async fn exits(&self) -> anyhow::Result<String> {
+        let mut in_force = self.in_force.lock().await;
+        let config = Config { exits: self.read()?.exits, ..Config::clone(&in_force.config) };
+        let chain = start_chain(&config, &self.invocation.registry).await?;
+        in_force.config = Arc::new(config);
+        let done = self.go_on_with(chain).await;
+        tracing::info!("{done}");
+        Ok(done)
+    }
+
+    async fn follow(&self, mode: RemoveMode, extent: Extent) -> anyhow::Result<Vec<String>> {
+        let mut in_force = self.in_force.lock().await;
+        let (wanted, dry_run) = (self.read()?, extent == Extent::DryRun);
+        let config = Arc::new(in_force.config.reloaded(&wanted));
+        anyhow::ensure!(
+            config.insecure || config.devices.listen.ip().is_loopback() || config.requires_tokens(),
+            "other machines can reach [devices] at {}, and would need no token: keep require_token = true",
+            config.devices.listen
+        );
+        let new = FromConfig {
+            rules: device::fleet_rules(&config)?,
+            config: Arc::clone(&config),
+            ..in_force.clone()
+        };
+        let mut done = in_force.config.changes(&config);
+        if enrolment_keys(&in_force.rules.classes) != enrolment_keys(&new.rules.classes) {
+            done.push("the enrolment keys have changed".to_owned());
+        }
+        let mut chain = None;
+        if extent == Extent::ChangesAndExits || config.exits != in_force.config.exits {
+            chain = Some(start_chain(&config, &self.invocation.registry).await?);
+        }
+        let devices = self.reconfigure(&in_force.config, &new, mode, dry_run).await;
+        if let Some(unused) = chain.take_if(|_| dry_run || devices.is_err()) {
+            unused.term().await;
+        }
+        done.extend(devices?);
+        if let Some(chain) = chain {
+            done.push(self.go_on_with(chain).await);
+        }
+        let later: Vec<_> =
+            config.changes(&wanted).iter().map(|line| format!("needs a restart: {line}")).collect();
+        if !dry_run {
+            *in_force = new;
+            done.iter().for_each(|line| tracing::info!(what = line, "reload"));
+            later.iter().for_each(|line| tracing::warn!(what = line, "reload"));
+        }
+        done.extend(later);
+        if done.is_empty() {
+            done.push("no change".to_owned());
+        } else if dry_run {
+            done.push("a dry run: nothing was applied".to_owned());
+        }
+        Ok(done)
+    }
+
+    fn read(&self) -> anyhow::Result<Config> {
+        Ok(Config::load(self.invocation.file.as_deref(), &self.invocation.overrides)?)
+    }
+
+    /// The core's part; on disk when this returns.
+    async fn reconfigure(
+        &self,
+        old: &Config,
+        new: &FromConfig,
+        mode: RemoveMode,
+        dry_run: bool,
+    ) -> anyhow::Result<Vec<String>> {
+        let listed = |config: &Config| {
+            config.devices.listed.iter().filter_map(|name| DeviceName::try_from(*name).ok()).collect()
+        };
+        let new = Box::new(Reconfiguration {
+            rules: new.rules.clone(),
+            rights: DeviceRights::of(&new.config),
+            machinery: Arc::new(new.clone()),
+            listed: listed(&new.config),
+            listed_before: listed(old),
+            mode,
+            dry_run,
+        });
+        let core = self.core.newest().await?;
+        let (done, needs) = core.ask(Lane::Control, |answer| Command::Reconfigure { new, answer }).await?;
+        core.durable(Some(needs))
+            .await
+            .ok()
+            .context("the journal failed, and a part may be in force: reload again")?;
+        done.map_err(anyhow::Error::msg).context("[devices] listed")
+    }
+
+    async fn go_on_with(&self, chain: Chain) -> String {
+        let exits: Vec<_> = chain.status().exits.into_iter().map(|exit| exit.name).collect();
+        self.chain.reload(chain).await;
+        format!("the exits were started anew: {}", exits.join(", "))
+    }
+}
+
+/// A class that only inherits its key adds none.
+fn enrolment_keys(classes: &Classes) -> Vec<TokenDigest> {
+    let default = classes.default.enrolment_key;
+    let own = classes.named.iter().map(|class| class.policy.enrolment_key).filter(|key| *key != default);
+    own.chain([default]).flatten().collect()
+}

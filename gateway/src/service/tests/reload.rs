@@ -1,0 +1,35 @@
+//! Reloads, where they need a journal that fails or a listener that is not on loopback.
+
+use std::sync::Arc;
+
+use super::{Running, put};
+use crate::report::RemoveMode;
+
+pub(super) const FILE: &str = "reloaded.toml";
+
+async fn reload(running: &Running, text: &str) -> Result<Vec<String>, String> {
+    std::fs::write(running.folder.path().join(FILE), text).unwrap();
+    running.service.backend.reloader.reload(RemoveMode::Refuse, false).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_recovery_of_the_journal_keeps_what_was_reloaded() {
+    let running = Running::start_with(|config, _| config.devices.listed = vec!["OLD".parse().unwrap()]).await;
+    reload(&running, "[[class]]\nname = 'pumps'\npattern = 'PUMP*'").await.unwrap();
+    running.disk.fail_at([running.disk.batches() + 1]);
+    put(&running, "DEV.QUEUE.1", "", &mut 0).await;
+    let status = running.status().await;
+    assert_eq!((status.store.recoveries, status.area.devices, status.area.classes.len()), (1, 0, 1));
+    running.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_listener_that_others_can_reach_goes_on_needing_tokens() {
+    let running = Running::start().await;
+    let in_force = &running.service.backend.reloader.in_force;
+    Arc::make_mut(&mut in_force.lock().await.config).devices.listen = "0.0.0.0:7414".parse().unwrap();
+    reload(&running, "[devices]\nrequire_token = true").await.unwrap();
+    // That the file says loopback does not close the socket.
+    assert!(reload(&running, "").await.unwrap_err().contains("would need no token"));
+    running.end().await;
+}
