@@ -103,7 +103,7 @@ impl Area {
             self.unpaid(id, now.instant);
         } else if more {
             self.debts.renew(id, Owed::Copies, now.instant, &mut commit);
-        } else if progress.copies > 0 {
+        } else if progress.copies > 0 && class.is_some() {
             self.paid(id, &mut commit);
         } else if let Some(record) = self.devices.get_mut(number) {
             // The class has no member, or is not configured any more.
