@@ -6,14 +6,14 @@ use super::http::ServiceArgs;
 use crate::report::{Operation, RemoveMode};
 
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  mqe-gateway reload --dry-run\n  mqe-gateway reload --mode drain")]
+#[command(after_help = "Example:\n  mqe-gateway reload --dry-run\n  mqe-gateway reload --remove drain")]
 pub(super) struct ReloadArgs {
     /// Only say what would change
     #[arg(long)]
     dry_run: bool,
-    /// What becomes of the messages of devices that are not listed any more
-    #[arg(long, value_enum, default_value_t)]
-    mode: RemoveMode,
+    /// Remove the devices that are not listed any more; MODE says what becomes of their messages
+    #[arg(long, value_enum, value_name = "MODE")]
+    remove: Option<RemoveMode>,
     #[command(flatten)]
     service: ServiceArgs,
     /// Print what was done as JSON
@@ -22,5 +22,5 @@ pub(super) struct ReloadArgs {
 }
 
 pub(super) fn run(args: &ReloadArgs) -> anyhow::Result<()> {
-    args.service.operate(&Operation::Reload { mode: args.mode, dry_run: args.dry_run }, args.json)
+    args.service.operate(&Operation::Reload { remove: args.remove, dry_run: args.dry_run }, args.json)
 }

@@ -91,15 +91,19 @@ fn of_list<S: Section>(old: &[S], new: &[S]) -> Vec<String> {
     // Each is compared once: sources need not have names.
     let mut left: Vec<&S> = old.iter().collect();
     for table in new {
-        if let Some(at) = left.iter().position(|known| name(known) == name(table)) {
-            lines.extend(of_keys(&format!("{title} {}", name(table)), left.remove(at), table));
-        }
+        let known = left.iter().position(|known| name(known) == name(table)).map(|at| left.remove(at));
+        lines.extend(of_keys(&format!("{title} {}", name(table)), known.unwrap_or(&S::default()), table));
     }
     lines
 }
 
 fn of_keys<S: Section>(title: &str, old: &S, new: &S) -> Vec<String> {
-    S::KEYS.iter().filter_map(|key| line(&format!("{title} {key}"), old.shown(key), new.shown(key))).collect()
+    // A table of a list has its name in the title.
+    S::KEYS
+        .iter()
+        .filter(|key| !(title.starts_with("[[") && **key == "name"))
+        .filter_map(|key| line(&format!("{title} {key}"), old.shown(key), new.shown(key)))
+        .collect()
 }
 
 fn line(what: &str, old: String, new: String) -> Option<String> {

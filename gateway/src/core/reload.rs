@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use mqe::DeviceName;
-use mqe::area::{FleetRules, OnboardError, Role};
+use mqe::area::{Classes, FleetRules, OnboardError, Role};
 use store::Room;
 
 use super::recovery::Machinery;
@@ -21,8 +21,8 @@ pub(crate) struct Reconfiguration {
     pub(crate) machinery: Arc<dyn Machinery>,
     pub(crate) listed: BTreeSet<DeviceName>,
     pub(crate) listed_before: BTreeSet<DeviceName>,
-    /// How those go that are not listed any more.
-    pub(crate) mode: RemoveMode,
+    /// How those go that are not listed any more. Without it none may: token and marks cannot be had back.
+    pub(crate) remove: Option<RemoveMode>,
     pub(crate) dry_run: bool,
 }
 
@@ -39,9 +39,16 @@ impl Core {
             .difference(&new.listed)
             .filter(|device| self.goes_if_unlisted(device))
             .collect();
-        let refusals =
-            goes.iter().filter_map(|device| self.area.may_retire(device, new.mode.into(), false).err());
-        let mut problems: Vec<String> = refusals.map(|refusal| refusal.to_string()).collect();
+        let mut problems: Vec<String> =
+            goes.iter().filter_map(|device| self.may_go(device, new.remove).err()).collect();
+        problems.extend(self.may_regroup(&new.rules.classes).err());
+        for device in new.listed.difference(&new.listed_before) {
+            if self.area.device(device).is_some_and(|view| view.standing.access.is_retiring()) {
+                problems.push(format!(
+                    "device {device} is listed, and being removed: `devices enable` calls that off"
+                ));
+            }
+        }
         problems.extend(comes.iter().filter_map(|device| self.may_be_device(device).err()));
         if let Some(device) = comes.first().filter(|_| self.store.room() == Room::Short) {
             problems.push(OnboardError::NoRoom { device: **device }.to_string());
@@ -60,11 +67,37 @@ impl Core {
             done.extend(self.add_device(*device, turn)?);
         }
         for device in goes {
-            done.extend(self.remove_device(&device.to_string(), new.mode, false, turn)?);
+            done.extend(self.remove_device(
+                &device.to_string(),
+                new.remove.unwrap_or_default(),
+                false,
+                turn,
+            )?);
         }
         self.area.set_rules(new.rules);
         (self.wiring.device_rights, self.wiring.machinery) = (new.rights, new.machinery);
         Ok(done)
+    }
+
+    fn may_go(&self, device: &DeviceName, remove: Option<RemoveMode>) -> Result<(), String> {
+        let mode = remove.ok_or_else(|| {
+            format!("device {device} is not listed any more: `reload --remove MODE` removes it")
+        })?;
+        self.area.may_retire(device, mode.into(), false).map(drop).map_err(|refusal| refusal.to_string())
+    }
+
+    /// A message to a class is for those who are its members now.
+    fn may_regroup(&self, new: &Classes) -> Result<(), String> {
+        let old = self.area.classes();
+        let [before, after] =
+            [old, new].map(|classes| classes.named.iter().map(|class| (&class.name, &class.pattern)));
+        match old.named.iter().find(|class| self.area.fanning_out(&class.name) > 0) {
+            Some(class) if before.ne(after) => Err(format!(
+                "a message to class {} is being copied: change names and patterns of classes when `status` shows none",
+                class.name
+            )),
+            _ => Ok(()),
+        }
     }
 
     /// Not one that is going already, nor one that was moved: it may have yet to be redirected.

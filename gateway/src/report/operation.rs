@@ -41,9 +41,9 @@ pub enum Operation {
     },
     /// The configuration file is read again, and followed as far as that needs no restart: all of that, or nothing.
     Reload {
-        /// What becomes of the messages of devices that are not listed any more.
+        /// What becomes of the messages of devices that are not listed any more; without it there may be no such device.
         #[serde(default)]
-        mode: RemoveMode,
+        remove: Option<RemoveMode>,
         /// Only say what would change.
         #[serde(default)]
         dry_run: bool,

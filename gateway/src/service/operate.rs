@@ -20,10 +20,10 @@ pub(super) async fn operate(backend: &Backend, operation: Operation) -> Result<O
             let done = super::watch::remove(&backend.core, &device, id, force).await;
             Ok(OperationReport { done: vec![done.map_err(|problem| problem.detail)?] })
         }
-        Operation::Reload { mode, dry_run } => {
+        Operation::Reload { remove, dry_run } => {
             let reloader = Arc::clone(&backend.reloader);
             // A task, so that it is not left half done when whoever asked goes away.
-            let reloaded = tokio::spawn(async move { reloader.reload(mode, dry_run).await }).await;
+            let reloaded = tokio::spawn(async move { reloader.reload(remove, dry_run).await }).await;
             reloaded.map_err(|error| error.to_string())?.map(|done| OperationReport { done })
         }
         Operation::ReloadExits => {

@@ -44,17 +44,18 @@ enum Extent {
 
 impl Reloader {
     /// Says what has changed, and what needs a restart.
-    pub(super) async fn reload(&self, mode: RemoveMode, dry_run: bool) -> Result<Vec<String>, String> {
+    pub(super) async fn reload(
+        &self,
+        remove: Option<RemoveMode>,
+        dry_run: bool,
+    ) -> Result<Vec<String>, String> {
         let extent = if dry_run { Extent::DryRun } else { Extent::Changes };
-        self.follow(mode, extent).await.map_err(|error| format!("{error:#}"))
+        self.follow(remove, extent).await.map_err(|error| format!("{error:#}"))
     }
 
     /// SIGHUP.
     pub(super) async fn hang_up(&self) {
-        let outcome = self
-            .follow(RemoveMode::Refuse, Extent::ChangesAndExits)
-            .await
-            .map_err(|error| format!("{error:#}"));
+        let outcome = self.follow(None, Extent::ChangesAndExits).await.map_err(|error| format!("{error:#}"));
         let entry = Entry::new(Who::named("signal", "SIGHUP"), "reload", serde_json::Value::Null);
         self.core
             .audit()
@@ -77,7 +78,7 @@ impl Reloader {
         Ok(done)
     }
 
-    async fn follow(&self, mode: RemoveMode, extent: Extent) -> anyhow::Result<Vec<String>> {
+    async fn follow(&self, remove: Option<RemoveMode>, extent: Extent) -> anyhow::Result<Vec<String>> {
         let mut in_force = self.in_force.lock().await;
         let (wanted, dry_run) = (self.read()?, extent == Extent::DryRun);
         let config = Arc::new(in_force.config.reloaded(&wanted));
@@ -99,7 +100,7 @@ impl Reloader {
         if extent == Extent::ChangesAndExits || config.exits != in_force.config.exits {
             chain = Some(start_chain(&config, &self.invocation.registry).await?);
         }
-        let devices = self.reconfigure(&in_force.config, &new, mode, dry_run).await;
+        let devices = self.reconfigure(&in_force.config, &new, remove, dry_run).await;
         if let Some(unused) = chain.take_if(|_| dry_run || devices.is_err()) {
             unused.term().await;
         }
@@ -132,7 +133,7 @@ impl Reloader {
         &self,
         old: &Config,
         new: &FromConfig,
-        mode: RemoveMode,
+        remove: Option<RemoveMode>,
         dry_run: bool,
     ) -> anyhow::Result<Vec<String>> {
         let listed = |config: &Config| {
@@ -144,7 +145,7 @@ impl Reloader {
             machinery: Arc::new(new.clone()),
             listed: listed(&new.config),
             listed_before: listed(old),
-            mode,
+            remove,
             dry_run,
         });
         let core = self.core.newest().await?;
@@ -153,7 +154,7 @@ impl Reloader {
             .await
             .ok()
             .context("the journal failed, and a part may be in force: reload again")?;
-        done.map_err(anyhow::Error::msg).context("[devices] listed")
+        done.map_err(anyhow::Error::msg)
     }
 
     async fn go_on_with(&self, chain: Chain) -> String {

@@ -323,12 +323,18 @@ fn p73_a_device_with_messages_leaves_the_list_only_with_a_word_on_them() {
         configure(&service, &listing(2..3, ""));
         let known =
             |service: &Service| ["PUMP0", "PUMP1", "PUMP2"].map(|name| service.device(name).is_some());
-        assert!(refused(&service, &["reload"]).contains("PUMP1 still has 1 messages"));
+        assert!(refused(&service, &["reload"]).contains("PUMP0 is not listed any more"));
+        assert!(refused(&service, &["reload", "--remove", "refuse"]).contains("PUMP1 still has 1 messages"));
         assert_eq!(known(&service), [true, true, false]);
-        tool(&service, &["reload", "--mode", mode]);
+        tool(&service, &["reload", "--remove", mode]);
         match mode {
             "return" => assert_eq!(letters(&mut app, 1), ["2052 ORDERS%PUMP1"]),
-            "drain" => assert_eq!(pulled(&service, "PUMP1", 1), ["kept"]),
+            "drain" => {
+                configure(&service, &listing(1..3, ""));
+                assert!(refused(&service, &["reload"]).contains("PUMP1 is listed, and being removed"));
+                configure(&service, &listing(2..3, ""));
+                assert_eq!(pulled(&service, "PUMP1", 1), ["kept"]);
+            }
             _ => {}
         }
         service.kill();
@@ -348,4 +354,18 @@ fn a_new_class_counts_what_its_members_have_and_its_rights_hold_at_once() {
     assert_eq!(letters(&mut app, 1), ["2053 ORDERS%PUMP1"]);
     let pushed = device(&service, "PUMP1").start_push("DEV.QUEUE.1", &["up".to_owned()], &[]).wait(TIME);
     assert!(pushed.stderr.contains("2035"), "{}", pushed.stderr);
+}
+
+#[test]
+fn a_message_that_half_of_a_class_has_got_does_not_vanish_with_the_class() {
+    let (mut service, mut first) = start(&listing(0..4, &format!("total_messages_max = 2\n{PUMPS}")));
+    first.put_one("ORDERS%/pumps", "GATE1", "to all").unwrap();
+    wait::until("two copies", TIME, || {
+        (service.status()["area"]["classes"][0]["messages"] == 2).then_some(())
+    });
+    configure(&service, &listing(0..4, ""));
+    assert!(refused(&service, &["reload"]).contains("a message to class pumps is being copied"));
+    service.kill();
+    service.restart();
+    assert_eq!(letters(&mut app(&service), 1), ["2086 ORDERS%/pumps"]);
 }

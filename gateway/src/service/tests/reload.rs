@@ -9,7 +9,7 @@ pub(super) const FILE: &str = "reloaded.toml";
 
 async fn reload(running: &Running, text: &str) -> Result<Vec<String>, String> {
     std::fs::write(running.folder.path().join(FILE), text).unwrap();
-    running.service.backend.reloader.reload(RemoveMode::Refuse, false).await
+    running.service.backend.reloader.reload(Some(RemoveMode::Refuse), false).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
