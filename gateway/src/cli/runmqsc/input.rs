@@ -5,8 +5,8 @@ use std::io::{self, BufRead, BufReader, IsTerminal, Read};
 use std::path::Path;
 
 use anyhow::Context;
-use rustyline::DefaultEditor;
 use rustyline::error::ReadlineError;
+use rustyline::{Config, DefaultEditor};
 
 /// Bytes of a line: more than a command can have (mq-objects.md 4.1), so that a mistake is told and not a lack of memory.
 const LINE_BYTES_MAX: u64 = 1 << 20;
@@ -24,8 +24,10 @@ impl Input {
             return Ok(Self::Bytes(path.display().to_string(), Box::new(BufReader::new(file))));
         }
         if io::stdin().is_terminal() {
+            // A script that is pasted comes line by line, and not as one line.
+            let config = Config::builder().bracketed_paste(false).build();
             return Ok(Self::Terminal(Box::new(
-                DefaultEditor::new().context("cannot read from the terminal")?,
+                DefaultEditor::with_config(config).context("cannot read from the terminal")?,
             )));
         }
         Ok(Self::Bytes("standard input".to_owned(), Box::new(BufReader::new(io::stdin()))))
