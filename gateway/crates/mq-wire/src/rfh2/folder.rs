@@ -43,9 +43,14 @@ pub struct Property {
 }
 
 impl Property {
-    /// Its name as an application knows it: with the folder before it, unless that is `usr`.
+    /// Its name as an application knows it: with the folder before it. `usr` is left out, unless the name has a dot: what
+    /// stands before that would be taken for the folder.
     pub fn full_name(&self) -> String {
-        if self.folder == "usr" { self.name.clone() } else { format!("{}.{}", self.folder, self.name) }
+        if self.folder == "usr" && !self.name.contains('.') {
+            self.name.clone()
+        } else {
+            format!("{}.{}", self.folder, self.name)
+        }
     }
 }
 

@@ -13,15 +13,13 @@ pub struct Properties {
 }
 
 impl Properties {
-    /// The value of a property by its full name; `usr.` before it may be there or not.
+    /// The value of a property by its full name; `usr.` before it may be there or not. `a.b` is `b` of the folder `a` if
+    /// there is one, and `a.b` of `usr` otherwise.
     pub fn get(&self, name: &str) -> Option<&PropertyValue> {
-        let (folder, rest) = split(name);
-        self.list
-            .iter()
-            .find(|property| {
-                (property.folder == folder && property.name == rest) || property.full_name() == name
-            })
-            .map(|property| &property.value)
+        let find = |(folder, name): (&str, &str)| {
+            self.list.iter().find(|property| property.folder == folder && property.name == name)
+        };
+        find(split(name)).or_else(|| find(("usr", name))).map(|property| &property.value)
     }
 
     /// Adds a property, or gives the one of this full name another value.

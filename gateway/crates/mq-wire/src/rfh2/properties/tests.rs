@@ -175,6 +175,23 @@ fn names_of_properties() {
     assert!(Properties::default().set("a b", PropertyValue::Null).is_err());
 }
 
+#[test]
+fn no_two_properties_have_one_full_name() {
+    let names = ["x", "k.x", "usr.k.x", "k.usr.x", "usr.usr.x", "usr.usr.k.x"];
+    for first in names {
+        for second in names.into_iter().filter(|second| *second != first) {
+            let mut properties = Properties::default();
+            properties.set(first, PropertyValue::Int8(1)).unwrap();
+            properties.set(second, PropertyValue::Int8(2)).unwrap();
+            let (of, data) = rfh2_of(&properties, TEXT, &Bytes::new());
+            let found = properties_of(of, &data);
+            assert_eq!(found.iter().map(Property::full_name).collect::<Vec<_>>(), [first, second]);
+            assert_eq!(found.get(first), Some(&PropertyValue::Int8(1)), "{first} before {second}");
+            assert_eq!(found.get(second), Some(&PropertyValue::Int8(2)), "{second} behind {first}");
+        }
+    }
+}
+
 fn value() -> impl Strategy<Value = PropertyValue> {
     prop_oneof![
         Just(PropertyValue::Null),
