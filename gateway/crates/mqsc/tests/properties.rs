@@ -52,9 +52,15 @@ fn value(of: ValueType) -> BoxedStrategy<Value> {
         ValueType::Flag => any::<bool>().prop_map(Value::Flag).boxed(),
         ValueType::List { of, max } => {
             // One blank item is the empty list, and a list of words has at least one.
-            let list = proptest::collection::vec(value(*of), 1..=max);
+            let up_to = |most| proptest::collection::vec(value(*of), 1..=most);
+            let list = prop_oneof![up_to(max.min(2)), up_to(max)];
             list.prop_map(|mut items| {
-                if matches!(items.as_slice(), [Value::Text(only)] if only.trim().is_empty()) {
+                let is_blank = match items.as_slice() {
+                    [Value::Text(only)] => only.trim().is_empty(),
+                    [Value::Name(only)] => only.0.is_blank(),
+                    _ => false,
+                };
+                if is_blank {
                     items.clear();
                 }
                 Value::List(items)
