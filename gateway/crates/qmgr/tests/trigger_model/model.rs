@@ -99,6 +99,12 @@ struct Message {
     about: Option<usize>,
 }
 
+impl Message {
+    fn about(queue: usize) -> Self {
+        Self { priority: 0, state: State::There, about: Some(queue) }
+    }
+}
+
 #[derive(Debug, Clone)]
 struct Queue {
     messages: Vec<Message>,
@@ -260,13 +266,11 @@ impl Model {
 
     /// 6.5: for FIRST and DEPTH the trigger message comes with a back-out too.
     fn end_unit(&mut self, conn: usize, committed: bool) {
-        let (ended, others): (Vec<_>, Vec<_>) = self.pending.iter().partition(|pending| pending.conn == conn);
+        let (ended, others): (Vec<Pending>, Vec<_>) =
+            self.pending.iter().partition(|pending| pending.conn == conn);
         self.pending = others;
-        for pending in ended {
-            if committed || !pending.every {
-                self.deliver(pending.about, pending.init_q, false);
-            }
-        }
+        let due = ended.into_iter().filter(|pending| committed || !pending.every);
+        self.deliver(due.map(|pending| (pending.about, pending.init_q)));
     }
 
     fn back(&mut self, conn: usize) {
@@ -302,7 +306,7 @@ impl Model {
             if in_unit {
                 self.pending.push(Pending { conn, about: queue, init_q, every });
             } else {
-                self.deliver(queue, init_q, false);
+                self.deliver([(queue, init_q)]);
             }
         }
         true
@@ -411,7 +415,7 @@ impl Model {
         if let (true, Some(init_q)) = (self.enough(queue) && self.c6_to_c10(queue), self.queues[queue].init_q)
         {
             self.generated(queue);
-            self.deliver(queue, init_q, false);
+            self.deliver([(queue, init_q)]);
         }
     }
 
@@ -423,21 +427,33 @@ impl Model {
         }
     }
 
-    /// 6.6: to the initiation queue, else to the dead-letter queue, which may trigger in turn, once.
-    fn deliver(&mut self, about: usize, init_q: usize, second: bool) {
-        let message = Message { priority: 0, state: State::There, about: Some(about) };
+    /// Trigger messages, each about a queue and for an initiation queue. They were generated already (6.5), so they come before
+    /// those that their dead letters make.
+    fn deliver(&mut self, generated: impl IntoIterator<Item = (usize, usize)>) {
+        let mut seconds = Vec::new();
+        for (about, init_q) in generated {
+            if self.initiate(about, init_q) || !self.queues[DEAD].put {
+                continue;
+            }
+            // 6.6: to the dead-letter queue, which may trigger in turn, once.
+            let (before, after) = self.add(DEAD, Message::about(about));
+            if self.put_fires(DEAD, 0, before, after) {
+                self.generated(DEAD);
+                seconds.extend(self.queues[DEAD].init_q);
+            }
+        }
+        for init_q in seconds {
+            self.initiate(DEAD, init_q);
+        }
+    }
+
+    /// Whether the initiation queue took the trigger message.
+    fn initiate(&mut self, about: usize, init_q: usize) -> bool {
         let full = init_q == INIT2 && self.on_queue(init_q) >= SHORT;
-        if self.queues[init_q].put && !full {
-            self.queues[init_q].messages.push(message);
-            return;
+        let takes = self.queues[init_q].put && !full;
+        if takes {
+            self.queues[init_q].messages.push(Message::about(about));
         }
-        if second || !self.queues[DEAD].put {
-            return;
-        }
-        let (before, after) = self.add(DEAD, message);
-        if let (true, Some(init_q)) = (self.put_fires(DEAD, 0, before, after), self.queues[DEAD].init_q) {
-            self.generated(DEAD);
-            self.deliver(DEAD, init_q, true);
-        }
+        takes
     }
 }
