@@ -90,7 +90,7 @@ pub enum DeviceError {
     #[error(transparent)]
     State(#[from] StateError),
     /// The gateway will not have it, however often it comes.
-    #[error("the gateway refuses the device: {code}: {text}; {}", code.meaning().unwrap_or_default())]
+    #[error("the gateway refuses the device: {code}: {text}{}", remedy(*code))]
     Refused {
         /// What.
         code: ErrorCode,
@@ -103,6 +103,16 @@ pub enum DeviceError {
     /// The device's task is gone.
     #[error("the device was closed")]
     Closed,
+}
+
+/// What to do about a refusal, to stand behind the gateway's reason.
+fn remedy(code: ErrorCode) -> &'static str {
+    match code {
+        ErrorCode::INCARNATION => "; an operator must reset the device",
+        ErrorCode::UNKNOWN_DEVICE => "; an operator must enrol the device",
+        ErrorCode::NOT_AUTHENTICATED => "; give the device the token that was last issued for it",
+        _ => "",
+    }
 }
 
 /// A device. See the module's text.
