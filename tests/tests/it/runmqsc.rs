@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
 use integration_tests::service::Service;
+use integration_tests::tools;
 use pretty_assertions::assert_eq;
 
 use crate::GATEWAY;
@@ -239,4 +240,27 @@ fn a_dump_makes_the_same_objects_again() {
     assert_eq!((one.lines().count(), one.contains("MAXDEPTH(7)")), (2, true), "{one}");
     service.stop();
     assert_eq!(dump(&service, &[]), dumped, "of a stopped queue manager");
+}
+
+#[test]
+fn at_a_terminal_lines_are_typed_ahead_recalled_and_edited() {
+    // The alarm ends a session that has lost its `end`.
+    const TERMINAL: &str = "import pty, signal, sys; signal.alarm(60); pty.spawn(sys.argv[1:])";
+    const UP: &str = "\x1b[A";
+    const LEFT: &str = "\x1b[D";
+    let Some(python) = tools::program("python3") else { return };
+    let service = Service::start(GATEWAY);
+    let keys = service.folder().join("keys");
+    std::fs::write(&keys, format!("def ql(TYPED.A)\rdef ql(TYPED.B)\r{UP}{LEFT}2\rend\r")).unwrap();
+    let session = Command::new(python)
+        .args(["-c", TERMINAL, GATEWAY, "runmqsc", "--data"])
+        .arg(service.data())
+        .env("TERM", "xterm")
+        .stdin(std::fs::File::open(keys).unwrap())
+        .output()
+        .unwrap();
+    assert!(session.status.success(), "{}", text(&session));
+    let shown = text(&runmqsc(&service, &[], "dis ql(TYPED.*)\n"));
+    let queues: Vec<_> = shown.split_whitespace().filter(|word| word.starts_with("QUEUE(")).collect();
+    assert_eq!(queues, ["QUEUE(TYPED.A)", "QUEUE(TYPED.B)", "QUEUE(TYPED.B2)"], "{}", text(&session));
 }
