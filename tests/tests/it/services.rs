@@ -71,4 +71,6 @@ fn programs_of_services_start_and_stop_with_the_queue_manager_and_by_command() {
     wait::until("why it does not start", TIME, || service.log().contains("/no/such/program").then_some(()));
     assert!(process(&service, "GONE").is_none());
     assert!(mqsc(&service, "DISPLAY QMSTATUS CHINIT").contains("CHINIT(RUNNING)"));
+    // A kill would leave the monitor behind.
+    service.stop();
 }
