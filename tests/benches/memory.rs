@@ -28,7 +28,7 @@ const UNIT: usize = 1000;
 /// In tenths of a second: longer than a first message needs to its device, and not much longer.
 const FIRST_EXPIRY: i32 = 100;
 const TIME: Duration = Duration::from_secs(240);
-/// The gateway has nothing to do any more, and has given back what it gives back by itself.
+/// Longer than the ten seconds over which jemalloc gives freed pages back.
 const CALM: Duration = Duration::from_secs(12);
 
 /// Resident memory, in bytes.
@@ -60,31 +60,31 @@ fn main() {
     // Once for everything that is made on first use.
     feed(&options, 1, 1, FIRST_EXPIRY);
     wait_for(&service, 0);
-    wait::pause(CALM);
-    let empty = Memory::of(&mut service);
+    let empty = Memory::at_rest(&mut service);
     print_row("empty", empty, None, None, None);
 
     let begun = Instant::now();
     feed(&options, devices, devices, FIRST_EXPIRY);
     let fed = begun.elapsed();
     wait_for(&service, 0);
-    wait::pause(CALM);
     let known = service.status()["area"]["devices"].as_u64().unwrap();
-    let idle = Memory::of(&mut service);
+    let idle = Memory::at_rest(&mut service);
     let per_device = |memory: Memory| memory.above(empty, devices);
     print_row("devices, idle", idle, Some(per_device(idle)), None, None);
     service.stop().succeeded();
     let times = start(&mut service, None);
-    let idle_again = Memory::of(&mut service);
-    print_row("devices, idle, started again", idle_again, Some(per_device(idle_again)), None, Some(times));
+    let started = Memory::of(&mut service);
+    print_row("devices, idle, started again", started, Some(per_device(started)), None, Some(times));
+    // What a start has used and not given back yet would make messages look cheaper than they are.
+    let idle_again = Memory::at_rest(&mut service);
+    print_row("the same, at rest", idle_again, Some(per_device(idle_again)), None, None);
 
     let begun = Instant::now();
     feed(&options, devices, messages, -1);
     let fed_messages = begun.elapsed();
     wait_for(&service, messages as u64);
     let handed_over = begun.elapsed();
-    wait::pause(CALM);
-    let stored = Memory::of(&mut service);
+    let stored = Memory::at_rest(&mut service);
     let per_message = |memory: Memory, idle: Memory| Some(memory.above(idle, messages));
     print_row("messages stored", stored, None, per_message(stored, idle_again), None);
     service.kill();
@@ -92,9 +92,8 @@ fn main() {
     let stored_again = Memory::of(&mut service);
     let cost = per_message(stored_again, idle_again);
     print_row("messages, started after a kill", stored_again, None, cost, Some(times));
-    wait::pause(CALM);
-    let later = Memory::of(&mut service);
-    print_row("the same, a while later", later, None, per_message(later, idle_again), None);
+    let later = Memory::at_rest(&mut service);
+    print_row("the same, at rest", later, None, per_message(later, idle_again), None);
     service.stop().succeeded();
     let times = start(&mut service, Some(devices / 3));
     let stored_again = Memory::of(&mut service);
@@ -118,6 +117,18 @@ impl Memory {
             line.trim().trim_end_matches("kB").trim().parse::<u64>().unwrap() * 1024
         };
         Self { all: bytes("VmRSS:"), own: bytes("RssAnon:") }
+    }
+
+    /// When it has stopped falling.
+    fn at_rest(service: &mut Service) -> Self {
+        loop {
+            let before = Self::of(service);
+            wait::pause(CALM);
+            let now = Self::of(service);
+            if now.own >= before.own {
+                return now;
+            }
+        }
     }
 
     /// What each of so many has added.
