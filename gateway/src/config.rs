@@ -207,9 +207,11 @@ impl Config {
         }
     }
 
-    /// The listeners that can be reached from other machines: name of the section, address.
+    /// The listeners that can be reached from other machines, but for that of devices if it asks for tokens: name of the
+    /// section, address.
     pub fn exposed(&self) -> Vec<(&'static str, SocketAddr)> {
-        self.listeners().into_iter().filter(|(_, address)| !address.ip().is_loopback()).collect()
+        let reachable = self.listeners().into_iter().filter(|(_, address)| !address.ip().is_loopback());
+        reachable.filter(|(section, _)| !(*section == Devices::NAME && self.requires_tokens())).collect()
     }
 
     fn listeners(&self) -> [(&'static str, SocketAddr); 3] {

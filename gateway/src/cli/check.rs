@@ -102,7 +102,6 @@ fn check(args: &CheckArgs, registry: &Registry) -> Findings {
     for (section, address) in config.exposed() {
         let wants = match section {
             QueueManager::NAME => "users with passwords (`mqe-gateway users add`), or --insecure",
-            Devices::NAME if config.requires_tokens() => continue,
             Devices::NAME => "tokens (require_token or enrolment_key_file), or --insecure",
             _ => "--insecure",
         };

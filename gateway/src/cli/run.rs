@@ -9,7 +9,7 @@ use clap::Args;
 use mqe_exits::Registry;
 
 use super::PROGRAM;
-use crate::config::{Config, Devices, LogFormat, Overrides, QueueManager, Section, file_to_read};
+use crate::config::{Config, LogFormat, Overrides, QueueManager, Section, file_to_read};
 use crate::service::{self, Invocation};
 use crate::{telemetry, users};
 
@@ -90,7 +90,6 @@ fn refuse_exposed(config: &Config) -> anyhow::Result<()> {
         .iter()
         // Who connects there needs credentials.
         .filter(|(section, _)| !(has_users && *section == QueueManager::NAME))
-        .filter(|(section, _)| !(config.requires_tokens() && *section == Devices::NAME))
         .map(|(section, address)| format!("[{section}] listens on {address}"))
         .collect();
     if exposed.is_empty() {

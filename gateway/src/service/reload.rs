@@ -13,7 +13,7 @@ use tokio::sync::Mutex;
 use super::machinery::FromConfig;
 use super::start_chain;
 use crate::audit::{Entry, Who};
-use crate::config::{Config, Overrides};
+use crate::config::{Config, Devices, Overrides, Section};
 use crate::core::{Command, CoreHandle, Lane, Reconfiguration};
 use crate::device::{self, DeviceRights};
 use crate::report::RemoveMode;
@@ -83,7 +83,7 @@ impl Reloader {
         let (wanted, dry_run) = (self.read()?, extent == Extent::DryRun);
         let config = Arc::new(in_force.config.reloaded(&wanted));
         anyhow::ensure!(
-            config.insecure || config.devices.listen.ip().is_loopback() || config.requires_tokens(),
+            config.insecure || config.exposed().iter().all(|(section, _)| *section != Devices::NAME),
             "other machines can reach [devices] at {}, and would need no token: keep require_token = true",
             config.devices.listen
         );
