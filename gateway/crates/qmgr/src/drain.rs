@@ -81,14 +81,21 @@ impl QueueManager {
         if !one.facts.get {
             return Err(Reason::GET_INHIBITED);
         }
+        if one.is_held_exclusively() {
+            return Err(Reason::OBJECT_IN_USE);
+        }
         let (mut all, mut bytes) = (Vec::new(), 0);
         for _ in 0..self.drained.turns.len() {
             if all.len() >= messages_max || bytes >= bytes_max && !all.is_empty() {
                 break;
             }
             let Some(number) = self.drained.next() else { break };
-            // It may have been altered or deleted since; a queue whose gets are allowed again tells so.
-            if !self.directory.get(number).is_some_and(|object| object.facts.get && self.drained.has(object))
+            // It may have been altered or deleted since; a queue that can be read again tells so.
+            let is_readable = |object: &Object| object.facts.get && !object.is_held_exclusively();
+            if !self
+                .directory
+                .get(number)
+                .is_some_and(|object| is_readable(object) && self.drained.has(object))
             {
                 continue;
             }

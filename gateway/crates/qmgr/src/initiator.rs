@@ -40,24 +40,33 @@ impl QueueManager {
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) -> Result<Name, NotTriggered> {
-        let name = self.triggered_channel(message)?;
+        let name = self.triggered_channel(message, out)?;
         self.start_channel(now, name, StartedBy::Initiator, batch, out)?;
         Ok(name)
     }
 
     /// TRIGDATA, else USERDATA, else the first by name of those that send from the queue.
-    fn triggered_channel(&self, message: &Mqtm) -> Result<Name, NotTriggered> {
+    fn triggered_channel(&self, message: &Mqtm, out: &mut Vec<Effect>) -> Result<Name, NotTriggered> {
         let named = [message.trigger_data.text(), message.user_data.text()];
         if let Some(name) = named.iter().find(|text| !text.trim_end().is_empty()) {
             return Ok(Name::from(ChannelName(Chars::cut(name))));
         }
         let queue = message.q_name;
-        let mut channels = self.others.iter().filter(|((space, _), _)| *space == Space::Channel);
-        let found = channels.find(|(_, definition)| {
-            matches!(definition.kind, ObjectKind::Sender | ObjectKind::Server)
+        let senders = self.others.iter().filter(|((space, _), definition)| {
+            *space == Space::Channel
+                && matches!(definition.kind, ObjectKind::Sender | ObjectKind::Server)
                 && definition.attributes.name(Attribute::XMITQ) == Some(queue.into())
         });
-        found.map(|((_, name), _)| *name).ok_or(NotTriggered::NoChannel { queue })
+        let mut names = senders.map(|((_, name), _)| *name);
+        let first = names.next().ok_or(NotTriggered::NoChannel { queue })?;
+        let others: Vec<String> = names.map(|name| name.to_string()).collect();
+        if !others.is_empty() {
+            out.push(Effect::Warn(format!(
+                "transmission queue {queue} triggers channel {first}, but is also the XMITQ of {}; name the channel in TRIGDATA",
+                others.join(", ")
+            )));
+        }
+        Ok(first)
     }
 
     /// Whether a channel initiator runs: without one, no channel is tried again (mq-objects.md 7.4).

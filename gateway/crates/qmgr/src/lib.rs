@@ -121,9 +121,9 @@ mod tests;
 pub use authority::{Accounts, Arrival, Login, NoAccounts, Refused, RefusedCall, Rights};
 pub use channels::{
     AutoDefinition, CallOutcome, CallRefusal, CalledChannel, ChannelBatch, ChannelBound, ChannelEnding,
-    ChannelLetter, ChannelMessage, ChannelRequest, ChannelRun, ChannelState, ChannelSummary, ConfirmedBatch,
-    Disposal, DoubtReport, ExitNames, NowhereToGo, PartnerCall, PingPlan, Standing, StartedBy, Traffic,
-    UndeliveredCounts,
+    ChannelLetter, ChannelMessage, ChannelProgress, ChannelRequest, ChannelRun, ChannelState, ChannelSummary,
+    ConfirmedBatch, Disposal, DoubtReport, ExitNames, NowhereToGo, PartnerCall, PingPlan, Standing,
+    StartedBy, Traffic, UndeliveredCounts,
 };
 pub use clock::put_date_time;
 pub use defaults::DEVICES;

@@ -14,7 +14,7 @@ use crate::held::{Ended, Held};
 use crate::index::Want;
 use crate::manager::QueueManager;
 use crate::put::Message;
-use crate::queue::bury;
+use crate::queue::{Object, bury};
 use crate::verb::{Effect, Now, Properties, Rights};
 
 /// Who holds locks. The owner gives the numbers.
@@ -157,8 +157,23 @@ const HEADERS_MAX: u32 = 4_000;
 
 impl QueueManager {
     /// Locks the next messages of a queue, in order, up to so many messages and bytes (always one, whatever its
-    /// length). None if there are none.
+    /// length). None if there are none. Fails with 2042 while the queue is open for exclusive input.
     pub fn lock_next(
+        &mut self,
+        now: Now,
+        queue: &QName,
+        holder: Holder,
+        messages_max: usize,
+        bytes_max: usize,
+    ) -> Result<Vec<Locked>, Reason> {
+        if self.directory.by_name(*queue).is_some_and(Object::is_held_exclusively) {
+            return Err(Reason::OBJECT_IN_USE);
+        }
+        self.lock_next_as_opener(now, queue, holder, messages_max, bytes_max)
+    }
+
+    /// The same for a channel, which has opened the queue exclusively itself.
+    pub(crate) fn lock_next_as_opener(
         &mut self,
         now: Now,
         queue: &QName,

@@ -80,6 +80,8 @@ pub struct QueueManager {
     pub(crate) watched: BTreeSet<QName>,
     /// What the owner drains by generic names.
     pub(crate) drained: Drained,
+    /// See [`Self::divert`].
+    pub(crate) diverted: Option<QName>,
     /// Watched queues on which a message can be had since the owner was last told.
     pub(crate) arrived: BTreeSet<u64>,
     /// Queues of which something was taken for good without a batch at hand: with the next one they are as they are.

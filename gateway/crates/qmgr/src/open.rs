@@ -114,7 +114,10 @@ impl QueueManager {
                 return Ok(Route { queue, q_mgr, remote: true, used: number, path, first: number });
             }
         }
-        let found = self.resolver().resolve(od.object_q_mgr_name, name, &mut ())?;
+        let found = match self.diverted.filter(|_| options.contains(OpenOptions::PASS_ALL_CONTEXT)) {
+            Some(via) => self.resolver().via(via, od.object_q_mgr_name, name)?,
+            None => self.resolver().resolve(od.object_q_mgr_name, name, &mut ())?,
+        };
         let Resolution { queue, q_mgr, used, how, path } = found;
         if !self.is_this(od.object_q_mgr_name) {
             // By way of a queue manager alias, even if that leads back here: puts only (IBM MQ reference, 2045, 2057).
@@ -190,6 +193,9 @@ impl QueueManager {
             local.open_input = local.open_input.saturating_sub(1);
             local.exclusive = local.exclusive && !exclusive;
             if local.open_input == 0 {
+                if exclusive && local.index.len() > 0 && self.is_watched(route.used) {
+                    self.arrived.insert(route.used);
+                }
                 self.look_at(route.used, TriggerEvent::Closed);
             }
         }

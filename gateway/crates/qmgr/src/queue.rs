@@ -32,6 +32,11 @@ pub(crate) struct Object {
 }
 
 impl Object {
+    /// Whether an application or a channel has the queue open for exclusive input.
+    pub(crate) fn is_held_exclusively(&self) -> bool {
+        self.local.as_ref().is_some_and(|local| local.exclusive)
+    }
+
     pub(crate) fn new(definition: Definition, position: Position) -> Self {
         let facts = Facts::of(&definition.attributes);
         let local = (definition.kind == ObjectKind::LocalQueue).then(Box::default);

@@ -120,6 +120,12 @@ impl Resolver<'_> {
         }
     }
 
+    /// Sends a destination through this transmission queue, whatever its names would resolve to.
+    pub(crate) fn via(&self, via: QName, q_mgr: QMgrName, queue: QName) -> Result<Resolution, Reason> {
+        let used = self.transmission_queue(via, q_mgr, &mut ())?;
+        Ok(remote(queue, q_mgr, used, Vec::new()))
+    }
+
     fn local(&self, queue: QName, mut path: Vec<u64>, trace: &mut impl Trace) -> Result<Resolution, Reason> {
         let Some(mut object) = self.find(queue) else {
             trace.note(|| format!("There is no queue '{queue}'."));

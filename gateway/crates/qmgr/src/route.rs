@@ -6,6 +6,7 @@ use mq_wire::{QMgrName, QName, Reason};
 
 use crate::manager::QueueManager;
 use crate::resolve::How;
+use crate::verb::{ConnId, Rights};
 
 /// How a name was resolved.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,6 +57,20 @@ impl fmt::Display for RouteOutcome {
 }
 
 impl QueueManager {
+    /// Sends opens and puts that pass all context through this transmission queue, until it is called with `None`. The owner
+    /// sets it around one call, for a destination that only the owner knows.
+    pub fn divert(&mut self, transmission_queue: Option<QName>) {
+        self.diverted = transmission_queue;
+    }
+
+    /// Whether a connection has every permission.
+    pub fn has_all_rights(&self, conn: ConnId) -> bool {
+        match self.connections.get(&conn).map(|connection| connection.rights) {
+            Some(Rights::User(user)) => self.is_administrator(user),
+            rights => rights == Some(Rights::Admin),
+        }
+    }
+
     /// Explains where a message for the names would go. A blank queue manager is this one.
     pub fn explain_route(&self, queue: QName, q_mgr: QMgrName) -> RouteExplanation {
         let mut steps = Vec::new();

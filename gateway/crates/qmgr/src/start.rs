@@ -87,6 +87,7 @@ impl QueueManager {
             rules: read.rules,
             watched: BTreeSet::new(),
             drained: Drained::default(),
+            diverted: None,
             arrived: BTreeSet::new(),
             dirty: BTreeSet::new(),
             started_ms: now.wall_ms,

@@ -60,7 +60,7 @@ impl QueueManager {
         let step_bytes = bytes_max.saturating_sub(work.flight.bytes).min(STEP_BYTES_MAX as u64) as usize;
         let holder = self.channels.sync(end).holder;
         let name = self.directory.get(queue).ok_or(Reason::Q_DELETED)?.definition.queue_name();
-        let locked = self.lock_next(now, &name, holder, room.max(1) as usize, step_bytes)?;
+        let locked = self.lock_next_as_opener(now, &name, holder, room.max(1) as usize, step_bytes)?;
         if locked.is_empty() {
             if let Some(work) = self.channels.runs.get_mut(&run).filter(|work| work.flight.messages == 0) {
                 work.has_recovered();

@@ -1,0 +1,67 @@
+//! Whether message channels move their messages.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use mqsc::{Keyword, Name, ObjectKind, Space};
+
+use super::record::Rest;
+use super::{ChannelState, Run, sends};
+use crate::manager::QueueManager;
+use crate::verb::Now;
+
+/// The state of one defined message channel.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ChannelProgress {
+    /// Its name.
+    pub name: Name,
+    /// Its status, or `INACTIVE`.
+    pub state: Keyword,
+    /// Messages on its transmission queue.
+    pub waiting: u64,
+    /// Whether it has messages to move and moves none.
+    pub stalled: bool,
+}
+
+impl QueueManager {
+    /// Lists the message channels, without the `SYSTEM.*` defaults. A sending channel is stalled when a message has waited for
+    /// `patience` and nothing was taken from its queue in that time; a receiving one while it waits to retry a message.
+    pub fn channel_progress(&self, now: Now, patience: Duration) -> Vec<ChannelProgress> {
+        let runs: BTreeMap<Name, &Run> = self.channels.runs.values().map(|run| (run.name, run)).collect();
+        let channels = self.others.iter().filter(|((space, _), definition)| {
+            use ObjectKind::{Receiver, Requester, Sender, Server};
+            *space == Space::Channel && matches!(definition.kind, Sender | Server | Receiver | Requester)
+        });
+        let progress = channels.filter_map(|(&(_, name), definition)| {
+            let run = runs.get(&name).copied();
+            let state = match (run, self.channels.rests.get(&name)) {
+                (Some(run), _) => Some(run.state),
+                (None, Some(Rest::Stopped { .. })) => Some(ChannelState::Stopped),
+                (None, Some(Rest::Retrying { .. })) => Some(ChannelState::Retrying),
+                (None, Some(Rest::Requesting { .. })) => Some(ChannelState::Requesting),
+                (None, None) if name.to_string().starts_with("SYSTEM.") => return None,
+                (None, None) => None,
+            };
+            let queue = self.transmission_queue(&definition.attributes).filter(|_| sends(definition.kind));
+            let local = queue.and_then(|queue| self.directory.local(queue));
+            let is_stuck = local.is_some_and(|local| {
+                // Another channel or an application may be the one that reads the queue.
+                let is_responsible = run.is_some() || local.open_input == 0;
+                let oldest = run.and_then(|run| run.flight.ids.first().copied()).or(local.index.oldest());
+                let age =
+                    oldest.map(|id| self.ages.age(now, id).map_or(Duration::MAX, Duration::from_micros));
+                let idle_ms =
+                    now.wall_ms.saturating_sub(local.figures.last_get_ms.unwrap_or(self.started_ms));
+                is_responsible && age >= Some(patience) && Duration::from_millis(idle_ms) >= patience
+            });
+            Some(ChannelProgress {
+                name,
+                state: state.map_or(Keyword::INACTIVE, ChannelState::keyword),
+                waiting: local.map_or(0, |local| local.depth()),
+                stalled: is_stuck || state == Some(ChannelState::Paused),
+            })
+        });
+        progress.collect()
+    }
+}
