@@ -106,13 +106,30 @@ fn enrolment_key(file: &Path) -> anyhow::Result<TokenDigest> {
     token_digest(std::fs::read_to_string(file)?.trim())
 }
 
-/// The most that all devices together may have: half of the disk (INTERFACE.md 2).
+/// The default limit for all devices together: half of the file system.
 fn half_of_disk(directory: &Path) -> u64 {
-    match rustix::fs::statvfs(directory) {
-        Ok(disk) => disk.f_blocks.saturating_mul(disk.f_frsize) / 2,
-        Err(error) => {
-            tracing::warn!(%error, directory = %directory.display(), "the size of the disk cannot be told: devices have no common limit");
-            u64::MAX
-        }
+    let disk = rustix::fs::statvfs(directory).ok();
+    half_of(disk.map(|disk| disk.f_blocks.saturating_mul(disk.f_frsize))).unwrap_or_else(|| {
+        tracing::warn!(
+            directory = %directory.display(),
+            "the size of the file system is unknown, so devices have no common limit; set [devices] total_bytes_max"
+        );
+        u64::MAX
+    })
+}
+
+/// Some file systems, such as those of FUSE, report a size of zero when they have none to report.
+fn half_of(size: Option<u64>) -> Option<u64> {
+    size.and_then(|size| limit(size / 2))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unknown_file_system_size_is_no_limit() {
+        assert_eq!([Some(1_000), Some(0), None].map(half_of), [Some(500), None, None]);
+        assert_eq!(half_of_disk("/proc".as_ref()), u64::MAX, "it reports no blocks");
     }
 }

@@ -632,7 +632,7 @@ fn run(shared: &Shared, mut committer: Committer) {
     }
 }
 
-/// A committer that panics acknowledges nothing more, and somebody must hear of it.
+/// Fails the store when its committer or compactor panics, so that the owner recovers it.
 struct TellOfPanic<'a>(&'a Shared);
 
 impl Drop for TellOfPanic<'_> {

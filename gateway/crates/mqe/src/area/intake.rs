@@ -79,13 +79,15 @@ pub enum Undelivered {
         device: DeviceName,
     },
     /// All devices together have as many messages as they may.
-    #[error("all devices together hold {messages} messages, which is their limit")]
+    #[error(
+        "all devices together hold {messages} messages, which is their limit ([devices] total_messages_max)"
+    )]
     TooMany {
         /// Messages of all devices.
         messages: u64,
     },
     /// All devices together have as many bytes as they may.
-    #[error("all devices together hold {bytes} bytes, which is their limit")]
+    #[error("all devices together hold {bytes} bytes, which is their limit ([devices] total_bytes_max)")]
     AllFull {
         /// Bytes of all devices.
         bytes: u64,

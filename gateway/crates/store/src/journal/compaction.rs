@@ -109,6 +109,7 @@ impl Drop for Compactor {
 }
 
 fn run(queue: &Receiver<(Arc<SegmentFile>, SegmentEntry)>, progress: &SyncSender<Progress>, shared: &Shared) {
+    let _told = super::TellOfPanic(shared);
     while let Ok((segment, entry)) = queue.recv() {
         let mut reading = Reading::new(segment, entry);
         loop {
