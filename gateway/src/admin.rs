@@ -16,9 +16,9 @@ use async_trait::async_trait;
 
 use crate::audit::{Audit, Who};
 use crate::report::{
-    BackupReport, BackupRequest, DeviceDiagnosis, DeviceQuery, DeviceReport, ExitReport, MessageContent,
-    MessageQuery, MessageReport, MqscAnswer, MqscRequest, Operation, OperationReport, Page, ParkedReport,
-    RouteReport, SourceReport, StatusReport, StoreReport, TraceReport, TriggerReport,
+    BackupReport, BackupRequest, DeviceDiagnosis, DeviceQuery, DeviceReport, ExitReport, HealthReport,
+    MessageContent, MessageQuery, MessageReport, MqscAnswer, MqscRequest, Operation, OperationReport, Page,
+    ParkedReport, RouteReport, SourceReport, StatusReport, StoreReport, TraceReport, TriggerReport,
 };
 
 pub use endpoints::{ENDPOINTS_FILE, Endpoints, Stage, read_endpoints, write_endpoints};
@@ -28,6 +28,9 @@ pub use token::{TOKEN_FILE, ensure_token, read_token};
 
 /// What the paths of the JSON API begin with. A change that breaks a client needs the next number.
 pub const API: &str = "/v1";
+
+/// The path, below [`API`], and the `Upgrade` value that turn a connection into an MQ client connection.
+pub(crate) const MQ_UPGRADE: (&str, &str) = ("/mq", "mq-client");
 
 /// The header in which a client names the person who asks, for the audit trail.
 pub const OPERATOR_HEADER: &str = "Mqe-Operator";
@@ -41,6 +44,16 @@ pub trait AdminBackend: Send + Sync + 'static {
     fn audit(&self) -> Audit;
     /// The state of everything.
     async fn status(&self) -> StatusReport;
+    /// The state of everything, and the measurements behind its problems.
+    async fn status_and_health(&self) -> (StatusReport, HealthReport) {
+        (self.status().await, HealthReport::default())
+    }
+    /// Follows a jump of the system clock that is being ignored.
+    fn accept_clock(&self) -> Result<OperationReport, String> {
+        Err("this service does not watch the system clock".to_owned())
+    }
+    /// Serves an authenticated operator's connection as an MQ client with every permission. The default closes it.
+    fn serve_mq(&self, _stream: tokio::net::TcpStream, _peer: std::net::SocketAddr) {}
     /// The store's figures.
     async fn store(&self) -> StoreReport;
     /// Copies the store as it is now. One at a time, and as long as it takes.

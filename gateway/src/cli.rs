@@ -1,5 +1,6 @@
 //! The command line: what can be said, and how a command ends. Each command has a file of its own in `cli/`.
 
+mod accept_clock;
 mod amqsbcg;
 mod amqsget;
 mod amqsput;
@@ -54,6 +55,7 @@ use self::instead::Instead;
 
 use crate::config::Problems;
 use crate::report::StatusReport;
+use crate::telemetry;
 
 /// The program's name in its messages.
 const PROGRAM: &str = "mqe-gateway";
@@ -86,6 +88,8 @@ enum Command {
     Reload(reload::ReloadArgs),
     /// Show queue manager, listeners, devices and store of the running service, and what is wrong
     Status(status::StatusArgs),
+    /// Confirm that a jump of the system clock was a correction, so that expiry follows it now
+    AcceptClock(accept_clock::AcceptClockArgs),
     /// Enrol, watch, pause, move and remove the devices of the running service
     Devices(devices::DevicesArgs),
     /// Show the messages that wait for a device, print one, remove one
@@ -155,6 +159,12 @@ impl Cli {
 
 /// Does what the command line says. `registry` holds the exits that a configuration can name.
 pub fn main(registry: Registry) -> ExitCode {
+    let status = dispatch(registry);
+    telemetry::flush();
+    status
+}
+
+fn dispatch(registry: Registry) -> ExitCode {
     let cli = match Cli::parse_args(std::env::args_os().collect()) {
         Ok(cli) => cli,
         Err(error) => {
@@ -174,6 +184,7 @@ pub fn main(registry: Registry) -> ExitCode {
         Command::Check(args) => check::run(&args, &registry),
         Command::Reload(args) => reload::run(&args),
         Command::Status(args) => status::run(&args),
+        Command::AcceptClock(args) => accept_clock::run(&args),
         Command::Devices(args) => devices::run(&args),
         Command::Messages(args) => messages::run(&args),
         Command::Trace(args) => trace::run(&args),
@@ -230,10 +241,10 @@ fn report(error: &anyhow::Error) -> ExitCode {
     }
     if let Some(Problems(problems)) = error.downcast_ref() {
         for problem in problems {
-            eprintln!("{PROGRAM}: {problem}");
+            telemetry::print_error(format_args!("{PROGRAM}: {problem}"));
         }
     } else if error.downcast_ref::<Said>().is_none() {
-        eprintln!("{PROGRAM}: {}", one_line(&chain(error)));
+        telemetry::print_error(format_args!("{PROGRAM}: {}", one_line(&chain(error))));
     }
     ExitCode::FAILURE
 }

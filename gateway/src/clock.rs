@@ -1,9 +1,40 @@
 //! The only place where the system's clocks are read. Everything else gets the time as a parameter.
 
+mod guard;
+
 use std::pin::Pin;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use tokio::time::Sleep;
+
+use guard::{Change, Guard, Jump};
+
+/// Set in the service only: commands and simulations use the clock as it is.
+static GUARD: OnceLock<Shared> = OnceLock::new();
+
+struct Shared {
+    guard: Mutex<Guard>,
+    started: Instant,
+    /// The system clock minus the time since `started`, as last trusted; [`JUMPED`] during a jump. Readings that agree with it
+    /// need no lock.
+    offset_ms: AtomicI64,
+}
+
+const JUMPED: i64 = i64::MIN;
+/// Readings further from the offset than this go through the guard.
+const DRIFT_MS_MAX: u64 = 1_000;
+
+impl Shared {
+    fn offset_of(&self, moment: Moment) -> i64 {
+        moment.wall_ms as i64 - moment.instant.saturating_duration_since(self.started).as_millis() as i64
+    }
+
+    fn guard(&self) -> MutexGuard<'_, Guard> {
+        self.guard.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
 
 /// A moment on both clocks.
 #[derive(Debug, Clone, Copy)]
@@ -48,10 +79,64 @@ impl Alarm {
     }
 }
 
-/// Reads both clocks.
+/// Reads both clocks. In the service the wall-clock time ignores a recent jump: see [`guard`].
 pub(crate) fn now() -> Moment {
-    let since = since_1970();
-    let wall_ms = u64::try_from(since.as_millis()).unwrap_or(u64::MAX);
+    let moment = system_now();
+    let differs = |shared: &&Shared| {
+        shared.offset_of(moment).abs_diff(shared.offset_ms.load(Ordering::Relaxed)) > DRIFT_MS_MAX
+    };
+    let Some(shared) = GUARD.get().filter(differs) else { return moment };
+    let mut guard = shared.guard();
+    // Again under the lock, so that the guard sees the readings in order.
+    let moment @ Moment { instant, .. } = system_now();
+    let (wall_ms, change) = guard.read(moment.wall_ms, instant);
+    shared
+        .offset_ms
+        .store(if guard.jump.is_some() { JUMPED } else { shared.offset_of(moment) }, Ordering::Relaxed);
+    drop(guard);
+    match change {
+        None => {}
+        Some(Change::Jumped(by_ms)) => tracing::warn!(
+            seconds = by_ms / 1_000,
+            "the system clock jumped; expiry and age limits ignore the jump for ten minutes, or until `accept-clock`"
+        ),
+        Some(Change::Returned) => tracing::warn!("the system clock is back at the expected time"),
+        Some(Change::Followed(by_ms)) => {
+            tracing::warn!(seconds = by_ms / 1_000, "the service now follows the jump of the system clock");
+        }
+    }
+    Moment { wall_ms, instant }
+}
+
+/// Makes [`now`] ignore jumps of the system clock from here on.
+pub(crate) fn guard_against_jumps() {
+    let Moment { wall_ms, instant } = now();
+    GUARD.get_or_init(|| Shared {
+        guard: Mutex::new(Guard::new(wall_ms, instant)),
+        started: instant,
+        offset_ms: AtomicI64::new(wall_ms as i64),
+    });
+}
+
+/// The jump that is being ignored, if any.
+pub(crate) fn jump() -> Option<Jump> {
+    now();
+    GUARD.get()?.guard().jump
+}
+
+/// Follows the jump that is being ignored, and returns it.
+pub(crate) fn accept_jump() -> Option<Jump> {
+    let at = now().instant;
+    GUARD.get()?.guard().accept(at)
+}
+
+/// How many jumps were followed since the start.
+pub(crate) fn jumps_followed() -> u64 {
+    GUARD.get().map_or(0, |shared| shared.guard().followed)
+}
+
+fn system_now() -> Moment {
+    let wall_ms = u64::try_from(since_1970().as_millis()).unwrap_or(u64::MAX);
     // The runtime's clock, which tests can stop.
     Moment { wall_ms, instant: tokio::time::Instant::now().into_std() }
 }

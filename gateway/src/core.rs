@@ -16,6 +16,7 @@ mod command;
 mod command_server;
 mod devices;
 mod diagnose;
+mod downtime;
 mod durable;
 mod effects;
 #[cfg(test)]
@@ -32,6 +33,7 @@ mod outbox;
 mod owed;
 mod read_first;
 mod recovery;
+mod redrive;
 mod registry;
 mod reload;
 mod remote;
@@ -42,13 +44,14 @@ pub(crate) mod tests;
 mod tokens;
 mod turn;
 mod walk;
+mod wiring;
 
 pub(crate) use application::Application;
 pub(crate) use bodies::{Bodies, Records, Share, has_same_end, read, write_long};
 pub(crate) use channels::{ChannelCommand, NextMessages, ToChannels};
 pub(crate) use command::{
-    Command, DeadLetter, Delivery, DevicePut, DevicePutBody, HandOver, HandedOver, LockedBody, MqReply,
-    MqscResult, Refused, RefusedBy, TakenKey, ToDevice, ToMq,
+    ChannelTerms, Command, DeadLetter, Delivery, DevicePut, DevicePutBody, HandOver, HandedOver, LockedBody,
+    MqReply, MqscResult, Refused, RefusedBy, TakenKey, ToDevice, ToMq,
 };
 pub(crate) use command_server::{Exchange, Shown};
 pub(crate) use durable::{Announcer, Durable};
@@ -61,7 +64,10 @@ pub(crate) use moving::PeerCommand;
 pub(crate) use outbox::{EndedHere, NextBatch, NextEntry, OutboxBell, OutboxCommand};
 pub(crate) use owed::EXPIRED;
 pub(crate) use recovery::{Machinery, Machines};
+pub(crate) use redrive::redrive_queue;
 pub(crate) use reload::Reconfiguration;
 pub(crate) use remote::{RemoteBatch, RemoteState};
+pub(crate) use status::CoreHealth;
 pub(crate) use tokens::reply_token;
-pub(crate) use turn::{Core, Wiring};
+pub(crate) use turn::Core;
+pub(crate) use wiring::Wiring;

@@ -8,8 +8,10 @@
 //! | `table` | from those to control data and rules; all that is wrong with them |
 //! | `pattern` | which letters a rule is for |
 //! | `rule` | what is done with a letter |
+//! | `forecast` | whether a put would succeed, for dry runs |
 //! | `handler` | passes over the queue: tries, waits, units of work |
 
+mod forecast;
 mod handler;
 mod lines;
 mod pattern;

@@ -18,7 +18,6 @@ use mqe::frame::{FRAME_BYTES_MAX, Limits};
 use mqe::{Now, StoreIdentity};
 use store::{Batch, Recovered};
 use tokio::sync::Semaphore;
-use tokio_util::task::TaskTracker;
 
 pub(crate) use connection::DeviceServer;
 pub(crate) use peer_link::peers;
@@ -30,17 +29,21 @@ use crate::clock::Moment;
 use crate::config::Config;
 use crate::net;
 use crate::service::Identity;
+use crate::supervisor::Supervisor;
 
 /// Serves devices on the listener, and moves them to other gateways.
-pub(crate) fn start(server: &Arc<DeviceServer>, listener: net::Listener, tracker: &TaskTracker) {
+pub(crate) fn start(server: &Arc<DeviceServer>, listener: net::Listener, tasks: &Supervisor) {
     for peer in &server.peers {
-        tracker.spawn(mover::run(Arc::clone(server), peer.clone()));
+        tasks.spawn(format!("link to peer {}", peer.name), mover::run(Arc::clone(server), peer.clone()));
     }
     // Devices count from their HELLO on, not from here.
     let sockets = Arc::new(Semaphore::new(Semaphore::MAX_PERMITS));
     let (server, stop) = (Arc::clone(server), server.quiesce.clone());
     let serve = move |accepted| connection::serve(Arc::clone(&server), accepted);
-    tracker.spawn(net::accept(listener, sockets, tracker.clone(), stop, serve));
+    tasks.spawn(
+        "device listener",
+        net::accept((listener, net::Use::Device), sockets, tasks.tracker.clone(), stop, serve),
+    );
 }
 
 /// The area as the configuration wants it, with what was recovered.

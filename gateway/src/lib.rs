@@ -43,6 +43,7 @@ mod service;
 #[cfg(test)]
 mod simulation;
 mod source;
+mod supervisor;
 mod system;
 mod users;
 mod words;

@@ -1,9 +1,12 @@
 //! Sockets: listeners, the accept loop, and a connection's bytes with their bounds. What the bytes mean is for the
 //! protocol machines.
 
+mod descriptors;
+
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -15,7 +18,16 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use descriptors::Slot;
+pub(crate) use descriptors::{DESCRIPTORS, Use};
+
 use crate::clock;
+
+/// How long an accepted socket waits for a descriptor of the budget: evicted sockets release theirs shortly.
+const SLOT_WAIT: Duration = Duration::from_millis(100);
+
+/// Accepted connections that were closed before they sent a byte.
+static EMPTY_CONNECTIONS: AtomicU64 = AtomicU64::new(0);
 
 /// Connections that may wait to be accepted: ten thousand devices come back at once after an outage.
 const BACKLOG: i32 = 4096;
@@ -73,23 +85,39 @@ pub(crate) fn set_backlog(listener: &TcpListener, backlog: Option<i32>) -> io::R
     backlog.filter(|backlog| *backlog > 0).map_or(Ok(()), |backlog| SockRef::from(listener).listen(backlog))
 }
 
+/// A limit on connections.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Limit {
+    /// The listener's own, from the configuration.
+    Configured,
+    /// The process's limit of open files.
+    OpenFiles,
+}
+
 /// What a connection gets from the accept loop.
 pub(crate) struct Accepted {
     /// Its bytes.
     pub(crate) pipe: Pipe,
     /// Who is at the other end.
     pub(crate) peer: SocketAddr,
-    /// Whether there are as many connections as allowed: it is to be refused in its own protocol.
-    pub(crate) over_limit: bool,
+    /// The limit that it exceeds, if any: it is to be refused in its own protocol.
+    pub(crate) over_limit: Option<Limit>,
+    /// Whether it came through the admin listener, which has checked its token.
+    pub(crate) admin: bool,
     /// Whether other machines can reach the listener.
     pub(crate) exposed: bool,
     /// Held while the connection lives.
     pub(crate) permit: Option<OwnedSemaphorePermit>,
 }
 
+/// The number of accepted connections that were closed before they sent a byte, as health probes are.
+pub(crate) fn empty_connections() -> u64 {
+    EMPTY_CONNECTIONS.load(Ordering::Relaxed)
+}
+
 /// Accepts until stopped; each connection becomes a task of the tracker.
 pub(crate) async fn accept<F, Fut>(
-    listener: Listener,
+    (listener, kind): (Listener, Use),
     connections: Arc<Semaphore>,
     tracker: TaskTracker,
     stop: CancellationToken,
@@ -99,6 +127,8 @@ pub(crate) async fn accept<F, Fut>(
     Fut: Future<Output = ()> + Send + 'static,
 {
     let exposed = listener.is_exposed();
+    // The last wait for a descriptor was in vain, so surplus sockets are closed without another.
+    let mut shedding = false;
     loop {
         let accepted = tokio::select! {
             biased;
@@ -107,13 +137,29 @@ pub(crate) async fn accept<F, Fut>(
         };
         match accepted {
             Ok((stream, peer)) => {
+                let slot = match DESCRIPTORS.take(kind) {
+                    None if !shedding => tokio::time::timeout(SLOT_WAIT, DESCRIPTORS.wait(kind)).await.ok(),
+                    slot => slot,
+                };
+                shedding = slot.is_none();
+                if shedding {
+                    DESCRIPTORS.count_refusal();
+                    tracing::warn!(%peer, "connection closed: the limit of open files (ulimit -n) is reached");
+                    continue;
+                }
                 let permit = Arc::clone(&connections).try_acquire_owned().ok();
-                let over_limit = permit.is_none();
+                let short = DESCRIPTORS.is_exceeded(kind, 0);
+                let over_limit = if short {
+                    Some(Limit::OpenFiles)
+                } else {
+                    permit.is_none().then_some(Limit::Configured)
+                };
                 if let Err(error) = stream.set_up() {
                     tracing::debug!(%peer, %error, "gone before it was served");
                     continue;
                 }
-                tracker.spawn(serve(Accepted { pipe: Pipe::new(stream), peer, over_limit, exposed, permit }));
+                let pipe = Pipe { _slot: slot, ..Pipe::new(stream) };
+                tracker.spawn(serve(Accepted { pipe, peer, over_limit, exposed, permit, admin: false }));
             }
             Err(error) => {
                 // Out of descriptors, usually: those who are connected go on, and ends of connections make room.
@@ -137,7 +183,7 @@ pub(crate) async fn dial(address: SocketAddr, locals: &[SocketAddr]) -> io::Resu
         }
         let stream = Stream::Tcp(socket.connect(address).await?);
         stream.set_up()?;
-        Ok(Pipe::new(stream))
+        Ok(Pipe::own(stream))
     };
     let mut outcome = connect(locals.first()).await;
     for local in locals.iter().skip(1) {
@@ -270,12 +316,28 @@ pub(crate) struct Pipe {
     patient: bool,
     /// The room for the next read.
     read_bytes: usize,
+    /// Whether the peer has sent anything.
+    heard: bool,
+    /// After the stream, so that the socket is closed before its slot is released.
+    _slot: Option<Slot>,
 }
 
 impl Pipe {
     /// The bytes of this socket.
     pub(crate) fn new(stream: Stream) -> Self {
-        Self { stream, buffer: BytesMut::new(), ended: false, patient: false, read_bytes: READ_BYTES_MIN }
+        let (buffer, read_bytes) = (BytesMut::new(), READ_BYTES_MIN);
+        Self { stream, buffer, ended: false, patient: false, read_bytes, heard: false, _slot: None }
+    }
+
+    /// Wraps a socket that no accept loop has counted in the budget of descriptors.
+    pub(crate) fn own(stream: Stream) -> Self {
+        Self { _slot: DESCRIPTORS.take(Use::Own), ..Self::new(stream) }
+    }
+
+    /// Counts a finished connection whose peer never sent a byte, and returns whether it was one.
+    pub(crate) fn count_if_empty(&self) -> bool {
+        EMPTY_CONNECTIONS.fetch_add(u64::from(!self.heard), Ordering::Relaxed);
+        !self.heard
     }
 
     /// KAINT: seconds of silence after which the system probes. AUTO (-1) and 0 leave it at [`KEEPALIVE_AFTER`].
@@ -365,6 +427,7 @@ impl Pipe {
         match self.stream.try_read_buf(&mut self.buffer) {
             Ok(read) => {
                 self.ended = read == 0;
+                self.heard |= read > 0;
                 self.read_bytes = if read < READ_BYTES_MIN { READ_BYTES_MIN } else { READ_BYTES_MAX };
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}

@@ -211,6 +211,7 @@ impl OutboxTask {
         // Lanes of which one has found no room: what is behind it waits.
         let (mut done, mut held, mut counts) = (Vec::new(), BTreeSet::new(), Counts::default());
         for NextEntry { id, body, lane, awaited } in batch.entries {
+            self.control.stepped(Duration::ZERO);
             if held.contains(&lane) {
                 continue;
             }
@@ -269,6 +270,7 @@ impl OutboxTask {
         }
         self.backoff.reset();
         let number = batch.number;
+        self.control.add_remote_dead_letters(counts.dead_lettered);
         end(core, source, number, done).await?;
         self.control.edit(|report| {
             counts.tell(report);
@@ -289,9 +291,7 @@ impl OutboxTask {
             report.queue_manager = link.q_mgr.to_string();
             report.address.clone_from(&link.address);
         });
-        let source = self.settings.name.clone();
-        let command = OutboxCommand::Connected { source, q_mgr: link.q_mgr };
-        core.send(Lane::Control, Command::Outbox { command }).await?;
+        core.source_connected(&self.settings.name, link.q_mgr, &link.q_mgr_id).await?.map_err(Pause::Stop)?;
         let Some(queue) = self.settings.sync_queue else {
             return Err(Pause::Stop("without a sync queue nothing can be put once and once only".to_owned()));
         };

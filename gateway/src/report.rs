@@ -1,5 +1,6 @@
 //! What the service tells about itself: the answers of the admin listener, and what the commands print.
 
+mod health;
 mod operation;
 mod registry;
 mod store;
@@ -8,6 +9,7 @@ mod watch;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use health::{ChannelHealth, HealthReport, StalledSource};
 pub use operation::{
     ClearedOutbox, MqscAnswer, MqscRequest, Operation, OperationReport, ParkAct, ParkedReport, RouteReport,
     SourceAct, TriggerConditionReport, TriggerPastReport, TriggerReport,

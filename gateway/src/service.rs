@@ -3,6 +3,7 @@
 mod backend;
 mod command_server;
 mod commands;
+mod health;
 mod identity;
 mod initiator;
 mod machinery;
@@ -16,6 +17,7 @@ mod runs;
 mod scripts;
 mod signals;
 mod sockets;
+mod sources;
 #[cfg(test)]
 mod tests;
 mod trigger;
@@ -24,6 +26,7 @@ mod watch;
 use backend::Backend;
 use command_server::CommandServer;
 pub(crate) use commands::definition_filter;
+use health::Health;
 pub(crate) use identity::Identity;
 use machinery::FromConfig;
 pub(crate) use offline::Offline;
@@ -34,6 +37,7 @@ use route::Ways;
 use runs::Runs;
 use signals::{Asked, Signals};
 pub(crate) use sockets::Sockets;
+use sources::SourceTasks;
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -45,40 +49,35 @@ use std::time::Duration;
 
 use anyhow::Context;
 use mq_wire::QMgrName;
-use mqe::DeviceName;
 use mqe_exits::channel::ExitHost;
 use mqe_exits::{Chain, Registry, Rule};
-use qmgr::{ExitNames, Holder, RunRequest};
+use qmgr::{ExitNames, RunRequest};
 use store::{Journal, OpenOptions, Recovered, Store};
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 use crate::admin::{self, AdminBackend, AdminBounds, Endpoints, Stage};
 use crate::channels::{AtWork, ChannelServer, Starter, exit_names};
 use crate::clock;
-use crate::config::{Config, Segments, SourceSection};
+use crate::config::{Config, SourceSection};
 use crate::core::{
     Announcer, Bodies, Command, ConnectionCount, Core, CoreHandle, Durable, Lane, OutboxBell, ToChannels,
     Wiring,
 };
 use crate::device::{self, DeviceServer};
 use crate::mq::{self, MqServer};
-use crate::net;
-use crate::outbox::OutboxTask;
-use crate::remote::RemoteSettings;
+use crate::net::{self, DESCRIPTORS};
 use crate::report::Listeners;
-use crate::source::{
-    BatchLimits, Exits, Listener, LocalQueue, RemoteQueue, SourceControl, SourceKind, Sources, Undelivered,
-    Wanted,
-};
+use crate::supervisor::Supervisor;
 use crate::users::Users;
 
 /// Runs the service until a signal ends it, or the journal fails and cannot be recovered.
 pub(crate) async fn run(config: Config, invocation: Invocation) -> anyhow::Result<()> {
     // First of all, so that a stop that comes during the start is one in order too.
     let mut signals = Signals::listen()?;
+    clock::guard_against_jumps();
+    budget_descriptors(&config);
     let directory = config.store.directory.clone();
     let config = Arc::new(config);
     let (core, parts) = start_core(&config, exit_names(&invocation.registry)).await?;
@@ -101,7 +100,8 @@ pub(crate) async fn run(config: Config, invocation: Invocation) -> anyhow::Resul
         close(core_task).await?;
         return Err(error);
     }
-    service.say_ready(&directory)?;
+    service.say_ready(&directory);
+    let tasks = service.tasks.clone();
     let ends = loop {
         tokio::select! {
             signal = signals.next() => match signal {
@@ -109,10 +109,16 @@ pub(crate) async fn run(config: Config, invocation: Invocation) -> anyhow::Resul
                 Asked::Reload => {
                     // Beside the service: a start of exits may take seconds.
                     let reloader = Arc::clone(&service.backend.reloader);
-                    service.tracker.spawn(async move { reloader.hang_up().await });
+                    tasks.spawn_job("reload", async move { reloader.hang_up().await });
                 }
             },
             failed = &mut core_task => break Err(core_ended(failed)),
+            failed = tasks.failure() => {
+                service.end(Duration::ZERO).await;
+                // Tasks also return when the core has failed, and its error is the cause then.
+                close(core_task).await?;
+                return Err(failed.into());
+            }
         }
     };
     ends?;
@@ -126,6 +132,7 @@ pub(crate) async fn run(config: Config, invocation: Invocation) -> anyhow::Resul
             tracing::warn!("stopping at once");
             let ended = Endpoints { stage: Stage::EndedImmediately, ..endpoints };
             say_stage(&directory, Stage::Quiescing, &ended);
+            crate::telemetry::flush();
             std::process::exit(0);
         }
     }
@@ -133,6 +140,21 @@ pub(crate) async fn run(config: Config, invocation: Invocation) -> anyhow::Resul
     say_stage(&directory, Stage::Quiescing, &Endpoints { stage: Stage::Ended, ..endpoints });
     tracing::info!("stopped");
     Ok(())
+}
+
+/// Sets up the budget of file descriptors, and logs if it is below the configured limits.
+fn budget_descriptors(config: &Config) {
+    let configured =
+        u64::from(config.limits.mq_connections_max) + u64::from(config.limits.device_connections_max);
+    DESCRIPTORS.use_process_limit(configured);
+    let usage = DESCRIPTORS.usage();
+    if usage.capacity < configured {
+        tracing::info!(
+            open_files = usage.limit,
+            sockets = usage.capacity,
+            "the limit of open files (ulimit -Hn) allows fewer connections than [limits] does"
+        );
+    }
 }
 
 /// The exits of the configuration.
@@ -151,9 +173,6 @@ pub(crate) fn undelivered_rule(config: &Config, registry: &Registry) -> anyhow::
         .context("the undelivered rule cannot be used")
 }
 
-/// The holder of the local listener's locks.
-const LOCAL_HOLDER: Holder = Holder(1);
-
 /// How long the answers to calls that a stop ends may take to their clients.
 const LAST_WORDS: Duration = Duration::from_millis(500);
 
@@ -163,6 +182,8 @@ pub(crate) struct Parts {
     identity: Identity,
     bodies: Bodies,
     arrived: Arc<Notify>,
+    redriven: Arc<Notify>,
+    tasks: Supervisor,
     commands: Arc<Notify>,
     run_requests: mpsc::UnboundedReceiver<RunRequest>,
     channel_requests: mpsc::UnboundedReceiver<ToChannels>,
@@ -195,7 +216,13 @@ pub(crate) async fn core_on(
 ) -> anyhow::Result<(Core, Parts)> {
     let bodies = Bodies::new(config.limits.in_flight_bytes_max);
     let (arrived, commands, serving) = <(Arc<Notify>, Arc<Notify>, Arc<AtomicBool>)>::default();
-    let bell = |source: &SourceSection| OutboxBell { put_wait: source.put_wait, ..OutboxBell::default() };
+    let (redriven, tasks) = <(Arc<Notify>, Supervisor)>::default();
+    let bell = |source: &SourceSection| OutboxBell {
+        put_wait: source.put_wait,
+        q_mgr: source.queue_manager,
+        starts: source.start,
+        ..OutboxBell::default()
+    };
     let bells = config.sources.iter().map(|source| (config.source_name(source), Arc::new(bell(source))));
     let outboxes: BTreeMap<String, Arc<OutboxBell>> = bells.collect();
     let (runs, run_requests) = mpsc::unbounded_channel();
@@ -210,6 +237,9 @@ pub(crate) async fn core_on(
         audit: crate::audit::Audit::new(&config.store.directory, config.admin.audit_file_bytes_max),
         announcer,
         arrived: Arc::clone(&arrived),
+        redriven: Arc::clone(&redriven),
+        tasks: tasks.clone(),
+        local: config.gateway.local,
         commands: Arc::clone(&commands),
         runs,
         channels,
@@ -228,6 +258,8 @@ pub(crate) async fn core_on(
         identity,
         bodies,
         arrived,
+        redriven,
+        tasks,
         commands,
         run_requests,
         in_force,
@@ -246,9 +278,7 @@ pub(crate) struct Service {
     sockets: Option<Sockets>,
     listeners: Listeners,
     backend: Arc<Backend>,
-    local: Option<Listener<LocalQueue>>,
-    remotes: Vec<Listener<RemoteQueue>>,
-    outbox_tasks: Vec<OutboxTask>,
+    source_tasks: SourceTasks,
     command_server: Option<CommandServer>,
     run_requests: Option<mpsc::UnboundedReceiver<RunRequest>>,
     bodies: Bodies,
@@ -262,7 +292,7 @@ pub(crate) struct Service {
     connections: CancellationToken,
     /// Ends the administration, last.
     last: CancellationToken,
-    tracker: TaskTracker,
+    tasks: Supervisor,
     limits: crate::config::Limits,
     names: (String, String),
 }
@@ -276,23 +306,23 @@ impl Service {
         invocation: Invocation,
         sockets: Sockets,
     ) -> anyhow::Result<Self> {
+        let (source_tasks, sources) = SourceTasks::new(config, &parts, &chain, &rule)?;
         let Parts {
             core,
             identity,
             bodies,
-            arrived,
+            tasks,
             commands,
             run_requests,
             in_force,
             channel_requests,
-            outboxes,
             serving,
+            ..
         } = parts;
         let listeners = sockets.addresses()?;
-        let (intake, connections) = (CancellationToken::new(), CancellationToken::new());
+        let (intake, connections) = (tasks.stopping.clone(), CancellationToken::new());
         let write_stall = Duration::from_secs(config.limits.write_stall_seconds_max.into());
         let handshake = Duration::from_secs(config.limits.handshake_seconds_max.into());
-        let tracker = TaskTracker::new();
         let count = Arc::new(ConnectionCount::default());
         let exit_limit = Duration::from_millis(config.queue_manager.channel_exit_limit_ms.into());
         let channels = Arc::new(ChannelServer {
@@ -342,77 +372,17 @@ impl Service {
             arrived: commands,
             stop: intake.clone(),
         };
-        let mut sources = Sources::default();
-        let exits = || Exits {
-            chain: Arc::clone(&chain),
-            names: config.gateway_names(),
-            refuses_segments: config.gateway.segments == Segments::Refuse,
-        };
-        let mut local = None;
-        let gateway = DeviceName::try_from(config.gateway.name)?;
-        if config.gateway.local {
-            let queue = config.transmission_queue();
-            let control = SourceControl::new("local", &queue, SourceKind::Local, Wanted::Run);
-            sources.add(Arc::clone(&control));
-            let q_mgr = config.queue_manager.name;
-            local = Some(Listener {
-                core: core.connection(),
-                queue: LocalQueue::new(
-                    q_mgr,
-                    (queue, config.further()),
-                    LOCAL_HOLDER,
-                    bodies.clone(),
-                    arrived,
-                ),
-                control,
-                exits: exits(),
-                undelivered: Undelivered::new(Arc::clone(&rule), gateway),
-                limits: BatchLimits {
-                    messages_max: config.gateway.batch_messages_max as usize,
-                    bytes_max: usize::try_from(config.gateway.batch_bytes_max).unwrap_or(usize::MAX),
-                },
-                stop: intake.clone(),
-            });
-        }
-        let (mut remotes, mut outbox_tasks) = (Vec::new(), Vec::new());
-        for section in &config.sources {
-            let settings = Arc::new(RemoteSettings::of(config, section)?);
-            let wanted = if section.start { Wanted::Run } else { Wanted::Stop };
-            if let (Some(bell), Some(queue)) = (outboxes.get(&settings.name), settings.sync_queue) {
-                let control = SourceControl::new(&settings.name, &queue, SourceKind::Outbox, wanted);
-                sources.add(Arc::clone(&control));
-                outbox_tasks.push(OutboxTask::new(
-                    core.connection(),
-                    Arc::clone(&settings),
-                    identity.store,
-                    control,
-                    Arc::clone(bell),
-                    (section.batch_messages_max as usize, section.batch_bytes_max),
-                    intake.clone(),
-                ));
-            }
-            let control = SourceControl::new(&settings.name, &settings.queue, SourceKind::Remote, wanted);
-            sources.add(Arc::clone(&control));
-            remotes.push(Listener {
-                core: core.connection(),
-                queue: RemoteQueue::new(settings, identity.store, Arc::clone(&control)),
-                control,
-                exits: exits(),
-                undelivered: Undelivered::new(Arc::clone(&rule), gateway),
-                limits: BatchLimits {
-                    messages_max: section.batch_messages_max as usize,
-                    bytes_max: usize::try_from(section.batch_bytes_max).unwrap_or(usize::MAX),
-                },
-                stop: intake.clone(),
-            });
-        }
+        let sources = Arc::new(sources);
         let backend = Arc::new(Backend {
             core: core.connection(),
             serving,
             listeners: listeners.clone(),
             mq: Arc::clone(&mq.count),
             devices: Arc::clone(&devices.count),
-            sources: Arc::new(sources),
+            health: Health::new(config, Arc::clone(&sources)),
+            sources,
+            mq_server: Arc::clone(&mq),
+            tasks: tasks.clone(),
             channels: Arc::clone(&channels),
             chain: Arc::clone(&chain),
             directory: config.store.directory.clone(),
@@ -434,9 +404,7 @@ impl Service {
             sockets: Some(sockets),
             listeners,
             backend,
-            local,
-            remotes,
-            outbox_tasks,
+            source_tasks,
             command_server: Some(command_server),
             run_requests: Some(run_requests),
             bodies,
@@ -444,13 +412,13 @@ impl Service {
             channels: Some(Starter {
                 server: channels,
                 requests: channel_requests,
-                tracker: tracker.clone(),
+                tracker: tasks.tracker.clone(),
             }),
             chain,
             intake,
             connections,
             last: CancellationToken::new(),
-            tracker,
+            tasks,
             limits: config.limits.clone(),
             names: (config.queue_manager.name.to_string(), config.gateway.name.to_string()),
         })
@@ -461,10 +429,10 @@ impl Service {
         let connections = slots(self.limits.mq_connections_max);
         if let Some(requests) = self.run_requests.take() {
             let runs = self.runs(requests, Arc::clone(&connections), &config.store.directory)?;
-            self.tracker.spawn(runs.run());
+            self.tasks.spawn("runner of listeners and services", runs.run());
         }
         if let Some(starter) = self.channels.take() {
-            self.tracker.spawn(starter.run());
+            self.tasks.spawn("channel starter", starter.run());
         }
         // Before the scripts: what they stop must have been started.
         let started = self.core.send(Lane::Control, Command::StartWithQueueManager).await;
@@ -474,29 +442,24 @@ impl Service {
         let token = admin::ensure_token(directory)?;
         admin::write_endpoints(directory, &self.endpoints())?;
         if let Some(command_server) = self.command_server.take() {
-            self.tracker.spawn(command_server.run());
+            self.tasks.spawn("command server", command_server.run());
         }
-        if let Some(local) = self.local.take() {
-            self.tracker.spawn(local.run());
-        }
-        for remote in self.remotes.drain(..) {
-            self.tracker.spawn(remote.run());
-        }
-        for outbox in self.outbox_tasks.drain(..) {
-            self.tracker.spawn(outbox.run());
-        }
+        std::mem::take(&mut self.source_tasks).start(&self.tasks);
         let Some(sockets) = self.sockets.take() else { return Ok(()) };
         let mq = Arc::clone(&self.mq);
         let serve = move |accepted| mq::serve(Arc::clone(&mq), accepted);
         // Who comes while the queue manager quiesces is told so in reply to MQCONN.
         let stop = self.connections.clone();
-        self.tracker.spawn(net::accept(sockets.mq, connections, self.tracker.clone(), stop, serve));
-        device::start(&self.devices, sockets.devices, &self.tracker);
+        let accept =
+            net::accept((sockets.mq, net::Use::Mq), connections, self.tasks.tracker.clone(), stop, serve);
+        self.tasks.spawn("MQ listener", accept);
+        device::start(&self.devices, sockets.devices, &self.tasks);
         if let Some(listener) = sockets.admin {
             let backend: Arc<dyn AdminBackend> = Arc::<Backend>::clone(&self.backend);
-            let bounds = AdminBounds::from(&config.admin);
+            let mut bounds = AdminBounds::from(&config.admin);
+            bounds.connections_max = bounds.connections_max.min(DESCRIPTORS.admin_connections_max());
             let last = self.last.clone();
-            self.tracker.spawn(async move {
+            self.tasks.spawn("admin listener", async move {
                 if let Err(error) = admin::serve_bounded(listener, token, backend, bounds, last).await {
                     tracing::error!(%error, "the admin listener ended");
                 }
@@ -516,7 +479,7 @@ impl Service {
         let programs = Programs {
             surroundings: Arc::new(Surroundings::new(&self.names.0, data, mq)?),
             count: Arc::clone(&self.programs),
-            tracker: self.tracker.clone(),
+            tasks: self.tasks.clone(),
             quiesce: self.intake.clone(),
             stop: self.connections.clone(),
             ended,
@@ -527,7 +490,7 @@ impl Service {
             mq: Arc::clone(&self.mq),
             bodies: self.bodies.clone(),
             connections,
-            tracker: self.tracker.clone(),
+            tasks: self.tasks.clone(),
             stop: self.connections.clone(),
             running: BTreeMap::new(),
             programs,
@@ -547,19 +510,17 @@ impl Service {
     }
 
     /// The line that scripts wait for (INTERFACE.md 3).
-    fn say_ready(&self, directory: &Path) -> anyhow::Result<()> {
+    fn say_ready(&self, directory: &Path) {
         self.serving(true);
         let Listeners { mq, devices, admin } = &self.listeners;
         let (queue_manager, gateway) = &self.names;
-        let mut out = io::stdout().lock();
-        writeln!(
-            out,
-            "ready queue-manager={queue_manager} gateway={gateway} mq={mq} devices={devices} admin={admin} data={}",
-            directory.display()
-        )?;
-        out.flush()?;
         tracing::info!(queue_manager, gateway, mq, devices, admin, "ready");
-        Ok(())
+        let line = format!(
+            "ready queue-manager={queue_manager} gateway={gateway} mq={mq} devices={devices} admin={admin} data={}\n",
+            directory.display()
+        );
+        // Standard output may be closed, full or not being read, and the service must run regardless.
+        let _ = std::thread::Builder::new().spawn(move || io::stdout().write_all(line.as_bytes()));
     }
 
     /// Ends in order: no new connections, what is in flight until the grace is over, then all others.
@@ -570,7 +531,7 @@ impl Service {
         if let Ok(core) = self.core.newest().await {
             let _ = core.send(Lane::Control, Command::Quiesce).await;
         }
-        self.tracker.close();
+        self.tasks.tracker.close();
         // The administration stays for a stop that takes long; it is not waited for.
         let quiet = async || {
             while self.mq.count.now() + self.devices.count.now() + self.programs.now() > 0 {
@@ -591,11 +552,11 @@ impl Service {
         }
         self.connections.cancel();
         self.last.cancel();
-        if tokio::time::timeout(Duration::from_secs(5), self.tracker.wait()).await.is_err() {
-            tracing::warn!(tasks = self.tracker.len(), "tasks did not end in time");
+        if tokio::time::timeout(Duration::from_secs(5), self.tasks.tracker.wait()).await.is_err() {
+            tracing::warn!(tasks = self.tasks.tracker.len(), "tasks did not end in time");
         }
-        let Self { core, mq, devices, backend, local, remotes, outbox_tasks, chain, .. } = self;
-        drop((mq, devices, backend, local, remotes, outbox_tasks));
+        let Self { core, mq, devices, backend, source_tasks, chain, .. } = self;
+        drop((mq, devices, backend, source_tasks));
         if let Some(chain) = Arc::into_inner(chain) {
             chain.term().await;
         }

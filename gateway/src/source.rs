@@ -16,12 +16,17 @@ use std::time::Duration;
 use mq_wire::Reason;
 
 pub(crate) use address::{Addressing, dead_letter, delivery};
-pub(crate) use control::{SourceControl, SourceKind, Sources, State, Wanted, rest, something_else};
+pub(crate) use control::{
+    STALLED_AFTER, SourceControl, SourceKind, Sources, State, Wanted, rest, something_else,
+};
 pub(crate) use exits::{Exits, exit_reports};
 pub(crate) use listener::{BatchLimits, Listener};
 pub(crate) use local::LocalQueue;
 pub(crate) use remote::RemoteQueue;
 pub(crate) use undelivered::Undelivered;
+
+/// The name of the source that drains the re-drive queue.
+pub(crate) const REDRIVE_SOURCE: &str = "(re-drive)";
 
 /// After how long what may pass is tried again, where nothing says otherwise.
 const RETRY_AFTER: Duration = Duration::from_secs(5);

@@ -1,23 +1,93 @@
-//! The log: lines on standard error, for people or for machines. What is logged is for those who log it.
+//! The log: lines on standard error, as text or JSON.
 
-use std::io::{IsTerminal, stderr};
+mod output;
+mod rate_limit;
 
-use tracing_subscriber::EnvFilter;
+use std::io::{IsTerminal, Write, stderr};
+use std::sync::OnceLock;
+
+use tracing::level_filters::LevelFilter;
+use tracing_subscriber::fmt::MakeWriter;
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::util::SubscriberInitExt;
+use tracing_subscriber::{EnvFilter, Layer};
+
+pub(crate) use output::Output;
+use rate_limit::RateLimit;
 
 use crate::config::{Log, LogFormat};
 
-/// Sets the log up for the whole process. `RUST_LOG` goes before the configured level.
+/// The log of a long-running command.
+static BUFFERED: OnceLock<(Output, RateLimit)> = OnceLock::new();
+
+/// Sets up a log that writes each line directly to standard error. `RUST_LOG` overrides the configured level.
 pub fn init(log: &Log) -> anyhow::Result<()> {
+    install(log, stderr, None)
+}
+
+/// Sets up a log that never blocks its callers and limits repeated lines. Call [`flush`] before the process exits.
+pub(crate) fn init_buffered(log: &Log) -> anyhow::Result<()> {
+    let (output, limit) = BUFFERED.get_or_init(|| (Output::new(stderr()), RateLimit::default()));
+    install(log, output.writer(), Some(limit.clone()))?;
+    std::thread::Builder::new().name("log-rate-limit".to_owned()).spawn(|| {
+        loop {
+            std::thread::sleep(rate_limit::INTERVAL);
+            limit.end_interval();
+        }
+    })?;
+    // The default hook writes to standard error itself, and a panicking exit must not block on it.
+    std::panic::set_hook(Box::new(|panic| {
+        let backtrace = std::backtrace::Backtrace::capture();
+        let captured = backtrace.status() == std::backtrace::BacktraceStatus::Captured;
+        tracing::error!(
+            backtrace = captured.then(|| backtrace.to_string()),
+            "{}",
+            panic.to_string().replace('\n', " ")
+        );
+    }));
+    Ok(())
+}
+
+/// Writes a line to standard error, after what was logged so far. Never panics, and never blocks a long-running command.
+pub(crate) fn print_error(line: std::fmt::Arguments<'_>) {
+    let line = format!("{line}\n");
+    // There is nowhere left to report a failure.
+    let _ = match BUFFERED.get() {
+        Some((output, _)) => output.writer().write_all(line.as_bytes()),
+        None => stderr().write_all(line.as_bytes()),
+    };
+}
+
+/// Waits a bounded time for the buffered log to be written, and closes it.
+pub(crate) fn flush() {
+    if let Some((output, limit)) = BUFFERED.get() {
+        limit.end_interval();
+        output.close();
+    }
+}
+
+/// The number of lines that could not be written, and of those that the rate limit suppressed.
+pub(crate) fn lost_lines() -> (u64, u64) {
+    BUFFERED.get().map_or((0, 0), |(output, limit)| (output.dropped_lines(), limit.suppressed_lines()))
+}
+
+fn install<W>(log: &Log, writer: W, limit: Option<RateLimit>) -> anyhow::Result<()>
+where
+    W: for<'a> MakeWriter<'a> + Send + Sync + 'static,
+{
     let filter = match std::env::var("RUST_LOG") {
         Ok(directives) if !directives.is_empty() => EnvFilter::try_new(&directives)
             .map_err(|error| anyhow::anyhow!("RUST_LOG={directives:?} cannot be used: {error}"))?,
         _ => EnvFilter::try_new(log.level.as_str())?,
     };
-    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(stderr);
-    let installed = match log.format {
-        LogFormat::Text => builder.with_ansi(stderr().is_terminal()).try_init(),
-        LogFormat::Json => builder.json().flatten_event(true).try_init(),
+    // Whoever turns on debugging needs every line.
+    let limit = limit.filter(|_| filter.max_level_hint().is_some_and(|level| level <= LevelFilter::INFO));
+    let lines = tracing_subscriber::fmt::layer().with_writer(writer).log_internal_errors(false);
+    let lines = match log.format {
+        LogFormat::Text => lines.with_ansi(stderr().is_terminal()).boxed(),
+        LogFormat::Json => lines.json().flatten_event(true).boxed(),
     };
+    let installed = tracing_subscriber::registry().with(lines).with(limit).with(filter).try_init();
     installed.map_err(|error| anyhow::anyhow!("the log is set up already: {error}"))
 }
 

@@ -28,6 +28,7 @@ pub struct Service {
     folder: TempDir,
     data: PathBuf,
     args: Vec<String>,
+    shell: Option<String>,
     mq: SocketAddr,
     devices: SocketAddr,
     admin: SocketAddr,
@@ -53,6 +54,7 @@ impl Service {
             data: folder.path().join("data"),
             folder,
             args: Vec::new(),
+            shell: None,
             mq: free_address(),
             devices: free_address(),
             admin: free_address(),
@@ -73,6 +75,13 @@ impl Service {
     #[must_use]
     pub fn with(mut self, args: &[&str]) -> Self {
         self.args.extend(args.iter().map(|arg| (*arg).to_owned()));
+        self
+    }
+
+    /// Runs this bash code before every later start, in the service's own process: for limits, redirections and variables.
+    #[must_use]
+    pub fn after_shell(mut self, code: &str) -> Self {
+        self.shell = Some(format!("{code}\nexec \"$0\" \"$@\""));
         self
     }
 
@@ -120,7 +129,10 @@ impl Service {
 
     /// The command line of a start.
     pub fn command(&self) -> Command {
-        let mut command = Command::new(&self.program);
+        let mut command = Command::new(if self.shell.is_some() { Path::new("bash") } else { &self.program });
+        if let Some(code) = &self.shell {
+            command.arg("-c").arg(code).arg(&self.program);
+        }
         command.current_dir(self.folder()).arg("run").arg("--data").arg(self.data());
         for (option, address) in
             [("--listen-mq", self.mq), ("--listen-devices", self.devices), ("--listen-admin", self.admin)]
@@ -225,6 +237,33 @@ impl Service {
     pub fn log(&self) -> String {
         let log = std::fs::read(self.folder().join("gateway.log")).unwrap_or_default();
         String::from_utf8_lossy(&log).into_owned()
+    }
+
+    /// Waits until the log contains this text: a thread writes the log, so a line can appear after what it reports.
+    #[track_caller]
+    pub fn wait_until_logged(&self, text: &str) {
+        wait::until(&format!("{text:?} in the log"), START, || self.log().contains(text).then_some(()));
+    }
+
+    /// The problems that `status` lists, a line each.
+    #[track_caller]
+    pub fn problems(&self) -> String {
+        let status = self.status();
+        status["problems"].as_array().unwrap().iter().filter_map(Value::as_str).collect::<Vec<_>>().join("\n")
+    }
+
+    /// Waits until `status` lists a problem with this text.
+    #[track_caller]
+    pub fn wait_until_problem(&self, text: &str) {
+        wait::until(&format!("the problem {text:?}"), START, || self.problems().contains(text).then_some(()));
+    }
+
+    /// The value of a metric, named with its labels.
+    #[track_caller]
+    pub fn metric(&self, name: &str) -> f64 {
+        let (_, text) = self.get("/metrics");
+        let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok());
+        value.unwrap_or_else(|| panic!("no {name} in:\n{text}"))
     }
 
     /// Status and body of a GET with the token; fails if nobody answers.

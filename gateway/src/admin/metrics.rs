@@ -9,7 +9,9 @@ use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet, 
 use prometheus_client::metrics::MetricType as Kind;
 use prometheus_client::registry::{Registry, Unit};
 
-use crate::report::{ClassReport, ExitReport, HistogramReport, SourceReport, StatusReport};
+use crate::report::{
+    ChannelHealth, ClassReport, ExitReport, HealthReport, HistogramReport, SourceReport, StatusReport,
+};
 
 /// What OpenMetrics asks for.
 pub(super) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -155,6 +157,44 @@ const METRICS: &[Metric] = &[
 /// Name, kind, help, and its value for one of several.
 type Each<T> = (&'static str, Kind, &'static str, fn(&T) -> u64);
 
+const HEALTH: &[Each<HealthReport>] = &[
+    ("mqe_dead_letter_queue_messages", Kind::Gauge, "Messages on the embedded dead-letter queue.", |h| {
+        h.dead_letters
+    }),
+    (
+        "mqe_undrained_messages",
+        Kind::Gauge,
+        "Messages on a gateway queue or in an outbox that nothing drains.",
+        |h| h.undrained_messages,
+    ),
+    (
+        "mqe_clock_jump_seconds",
+        Kind::Gauge,
+        "Size of the jump of the system clock that is being ignored.",
+        |h| h.clock_jump_s.unsigned_abs() * 1_000_000,
+    ),
+    ("mqe_log_lines_dropped", Kind::Counter, "Log lines that could not be written.", |h| h.log_lines_dropped),
+    ("mqe_log_lines_suppressed", Kind::Counter, "Log lines withheld by the rate limit.", |h| {
+        h.log_lines_suppressed
+    }),
+    ("mqe_sockets", Kind::Gauge, "Open sockets of MQ clients, channels, devices and peers.", |h| h.sockets),
+    ("mqe_sockets_limit", Kind::Gauge, "Sockets that the limit of open files allows.", |h| h.sockets_max),
+    ("mqe_connections_refused", Kind::Counter, "Connections refused at the limit of open files.", |h| {
+        h.connections_refused
+    }),
+    ("mqe_connections_empty", Kind::Counter, "Connections closed before they sent a byte.", |h| {
+        h.connections_empty
+    }),
+];
+
+/// Of each message channel, with the label `channel`.
+const CHANNELS: &[Each<ChannelHealth>] = &[
+    ("mqe_channel_messages_waiting", Kind::Gauge, "Messages on the channel's transmission queue.", |c| {
+        c.waiting
+    }),
+    ("mqe_channel_stalled", Kind::Gauge, "1 while it has messages and moves none.", |c| c.stalled.into()),
+];
+
 /// Of each source and each outbox, with labels `source` and `kind` (local, remote, outbox).
 const SOURCES: &[Each<SourceReport>] = &[
     ("mqe_source_running", Kind::Gauge, "1 while it is running.", |s| u64::from(s.state == "RUNNING")),
@@ -255,16 +295,16 @@ const BY_KIND: &[ByKind] = &[
 static UNITS: [(&str, Unit); 2] = [("_seconds", Unit::Seconds), ("_bytes", Unit::Bytes)];
 
 /// The report as text.
-pub(super) fn text(report: StatusReport) -> String {
+pub(super) fn text(report: StatusReport, health: HealthReport) -> String {
     let (mut registry, mut out) = (Registry::default(), String::new());
-    registry.register_collector(Box::new(Figures(report)));
+    registry.register_collector(Box::new(Figures(report, health)));
     // A String takes everything that is written to it.
     let _ = text::encode(&mut out, &registry);
     out
 }
 
 #[derive(Debug)]
-struct Figures(StatusReport);
+struct Figures(StatusReport, HealthReport);
 
 impl Collector for Figures {
     fn encode(&self, mut out: DescriptorEncoder) -> fmt::Result {
@@ -275,6 +315,21 @@ impl Collector for Figures {
             sample(name, *kind, value(report), head(name, *kind, help, out)?)?;
         }
         each(SOURCES, &report.sources, out, |s| vec![("source", &s.name), ("kind", &s.kind)])?;
+        let health = &self.1;
+        let mut family =
+            head("mqe_source_stalled", Kind::Gauge, "1 while it is running but makes no progress.", out)?;
+        for SourceReport { name, kind, .. } in &report.sources {
+            let stalled =
+                health.stalled_sources.iter().any(|stalled| (&stalled.name, &stalled.kind) == (name, kind));
+            family.encode_family(&[("source", name), ("kind", kind)])?.encode_gauge(&i64::from(stalled))?;
+        }
+        for (name, kind, help, value) in HEALTH {
+            sample(name, *kind, value(health), head(name, *kind, help, out)?)?;
+        }
+        each(CHANNELS, &health.channels, out, |c| vec![("channel", &c.name)])?;
+        let state: Each<ChannelHealth> =
+            ("mqe_channel_state", Kind::Gauge, "1 for the channel's current state.", |_| 1);
+        each(&[state], &health.channels, out, |c| vec![("channel", &c.name), ("state", &c.state)])?;
         each(EXITS, &report.exits, out, |e| vec![("exit", &e.name)])?;
         each(CLASSES, &report.area.classes, out, |c| vec![("class", &c.name)])?;
         // No histogram: the buckets of one may never fall.
@@ -368,7 +423,7 @@ mod tests {
         let mut times = store::Histogram::default();
         [0, 31, 32, 63, 64, 1 << 40].into_iter().for_each(|us| times.add(us));
         report.store.sync_us = (&times).into();
-        let text = text(report);
+        let text = text(report, HealthReport::default());
         for line in [
             "# TYPE mqe_store_sync_seconds histogram\n# UNIT mqe_store_sync_seconds seconds\n",
             "mqe_store_sync_seconds_bucket{le=\"0.000031\"} 2\n",

@@ -1,5 +1,6 @@
 //! What can be asked, and by whom.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,14 +10,16 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::get;
+use hyper_util::rt::TokioIo;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use tokio::net::TcpStream;
 use tokio_util::task::TaskTracker;
 
 use super::api::{Api, Call, Nothing, who};
 use super::token::same_token;
-use super::{API, AdminBackend, Problem, metrics};
+use super::{API, AdminBackend, MQ_UPGRADE, Problem, metrics};
 use crate::audit::Entry;
 use crate::report::{
     BackupRequest, MessageContent, MessageQuery, MessageReport, MqscRequest, Operation, OperationReport, Page,
@@ -50,6 +53,7 @@ pub(super) fn router(shared: Arc<Shared>) -> Router {
     let (router, _) = api().finish();
     router
         .route("/openapi.json", get(async || Json(openapi())))
+        .route(&format!("{API}{}", MQ_UPGRADE.0), get(upgrade_to_mq))
         .fallback(unknown)
         .method_not_allowed_fallback(async || {
             Problem::new(StatusCode::METHOD_NOT_ALLOWED, "see /openapi.json")
@@ -77,6 +81,21 @@ fn api() -> Api {
     api.get("/status", "status", "The state of everything", |call, Nothing {}, Nothing {}| async move {
         Ok(call.backend.status().await)
     });
+    api.get(
+        "/health",
+        "health",
+        "The measurements behind the problems in status",
+        |call, Nothing {}, Nothing {}| async move { Ok(call.backend.status_and_health().await.1) },
+    );
+    api.post(
+        "/clock/accept",
+        "accept-clock",
+        "Follow a jump of the system clock now",
+        REQUEST_BYTES_MAX,
+        |call, Nothing {}| async move {
+            Ok(audited(&call, "accept-clock", Value::Null, async { call.backend.accept_clock() }).await?)
+        },
+    );
     api.get("/store", "store", "The store's figures", |call, Nothing {}, Nothing {}| async move {
         Ok(call.backend.store().await)
     });
@@ -182,8 +201,32 @@ async fn ready(State(shared): State<Arc<Shared>>) -> Result<&'static str, Proble
 }
 
 async fn metrics_text(State(shared): State<Arc<Shared>>) -> Response {
-    let report = shared.backend.status().await;
-    ([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], metrics::text(report)).into_response()
+    let (report, health) = shared.backend.status_and_health().await;
+    ([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], metrics::text(report, health)).into_response()
+}
+
+/// Turns the connection into that of an MQ client with every permission, for tools that have the admin token.
+async fn upgrade_to_mq(State(shared): State<Arc<Shared>>, mut request: Request) -> Result<Response, Problem> {
+    let (_, protocol) = MQ_UPGRADE;
+    let peer = request.extensions().get::<SocketAddr>().copied();
+    let is_upgrade = request.headers().get(header::UPGRADE).is_some_and(|asked| asked == protocol);
+    let peer = peer
+        .filter(|_| is_upgrade)
+        .ok_or_else(|| Problem::malformed(format!("send `Upgrade: {protocol}`")))?;
+    // Like any operation, it continues if the trail cannot be written: the line is then in the log.
+    let _ =
+        shared.backend.audit().record(Entry::new(who(&request), "connect-as-mq-client", Value::Null)).await;
+    let (upgrade, backend) = (hyper::upgrade::on(&mut request), Arc::clone(&shared.backend));
+    shared.tracker.spawn(async move {
+        // The client sends nothing before it has the response, so no bytes are buffered.
+        if let Some(parts) =
+            upgrade.await.ok().and_then(|upgraded| upgraded.downcast::<TokioIo<TcpStream>>().ok())
+        {
+            backend.serve_mq(parts.io.into_inner(), peer);
+        }
+    });
+    Ok((StatusCode::SWITCHING_PROTOCOLS, [(header::CONNECTION, "upgrade"), (header::UPGRADE, protocol)])
+        .into_response())
 }
 
 async fn messages(call: Call, of: OfDevice, query: MessageQuery) -> Result<Page<MessageReport>, Problem> {

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
-use mq_client::{ClientError, Connection, Got};
+use mq_client::{ClientError, Got};
 use mq_wire::{
     CloseOptions, Described, GetOptions, MatchOptions, Mqgmo, Mqmd, Mqod, MsgId, ObjectName, OpenOptions,
     QMgrName,
@@ -26,7 +26,7 @@ use mq_wire::{
 use self::chain::Parts;
 use self::shown::Shown;
 use super::block_on;
-use super::connect::ConnectArgs;
+use super::connect::{APP_CHANNEL, AdminConnectArgs};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  mqe-gateway amqsbcg DEV.DEAD.LETTER.QUEUE\n  \
@@ -40,7 +40,7 @@ pub(super) struct BrowseArgs {
     #[arg(value_name = "QMGR")]
     qmgr: Option<QMgrName>,
     #[command(flatten)]
-    connect: ConnectArgs,
+    connect: AdminConnectArgs,
     /// End when nothing came for so many seconds
     #[arg(long, value_name = "SECS", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=2_000_000))]
     wait: u32,
@@ -69,7 +69,7 @@ pub(super) fn run(args: &BrowseArgs) -> anyhow::Result<()> {
 }
 
 async fn browse(args: &BrowseArgs) -> anyhow::Result<()> {
-    let mut connection = Connection::connect(&args.connect.options("amqsbcg")?).await?;
+    let mut connection = args.connect.connect("amqsbcg", APP_CHANNEL, QMgrName::BLANK).await?;
     let od = Mqod {
         object_name: args.queue,
         object_q_mgr_name: args.qmgr.unwrap_or(QMgrName::BLANK),

@@ -126,7 +126,10 @@ impl Putter<'_> {
             self.done += 1;
             if put.reason != Reason::NONE {
                 let meaning = put.reason.meaning().unwrap_or_default();
-                eprintln!("{PROGRAM}: message {}: warning {}: {meaning}", self.done, put.reason);
+                crate::telemetry::print_error(format_args!(
+                    "{PROGRAM}: message {}: warning {}: {meaning}",
+                    self.done, put.reason
+                ));
             }
             if self.args.json {
                 let persistent = put.md.persistence == Persistence::PERSISTENT;

@@ -5,13 +5,14 @@ use std::path::PathBuf;
 use anyhow::Context;
 use clap::Args;
 use mq_client::{ClientError, ConnectOptions, Connection};
-use mq_wire::{Chars, CloseOptions, Mqod, ObjectType, OpenOptions, QName, Selector};
+use mq_wire::{Chars, CloseOptions, Mqod, ObjectType, OpenOptions, QMgrName, QName, Selector};
 
+use super::http::ServiceArgs;
 use super::password::password_of;
 
 /// Where a tool connects when nobody says: a channel, and this.
 const DEFAULT_PLACE: &str = "TCP/127.0.0.1(1414)";
-const APP_CHANNEL: &str = "DEV.APP.SVRCONN";
+pub(super) const APP_CHANNEL: &str = "DEV.APP.SVRCONN";
 /// For tools that need more than an application.
 pub(super) const ADMIN_CHANNEL: &str = "DEV.ADMIN.SVRCONN";
 
@@ -56,6 +57,40 @@ impl ConnectArgs {
             options.password = Some(password_of(user, self.password_file.as_deref(), false)?);
         }
         Ok(options)
+    }
+}
+
+/// How an administrator's tool connects: over an MQ channel if one is named, else through the admin listener of the service.
+#[derive(Debug, Args)]
+pub(super) struct AdminConnectArgs {
+    #[command(flatten)]
+    channel: ConnectArgs,
+    #[command(flatten)]
+    service: ServiceArgs,
+}
+
+impl AdminConnectArgs {
+    /// Connects to the queue manager, which must have this name unless that is blank. Without any option, and without a service in
+    /// the default data directory, it uses `default_channel` on this machine.
+    pub(super) async fn connect(
+        &self,
+        appl_name: &str,
+        default_channel: &str,
+        q_mgr: QMgrName,
+    ) -> anyhow::Result<Connection> {
+        let mut options = self.channel.options_on(appl_name, default_channel)?;
+        options.qmgr_name = q_mgr;
+        let is_named = self.service.is_on_command_line();
+        if !self.channel.is_given() && (is_named || self.channel.server().is_none()) {
+            match self.service.upgrade_to_mq() {
+                Ok(stream) => {
+                    return Ok(Connection::over(tokio::net::TcpStream::from_std(stream)?, &options).await?);
+                }
+                Err(error) if is_named => return Err(error),
+                Err(_) => {}
+            }
+        }
+        Ok(Connection::connect(&options).await?)
     }
 }
 

@@ -1,6 +1,6 @@
 //! A question to the admin listener of a running service: address, token, one GET, or an operator's wish.
 
-use std::io::{Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::Context;
 use clap::Args;
 
-use crate::admin::{API, OPERATOR_HEADER, Problem, TOKEN_FILE, read_endpoints, read_token};
+use crate::admin::{API, MQ_UPGRADE, OPERATOR_HEADER, Problem, TOKEN_FILE, read_endpoints, read_token};
 use crate::audit::login_name;
 use crate::config::{Admin, StoreSection};
 use crate::report::{MqscAnswer, MqscRequest, Operation, OperationReport};
@@ -19,6 +19,9 @@ const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 const READ_TIME_MAX: Duration = Duration::from_secs(60);
 /// Bytes of an answer: a hundred thousand devices are about 40 MB.
 const ANSWER_BYTES_MAX: u64 = 512 << 20;
+
+/// Bytes of the head of a response to an upgrade.
+const HEAD_BYTES_MAX: u64 = 16 << 10;
 
 /// Where the running service is found.
 #[derive(Debug, Clone, Args)]
@@ -99,6 +102,38 @@ impl ServiceArgs {
             409 => Ok(MqscAnswer { text: answer.body, failed: true, after: None }),
             status => anyhow::bail!("not done: {} (status {status})", answer.body.trim()),
         }
+    }
+
+    /// Whether `--admin` or `--data` was typed, as opposed to taken from the environment.
+    pub(super) fn is_on_command_line(&self) -> bool {
+        let from_environment = std::env::var_os("MQE_DATA").map(PathBuf::from);
+        self.is_named() || self.given_data().is_some_and(|data| Some(data) != from_environment)
+    }
+
+    /// Opens a connection to the admin listener and upgrades it to MQ's client protocol. The socket is non-blocking.
+    pub(super) fn upgrade_to_mq(&self) -> anyhow::Result<TcpStream> {
+        let (address, token, (path, protocol)) = (self.address(), self.token()?, MQ_UPGRADE);
+        let upgrade = || -> anyhow::Result<TcpStream> {
+            let mut stream = connect(&address)?;
+            stream.set_read_timeout(Some(READ_TIME_MAX))?;
+            let request = format!(
+                "GET {API}{path} HTTP/1.1\r\nHost: {address}\r\nAuthorization: Bearer {token}\r\n{OPERATOR_HEADER}: {}\r\n\
+                 Connection: upgrade\r\nUpgrade: {protocol}\r\n\r\n",
+                login_name()
+            );
+            stream.write_all(request.as_bytes())?;
+            // The service sends nothing after the head until the client has spoken.
+            let mut head = BufReader::new((&stream).take(HEAD_BYTES_MAX)).lines();
+            let status = head.next().context("the connection was closed")??;
+            anyhow::ensure!(status.starts_with("HTTP/1.1 101 "), "it responded with {status:?}");
+            while !head.next().context("the response was cut off")??.is_empty() {}
+            stream.set_nodelay(true)?;
+            stream.set_nonblocking(true)?;
+            Ok(stream)
+        };
+        upgrade().with_context(|| {
+            format!("cannot connect through the service at {address} (is it running? --admin, --data)")
+        })
     }
 
     /// Whether an address was given.

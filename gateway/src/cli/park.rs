@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 
 use super::http::ServiceArgs;
 use super::table::{bytes, table, time};
-use crate::report::{Operation, ParkAct, ParkedReport};
+use crate::report::{Operation, ParkAct, ParkedReport, StatusReport};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  mqe-gateway park list\n  mqe-gateway park release --device DEV00042")]
@@ -52,7 +52,14 @@ pub(super) fn run(args: &ParkArgs) -> anyhow::Result<()> {
             if *json {
                 return Ok(writeln!(io::stdout(), "{}", serde_json::to_string(&parked)?)?);
             }
-            return Ok(io::stdout().write_all(list(&parked).as_bytes())?);
+            let mut text = list(&parked);
+            let status: StatusReport =
+                serde_json::from_str(&service.get_json("/status")?).context("the answer is not a report")?;
+            if parked.iter().any(|parked| parked.device == status.gateway) {
+                let explained = status.problems.iter().filter(|problem| problem.contains("park release"));
+                text.extend(explained.map(|problem| format!("\n{problem}\n")));
+            }
+            return Ok(io::stdout().write_all(text.as_bytes())?);
         }
         ParkCommand::Release(which) => (which, ParkAct::Release),
         ParkCommand::Purge(which) => (which, ParkAct::Purge),

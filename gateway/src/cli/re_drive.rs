@@ -5,7 +5,7 @@ use clap::Args;
 use mq_wire::{MsgId, QMgrName, QName};
 
 use super::block_on;
-use super::connect::{ADMIN_CHANNEL, ConnectArgs};
+use super::connect::{ADMIN_CHANNEL, AdminConnectArgs};
 use super::runmqdlq::work;
 use crate::dead_letters::{Only, Settings, Table};
 
@@ -38,7 +38,7 @@ pub(super) struct ReDriveArgs {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    connect: ConnectArgs,
+    connect: AdminConnectArgs,
 }
 
 pub(super) fn run(args: &ReDriveArgs) -> anyhow::Result<()> {
@@ -47,11 +47,14 @@ pub(super) fn run(args: &ReDriveArgs) -> anyhow::Result<()> {
         let why: Vec<_> = mistakes.iter().map(|mistake| mistake.why.clone()).collect();
         anyhow::anyhow!("--where {:?}: {}", args.patterns, why.join("; "))
     })?;
-    let mut options = args.connect.options_on("re-drive", ADMIN_CHANNEL)?;
-    options.qmgr_name = args.qmgr.unwrap_or(QMgrName::BLANK);
     let settings =
         Settings { table, dry_run: args.dry_run, lists: false, only: args.id.map(Only), rate_max: args.rate };
-    block_on(work(&options, args.queue, settings)).context("not all dead letters were looked at")?;
+    block_on(async {
+        let connection =
+            args.connect.connect("re-drive", ADMIN_CHANNEL, args.qmgr.unwrap_or(QMgrName::BLANK)).await?;
+        work(connection, args.queue, settings, std::io::stdout()).await
+    })
+    .context("not all dead letters were looked at")?;
     Ok(())
 }
 

@@ -71,7 +71,7 @@ pub(super) fn run(args: RunArgs, registry: Registry) -> anyhow::Result<()> {
     if !args.insecure {
         refuse_exposed(&config)?;
     }
-    telemetry::init(&config.log)?;
+    telemetry::init_buffered(&config.log)?;
     let workers =
         std::thread::available_parallelism().map_or(WORKERS_MIN, |cores| cores.get().max(WORKERS_MIN));
     tokio::runtime::Builder::new_multi_thread()

@@ -1,18 +1,19 @@
 //! `runmqdlq`: the dead-letter handler. It tries dead letters again, forwards or discards them, as a rules table says
 //! (mq-objects.md 8).
 
-use std::io::{self, Read};
+use std::io::{self, LineWriter, Read, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::Args;
-use mq_client::{ConnectOptions, Connection};
+use mq_client::Connection;
 use mq_wire::{QMgrName, QName};
 
 use super::block_on;
-use super::connect::{ADMIN_CHANNEL, ConnectArgs, dead_letter_queue};
+use super::connect::{ADMIN_CHANNEL, AdminConnectArgs, dead_letter_queue};
 use crate::dead_letters::{Handler, Settings, Table, Totals};
+use crate::telemetry::{self, Output};
 
 /// Letters are left that somebody should look at (mq-objects.md 8.6).
 const LEFT: u8 = 4;
@@ -49,7 +50,7 @@ pub(super) struct RunmqdlqArgs {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    connect: ConnectArgs,
+    connect: AdminConnectArgs,
 }
 
 /// The field of an MQTMC2 at this place (mq-objects.md 1.10); none: the text is none.
@@ -89,27 +90,34 @@ fn read_table(args: &RunmqdlqArgs) -> anyhow::Result<Table> {
     let source = args.file.as_ref().map_or_else(|| "rules".to_owned(), |file| file.display().to_string());
     Table::read(&String::from_utf8_lossy(&text)).map_err(|mistakes| {
         for mistake in &mistakes {
-            eprintln!("{source}:{mistake}");
+            telemetry::print_error(format_args!("{source}:{mistake}"));
         }
         anyhow::anyhow!("the rules table has mistakes: {}; nothing is done", mistakes.len())
     })
 }
 
 async fn handle(args: &RunmqdlqArgs, table: Table) -> anyhow::Result<Totals> {
-    let mut options = args.connect.options_on("runmqdlq", ADMIN_CHANNEL)?;
-    options.qmgr_name = args.qmgr.or(table.control.q_mgr).unwrap_or(QMgrName::BLANK);
+    let q_mgr = args.qmgr.or(table.control.q_mgr).unwrap_or(QMgrName::BLANK);
+    let connection = args.connect.connect("runmqdlq", ADMIN_CHANNEL, q_mgr).await?;
     let queue = args.queue.or(table.control.queue);
     let settings = Settings { table, dry_run: args.dry_run, lists: true, only: None, rate_max: None };
-    work(&options, queue, settings).await
+    if args.dry_run {
+        return work(connection, queue, settings, io::stdout()).await;
+    }
+    // It may run for months, and must go on if nobody reads what it reports.
+    let output = Output::new(io::stdout());
+    let totals = work(connection, queue, settings, LineWriter::new(output.writer())).await;
+    output.close();
+    totals
 }
 
-/// Connects, and handles the letters of a queue, or of the queue manager's dead-letter queue.
+/// Handles the letters of a queue, or of the queue manager's dead-letter queue.
 pub(super) async fn work(
-    options: &ConnectOptions,
+    mut connection: Connection,
     queue: Option<QName>,
     settings: Settings,
+    mut out: impl Write,
 ) -> anyhow::Result<Totals> {
-    let mut connection = Connection::connect(options).await?;
     let queue = match queue {
         Some(queue) => queue,
         None => dead_letter_queue(&mut connection)
@@ -117,13 +125,13 @@ pub(super) async fn work(
             .context("the queue manager has no DEADQ: name a queue")?,
     };
     let dry_run = settings.dry_run;
-    let handler = Handler::open(connection, queue, settings, io::stdout()).await;
+    let handler = Handler::open(connection, queue, settings, &mut out).await;
     let totals = handler.with_context(|| format!("cannot open {queue}"))?.run().await?;
     let Totals { put, discarded, left } = totals;
     if dry_run {
-        println!("{queue}: {left} dead letters, nothing was done");
+        writeln!(out, "{queue}: {left} dead letters, nothing was done")?;
     } else {
-        println!("{queue}: {put} put, {discarded} discarded, {left} left");
+        writeln!(out, "{queue}: {put} put, {discarded} discarded, {left} left")?;
     }
     Ok(totals)
 }

@@ -62,7 +62,7 @@ pub(super) struct RunmqtrmArgs {
 }
 
 pub(super) fn run(args: &RunmqtrmArgs) -> ExitCode {
-    let ended = telemetry::init(&Log::default()).and_then(|()| block_on(serve(args)));
+    let ended = telemetry::init_buffered(&Log::default()).and_then(|()| block_on(serve(args)));
     ended.unwrap_or_else(|error| {
         super::report(&error);
         ExitCode::from(COULD_NOT_START)

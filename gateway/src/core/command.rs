@@ -143,6 +143,8 @@ pub(crate) enum Command {
     Damaged { id: Id, what: String },
     /// The core's part of the status.
     Status { answer: oneshot::Sender<StatusReport> },
+    /// The core's part of the health report.
+    Health { answer: oneshot::Sender<super::CoreHealth> },
     /// The store's figures.
     Store { answer: oneshot::Sender<StoreReport> },
     /// A copy of the store as it is: its files can be had from the ticket, outside of the core.
@@ -189,6 +191,24 @@ pub(crate) struct ChannelTerms {
     pub(crate) ccsid: Ccsid,
     /// What a client waits for the answer to a wrong password (FAILDLAY).
     pub(crate) fail_delay: Duration,
+}
+
+impl ChannelTerms {
+    /// The terms of a connection through the admin listener, which uses no channel definition.
+    pub(crate) fn for_admin() -> Self {
+        Self {
+            attributes: mqsc::Attributes::new(),
+            max_msg_length: super::turn::MAX_MSG_LENGTH,
+            heartbeat_s: 300,
+            conversations: 0,
+            instances_max: u32::MAX,
+            instances_of_client_max: u32::MAX,
+            idle_s: 0,
+            stopped: false,
+            ccsid: Ccsid::UTF_8,
+            fail_delay: Duration::ZERO,
+        }
+    }
 }
 
 /// An answer to an MQ client. It leaves when `needs` is durable.
@@ -280,7 +300,9 @@ pub(crate) enum Delivery {
     /// To a device.
     Device { device: DeviceName, message: Box<DeviceMessage> },
     /// To the park area, until the device is known.
-    Park { device: DeviceName, message: Box<DeviceMessage> },
+    Park { device: DeviceName, message: Box<DeviceMessage>, why: String },
+    /// To the outbox of a source: a dead letter that is retried.
+    Outbox { source: String, message: Box<DeviceMessage> },
     /// To a queue of the gateway itself, or to where a reply token leads (mqe.md 6.4 step 3, 6.5).
     Queue { message: Box<DeviceMessage> },
     /// Nowhere as it is: always refused, so that the undelivered rule decides.

@@ -118,18 +118,25 @@ impl Core {
         let user = self.authorise_put(device, &body)?;
         let DevicePutBody { queue, q_mgr, message, .. } = body;
         // A device that bears the name of this queue manager, of a source's or of the gateway takes none of their messages.
-        let is_ours = q_mgr == self.queue_manager.name() || self.wiring.names.contains(&q_mgr);
+        let is_gateway = self.wiring.names.contains(&q_mgr);
+        let is_ours = q_mgr == self.queue_manager.name() || is_gateway;
         let is_named = !q_mgr.is_blank() && !is_ours;
-        if let Some(source) = self.source_of(&q_mgr).filter(|_| is_named) {
+        if let Some(source) = self.source_of(&q_mgr).filter(|_| !is_gateway) {
             return self.put_into_outbox(&source, &device, QMgrName::BLANK, message, unit, turn);
         }
         let other = DeviceName::try_from(q_mgr).ok().filter(|_| is_named);
         if let Some(other) = other.filter(|other| self.area.device(other).is_some()) {
             return self.give_to_device(&other, message, unit, commit, turn).map(|()| None);
         }
-        if let Some(source) = self.wiring.device_puts.clone().filter(|_| !is_ours) {
+        let default = self.wiring.device_puts.clone().filter(|_| !is_ours);
+        let is_device = other.is_some_and(|other| self.area.may_enrol(&other));
+        if !q_mgr.is_blank() && !is_gateway && !is_device && self.is_ambiguous(&q_mgr, default.as_deref()) {
+            tracing::warn!(%device, %q_mgr, "a put waits until it is known which source the queue manager name means");
+            return Err(Reason::Q_MGR_QUIESCING);
+        }
+        if let Some(source) = default {
             // A device that has not been heard of may be one by its name; any other name is MQ's to know.
-            if let Some(other) = other.filter(|other| self.area.may_enrol(other)) {
+            if let Some(other) = other.filter(|_| is_device) {
                 return self.give_to_device(&other, message, unit, commit, turn).map(|()| None);
             }
             return self.put_into_outbox(&source, &device, q_mgr, message, unit, turn);
@@ -188,6 +195,10 @@ impl Core {
                     DeadLetter { reason: undelivered.reason(), queue, q_mgr, md, body, file: message.file };
                 self.put_dead_letter(dead, commit, turn)
             }
+            // Unknown only until the enrolment rate allows it.
+            Err(Undelivered::UnknownDevice { .. }) if self.area.may_enrol(other) => {
+                Err(Reason::Q_SPACE_NOT_AVAILABLE)
+            }
             Err(undelivered) => Err(undelivered.reason()),
         }
     }
@@ -205,7 +216,7 @@ impl Core {
     /// A device refused a message for good: it is read outside of the core, and comes back as a command.
     pub(super) fn dead_letter_later(&self, device: DeviceName, uid: Uid, body: BodyRef, reason: Reason) {
         let (sender, bodies) = (self.sender(), self.wiring.bodies.clone());
-        self.lasting.helpers.spawn(async move {
+        self.wiring.tasks.spawn_job("reader of a rejected message", async move {
             let _share = bodies.share(FRAME_BYTES_MAX).await;
             match super::read(body).await {
                 Ok(record) => {

@@ -116,6 +116,10 @@ impl Core {
 
     /// That a name is no device, with all that is known of it.
     pub(super) fn no_device(&self, name: &DeviceName) -> Problem {
+        if self.is_own_name(name) {
+            let parked = self.parked_for_no_device().map_or_else(String::new, |parked| format!("; {parked}"));
+            return Problem::not_found(format!("{name} is the name of the gateway, not of a device{parked}"));
+        }
         let remedy = match self.area.parked().find(|parked| parked.device == *name) {
             Some(parked) => {
                 format!("{} messages are parked for it: `park release --device {name}`", parked.messages)

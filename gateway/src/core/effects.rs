@@ -94,8 +94,11 @@ impl Core {
     }
 
     fn arrived(&self, queue: QName) {
-        let is_command = queue == QueueManager::command_queue();
-        let waits = if is_command { &self.wiring.commands } else { &self.wiring.arrived };
+        let waits = match queue {
+            _ if queue == QueueManager::command_queue() => &self.wiring.commands,
+            _ if queue == super::redrive_queue() => &self.wiring.redriven,
+            _ => &self.wiring.arrived,
+        };
         waits.notify_one();
     }
 

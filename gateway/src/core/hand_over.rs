@@ -35,7 +35,7 @@ impl Went {
 /// Why a message was not taken.
 #[derive(Debug)]
 pub(super) struct Refusal {
-    reason: Reason,
+    pub(super) reason: Reason,
     why: String,
     temporary: bool,
     by: RefusedBy,
@@ -139,15 +139,15 @@ impl Core {
         let letter = |reason| source::dead_letter(original, file.clone(), reason);
         match delivery {
             Delivery::Device { device, message } => self.device_in_unit(device, message, unit, commit, turn),
-            Delivery::Park { device, message } => {
-                match self.area.park(turn.mqe_now(), device, message, unit, &mut turn.batch) {
-                    Ok(accepted) => {
-                        self.report_accepted(&accepted, message, commit, turn);
-                        Ok(Went::Parked)
-                    }
-                    Err(undelivered) => Err(Refusal::of(&undelivered, RefusedBy::Park)),
-                }
+            Delivery::Park { device, message, why } => {
+                let accepted = self.park(device, message, why, unit, turn)?;
+                self.report_accepted(&accepted, message, commit, turn);
+                Ok(Went::Parked)
             }
+            Delivery::Outbox { source, message } => self
+                .redrive_to_outbox(source, message, unit, turn)
+                .map(|()| Went::Moved)
+                .map_err(|reason| Refusal::by_reason(reason, "the outbox", RefusedBy::Destination)),
             Delivery::Queue { message } => self.own_queue(message, unit, commit, turn),
             Delivery::Undeliverable { reason, why } => Err(Refusal::undeliverable(*reason, why)),
             Delivery::DeadLetter(reason) => {
@@ -169,6 +169,28 @@ impl Core {
                     .map(|_| Went::Discarded)
             }
         }
+    }
+
+    /// Parks a message, which was not delivered because of `why`.
+    pub(super) fn park(
+        &mut self,
+        device: &DeviceName,
+        message: &DeviceMessage,
+        why: &str,
+        unit: UnitId,
+        turn: &mut Turn,
+    ) -> Result<Accepted, Refusal> {
+        let parked = self.area.park(turn.mqe_now(), device, message, unit, &mut turn.batch);
+        if parked.is_ok() && self.is_own_name(device) {
+            self.lasting.parked_why = Some(why.to_owned());
+        }
+        parked.map_err(|undelivered| {
+            let refusal = Refusal::of(&undelivered, RefusedBy::Park);
+            // A name that may enrol itself is unknown only until the enrolment rate allows it.
+            let enrols_later = self.area.device(device).is_none() && self.area.may_enrol(device);
+            let is_full = matches!(undelivered, Undelivered::ParkFull { .. });
+            Refusal { temporary: refusal.temporary || is_full && enrols_later, ..refusal }
+        })
     }
 
     fn device_in_unit(

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use mq_wire::ChannelName;
+use mq_wire::{ChannelName, QMgrName};
 use qmgr::ConnId;
 use store::{BodyFiles, Position, Room};
 use tokio::sync::oneshot;
@@ -17,6 +17,7 @@ use super::command::{ChannelTerms, Command};
 use super::durable::{Durable, NotDurable};
 use super::lanes::{Lane, LaneSender, Stopped};
 use super::newest;
+use super::outbox::OutboxCommand;
 use crate::audit::Audit;
 
 /// What belongs to one generation of the core's state.
@@ -119,6 +120,18 @@ impl CoreHandle {
     /// What a server-connection channel allows; none if there is no such channel.
     pub(crate) async fn channel(&self, channel: ChannelName) -> Result<Option<ChannelTerms>, Stopped> {
         self.ask(Lane::Control, |answer| Command::Channel { channel, answer }).await
+    }
+
+    /// Records which queue manager a source has reached. The inner error says why the source must stop.
+    pub(crate) async fn source_connected(
+        &self,
+        source: &str,
+        q_mgr: QMgrName,
+        q_mgr_id: &str,
+    ) -> Result<Result<(), String>, Stopped> {
+        let (source, q_mgr_id) = (source.to_owned(), q_mgr_id.to_owned());
+        let connected = |answer| OutboxCommand::Connected { source, q_mgr, q_mgr_id, answer };
+        self.ask(Lane::Control, |answer| Command::Outbox { command: connected(answer) }).await
     }
 
     /// Returns when the position is on disk.

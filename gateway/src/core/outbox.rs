@@ -32,6 +32,10 @@ pub(crate) struct OutboxBell {
     pub(crate) closed: AtomicBool,
     /// Devices are answered when their puts are in the queue manager.
     pub(crate) put_wait: bool,
+    /// The name that the configuration requires of the queue manager.
+    pub(crate) q_mgr: Option<QMgrName>,
+    /// Whether the source starts with the service.
+    pub(crate) starts: bool,
 }
 
 /// Which queue manager each source leads to. What a source said last counts until it says something else, also over
@@ -49,9 +53,11 @@ impl Targets {
         Self(ours.collect())
     }
 
-    /// Without the sources that are not configured any more: nobody would empty their outboxes.
+    /// Without the sources that are not configured any more: nobody would empty their outboxes. A configured
+    /// queue manager name is known before the first connection.
     pub(super) fn only(mut self, configured: &BTreeMap<String, Arc<OutboxBell>>) -> Self {
         self.0.retain(|source, _| configured.contains_key(source));
+        self.0.extend(configured.iter().filter_map(|(source, bell)| Some((source.clone(), bell.q_mgr?))));
         self
     }
 
@@ -65,8 +71,15 @@ impl Targets {
 /// What the task of an outbox asks.
 #[derive(Debug)]
 pub(crate) enum OutboxCommand {
-    /// A source has connected to a queue manager of this name.
-    Connected { source: String, q_mgr: QMgrName },
+    /// A source has connected to this queue manager. An error says why the source must stop.
+    Connected {
+        source: String,
+        q_mgr: QMgrName,
+        q_mgr_id: String,
+        answer: oneshot::Sender<Result<(), String>>,
+    },
+    /// The source that takes a retried dead letter for this queue manager, if any does.
+    RedriveSource { q_mgr: QMgrName, answer: oneshot::Sender<Option<String>> },
     /// What the journal knows of it.
     State { source: String, answer: oneshot::Sender<TargetState> },
     /// It goes on with this queue manager, from this number.
@@ -119,7 +132,21 @@ impl Core {
         let mut commit = Commit::default();
         let needs = turn.batch.position();
         match command {
-            OutboxCommand::Connected { source, q_mgr } => {
+            OutboxCommand::RedriveSource { q_mgr, answer } => reply(answer, self.redrive_source(q_mgr)),
+            OutboxCommand::Connected { source, q_mgr, q_mgr_id, answer } => {
+                if let Some(other) = self.namesake(&source, q_mgr, &q_mgr_id) {
+                    let why = format!(
+                        "its queue manager and that of source {other} are different, but both are named {q_mgr}: replies and \
+                         reports could reach the wrong one; give each its own gateway"
+                    );
+                    return reply(answer, Err(why));
+                }
+                let clash = format!(
+                    "its queue manager and the embedded one are both named {q_mgr}: replies and reports could reach the wrong \
+                     one; set [gateway] local = false, or use another [queue_manager] name with a new data directory"
+                );
+                let clashes = self.wiring.local && q_mgr == self.queue_manager.name();
+                reply(answer, if clashes { Err(clash) } else { Ok(()) });
                 if self.targets.0.get(&source) != Some(&q_mgr) {
                     commit.set([NAME, source.as_bytes()].concat(), q_mgr.0.trimmed().to_vec());
                     self.targets.0.insert(source, q_mgr);
@@ -204,9 +231,31 @@ impl Core {
         }
     }
 
-    /// The source whose outbox takes what is for a queue manager that is not the embedded one.
+    /// Another source that leads to a different queue manager of the same name.
+    fn namesake(&self, source: &str, q_mgr: QMgrName, q_mgr_id: &str) -> Option<&str> {
+        let others = self.targets.0.iter().filter(|(other, name)| *other != source && **name == q_mgr);
+        others.map(|(other, _)| other.as_str()).find(|other| {
+            let id = self.remote_state(other).q_mgr_id;
+            !id.is_empty() && id != q_mgr_id
+        })
+    }
+
+    /// Whether it cannot be told yet which queue manager a name means: a source that has never connected may turn out to have
+    /// it, or a source and the embedded queue manager both have it. `default` is the source that would get the message.
+    pub(super) fn is_ambiguous(&self, q_mgr: &QMgrName, default: Option<&str>) -> bool {
+        if self.targets.of(q_mgr).is_some() {
+            return self.wiring.local && *q_mgr == self.queue_manager.name();
+        }
+        self.wiring.outboxes.iter().any(|(source, bell)| {
+            let is_expected = bell.starts || !self.wiring.local;
+            is_expected && !self.targets.0.contains_key(source) && Some(source.as_str()) != default
+        })
+    }
+
+    /// The source whose outbox takes messages for this queue manager. If the embedded queue manager has the same name, the
+    /// source wins unless the embedded one is a source itself.
     pub(super) fn source_of(&self, q_mgr: &QMgrName) -> Option<String> {
-        if q_mgr.is_blank() || *q_mgr == self.queue_manager.name() {
+        if q_mgr.is_blank() || self.wiring.local && *q_mgr == self.queue_manager.name() {
             return None;
         }
         self.targets.of(q_mgr).map(str::to_owned)

@@ -41,7 +41,7 @@ impl Core {
     /// Reads a message for which something is owed.
     pub(super) fn owed_later(&self, id: Id, device: DeviceName, owed: Owed, body: BodyRef) {
         let (sender, bodies) = (self.sender(), self.wiring.bodies.clone());
-        self.lasting.helpers.spawn(async move {
+        self.wiring.tasks.spawn_job("reader for a pending report", async move {
             let share = bodies.share(mqe::frame::FRAME_BYTES_MAX).await;
             let record = super::read(body).await;
             let owed = Box::new(OwedRecord { id, device, owed, record, _share: share });

@@ -128,7 +128,7 @@ impl Core {
         command: impl FnOnce(ReadRecord) -> Command + Send + 'static,
     ) {
         let (sender, budget) = (self.sender(), self.wiring.bodies.clone());
-        self.lasting.helpers.spawn(async move {
+        self.wiring.tasks.spawn_job("reader for a report", async move {
             let share = budget.share(bytes).await;
             let record = records.read().await;
             let record = record.inspect_err(|error| tracing::error!(%error, "a message cannot be read")).ok();

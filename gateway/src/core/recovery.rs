@@ -14,17 +14,19 @@ use anyhow::Context;
 use mqe::area::Area;
 use mqe::outbox::Outbox;
 use qmgr::QueueManager;
+use rustix::io::Errno;
 use store::{Batch, Commit, Id, Position, Recovered, Store, StoreError, Watch};
-use tokio_util::task::TaskTracker;
 
 use super::cold::ColdCounts;
+use super::downtime::LastWrite;
 use super::durable::Durable;
 use super::handle::Generation;
 use super::newest;
 use super::outbox::Targets;
 use super::remote::Remotes;
 use super::tokens::Tokens;
-use super::turn::{Core, Wiring};
+use super::turn::Core;
+use super::wiring::Wiring;
 use crate::clock::{self, Moment};
 use crate::service::Identity;
 use crate::system;
@@ -56,6 +58,7 @@ pub(super) struct Made {
     pub(super) tokens: Tokens,
     pub(super) remotes: Remotes,
     pub(super) targets: Targets,
+    pub(super) last_write: LastWrite,
     first: Position,
 }
 
@@ -94,9 +97,10 @@ impl Made {
         let remotes = Remotes::recover(&recovered, &mut machines.area)?;
         let tokens = Tokens::recover(&recovered);
         let targets = Targets::recover(&recovered);
+        let last_write = LastWrite::recover(&recovered, clock::now().wall_ms);
         drop(recovered);
         let first = store.submit(batch);
-        Ok(Self { store, machines, tokens, remotes, targets, first })
+        Ok(Self { store, machines, tokens, remotes, targets, last_write, first })
     }
 
     /// Announces how far the start is on disk, and awaits its first batch. The committer tells only of what comes: a
@@ -124,8 +128,8 @@ pub(super) struct Lasting {
     /// The newest generation, for those who come.
     pub(super) generations: newest::Sender<Arc<Generation>>,
     pub(super) started: Instant,
-    /// Readings that the core itself needs.
-    pub(super) helpers: TaskTracker,
+    /// Why the last message was parked under the gateway's own name.
+    pub(super) parked_why: Option<String>,
     /// Messages that cannot be read, for status.
     pub(super) damaged: BTreeMap<Id, String>,
     pub(super) recoveries: Recoveries,
@@ -187,6 +191,7 @@ impl Core {
         // Files of the index are opened anew.
         cold.end().await;
         lasting.recoveries.begin().await;
+        wait_for_descriptors(store.stat().segments).await;
         let durable = wiring.announcer.next_start();
         let machinery = Arc::clone(&wiring.machinery);
         let recover = move || {
@@ -203,5 +208,23 @@ impl Core {
         lasting.recoveries.last = Some((error, clock::now().wall_ms));
         tracing::warn!(recoveries = lasting.recoveries.count, "the store has recovered, the service goes on");
         Ok(Self::of_generation(made, durable, wiring, Some(lasting)))
+    }
+}
+
+/// Waits, for a minute at most, until the store's files can all be opened again. The connections that were just dropped may
+/// still hold descriptors, and other processes may have filled the system's file table.
+async fn wait_for_descriptors(segments: u64) {
+    const SPARE: u64 = 8;
+    for attempt in 0..60 {
+        let opened: std::io::Result<Vec<_>> =
+            (0..segments + SPARE).map(|_| std::fs::File::open("/dev/null")).collect();
+        match opened.err().as_ref().and_then(Errno::from_io_error) {
+            Some(Errno::MFILE | Errno::NFILE) if attempt == 0 => {
+                tracing::warn!("recovery waits for free file descriptors")
+            }
+            Some(Errno::MFILE | Errno::NFILE) => {}
+            _ => return,
+        }
+        clock::until(Some(clock::now().instant + RECOVERY_EVERY)).await;
     }
 }

@@ -180,14 +180,18 @@ impl Core {
 
     fn deliver_remote(&mut self, handed: &HandOver, unit: UnitId, turn: &mut Turn) -> Result<Went, Refusal> {
         let now = turn.mqe_now();
-        let (outcome, went, by) = match &handed.delivery {
+        let outcome = match &handed.delivery {
             Delivery::Device { device, message } => {
-                let accepted = self.area.accept(now, device, message, unit, &mut turn.batch);
-                (accepted, Went::Moved, RefusedBy::Destination)
+                self.area.accept(now, device, message, unit, &mut turn.batch)
             }
-            Delivery::Park { device, message } => {
-                let accepted = self.area.park(now, device, message, unit, &mut turn.batch);
-                (accepted, Went::Parked, RefusedBy::Park)
+            Delivery::Park { device, message, why } => {
+                return self.park(device, message, why, unit, turn).map(|_| Went::Parked);
+            }
+            Delivery::Outbox { .. } => {
+                return Err(Refusal::undeliverable(
+                    Reason::UNKNOWN_REMOTE_Q_MGR,
+                    "a remote source cannot forward to an outbox",
+                ));
             }
             Delivery::Queue { message } => {
                 // A queue of the embedded queue manager would be in no unit with the other one's: only reply tokens lead on.
@@ -200,8 +204,7 @@ impl Core {
                     ));
                 };
                 let message = mqe::DeviceMessage { queue, ..(**message).clone() };
-                let accepted = self.area.accept(now, &device, &message, unit, &mut turn.batch);
-                (accepted, Went::Moved, RefusedBy::Destination)
+                self.area.accept(now, &device, &message, unit, &mut turn.batch)
             }
             // These are done in the source's unit of work.
             Delivery::DeadLetter(reason) => {
@@ -212,7 +215,7 @@ impl Core {
                 return Err(Refusal::undeliverable(*reason, why));
             }
         };
-        outcome.map(|_| went).map_err(|undelivered| Refusal::of(&undelivered, by))
+        outcome.map(|_| Went::Moved).map_err(|undelivered| Refusal::of(&undelivered, RefusedBy::Destination))
     }
 
     /// The queue manager was replaced: a batch that is not decided becomes visible, since the old one gives it to nobody else.

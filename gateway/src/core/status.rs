@@ -4,10 +4,51 @@ use jiff::Timestamp;
 use mqe::area::{Counter, Credential, DeviceView};
 
 use super::cold::ColdCounts;
-use super::turn::Core;
-use crate::report::{AreaReport, DeviceReport, MoveReport, QueueReport, StatusReport, StoreReport};
+use super::turn::{Core, Turn};
+use crate::report::{
+    AreaReport, ChannelHealth, DeviceReport, MoveReport, QueueReport, StatusReport, StoreReport,
+};
+use crate::source::STALLED_AFTER;
+
+/// The core's part of the health report.
+#[derive(Debug, Default)]
+pub(crate) struct CoreHealth {
+    pub(crate) channels: Vec<ChannelHealth>,
+    pub(crate) dead_letter_queue: Option<String>,
+    /// The entries in each outbox, including those of sources that are no longer configured.
+    pub(crate) outboxes: Vec<(String, u64)>,
+}
 
 impl Core {
+    pub(super) fn health(&self, turn: &Turn) -> CoreHealth {
+        let channels = self.queue_manager.channel_progress(turn.qmgr_now(), STALLED_AFTER).into_iter();
+        let channels = channels.map(|channel| ChannelHealth {
+            name: channel.name.to_string(),
+            state: channel.state.to_string(),
+            waiting: channel.waiting,
+            stalled: channel.stalled,
+        });
+        let outboxes =
+            self.outbox.targets().map(|name| (name.to_owned(), self.outbox.depth(name).messages as u64));
+        CoreHealth {
+            channels: channels.collect(),
+            dead_letter_queue: self.queue_manager.dead_letter_queue().map(|queue| queue.to_string()),
+            outboxes: outboxes.collect(),
+        }
+    }
+
+    /// Explains the messages that are parked under the gateway's own name, if there are any.
+    pub(super) fn parked_for_no_device(&self) -> Option<String> {
+        let parked = self.area.parked().find(|parked| self.is_own_name(&parked.device))?;
+        let why =
+            self.lasting.parked_why.as_ref().map_or_else(String::new, |why| format!(" (the last: {why})"));
+        Some(format!(
+            "{} messages are parked under the gateway's own name because neither their destination nor a dead-letter queue \
+             accepted them{why}: fix the cause, then run `mqe-gateway park release --device {}`",
+            parked.messages, parked.device
+        ))
+    }
+
     /// With what was found at the devices.
     pub(super) fn status(&self, area: AreaReport) -> StatusReport {
         let shown = |view: &qmgr::QueueView| view.depth > 0 || view.open_input > 0 || view.open_output > 0;
@@ -35,7 +76,15 @@ impl Core {
                 reason.meaning().unwrap_or("see the reason code")
             ));
         }
+        report.problems.extend(self.parked_for_no_device());
         self.report_channels(&mut report);
+        let unsynced = crate::clock::now().instant.saturating_duration_since(self.synced.1);
+        if unsynced >= STALLED_AFTER {
+            let seconds = unsynced.as_secs();
+            report
+                .problems
+                .push(format!("a write to the journal has not completed for {seconds} s: check the disk"));
+        }
         if report.store.short_of_room {
             report.problems.push(NO_ROOM.to_owned());
         }

@@ -32,7 +32,8 @@ use super::command::{
 use super::durable::Announcer;
 use super::outbox::OutboxBell;
 use super::recovery::{Machinery, Machines, Made};
-use super::turn::{Core, Turn, Wiring};
+use super::turn::{Core, Turn};
+use super::wiring::Wiring;
 use crate::clock::Moment;
 use crate::service::Identity;
 use crate::source::{self, Addressing, BatchLimits};
@@ -78,6 +79,9 @@ fn wiring(announcer: Arc<Announcer>) -> Wiring {
         device_rights: crate::device::DeviceRights::of(&Default::default()),
         announcer,
         arrived: Arc::default(),
+        redriven: Arc::default(),
+        tasks: Default::default(),
+        local: true,
         commands: Arc::default(),
         runs: mpsc::unbounded_channel().0,
         channels: mpsc::unbounded_channel().0,

@@ -2,37 +2,36 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
-use mq_wire::{QMgrName, Reason};
+use mq_wire::Reason;
 use mqe::area::{Area, AreaEffect, PutCheck};
 use mqe::outbox::Outbox;
-use qmgr::{CallId, ConnId, Effect, QueueManager, RunRequest};
+use qmgr::{CallId, ConnId, Effect, QueueManager};
 use store::{Batch, Id, Place, Position, Store, StoreError};
-use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
-use super::bodies::Bodies;
 use super::channels::{self, ToChannels};
 use super::cold::{Cold, ColdCounts};
 use super::command::{ChannelTerms, Command, LockedBody, MqscResult, ToDevice, ToMq};
-use super::durable::{Announcer, Durable};
+use super::downtime::LastWrite;
+use super::durable::Durable;
 use super::effects::is_unawaited;
 use super::handle::{CoreHandle, Generation};
 use super::lanes::{self, LaneSender, Lanes};
 use super::moving::Links;
 use super::newest;
-use super::outbox::{NextBatch, OutboxBell, Targets};
+use super::outbox::{NextBatch, Targets};
 use super::read_first::Reads;
-use super::recovery::{Lasting, Machinery, Machines, Made, Recoveries};
+use super::recovery::{Lasting, Machines, Made, Recoveries};
 use super::remote::Remotes;
 use super::space::Space;
 use super::tokens::Tokens;
 use super::walk::{Walk, Walks};
-use crate::audit::Audit;
+use super::wiring::Wiring;
 use crate::clock::{self, Moment};
+use crate::net::DESCRIPTORS;
 use crate::source::BatchLimits;
 
 /// Bytes at which a batch is handed over although the one before it is still being written.
@@ -83,6 +82,10 @@ pub(crate) struct Core {
     reports_dropped: u64,
     pub(super) devices: HashMap<mqe::ConnId, mpsc::UnboundedSender<Box<ToDevice>>>,
     maintained: Instant,
+    last_write: LastWrite,
+    /// What is on disk, and since when nothing more has reached it although batches were in flight.
+    pub(super) synced: (Position, Instant),
+    jumps_followed: u64,
     stopped: bool,
     pub(super) space: Space,
     pub(super) walks: Walks,
@@ -96,37 +99,6 @@ pub(crate) struct Core {
     pub(super) links: Links,
     pub(super) wiring: Wiring,
     pub(super) lasting: Lasting,
-}
-
-/// What connects the core with what is around it.
-#[derive(Debug)]
-pub(crate) struct Wiring {
-    /// The audit trail.
-    pub(crate) audit: Audit,
-    /// What the store calls out.
-    pub(crate) announcer: Arc<Announcer>,
-    /// Something has arrived on the gateway's transmission queue.
-    pub(crate) arrived: Arc<Notify>,
-    /// A command has arrived in a message, or the command server is to start or to stop.
-    pub(crate) commands: Arc<Notify>,
-    /// Listeners and services that are to start or to stop.
-    pub(crate) runs: mpsc::UnboundedSender<RunRequest>,
-    /// Message channels that are to start or to stop.
-    pub(crate) channels: mpsc::UnboundedSender<ToChannels>,
-    /// The budget for bodies that the core itself needs.
-    pub(crate) bodies: Bodies,
-    /// The names under which the gateway is addressed; the first is its own.
-    pub(crate) names: Arc<[QMgrName]>,
-    /// What the tasks of the outboxes share with the core, by the names of their sources.
-    pub(crate) outboxes: BTreeMap<String, Arc<OutboxBell>>,
-    /// Where puts of devices go that name no queue manager, or an unknown one; none is the embedded queue manager.
-    pub(crate) device_puts: Option<String>,
-    /// Where devices may put.
-    pub(crate) device_rights: crate::device::DeviceRights,
-    /// Whether the service has begun to serve, and does not stop yet: only then a failed journal is recovered.
-    pub(crate) serving: Arc<AtomicBool>,
-    /// Makes queue manager and area, again after a failure.
-    pub(crate) machinery: Arc<dyn Machinery>,
 }
 
 /// Where the answer to a lock goes.
@@ -191,6 +163,7 @@ impl Core {
             tokens,
             remotes,
             targets,
+            last_write,
             ..
         } = made;
         let (sender, lanes) = lanes::lanes();
@@ -208,7 +181,7 @@ impl Core {
         let lasting = lasting.unwrap_or_else(|| Lasting {
             generations: newest::channel(Arc::clone(&generation)).0,
             started: now,
-            helpers: TaskTracker::new(),
+            parked_why: None,
             damaged: BTreeMap::new(),
             recoveries: Recoveries::default(),
             cold: ColdCounts::default(),
@@ -233,6 +206,9 @@ impl Core {
             reports_dropped: 0,
             devices: HashMap::new(),
             maintained: now,
+            last_write,
+            synced: (Position::default(), now),
+            jumps_followed: clock::jumps_followed(),
             stopped: false,
             space,
             walks: Walks::new(),
@@ -377,7 +353,8 @@ impl Core {
     }
 
     pub(super) fn submit(&mut self, turn: Turn) {
-        let Turn { batch, mq, area, locked, channels, outbox, unawaited, .. } = turn;
+        let Turn { now, mut batch, mq, area, locked, channels, outbox, unawaited, .. } = turn;
+        self.last_write.save(now.wall_ms, &mut batch);
         let position = batch.position();
         let dropped = self.queue_manager.reports_dropped();
         if dropped > self.reports_dropped {
@@ -390,7 +367,7 @@ impl Core {
         }
         let newest = self.store.submit(batch);
         self.submitted = newest;
-        self.give_to_links(turn.now.instant, newest);
+        self.give_to_links(now.instant, newest);
         self.begin_rebuild();
         self.tell_notices();
         for effect in mq {
@@ -435,6 +412,16 @@ impl Core {
         }
         if maintain {
             self.maintained = now;
+            DESCRIPTORS.set_segments(self.store.stat().segments);
+            if self.store.in_flight() == 0 || self.store.durable() != self.synced.0 {
+                self.synced = (self.store.durable(), now);
+            }
+            let followed = clock::jumps_followed();
+            if std::mem::replace(&mut self.jumps_followed, followed) != followed {
+                // The area would pause its sweep for a jump that was just held back or accepted.
+                self.area.handle_timeout(turn.mqe_now(), &mut turn.batch, &mut turn.area);
+                self.area.resume_sweep();
+            }
             let since = now.duration_since(self.lasting.started);
             self.store.maintain(u64::try_from(since.as_millis()).unwrap_or(u64::MAX));
         }
@@ -460,8 +447,7 @@ impl Core {
                 if is_unawaited(&verb) {
                     turn.unawaited.insert((conn, call));
                 }
-                let now = turn.qmgr_now();
-                self.queue_manager.apply(now, conn, call, verb, &mut turn.batch, &mut turn.mq);
+                self.mq_call(conn, call, verb, turn);
             }
             Command::MqMismatched { conn, call, found } => {
                 let now = turn.qmgr_now();
@@ -625,6 +611,7 @@ impl Core {
             Command::Status { answer } => {
                 self.begin_walk(Walk::status(answer));
             }
+            Command::Health { answer } => reply(answer, self.health(turn)),
             Command::Store { answer } => reply(answer, self.store_report()),
             Command::Snapshot { answer } => {
                 // The checkpoint for it is taken where the store is looked after: now, not in a second.
@@ -687,4 +674,4 @@ pub(super) fn reply<T>(answer: oneshot::Sender<T>, value: T) {
 }
 
 /// MAXMSGL of a channel that names none: that of the queue manager (mq-objects.md 3.2, 100 MiB).
-const MAX_MSG_LENGTH: u32 = 104_857_600;
+pub(super) const MAX_MSG_LENGTH: u32 = 104_857_600;

@@ -10,10 +10,11 @@ use std::time::{Duration, Instant};
 
 use mq_client::{ClientError, Connection, Got};
 use mq_wire::{
-    CorrelId, Feedback, GetOptions, Mqdlh, Mqgmo, Mqmd, Mqod, Mqpmo, MsgId, MsgToken, ObjectName,
-    OpenOptions, PutOptions, QName, Reason,
+    CorrelId, Feedback, GetOptions, Mqdlh, Mqgmo, Mqmd, Mqod, Mqpmo, MsgId, MsgToken, OpenOptions,
+    PutOptions, QName, Reason,
 };
 
+use super::forecast::Forecast;
 use super::rule::{Action, Letter, Put};
 use super::table::{Table, Wait};
 use crate::clock;
@@ -107,6 +108,7 @@ pub(crate) struct Handler<W> {
     totals: Totals,
     /// For a dry run: what would become of how many, for which queue and reason.
     foreseen: BTreeMap<(Reason, String, String), Foreseen>,
+    forecast: Forecast,
     out: W,
 }
 
@@ -137,6 +139,7 @@ impl<W: Write> Handler<W> {
             unit: (0, 0),
             totals: Totals::default(),
             foreseen: BTreeMap::new(),
+            forecast: Forecast::default(),
             out,
         })
     }
@@ -217,12 +220,17 @@ impl<W: Write> Handler<W> {
 
     async fn handle(&mut self, got: Got) -> Result<Step, HandlerError> {
         let key = (got.md.msg_id, got.md.correl_id, got.gmo.msg_token);
-        let pass = self.pass;
+        let (pass, unread) = (self.pass, (got.total_length as usize).saturating_sub(got.data.len()));
         let mut record = self.records.get(&key).copied().unwrap_or_default();
         record.seen_in = pass;
         if !record.settled && record.tried_in < pass {
             let is_meant = self.settings.only.is_none_or(|Only(id)| id == got.md.msg_id);
             match Letter::of(got.md, got.data).filter(|_| is_meant) {
+                Some(letter) if self.settings.dry_run => {
+                    let what = self.predict(&letter, unread).await?;
+                    self.foresee(&letter, &what)?;
+                    record.settled = true;
+                }
                 Some(letter) => return self.decide(key, record, letter).await,
                 None => {
                     record.settled = true;
@@ -236,13 +244,45 @@ impl<W: Write> Handler<W> {
         Ok(Step::Next)
     }
 
+    /// Describes what a real run would do with a letter, of whose data `unread` bytes were not browsed.
+    async fn predict(&mut self, letter: &Letter, unread: usize) -> Result<String, ClientError> {
+        let mut refusal = None;
+        let rules: Vec<_> =
+            self.settings.table.rules.iter().filter(|rule| rule.fits(letter)).cloned().collect();
+        for rule in rules {
+            let refused = match rule.put(letter) {
+                Ok(None) => None,
+                Ok(Some(put)) => match self.loops(&put) {
+                    None => {
+                        let (od, length) = (put.descriptor(rule.as_user), put.data.len() + unread);
+                        self.forecast.put(&mut self.connection, od, rule.as_user, length).await?
+                    }
+                    loops => loops,
+                },
+                Err(why) => Some(why.to_owned()),
+            };
+            if refused.is_none() {
+                let place =
+                    if self.settings.lists { format!("line {}:", rule.line) } else { "would be".to_owned() };
+                return Ok(format!("{place} {}", rule.action));
+            }
+            refusal = refused;
+        }
+        Ok(format!("stays: {}", refusal.as_deref().unwrap_or("no rule is for it")))
+    }
+
+    /// Refuses a put to the queue that is being handled.
+    fn loops(&self, put: &Put) -> Option<String> {
+        let here = put.q_mgr.0.trimmed().is_empty() || put.q_mgr == self.connection.qmgr_name();
+        (here && put.queue == self.queue).then(|| format!("{} is the queue that is handled", put.queue))
+    }
+
     /// Tries the rule that is next for a letter.
     async fn decide(&mut self, key: Key, mut record: Record, letter: Letter) -> Result<Step, HandlerError> {
         let rules = &self.settings.table.rules;
         let next = rules.iter().enumerate().skip(record.rule).find(|(_, rule)| rule.fits(&letter));
         let Some((at, rule)) = next else {
             record.settled = true;
-            self.foresee(&letter, "stays: no rule is for it")?;
             self.records.insert(key, record);
             return Ok(Step::Next);
         };
@@ -250,10 +290,8 @@ impl<W: Write> Handler<W> {
         if at != record.rule {
             (record.rule, record.tries) = (at, 0);
         }
-        if self.settings.dry_run || rule.action == Action::Ignore {
+        if rule.action == Action::Ignore {
             record.settled = true;
-            let place = if self.settings.lists { format!("line {line}:") } else { "would be".to_owned() };
-            self.foresee(&letter, &format!("{place} {}", rule.action))?;
             self.records.insert(key, record);
             return Ok(Step::Next);
         }
@@ -320,9 +358,8 @@ impl<W: Write> Handler<W> {
 
     /// Puts it with the context that it has; why not, if that is refused.
     async fn put(&mut self, put: Put, as_user: bool) -> Result<Option<String>, ClientError> {
-        let here = put.q_mgr.0.trimmed().is_empty() || put.q_mgr == self.connection.qmgr_name();
-        if here && put.queue == self.queue {
-            return Ok(Some(format!("{} is the queue that is handled", put.queue)));
+        if let Some(why) = self.loops(&put) {
+            return Ok(Some(why));
         }
         let identity =
             [&put.md.msg_id.0[..], put.md.put_date.as_bytes(), put.md.put_time.as_bytes(), &put.data];
@@ -331,18 +368,10 @@ impl<W: Write> Handler<W> {
             return Ok(Some(format!("it has come back {returned} times: something sends it round")));
         }
         self.going.push(identity);
-        let (mut od, mut options) = (
-            Mqod {
-                object_name: ObjectName::from(put.queue),
-                object_q_mgr_name: put.q_mgr,
-                ..Mqod::default()
-            },
-            PutOptions::SYNCPOINT | PutOptions::FAIL_IF_QUIESCING | PutOptions::PASS_ALL_CONTEXT,
-        );
-        if as_user {
-            od.alternate_user_id = put.md.user_identifier;
-            options |= PutOptions::ALTERNATE_USER_AUTHORITY;
-        }
+        let od = put.descriptor(as_user);
+        let mut options =
+            PutOptions::SYNCPOINT | PutOptions::FAIL_IF_QUIESCING | PutOptions::PASS_ALL_CONTEXT;
+        options.set(PutOptions::ALTERNATE_USER_AUTHORITY, as_user);
         let pmo = Mqpmo { options, context: self.handle, ..Mqpmo::default() };
         match self.connection.put1(od, put.md, pmo, put.data).await {
             Ok(_) => Ok(None),
@@ -375,17 +404,15 @@ impl<W: Write> Handler<W> {
     }
 
     fn foresee(&mut self, letter: &Letter, what: &str) -> std::io::Result<()> {
-        if self.settings.dry_run {
-            let Mqdlh { reason, dest_q_name, dest_q_mgr_name, .. } = letter.header;
-            let queue = format!("{dest_q_name} at {dest_q_mgr_name}");
-            if self.settings.lists {
-                writeln!(self.out, "message {} for {queue}, reason {}: {what}", letter.md.msg_id, reason.0)?;
-            }
-            let foreseen = self.foreseen.entry((reason, queue, what.to_owned())).or_default();
-            let died = (letter.header.put_date.text(), letter.header.put_time.text());
-            foreseen.count += 1;
-            foreseen.oldest = Some(foreseen.oldest.take().map_or(died.clone(), |oldest| oldest.min(died)));
+        let Mqdlh { reason, dest_q_name, dest_q_mgr_name, .. } = letter.header;
+        let queue = format!("{dest_q_name} at {dest_q_mgr_name}");
+        if self.settings.lists {
+            writeln!(self.out, "message {} for {queue}, reason {}: {what}", letter.md.msg_id, reason.0)?;
         }
+        let foreseen = self.foreseen.entry((reason, queue, what.to_owned())).or_default();
+        let died = (letter.header.put_date.text(), letter.header.put_time.text());
+        foreseen.count += 1;
+        foreseen.oldest = Some(foreseen.oldest.take().map_or(died.clone(), |oldest| oldest.min(died)));
         Ok(())
     }
 

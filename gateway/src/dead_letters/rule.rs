@@ -3,7 +3,7 @@
 use std::fmt;
 
 use bytes::Bytes;
-use mq_wire::{Coding, FormatName, Mqdlh, Mqmd, QMgrName, QName, Reader};
+use mq_wire::{Coding, FormatName, Mqdlh, Mqmd, Mqod, QMgrName, QName, Reader};
 
 use super::pattern::{Field, Pattern};
 
@@ -106,6 +106,18 @@ pub(super) struct Put {
     pub(super) q_mgr: QMgrName,
     pub(super) md: Mqmd,
     pub(super) data: Bytes,
+}
+
+impl Put {
+    /// The object to open. With `as_user` it names the letter's user as the alternate user.
+    pub(super) fn descriptor(&self, as_user: bool) -> Mqod {
+        let mut od =
+            Mqod { object_name: self.queue.into(), object_q_mgr_name: self.q_mgr, ..Mqod::default() };
+        if as_user {
+            od.alternate_user_id = self.md.user_identifier;
+        }
+        od
+    }
 }
 
 impl Rule {

@@ -94,7 +94,7 @@ pub(crate) async fn serve(server: Arc<DeviceServer>, accepted: Accepted) {
     let counted = server.count.enter();
     async {
         tracing::debug!("connected");
-        let Accepted { pipe, peer, .. } = accepted;
+        let Accepted { pipe, peer, over_limit, .. } = accepted;
         // The core never waits for a connection. What waits here is bounded by the windows of the device's requests.
         let (out, answers) = mpsc::unbounded_channel();
         let machine = DeviceConnection::new(clock::now().instant, server.limits, server.handshake_timeout);
@@ -111,7 +111,7 @@ pub(crate) async fn serve(server: Arc<DeviceServer>, accepted: Accepted) {
             work: None,
             waiting: Vec::new(),
             held: false,
-            waiter: Some(server.traffic.lobby.enter(conn, server.count.now())),
+            waiter: Some(server.traffic.lobby.enter(conn, over_limit.is_some())),
             flow: server.traffic.flow(),
             device: None,
             uploader: None,
@@ -130,6 +130,7 @@ pub(crate) async fn serve(server: Arc<DeviceServer>, accepted: Accepted) {
         };
         let mut pipe = connection.into_pipe();
         farewell.say().await;
+        let is_empty = pipe.count_if_empty();
         match outcome {
             Ok(()) | Err(Ended::Stopped(_) | Ended::Closed) => tracing::debug!("ended"),
             Err(Ended::Peer(mut link)) => {
@@ -143,6 +144,7 @@ pub(crate) async fn serve(server: Arc<DeviceServer>, accepted: Accepted) {
             }
             // There may be thousands, and the descriptor is needed now.
             Err(why @ Ended::Evicted) => return tracing::debug!(%why, "ended"),
+            Err(why) if is_empty => tracing::debug!(%why, "closed without sending anything"),
             Err(why) => tracing::info!(%why, "ended"),
         }
         pipe.close().await;

@@ -13,6 +13,7 @@ use super::bucket::Bucket;
 use super::lobby::Lobby;
 use crate::config::Limits;
 use crate::core::Bodies;
+use crate::net::{DESCRIPTORS, Use};
 
 /// Bytes that a device is given in one turn, and the smallest window.
 const QUANTUM: u64 = 16 * 1024;
@@ -108,6 +109,10 @@ impl Flow<'_> {
             let turn = lock(&traffic.returns).take_within(now, RETRY_MAX);
             Later { why, retry_after: turn.map_or(RETRY_MAX, |turn| (at_least + turn).min(RETRY_MAX)) }
         };
+        if DESCRIPTORS.is_exceeded(Use::Device, traffic.lobby.len()) {
+            DESCRIPTORS.count_refusal();
+            return Err(later("the gateway has reached its limit of open files (ulimit -n)", FULL_RETRY));
+        }
         let full = "the gateway has as many connections as [limits] device_connections_max allows";
         let place = traffic.places.try_acquire().map_err(|_| later(full, FULL_RETRY))?;
         let patience = Duration::from_secs(traffic.limits.handshake_seconds_max.into()) / 2;

@@ -27,7 +27,7 @@ use super::works::Works;
 use crate::channels::{self, ChannelServer};
 use crate::clock;
 use crate::core::{self, Bodies, Command, ConnectionCount, CoreHandle, Lane, Stopped, ToMq};
-use crate::net::{Accepted, Pipe};
+use crate::net::{Accepted, DESCRIPTORS, Limit, Pipe};
 use crate::telemetry;
 use crate::users::Users;
 
@@ -96,7 +96,7 @@ pub(crate) async fn serve(server: Arc<MqServer>, accepted: Accepted) {
         // The core never waits for a connection. The machine bounds the calls that are open, and so the answers that wait.
         let (out, answers) = mpsc::unbounded_channel();
         let machine = ServerConnection::new(Arc::clone(&server.config), clock::now().instant);
-        let Accepted { pipe, peer, over_limit, exposed, permit } = accepted;
+        let Accepted { pipe, peer, over_limit, exposed, permit, admin } = accepted;
         let mut socket = Socket {
             server: &server,
             core: &core,
@@ -110,6 +110,7 @@ pub(crate) async fn serve(server: Arc<MqServer>, accepted: Accepted) {
             first: Some(BytesMut::new()),
             over_limit,
             exposed,
+            admin,
             conversations: HashMap::new(),
             pending: HashMap::new(),
             works: Works::new(),
@@ -133,12 +134,9 @@ pub(crate) async fn serve(server: Arc<MqServer>, accepted: Accepted) {
             conversation.end().await;
         }
         match outcome {
+            _ if pipe.count_if_empty() => tracing::debug!("closed without sending anything"),
             Ok(()) => tracing::debug!("ended"),
-            Err(Ended::Partner(_)) if over_limit => {
-                tracing::warn!(
-                    "refused: there are as many connections as [limits] mq_connections_max allows"
-                );
-            }
+            Err(Ended::Partner(_)) if let Some(limit) = over_limit => log_refusal(limit),
             Err(Ended::Partner(first)) => {
                 // Boxed, or the task of each client would have room for it.
                 Box::pin(channels::serve(&server.channels, pipe, peer, exposed, first)).await;
@@ -159,6 +157,18 @@ pub(crate) async fn serve(server: Arc<MqServer>, accepted: Accepted) {
     .await;
 }
 
+fn log_refusal(limit: Limit) {
+    match limit {
+        Limit::Configured => {
+            tracing::warn!("refused: there are as many connections as [limits] mq_connections_max allows")
+        }
+        Limit::OpenFiles => {
+            DESCRIPTORS.count_refusal();
+            tracing::warn!("refused: the limit of open files (ulimit -n) is reached");
+        }
+    }
+}
+
 struct Socket<'a> {
     server: &'a MqServer,
     /// Of the generation that the socket belongs to.
@@ -174,7 +184,9 @@ struct Socket<'a> {
     exits: Option<Box<SocketExits>>,
     /// What has come as long as it does not say who calls.
     first: Option<BytesMut>,
-    over_limit: bool,
+    over_limit: Option<Limit>,
+    /// Whether it came through the admin listener: then it needs no channel, and has all permissions.
+    admin: bool,
     /// Whether other machines can reach the listener.
     exposed: bool,
     conversations: HashMap<u32, Conversation>,
@@ -336,13 +348,14 @@ impl Socket<'_> {
 
     async fn channel(&mut self, request: ChannelRequest) -> Result<(), Ended> {
         let name = request.channel;
-        if self.over_limit {
-            tracing::warn!(peer = %self.peer, "refused: there are as many connections as [limits] mq_connections_max allows");
+        if let Some(limit) = self.over_limit {
+            log_refusal(limit);
             return Ok(self.machine.channel_refused(StatusCode::CONNECTION_LIMIT)?);
         }
         let context =
             ChannelContext { name, partner: QMgrName::BLANK, address: self.peer.ip(), calls: false };
-        let mut view = self.core.channel(name).await?;
+        let mut view =
+            if self.admin { Some(core::ChannelTerms::for_admin()) } else { self.core.channel(name).await? };
         if view.is_none() && self.server.channels.define_for_client(self.core, &context, self.exposed).await?
         {
             view = self.core.channel(name).await?;
@@ -371,7 +384,7 @@ impl Socket<'_> {
         self.exits = (!exits.is_empty()).then(|| Box::new(SocketExits::new(exits)));
         self.server.users.refresh();
         // They cost shared sockets, and are asked for where somebody can have one.
-        let reads_passwords = !self.server.users.is_empty();
+        let reads_passwords = !self.admin && !self.server.users.is_empty();
         let (fail_delay, ccsid) = (view.fail_delay, view.ccsid);
         self.channel = Some(Channel { name, fail_delay, reads_passwords, ccsid, instance });
         self.machine.channel_accepted(ChannelTerms {
@@ -487,7 +500,11 @@ impl Socket<'_> {
             user,
             appl_name: connect.appl_name,
             appl_type: connect.appl_type,
-            entrance: Entrance::Channel(arrival),
+            entrance: if self.admin {
+                Entrance::Owner(qmgr::Rights::Admin)
+            } else {
+                Entrance::Channel(arrival)
+            },
         }));
         let state = Conversation::new(self.core.connection());
         let conn = state.conn();

@@ -37,7 +37,7 @@ pub(super) enum End {
 #[derive(Debug, Default)]
 pub(super) struct Counts {
     put: u64,
-    dead_lettered: u64,
+    pub(super) dead_lettered: u64,
     discarded: u64,
     expired: u64,
 }

@@ -9,6 +9,7 @@ use mqe_exits::Chain;
 use store::tools::Snapshot;
 use tokio::sync::Mutex;
 
+use super::health::Health;
 use super::reload::Reloader;
 use super::route::Ways;
 use super::{commands, operate, trigger, watch};
@@ -17,12 +18,16 @@ use crate::audit::{Audit, Who};
 use crate::channels::ChannelServer;
 use crate::clock;
 use crate::core::{Command, ConnectionCount, CoreHandle, OutboxCommand};
+use crate::mq::{self, MqServer};
+use crate::net::{Accepted, Pipe, Stream};
 use crate::report::{
-    BackupReport, BackupRequest, DeviceDiagnosis, DeviceQuery, DeviceReport, ExitReport, Listeners,
-    MessageContent, MessageQuery, MessageReport, MqscAnswer, MqscRequest, Operation, OperationReport, Page,
-    ParkedReport, RouteReport, SourceReport, StatusReport, StoreReport, TraceReport, TriggerReport,
+    BackupReport, BackupRequest, DeviceDiagnosis, DeviceQuery, DeviceReport, ExitReport, HealthReport,
+    Listeners, MessageContent, MessageQuery, MessageReport, MqscAnswer, MqscRequest, Operation,
+    OperationReport, Page, ParkedReport, RouteReport, SourceReport, StatusReport, StoreReport, TraceReport,
+    TriggerReport,
 };
 use crate::source::{self, Sources};
+use crate::supervisor::Supervisor;
 
 /// Who answers.
 pub(super) struct Backend {
@@ -33,6 +38,9 @@ pub(super) struct Backend {
     pub(super) mq: Arc<ConnectionCount>,
     pub(super) devices: Arc<ConnectionCount>,
     pub(super) sources: Arc<Sources>,
+    pub(super) health: Health,
+    pub(super) mq_server: Arc<MqServer>,
+    pub(super) tasks: Supervisor,
     pub(super) channels: Arc<ChannelServer>,
     pub(super) chain: Arc<Chain>,
     pub(super) directory: PathBuf,
@@ -55,6 +63,10 @@ impl AdminBackend for Backend {
     }
 
     async fn status(&self) -> StatusReport {
+        self.status_and_health().await.0
+    }
+
+    async fn status_and_health(&self) -> (StatusReport, HealthReport) {
         let core = self.core.inquire(|answer| Command::Status { answer }).await.unwrap_or_default();
         let mut report = StatusReport {
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -77,7 +89,25 @@ impl AdminBackend for Backend {
                 report.problems.push(format!("source {name} ({kind}, {queue}): {}: {reason}", source.state));
             }
         }
-        report
+        let core = self.core.inquire(|answer| Command::Health { answer }).await.unwrap_or_default();
+        let health = self.health.check(core, &mut report);
+        (report, health)
+    }
+
+    fn accept_clock(&self) -> Result<OperationReport, String> {
+        let jump =
+            clock::accept_jump().ok_or("the system clock has not jumped: there is nothing to accept")?;
+        Ok(OperationReport {
+            done: vec![format!("the jump of the system clock by {:+} s is accepted", jump.by_ms / 1_000)],
+        })
+    }
+
+    fn serve_mq(&self, stream: tokio::net::TcpStream, peer: std::net::SocketAddr) {
+        // Without it the calls are slower, but they work.
+        let _ = stream.set_nodelay(true);
+        let pipe = Pipe::own(Stream::Tcp(stream));
+        let accepted = Accepted { pipe, peer, over_limit: None, admin: true, exposed: false, permit: None };
+        self.tasks.tracker.spawn(mq::serve(Arc::clone(&self.mq_server), accepted));
     }
 
     async fn store(&self) -> StoreReport {

@@ -15,7 +15,6 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::process::{Child, Command};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 use crate::cli;
 use crate::core::ConnectionCount;
@@ -29,7 +28,7 @@ pub(super) struct Programs {
     pub(super) surroundings: Arc<Surroundings>,
     /// Those that end with the queue manager: it waits for them.
     pub(super) count: Arc<ConnectionCount>,
-    pub(super) tracker: TaskTracker,
+    pub(super) tasks: crate::supervisor::Supervisor,
     /// The queue manager begins to end.
     pub(super) quiesce: CancellationToken,
     /// It ends now.
@@ -69,7 +68,7 @@ impl Programs {
         let ends_too = is_server && attributes.is(Attribute::CONTROL, Keyword::QMGR);
         let counted = ends_too.then(|| self.count.enter());
         let ended = self.ended.clone();
-        self.tracker.spawn(async move {
+        self.tasks.spawn_job("watcher of a service program", async move {
             program.watch(ends_too).await;
             drop(counted);
             if is_server {

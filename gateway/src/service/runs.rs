@@ -9,13 +9,13 @@ use mqsc::{Attribute, Attributes, Name, ObjectKind};
 use qmgr::RunRequest;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 use super::initiator::Initiator;
 use super::programs::Programs;
 use crate::core::{Bodies, Command, CoreHandle, Lane};
 use crate::mq::{self, MqServer};
 use crate::net;
+use crate::supervisor::Supervisor;
 
 /// The port of a listener with PORT(0) (mq-objects.md 3.8).
 const PORT: u16 = 1414;
@@ -28,7 +28,7 @@ pub(crate) struct Runs {
     pub(crate) bodies: Bodies,
     /// Connections of all MQ listeners.
     pub(crate) connections: Arc<Semaphore>,
-    pub(crate) tracker: TaskTracker,
+    pub(crate) tasks: Supervisor,
     pub(crate) stop: CancellationToken,
     pub(crate) running: BTreeMap<(ObjectKind, Name), Running>,
     /// Starts those of services.
@@ -112,7 +112,8 @@ impl Runs {
     fn initiate(&self, name: Name) -> (u32, CancellationToken) {
         let stop = self.stop.child_token();
         let (core, bodies) = (self.core.connection(), self.bodies.clone());
-        self.tracker.spawn(Initiator { core, bodies, queue: name.queue(), stop: stop.clone() }.run());
+        let initiator = Initiator { core, bodies, queue: name.queue(), stop: stop.clone() };
+        self.tasks.spawn_until(format!("channel initiator on {name}"), stop.clone(), initiator.run());
         (std::process::id(), stop)
     }
 
@@ -124,9 +125,10 @@ impl Runs {
         let running = self.stop.child_token();
         let mq = Arc::clone(&self.mq);
         let serve = move |accepted| mq::serve(Arc::clone(&mq), accepted);
-        let (connections, tracker) = (Arc::clone(&self.connections), self.tracker.clone());
-        let listener = net::Listener::Tcp(socket);
-        self.tracker.spawn(net::accept(listener, connections, tracker, running.clone(), serve));
+        let (connections, tracker) = (Arc::clone(&self.connections), self.tasks.tracker.clone());
+        let listener = (net::Listener::Tcp(socket), net::Use::Mq);
+        let accept = net::accept(listener, connections, tracker, running.clone(), serve);
+        self.tasks.spawn_until(format!("listener {name}"), running.clone(), accept);
         tracing::info!(%name, %address, "the listener runs");
         Ok((std::process::id(), running))
     }

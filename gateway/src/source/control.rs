@@ -1,7 +1,8 @@
 //! What an operator wants of a source, and what it is doing: the seam between its task and the administration.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use mq_wire::QName;
 use tokio::sync::watch;
@@ -9,6 +10,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::clock;
 use crate::report::SourceReport;
+
+/// A source, outbox or channel that completes no step for this long is reported as stalled.
+pub(crate) const STALLED_AFTER: Duration = Duration::from_secs(30);
 
 /// What a source is to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,6 +80,9 @@ pub(crate) struct SourceControl {
     kind: SourceKind,
     wanted: watch::Sender<Wanted>,
     report: Mutex<SourceReport>,
+    /// When its task last completed a step, and how long the next one may rightly wait.
+    step: Mutex<(Instant, Duration)>,
+    remote_dead_letters: AtomicU64,
 }
 
 impl SourceControl {
@@ -88,7 +95,44 @@ impl SourceControl {
             since_ms: clock::now().wall_ms,
             ..SourceReport::default()
         };
-        Arc::new(Self { kind, wanted: watch::channel(wanted).0, report: Mutex::new(report) })
+        Arc::new(Self {
+            kind,
+            wanted: watch::channel(wanted).0,
+            report: Mutex::new(report),
+            step: Mutex::new((clock::now().instant, Duration::ZERO)),
+            remote_dead_letters: AtomicU64::new(0),
+        })
+    }
+
+    /// Records that the task is alive, and that its next step may wait this long for work. An idle task calls it periodically.
+    pub(crate) fn stepped(&self, wait: Duration) {
+        *self.step.lock().unwrap_or_else(PoisonError::into_inner) = (clock::now().instant, wait);
+    }
+
+    /// How long the task has completed no step, if that is too long. States with a reason are reported by that reason.
+    pub(crate) fn stalled_for(&self) -> Option<Duration> {
+        let (at, wait) = *self.step.lock().unwrap_or_else(PoisonError::into_inner);
+        let idle = clock::now().instant.saturating_duration_since(at);
+        let working = [State::Starting, State::Running, State::Stopping].map(State::name);
+        let is_working = self.edit(|report| working.contains(&report.state.as_str()));
+        (is_working && idle >= wait + STALLED_AFTER).then_some(idle)
+    }
+
+    /// Counts dead letters that were committed in the other queue manager.
+    pub(crate) fn add_remote_dead_letters(&self, count: u64) {
+        self.remote_dead_letters.fetch_add(count, Ordering::Relaxed);
+    }
+
+    pub(crate) fn remote_dead_letters(&self) -> u64 {
+        self.remote_dead_letters.load(Ordering::Relaxed)
+    }
+
+    /// The source of retried dead letters is listed only once it has something to show.
+    fn is_listed(&self) -> bool {
+        self.edit(|report| {
+            let handled = report.moved + report.parked + report.dead_lettered + report.discarded;
+            report.name != super::REDRIVE_SOURCE || handled > 0 || report.reason.is_some()
+        })
     }
 
     pub(crate) fn kind(&self) -> SourceKind {
@@ -120,11 +164,13 @@ impl SourceControl {
 
     /// What it is doing, why, and when it tries again. Logged when it is something else.
     pub(crate) fn set(&self, state: State, reason: Option<String>, next_try: Option<Instant>) {
+        self.stepped(Duration::ZERO);
         let now = clock::now();
         self.edit(|report| {
             if report.state != state.name() || report.reason != reason {
                 let (source, kind, queue) = (&report.name, &report.kind, &report.queue);
                 match &reason {
+                    None if report.name == super::REDRIVE_SOURCE => {}
                     Some(reason) => tracing::warn!(source, kind, queue, state = state.name(), reason),
                     None => tracing::info!(source, kind, queue, state = state.name()),
                 }
@@ -181,23 +227,25 @@ impl Sources {
     }
 
     pub(crate) fn all(&self) -> impl Iterator<Item = &Arc<SourceControl>> {
+        self.0.iter().filter(|control| control.is_listed())
+    }
+
+    pub(crate) fn with_unlisted(&self) -> impl Iterator<Item = &Arc<SourceControl>> {
         self.0.iter()
     }
 
     /// The listener with this name and its outbox; all without a name.
     pub(crate) fn named<'a>(&'a self, name: Option<&'a str>) -> impl Iterator<Item = &'a Arc<SourceControl>> {
-        self.0.iter().filter(move |control| name.is_none_or(|name| control.name() == name))
+        self.all().filter(move |control| name.is_none_or(|name| control.name() == name))
     }
 
     pub(crate) fn reports(&self) -> Vec<SourceReport> {
-        self.0.iter().map(|control| control.report()).collect()
+        self.all().map(|control| control.report()).collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[test]

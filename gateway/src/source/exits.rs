@@ -7,7 +7,7 @@ use mqe_exits::{Chain, Verdict};
 
 use super::address::{self, Addressing};
 use super::listener::{Pause, Taken};
-use crate::core::{CoreHandle, Delivery, HandOver, has_same_end, write_long};
+use crate::core::{Command, CoreHandle, Delivery, HandOver, Lane, OutboxCommand, has_same_end, write_long};
 use crate::report::ExitReport;
 
 /// What looks at the messages of a source.
@@ -18,6 +18,8 @@ pub(crate) struct Exits {
     pub(crate) names: Arc<[QMgrName]>,
     /// Whether groups and segments are undelivered.
     pub(crate) refuses_segments: bool,
+    /// Whether the messages are retried dead letters, some of which are bound for an outbox.
+    pub(crate) redrives: bool,
 }
 
 /// Where the messages of a piece go, as far as that can be said.
@@ -34,17 +36,43 @@ impl Exits {
         let addressing =
             Addressing { q_mgr, names: Arc::clone(&self.names), refuses_segments: self.refuses_segments };
         let mut addressed = Addressed::default();
-        let verdicts = self.chain.run(taken.iter().map(|taken| taken.message.clone()).collect()).await;
-        for (Taken { key, message: original, file, expiry_ms }, verdict) in taken.into_iter().zip(verdicts) {
-            let mut delivery = match verdict {
-                Verdict::Pass(message) => address::delivery(message, &addressing, &original, expiry_ms),
-                Verdict::Undelivered { reason, why, .. } => Delivery::Undeliverable { reason, why },
-                Verdict::CloseChannel { why } | Verdict::Stopped { why } => {
+        let mut outboxes = Vec::new();
+        for taken in taken.iter().filter(|_| self.redrives) {
+            let (_, q_mgr) = address::addressed_to(&taken.message);
+            let ask = |answer| Command::Outbox { command: OutboxCommand::RedriveSource { q_mgr, answer } };
+            match core.ask(Lane::Control, ask).await {
+                Ok(source) => outboxes.push(source),
+                Err(stopped) => return Addressed { pause: Some(stopped.into()), ..addressed },
+            }
+        }
+        outboxes.resize(taken.len(), None);
+        // A device's put has passed the exits on its way into the outbox.
+        let inbound = taken.iter().zip(&outboxes).filter(|(_, outbox)| outbox.is_none());
+        let mut verdicts =
+            self.chain.run(inbound.map(|(taken, _)| taken.message.clone()).collect()).await.into_iter();
+        for (Taken { key, message: original, file, expiry_ms }, outbox) in taken.into_iter().zip(outboxes) {
+            let mut delivery = match outbox.ok_or_else(|| verdicts.next()) {
+                Ok(source) => {
+                    let mut message = Box::new(address::parked_whole(&original, q_mgr));
+                    message.expiry_ms = Some(expiry_ms).filter(|at| *at > 0);
+                    Delivery::Outbox { source, message }
+                }
+                Err(None) => break,
+                Err(Some(Verdict::Pass(message))) => {
+                    address::delivery(message, &addressing, &original, expiry_ms)
+                }
+                Err(Some(Verdict::Undelivered { reason, why, .. })) => {
+                    Delivery::Undeliverable { reason, why }
+                }
+                Err(Some(Verdict::CloseChannel { why } | Verdict::Stopped { why })) => {
                     addressed.pause = Some(Pause::Stop(why));
                     break;
                 }
             };
-            if let Delivery::Device { message, .. } | Delivery::Queue { message } = &mut delivery {
+            if let Delivery::Device { message, .. }
+            | Delivery::Queue { message }
+            | Delivery::Outbox { message, .. } = &mut delivery
+            {
                 let same =
                     file.as_ref().filter(|file| has_same_end(&message.payload, original.bytes(), file));
                 message.file = match same {

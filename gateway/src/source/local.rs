@@ -1,17 +1,21 @@
 //! A transmission queue of the embedded queue manager, and further ones with certain names, drained by commands to the core: lock, hand over, unlock.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use mq_wire::{Coding, Mqmd, QMgrName, QName, Reader};
+use mq_wire::{Coding, Mqmd, QMgrName, QName, Reader, Reason};
 use mqe_exits::{Direction, ExitMessage, Origin};
 use mqsc::Pattern;
 use qmgr::Holder;
 use store::BodyFile;
 use tokio::sync::Notify;
 
-use super::RETRY_AFTER;
 use super::listener::{BatchLimits, Pause, Piece, Taken, TransmissionQueue};
+use super::{RETRY_AFTER, SourceControl};
 use crate::core::{Bodies, Command, CoreHandle, HandOver, HandedOver, Lane, LockedBody, Share, TakenKey};
+
+/// How often an idle source checks its queue, which shows that it is alive.
+const POLL_EVERY: Duration = Duration::from_secs(10);
 
 /// The transmission queue of the embedded queue manager.
 #[derive(Debug)]
@@ -24,6 +28,7 @@ pub(crate) struct LocalQueue {
     bodies: Bodies,
     /// Notified when something arrives on it.
     arrived: Arc<Notify>,
+    control: Arc<SourceControl>,
     core: Option<Arc<CoreHandle>>,
     /// The budget's part that the batch has.
     share: Option<Share>,
@@ -36,9 +41,10 @@ impl LocalQueue {
         holder: Holder,
         bodies: Bodies,
         arrived: Arc<Notify>,
+        control: Arc<SourceControl>,
     ) -> Self {
         let origin = Origin::new(&queue.to_string(), Direction::FromMq);
-        Self { q_mgr, queue, further, origin, holder, bodies, arrived, core: None, share: None }
+        Self { q_mgr, queue, further, origin, holder, bodies, arrived, control, core: None, share: None }
     }
 
     fn core(&self) -> Result<&Arc<CoreHandle>, Pause> {
@@ -49,6 +55,11 @@ impl LocalQueue {
         let (queue, holder, further) = (self.queue, self.holder, Arc::clone(&self.further));
         let lock = |answer| Command::Lock { queue, further, holder, limits, answer };
         let locked = self.core()?.ask(Lane::Intake, lock).await?;
+        self.control.stepped(POLL_EVERY);
+        if queue == crate::core::redrive_queue() && matches!(locked, Err(Reason::UNKNOWN_OBJECT_NAME)) {
+            // It is defined with its first message.
+            return Ok(Vec::new());
+        }
         locked.map_err(|reason| Pause::Retry {
             why: format!("the transmission queue {queue} cannot be read: {}", super::explain(reason)),
             after: RETRY_AFTER,
@@ -99,7 +110,7 @@ impl TransmissionQueue for LocalQueue {
                 if piece == Piece::FirstNow {
                     return Ok(Vec::new());
                 }
-                arrived.notified().await;
+                let _ = tokio::time::timeout(POLL_EVERY, arrived.notified()).await;
                 continue;
             }
             let taken = self.read(locked).await?;

@@ -26,8 +26,8 @@ use super::control::{SourceControl, State};
 use super::listener::{BatchLimits, Pause, Piece, Taken, TransmissionQueue};
 use crate::clock;
 use crate::core::{
-    Command, CoreHandle, Delivery, EXPIRED, HandOver, HandedOver, Lane, OutboxCommand, Refused, RefusedBy,
-    RemoteBatch, TakenKey,
+    Command, CoreHandle, Delivery, EXPIRED, HandOver, HandedOver, Lane, Refused, RefusedBy, RemoteBatch,
+    TakenKey,
 };
 use crate::remote::{Backoff, Failed, Letters, Link, RemoteSettings, SyncQueue, qmgr_now};
 
@@ -84,6 +84,7 @@ impl RemoteQueue {
         let Some(open) = &mut self.open else {
             return Err(Pause::Retry { why: LOST.to_owned(), after: Duration::ZERO });
         };
+        self.control.stepped(wait.unwrap_or_default());
         let waiting = if wait.is_some() { GetOptions::WAIT } else { GetOptions::empty() };
         let gmo = Mqgmo {
             version: 2,
@@ -151,8 +152,7 @@ impl TransmissionQueue for RemoteQueue {
             report.queue_manager = link.q_mgr.to_string();
             report.address.clone_from(&link.address);
         });
-        let command = OutboxCommand::Connected { source: self.settings.name.clone(), q_mgr: link.q_mgr };
-        core.send(Lane::Control, Command::Outbox { command }).await?;
+        core.source_connected(&self.settings.name, link.q_mgr, &link.q_mgr_id).await?.map_err(Pause::Stop)?;
         let options = OpenOptions::INPUT_EXCLUSIVE | OpenOptions::BROWSE;
         let queue = match link.open(self.settings.queue, options).await {
             Ok(queue) => queue,

@@ -117,6 +117,15 @@ impl Undelivered {
         if refused.reason == Reason::STORAGE_MEDIUM_FULL {
             return Err(Pause::NoRoom);
         }
+        // Nor are these: they pass without anybody's help, and a dead letter would be for good.
+        if refused.reason == Reason::STORAGE_NOT_AVAILABLE
+            || refused.by == RefusedBy::Park && refused.temporary
+        {
+            self.attempt(handed.original.descriptor().msg_id);
+            let (queue, q_mgr) = address::addressed_to(&handed.original);
+            let why = format!("a message for {queue} at {q_mgr} waits: {}", refused.why);
+            return Err(Pause::Retry { why, after: FIRST_WAIT });
+        }
         let tried = self.tried.entry(handed.key).or_insert_with(|| Tried {
             reason: refused.reason,
             parkable: match &handed.delivery {
@@ -171,7 +180,7 @@ impl Undelivered {
                 match action {
                     UndeliveredAction::Park => {
                         let (device, message) = self.parkable(source_q_mgr, handed);
-                        Ok(Delivery::Park { device, message })
+                        Ok(Delivery::Park { device, message, why: format!("{queue} at {q_mgr}: {why}") })
                     }
                     UndeliveredAction::Discard => Ok(Delivery::Discard(reason)),
                     _ => Ok(Delivery::DeadLetter(reason)),
@@ -192,9 +201,11 @@ impl Undelivered {
         };
         match tried {
             Tried { dead_letter: false, reason, .. } => Ok(Delivery::DeadLetter(*reason)),
-            Tried { park: false, .. } => {
+            Tried { park: false, reason, .. } => {
                 let (device, message) = self.parkable(q_mgr, handed);
-                Ok(Delivery::Park { device, message })
+                let (queue, q_mgr) = address::addressed_to(&handed.original);
+                let why = format!("{queue} at {q_mgr}: {reason}; the dead-letter queue: {}", refused.reason);
+                Ok(Delivery::Park { device, message, why })
             }
             Tried { .. } => {
                 let (attempt, _) = self.attempt(handed.original.descriptor().msg_id);

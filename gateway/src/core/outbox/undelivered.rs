@@ -94,7 +94,10 @@ impl Core {
             let dead = DeadLetter { reason, queue, q_mgr, md: md.clone(), body: body.clone(), file };
             match self.letter(dead, commit, turn) {
                 Ok(()) => EndedHere::DeadLettered,
-                Err(_) => self.park_here(message.with_via(queue, q_mgr), commit, turn)?,
+                Err(refused) => {
+                    let why = format!("{queue} at {q_mgr}: {reason}; the dead-letter queue: {refused}");
+                    self.park_here(message.with_via(queue, q_mgr), &why, commit, turn)?
+                }
             }
         };
         // Behind it: where it has to wait there is nothing to report.
@@ -106,14 +109,16 @@ impl Core {
     fn park_here(
         &mut self,
         message: DeviceMessage,
+        why: &str,
         commit: &Commit,
         turn: &mut Turn,
     ) -> Result<EndedHere, Reason> {
         let unit = commit.unit.ok_or(Reason::UOW_NOT_AVAILABLE)?;
         let own = self.wiring.names.first().copied().unwrap_or_default();
         let own = DeviceName::try_from(own).map_err(|_| Reason::UNKNOWN_REMOTE_Q_MGR)?;
-        let parked = self.area.park(turn.mqe_now(), &own, &message, unit, &mut turn.batch);
-        parked.map(|_| EndedHere::Parked).map_err(|undelivered| undelivered.reason())
+        self.park(&own, &message, why, unit, turn)
+            .map(|_| EndedHere::Parked)
+            .map_err(|refusal| refusal.reason)
     }
 
     /// The report that the originator wants: by the way that leads to its reply-to queue.
@@ -128,7 +133,8 @@ impl Core {
     ) -> Result<(), Reason> {
         let (now, this) = (turn.qmgr_now(), self.queue_manager.name());
         let reply_to = md.reply_to_q_mgr;
-        if reply_to.is_blank() || reply_to == this || self.wiring.names.contains(&reply_to) {
+        let is_embedded = reply_to == this && self.source_of(&this).is_none();
+        if reply_to.is_blank() || is_embedded || self.wiring.names.contains(&reply_to) {
             let (manager, batch) = (&mut self.queue_manager, &mut turn.batch);
             return manager.exception_report(now, md, body, feedback, commit, batch).map(drop);
         }

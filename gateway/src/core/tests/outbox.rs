@@ -32,7 +32,12 @@ impl Hq {
     async fn connection(&mut self, root: &CoreHandle, cut: bool) -> Result<(), Gone> {
         let core = root.newest().await?;
         let source = || SOURCE.to_owned();
-        let connected = OutboxCommand::Connected { source: source(), q_mgr: name("HQ") };
+        let connected = OutboxCommand::Connected {
+            source: source(),
+            q_mgr: name("HQ"),
+            q_mgr_id: String::new(),
+            answer: oneshot::channel().0,
+        };
         core.send(Lane::Control, Command::Outbox { command: connected }).await?;
         let state = |answer| Command::Outbox { command: OutboxCommand::State { source: source(), answer } };
         let state = core.ask(Lane::Control, state).await?;

@@ -1,0 +1,114 @@
+//! Protects stored messages from a wall clock that jumps.
+//!
+//! Expiry, age limits and park time all compare wall-clock times, and what they remove is gone for good. When the system clock
+//! jumps against the monotonic clock, the service keeps counting from the time before the jump. It follows the system clock
+//! again when that returns, when an operator accepts it, or after [`HOLD`].
+
+use std::time::{Duration, Instant};
+
+/// A smaller difference between the two clocks is followed immediately.
+const JUMP_MS_MIN: u64 = 60_000;
+/// How long a jump is ignored without an operator's decision.
+const HOLD: Duration = Duration::from_secs(600);
+
+/// A jump of the system clock that the service does not follow yet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Jump {
+    /// Positive if the system clock is ahead.
+    pub(crate) by_ms: i64,
+    /// When the service will follow it.
+    pub(crate) until: Instant,
+}
+
+#[derive(Debug)]
+pub(super) struct Guard {
+    /// The last trusted reading of the system clock, and when it was taken.
+    trusted: (u64, Instant),
+    pub(super) jump: Option<Jump>,
+    /// Jumps that were followed.
+    pub(super) followed: u64,
+}
+
+/// What a reading changed, for the log.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Change {
+    Jumped(i64),
+    Returned,
+    Followed(i64),
+}
+
+impl Guard {
+    pub(super) fn new(system_ms: u64, now: Instant) -> Self {
+        Self { trusted: (system_ms, now), jump: None, followed: 0 }
+    }
+
+    /// Returns the time to use, given a reading of the system clock.
+    pub(super) fn read(&mut self, system_ms: u64, now: Instant) -> (u64, Option<Change>) {
+        let (trusted_ms, trusted_at) = self.trusted;
+        let expected_ms = trusted_ms + now.saturating_duration_since(trusted_at).as_millis() as u64;
+        let by_ms = system_ms as i64 - expected_ms as i64;
+        let change = match self.jump {
+            _ if by_ms.unsigned_abs() <= JUMP_MS_MIN => self.jump.take().map(|_| Change::Returned),
+            Some(jump) if jump.by_ms.abs_diff(by_ms) <= JUMP_MS_MIN => {
+                if now < jump.until {
+                    return (expected_ms, None);
+                }
+                self.jump = None;
+                self.followed += 1;
+                Some(Change::Followed(by_ms))
+            }
+            // A further jump gets the whole time again.
+            _ => {
+                self.jump = Some(Jump { by_ms, until: now + HOLD });
+                return (expected_ms, Some(Change::Jumped(by_ms)));
+            }
+        };
+        self.trusted = (system_ms, now);
+        (system_ms, change)
+    }
+
+    /// Follows the pending jump from the next reading on, and returns it.
+    pub(super) fn accept(&mut self, now: Instant) -> Option<Jump> {
+        let jump = self.jump.as_mut()?;
+        jump.until = now;
+        Some(*jump)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const START: u64 = 1_800_000_000_000;
+    const MONTH: i64 = 30 * 86_400_000;
+
+    /// Reads at these seconds with the system clock off by so much; returns how far off the result is.
+    fn offsets(readings: &[(u64, i64)]) -> Vec<i64> {
+        let start = crate::clock::now().instant;
+        let mut guard = Guard::new(START, start);
+        let read = |&(second, off_ms): &(u64, i64)| {
+            let right = START + second * 1_000;
+            let at = start + Duration::from_secs(second);
+            guard.read(right.saturating_add_signed(off_ms), at).0 as i64 - right as i64
+        };
+        readings.iter().map(read).collect()
+    }
+
+    #[test]
+    fn small_corrections_are_followed_immediately() {
+        assert_eq!(offsets(&[(1, 50_000), (2, 100_000), (3, 70_000)]), [50_000, 100_000, 70_000]);
+    }
+
+    #[test]
+    fn a_clock_that_is_wrong_for_a_moment_is_never_used() {
+        for off in [MONTH, -MONTH] {
+            assert_eq!(offsets(&[(1, off), (500, off), (501, 0), (2_000, 0)]), [0; 4]);
+        }
+    }
+
+    #[test]
+    fn a_jump_that_lasts_is_followed_after_ten_minutes() {
+        assert_eq!(offsets(&[(1, MONTH), (600, MONTH), (601, MONTH), (602, MONTH)]), [0, 0, MONTH, MONTH]);
+        assert_eq!(offsets(&[(1, MONTH), (600, 2 * MONTH), (700, 2 * MONTH)]), [0; 3]);
+    }
+}

@@ -1,0 +1,104 @@
+//! Predicts, without putting anything, whether a queue manager would accept a message: it opens the destination as the put would,
+//! and inquires about the queue that this resolves to.
+
+use std::collections::HashMap;
+
+use mq_client::{ClientError, Connection};
+use mq_wire::{CloseOptions, Mqod, ObjectName, OpenOptions, QMgrName, Reason, Selector};
+
+/// The room that is left on each queue after the puts predicted so far.
+#[derive(Debug, Default)]
+pub(super) struct Forecast(HashMap<ObjectName, Room>);
+
+#[derive(Debug, Clone, Copy)]
+struct Room {
+    inhibited: bool,
+    messages: i64,
+    length_max: usize,
+}
+
+impl Forecast {
+    /// Returns why a put of `length` bytes would be refused, if it would.
+    pub(super) async fn put(
+        &mut self,
+        connection: &mut Connection,
+        od: Mqod,
+        as_user: bool,
+        length: usize,
+    ) -> Result<Option<String>, ClientError> {
+        match self.check(connection, od, as_user, length).await {
+            Ok(reason) => Ok(reason.map(|reason| reason.to_string())),
+            Err(error) if error.is_broken() => Err(error),
+            Err(refused) => Ok(Some(refused.reason().to_string())),
+        }
+    }
+
+    async fn check(
+        &mut self,
+        connection: &mut Connection,
+        od: Mqod,
+        as_user: bool,
+        length: usize,
+    ) -> Result<Option<Reason>, ClientError> {
+        let is_local = od.object_q_mgr_name.is_blank() || od.object_q_mgr_name == connection.qmgr_name();
+        let named = od.object_name;
+        let mut options = OpenOptions::OUTPUT | OpenOptions::PASS_ALL_CONTEXT | OpenOptions::RESOLVE_LOCAL_Q;
+        options.set(OpenOptions::ALTERNATE_USER_AUTHORITY, as_user);
+        let opened = connection.open(Mqod { version: 3, ..od }, options).await?;
+        connection.close(opened.handle, CloseOptions::empty()).await?;
+        let resolved = opened.od.resolved_q_name;
+        // An alias or a remote queue can be inhibited too.
+        if is_local && named != resolved && self.room(connection, named).await?.inhibited {
+            return Ok(Some(Reason::PUT_INHIBITED));
+        }
+        let room = self.room(connection, resolved).await?;
+        Ok(match room {
+            Room { inhibited: true, .. } => Some(Reason::PUT_INHIBITED),
+            _ if length > room.length_max => Some(Reason::MSG_TOO_BIG_FOR_Q),
+            Room { messages: ..=0, .. } => Some(Reason::Q_FULL),
+            _ => {
+                room.messages -= 1;
+                None
+            }
+        })
+    }
+
+    async fn room(
+        &mut self,
+        connection: &mut Connection,
+        queue: ObjectName,
+    ) -> Result<&mut Room, ClientError> {
+        let unknown = Room { inhibited: false, messages: i64::MAX, length_max: usize::MAX };
+        let room = match self.0.get(&queue) {
+            Some(room) => *room,
+            None => match inquire(connection, queue).await {
+                Ok(room) => room.unwrap_or(unknown),
+                Err(error) if error.is_broken() => return Err(error),
+                // The permission to put does not include that to inquire.
+                Err(_) => unknown,
+            },
+        };
+        Ok(self.0.entry(queue).or_insert(room))
+    }
+}
+
+async fn inquire(connection: &mut Connection, queue: ObjectName) -> Result<Option<Room>, ClientError> {
+    let od = Mqod { object_name: queue, object_q_mgr_name: QMgrName::BLANK, ..Mqod::default() };
+    let handle = connection.open(od, OpenOptions::INQUIRE).await?.handle;
+    let selectors = [
+        Selector::IA_INHIBIT_PUT,
+        Selector::IA_MAX_Q_DEPTH,
+        Selector::IA_CURRENT_Q_DEPTH,
+        Selector::IA_MAX_MSG_LENGTH,
+    ];
+    let found = connection.inquire(handle, selectors.to_vec(), 0).await;
+    connection.close(handle, CloseOptions::empty()).await?;
+    let [inhibit, depth_max, depth, length_max] = found?.ints[..] else { return Ok(None) };
+    // An attribute that this type of queue lacks is -1.
+    let messages = if depth_max < 0 { i64::MAX } else { i64::from(depth_max) - i64::from(depth) };
+    Ok(Some(Room {
+        inhibited: inhibit == 1,
+        messages,
+        length_max: usize::try_from(length_max).unwrap_or(usize::MAX),
+    }))
+}

@@ -1,0 +1,193 @@
+//! One budget of file descriptors for all sockets of the process, so that connections cannot starve the store.
+//!
+//! ```text
+//!  0                                      capacity   + overflow                      limit
+//!  |  MQ clients, channels, devices, peers    | to be refused |  store, audit trail, admin  |
+//! ```
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tokio::sync::Notify;
+
+/// The budget of this process. It is unlimited until [`Descriptors::use_process_limit`] is called.
+pub(crate) static DESCRIPTORS: Descriptors = Descriptors::new(u64::MAX);
+
+/// The reserve is a quarter of the limit, within these bounds, plus one descriptor for each journal segment.
+const RESERVE_MIN: u64 = 48;
+const RESERVE_MAX: u64 = 1_024;
+/// Sockets beyond the capacity that are kept long enough to be refused in their own protocol.
+const OVERFLOW_MAX: u64 = 64;
+
+/// What a socket is used for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Use {
+    /// Accepted on an MQ listener.
+    Mq,
+    /// Accepted on the device listener.
+    Device,
+    /// Opened by the service or by an administrator. It is counted, but never refused.
+    Own,
+}
+
+#[derive(Debug)]
+pub(crate) struct Descriptors {
+    state: Mutex<State>,
+    released: Notify,
+}
+
+#[derive(Debug)]
+struct State {
+    limit: u64,
+    segments: u64,
+    /// By [`Use`].
+    used: [u64; 3],
+    refused: u64,
+}
+
+/// The budget's figures.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Usage {
+    pub(crate) limit: u64,
+    /// Sockets that may be open.
+    pub(crate) capacity: u64,
+    pub(crate) used: u64,
+    /// Connections refused for lack of descriptors since the start.
+    pub(crate) refused: u64,
+}
+
+/// One socket's part of the budget, released when it is dropped.
+#[derive(Debug)]
+pub(crate) struct Slot {
+    budget: &'static Descriptors,
+    kind: Use,
+}
+
+impl State {
+    fn reserve(&self) -> u64 {
+        (self.limit / 4).clamp(RESERVE_MIN, RESERVE_MAX)
+    }
+
+    fn overflow(&self) -> u64 {
+        (self.limit / 32).clamp(2, OVERFLOW_MAX)
+    }
+
+    /// Never zero: a store that has used up the limit can only shrink if somebody drains it.
+    fn capacity(&self) -> u64 {
+        self.limit.saturating_sub(self.reserve() + self.overflow() + self.segments).max(8)
+    }
+
+    /// Sockets that this listener may have. The other listener keeps an eighth, so that neither can lock the other out.
+    fn share(&self, kind: Use) -> u64 {
+        let [mq, devices, own] = self.used;
+        let other = if kind == Use::Mq { devices } else { mq };
+        let capacity = self.capacity().saturating_sub(own);
+        let guaranteed = capacity.div_ceil(8);
+        capacity.saturating_sub(other.max(guaranteed)).max(guaranteed)
+    }
+}
+
+impl Descriptors {
+    const fn new(limit: u64) -> Self {
+        let state = State { limit, segments: 0, used: [0; 3], refused: 0 };
+        Self { state: Mutex::new(state), released: Notify::const_new() }
+    }
+
+    /// Raises the limit of open files as far as this many sockets need and the system allows, and budgets with the result.
+    pub(crate) fn use_process_limit(&self, sockets: u64) {
+        let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+        let current = current.unwrap_or(u64::MAX);
+        // Twice: sockets that have not identified themselves, and the store's segments, need descriptors too.
+        let raised = (2 * (sockets + RESERVE_MAX)).min(maximum.unwrap_or(u64::MAX)).max(current);
+        let outcome = setrlimit(Resource::Nofile, Rlimit { current: Some(raised), maximum });
+        self.state().limit = outcome.map_or(current, |()| raised);
+    }
+
+    /// Reserves descriptors for this many journal segments, which stay open.
+    pub(crate) fn set_segments(&self, segments: u64) {
+        self.state().segments = segments;
+    }
+
+    /// The most connections that the admin listener may take from the reserve.
+    pub(crate) fn admin_connections_max(&self) -> usize {
+        let state = self.state();
+        if state.reserve() == RESERVE_MAX { usize::MAX } else { (state.reserve() / 4) as usize }
+    }
+
+    /// Takes a slot, unless even the overflow is used up.
+    pub(crate) fn take(&'static self, kind: Use) -> Option<Slot> {
+        let mut state = self.state();
+        let fits = kind == Use::Own || state.used[kind as usize] < state.share(kind) + state.overflow() / 2;
+        fits.then(|| {
+            state.used[kind as usize] += 1;
+            Slot { budget: self, kind }
+        })
+    }
+
+    /// Waits for a slot.
+    pub(crate) async fn wait(&'static self, kind: Use) -> Slot {
+        loop {
+            let released = self.released.notified();
+            match self.take(kind) {
+                Some(slot) => return slot,
+                None => released.await,
+            }
+        }
+    }
+
+    /// Whether a listener has more than its share, not counting `evictable` sockets.
+    pub(crate) fn is_exceeded(&self, kind: Use, evictable: u64) -> bool {
+        let state = self.state();
+        state.used[kind as usize].saturating_sub(evictable) > state.share(kind)
+    }
+
+    pub(crate) fn count_refusal(&self) {
+        self.state().refused += 1;
+    }
+
+    pub(crate) fn usage(&self) -> Usage {
+        let state = self.state();
+        let (limit, refused) = (state.limit, state.refused);
+        Usage { limit, capacity: state.capacity(), used: state.used.iter().sum(), refused }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        self.budget.state().used[self.kind as usize] -= 1;
+        self.budget.released.notify_waiters();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn take_all(budget: &'static Descriptors, kind: Use) -> Vec<Slot> {
+        std::iter::from_fn(|| budget.take(kind)).collect()
+    }
+
+    #[test]
+    fn neither_listener_can_take_the_reserve_or_lock_the_other_out() {
+        static BUDGET: Descriptors = Descriptors::new(1_024);
+        for (first, second) in [(Use::Mq, Use::Device), (Use::Device, Use::Mq)] {
+            let (flood, others) = (take_all(&BUDGET, first), take_all(&BUDGET, second));
+            assert_eq!((flood.len(), others.len()), (660, 108));
+            assert_eq!(BUDGET.usage().used, 1_024 - 256);
+            assert!(BUDGET.is_exceeded(first, 0) && !BUDGET.is_exceeded(first, 50));
+        }
+        assert_eq!(BUDGET.usage().used, 0);
+    }
+
+    #[test]
+    fn a_growing_store_and_outgoing_connections_leave_less_to_the_listeners() {
+        static BUDGET: Descriptors = Descriptors::new(1_024);
+        BUDGET.set_segments(300);
+        let _own: Vec<_> = (0..36).map(|_| BUDGET.take(Use::Own).unwrap()).collect();
+        assert_eq!(take_all(&BUDGET, Use::Device).len(), 350 + 16);
+    }
+}

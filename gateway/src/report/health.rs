@@ -1,0 +1,59 @@
+//! The measurements behind the problems that `status` lists.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The response to `GET /v1/health`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct HealthReport {
+    /// Sources and outboxes that are running but make no progress.
+    pub stalled_sources: Vec<StalledSource>,
+    /// The defined message channels, those that are not INACTIVE first; at most 200.
+    pub channels: Vec<ChannelHealth>,
+    /// Messages on the dead-letter queue of the embedded queue manager.
+    pub dead_letters: u64,
+    /// Messages on a gateway queue, or in an outbox, that nothing drains.
+    pub undrained_messages: u64,
+    /// Seconds by which the system clock has jumped, while the service does not follow it; otherwise 0.
+    pub clock_jump_s: i64,
+    /// Log lines that could not be written.
+    pub log_lines_dropped: u64,
+    /// Log lines withheld by the rate limit.
+    pub log_lines_suppressed: u64,
+    /// Open sockets of MQ clients, channels, devices and peers.
+    pub sockets: u64,
+    /// The most that the limit of open files allows.
+    pub sockets_max: u64,
+    /// Connections refused because of that limit.
+    pub connections_refused: u64,
+    /// Connections that were closed before they sent a byte, such as a load balancer's probes.
+    pub connections_empty: u64,
+}
+
+/// A source or outbox that makes no progress.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct StalledSource {
+    /// The name of the source.
+    pub name: String,
+    /// `local`, `remote` or `outbox`.
+    pub kind: String,
+    /// Seconds since it last completed a step.
+    pub seconds: u64,
+}
+
+/// The state of a message channel.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct ChannelHealth {
+    /// The name of the channel.
+    pub name: String,
+    /// Its status as DISPLAY CHSTATUS shows it, or INACTIVE.
+    pub state: String,
+    /// Messages on its transmission queue.
+    pub waiting: u64,
+    /// Whether it has messages to move and makes no progress.
+    pub stalled: bool,
+}

@@ -1,0 +1,242 @@
+//! Finds what keeps messages from moving although nothing has reported an error, and words it for `status`.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use mqsc::{Name, Pattern};
+
+use crate::config::Config;
+use crate::core::{CoreHealth, redrive_queue};
+use crate::net::{self, DESCRIPTORS};
+use crate::report::{HealthReport, StalledSource, StatusReport};
+use crate::source::{SourceKind, Sources};
+use crate::{clock, telemetry};
+
+/// How long a counter that has risen stays a problem.
+const RECENT: Duration = Duration::from_secs(300);
+/// Channels in the report and the metrics.
+const CHANNELS_MAX: usize = 200;
+/// Problems of one kind that are listed.
+const LISTED_MAX: usize = 10;
+
+#[derive(Debug)]
+pub(super) struct Health {
+    sources: Arc<Sources>,
+    /// Whether the local source runs.
+    local: bool,
+    /// The queues that it reads if it does.
+    transmission_queue: String,
+    further: Arc<[Pattern]>,
+    /// The queues to which the gateway's names lead.
+    gateway_queues: Vec<String>,
+    /// Each counter's last value, and when that was first seen.
+    counters: Mutex<BTreeMap<String, (u64, Instant)>>,
+}
+
+impl Health {
+    pub(super) fn new(config: &Config, sources: Arc<Sources>) -> Self {
+        Self {
+            sources,
+            local: config.gateway.local,
+            transmission_queue: config.transmission_queue().to_string(),
+            further: config.further(),
+            gateway_queues: config.gateway_names().iter().map(ToString::to_string).collect(),
+            counters: Mutex::default(),
+        }
+    }
+
+    /// Adds the problems found to `status`, and returns the measurements.
+    pub(super) fn check(&self, core: CoreHealth, status: &mut StatusReport) -> HealthReport {
+        let CoreHealth { mut channels, dead_letter_queue, outboxes } = core;
+        channels.sort_by_key(|channel| (!channel.stalled, channel.state == "INACTIVE"));
+        channels.truncate(CHANNELS_MAX);
+        let mut report = HealthReport { channels, ..HealthReport::default() };
+        let mut problems = Vec::new();
+        self.check_progress(&mut report, &mut problems);
+        self.check_dead_letters(dead_letter_queue, status, &mut report, &mut problems);
+        self.check_undrained(&outboxes, status, &mut report, &mut problems);
+        self.check_resources(&mut report, &mut problems);
+        status.problems.extend(problems);
+        report
+    }
+
+    fn check_progress(&self, report: &mut HealthReport, problems: &mut Vec<String>) {
+        for control in self.sources.with_unlisted() {
+            let Some(idle) = control.stalled_for() else { continue };
+            let (name, kind, seconds) = (control.name(), control.kind().name(), idle.as_secs());
+            let suspects = match control.kind() {
+                SourceKind::Local => "the exits and the disk",
+                SourceKind::Remote | SourceKind::Outbox => "the queue manager, the network and the disk",
+            };
+            problems.push(format!(
+                "source {name} ({kind}) has made no progress for {seconds} s: check {suspects}"
+            ));
+            report.stalled_sources.push(StalledSource { name, kind: kind.to_owned(), seconds });
+        }
+        // The core reports these two states, with their details.
+        let is_reported = |state: &str| matches!(state, "RETRYING" | "STOPPED");
+        let stalled =
+            report.channels.iter().filter(|channel| channel.stalled && !is_reported(&channel.state));
+        problems.extend(stalled.take(LISTED_MAX).map(|channel| {
+            let (name, state, waiting) = (&channel.name, channel.state.as_str(), channel.waiting);
+            match state {
+                "PAUSED" => format!("channel {name} is PAUSED to retry a message: see the log for the reason"),
+                "INACTIVE" => format!(
+                    "channel {name} is INACTIVE and {waiting} messages wait for it: START CHANNEL({name}), or set up triggering"
+                ),
+                _ => format!(
+                    "channel {name} is {state} but does not move its {waiting} messages: check the partner and the network"
+                ),
+            }
+        }));
+    }
+
+    fn check_dead_letters(
+        &self,
+        queue: Option<String>,
+        status: &StatusReport,
+        report: &mut HealthReport,
+        problems: &mut Vec<String>,
+    ) {
+        let found = status.queues.iter().find(|found| Some(&found.name) == queue.as_ref());
+        if let Some(found) = found.filter(|found| found.depth > 0) {
+            report.dead_letters = found.depth;
+            problems.push(format!(
+                "{} dead letters are on {}: `mqe-gateway re-drive --dry-run` shows why, and `mqe-gateway re-drive` retries them",
+                found.depth, found.name
+            ));
+        }
+        for control in self.sources.with_unlisted() {
+            let (source, count) = (control.report(), control.remote_dead_letters());
+            if self.has_risen(&format!("{} {}", source.name, source.kind), count) {
+                problems.push(format!(
+                    "source {} ({}) recently put dead letters on the dead-letter queue of {}, {count} since the start: handle them \
+                     there",
+                    source.name, source.kind, source.queue_manager
+                ));
+            }
+        }
+    }
+
+    fn check_undrained(
+        &self,
+        outboxes: &[(String, u64)],
+        status: &StatusReport,
+        report: &mut HealthReport,
+        problems: &mut Vec<String>,
+    ) {
+        let redrive = redrive_queue().to_string();
+        let unread = status.queues.iter().filter(|queue| queue.depth > 0 && queue.open_input == 0);
+        let mut listed = 0;
+        for queue in unread.filter(|queue| queue.name != redrive) {
+            let name = Name::from(mq_wire::QName(mq_wire::Chars::cut(&queue.name)));
+            let is_source_queue = queue.name == self.transmission_queue
+                || self.further.iter().any(|further| further.matches(name));
+            let remedy = match (is_source_queue, self.local) {
+                (true, false) => "set [gateway] local = true",
+                (false, _) if self.gateway_queues.contains(&queue.name) => {
+                    "list it in [gateway] further_transmission_queues with local = true"
+                }
+                _ => continue,
+            };
+            report.undrained_messages += queue.depth;
+            listed += 1;
+            if listed <= LISTED_MAX {
+                problems.push(format!(
+                    "{} messages are on the gateway's queue {}, which nothing drains: {remedy}",
+                    queue.depth, queue.name
+                ));
+            }
+        }
+        for (name, waiting) in outboxes.iter().filter(|(_, waiting)| *waiting > 0) {
+            if !self.sources.named(Some(name)).any(|control| control.kind() == SourceKind::Outbox) {
+                report.undrained_messages += waiting;
+                problems.push(format!(
+                    "{waiting} messages are in the outbox of source {name}, which nothing drains: configure a [[source]] of that \
+                     name with a sync_queue"
+                ));
+            }
+        }
+    }
+
+    fn check_resources(&self, report: &mut HealthReport, problems: &mut Vec<String>) {
+        (report.log_lines_dropped, report.log_lines_suppressed) = telemetry::lost_lines();
+        if self.has_risen("log", report.log_lines_dropped) {
+            problems.push(format!(
+                "{} log lines were dropped because standard error is closed, full or not being read: check the log collector",
+                report.log_lines_dropped
+            ));
+        }
+        let usage = DESCRIPTORS.usage();
+        (report.sockets, report.sockets_max) = (usage.used, usage.capacity);
+        (report.connections_refused, report.connections_empty) = (usage.refused, net::empty_connections());
+        if self.has_risen("refused", usage.refused) {
+            problems.push(format!(
+                "{} connections were refused because the limit of {} open files allows only {} sockets: raise it (ulimit -n, \
+                 LimitNOFILE)",
+                usage.refused, usage.limit, usage.capacity
+            ));
+        }
+        if let Some(jump) = clock::jump() {
+            report.clock_jump_s = jump.by_ms / 1_000;
+            problems.push(format!(
+                "the system clock jumped by {:+} s; expiry and age limits ignore the jump for another {} s: correct the clock, or \
+                 run `mqe-gateway accept-clock` if it is right",
+                report.clock_jump_s,
+                jump.until.saturating_duration_since(clock::now().instant).as_secs()
+            ));
+        }
+    }
+
+    /// Whether a counter was seen to rise within [`RECENT`].
+    fn has_risen(&self, counter: &str, value: u64) -> bool {
+        let now = clock::now().instant;
+        let mut counters = self.counters.lock().unwrap_or_else(PoisonError::into_inner);
+        let seen = counters.entry(counter.to_owned()).or_insert((value, now));
+        if seen.0 != value {
+            *seen = (value, now);
+        }
+        value > 0 && now < seen.1 + RECENT
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mq_wire::QName;
+
+    use super::*;
+    use crate::source::{SourceControl, State, Wanted};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_running_source_that_completes_no_step_is_a_problem_until_it_does() {
+        let control =
+            SourceControl::new("hq", &QName::new("GATE1").unwrap(), SourceKind::Remote, Wanted::Run);
+        let mut sources = Sources::default();
+        sources.add(Arc::clone(&control));
+        let health = Health::new(&Config::default(), Arc::new(sources));
+        let after = async |seconds| {
+            tokio::time::advance(Duration::from_secs(seconds)).await;
+            let mut status = StatusReport::default();
+            let report = health.check(CoreHealth::default(), &mut status);
+            assert_eq!(report.stalled_sources.len(), status.problems.len());
+            status.problems.concat()
+        };
+        control.set(State::Running, None, None);
+        assert_eq!(after(25).await, "");
+        assert!(after(10).await.starts_with("source hq (remote) has made no progress for 35 s"));
+        control.stepped(Duration::from_secs(300));
+        assert_eq!(after(320).await, "", "a long MQGET wait is no stall");
+        assert!(after(20).await.contains("340 s"));
+        control.set(State::Paused, None, None);
+        assert_eq!(after(1_000).await, "");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_counter_is_a_problem_for_five_minutes_after_it_rose() {
+        let health = Health::new(&Config::default(), Arc::default());
+        assert!(!health.has_risen("log", 0) && health.has_risen("log", 3));
+        tokio::time::advance(RECENT).await;
+        assert!(!health.has_risen("log", 3) && health.has_risen("log", 4));
+    }
+}

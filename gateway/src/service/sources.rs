@@ -1,0 +1,130 @@
+//! Builds and starts the tasks that move messages: a listener for each transmission queue, and an outbox for each remote source.
+
+use std::sync::Arc;
+
+use mqe::DeviceName;
+use mqe_exits::{Chain, Rule};
+use qmgr::Holder;
+
+use super::Parts;
+use crate::config::{Config, LOCAL_SOURCE, Segments};
+use crate::core::redrive_queue;
+use crate::outbox::OutboxTask;
+use crate::remote::RemoteSettings;
+use crate::source::{
+    BatchLimits, Exits, Listener, LocalQueue, REDRIVE_SOURCE, RemoteQueue, SourceControl, SourceKind,
+    Sources, Undelivered, Wanted,
+};
+use crate::supervisor::Supervisor;
+
+/// The holders of the two local listeners' locks.
+const LOCAL_HOLDER: Holder = Holder(1);
+const REDRIVE_HOLDER: Holder = Holder(4);
+
+/// The tasks, before they are started.
+#[derive(Default)]
+pub(super) struct SourceTasks {
+    locals: Vec<Listener<LocalQueue>>,
+    remotes: Vec<Listener<RemoteQueue>>,
+    outboxes: Vec<(String, OutboxTask)>,
+}
+
+impl SourceTasks {
+    /// Returns the tasks and their controls.
+    pub(super) fn new(
+        config: &Config,
+        parts: &Parts,
+        chain: &Arc<Chain>,
+        rule: &Arc<Rule>,
+    ) -> anyhow::Result<(Self, Sources)> {
+        let (mut tasks, mut sources) = (Self::default(), Sources::default());
+        let (core, store, stop) = (&parts.core, parts.identity.store, &parts.tasks.stopping);
+        let gateway = DeviceName::try_from(config.gateway.name)?;
+        let exits = |redrives| Exits {
+            chain: Arc::clone(chain),
+            names: config.gateway_names(),
+            refuses_segments: config.gateway.segments == Segments::Refuse,
+            redrives,
+        };
+        let limits = |messages_max: u32, bytes_max: u64| BatchLimits {
+            messages_max: messages_max as usize,
+            bytes_max: usize::try_from(bytes_max).unwrap_or(usize::MAX),
+        };
+        let local = |name, queues: (_, _), holder, arrived: &Arc<_>| {
+            let control = SourceControl::new(name, &queues.0, SourceKind::Local, Wanted::Run);
+            let (q_mgr, bodies) = (config.queue_manager.name, parts.bodies.clone());
+            Listener {
+                core: core.connection(),
+                queue: LocalQueue::new(
+                    q_mgr,
+                    queues,
+                    holder,
+                    bodies,
+                    Arc::clone(arrived),
+                    Arc::clone(&control),
+                ),
+                control,
+                exits: exits(name == REDRIVE_SOURCE),
+                undelivered: Undelivered::new(Arc::clone(rule), gateway),
+                limits: limits(config.gateway.batch_messages_max, config.gateway.batch_bytes_max),
+                stop: stop.clone(),
+            }
+        };
+        if config.gateway.local {
+            let listener = local(
+                LOCAL_SOURCE,
+                (config.transmission_queue(), config.further()),
+                LOCAL_HOLDER,
+                &parts.arrived,
+            );
+            sources.add(Arc::clone(&listener.control));
+            tasks.locals.push(listener);
+        }
+        for section in &config.sources {
+            let settings = Arc::new(RemoteSettings::of(config, section)?);
+            let wanted = if section.start { Wanted::Run } else { Wanted::Stop };
+            if let (Some(bell), Some(queue)) = (parts.outboxes.get(&settings.name), settings.sync_queue) {
+                let control = SourceControl::new(&settings.name, &queue, SourceKind::Outbox, wanted);
+                sources.add(Arc::clone(&control));
+                let outbox = OutboxTask::new(
+                    core.connection(),
+                    Arc::clone(&settings),
+                    store,
+                    control,
+                    Arc::clone(bell),
+                    (section.batch_messages_max as usize, section.batch_bytes_max),
+                    stop.clone(),
+                );
+                tasks.outboxes.push((settings.name.clone(), outbox));
+            }
+            let control = SourceControl::new(&settings.name, &settings.queue, SourceKind::Remote, wanted);
+            sources.add(Arc::clone(&control));
+            tasks.remotes.push(Listener {
+                core: core.connection(),
+                queue: RemoteQueue::new(settings, store, Arc::clone(&control)),
+                control,
+                exits: exits(false),
+                undelivered: Undelivered::new(Arc::clone(rule), gateway),
+                limits: limits(section.batch_messages_max, section.batch_bytes_max),
+                stop: stop.clone(),
+            });
+        }
+        let redrive =
+            local(REDRIVE_SOURCE, (redrive_queue(), Arc::default()), REDRIVE_HOLDER, &parts.redriven);
+        sources.add(Arc::clone(&redrive.control));
+        tasks.locals.push(redrive);
+        Ok((tasks, sources))
+    }
+
+    pub(super) fn start(self, tasks: &Supervisor) {
+        for local in self.locals {
+            tasks.spawn(format!("source {}", local.control.name()), local.run());
+        }
+        for remote in self.remotes {
+            tasks.spawn(format!("source {}", remote.control.name()), remote.run());
+        }
+        for (name, outbox) in self.outboxes {
+            tasks.spawn(format!("outbox {name}"), outbox.run());
+        }
+    }
+}

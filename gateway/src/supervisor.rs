@@ -1,0 +1,142 @@
+//! Supervision of the service's tasks: if one of them panics or returns early, the service stops with an error.
+//!
+//! A failed task is not restarted in place. It may have left locks or a unit of work behind, and the store's recovery at the next
+//! start is the one tested way to clean those up. Connections are not supervised: a panic closes that connection only.
+
+use std::sync::{Arc, OnceLock};
+
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+/// Starts tasks and reports the first that fails.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Supervisor {
+    /// All tasks of the service, for an orderly stop.
+    pub(crate) tracker: TaskTracker,
+    /// Cancelled when the service begins to stop. From then on tasks may return.
+    pub(crate) stopping: CancellationToken,
+    failure: Arc<OnceLock<TaskFailed>>,
+    failed: CancellationToken,
+}
+
+/// Why the service cannot continue.
+#[derive(Debug, Clone, thiserror::Error)]
+#[error(
+    "the task \"{task}\" {what}; the service exits so that it can be restarted, and stored messages are safe"
+)]
+pub(crate) struct TaskFailed {
+    task: String,
+    what: &'static str,
+}
+
+impl Supervisor {
+    /// Starts a task that must run until the service stops.
+    pub(crate) fn spawn(&self, name: impl Into<String>, task: impl Future<Output = ()> + Send + 'static) {
+        self.spawn_until(name, self.stopping.clone(), task);
+    }
+
+    /// Starts a task that may also return once `stop` is cancelled.
+    pub(crate) fn spawn_until(
+        &self,
+        name: impl Into<String>,
+        stop: CancellationToken,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) {
+        let stopping = self.stopping.clone();
+        self.tracker.spawn(self.watch(
+            name.into(),
+            move || stop.is_cancelled() || stopping.is_cancelled(),
+            task,
+        ));
+    }
+
+    /// Starts a task that may return at any time, but whose work would be left undone by a panic.
+    pub(crate) fn spawn_job(&self, name: &str, task: impl Future<Output = ()> + Send + 'static) {
+        self.tracker.spawn(self.watch(name.to_owned(), || true, task));
+    }
+
+    /// Returns when a task has failed.
+    pub(crate) async fn failure(&self) -> TaskFailed {
+        self.failed.cancelled().await;
+        match self.failure.get() {
+            Some(failure) => failure.clone(),
+            None => std::future::pending().await,
+        }
+    }
+
+    fn watch<F: Future<Output = ()>, M: FnOnce() -> bool>(
+        &self,
+        name: String,
+        may_return: M,
+        task: F,
+    ) -> impl Future<Output = ()> + use<F, M> {
+        let supervisor = self.clone();
+        async move {
+            let watch = Watch { supervisor, name };
+            task.await;
+            if !may_return() {
+                watch.fail("returned unexpectedly");
+            }
+        }
+    }
+}
+
+/// Lives as long as its task, and so sees it unwind.
+struct Watch {
+    supervisor: Supervisor,
+    name: String,
+}
+
+impl Watch {
+    fn fail(&self, what: &'static str) {
+        self.supervisor.failure.get_or_init(|| TaskFailed { task: self.name.clone(), what });
+        self.supervisor.failed.cancel();
+    }
+}
+
+impl Drop for Watch {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.fail("panicked");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    async fn failure(start: impl FnOnce(&Supervisor)) -> Option<(String, &'static str)> {
+        let supervisor = Supervisor::default();
+        start(&supervisor);
+        supervisor.tracker.close();
+        supervisor.tracker.wait().await;
+        let failed = if supervisor.failed.is_cancelled() { Some(supervisor.failure().await) } else { None };
+        failed.map(|failed| (failed.task, failed.what))
+    }
+
+    #[tokio::test]
+    async fn a_panic_or_an_early_return_is_a_failure() {
+        let panicked = failure(|tasks| tasks.spawn("source hq", async { panic!("a bug") })).await;
+        assert_eq!(panicked, Some(("source hq".to_owned(), "panicked")));
+        let job = failure(|tasks| tasks.spawn_job("reader", async { panic!("a bug") })).await;
+        assert_eq!(job, Some(("reader".to_owned(), "panicked")));
+        let returned = failure(|tasks| tasks.spawn("outbox hq", async {})).await;
+        assert_eq!(returned, Some(("outbox hq".to_owned(), "returned unexpectedly")));
+    }
+
+    #[tokio::test]
+    async fn a_task_that_was_stopped_may_return() {
+        let stopped = |tasks: &Supervisor| {
+            let stop = CancellationToken::new();
+            tasks.spawn_until("listener", stop.clone(), async move { stop.cancel() });
+            tasks.spawn_job("reader", async {});
+        };
+        assert_eq!(failure(stopped).await, None);
+        let stopping = |tasks: &Supervisor| {
+            tasks.stopping.cancel();
+            tasks.spawn("source", async {});
+        };
+        assert_eq!(failure(stopping).await, None);
+    }
+}

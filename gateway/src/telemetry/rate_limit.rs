@@ -1,0 +1,107 @@
+//! Limits how often each log statement is written, so that no peer can choose the volume of the log.
+//!
+//! The limit is per call site and applies to every statement: a new one needs no code of its own to be covered.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use tracing::callsite::Identifier;
+use tracing::field::Field;
+use tracing::{Event, Subscriber};
+use tracing_subscriber::layer::{Context, Layer};
+
+/// Lines that one statement may write in an [`INTERVAL`].
+const LINES_MAX: u64 = 20;
+pub(super) const INTERVAL: Duration = Duration::from_secs(10);
+
+/// Statements with a field of this name are exempt: they report a line of an MQSC script, or one that the audit trail lacks.
+const EXEMPT_FIELD: &str = "line";
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct RateLimit {
+    statements: Arc<Mutex<HashMap<Identifier, Statement>>>,
+    suppressed: Arc<AtomicU64>,
+}
+
+#[derive(Debug, Default)]
+struct Statement {
+    lines: u64,
+    /// The first suppressed line of the interval.
+    example: String,
+}
+
+impl RateLimit {
+    /// Lines suppressed since the start.
+    pub(super) fn suppressed_lines(&self) -> u64 {
+        self.suppressed.load(Ordering::Relaxed)
+    }
+
+    /// Starts a new interval, and logs a count for each statement that exceeded the limit in the last one.
+    pub(super) fn end_interval(&self) {
+        let ended = std::mem::take(&mut *self.statements.lock().unwrap_or_else(PoisonError::into_inner));
+        for Statement { lines, example } in ended.into_values().filter(|ended| ended.lines > LINES_MAX) {
+            tracing::warn!(count = lines - LINES_MAX, line = example, "similar log lines were suppressed");
+        }
+    }
+}
+
+impl<S: Subscriber> Layer<S> for RateLimit {
+    fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
+        if event.metadata().fields().field(EXEMPT_FIELD).is_some() {
+            return true;
+        }
+        let mut statements = self.statements.lock().unwrap_or_else(PoisonError::into_inner);
+        let statement = statements.entry(event.metadata().callsite()).or_default();
+        statement.lines += 1;
+        if statement.lines <= LINES_MAX {
+            return true;
+        }
+        if statement.example.is_empty() {
+            let mut fields = Vec::new();
+            event.record(&mut |field: &Field, value: &dyn std::fmt::Debug| {
+                let name = if field.name() == "message" { String::new() } else { format!("{field}=") };
+                fields.push(format!("{name}{value:?}"));
+            });
+            statement.example = fields.join(" ");
+        }
+        self.suppressed.fetch_add(1, Ordering::Relaxed);
+        false
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read;
+
+    use tracing_subscriber::layer::SubscriberExt;
+
+    use super::*;
+
+    #[test]
+    fn a_repeated_line_is_written_a_few_times_and_then_counted() {
+        let (mut reader, writer) = std::io::pipe().unwrap();
+        let limit = RateLimit::default();
+        let log = tracing_subscriber::fmt().with_ansi(false).with_writer(Mutex::new(writer)).finish();
+        tracing::subscriber::with_default(log.with(limit.clone()), || {
+            let refuse = |times| (0..times).for_each(|number| tracing::warn!(number, "refused"));
+            refuse(5_000);
+            tracing::warn!("something else");
+            limit.end_interval();
+            refuse(1);
+        });
+        let mut text = String::new();
+        reader.read_to_string(&mut text).unwrap();
+        let lines: Vec<&str> = text.lines().skip(19).collect();
+        let expected = [
+            "refused number=19",
+            "something else",
+            "similar log lines were suppressed count=4980 line=\"refused number=20\"",
+            "refused number=0",
+        ];
+        assert_eq!(lines.len(), expected.len(), "{text}");
+        assert!(lines.iter().zip(expected).all(|(line, end)| line.ends_with(end)), "{text}");
+        assert_eq!(limit.suppressed_lines(), 4_980);
+    }
+}

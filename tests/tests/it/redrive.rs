@@ -1,0 +1,98 @@
+//! `re-drive` reaches outboxes and devices in every mode, by data directory or channel, and its dry run predicts the result.
+
+use std::time::Duration;
+
+use integration_tests::device::Device;
+use integration_tests::mq::{Mq, as_dead_letter, persistent};
+use integration_tests::service::Service;
+use integration_tests::{remote, wait};
+use mq_wire::Reason;
+use pretty_assertions::assert_eq;
+
+use crate::{DEVICE_SIM, GATEWAY, tool};
+
+const TIME: Duration = Duration::from_secs(30);
+const DEAD: &str = "DEV.DEAD.LETTER.QUEUE";
+
+fn admin(service: &Service) -> Mq {
+    Mq::connect(&service.connect_options("DEV.ADMIN.SVRCONN")).unwrap()
+}
+
+/// Puts a dead letter whose data is the name of its queue.
+fn add_letter(service: &Service, queue: &str, q_mgr: &str) {
+    let (md, data) = as_dead_letter(Reason::Q_FULL, queue, persistent(), queue.as_bytes());
+    let mut data = data.to_vec();
+    // DestQMgrName of the MQDLH.
+    data[60..108].copy_from_slice(format!("{q_mgr:48}").as_bytes());
+    admin(service).put_md(DEAD, "", md, data).unwrap();
+}
+
+/// How many letters a dry run says it would put.
+fn predicted(output: &str) -> u64 {
+    let put = output.lines().filter(|line| line.contains("would be put"));
+    put.map(|line| line.split_whitespace().next().unwrap().parse::<u64>().unwrap()).sum()
+}
+
+#[test]
+fn letters_reach_the_outbox_and_devices_in_every_mode() {
+    for (config, by_channel) in
+        [("[gateway]\nlocal = false", false), ("[gateway]\nlocal = false", true), ("", false)]
+    {
+        let mut hq = remote::queue_manager(GATEWAY);
+        hq.restart();
+        hq.mqsc("ALTER QMGR DEADQ(' ')");
+        let mut gateway = remote::gateway(GATEWAY, &hq, "", config);
+        gateway.restart();
+        let device = Device::new(DEVICE_SIM, gateway.devices(), "DEV1", gateway.folder());
+        device.push("SALES", &["sold".to_owned()]);
+        gateway.wait_until_problem("1 dead letters are on DEV.DEAD.LETTER.QUEUE");
+        add_letter(&gateway, "ORDERS%DEV1", "GATE1");
+        add_letter(&gateway, "CHAT", "DEV1");
+        assert_eq!(gateway.metric("mqe_dead_letter_queue_messages"), 3.0);
+        hq.mqsc("DEFINE QLOCAL(SALES)");
+
+        let server = gateway.server("DEV.ADMIN.SVRCONN");
+        let way: &[&str] = if by_channel { &["re-drive", "--connect", &server] } else { &["re-drive"] };
+        assert_eq!(predicted(&tool(&gateway, &[way, &["--dry-run"]].concat())), 3);
+        assert!(tool(&gateway, way).contains("3 put, 0 discarded, 0 left"));
+        assert_eq!(wait::until("the sale", TIME, || admin(&hq).drain("SALES").pop()).data, "sold");
+        let queues: Vec<_> = device.pull(2).iter().map(|message| message["queue"].clone()).collect();
+        assert_eq!(queues, ["ORDERS", "CHAT"]);
+        wait::until("no problem", TIME, || gateway.problems().is_empty().then_some(()));
+    }
+}
+
+#[test]
+fn a_dry_run_predicts_what_the_queue_manager_will_refuse() {
+    let service = Service::start(GATEWAY);
+    for queue in ["SMALL) MAXDEPTH(1)", "CLOSED) PUT(DISABLED)", "SHORT) MAXMSGL(2)"] {
+        service.mqsc(&format!("DEFINE QLOCAL({queue}"));
+    }
+    service.mqsc("DEFINE QALIAS(ALIAS) TARGET(DEV.QUEUE.1) PUT(DISABLED)");
+    for queue in ["SMALL", "SMALL", "CLOSED", "SHORT", "ALIAS", "MISSING", "DEV.QUEUE.1"] {
+        add_letter(&service, queue, "QM1");
+    }
+    add_letter(&service, "SALES", "NOWHERE");
+    let dry = tool(&service, &["re-drive", "--dry-run"]);
+    for reason in [2053, 2051, 2030, 2085, 2087] {
+        assert!(dry.contains(&format!("stays: {reason}")), "{reason}: {dry}");
+    }
+    assert_eq!(predicted(&dry), 2, "{dry}");
+    assert!(tool(&service, &["re-drive"]).contains("2 put, 0 discarded, 6 left"));
+}
+
+#[test]
+fn the_data_directory_is_enough_to_browse_and_re_drive_on_a_closed_queue_manager() {
+    let mut service = Service::prepare(GATEWAY)
+        .with_config("[devices]\nlisted = [\"DEV1\"]\nmessages_max = 1")
+        .with(&["--no-dev-objects"]);
+    service.restart();
+    Device::new(DEVICE_SIM, service.devices(), "DEV1", service.folder())
+        .push("CHAT@DEV1", &["first".to_owned(), "second".to_owned()]);
+    assert!(tool(&service, &["amqsbcg", "SYSTEM.DEAD.LETTER.QUEUE"]).contains("second"));
+    tool(&service, &["devices", "purge", "DEV1"]);
+    assert!(tool(&service, &["re-drive"]).contains("1 put"));
+    wait::until("the letter", TIME, || (service.device("DEV1")?["waiting"] == 1).then_some(()));
+    let trail = std::fs::read_to_string(service.data().join("audit.jsonl")).unwrap();
+    assert_eq!(trail.matches("connect-as-mq-client").count(), 2);
+}

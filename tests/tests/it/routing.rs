@@ -1,0 +1,175 @@
+//! Messages are neither misrouted nor given up because of a temporary refusal, and those that cannot move show in `status`.
+
+use std::time::Duration;
+
+use integration_tests::device::Device;
+use integration_tests::frames::Frames;
+use integration_tests::mq::Mq;
+use integration_tests::service::{Service, free_address};
+use integration_tests::{remote, wait};
+use mq_wire::{OpenOptions, QName};
+use mqe::frame::{Frame, Hello, Put, PutOutcome};
+use mqe::{DeviceMessage, Sequence};
+use pretty_assertions::assert_eq;
+
+use crate::{DEVICE_SIM, GATEWAY, refused, tool};
+
+const TIME: Duration = Duration::from_secs(30);
+const DEAD: &str = "DEV.DEAD.LETTER.QUEUE";
+const NOT_LOCAL: &str = "[gateway]\nlocal = false";
+
+fn started(mut service: Service) -> Service {
+    service.restart();
+    service
+}
+
+fn start(config: &str) -> Service {
+    started(Service::prepare(GATEWAY).with_config(config))
+}
+
+fn app(service: &Service) -> Mq {
+    Mq::connect(&service.connect_options("DEV.ADMIN.SVRCONN")).unwrap()
+}
+
+fn device(service: &Service, name: &str) -> Device {
+    Device::new(DEVICE_SIM, service.devices(), name, service.folder())
+}
+
+/// The response to the first put of a new device.
+fn first_put(service: &Service, device: &str, q_mgr: &str) -> PutOutcome {
+    let mut frames = Frames::resume(service.devices(), Hello::new(device.parse().unwrap()), Vec::new());
+    let message = DeviceMessage::new(QName::new("DEV.QUEUE.1").unwrap(), "put".into());
+    let (queue, envelope, payload) = (message.queue, message.envelope(), message.payload);
+    frames.send(&Frame::Put(Put {
+        sequence: Sequence(1),
+        queue,
+        queue_manager: q_mgr.parse().unwrap(),
+        envelope,
+        payload,
+    }));
+    match frames.receive() {
+        Frame::PutAnswer(_, outcome) => outcome,
+        other => panic!("{other:?}"),
+    }
+}
+
+/// A queue manager named QM1, as the gateway's embedded one is by default.
+fn namesake() -> Service {
+    let service =
+        started(Service::prepare(GATEWAY).named("QM1", "OTHER").with_config("[gateway]\nname = \"OTHER\""));
+    remote::DEFINITIONS.lines().for_each(|line| drop(service.mqsc(line)));
+    service
+}
+
+#[test]
+fn a_message_to_park_waits_at_the_limit_for_all_devices() {
+    let service = start("[devices]\ntotal_messages_max = 2");
+    let mut app = app(&service);
+    for queue in ["ORDERS%DEV1", "ORDERS%DEV1", "ORDERS%PUMP7"] {
+        app.put_one(queue, "GATE1", queue).unwrap();
+    }
+    service.wait_until_source_says("local", "RETRYING", "total_messages_max");
+    device(&service, "DEV1").pull(2);
+    service.wait_until_handed_over();
+    assert_eq!((&service.status()["area"]["parked"], service.depth(DEAD)), (&1.into(), 0));
+}
+
+#[test]
+fn the_enrolment_rate_delays_messages_and_refuses_none() {
+    let service = start("[devices]\nenrolments_per_minute_max = 1\n[park]\nmessages_max = 0");
+    assert!(matches!(first_put(&service, "DEV1", "DEV2"), PutOutcome::Busy(_)));
+    app(&service).put_one("ORDERS%DEV3", "GATE1", "waits").unwrap();
+    service.wait_until_source_says("local", "RETRYING", "ORDERS%DEV3");
+    assert_eq!(service.depth(DEAD), 0);
+}
+
+#[test]
+fn a_source_named_like_the_embedded_queue_manager_wins_if_that_is_no_source() {
+    let hq = namesake();
+    let gateway = started(remote::gateway(GATEWAY, &hq, "", NOT_LOCAL));
+    device(&gateway, "DEV1").push("DEV.QUEUE.1@QM1", &["reply".to_owned()]);
+    wait::until("the reply", TIME, || app(&hq).drain("DEV.QUEUE.1").pop());
+    assert_eq!(gateway.depth("DEV.QUEUE.1"), 0);
+}
+
+#[test]
+fn a_source_named_like_the_embedded_queue_manager_stops_if_both_are_sources() {
+    let hq = namesake();
+    app(&hq).put_one("ORDERS%DEV1", "GATE1", "stays").unwrap();
+    let gateway = started(remote::gateway(GATEWAY, &hq, "", ""));
+    for kind in ["remote", "outbox"] {
+        gateway.wait_until_source_says(kind, "STOPPED", "[queue_manager] name");
+    }
+    assert!(matches!(first_put(&gateway, "DEV1", "QM1"), PutOutcome::Busy(_)));
+    assert_eq!(hq.depth("GATE1"), 1);
+}
+
+#[test]
+fn a_put_waits_while_it_is_unknown_which_source_its_queue_manager_is() {
+    let unreachable = |source, more| started(remote::gateway_at(GATEWAY, free_address(), source, more));
+    let gateway = unreachable("", "[gateway]\ndevice_puts = \"local\"");
+    for (device, q_mgr) in [("DEV1", "QM1"), ("DEV2", "HQ")] {
+        assert!(matches!(first_put(&gateway, device, q_mgr), PutOutcome::Busy(_)), "{q_mgr}");
+    }
+    let gateway = unreachable("queue_manager = \"HQ\"", "[gateway]\ndevice_puts = \"local\"");
+    for (device, q_mgr) in [("DEV1", "QM1"), ("DEV2", "HQ")] {
+        assert_eq!(first_put(&gateway, device, q_mgr), PutOutcome::Taken);
+    }
+    assert_eq!((gateway.depth("DEV.QUEUE.1"), &gateway.source("outbox")["waiting"]), (1, &1.into()));
+}
+
+#[test]
+fn the_local_source_honours_an_exclusive_open() {
+    for config in ["", "[gateway]\nfurther_transmission_queues = [\"DEV*\"]"] {
+        let service = start(config);
+        let mut app = app(&service);
+        let exclusive = app.open("GATE1", "", OpenOptions::INPUT_EXCLUSIVE).unwrap();
+        app.put_one("ORDERS%DEV1", "GATE1", "held").unwrap();
+        service.wait_until_source_says("local", "RETRYING", "2042");
+        assert_eq!(service.depth("GATE1"), 1);
+        app.close(exclusive).unwrap();
+        tool(&service, &["sources", "start"]);
+        device(&service, "DEV1").pull(1);
+    }
+}
+
+#[test]
+fn messages_that_nothing_drains_are_problems() {
+    let gateway = started(remote::gateway_at(GATEWAY, free_address(), "sync_queue = \"\"", NOT_LOCAL));
+    app(&gateway).put_one("ORDERS%DEV1", "GATE1", "stranded").unwrap();
+    device(&gateway, "DEV1").push("SALES", &["stranded".to_owned()]);
+    gateway.wait_until_problem("1 messages are on the gateway's queue GATE1, which nothing drains");
+    gateway.wait_until_problem("1 messages are in the outbox of source hq, which nothing drains");
+    assert_eq!(gateway.metric("mqe_undrained_messages"), 2.0);
+}
+
+#[test]
+fn dead_letters_at_a_source_and_what_its_dead_letter_queue_refuses_are_problems() {
+    let hq = started(remote::queue_manager(GATEWAY));
+    let gateway = started(remote::gateway(GATEWAY, &hq, "", NOT_LOCAL));
+    app(&hq).put_one("NO.SUCH.QUEUE", "GATE1", "dead").unwrap();
+    gateway.wait_until_problem("put dead letters on the dead-letter queue of HQ");
+    hq.mqsc(&format!("ALTER QLOCAL({DEAD}) PUT(DISABLED)"));
+    app(&hq).put_one("NO.SUCH.QUEUE", "GATE1", "parked").unwrap();
+    gateway.wait_until_problem("parked under the gateway's own name");
+    assert!(tool(&gateway, &["park", "list"]).contains("the dead-letter queue: 2051"));
+    let advice = refused(&gateway, &["messages", "GATE1"]);
+    assert!(advice.contains("is the name of the gateway") && !advice.contains("devices add"), "{advice}");
+}
+
+#[test]
+fn each_channel_has_its_state_in_the_metrics_and_a_trigger_names_its_rivals() {
+    let service = start("");
+    let nobody = format!("CONNAME('127.0.0.1({})')", free_address().port());
+    service.mqsc("DEFINE QLOCAL(HQ) USAGE(XMITQ) TRIGGER INITQ(SYSTEM.CHANNEL.INITQ)");
+    for name in ["A.TO.HQ", "B.TO.HQ"] {
+        service.mqsc(&format!("DEFINE CHANNEL({name}) CHLTYPE(SDR) {nobody} XMITQ(HQ)"));
+    }
+    app(&service).put_one("SALES", "HQ", "waits").unwrap();
+    service.wait_until_logged("triggers channel A.TO.HQ, but is also the XMITQ of B.TO.HQ");
+    service.wait_until_problem("channel A.TO.HQ is RETRYING");
+    for labels in ["channel=\"A.TO.HQ\",state=\"RETRYING\"", "channel=\"B.TO.HQ\",state=\"INACTIVE\""] {
+        assert_eq!(service.metric(&format!("mqe_channel_state{{{labels}}}")), 1.0);
+    }
+    assert_eq!(service.metric("mqe_channel_messages_waiting{channel=\"A.TO.HQ\"}"), 1.0);
+}
