@@ -38,6 +38,7 @@ mod trigger_monitor;
 mod triggering;
 mod triggers;
 mod undelivered;
+mod upgrade;
 mod watching;
 
 use std::process::{Command, Output};

@@ -1,0 +1,128 @@
+//! State written by a released version opens whole. `tests/fixtures/release-0.1/README.md` describes what it holds.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use integration_tests::device::Device;
+use integration_tests::frames::Frames;
+use integration_tests::mq::{Mq, reason};
+use integration_tests::service::Service;
+use integration_tests::{linked, remote, wait};
+use mq_client::{ConnectOptions, Password};
+use mq_wire::Reason;
+use mqe::frame::Hello;
+
+use crate::{DEVICE_SIM, GATEWAY, tool};
+
+const CONFIG: &str = "[store]\nsegment_bytes = 1048576\n[park]\nhours_max = 87600\n\
+                      [devices]\nonboarding = \"listed\"\nrequire_token = true\nin_doubt_seconds_max = 0\n";
+const PATIENCE: Duration = Duration::from_secs(60);
+
+fn fixture(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/release-0.1").join(name)
+}
+
+fn copy(from: &Path, to: &Path) {
+    fs::create_dir_all(to).unwrap();
+    for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
+        let to = to.join(entry.file_name());
+        if entry.path().is_dir() {
+            copy(&entry.path(), &to);
+        } else {
+            fs::write(to, fs::read(entry.path()).unwrap()).unwrap();
+        }
+    }
+}
+
+/// Returns the running queue manager HQ and a gateway for it that has not started yet.
+fn prepare() -> (Service, Service) {
+    let mut hq = remote::queue_manager(GATEWAY);
+    hq.restart();
+    hq.mqsc("DEFINE QLOCAL(SALES)");
+    let gateway = remote::gateway(GATEWAY, &hq, "", CONFIG);
+    copy(&fixture("devices"), gateway.folder());
+    (hq, gateway)
+}
+
+/// Connects a device and returns the payloads that it receives, or nothing if it is refused.
+fn pull(gateway: &Service, name: &str, token: &str, count: usize) -> Option<Vec<String>> {
+    let file = gateway.folder().join("token");
+    fs::write(&file, format!("{token}-{name}")).unwrap();
+    let device = Device::new(DEVICE_SIM, gateway.devices(), name, gateway.folder());
+    let max = count.max(1).to_string();
+    let ended = device
+        .start_pull(&["--token-file", file.to_str().unwrap(), "--max", &max, "--wait", "30"])
+        .wait(PATIENCE);
+    let payload = |line| {
+        serde_json::from_str::<serde_json::Value>(line).unwrap()["payload"].as_str().unwrap().to_owned()
+    };
+    ended.status.success().then(|| ended.stdout.lines().map(payload).collect())
+}
+
+fn assert_whole(hq: &Service, gateway: &Service) {
+    let dump = tool(gateway, &["dmpmqcfg", "-o", "1line"]);
+    // Word by word, because a later version may add attributes.
+    for line in fs::read_to_string(fixture("objects.txt")).unwrap().lines() {
+        let has_all = |found: &str| line.split(' ').all(|word| found.split(' ').any(|other| other == word));
+        assert!(dump.lines().any(has_all), "{line}\nis not in\n{dump}");
+    }
+
+    let log_in = |channel, user: &str, password| {
+        let (user, password) = (user.to_owned(), Some(Password::new(password)));
+        Mq::connect(&ConnectOptions { user, password, ..gateway.connect_options(channel) })
+    };
+    log_in("DEV.ADMIN.SVRCONN", "bob", "bob-password").unwrap();
+    assert_eq!(reason(log_in("SHOP", "ann", "bob-password")), Reason::NOT_AUTHORIZED);
+    let local = log_in("SHOP", "ann", "ann-password").unwrap().drain("SHOP.IN");
+    assert_eq!(local.iter().map(|got| &got.data[..]).collect::<Vec<_>>(), [b"local 1", b"local 2"]);
+
+    for name in ["STORED", "UNSEEN"] {
+        assert_eq!(gateway.device(name).unwrap()["in_doubt"], 1, "{name}");
+    }
+    fs::write(gateway.folder().join("parked.txt"), "PARKED token-of-device-PARKED").unwrap();
+    tool(gateway, &["devices", "enrol", "--file", "parked.txt"]);
+    let (old, new) = ("token-of-device", "new-token-of-device");
+    // The former token is valid until the new one is used.
+    for token in [old, new] {
+        let hello =
+            Hello { token: format!("{token}-ROTATED").into(), ..Hello::new("ROTATED".parse().unwrap()) };
+        Frames::resume(gateway.devices(), hello, Vec::new());
+    }
+    let expected: [(_, _, Option<&[&str]>); 7] = [
+        ("WAITS", new, None),
+        ("WAITS", old, Some(&["waiting 1", "waiting 2"])),
+        ("STORED", old, Some(&["behind the one in doubt"])),
+        ("UNSEEN", old, Some(&["sent, not stored"])),
+        ("PARKED", old, Some(&["parked 1"])),
+        ("REVOKED", old, None),
+        ("ROTATED", old, None),
+    ];
+    for (name, token, payloads) in expected {
+        let count = payloads.map_or(0, <[_]>::len);
+        let payloads = payloads.map(|all| all.iter().map(ToString::to_string).collect());
+        assert_eq!(pull(gateway, name, token, count), payloads, "{name} with {token}");
+        let device = gateway.device(name).unwrap();
+        assert!(payloads.is_none() || (device["waiting"] == 0 && device["in_doubt"] == 0), "{device}");
+    }
+
+    // The device repeats its unanswered put before this one, and the gateway must recognize it.
+    let sender = Device::new(DEVICE_SIM, gateway.devices(), "SENDER", gateway.folder());
+    let tokens = fixture("tokens.txt");
+    let args = ["--token-file", tokens.to_str().unwrap()];
+    sender.start_push("SALES", &["outbox 3".to_owned()], &args).wait(PATIENCE).succeeded();
+    wait::until("an empty outbox", PATIENCE, || (gateway.source("outbox")["waiting"] == 0).then_some(()));
+    let sales = linked::app(hq).drain("SALES");
+    assert_eq!(
+        sales.iter().map(|got| &got.data[..]).collect::<Vec<_>>(),
+        [b"outbox 1", b"outbox 2", b"outbox 3"]
+    );
+}
+
+#[test]
+fn a_data_directory_of_the_release_opens_whole() {
+    let (hq, mut gateway) = prepare();
+    copy(&fixture("data"), &gateway.data());
+    gateway.restart();
+    assert_whole(&hq, &gateway);
+}
