@@ -150,6 +150,13 @@ impl Journal {
         Self::open_on(files, options, Threads::Own)
     }
 
+    /// Opens a data directory without changing it: whatever the start and the caller write stays in memory, and is
+    /// gone when the journal is dropped. No service can use the directory meanwhile.
+    pub fn open_unchanged(options: OpenOptions) -> Result<(Self, Recovered), StoreError> {
+        let files = Arc::new(crate::files::overlay::Overlay::new(&options.directory));
+        Self::open_on(files, OpenOptions { index: false, ..options }, Threads::Own)
+    }
+
     fn open_on(
         files: Arc<dyn Files>,
         mut options: OpenOptions,
@@ -307,12 +314,19 @@ impl Journal {
             self.checkpoints += 1;
             self.covered = checkpoint.position;
             self.ledger.forget(&droppable);
-            // The caller's first batch is behind us, with the new identity in it.
-            if self.restored && self.shared.durable_position().batch > 0 {
-                self.restored = false;
-                if let Err(error) = self.files.remove(recover::RESTORED) {
-                    tracing::warn!(%error, "the file that tells of the restore stays: the next start will be another first one");
-                }
+            self.forget_restore();
+        }
+    }
+
+    /// Removes the marker of a restore once the caller's first batch, with the new identity, is durable. This comes before
+    /// any later batch: a start that finds the marker takes all that the store holds for the content of the backup.
+    fn forget_restore(&mut self) {
+        if self.restored && self.shared.durable_position().batch > 0 {
+            self.restored = false;
+            if let Err(error) =
+                self.files.remove(recover::RESTORED).and_then(|()| self.files.sync_directory(""))
+            {
+                tracing::warn!(%error, "the file that tells of the restore stays: the next start will be another first one");
             }
         }
     }
@@ -356,6 +370,7 @@ impl Store for Journal {
     }
 
     fn submit(&mut self, mut batch: Batch) -> Position {
+        self.forget_restore();
         if batch.position.start != self.start {
             // Begun before a recovery: nothing of it was told to anybody.
             return Position { start: self.start, batch: self.batch };

@@ -295,7 +295,7 @@ pub enum StoreError {
         error: String,
     },
     /// What had been synced does not verify.
-    #[error("{path} is damaged at {offset}: {what}; restore a backup, or see what can be saved")]
+    #[error("{path} is damaged at {offset}: {what}; {}", advice(path))]
     Damaged {
         /// The file.
         path: String,
@@ -323,4 +323,17 @@ pub enum StoreError {
         /// What is there.
         what: &'static str,
     },
+}
+
+/// Returns the commands that recover the data directory in which this file is damaged.
+fn advice(file: &str) -> String {
+    let mut directory = std::path::Path::new(file).parent().unwrap_or(".".as_ref());
+    if directory.ends_with("journal") || directory.ends_with(bodies::DIRECTORY) {
+        directory = directory.parent().unwrap_or(directory);
+    }
+    let directory = directory.display();
+    format!(
+        "restore a backup (`mqe-gateway store restore BACKUP --data {directory}.restored`), or save what can be read: \
+         `mqe-gateway store salvage {directory} {directory}.saved`"
+    )
 }

@@ -9,6 +9,7 @@ mod bodies;
 mod check;
 mod contents;
 mod foreseen;
+mod inventory;
 mod json;
 mod manifest;
 mod old;
@@ -29,7 +30,8 @@ mod walk;
 
 pub use backup::{BackupReport, backup};
 pub use check::{Affected, CheckReport, Finding, Severity, check};
-pub use outside::{is_data_directory, is_in_use, value_of};
+pub use inventory::{REPLAY_FILE, USERS_FILE, left_out};
+pub use outside::{check_format, is_data_directory, is_in_use, value_of};
 pub use progress::{Progress, progress};
 pub use restore::{RestoreReport, restore};
 pub use salvage::{Doubt, LostPart, SalvageReport, Saved, salvage};

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use super::snapshot::{Length, SegmentPart, Snapshot};
+use super::snapshot::{Length, SegmentPart, Snapshot, read_copied};
 use super::source::Source;
 use super::stat::known_format;
 use super::survey::{CHECKPOINT, FaultKind, Found, Options, Survey, survey};
@@ -74,8 +74,9 @@ pub fn backup(
     let bytes = source.read(CHECKPOINT)?.unwrap_or_default();
     let start = survey.newest_start;
     let position = checkpoint.position;
+    let copied = read_copied(&source)?;
     let snapshot =
-        Snapshot { files, time_ms, start, position, checkpoint: bytes, segments, bodies, held: None };
+        Snapshot { files, time_ms, start, position, checkpoint: bytes, segments, bodies, copied, held: None };
     snapshot.copy_to(to, incremental)
 }
 

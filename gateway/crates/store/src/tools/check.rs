@@ -4,6 +4,8 @@ use std::collections::{BTreeSet, HashSet};
 use std::path::Path;
 
 use super::bodies;
+use super::inventory::{self, Role};
+use super::restore::RESTORED;
 use super::segment::{DIRECTORY, Lost, path_of};
 use super::source::Source;
 use super::survey::{CHECKPOINT, Fault, FaultKind, Found, Options, Survey, survey};
@@ -353,16 +355,16 @@ impl Checker {
             self.permissions(path)?;
         }
         for entry in self.source.list("")? {
-            let (what, to_do) = match entry.name.as_str() {
-                "lock" | "format" | CHECKPOINT | DIRECTORY | crate::bodies::DIRECTORY | "index" => continue,
-                "endpoints.json" | "admin.token" | "salvage.json" => continue,
-                "checkpoint.new" | "format.new" | "endpoints.json.new" => {
-                    ("it was being written when the service ended", "nothing: it is not read")
-                }
-                "restored" => {
+            let (what, to_do) = match inventory::role(&entry.name) {
+                _ if entry.name == RESTORED => {
                     ("no start was done since the restore: the next one takes a new identity", "nothing")
                 }
-                _ => ("this is no file of a store", "see who put it there"),
+                Some(Role::Temporary) => ("it is left from an interrupted write", "nothing: it is not read"),
+                Some(_) => continue,
+                None => (
+                    "the gateway did not create it, and backups leave it out",
+                    "move it elsewhere, or back it up separately",
+                ),
             };
             self.find(Severity::Note, &entry.name, None, (what, to_do), Affected::default());
         }

@@ -32,6 +32,14 @@ pub fn is_in_use(directory: &Path) -> io::Result<bool> {
     }
 }
 
+/// Refuses a data directory whose format a start would refuse. Reads only the version, and takes no lock.
+pub fn check_format(directory: &Path) -> Result<(), StoreError> {
+    if directory.join("format").exists() {
+        known_format(&Source::new(directory)?, directory)?;
+    }
+    Ok(())
+}
+
 /// The value of a key in a store that nobody uses. Reads all of it.
 pub fn value_of(directory: &Path, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
     let source = Source::new(directory)?;

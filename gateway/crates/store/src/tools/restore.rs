@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use super::inventory::USERS_FILE;
 use super::manifest::{Manifest, NAME, Stored};
 use super::progress;
 use super::segment;
@@ -59,6 +60,7 @@ pub fn restore(from: &Path, to: &Path) -> Result<RestoreReport, StoreError> {
     }
     let files = RealFiles::new(to);
     let bytes = write(&source, manifest, &files)?;
+    let no_users = manifest.find(USERS_FILE).is_none().then_some(&NO_USERS);
     Ok(RestoreReport {
         to: to.display().to_string(),
         time_ms: manifest.time_ms,
@@ -67,7 +69,7 @@ pub fn restore(from: &Path, to: &Path) -> Result<RestoreReport, StoreError> {
         files: manifest.files.len() as u64,
         bytes,
         meaning: MEANING.iter().map(|text| (*text).to_owned()).collect(),
-        to_do: TO_DO.iter().map(|text| (*text).to_owned()).collect(),
+        to_do: no_users.into_iter().chain(TO_DO).map(|text| (*text).to_owned()).collect(),
     })
 }
 
@@ -148,25 +150,30 @@ pub(crate) fn mark_restored(to: &dyn Files) -> Result<(), StoreError> {
     to.sync_directory("").map_err(failed(to, "sync", ""))
 }
 
-/// ONCE.md 1 to 4.
 const MEANING: &[&str] = &[
-    "This is the store as it was when the backup was made. At its first start it takes a new identity, so that nothing \
-     of the time in between is taken for something of the time to come.",
-    "Lost here is what was put after the backup was made, also what applications and devices were told is stored: \
-     messages for devices, messages on local queues, definitions, and batches that were taken from a transmission queue.",
-    "Devices may see again the messages that they confirmed after the backup was made: the store does not know of these \
-     confirmations. Messages that were in doubt and are still noted by their device are not given twice.",
-    "Applications may get again the messages on local queues that they got after the backup was made.",
-    "Messages of devices to MQ that were in the outbox when the backup was made may be in MQ already.",
-    "A remote queue manager knows the old identity by its synchronization message: transfers that were open then are in \
-     doubt, and the source or the outbox stops and says so instead of guessing.",
+    "This is the store as it was when the backup was made. At its first start it takes a new identity, so that message \
+     ids are not used twice.",
+    "Everything stored after the backup is lost, even if it was acknowledged: messages for devices, messages on local \
+     queues, definitions, and batches that were taken from a transmission queue.",
+    "Credentials and rights are those of the backup. Tokens that were revoked or rotated since are valid again, and \
+     tokens that were issued since are refused. The same holds for users, passwords, CHLAUTH and AUTHREC records.",
+    "Devices may receive again the messages that they confirmed after the backup. Messages that were in doubt and that \
+     their device still has noted are not delivered twice.",
+    "Applications may get again the messages on local queues that they got after the backup.",
+    "Messages in an outbox may have reached their queue manager after the backup, so an outbox that is not empty stays \
+     stopped until you decide.",
 ];
 
+const NO_USERS: &str = "The backup has no users.toml: either no users were defined, or an earlier version made it. If \
+                        there were users, copy users.toml from the old data directory before the first start.";
+
 const TO_DO: &[&str] = &[
-    "Keep the old data directory: store salvage may save what was put after the backup.",
+    "Keep the old data directory: it has the audit trail, and store salvage may save what was put after the backup.",
     "Never start the old directory again once this one was started: two stores would hold the same messages.",
-    "Start the service with --data on the new directory; look at mqe-gateway status for sources that have stopped.",
-    "For each that has: compare the synchronization message with what arrived, then say whether the transfer is to be \
-     taken as done or to be done again.",
+    "Start the service on the new directory, and read mqe-gateway status.",
+    "For each stopped outbox, check whether its messages arrived. Then run `mqe-gateway sources start NAME --outbox \
+     drained` to discard them, or `--outbox again` to put them.",
+    "Devices that replaced their own state after the backup are refused. Status names them, and `mqe-gateway devices \
+     reset --file FILE` readmits them.",
     "Tell those who own the devices that messages confirmed since the backup can arrive a second time.",
 ];

@@ -12,14 +12,15 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 
 use super::contents::Message;
-use super::json;
 use super::rebuild::Rebuild;
 use super::restore::{mark_restored, must_be_empty};
 use super::segment::{Lost, Segment, path_of};
 use super::source::Source;
 use super::survey::{FaultKind, Found, Options, Survey, survey};
 use super::unfinished;
+use super::{inventory, json};
 use crate::files::real::RealFiles;
+use crate::files::{Files, failed};
 use crate::format::{VERSION, record};
 use crate::{Id, KeyedChange, Kill, NewMessage, OwnerId, Prepare, StoreError, UnitId, bodies};
 
@@ -112,6 +113,7 @@ pub fn salvage(from: &Path, to: &Path) -> Result<SalvageReport, StoreError> {
     let store = Rebuild::new(&directory, survey.newest_start.max(start))?;
     fill(&source, &survey, store, &mut report)?;
     report.doubtful = doubtful(&survey, &report.saved);
+    copy_files(&source, &RealFiles::new(&directory), &mut report)?;
     notes(&source, &survey, &mut report);
     finish(&directory, to, &report)?;
     Ok(report)
@@ -132,6 +134,28 @@ fn building(to: &Path) -> Result<PathBuf, StoreError> {
         return Err(refuse(&path, "it is there already, from a salvage that was cut off: remove it"));
     }
     Ok(path)
+}
+
+/// Copies the files beside the store. One that cannot be read is reported as lost.
+fn copy_files(source: &Source, to: &dyn Files, report: &mut SalvageReport) -> Result<(), StoreError> {
+    for (name, bytes) in inventory::read_copied(source) {
+        match bytes {
+            Ok(bytes) => {
+                let file = to.create(name, 0).map_err(failed(to, "create", name))?;
+                file.write_at(&bytes, 0).and_then(|()| file.sync()).map_err(failed(to, "write", name))?;
+                report.notes.push(format!("{name} was copied unchanged."));
+            }
+            Err(error) => report.lost.push(LostPart {
+                path: source.show(name),
+                offset: 0,
+                what: error.to_string(),
+                records: "the whole file".to_owned(),
+                ids: Vec::new(),
+                owners: Vec::new(),
+            }),
+        }
+    }
+    Ok(())
 }
 
 fn doubtful(survey: &Survey, saved: &[Saved]) -> Vec<Doubt> {
@@ -338,8 +362,8 @@ fn notes(source: &Source, survey: &Survey, report: &mut SalvageReport) {
             .to_owned(),
     );
     notes.push(
-        "At its first start the store takes a new identity. Devices may see again what they had confirmed; a remote queue \
-         manager's synchronization message is of the old identity, so sources and outbox stop and say so instead of guessing."
+        "At its first start the store takes a new identity. Devices may see again what they had confirmed, and an outbox that \
+         is not empty stays stopped until you decide: see mqe-gateway status."
             .to_owned(),
     );
     notes

@@ -11,8 +11,9 @@ use std::time::{Duration, Instant};
 
 use super::backup::BackupReport;
 use super::manifest::{self, Manifest, Stored};
-use super::progress;
 use super::segment::{self, Footer, footer_of_file};
+use super::source::Source;
+use super::{inventory, progress};
 use crate::bodies::{self, BodyName};
 use crate::files::real::RealFiles;
 use crate::files::{File, Files, failed};
@@ -42,6 +43,8 @@ pub struct Snapshot {
     pub(crate) segments: Vec<SegmentPart>,
     /// The files that live messages name.
     pub(crate) bodies: Vec<BodyName>,
+    /// The files beside the store that belong into a backup, with their content.
+    pub(crate) copied: Vec<(&'static str, Vec<u8>)>,
     /// While this is there, a running store removes and reuses none of the files.
     pub(crate) held: Option<Box<dyn Debug + Send>>,
 }
@@ -112,6 +115,7 @@ impl Snapshot {
             checkpoint: checkpoint.encode(),
             segments,
             bodies,
+            copied: read_copied(&Source::new(directory)?)?,
             held: Some(Box::new(parts)),
         })
     }
@@ -153,10 +157,12 @@ impl Snapshot {
         for name in &self.bodies {
             self.body(name, &mut copy)?;
         }
-        let path = super::survey::CHECKPOINT;
-        let mut file = copy.begin(path)?;
-        file.write(&self.checkpoint)?;
-        copy.end(path, file)?;
+        let copied = self.copied.iter().map(|(path, bytes)| (*path, bytes));
+        for (path, bytes) in copied.chain([(super::survey::CHECKPOINT, &self.checkpoint)]) {
+            let mut file = copy.begin(path)?;
+            file.write(bytes)?;
+            copy.end(path, file)?;
+        }
         for directory in [bodies::DIRECTORY, segment::DIRECTORY, ""] {
             to.sync_directory(directory).map_err(failed(to, "sync", directory))?;
         }
@@ -243,6 +249,11 @@ impl Snapshot {
     }
 }
 
+/// Reads the files beside the store. A backup without one of them would be incomplete, so any error ends it.
+pub(super) fn read_copied(source: &Source) -> Result<Vec<(&'static str, Vec<u8>)>, StoreError> {
+    inventory::read_copied(source).map(|(name, bytes)| Ok((name, bytes?))).collect()
+}
+
 fn refused(path: String, what: &str) -> StoreError {
     StoreError::Io { action: "make a backup in", path, error: what.to_owned() }
 }
@@ -289,7 +300,7 @@ fn remove_others(to: &dyn Files, list: &Manifest) -> u64 {
         for name in to.list(directory).unwrap_or_default() {
             let path = if directory.is_empty() { name } else { format!("{directory}/{name}") };
             // At the top only what is ours: somebody may keep a note beside a backup.
-            let ours = !directory.is_empty() || path.starts_with(super::survey::CHECKPOINT);
+            let ours = !directory.is_empty() || inventory::is_stored_name(&path);
             if ours && !named.contains(path.as_str()) && to.remove(&path).is_ok() {
                 removed += 1;
             }

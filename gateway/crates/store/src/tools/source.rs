@@ -59,9 +59,17 @@ impl Source {
     }
 
     /// Takes the lock, if there is one to take.
+    ///
+    /// NFS grants an exclusive lock only on a file that is open for writing. Where the file cannot be opened so, as on
+    /// a read-only mount, a shared lock keeps a service out just as well.
     pub(crate) fn hold(&self) -> Result<Held, StoreError> {
-        match fs::File::open(self.root.join(LOCK)) {
-            Ok(file) => match file.try_lock() {
+        let path = self.root.join(LOCK);
+        let locked = match fs::OpenOptions::new().write(true).open(&path) {
+            Ok(file) => Ok((file.try_lock(), file)),
+            Err(_) => fs::File::open(&path).map(|file| (file.try_lock_shared(), file)),
+        };
+        match locked {
+            Ok((locked, file)) => match locked {
                 Ok(()) => Ok(Held(Some(file))),
                 Err(TryLockError::WouldBlock) => {
                     Err(StoreError::InUse { directory: self.root.display().to_string() })
@@ -171,5 +179,30 @@ impl Input {
 
     pub(crate) fn damaged(&self, offset: u64, what: impl Into<String>) -> StoreError {
         StoreError::Damaged { path: self.shown.clone(), offset, what: what.into() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_exclusive_lock_is_taken_on_a_file_that_is_open_for_writing() {
+        let folder = tempfile::tempdir().unwrap();
+        fs::write(folder.path().join(LOCK), "").unwrap();
+        let source = Source::new(folder.path()).unwrap();
+        let held = source.hold().unwrap();
+        held.0.as_ref().unwrap().set_len(0).unwrap();
+        assert!(matches!(source.hold(), Err(StoreError::InUse { .. })));
+    }
+
+    #[test]
+    fn a_lock_that_cannot_be_written_is_taken_shared() {
+        let folder = tempfile::tempdir().unwrap();
+        // Not even root can open a directory for writing.
+        fs::create_dir(folder.path().join(LOCK)).unwrap();
+        let _held = Source::new(folder.path()).unwrap().hold().unwrap();
+        let other = fs::File::open(folder.path().join(LOCK)).unwrap();
+        assert!(other.try_lock().is_err() && other.try_lock_shared().is_ok());
     }
 }

@@ -108,6 +108,13 @@ pub(crate) fn known_format(source: &Source, directory: &Path) -> Result<u32, Sto
             Err(StoreError::Format { directory: directory.display().to_string(), found, known: VERSION })
         }
         Some(found) => Ok(found),
+        None if source.open("format")?.is_none() && source.list(DIRECTORY)?.is_empty() => {
+            Err(StoreError::Io {
+                action: "find a store in",
+                path: directory.display().to_string(),
+                error: "there is no format file and no journal: give the right --data or --config".to_owned(),
+            })
+        }
         None => Err(StoreError::Damaged {
             path: source.show("format"),
             offset: 0,

@@ -1,0 +1,109 @@
+//! The inventory of a data directory: every entry at its top level, and what the tools do with it. Backup, restore,
+//! salvage and check all use this list, so a new file in the data directory needs a row here.
+
+use std::path::Path;
+
+use super::segment;
+use super::source::{LOCK, Source};
+use super::survey::CHECKPOINT;
+use super::{restore, salvage, unfinished};
+use crate::{StoreError, bodies};
+
+/// The file with the users of the queue manager.
+pub const USERS_FILE: &str = "users.toml";
+/// The file with operations that the next start applies before it serves anybody.
+pub const REPLAY_FILE: &str = "replay.json";
+
+/// What the tools do with an entry.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    /// Part of the store, which the tools read record by record.
+    Store,
+    /// State beside the store. It is always replaced atomically, so it is copied as a whole.
+    Copied,
+    /// A start makes it again, or does not need it.
+    Derived,
+    /// Deliberately not copied, for this reason.
+    LeftOut(&'static str),
+    /// The temporary file of an atomic replacement.
+    Temporary,
+}
+
+const AUDIT: Role = Role::LeftOut("the audit trail stays where it was written; archive it like a log");
+
+const INVENTORY: &[(&str, Role)] = &[
+    (unfinished::FORMAT, Role::Store),
+    (CHECKPOINT, Role::Store),
+    (segment::DIRECTORY, Role::Store),
+    (bodies::DIRECTORY, Role::Store),
+    (restore::RESTORED, Role::Store),
+    (USERS_FILE, Role::Copied),
+    (REPLAY_FILE, Role::Copied),
+    (LOCK, Role::Derived),
+    ("index", Role::Derived),
+    ("endpoints.json", Role::Derived),
+    (salvage::LIST, Role::Derived),
+    ("admin.token", Role::LeftOut("the first start makes a new token")),
+    ("audit.jsonl", AUDIT),
+    ("audit-access.jsonl", AUDIT),
+];
+
+/// Returns the role of an entry, or `None` if the product does not make it.
+pub(super) fn role(name: &str) -> Option<Role> {
+    let find = |name: &str| INVENTORY.iter().find(|(known, _)| *known == name).map(|(_, role)| *role);
+    find(name).or_else(|| match name.rsplit_once('.')? {
+        (stem, "new") => find(stem).map(|_| Role::Temporary),
+        (stem, number) => find(stem).filter(|role| *role == AUDIT && number.parse::<u32>().is_ok()),
+    })
+}
+
+/// Returns the names of the files that are copied as a whole.
+fn copied() -> impl Iterator<Item = &'static str> {
+    INVENTORY.iter().filter(|(_, role)| *role == Role::Copied).map(|(name, _)| *name)
+}
+
+/// Whether this is the name under which a backup stores a file of the top level: `NAME` or `NAME-N`.
+pub(super) fn is_stored_name(name: &str) -> bool {
+    let numbered = name.rsplit_once('-').filter(|(_, number)| number.parse::<u32>().is_ok());
+    let name = numbered.map_or(name, |(name, _)| name);
+    name == CHECKPOINT || role(name) == Some(Role::Copied)
+}
+
+/// Reads those of the copied files that exist.
+pub(super) fn read_copied(
+    source: &Source,
+) -> impl Iterator<Item = (&'static str, Result<Vec<u8>, StoreError>)> {
+    copied().filter_map(|name| Some((name, source.read(name).transpose()?)))
+}
+
+/// Names what a backup or a salvage of `directory` does not copy, each as `NAME: reason`. That includes entries which
+/// the product did not make, if the directory can be listed.
+pub fn left_out(directory: &Path) -> Vec<String> {
+    let mut lines: Vec<String> = INVENTORY
+        .iter()
+        .filter_map(|(name, role)| match role {
+            Role::LeftOut(why) => Some(format!("{name}: {why}")),
+            _ => None,
+        })
+        .collect();
+    lines.push("the configuration file and the files that it names: back them up separately".to_owned());
+    let entries = Source::new(directory).and_then(|source| source.list("")).unwrap_or_default();
+    let foreign = entries.iter().filter(|entry| role(&entry.name).is_none());
+    lines.extend(foreign.map(|entry| format!("{}: the gateway did not create it", entry.name)));
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rotated_and_temporary_files_are_known_and_similar_names_are_not() {
+        assert_eq!(role("audit-access.jsonl.7"), Some(AUDIT));
+        assert_eq!(role("admin.token.new"), Some(Role::Temporary));
+        for foreign in ["users.toml.1", "audit.jsonl.gz", "notes.new", "notes"] {
+            assert_eq!(role(foreign), None, "{foreign}");
+        }
+        assert!(is_stored_name("users.toml-1") && !is_stored_name("users.toml-mine"));
+    }
+}
