@@ -12,7 +12,7 @@ use super::memory::MemoryDisk;
 use super::status::Counts;
 
 /// What a device is told once.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct DeviceOptions {
     /// Where the gateway is.
     pub route: Route,
@@ -44,6 +44,19 @@ pub struct DeviceOptions {
     pub pause_max: Duration,
     /// Where to count; a fleet counts all its devices in one place.
     pub counts: Arc<Counts>,
+}
+
+/// Leaves out the token.
+impl fmt::Debug for DeviceOptions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DeviceOptions")
+            .field("route", &self.route)
+            .field("name", &self.name)
+            .field("product", &self.product)
+            .field("place", &self.place)
+            .field("intake", &self.intake)
+            .finish_non_exhaustive()
+    }
 }
 
 impl DeviceOptions {

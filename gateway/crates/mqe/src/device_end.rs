@@ -31,7 +31,7 @@ pub use record::{DeviceRecord, Records};
 pub use state::{DeviceState, OutboxPut};
 
 /// How a device behaves.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct DeviceSettings {
     /// Its name.
     pub name: DeviceName,
@@ -53,6 +53,17 @@ pub struct DeviceSettings {
     pub handshake_timeout: Duration,
     /// Longer payloads travel in parts of this length, which go on after a cut; 0: all travel whole.
     pub part_bytes: u32,
+}
+
+/// Leaves out the token.
+impl std::fmt::Debug for DeviceSettings {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("DeviceSettings")
+            .field("name", &self.name)
+            .field("product", &self.product)
+            .field("receive", &self.receive)
+            .finish_non_exhaustive()
+    }
 }
 
 impl DeviceSettings {

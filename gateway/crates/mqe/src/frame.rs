@@ -61,7 +61,7 @@ impl ErrorCode {
 }
 
 /// What the device says of itself.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Hello {
     /// The oldest protocol version that it speaks.
     pub version: u16,
@@ -83,6 +83,23 @@ pub struct Hello {
     pub part_bytes: u32,
     /// A message of whose payload it has the first so many bytes.
     pub partial: Option<(Uid, u32)>,
+}
+
+/// Leaves out the token.
+impl std::fmt::Debug for Hello {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Hello")
+            .field("version", &self.version)
+            .field("version_max", &self.version_max)
+            .field("device", &self.device)
+            .field("incarnation", &self.incarnation)
+            .field("last_session", &self.last_session)
+            .field("product", &self.product)
+            .field("giver", &self.giver)
+            .field("part_bytes", &self.part_bytes)
+            .field("partial", &self.partial)
+            .finish_non_exhaustive()
+    }
 }
 
 impl Hello {

@@ -12,6 +12,12 @@ use crate::wire::{Cursor, DecodeError};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DeviceName([u8; 48]);
 
+/// A text is not a valid device name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("a device name has 1 to 48 of the characters A-Z a-z 0-9 . _ %")]
+#[non_exhaustive]
+pub struct InvalidDeviceName;
+
 impl DeviceName {
     /// A device name from text.
     pub fn new(text: &str) -> Result<Self, NameError> {
@@ -19,6 +25,12 @@ impl DeviceName {
             return Err(NameError::Character { name: text.to_owned(), found: '/' });
         }
         QMgrName::new(text).map(|name| Self(*name.0.as_bytes()))
+    }
+
+    /// Like [`Self::new`], with an error that states the rule for device names. It does not repeat the text, which may have
+    /// been split from a token in the wrong place.
+    pub fn checked(text: &str) -> Result<Self, InvalidDeviceName> {
+        Self::new(text).map_err(|_| InvalidDeviceName)
     }
 
     /// The address of a whole class: its name behind a `/`, which MQ allows in names and no device has.

@@ -26,7 +26,10 @@ mod wire;
 
 use std::time::Instant;
 
-pub use ids::{ConnId, DeviceName, Incarnation, RequestId, Sequence, SessionId, StoreIdentity, Uid, digest};
+pub use ids::{
+    ConnId, DeviceName, Incarnation, InvalidDeviceName, RequestId, Sequence, SessionId, StoreIdentity, Uid,
+    digest,
+};
 pub use message::DeviceMessage;
 pub use wire::{DecodeError, DecodeErrorKind};
 

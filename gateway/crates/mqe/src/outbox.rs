@@ -8,6 +8,7 @@
 //! | key | value |
 //! |---|---|
 //! | `oT` target's name | version, number, last committed batch, ids in flight (count first), the queue manager's identifier |
+//! | `oR` target's name | the id of the newest entry that came from a backup, until an operator has decided about these entries |
 //!
 //! Owners of its records have the two top bits set; what is below is the target's number.
 
@@ -29,6 +30,7 @@ pub use entry::{EntryKind, OutboxEntry};
 /// Of owners of the outbox's records.
 const OUTBOX_BITS: u64 = 0b11 << 62;
 const TARGET: &[u8] = b"oT";
+const RESTORED: &[u8] = b"oR";
 const VERSION: u8 = 1;
 
 /// Waits of a device whose put found no room: doubled each time up to the longest.
@@ -126,6 +128,8 @@ struct Target {
     unreal: (usize, u64),
     state: TargetState,
     holds: BTreeMap<u64, Hold>,
+    /// The entries up to this one came from a backup. They may have been put since, so none is put until an operator decides.
+    restored: Option<Id>,
 }
 
 /// The outbox. See the module's text.
@@ -172,7 +176,42 @@ impl Outbox {
                 target.entries.insert(message.id, entry);
             }
         }
+        outbox.recover_restored(recovered, batch)?;
         Ok(outbox)
+    }
+
+    /// Holds the entries of a store that was just restored, or those that an earlier start held.
+    fn recover_restored(
+        &mut self,
+        recovered: &Recovered,
+        batch: &mut Batch,
+    ) -> Result<(), OutboxRecoverError> {
+        for (name, target) in &mut self.targets {
+            let key = [RESTORED, name.as_bytes()].concat();
+            if let Some((newest, _)) = target.entries.last_key_value().filter(|_| recovered.restored) {
+                target.restored = Some(*newest);
+                let mut commit = Commit::default();
+                commit.set(key, newest.as_u64().to_be_bytes().to_vec());
+                batch.commit(commit);
+            } else if let Some((_, value)) = recovered.keyed.iter().find(|(known, _)| *known == key) {
+                let id = value[..].try_into().map_err(|_| OutboxRecoverError { target: name.clone() })?;
+                target.restored = Some(Id::from_u64(u64::from_be_bytes(id)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the entries that came from a backup and wait for an operator's decision.
+    pub fn restored(&self, target: &str) -> impl Iterator<Item = Id> {
+        let held = self.targets.get(target).and_then(|found| Some(found.entries.range(..=found.restored?)));
+        held.into_iter().flatten().map(|(id, _)| *id)
+    }
+
+    /// Records that an operator has decided about the restored entries. Those that were not removed are put.
+    pub fn release_restored(&mut self, target: &str, commit: &mut Commit) {
+        if self.targets.get_mut(target).and_then(|found| found.restored.take()).is_some() {
+            commit.remove([RESTORED, target.as_bytes()].concat());
+        }
     }
 
     fn insert(&mut self, number: u32, settings: TargetSettings, state: TargetState) {
@@ -184,6 +223,7 @@ impl Outbox {
             unreal: (0, 0),
             state,
             holds: BTreeMap::new(),
+            restored: None,
             settings,
         };
         self.targets.insert(target.settings.name.clone(), target);
@@ -285,7 +325,8 @@ impl Outbox {
         bytes_max: u64,
         commit: &mut Commit,
     ) -> (u64, Vec<(Id, Place)>) {
-        let Some(found) = self.targets.get_mut(target) else { return (0, Vec::new()) };
+        let is_held = self.restored(target).next().is_some();
+        let Some(found) = self.targets.get_mut(target).filter(|_| !is_held) else { return (0, Vec::new()) };
         let (mut entries, mut bytes) = (Vec::new(), 0);
         for (id, entry) in &found.entries {
             if found.holds.get(&entry.lane).is_some_and(|hold| hold.until > now.instant) {

@@ -8,7 +8,7 @@ use super::counters::Counter;
 use super::device::{Flags, Link};
 use super::history::Happened;
 use super::onboard::NoDevice;
-use super::{Area, AreaEffect, NoticeKind, keys};
+use super::{Area, AreaEffect, Credential, NoticeKind, keys};
 use crate::frame::{ErrorCode, Frame, Hello, Refusal, RejectOutcome, VERSION, VERSION_MIN, Welcome};
 use crate::{ConnId, Incarnation, RequestId, SessionId, Uid};
 
@@ -68,12 +68,18 @@ impl Area {
             SessionId(self.highest_session(batch).saturating_add(self.moves.session_offset(number)));
         let Some(device) = self.devices.get_mut(number) else { return };
 
-        let known = hello.incarnation.0 != 0 && !device.flags.is(Flags::RESET);
+        let is_ours = hello.giver.is_none_or(|giver| {
+            self.identities.iter().any(|(_, own)| *own == giver) || self.moves.came_from(number, giver)
+        });
+        // The device was removed and enrolled again, or the store was restored from before its first contact. No store of it
+        // is in force, so there is none that it could be an older copy of. Its token is the operator's consent.
+        let is_forgotten = is_ours
+            && device.in_force.0 == 0
+            && hello.incarnation > device.given
+            && matches!(device.standing().credential, Credential::Token(_));
+        let known = hello.incarnation.0 != 0 && !device.flags.is(Flags::RESET) && !is_forgotten;
         if known {
-            let is_ours = |giver| {
-                self.identities.iter().any(|(_, own)| *own == giver) || self.moves.came_from(number, giver)
-            };
-            if !hello.giver.is_none_or(is_ours) {
+            if !is_ours {
                 let text =
                     "another gateway gave the incarnation of the device's store, and has not moved it here";
                 return refuse_when(Some(self.newest), conn, request, ErrorCode::INCARNATION, text, out);
