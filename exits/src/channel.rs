@@ -104,7 +104,7 @@ impl fmt::Display for ExitPoint {
 }
 
 /// An exit as a definition names it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct NamedExit {
     /// In which attribute.
     pub point: ExitPoint,
@@ -112,6 +112,16 @@ pub struct NamedExit {
     pub name: String,
     /// Its SCYDATA, MSGDATA, SENDDATA, RCVDATA or MRDATA.
     pub data: String,
+}
+
+/// Leaves out the data, which may hold a secret.
+impl fmt::Debug for NamedExit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("NamedExit")
+            .field("point", &self.point)
+            .field("name", &self.name)
+            .finish_non_exhaustive()
+    }
 }
 
 impl fmt::Display for NamedExit {

@@ -13,7 +13,7 @@ use serde::{Deserialize, Deserializer, de};
 /// time_limit_ms = 200
 /// on_failure = "dead-letter"
 /// ```
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ExitConfig {
     /// Which exit: a shipped one or one that the program registered.
@@ -36,6 +36,20 @@ pub struct ExitConfig {
     /// What becomes of a message when the exit fails. Default: `dead-letter`.
     #[serde(default)]
     pub on_failure: OnFailure,
+}
+
+/// Leaves out the data, which may hold a secret.
+impl std::fmt::Debug for ExitConfig {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ExitConfig")
+            .field("kind", &self.kind)
+            .field("name", &self.name)
+            .field("time_limit", &self.time_limit)
+            .field("start_limit", &self.start_limit)
+            .field("message_bytes_max", &self.message_bytes_max)
+            .field("on_failure", &self.on_failure)
+            .finish_non_exhaustive()
+    }
 }
 
 /// What becomes of a message when an exit panics, is late, returns an error or too much.

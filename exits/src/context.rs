@@ -46,13 +46,25 @@ impl Origin {
 }
 
 /// What an exit is told when it is started.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct InitContext {
     pub(crate) exit_name: Arc<str>,
     pub(crate) exit_data: Arc<str>,
     pub(crate) exit_number: usize,
     pub(crate) instance: usize,
     pub(crate) gateway_names: Arc<[QMgrName]>,
+}
+
+/// Leaves out the data, which may hold a secret.
+impl fmt::Debug for InitContext {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("InitContext")
+            .field("exit_name", &self.exit_name)
+            .field("exit_number", &self.exit_number)
+            .field("instance", &self.instance)
+            .field("gateway_names", &self.gateway_names)
+            .finish_non_exhaustive()
+    }
 }
 
 impl InitContext {

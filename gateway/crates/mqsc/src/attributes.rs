@@ -5,6 +5,7 @@ use std::sync::Arc;
 use mq_wire::ObjectName;
 
 use crate::kind::ObjectKind;
+use crate::secret::{HIDDEN, is_sensitive};
 use crate::table::{row, rows};
 use crate::value::Value;
 use crate::words::{Attribute, Keyword};
@@ -13,13 +14,34 @@ use crate::words::{Attribute, Keyword};
 ///
 /// Those of a command fit the kind of its object: type, range and length have been checked against the table. The
 /// typed getters answer `None` for an attribute that is not there or is of another type.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Clone, PartialEq, Eq, Default)]
 pub struct Attributes(
     /// Sorted. Each object has some fifty, and nearly all values are those of the object that it was made from: they are shared.
     Vec<(Attribute, Arc<Value>)>,
 );
 
+/// Masks the values that may be secret.
+impl std::fmt::Debug for Attributes {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_map().entries(self.masked().iter()).finish()
+    }
+}
+
 impl Attributes {
+    /// Returns a copy for records such as events and logs, in which passwords and the data of exits are masked.
+    #[must_use]
+    pub fn masked(&self) -> Self {
+        let mask = |(attribute, value): &(Attribute, Arc<Value>)| match &**value {
+            _ if !is_sensitive(*attribute) => (*attribute, Arc::clone(value)),
+            Value::Text(text) if text.is_empty() => (*attribute, Arc::clone(value)),
+            Value::List(items) => {
+                (*attribute, Arc::new(Value::List(vec![Value::Text(HIDDEN.to_owned()); items.len()])))
+            }
+            _ => (*attribute, Arc::new(Value::Text(HIDDEN.to_owned()))),
+        };
+        Self(self.0.iter().map(mask).collect())
+    }
+
     /// None at all.
     pub const fn new() -> Self {
         Self(Vec::new())

@@ -8,7 +8,7 @@ use crate::attributes::Attributes;
 use crate::command::Name;
 use crate::kind::{ObjectKind, Space};
 use crate::outcome::{DisplayedObject, Outcome};
-use crate::secret::HIDDEN;
+use crate::secret::{HIDDEN, is_sensitive};
 use crate::table::{Row, ValueType, row, rows};
 use crate::value::Value;
 use crate::verb::Verb;
@@ -101,7 +101,7 @@ fn record(kind: ObjectKind, name: Name, attributes: &Attributes) -> String {
 pub(crate) fn settings(kind: ObjectKind, attributes: &Attributes) -> String {
     let given = attributes.iter().filter_map(|(attribute, value)| {
         let row = row(kind, attribute)?;
-        Some(if row.is_secret() {
+        Some(if is_sensitive(attribute) {
             format!(" {attribute}({HIDDEN})")
         } else {
             format!(" {}", written(row, value))

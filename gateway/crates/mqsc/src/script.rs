@@ -68,7 +68,7 @@ pub fn read_command(text: &str) -> Result<Command, Vec<SyntaxError>> {
         0 => Err(vec![error(&script.name, Place { line: 1, column: 1 }, Mistake::EndOfInput)]),
         _ => {
             let second = &script.commands[1];
-            let word = second.text.split_whitespace().next().unwrap_or_default().to_owned();
+            let word = secret::hidden(&second.text).split_whitespace().next().unwrap_or_default().to_owned();
             Err(vec![error(&script.name, second.place, Mistake::Stray { word })])
         }
     }

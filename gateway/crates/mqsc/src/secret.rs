@@ -2,8 +2,20 @@
 
 use std::ops::Range;
 
+use crate::words::Attribute;
+
 /// The words before such values, which are those of the rows that are secret.
-const WORDS: [&str; 5] = ["INITKEY", "KEYRPWD", "PASSWORD", "LDAPPWD", "SSLKEYP"];
+/// SSLCRYP contains the password of a cryptographic token.
+const WORDS: [&str; 6] = ["INITKEY", "KEYRPWD", "PASSWORD", "LDAPPWD", "SSLKEYP", "SSLCRYP"];
+
+/// The data of channel exits, which may be a shared secret. DISPLAY and dumps show it to those who may see the channel,
+/// because a channel cannot be reviewed or defined again without it. Every other output hides it.
+const EXIT_DATA: [&str; 5] = ["SCYDATA", "MSGDATA", "SENDDATA", "RCVDATA", "MRDATA"];
+
+/// Whether the value of an attribute is kept out of echoes, errors, events, logs and the audit trail.
+pub(crate) fn is_sensitive(attribute: Attribute) -> bool {
+    WORDS.iter().chain(&EXIT_DATA).any(|word| *word == attribute.word())
+}
 
 /// What stands for a value.
 pub(crate) const HIDDEN: &str = "********";
@@ -12,7 +24,7 @@ pub(crate) const HIDDEN: &str = "********";
 pub(crate) fn ranges(command: &str) -> Vec<Range<usize>> {
     let upper = command.to_ascii_uppercase();
     let mut found = Vec::new();
-    for word in WORDS {
+    for word in WORDS.into_iter().chain(EXIT_DATA) {
         let mut from = 0;
         while let Some(at) = upper[from..].find(word).map(|at| from + at) {
             from = at + word.len();
@@ -22,6 +34,10 @@ pub(crate) fn ranges(command: &str) -> Vec<Range<usize>> {
                 Some('(') => begin + 1..begin + 1 + value_length(&rest[1..]),
                 // The parentheses were forgotten.
                 Some('\'' | '=') => begin..begin + value_length(rest),
+                // A filter: WHERE(PASSWORD EQ 'x').
+                Some(_) if upper[..at].trim_end().trim_end_matches('(').trim_end().ends_with("WHERE") => {
+                    begin..begin + value_length(rest)
+                }
                 _ => continue,
             };
             from = range.end;
@@ -63,6 +79,8 @@ mod tests {
             ("password  (ab) x", "password  (**) x"),
             ("LDAPPWD(open", "LDAPPWD(****"),
             ("PASSWORD 'ab' x", "PASSWORD ******"),
+            ("SCYDATA('ab') SSLCRYP(c)", "SCYDATA(****) SSLCRYP(*)"),
+            ("WHERE (PASSWORD EQ 'a') ALL", "WHERE (PASSWORD ******) ALL"),
             ("PASSWORD x", "PASSWORD x"),
             ("DESCR('no word')", "DESCR('no word')"),
         ] {

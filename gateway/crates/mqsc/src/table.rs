@@ -267,9 +267,12 @@ impl Row {
         self.values.number(value)
     }
 
-    /// The value as characters, as MQINQ and PCF give it: padded with blanks to the fixed length.
+    /// The value as characters, as MQINQ and PCF give it: padded with blanks to the fixed length. A secret is masked.
     pub fn characters(&self, value: &Value) -> Option<Vec<u8>> {
         let (text, length) = match (self.values, value) {
+            (ValueType::Text { max }, Value::Text(text)) if self.secret && !text.is_empty() => {
+                (crate::secret::HIDDEN.to_owned(), max)
+            }
             (ValueType::Text { max }, Value::Text(text)) => (text.clone(), max),
             (ValueType::Name, Value::Name(name)) => return Some(name.0.as_bytes().to_vec()),
             _ => return None,

@@ -58,6 +58,16 @@ impl QueueManager {
         self.settings.services
     }
 
+    /// Whether other machines can reach the owner's listener, or a LISTENER object that runs.
+    pub fn is_reachable(&self) -> bool {
+        let is_loopback = |run: &Run| {
+            let address = run.attributes.text(Attribute::IPADDR).unwrap_or_default();
+            address.parse::<std::net::IpAddr>().is_ok_and(|address| address.is_loopback())
+        };
+        self.settings.exposed
+            || self.running.iter().any(|((space, _), run)| *space == Space::Listener && !is_loopback(run))
+    }
+
     pub(crate) fn start_other(
         &mut self,
         now: Now,

@@ -89,7 +89,7 @@ pub(super) static ROWS: &[Row] = &[
     set(Q, SCHINIT, 119, CONTROL, Word(K::QMGR)),
     set(Q, SCMDSERV, 120, CONTROL, Word(K::QMGR)),
     set(Q, SSLCRLNL, 2050, Name, Blank).never(),
-    set(Q, SSLCRYP, 2051, text(256), Blank).never(),
+    set(Q, SSLCRYP, 2051, text(256), Blank).never().secret(),
     set(Q, SSLEV, 75, SWITCH, Word(K::DISABLED)).never(),
     set(Q, SSLFIPS, 92, NO_YES, Word(K::NO)).never(),
     set(Q, SSLKEYR, 2049, text(256), Blank).later(),

@@ -90,7 +90,8 @@ impl QueueManager {
     /// An object with all that it was given.
     fn object(&self, kind: ObjectKind, name: Name) -> Option<DisplayedObject> {
         let definition = self.definition(kind, name)?;
-        let attributes = definition.attributes.iter().map(|(attribute, value)| (attribute, value.clone()));
+        let masked = definition.attributes.masked();
+        let attributes = masked.iter().map(|(attribute, value)| (attribute, value.clone()));
         Some(DisplayedObject { kind, name, attributes: attributes.collect() })
     }
 }
