@@ -3,6 +3,8 @@
 //! There are two files, so that no stranger can push an operator's act out of the trail by being refused a million times. A file is
 //! opened for each write: several processes may append to it, and anybody may move it away.
 
+pub(crate) mod replay;
+
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -90,6 +92,13 @@ pub(crate) fn login_name() -> String {
     let name = ["SUDO_USER", "USER", "LOGNAME"].into_iter().find_map(|key| std::env::var(key).ok());
     name.filter(|name| !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_graphic()))
         .unwrap_or_else(|| format!("uid:{}", rustix::process::getuid().as_raw()))
+}
+
+/// Returns an operation as the trail has it.
+pub(crate) fn act_and_details(operation: &crate::report::Operation) -> (String, Value) {
+    let mut details = json!(operation);
+    let act = details.as_object_mut().and_then(|details| details.remove("do")).unwrap_or_default();
+    (act.as_str().unwrap_or_default().to_owned(), details)
 }
 
 impl Entry {

@@ -24,6 +24,7 @@ mod mqrc;
 mod pages;
 mod park;
 mod password;
+mod place;
 mod re_drive;
 mod registry;
 mod reload;
@@ -44,7 +45,7 @@ mod tests;
 
 use std::ffi::OsString;
 use std::io;
-use std::path::PathBuf;
+use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
@@ -168,7 +169,7 @@ pub fn main(registry: Registry) -> ExitCode {
         Command::Runmqsc(args) => return runmqsc::run(args),
         Command::Runmqtrm(args) => return runmqtrm::run(&args),
         Command::Runmqdlq(args) => return runmqdlq::run(&args),
-        Command::Run(args) => run::run(args, registry),
+        Command::Run(args) => run::run(&args, registry),
         Command::Demo(args) => demo::run(&args),
         Command::Init(args) => init::run(&args),
         Command::Check(args) => check::run(&args, &registry),
@@ -212,7 +213,7 @@ pub(crate) fn is_tool(name: &str) -> bool {
 }
 
 /// The status of a service, for `demo`. Blocks.
-pub(crate) fn status_of(admin: String, data: PathBuf) -> anyhow::Result<StatusReport> {
+pub(crate) fn status_of(admin: String, data: &Path) -> anyhow::Result<StatusReport> {
     let text = http::ServiceArgs::at(admin, data).get_json("/status")?;
     Ok(serde_json::from_str(&text)?)
 }

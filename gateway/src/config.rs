@@ -6,6 +6,7 @@ mod class;
 mod nearest;
 mod peer;
 mod problem;
+mod secret_file;
 mod section;
 mod sections;
 mod setting;
@@ -40,6 +41,7 @@ pub use values::{
     Onboarding, PutsWhenStopped, QueuePattern, Segments, Separator, WhenFull,
 };
 
+pub(crate) use secret_file::SecretFile;
 use section::read_section;
 
 /// The file that is read when none is named.

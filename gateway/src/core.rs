@@ -18,6 +18,7 @@ mod devices;
 mod diagnose;
 mod durable;
 mod effects;
+mod exposure;
 #[cfg(test)]
 pub(crate) mod faulty;
 mod hand_over;
@@ -52,6 +53,7 @@ pub(crate) use command::{
 };
 pub(crate) use command_server::{Exchange, Shown};
 pub(crate) use durable::{Announcer, Durable};
+pub(crate) use exposure::{DEVELOPER_CHANNELS, developer_warning};
 pub(crate) use hand_over::{APPL_NAME, dead_letter_by, dead_letter_message};
 pub(crate) use handle::{ConnectionCount, CoreHandle, Farewell};
 pub(crate) use inspect::{EntryWork, Found, Inspection};

@@ -16,6 +16,7 @@ mod runs;
 mod scripts;
 mod signals;
 mod sockets;
+mod startup;
 #[cfg(test)]
 mod tests;
 mod trigger;
@@ -32,6 +33,7 @@ pub(crate) use reload::Invocation;
 use reload::Reloader;
 use route::Ways;
 use runs::Runs;
+pub(crate) use scripts::read as read_script_file;
 use signals::{Asked, Signals};
 pub(crate) use sockets::Sockets;
 
@@ -81,7 +83,7 @@ pub(crate) async fn run(config: Config, invocation: Invocation) -> anyhow::Resul
     let mut signals = Signals::listen()?;
     let directory = config.store.directory.clone();
     let config = Arc::new(config);
-    let (core, parts) = start_core(&config, exit_names(&invocation.registry)).await?;
+    let (core, parts) = start_core(&config, exit_names(&invocation.registry), Journal::open).await?;
     let registry = &invocation.registry;
     let chain = start_chain(&config, registry).await?;
     let rule = undelivered_rule(&config, registry)?;
@@ -172,16 +174,18 @@ pub(crate) struct Parts {
 }
 
 /// The core with what the data directory holds, and the parts that others need.
-async fn start_core(config: &Arc<Config>, exits: ExitNames) -> anyhow::Result<(Core, Parts)> {
+async fn start_core(
+    config: &Arc<Config>,
+    exits: ExitNames,
+    open: offline::Open,
+) -> anyhow::Result<(Core, Parts)> {
     let (announcer, durable) = Announcer::new();
     let options = OpenOptions {
         segment_bytes: config.store.segment_bytes,
         ..OpenOptions::new(config.store.directory.clone(), Arc::<Announcer>::clone(&announcer))
     };
     let (journal, recovered): (Journal, Recovered) =
-        tokio::task::spawn_blocking(move || Journal::open(options))
-            .await
-            .context("the store did not open")??;
+        tokio::task::spawn_blocking(move || open(options)).await.context("the store did not open")??;
     core_on(config, exits, Box::new(journal), recovered, announcer, durable).await
 }
 
@@ -471,6 +475,7 @@ impl Service {
         started.map_err(|_| anyhow::anyhow!("the core ended"))?;
         scripts::apply(&self.core, &config.queue_manager.mqsc, config.queue_manager.mqsc_continue).await?;
         let directory = &config.store.directory;
+        startup::before_serving(&self.core, directory).await?;
         let token = admin::ensure_token(directory)?;
         admin::write_endpoints(directory, &self.endpoints())?;
         if let Some(command_server) = self.command_server.take() {

@@ -122,7 +122,7 @@ impl Api {
         let problem = json!({
             "description": "400, 413, 415, 422: the request is malformed. 401: no valid token. 404: no such thing. 409: refused. \
                             503: ask again; an act may have been done.",
-            "content": { problem::CONTENT_TYPE: { "schema": self.schemas.subschema_for::<Problem>() } },
+            "content": { problem::CONTENT_TYPE: { "schema": self.schemas.subschema_for::<problem::Body>() } },
         });
         let document = json!({
             "openapi": "3.1.0",

@@ -3,6 +3,7 @@
 use axum::Json;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use mq_wire::Reason;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -23,7 +24,28 @@ pub struct Problem {
     pub detail: String,
 }
 
+/// Why a request was not done (RFC 9457).
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "Problem")]
+pub(super) struct Body {
+    #[serde(flatten)]
+    problem: Problem,
+    /// The MQ reason code, if the detail names one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<i32>,
+}
+
+/// Finds the reason code in a sentence, where it reads `2085 (MQRC_UNKNOWN_OBJECT_NAME)`. The backend's errors are text.
+fn reason_in(detail: &str) -> Option<i32> {
+    detail.split_once(" (MQRC_")?.0.rsplit(' ').next()?.parse().ok()
+}
+
 impl Problem {
+    /// The refusal of a question about one object: 404 if there is none of that name.
+    pub(crate) fn of_lookup(why: String) -> Self {
+        if reason_in(&why) == Some(Reason::UNKNOWN_OBJECT_NAME.0) { Self::not_found(why) } else { why.into() }
+    }
+
     pub(crate) fn new(status: StatusCode, detail: impl Into<String>) -> Self {
         let title = status.canonical_reason().unwrap_or_default().to_owned();
         Self { status: status.as_u16(), title, detail: detail.into() }
@@ -70,6 +92,11 @@ impl From<BackupError> for Problem {
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
         let status = StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-        (status, [(header::CONTENT_TYPE, CONTENT_TYPE)], Json(self)).into_response()
+        (
+            status,
+            [(header::CONTENT_TYPE, CONTENT_TYPE)],
+            Json(Body { reason: reason_in(&self.detail), problem: self }),
+        )
+            .into_response()
     }
 }

@@ -107,9 +107,11 @@ fn api() -> Api {
         Ok(call.backend.route(&to.queue, &to.q_mgr).await?)
     });
     api.get("/trigger", "trigger", "Whether a queue triggers", |call, Nothing {}, of: OfQueue| async move {
-        Ok(call.backend.trigger(&of.queue).await?)
+        mq_wire::QName::new(&of.queue).map_err(|error| Problem::malformed(error.to_string()))?;
+        call.backend.trigger(&of.queue).await.map_err(Problem::of_lookup)
     });
     api.get("/definitions", "definitions", "Objects as MQSC", |call, Nothing {}, of: Objects| async move {
+        crate::service::definition_filter(&of.kind, &of.name).map_err(Problem::malformed)?;
         Ok(call.backend.definitions(&of.kind, &of.name).await?)
     });
     api.post("/operate", "operate", "Do an operation", OPERATION_BYTES_MAX, operate);
@@ -206,9 +208,8 @@ async fn message(call: Call, of: OfMessage, _: Nothing) -> Result<MessageContent
 }
 
 async fn operate(call: Call, operation: Operation) -> Result<OperationReport, Problem> {
-    let mut details = json!(operation);
-    let act = details.as_object_mut().and_then(|details| details.remove("do")).unwrap_or_default();
-    Ok(audited(&call, act.as_str().unwrap_or_default(), details, call.backend.operate(operation)).await?)
+    let (act, details) = crate::audit::act_and_details(&operation);
+    Ok(audited(&call, &act, details, call.backend.operate(operation)).await?)
 }
 
 /// Does something between two lines of the audit trail. The first is on disk before, so that no crash leaves an act without one.

@@ -11,28 +11,42 @@ pub const TOKEN_FILE: &str = "admin.token";
 /// Random bytes in a token.
 const TOKEN_BYTES: usize = 32;
 
-/// The token of the data directory; it is made when there is none.
+/// The token of the data directory; a new one is made when the file is missing or damaged.
 pub fn ensure_token(data: &Path) -> io::Result<String> {
+    let file = data.join(TOKEN_FILE);
     match read_token(data) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => make_token(data),
-        found => found,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+            tracing::warn!(file = %file.display(), "the admin token is empty or damaged: a new one replaces it");
+        }
+        found => return found,
     }
+    make_token(data)
+        .map_err(|error| io::Error::new(error.kind(), format!("cannot write {}: {error}", file.display())))
 }
 
 /// The token of the data directory.
 pub fn read_token(data: &Path) -> io::Result<String> {
     let file = data.join(TOKEN_FILE);
-    let text = fs::read_to_string(&file)?;
-    let mode = fs::metadata(&file)?.permissions().mode();
-    if mode & 0o077 != 0 {
+    let (bytes, metadata) =
+        fs::read(&file).and_then(|bytes| Ok((bytes, fs::metadata(&file)?))).map_err(|error| {
+            if error.kind() == io::ErrorKind::NotFound {
+                return error;
+            }
+            let advice = "make it a file that this user can read, or remove it and restart the service";
+            io::Error::new(error.kind(), format!("cannot read {}: {error}; {advice}", file.display()))
+        })?;
+    if metadata.permissions().mode() & 0o077 != 0 {
         tracing::warn!(file = %file.display(), "others can read the admin token: chmod 600 it, or remove it and start again");
     }
-    match text.trim() {
-        "" => Err(io::Error::new(
+    match String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').trim() {
+        token if !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic()) => {
+            Ok(token.to_owned())
+        }
+        _ => Err(io::Error::new(
             io::ErrorKind::InvalidData,
-            format!("{} is empty: remove it and start again", file.display()),
+            format!("{} is empty or damaged: restart the service, which makes a new token", file.display()),
         )),
-        token => Ok(token.to_owned()),
     }
 }
 
@@ -74,10 +88,21 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_token_is_an_error() {
+    fn a_damaged_token_is_replaced_at_the_start() {
         let folder = tempfile::tempdir().unwrap();
-        fs::write(folder.path().join(TOKEN_FILE), " \n").unwrap();
-        assert_eq!(ensure_token(folder.path()).unwrap_err().kind(), io::ErrorKind::InvalidData);
+        for damaged in [&b" \n"[..], &[0; 65], &[0xff; 65]] {
+            fs::write(folder.path().join(TOKEN_FILE), damaged).unwrap();
+            assert!(read_token(folder.path()).unwrap_err().to_string().contains(TOKEN_FILE));
+            let token = ensure_token(folder.path()).unwrap();
+            assert_eq!((token.len(), read_token(folder.path()).unwrap()), (2 * TOKEN_BYTES, token));
+        }
+    }
+
+    #[test]
+    fn a_token_that_cannot_be_read_is_named() {
+        let folder = tempfile::tempdir().unwrap();
+        fs::create_dir(folder.path().join(TOKEN_FILE)).unwrap();
+        assert!(ensure_token(folder.path()).unwrap_err().to_string().contains(TOKEN_FILE));
     }
 
     #[test]

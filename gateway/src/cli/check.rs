@@ -1,27 +1,30 @@
-//! `check`: all that is wrong with the configuration and the scripts. It opens nothing and changes nothing.
+//! `check`: all that would keep `run` from starting with the same options, as far as that shows without listening or
+//! applying scripts. It changes nothing.
 
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
 use mqe_exits::Registry;
-use mqsc::{Effect, Script, read_script};
+use mqsc::{Effect, Script};
 use serde_json::json;
 
+use super::http::ServiceArgs;
+use super::run::{Settings, refuse_exposed};
+use super::runmqsc::Target;
 use super::{PROGRAM, Said};
-use crate::config::{Config, Devices, Location, Overrides, Problem, QueueManager, Section, suggestion};
+use crate::config::{Config, Location, Problem, QueueManager, Section, suggestion};
+use crate::core::{DEVELOPER_CHANNELS, developer_warning};
 use crate::remote::RemoteSettings;
+use crate::service::{Offline, read_script_file};
+use crate::users;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  mqe-gateway check --config mqe-gateway.toml --mqsc objects.mqsc")]
 pub(super) struct CheckArgs {
-    /// Configuration file [default: ./mqe-gateway.toml if there is one]
-    #[arg(long, value_name = "FILE")]
-    config: Option<PathBuf>,
-    /// MQSC script, beside those of the configuration; can be repeated
-    #[arg(long, value_name = "FILE")]
-    mqsc: Vec<PathBuf>,
+    #[command(flatten)]
+    settings: Settings,
     /// Print problems and notes as a JSON object
     #[arg(long)]
     json: bool,
@@ -61,14 +64,18 @@ pub(super) fn run(args: &CheckArgs, registry: &Registry) -> anyhow::Result<()> {
 
 fn check(args: &CheckArgs, registry: &Registry) -> Findings {
     let mut findings = Findings::default();
-    let overrides = Overrides { mqsc: args.mqsc.clone(), ..Overrides::default() };
-    let (file, config, problems) = Config::examine(args.config.as_deref(), &overrides);
+    let (file, config, problems) =
+        Config::examine(args.settings.place.file().as_deref(), &args.settings.overrides());
     let name =
         file.map_or_else(|| "the configuration (all defaults)".to_owned(), |file| file.display().to_string());
     findings.problems = problems;
-    findings
-        .problems
-        .extend(crate::device::peers(&config).err().map(|error| Problem::of_values(format!("{error:#}"))));
+    let refusals = [
+        crate::device::peers(&config).map(drop),
+        refuse_exposed(&config),
+        store::tools::check_format(&config.store.directory).map_err(Into::into),
+    ];
+    let refusals = refusals.into_iter().filter_map(Result::err);
+    findings.problems.extend(refusals.map(|error| Problem::of_values(format!("{error:#}"))));
     for (index, exit) in config.exits.iter().enumerate() {
         if !registry.kinds().any(|kind| kind == exit.kind) {
             let known: Vec<&str> = registry.kinds().collect();
@@ -98,33 +105,52 @@ fn check(args: &CheckArgs, registry: &Registry) -> Findings {
             findings.problems.push(Problem::of_values(format!("[[source]] {name}: {error:#}")));
         }
     }
-    findings.read.push(format!("{name}: {}", verdict(findings.problems.len())));
-    for (section, address) in config.exposed() {
-        let wants = match section {
-            QueueManager::NAME => "users with passwords (`mqe-gateway users add`), or --insecure",
-            Devices::NAME => "tokens (require_token or enrolment_key_file), or --insecure",
-            _ => "--insecure",
-        };
-        let message =
-            format!("[{section}] listens on {address}: other machines can reach it, so run asks for {wants}");
-        findings.notes.push(Problem::of_values(message));
-    }
+    let warnings = warnings(&args.settings, &config);
+    findings.read.push(match (findings.problems.len(), warnings.len()) {
+        (0, 1..) => format!("{name}: run starts, but see the notes"),
+        (problems, _) => format!("{name}: {}", verdict(problems)),
+    });
+    findings.notes.extend(warnings.into_iter().map(Problem::of_values));
     for script in &config.queue_manager.mqsc {
         check_script(script, config.queue_manager.services, &mut findings);
     }
     findings
 }
 
-fn check_script(file: &Path, services: bool, findings: &mut Findings) {
-    let text = match std::fs::read(file) {
-        Ok(text) => text,
-        Err(error) => {
-            let message = format!("cannot read the script {}: {error}", file.display());
-            findings.problems.push(Problem::of_values(message));
-            return;
+/// Returns what is unsafe about a start that `run` allows.
+fn warnings(settings: &Settings, config: &Config) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let has_users = users::read(&config.store.directory).is_ok_and(|users| !users.is_empty());
+    for (section, address) in config.exposed() {
+        if config.insecure && !(has_users && section == QueueManager::NAME) {
+            warnings.push(format!(
+                "[{section}] listens on {address}, where other machines can reach it, with --insecure"
+            ));
         }
+    }
+    if !config.queue_manager.listen.ip().is_loopback() {
+        // The objects stay in a store when dev_objects is turned off later, so the store is asked if there is one.
+        let stored = || {
+            let mut target = Target::open(&ServiceArgs::of(None, &settings.place), Offline::open_unchanged)?;
+            let mut found = Vec::new();
+            for channel in DEVELOPER_CHANNELS {
+                if !target.run(&format!("DISPLAY CHANNEL({channel})"), &mut io::sink())? {
+                    found.push(channel);
+                }
+            }
+            target.close().map(|()| found)
+        };
+        let new = DEVELOPER_CHANNELS.into_iter().filter(|_| config.queue_manager.dev_objects);
+        warnings.extend(developer_warning(&stored().unwrap_or_else(|_| new.collect())));
+    }
+    warnings
+}
+
+fn check_script(file: &Path, services: bool, findings: &mut Findings) {
+    let script = match read_script_file(file) {
+        Ok(script) => script,
+        Err(error) => return findings.problems.push(Problem::of_values(format!("{error:#}"))),
     };
-    let script = read_script(&file.display().to_string(), &text);
     let before = findings.problems.len();
     for error in script.errors() {
         let message = format!("{}: {}", error.mistake.amq(), error.mistake);

@@ -30,9 +30,6 @@ enum DevicesCommand {
     Add(Named),
     #[command(flatten)]
     Registry(super::registry::RegistryCommand),
-    /// Let the next HELLO of a device in, whatever became of its store
-    #[command(after_help = "Example:\n  mqe-gateway devices reset DEV00042")]
-    Reset(Named),
     /// Move a device to another gateway with its messages, also while it is offline
     Move(super::moving::MoveArgs),
 }
@@ -60,9 +57,6 @@ pub(super) fn run(args: &DevicesArgs) -> anyhow::Result<()> {
         DevicesCommand::Move(args) => super::moving::run(args),
         DevicesCommand::Add(Named { device, service, json }) => {
             service.operate(&Operation::AddDevice { device: device.clone() }, *json)
-        }
-        DevicesCommand::Reset(Named { device, service, json }) => {
-            service.operate(&Operation::ResetDevice { device: device.clone() }, *json)
         }
     }
 }

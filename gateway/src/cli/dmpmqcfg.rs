@@ -1,7 +1,6 @@
 //! `dmpmqcfg`: the objects of a queue manager as commands of MQSC that make them again.
 
 use std::io::{self, Write};
-use std::path::PathBuf;
 
 use anyhow::Context;
 use clap::{Args, ValueEnum};
@@ -10,6 +9,7 @@ use mq_wire::QMgrName;
 use super::connect::ConnectArgs;
 use super::http::{ServiceArgs, path_part};
 use super::runmqsc::Target;
+use crate::service::Offline;
 
 #[derive(Debug, Args)]
 #[command(
@@ -34,9 +34,6 @@ pub(super) struct DmpmqcfgArgs {
     client: bool,
     #[command(flatten)]
     connect: ConnectArgs,
-    /// Configuration file, for a service that does not run [default: ./mqe-gateway.toml if there is one]
-    #[arg(long, value_name = "FILE")]
-    config: Option<PathBuf>,
     #[command(flatten)]
     service: ServiceArgs,
 }
@@ -51,7 +48,7 @@ enum Form {
 pub(super) fn run(args: &DmpmqcfgArgs) -> anyhow::Result<()> {
     let mut target = match args.client || args.connect.is_given() {
         true => Target::connect(&args.connect, "dmpmqcfg")?,
-        false => Target::open(&args.service, args.config.as_deref())?,
+        false => Target::open(&args.service, Offline::open_unchanged)?,
     };
     let name = target.queue_manager(args.qmgr)?;
     let path = format!("/definitions?kind={}&name={}", path_part(&args.kind), path_part(&args.name));

@@ -9,8 +9,8 @@ use clap::{Args, ValueEnum};
 use serde_json::json;
 use store::tools;
 
+use super::place::Place;
 use crate::admin::{Endpoints, Stage, read_endpoints};
-use crate::config::StoreSection;
 use crate::service::Identity;
 
 /// Where STATUS begins, counted from 0 (mq-objects.md 11.4).
@@ -22,9 +22,8 @@ const STATUS_COLUMN: usize = 58;
                   Looks at the data directory, and at the data directories directly below it."
 )]
 pub(super) struct DspmqArgs {
-    /// Data directory, or the directory above several [default: mqe-data]
-    #[arg(long, value_name = "DIR", env = "MQE_DATA")]
-    data: Option<PathBuf>,
+    #[command(flatten)]
+    place: Place,
     /// Only this queue manager
     #[arg(short = 'm', value_name = "NAME")]
     name: Option<String>,
@@ -93,7 +92,7 @@ impl Status {
 }
 
 pub(super) fn run(args: &DspmqArgs) -> anyhow::Result<()> {
-    let root = args.data.clone().unwrap_or_else(|| StoreSection::default().directory);
+    let root = args.place.directory()?;
     let mut found = Vec::new();
     for directory in data_directories(&root)? {
         found.push(Found::look(directory)?);

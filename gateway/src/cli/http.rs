@@ -8,9 +8,9 @@ use std::time::Duration;
 use anyhow::Context;
 use clap::Args;
 
+use super::place::Place;
 use crate::admin::{API, OPERATOR_HEADER, Problem, TOKEN_FILE, read_endpoints, read_token};
 use crate::audit::login_name;
-use crate::config::{Admin, StoreSection};
 use crate::report::{MqscAnswer, MqscRequest, Operation, OperationReport};
 
 /// Until somebody accepts.
@@ -23,12 +23,11 @@ const ANSWER_BYTES_MAX: u64 = 512 << 20;
 /// Where the running service is found.
 #[derive(Debug, Clone, Args)]
 pub(super) struct ServiceArgs {
-    /// Address of the admin listener [default: from endpoints.json in the data directory, else 127.0.0.1:9414]
+    /// Address of the admin listener; its token is in the data directory or in MQE_ADMIN_TOKEN [default: from endpoints.json in the data directory, else that of the configuration]
     #[arg(long, value_name = "ADDR")]
     admin: Option<String>,
-    /// Data directory of the service, for its address and token; the token can also be in MQE_ADMIN_TOKEN [default: mqe-data]
-    #[arg(long, value_name = "DIR", env = "MQE_DATA")]
-    data: Option<PathBuf>,
+    #[command(flatten)]
+    pub(super) place: Place,
 }
 
 /// An answer that is not one of those that were expected.
@@ -52,13 +51,13 @@ impl Answer {
 
 impl ServiceArgs {
     /// A service that is known already.
-    pub(super) fn at(admin: String, data: PathBuf) -> Self {
-        Self { admin: Some(admin), data: Some(data) }
+    pub(super) fn at(admin: String, data: &Path) -> Self {
+        Self { admin: Some(admin), place: Place::of(data) }
     }
 
     /// The service of a data directory, perhaps at another address than that says.
-    pub(super) fn of(admin: Option<&str>, data: &Path) -> Self {
-        Self { admin: admin.map(str::to_owned), data: Some(data.to_owned()) }
+    pub(super) fn of(admin: Option<&str>, place: &Place) -> Self {
+        Self { admin: admin.map(str::to_owned), place: place.clone() }
     }
 
     /// The JSON of a POST that should succeed, however long it takes.
@@ -106,7 +105,8 @@ impl ServiceArgs {
         self.admin.is_some()
     }
 
-    fn ask(&self, method: &str, path: &str, body: &str) -> anyhow::Result<Answer> {
+    /// The answer to a request, whatever its status.
+    pub(super) fn ask(&self, method: &str, path: &str, body: &str) -> anyhow::Result<Answer> {
         self.ask_within(Some(READ_TIME_MAX), method, path, body)
     }
 
@@ -117,7 +117,7 @@ impl ServiceArgs {
         path: &str,
         body: &str,
     ) -> anyhow::Result<Answer> {
-        let address = self.address();
+        let address = self.address()?;
         let token = self.token()?;
         let exchange = || -> anyhow::Result<Answer> {
             let mut stream = connect(&address)?;
@@ -150,35 +150,30 @@ impl ServiceArgs {
         self.get(path)?.success()
     }
 
-    /// The data directory, if one was given.
-    pub(super) fn given_data(&self) -> Option<PathBuf> {
-        self.data.clone()
-    }
-
-    /// The service that has this data directory.
-    pub(super) fn in_directory(&self, data: &Path) -> Self {
-        Self { data: Some(data.to_owned()), ..self.clone() }
-    }
-
     /// The data directory.
-    pub(super) fn data(&self) -> PathBuf {
-        self.data.clone().unwrap_or_else(|| StoreSection::default().directory)
+    pub(super) fn data(&self) -> anyhow::Result<PathBuf> {
+        Ok(self.place.directory()?)
     }
 
-    fn address(&self) -> String {
-        let of_data = || read_endpoints(&self.data()).ok().map(|endpoints| endpoints.listeners.admin);
-        self.admin.clone().or_else(of_data).unwrap_or_else(|| Admin::default().listen.to_string())
+    fn address(&self) -> anyhow::Result<String> {
+        Ok(match &self.admin {
+            Some(address) => address.clone(),
+            None => match read_endpoints(&self.data()?) {
+                Ok(endpoints) => endpoints.listeners.admin,
+                Err(_) => self.place.config().unwrap_or_default().admin.listen.to_string(),
+            },
+        })
     }
 
     fn token(&self) -> anyhow::Result<String> {
         let token = match std::env::var("MQE_ADMIN_TOKEN") {
             Ok(token) if !token.is_empty() => token,
             _ => {
-                let data = self.data();
+                let data = self.data()?;
                 read_token(&data).with_context(|| {
                     let file = data.join(TOKEN_FILE);
                     format!(
-                        "no admin token in {} (give --data DIR of the service, or MQE_ADMIN_TOKEN)",
+                        "no admin token in {} (give --config or --data of the service, or MQE_ADMIN_TOKEN)",
                         file.display()
                     )
                 })?
@@ -187,7 +182,7 @@ impl ServiceArgs {
         // It becomes a header line.
         anyhow::ensure!(
             token.bytes().all(|b| b.is_ascii_graphic()),
-            "the admin token has characters that no token has"
+            "MQE_ADMIN_TOKEN has characters that no token has"
         );
         Ok(token)
     }

@@ -1,4 +1,4 @@
-//! `devices enrol|rotate|revoke|disable|enable|pause|resume|remove`: each for some devices, or for a file of them.
+//! `devices enrol|rotate|revoke|disable|enable|pause|resume|reset|remove`: each for some devices, or for a file of them.
 //!
 //! Tokens are made here and the service hears only their digests. Their file is written first, so that none is set and lost.
 
@@ -18,6 +18,8 @@ use crate::report::{DeviceReport, DeviceToken, Intake, Operation, OperationRepor
 
 /// Devices in one request, so that it stays below what the admin listener takes.
 const REQUEST_DEVICES_MAX: usize = 100;
+/// Up to so many devices get a line each when they are given tokens; more get a summary.
+const LISTED_DEVICES_MAX: usize = 10;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum RegistryCommand {
@@ -57,6 +59,12 @@ pub(super) enum RegistryCommand {
     /// Deliver to paused devices again
     #[command(after_help = "Example:\n  mqe-gateway devices resume PUMP7")]
     Resume(Selection),
+    /// Readmit devices that are refused because the gateway does not know their stored state
+    #[command(
+        after_help = "Example:\n  mqe-gateway devices reset DEV00042\n  mqe-gateway devices reset --file tokens.txt\n\n\
+        A put that a device sent and saw no answer to can arrive twice: reset only devices that are refused."
+    )]
+    Reset(Selection),
     /// Forget devices and their tokens
     #[command(
         after_help = "Example:\n  mqe-gateway devices remove PUMP7 --mode return\n  mqe-gateway devices list --unseen-for 90d --json | mqe-gateway devices remove --file - --dry-run"
@@ -76,7 +84,7 @@ pub(super) enum RegistryCommand {
 #[derive(Debug, Args)]
 pub(super) struct Selection {
     /// Names of devices
-    #[arg(value_name = "D", required_unless_present = "file", conflicts_with = "file")]
+    #[arg(value_name = "D", required_unless_present = "file", conflicts_with = "file", value_parser = DeviceName::checked)]
     names: Vec<DeviceName>,
     /// A file with a line for each device: NAME, or NAME TOKEN, or NAME,TOKEN; or what `devices list --json` prints; - is standard input
     #[arg(long, value_name = "FILE")]
@@ -105,9 +113,11 @@ type Line = (String, Option<String>);
 
 pub(super) fn run(command: &RegistryCommand) -> anyhow::Result<()> {
     match *command {
-        RegistryCommand::Enrol(ref tokens) => tokens.give(|devices| Operation::EnrolDevices { devices }),
+        RegistryCommand::Enrol(ref tokens) => {
+            tokens.give("are enrolled", |devices| Operation::EnrolDevices { devices })
+        }
         RegistryCommand::Rotate { ref tokens, at_once } => {
-            tokens.give(|devices| Operation::RotateTokens { devices, at_once })
+            tokens.give("have new tokens", |devices| Operation::RotateTokens { devices, at_once })
         }
         RegistryCommand::Revoke(ref devices) => devices.each(|device| Operation::RevokeDevice { device }),
         RegistryCommand::Disable { ref devices, intake } => {
@@ -116,6 +126,7 @@ pub(super) fn run(command: &RegistryCommand) -> anyhow::Result<()> {
         RegistryCommand::Enable(ref devices) => devices.each(|device| Operation::EnableDevice { device }),
         RegistryCommand::Pause(ref devices) => devices.each(|device| Operation::PauseDevice { device }),
         RegistryCommand::Resume(ref devices) => devices.each(|device| Operation::ResumeDevice { device }),
+        RegistryCommand::Reset(ref devices) => devices.each(|device| Operation::ResetDevice { device }),
         RegistryCommand::Remove { ref devices, mode, force } => {
             devices.each(|device| Operation::RemoveDevice { device, mode, force })
         }
@@ -183,7 +194,7 @@ impl Selection {
 }
 
 impl Tokens {
-    fn give(&self, operation: impl Fn(Vec<DeviceToken>) -> Operation) -> anyhow::Result<()> {
+    fn give(&self, what: &str, operation: impl Fn(Vec<DeviceToken>) -> Operation) -> anyhow::Result<()> {
         let Some(lines) = self.devices.lines()? else { return Ok(()) };
         let prints = self.out.is_none() && lines.iter().any(|(_, token)| token.is_none());
         anyhow::ensure!(
@@ -215,7 +226,13 @@ impl Tokens {
                 io::stdout().write_all(secrets.concat().as_bytes())?;
             }
             // Standard output is for the tokens.
-            self.devices.tell(done, &mut report, &mut io::stderr())?;
+            if self.devices.json || devices.len() <= LISTED_DEVICES_MAX {
+                self.devices.tell(done, &mut report, &mut io::stderr())?;
+            }
+        }
+        if !self.devices.json && set > LISTED_DEVICES_MAX {
+            let file = self.out.as_ref().map(|file| format!("; their tokens are in {}", file.display()));
+            eprintln!("{set} devices {what}{}", file.unwrap_or_default());
         }
         self.devices.finish(&report)
     }
@@ -248,7 +265,7 @@ fn parse(file: &Path, text: &str) -> anyhow::Result<Vec<Line>> {
         let token = words.next();
         let mut check = || {
             anyhow::ensure!(words.next().is_none(), "a line is NAME or NAME TOKEN");
-            anyhow::ensure!(seen.insert(DeviceName::new(name)?), "device {name} is named twice");
+            anyhow::ensure!(seen.insert(DeviceName::checked(name)?), "device {name} is named twice");
             token.map(token_digest).transpose()
         };
         match check() {
@@ -269,7 +286,7 @@ mod tests {
     fn a_list_is_read_whole_or_each_wrong_line_is_named_without_its_token() {
         let lines = parse(Path::new("f"), "\u{feff}# depot\r\nA\r\n\r\nB,0123456789abcdef\r\n").unwrap();
         assert_eq!(lines, [("A".to_owned(), None), ("B".to_owned(), Some("0123456789abcdef".to_owned()))]);
-        let said = parse(Path::new("f"), "A\nA\nB secret\nC/1\nD x y\n").unwrap_err().to_string();
+        let said = parse(Path::new("f"), "A\nA\nB secret\nC;secret\nD x y\n").unwrap_err().to_string();
         let places: Vec<&str> = said.lines().skip(1).map(|line| &line[..3]).collect();
         assert_eq!(places, ["f:2", "f:3", "f:4", "f:5"]);
         assert!(!said.contains("secret"), "{said}");

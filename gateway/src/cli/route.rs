@@ -1,7 +1,6 @@
 //! `route`: where a message would go, and why.
 
 use std::io::{self, Write};
-use std::path::PathBuf;
 
 use clap::Args;
 use mqe_exits::Registry;
@@ -9,6 +8,7 @@ use mqe_exits::Registry;
 use super::http::ServiceArgs;
 use super::runmqsc::Target;
 use crate::report::RouteReport;
+use crate::service::Offline;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  mqe-gateway route 'ORDERS%DEV00042' GATE1")]
@@ -19,9 +19,6 @@ pub(super) struct RouteArgs {
     /// Its queue manager; without one the embedded queue manager
     #[arg(value_name = "QMGR", default_value = "")]
     q_mgr: String,
-    /// Configuration file, for a service that does not run [default: ./mqe-gateway.toml if there is one]
-    #[arg(long, value_name = "FILE")]
-    config: Option<PathBuf>,
     #[command(flatten)]
     service: ServiceArgs,
     /// Print the report as JSON
@@ -30,7 +27,7 @@ pub(super) struct RouteArgs {
 }
 
 pub(super) fn run(args: &RouteArgs, registry: &Registry) -> anyhow::Result<()> {
-    let target = Target::open(&args.service, args.config.as_deref())?;
+    let target = Target::open(&args.service, Offline::open_unchanged)?;
     let report = target.route(registry, &args.queue, &args.q_mgr);
     target.close()?;
     let report = report?;

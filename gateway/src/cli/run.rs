@@ -9,7 +9,8 @@ use clap::Args;
 use mqe_exits::Registry;
 
 use super::PROGRAM;
-use crate::config::{Config, LogFormat, Overrides, QueueManager, Section, file_to_read};
+use super::place::Place;
+use crate::config::{Config, LogFormat, Overrides, QueueManager, Section};
 use crate::service::{self, Invocation};
 use crate::{telemetry, users};
 
@@ -21,12 +22,15 @@ const WORKERS_MIN: usize = 2;
     after_help = "Example:\n  mqe-gateway run --data /var/lib/mqe --mqsc objects.mqsc --listen-mq 127.0.0.1:1414"
 )]
 pub(super) struct RunArgs {
-    /// Configuration file [default: ./mqe-gateway.toml if there is one]
-    #[arg(long, value_name = "FILE")]
-    config: Option<PathBuf>,
-    /// Data directory [default: mqe-data]
-    #[arg(long, value_name = "DIR", env = "MQE_DATA")]
-    data: Option<PathBuf>,
+    #[command(flatten)]
+    settings: Settings,
+}
+
+/// The options of `run`. `check` takes them too, so that it judges the same start.
+#[derive(Debug, Args)]
+pub(super) struct Settings {
+    #[command(flatten)]
+    pub(super) place: Place,
     /// MQSC script to apply before anybody is served, after those of the configuration; can be repeated
     #[arg(long, value_name = "FILE")]
     mqsc: Vec<PathBuf>,
@@ -53,24 +57,27 @@ pub(super) struct RunArgs {
     log_format: Option<LogFormat>,
 }
 
-pub(super) fn run(args: RunArgs, registry: Registry) -> anyhow::Result<()> {
-    let overrides = Overrides {
-        data: args.data,
-        mqsc: args.mqsc,
-        mqsc_continue: args.mqsc_continue,
-        no_dev_objects: args.no_dev_objects,
-        listen_mq: args.listen_mq,
-        listen_devices: args.listen_devices,
-        listen_admin: args.listen_admin,
-        log_format: args.log_format,
-        insecure: args.insecure,
-    };
-    // Settled once: to a reload a file that has gone is an error, and not the wish for all defaults.
-    let file = file_to_read(args.config.as_deref());
-    let config = Config::load(file.as_deref(), &overrides)?;
-    if !args.insecure {
-        refuse_exposed(&config)?;
+impl Settings {
+    pub(super) fn overrides(&self) -> Overrides {
+        Overrides {
+            mqsc: self.mqsc.clone(),
+            mqsc_continue: self.mqsc_continue,
+            no_dev_objects: self.no_dev_objects,
+            listen_mq: self.listen_mq,
+            listen_devices: self.listen_devices,
+            listen_admin: self.listen_admin,
+            log_format: self.log_format,
+            insecure: self.insecure,
+            ..self.place.overrides()
+        }
     }
+}
+
+pub(super) fn run(args: &RunArgs, registry: Registry) -> anyhow::Result<()> {
+    // Settled once: to a reload a file that has gone is an error, and not the wish for all defaults.
+    let (file, overrides) = (args.settings.place.file(), args.settings.overrides());
+    let config = Config::load(file.as_deref(), &overrides)?;
+    refuse_exposed(&config)?;
     telemetry::init(&config.log)?;
     let workers =
         std::thread::available_parallelism().map_or(WORKERS_MIN, |cores| cores.get().max(WORKERS_MIN));
@@ -83,7 +90,7 @@ pub(super) fn run(args: RunArgs, registry: Registry) -> anyhow::Result<()> {
 }
 
 /// INTERFACE.md 2: nobody is let in from outside by mistake.
-fn refuse_exposed(config: &Config) -> anyhow::Result<()> {
+pub(super) fn refuse_exposed(config: &Config) -> anyhow::Result<()> {
     let has_users = !users::read(&config.store.directory)?.is_empty();
     let exposed: Vec<String> = config
         .exposed()
@@ -92,7 +99,7 @@ fn refuse_exposed(config: &Config) -> anyhow::Result<()> {
         .filter(|(section, _)| !(has_users && *section == QueueManager::NAME))
         .map(|(section, address)| format!("[{section}] listens on {address}"))
         .collect();
-    if exposed.is_empty() {
+    if exposed.is_empty() || config.insecure {
         return Ok(());
     }
     anyhow::bail!(

@@ -5,7 +5,7 @@ mod command_server;
 mod input;
 
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use input::Input;
 
 use super::connect::{ADMIN_CHANNEL, ConnectArgs};
 use super::http::{ServiceArgs, path_part};
-use crate::config::{Config, Overrides};
+use crate::config::Config;
 use crate::report::{MqscAnswer, MqscRequest, RouteReport};
 use crate::service::{Offline, definition_filter};
 
@@ -62,9 +62,6 @@ pub(super) struct RunmqscArgs {
     /// Read the commands from this file instead of standard input
     #[arg(short = 'f', value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Configuration file, for a service that does not run [default: ./mqe-gateway.toml if there is one]
-    #[arg(long, value_name = "FILE")]
-    config: Option<PathBuf>,
     #[command(flatten)]
     service: ServiceArgs,
 }
@@ -97,7 +94,7 @@ fn session(args: RunmqscArgs) -> anyhow::Result<u8> {
     let mut target = match args.verify {
         true => Target::Verify,
         false if is_client => Target::CommandServer(Box::new(args.command_server()?)),
-        false => Target::open(&args.service, args.config.as_deref())?,
+        false => Target::open(&args.service, Offline::open)?,
     };
     let name = target.queue_manager(args.qmgr)?;
     let mut session = Session::new(input.name(), !args.no_echo && !args.json);
@@ -192,25 +189,22 @@ impl Target {
         Ok(Self::CommandServer(Box::new(CommandServer::connect(&options, QMgrName::BLANK, wait)?)))
     }
 
-    /// The service that has the directory, or the queue manager in it.
-    pub(super) fn open(service: &ServiceArgs, config: Option<&Path>) -> anyhow::Result<Self> {
-        if service.is_named() || is_running(service) {
+    /// The service that has the directory, or the queue manager in it, opened by `offline`.
+    pub(super) fn open(
+        service: &ServiceArgs,
+        offline: fn(Config) -> anyhow::Result<Offline>,
+    ) -> anyhow::Result<Self> {
+        if service.is_named() || store::tools::is_in_use(&service.data()?).unwrap_or(false) {
             return Ok(Self::Running(service.clone()));
         }
-        let overrides = Overrides { data: service.given_data(), ..Overrides::default() };
-        let config = Config::load(config, &overrides)?;
+        let config = service.place.config()?;
         let directory = config.store.directory.clone();
-        let service = service.in_directory(&directory);
-        if is_running(&service) {
-            return Ok(Self::Running(service));
-        }
         anyhow::ensure!(
             store::tools::is_data_directory(&directory),
             "there is no queue manager in {}: start the service (`mqe-gateway run`), or give its directory with --data",
             directory.display()
         );
-        let offline =
-            Offline::open(config).with_context(|| format!("cannot open {}", directory.display()))?;
+        let offline = offline(config).with_context(|| format!("cannot open {}", directory.display()))?;
         Ok(Self::Stopped(Box::new(offline)))
     }
 
@@ -266,7 +260,7 @@ impl Target {
     }
 
     /// Has a command done, and prints what runmqsc prints of it. Says whether it failed.
-    fn run(&mut self, command: &str, out: &mut dyn Write) -> anyhow::Result<bool> {
+    pub(super) fn run(&mut self, command: &str, out: &mut dyn Write) -> anyhow::Result<bool> {
         let mut request = MqscRequest::from(command);
         loop {
             let MqscAnswer { text, failed, after } = match self {
@@ -290,9 +284,4 @@ impl Target {
             Self::Verify | Self::Running(_) => Ok(()),
         }
     }
-}
-
-/// Whether a service has the data directory.
-fn is_running(service: &ServiceArgs) -> bool {
-    store::tools::is_in_use(&service.data()).unwrap_or(false)
 }

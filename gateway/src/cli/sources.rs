@@ -37,7 +37,7 @@ enum SourcesCommand {
         /// The queue manager was replaced, and nothing of the last batch with the old one can come again
         #[arg(long)]
         new_queue_manager: bool,
-        /// The outbox's sync message was cleared: what was under way is in the queue manager (drained), or not (again)
+        /// The outbox was restored, or its sync message was cleared: the puts in doubt are in the queue manager (drained), or not (again)
         #[arg(long, value_name = "drained|again")]
         outbox: Option<Cleared>,
     },

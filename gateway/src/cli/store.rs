@@ -1,6 +1,7 @@
 //! `store`: whether the store is whole, what is in it, backups, and what can be saved when it is not.
 
 mod progress;
+mod replay;
 mod show;
 
 use std::io::{self, Write};
@@ -8,6 +9,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
+use jiff::Timestamp;
+use serde_json::json;
 use store::StoreError;
 use store::tools;
 
@@ -15,9 +18,10 @@ use progress::shown;
 
 use super::Said;
 use super::http::ServiceArgs;
-use crate::clock;
-use crate::config::StoreSection;
+use super::place::Place;
+use crate::audit::replay::History;
 use crate::report::{BackupReport, BackupRequest, StoreReport};
+use crate::{clock, users};
 
 #[derive(Debug, Args)]
 #[command(
@@ -48,7 +52,7 @@ enum StoreCommand {
         #[arg(long, value_name = "ADDR")]
         admin: Option<String>,
     },
-    /// Copy the store as it is at one moment into TO; a running service goes on meanwhile
+    /// Copy the store and the users as they are at one moment into TO; a running service goes on meanwhile
     #[command(after_help = "Example:\n  mqe-gateway store backup /backup/mqe\n  \
         mqe-gateway store backup /backup/mqe --incremental\n\n\
         With a running service it is the service that writes TO, so TO must be on its machine.\n\
@@ -75,6 +79,24 @@ enum StoreCommand {
         /// The directory of the backup
         #[arg(value_name = "FROM")]
         from: PathBuf,
+        /// Also replay what was revoked after the backup, from the audit trail in this old data directory or file
+        #[arg(long, value_name = "OLD")]
+        replay: Option<PathBuf>,
+        #[command(flatten)]
+        data: DataArgs,
+    },
+    /// Repeat on a restored store the revocations of devices and users that the old audit trail has after the backup
+    #[command(
+        after_help = "Example:\n  mqe-gateway store replay /var/lib/mqe --since 2026-03-01T02:00:00Z --data /var/lib/mqe-restored\n\n\
+        store restore prints this command with the time of its backup."
+    )]
+    Replay {
+        /// The old data directory, or a copy of its audit.jsonl
+        #[arg(value_name = "OLD")]
+        old: PathBuf,
+        /// The time of the backup, with its offset from UTC
+        #[arg(long, value_name = "TIME")]
+        since: Timestamp,
         #[command(flatten)]
         data: DataArgs,
     },
@@ -96,19 +118,14 @@ enum StoreCommand {
 
 #[derive(Debug, Args)]
 struct DataArgs {
-    /// The data directory [default: mqe-data]
-    #[arg(long, value_name = "DIR", env = "MQE_DATA")]
-    data: Option<PathBuf>,
+    #[command(flatten)]
+    place: Place,
     /// Print the report as JSON
     #[arg(long)]
     json: bool,
 }
 
 impl DataArgs {
-    fn directory(&self) -> PathBuf {
-        self.data.clone().unwrap_or_else(|| StoreSection::default().directory)
-    }
-
     /// Prints a report: as JSON where a script reads it.
     fn print(
         &self,
@@ -136,21 +153,77 @@ pub(super) fn run(args: &StoreArgs) -> anyhow::Result<()> {
             let request = BackupRequest { to: to.clone(), incremental: *incremental };
             backup(request, data, admin.as_deref())
         }
-        StoreCommand::Restore { from, data } => {
-            let report = shown("restore", || tools::restore(from, &data.directory()))?;
-            Ok(data.print(|| show::restore_json(&report), || show::restore(&report))?)
+        StoreCommand::Restore { from, replay, data } => restore(from, replay.as_deref(), data),
+        StoreCommand::Replay { old, since, data } => {
+            let plan = History::read(old)?.since(*since);
+            let sentences = replay::apply(&plan, &data.place)?;
+            Ok(data.print(|| json!(plan), || sentences.join("\n") + "\n")?)
         }
         StoreCommand::Salvage { from, to, json } => {
             let report = shown("salvage", || tools::salvage(from, to));
-            let report = report.map_err(|error| when_stopped(error, "salvage"))?;
-            Ok(print(*json, || show::salvage_json(&report), || show::salvage(&report))?)
+            let mut report = report.map_err(|error| when_stopped(error, "salvage"))?;
+            report.notes.extend(users::read(to).err().map(|error| format!("A start will fail: {error:#}")));
+            Ok(print_copy(*json, from, show::salvage_json(&report), show::salvage(&report))?)
         }
     }
 }
 
+/// Prints the report of a copy of `from`, with what it has left out.
+fn print_copy(as_json: bool, from: &Path, mut json: serde_json::Value, mut text: String) -> io::Result<()> {
+    let left_out = tools::left_out(from);
+    show::sentences(&mut text, "Left out:", &left_out);
+    json["left_out"] = left_out.into();
+    print(as_json, || json, || text)
+}
+
+fn restore(from: &Path, old: Option<&Path>, data: &DataArgs) -> anyhow::Result<()> {
+    // First, so that a wrong path leaves nothing half done.
+    let history = old.map(History::read).transpose()?;
+    let directory = data.place.directory()?;
+    let mut report = shown("restore", || tools::restore(from, &directory))?;
+    let since = Timestamp::from_millisecond(report.time_ms.cast_signed())?;
+    let command = format!("mqe-gateway store replay OLD_DATA_DIRECTORY --since {since} --data {}", report.to);
+    let plan = history.map(|history| history.since(since));
+    if plan.is_none() {
+        report.to_do.insert(
+            0,
+            format!("Before the first start, repeat later revocations from the audit trail: `{command}`."),
+        );
+    }
+    let (mut json, mut text) = (show::restore_json(&report), show::restore(&report));
+    if let Some(plan) = plan {
+        let sentences = replay::apply(&plan, &data.place);
+        let sentences =
+            sentences.with_context(|| format!("the backup was restored, but `{command}` is still needed"))?;
+        show::sentences(&mut text, "From the audit trail:", &sentences);
+        json["replay"] = json!(plan);
+    }
+    Ok(print_copy(data.json, from, json, text)?)
+}
+
 fn check(data: &DataArgs) -> anyhow::Result<()> {
-    let report = shown("check", || tools::check(&data.directory()));
-    let report = report.map_err(|error| when_stopped(error, "check"))?;
+    let directory = data.place.directory()?;
+    let report = shown("check", || tools::check(&directory));
+    let mut report = report.map_err(|error| when_stopped(error, "check"))?;
+    // The store copies these files without knowing what they must contain. In a backup they have checksums.
+    let beside = [
+        (tools::USERS_FILE, users::read(&directory).err()),
+        (tools::REPLAY_FILE, crate::audit::replay::pending(&directory).err()),
+    ];
+    for (name, error) in beside.into_iter().filter(|_| !report.backup) {
+        let Some(error) = error else { continue };
+        report.findings.insert(
+            0,
+            tools::Finding {
+                severity: tools::Severity::Damage,
+                path: directory.join(name).display().to_string(),
+                offset: None,
+                what: format!("{error:#}"),
+                to_do: "repair or replace the file: a start stops here".to_owned(),
+                affected: tools::Affected::default(),
+            },
+        );
+    }
     data.print(|| show::check_json(&report), || show::check(&report))?;
     if report.is_damaged() { Err(Said.into()) } else { Ok(()) }
 }
@@ -166,7 +239,7 @@ fn when_stopped(error: StoreError, command: &str) -> anyhow::Error {
 }
 
 fn stat(data: &DataArgs, admin: Option<&str>) -> anyhow::Result<()> {
-    let directory = data.directory();
+    let directory = data.place.directory()?;
     if admin.is_none() {
         match shown("stat", || tools::stat(&directory)) {
             Ok(stat) => return Ok(data.print(|| show::stopped_json(&stat), || show::stopped(&stat))?),
@@ -174,7 +247,7 @@ fn stat(data: &DataArgs, admin: Option<&str>) -> anyhow::Result<()> {
             Err(error) => return Err(error.into()),
         }
     }
-    let text = ServiceArgs::of(admin, &directory).get_json("/store")?;
+    let text = ServiceArgs::of(admin, &data.place).get_json("/store")?;
     if data.json {
         return Ok(writeln!(io::stdout(), "{text}")?);
     }
@@ -183,30 +256,30 @@ fn stat(data: &DataArgs, admin: Option<&str>) -> anyhow::Result<()> {
 }
 
 fn backup(request: BackupRequest, data: &DataArgs, admin: Option<&str>) -> anyhow::Result<()> {
-    let directory = data.directory();
+    let directory = data.place.directory()?;
     let now_ms = clock::now().wall_ms;
     let report = match admin {
-        Some(_) => of_running(request, &directory, admin)?,
+        Some(_) => of_running(request, &data.place, admin)?,
         None => match shown("backup", || tools::backup(&directory, &request.to, request.incremental, now_ms))
         {
             Ok(report) => report.into(),
-            Err(StoreError::InUse { .. }) => of_running(request, &directory, admin)?,
+            Err(StoreError::InUse { .. }) => of_running(request, &data.place, admin)?,
             Err(error) => return Err(error.into()),
         },
     };
-    Ok(data.print(|| serde_json::json!(report), || show::backup(&report))?)
+    Ok(print_copy(data.json, &directory, json!(report), show::backup(&report))?)
 }
 
 fn of_running(
     mut request: BackupRequest,
-    directory: &Path,
+    place: &Place,
     admin: Option<&str>,
 ) -> anyhow::Result<BackupReport> {
     // The service is in another directory than we are.
     request.to = std::path::absolute(&request.to).context("TO is no path")?;
     let request = serde_json::to_string(&request)?;
     let text = shown("backup by the service", || {
-        ServiceArgs::of(admin, directory).post_and_wait("/store/backup", &request)
+        ServiceArgs::of(admin, place).post_and_wait("/store/backup", &request)
     })?;
     serde_json::from_str(&text).context("the answer is not a report")
 }

@@ -10,9 +10,9 @@ use mq_wire::UserId;
 use serde_json::json;
 
 use super::password::password_of;
+use super::place::Place;
 use super::table::table;
 use crate::audit::{Audit, Entry, Who};
-use crate::config::StoreSection;
 use crate::users::{self, User, UserTable};
 
 #[derive(Debug, Args)]
@@ -80,19 +80,6 @@ struct Named {
     place: Place,
 }
 
-#[derive(Debug, Args)]
-struct Place {
-    /// Data directory [default: mqe-data]
-    #[arg(long, value_name = "DIR", env = "MQE_DATA")]
-    data: Option<PathBuf>,
-}
-
-impl Place {
-    fn directory(&self) -> PathBuf {
-        self.data.clone().unwrap_or_else(|| StoreSection::default().directory)
-    }
-}
-
 pub(super) fn run(args: &UsersArgs) -> anyhow::Result<()> {
     apply(args)?;
     let (act, Named { user, place }, groups) = match &args.command {
@@ -104,21 +91,25 @@ pub(super) fn run(args: &UsersArgs) -> anyhow::Result<()> {
     };
     let entry = Entry::new(Who::this_process(), act, serde_json::json!({ "user": user, "groups": groups }));
     // Full files are renamed by the service, which knows their size.
-    let audit = Audit::new(&place.directory(), u64::MAX);
-    audit.record_blocking(&entry).context("it was done, but is not in the audit trail")
+    let directory = place.directory()?;
+    Audit::new(&directory, u64::MAX)
+        .record_blocking(&entry)
+        .context("it was done, but is not in the audit trail")?;
+    eprintln!("wrote {}", directory.join(users::USERS_FILE).display());
+    Ok(())
 }
 
 fn apply(args: &UsersArgs) -> anyhow::Result<()> {
     match &args.command {
         UsersCommand::List { place, json } => {
-            let users = users::read(&place.directory())?;
+            let users = users::read(&place.directory()?)?;
             Ok(io::stdout().write_all(list(&users, *json).as_bytes())?)
         }
         UsersCommand::Add { named: Named { user, place }, groups, password_file } => {
             check_name(user)?;
             let groups = check_groups(groups)?;
             // Before anybody types a password in vain.
-            let directory = place.directory();
+            let directory = place.directory()?;
             anyhow::ensure!(!users::read(&directory)?.contains_key(user), "there is a user {user} already");
             let password = password_of(user, password_file.as_deref(), true)?;
             users::change(&directory, |users| {
@@ -128,7 +119,7 @@ fn apply(args: &UsersArgs) -> anyhow::Result<()> {
             })
         }
         UsersCommand::Passwd { named: Named { user, place }, password_file } => {
-            let directory = place.directory();
+            let directory = place.directory()?;
             find(&mut users::read(&directory)?, user, &directory)?;
             let password = password_of(user, password_file.as_deref(), true)?;
             users::change(&directory, |users| {
@@ -136,14 +127,14 @@ fn apply(args: &UsersArgs) -> anyhow::Result<()> {
             })
         }
         UsersCommand::Groups { named: Named { user, place }, groups } => {
-            let (groups, directory) = (check_groups(groups)?, place.directory());
+            let (groups, directory) = (check_groups(groups)?, place.directory()?);
             users::change(&directory, |users| {
                 find(users, user, &directory)?.groups = groups;
                 Ok(())
             })
         }
         UsersCommand::Remove(Named { user, place }) => {
-            let directory = place.directory();
+            let directory = place.directory()?;
             users::change(&directory, |users| {
                 find(users, user, &directory)?;
                 users.remove(user);

@@ -102,7 +102,11 @@ fn of_keys<S: Section>(title: &str, old: &S, new: &S) -> Vec<String> {
     S::KEYS
         .iter()
         .filter(|key| !(title.starts_with("[[") && **key == "name"))
-        .filter_map(|key| line(&format!("{title} {key}"), old.shown(key), new.shown(key)))
+        .filter_map(|key| match line(&format!("{title} {key}"), old.shown(key), new.shown(key)) {
+            // The data of a rule may be secret, like that of an exit.
+            Some(_) if key.ends_with("_data") => Some(format!("{title} {key}: it has changed")),
+            line => line,
+        })
         .collect()
 }
 

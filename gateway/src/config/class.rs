@@ -8,6 +8,7 @@ use toml::Spanned;
 use toml::de::DeValue;
 
 use super::section::read_over;
+use super::sections::MESSAGE_BYTES_MIN;
 use super::setting::read_text;
 use super::{Config, Devices, Onboarding, Problem, Section, Setting, Source, sections};
 
@@ -148,6 +149,21 @@ impl Config {
     }
 
     pub(super) fn contradictions_of_devices(&self, problems: &mut Vec<Problem>) {
+        let classes = self.classes.iter();
+        let totals = classes.map(|class| {
+            (format!("[[class]] {} total_bytes_max", class.name), class.devices.total_bytes_max)
+        });
+        let others = [
+            ("[devices] total_bytes_max", self.devices.total_bytes_max),
+            ("[park] bytes_max", self.park.bytes_max),
+        ];
+        for (key, bytes) in totals.chain(others.map(|(key, bytes)| (key.to_owned(), bytes))) {
+            if (1..MESSAGE_BYTES_MIN).contains(&bytes) {
+                problems.push(Problem::of_values(format!(
+                    "{key}: no message fits into {bytes} bytes, as its descriptor counts too: give 0, or {MESSAGE_BYTES_MIN} or more"
+                )));
+            }
+        }
         if self.devices.onboarding == Onboarding::Registered && !self.has_enrolment_key() {
             problems.push(Problem::of_values(
                 "[devices] onboarding = \"registered\" needs an enrolment_key_file, there or in a class"

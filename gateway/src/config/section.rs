@@ -92,15 +92,17 @@ macro_rules! section {
             fn set(&mut self, key: &str, value: &toml::de::DeValue<'_>) -> Result<(), String> {
                 match key {
                     $(stringify!($key) => {
-                        let value = <$ty as $crate::config::setting::Setting>::read(value)?;
+                        let read = <$ty as $crate::config::setting::Setting>::read(value);
                         $(
                             let range: std::ops::RangeInclusive<$ty> = $range;
-                            if !range.contains(&value) {
+                            if let toml::de::DeValue::Integer(number) = value
+                                && !read.as_ref().is_ok_and(|value| range.contains(value))
+                            {
                                 let (low, high) = (range.start(), range.end());
-                                return Err(format!("{value} does not fit: must be from {low} to {high}"));
+                                return Err(format!("{number} does not fit: must be from {low} to {high}"));
                             }
                         )?
-                        self.$key = value;
+                        self.$key = read?;
                     })+
                     _ => {}
                 }

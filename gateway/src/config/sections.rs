@@ -12,6 +12,9 @@ use super::values::{
     PutsWhenStopped, QueuePattern, Segments, Separator, WhenFull,
 };
 
+/// The lowest limit in bytes under which a message fits: its descriptor counts too, with 280 bytes or more.
+pub(super) const MESSAGE_BYTES_MIN: u64 = 300;
+
 const fn loopback(port: u16) -> SocketAddr {
     SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), port)
 }
@@ -161,8 +164,8 @@ section! {
         may_reply_to: Vec<Destinations> = vec![Destinations::any()];
         /// Messages that can wait for one device.
         messages_max: u64 = 100_000, in 1..=999_999_999;
-        /// Bytes that can wait for one device.
-        bytes_max: u64 = 1 << 30, in 1..=1 << 50;
+        /// Bytes that can wait for one device, descriptors included.
+        bytes_max: u64 = 1 << 30, in MESSAGE_BYTES_MIN..=1 << 50;
         /// What happens beyond these two.
         when_full: WhenFull = WhenFull::ExpiredFirst;
         /// Seconds after which a message that waits expires at the latest; 0 is never.

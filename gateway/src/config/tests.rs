@@ -130,7 +130,7 @@ fn values_that_do_not_fit() {
     );
     check(
         "[devices]\nheartbeat_seconds = -5",
-        "f.toml:2:21: [devices] heartbeat_seconds: -5 does not fit: must be from 0 to 4294967295",
+        "f.toml:2:21: [devices] heartbeat_seconds: -5 does not fit: must be from 1 to 3600",
     );
     check(
         "[devices]\nheartbeat_seconds = '60s'",
@@ -311,10 +311,10 @@ fn the_separator_reaches_the_exit_that_needs_it() {
 
 #[test]
 fn a_class_has_what_devices_says_but_for_its_own_keys_and_the_totals() {
-    let text = "[[class]]\nname = 'a'\npattern = 'A*'\nmessages_max = 5\n[devices]\nbytes_max = 7\ntotal_bytes_max = 9";
+    let text = "[[class]]\nname = 'a'\npattern = 'A*'\nmessages_max = 5\n[devices]\nbytes_max = 700\ntotal_bytes_max = 9";
     let (config, problems) = Config::parse(Path::new("f.toml"), text);
     let Devices { messages_max, bytes_max, total_bytes_max, .. } = config.classes[0].devices;
-    assert_eq!((problems, messages_max, bytes_max, total_bytes_max), (vec![], 5, 7, 0));
+    assert_eq!((problems, messages_max, bytes_max, total_bytes_max), (vec![], 5, 700, 0));
     let told = ANNOTATED.split("\n\n").find(|part| part.contains("#[[class]]")).unwrap();
     for key in &DeviceClass::KEYS[1..] {
         assert!(Devices::KEYS.contains(key) && told.contains(key), "{key}");

@@ -143,6 +143,8 @@ pub(crate) enum Command {
     Damaged { id: Id, what: String },
     /// The core's part of the status.
     Status { answer: oneshot::Sender<StatusReport> },
+    /// The warning about developer channels that other machines can reach, if there are any.
+    DeveloperWarning { answer: oneshot::Sender<Option<String>> },
     /// The store's figures.
     Store { answer: oneshot::Sender<StoreReport> },
     /// A copy of the store as it is: its files can be had from the ticket, outside of the core.

@@ -1,10 +1,10 @@
 //! Why a device gets nothing, as far as the core knows. What is wrong with a source is added by the service.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use mqe::DeviceName;
 use mqe::area::{AreaEffect, Counter, Credential, DeviceView, Role};
-use mqe::frame::Frame;
+use mqe::frame::{ErrorCode, Frame};
 
 use super::status::{device_report, time};
 use super::turn::Core;
@@ -19,6 +19,8 @@ const REFUSALS_MAX: usize = 4_096;
 pub(super) struct Refusals {
     last: BTreeMap<DeviceName, Option<(u64, String)>>,
     order: VecDeque<DeviceName>,
+    /// Devices that logged in with a store which the gateway does not accept. Only known devices come so far.
+    need_reset: BTreeSet<DeviceName>,
 }
 
 impl Refusals {
@@ -42,10 +44,14 @@ impl Refusals {
                     self.last.get_mut(&device).map(Option::take);
                     return;
                 }
-                AreaEffect::Frame { conn, frame: Frame::Error { text, .. }, .. } if *conn == of => {
+                AreaEffect::Frame { conn, frame: Frame::Error { code, text, .. }, .. } if *conn == of => {
+                    if *code == ErrorCode::INCARNATION {
+                        self.need_reset.insert(device);
+                    }
                     self.note(device, text);
                 }
                 AreaEffect::Frame { frame: Frame::Welcome(_), .. } => {
+                    self.settled(&device);
                     _ = self.last.get_mut(&device).map(Option::take);
                 }
                 _ => {}
@@ -53,9 +59,33 @@ impl Refusals {
         }
     }
 
+    /// Notes that a device needs no reset any more.
+    pub(super) fn settled(&mut self, device: &DeviceName) {
+        self.need_reset.remove(device);
+    }
+
+    /// Returns the line of `status` about devices that stay locked out until an operator acts.
+    pub(super) fn problem(&self) -> Option<String> {
+        const NAMED_MAX: usize = 20;
+        let names: Vec<String> = self.need_reset.iter().take(NAMED_MAX).map(ToString::to_string).collect();
+        let (count, names) = (self.need_reset.len(), names.join(" "));
+        let more = if count > NAMED_MAX { " ..." } else { "" };
+        (count > 0).then(|| {
+            format!(
+                "{count} devices were refused because their stored state is not the one that the gateway knows; to \
+                 readmit them: `mqe-gateway devices reset {names}{more}`, or with --file"
+            )
+        })
+    }
+
     fn of(&self, device: &DeviceName) -> Option<String> {
         let (at_ms, why) = self.last.get(device)?.as_ref()?;
-        Some(format!("a connection under its name was refused at {}: {why}", time(*at_ms)))
+        let remedy = self.need_reset.get(device).map(|name| format!("; `devices reset {name}` readmits it"));
+        Some(format!(
+            "a connection under its name was refused at {}: {why}{}",
+            time(*at_ms),
+            remedy.unwrap_or_default()
+        ))
     }
 }
 

@@ -29,12 +29,13 @@ impl Core {
         operation: &Operation,
         turn: &mut Turn,
     ) -> Result<OperationReport, String> {
-        let name = |name: &str| DeviceName::new(name).map_err(|error| format!("{name}: {error}"));
+        let name = |name: &str| DeviceName::checked(name).map_err(|error| format!("{name}: {error}"));
         let done = match operation {
             Operation::AddDevice { device } => self.add_device(name(device)?, turn)?,
             Operation::ResetDevice { device } => {
                 let device = name(device)?;
                 self.area.reset_device(&device, &mut turn.batch).map_err(|error| error.to_string())?;
+                self.inspector.refusals.settled(&device);
                 vec![format!("the next HELLO of device {device} is let in, under a new incarnation")]
             }
             Operation::EnrolDevices { devices } => self.enrol_devices(devices, turn)?,

@@ -69,6 +69,8 @@ pub(crate) enum OutboxCommand {
     Connected { source: String, q_mgr: QMgrName },
     /// What the journal knows of it.
     State { source: String, answer: oneshot::Sender<TargetState> },
+    /// Why it may put nothing, if it holds entries from a backup.
+    Restored { source: String, answer: oneshot::Sender<Option<String>> },
     /// It goes on with this queue manager, from this number.
     Begin { source: String, q_mgr_id: String, number: u64, answer: oneshot::Sender<Position> },
     /// The next batch; nothing may be put before it is durable.
@@ -85,7 +87,8 @@ pub(crate) enum OutboxCommand {
     },
     /// The device of this entry is held back.
     Hold { source: String, id: Id },
-    /// An operator says what became of the batch that was under way when the sync message was cleared.
+    /// An operator says what became of the batch that was under way when the sync message was cleared, or of the entries
+    /// from a backup.
     Cleared { source: String, drained: bool, answer: oneshot::Sender<(usize, Position)> },
     /// An operator says that the queue manager was replaced: nothing of the last batch with the old one can come again.
     Replaced { source: String, answer: oneshot::Sender<Position> },
@@ -126,6 +129,7 @@ impl Core {
                 }
             }
             OutboxCommand::State { source, answer } => reply(answer, self.outbox.state(&source)),
+            OutboxCommand::Restored { source, answer } => reply(answer, self.restored_outbox(&source)),
             OutboxCommand::Begin { source, q_mgr_id, number, answer } => {
                 self.outbox.begin(&source, &q_mgr_id, number, &mut commit);
                 reply(answer, needs);
@@ -149,7 +153,12 @@ impl Core {
                 reply(answer, needs);
             }
             OutboxCommand::Cleared { source, drained, answer } => {
-                let TargetState { q_mgr_id, committed, in_flight } = self.outbox.state(&source);
+                let TargetState { q_mgr_id, committed, mut in_flight } = self.outbox.state(&source);
+                let restored: Vec<Id> = self.outbox.restored(&source).collect();
+                if !restored.is_empty() {
+                    in_flight = restored;
+                }
+                self.outbox.release_restored(&source, &mut commit);
                 if drained {
                     self.end_entries(&source, committed + 1, &in_flight, &mut commit, turn);
                 } else {
@@ -177,6 +186,18 @@ impl Core {
             }
         }
         turn.batch.commit(commit);
+    }
+
+    /// Returns what to tell the operator if this outbox holds entries from a backup.
+    pub(super) fn restored_outbox(&self, source: &str) -> Option<String> {
+        let count = self.outbox.restored(source).count();
+        (count > 0).then(|| {
+            format!(
+                "the outbox for {source} was restored with {count} messages that may have been put since, and waits for \
+                 your decision: `mqe-gateway sources start {source} --outbox drained` discards them, `--outbox again` \
+                 puts them"
+            )
+        })
     }
 
     /// Entries that were put end, and devices hear of those that they wait for.

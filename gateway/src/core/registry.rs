@@ -165,6 +165,7 @@ impl Core {
             .area
             .retire(turn.mqe_now(), &device, mode.into(), force, &mut turn.batch, &mut turn.area)
             .map_err(said)?;
+        self.inspector.refusals.settled(&device);
         Ok(vec![match (gone, messages) {
             (true, 0) => format!("device {device} is removed"),
             (true, _) => format!("device {device} is removed; its {messages} messages are {fate}"),
@@ -237,7 +238,7 @@ fn read_tokens(devices: &[DeviceToken]) -> Result<Vec<(DeviceName, TokenDigest)>
 }
 
 fn name(name: &str) -> Result<DeviceName, String> {
-    DeviceName::new(name).map_err(|error| format!("{name}: {error}"))
+    DeviceName::checked(name).map_err(|error| format!("{name}: {error}"))
 }
 
 fn said(error: OnboardError) -> String {

@@ -51,6 +51,9 @@ impl Core {
         }));
         report.problems.extend(self.cold.problems());
         report.problems.extend(self.move_problems());
+        report.problems.extend(self.outbox.targets().filter_map(|source| self.restored_outbox(source)));
+        report.problems.extend(self.inspector.refusals.problem());
+        report.problems.extend(self.developer_warning());
         report.problems.extend(self.lasting.damaged.values().map(|what| format!("damaged: {what}")));
         report
     }

@@ -625,6 +625,7 @@ impl Core {
             Command::Status { answer } => {
                 self.begin_walk(Walk::status(answer));
             }
+            Command::DeveloperWarning { answer } => reply(answer, self.developer_warning()),
             Command::Store { answer } => reply(answer, self.store_report()),
             Command::Snapshot { answer } => {
                 // The checkpoint for it is taken where the store is looked after: now, not in a second.

@@ -51,7 +51,7 @@ impl Service {
     /// What the service tells about itself.
     pub(super) async fn status(&self) -> anyhow::Result<StatusReport> {
         let (admin, data) = (self.admin.clone(), data(&self.directory));
-        tokio::task::spawn_blocking(move || crate::cli::status_of(admin, data)).await?
+        tokio::task::spawn_blocking(move || crate::cli::status_of(admin, &data)).await?
     }
 
     /// Stops it in order.

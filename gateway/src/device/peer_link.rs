@@ -14,7 +14,7 @@ use mqe::RequestId;
 use mqe::frame::{Decoded, ErrorCode, Frame, HELLO_BYTES_MAX, LENGTH_BYTES, Splitter};
 use sha2::Sha256;
 
-use crate::config::Config;
+use crate::config::{Config, SecretFile};
 use crate::net::{self, Pipe};
 use crate::system;
 
@@ -30,23 +30,26 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 pub(crate) struct Peer {
     pub(super) name: QMgrName,
     pub(super) address: String,
-    key: Hmac<Sha256>,
+    secret: SecretFile,
 }
 
 /// The peers of the configuration, with their secrets read.
 pub(crate) fn peers(config: &Config) -> anyhow::Result<Vec<Peer>> {
     let peers = config.peers.iter().map(|peer| {
-        let (name, file) = (peer.name, peer.secret_file.display());
-        let secret = std::fs::read(&peer.secret_file).with_context(|| format!("[[peer]] {name}: cannot read {file}"))?;
-        let secret = secret.trim_ascii();
-        anyhow::ensure!(
-            secret.len() >= SECRET_BYTES_MIN,
-            "[[peer]] {name}: the secret in {file} is shorter than {SECRET_BYTES_MIN} characters: `openssl rand -hex 32` makes one"
-        );
-        let key = Hmac::new_from_slice(secret).ok().context("the secret is no key")?;
-        Ok(Peer { name, address: peer.address.clone(), key })
+        let secret =
+            SecretFile::open(&peer.secret_file, secret).with_context(|| format!("[[peer]] {}", peer.name))?;
+        Ok(Peer { name: peer.name, address: peer.address.clone(), secret })
     });
     peers.collect()
+}
+
+fn secret(bytes: &[u8]) -> anyhow::Result<&[u8]> {
+    let secret = bytes.trim_ascii();
+    anyhow::ensure!(
+        secret.len() >= SECRET_BYTES_MIN,
+        "the secret is shorter than {SECRET_BYTES_MIN} characters: `openssl rand -hex 32` makes one"
+    );
+    Ok(secret)
 }
 
 /// One end of a link whose other end has proved who it is.
@@ -79,7 +82,8 @@ impl Link {
             Decoded::Frame(Frame::Error { text, .. }) => anyhow::bail!("it says: {text}"),
             _ => anyhow::bail!("that is no gateway's listener for devices"),
         };
-        let mut link = Self::new(peer, [&greeting, &answer.to_bytes(RequestId(0))], true);
+        let mut link =
+            Self::new(peer.name, &peer.secret.current(), [&greeting, &answer.to_bytes(RequestId(0))], true)?;
         link.send(&mut pipe, &[]).await?;
         link.receive(&mut pipe)
             .await?
@@ -101,7 +105,8 @@ impl Link {
             anyhow::bail!(text);
         };
         let greeting = greeting(own)?;
-        let mut link = Self::new(peer, [&said.to_bytes(RequestId(0)), &greeting], false);
+        let mut link =
+            Self::new(peer.name, &peer.secret.current(), [&said.to_bytes(RequestId(0)), &greeting], false)?;
         pipe.write(greeting, PATIENCE).await?;
         link.receive(pipe).await?.context("it has closed the connection")?;
         link.send(pipe, &[]).await?;
@@ -117,9 +122,15 @@ impl Link {
         next_frame(&mut self.splitter, pipe).await?.map(|frame| self.open(frame)).transpose()
     }
 
-    fn new(peer: &Peer, [call, answer]: [&[u8]; 2], is_caller: bool) -> Self {
-        let mac = peer.key.clone().chain_update(call).chain_update(answer);
-        Self { peer: peer.name, mac, is_caller, sent: 0, received: 0, splitter: Splitter::new(TAG_BYTES) }
+    fn new(
+        peer: QMgrName,
+        secret: &[u8],
+        [call, answer]: [&[u8]; 2],
+        is_caller: bool,
+    ) -> anyhow::Result<Self> {
+        let key = Hmac::<Sha256>::new_from_slice(secret).ok().context("the secret is no key")?;
+        let mac = key.chain_update(call).chain_update(answer);
+        Ok(Self { peer, mac, is_caller, sent: 0, received: 0, splitter: Splitter::new(TAG_BYTES) })
     }
 
     fn seal(&mut self, body: &[u8]) -> Bytes {
@@ -171,8 +182,7 @@ mod tests {
     use super::*;
 
     fn end(secret: &[u8], nonce: &[u8], is_caller: bool) -> Link {
-        let (name, key) = (QMgrName::new("GATE2").unwrap(), Hmac::new_from_slice(secret).unwrap());
-        Link::new(&Peer { name, address: String::new(), key }, [b"call", nonce], is_caller)
+        Link::new(QMgrName::new("GATE2").unwrap(), secret, [b"call", nonce], is_caller).unwrap()
     }
 
     #[test]

@@ -1,13 +1,12 @@
 //! What a source is told about its queue manager: the configuration with its defaults filled in.
 
-use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context;
 use mq_client::{ConnectOptions, Password};
 use mq_wire::{ApplName, QMgrName, QName};
 
-use crate::config::{Address, Config, MessageContext, PutsWhenStopped, SourceSection};
+use crate::config::{Address, Config, MessageContext, PutsWhenStopped, SecretFile, SourceSection};
 
 /// How long connecting to one address may take, and any answer.
 const CONNECT_MAX: Duration = Duration::from_secs(15);
@@ -22,7 +21,9 @@ pub(crate) struct RemoteSettings {
     /// The queue manager's name; none is any.
     pub(crate) q_mgr: Option<QMgrName>,
     pub(crate) user: String,
-    pub(crate) password: Option<Password>,
+    /// The environment's password, for a source without a file.
+    password: Option<Password>,
+    password_file: Option<SecretFile>,
     pub(crate) queue: QName,
     pub(crate) sync_queue: Option<QName>,
     /// None: the queue manager's.
@@ -35,16 +36,15 @@ pub(crate) struct RemoteSettings {
 impl RemoteSettings {
     /// From the configuration; a password file that cannot be read is an error.
     pub(crate) fn of(config: &Config, source: &SourceSection) -> anyhow::Result<Self> {
-        let password = match &source.password_file {
-            Some(file) => Some(password(file)?),
-            None => std::env::var("MQ_PASSWORD").ok().filter(|_| !source.user.is_empty()),
-        };
+        let password_file = source.password_file.as_deref().map(|file| SecretFile::open(file, first_line));
+        let password = std::env::var("MQ_PASSWORD").ok().filter(|_| !source.user.is_empty());
         Ok(Self {
             name: config.source_name(source),
             addresses: source.connect.0.clone(),
             q_mgr: source.queue_manager,
             user: source.user.clone(),
             password: password.map(Password::new),
+            password_file: password_file.transpose().context("password_file")?,
             queue: config.transmission_queue_of(source),
             sync_queue: source.sync_queue,
             dead_letter_queue: source.dead_letter_queue,
@@ -54,12 +54,13 @@ impl RemoteSettings {
         })
     }
 
-    /// How to connect to one of the addresses.
+    /// How to connect to one of the addresses. Reads the password file again.
     pub(super) fn connect_options(&self, address: &Address) -> ConnectOptions {
+        let of_file = self.password_file.as_ref().map(|file| Password::new(file.current()));
         ConnectOptions {
             qmgr_name: self.q_mgr.unwrap_or(QMgrName::BLANK),
             user: self.user.clone(),
-            password: self.password.clone(),
+            password: of_file.or_else(|| self.password.clone()),
             appl_name: ApplName::cut(crate::core::APPL_NAME),
             // The state of a unit of work must be known: each put is waited for.
             asynchronous_puts: false,
@@ -70,9 +71,6 @@ impl RemoteSettings {
     }
 }
 
-/// The first line of a file.
-fn password(file: &Path) -> anyhow::Result<String> {
-    let text = std::fs::read_to_string(file)
-        .with_context(|| format!("the password file {} cannot be read", file.display()))?;
-    Ok(text.lines().next().unwrap_or_default().to_owned())
+fn first_line(bytes: &[u8]) -> anyhow::Result<&[u8]> {
+    Ok(std::str::from_utf8(bytes)?.lines().next().unwrap_or_default().as_bytes())
 }

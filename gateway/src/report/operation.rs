@@ -21,7 +21,7 @@ pub enum Operation {
         /// The queue manager was replaced, and nothing of the last batch with the old one can come again.
         #[serde(default)]
         new_queue_manager: bool,
-        /// The outbox's sync message was cleared: what was under way is there, or is not.
+        /// The outbox was restored, or its sync message was cleared: the puts in doubt are there, or are not.
         #[serde(default)]
         outbox: Option<ClearedOutbox>,
     },

@@ -4,12 +4,19 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A device and what is kept of its token. The token itself never reaches the admin listener.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DeviceToken {
     /// Its name.
     pub device: String,
     /// The SHA-256 of the token in hexadecimal, or the first half of that.
     pub token_sha256: String,
+}
+
+/// Leaves out the digest.
+impl std::fmt::Debug for DeviceToken {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("DeviceToken").field("device", &self.device).finish_non_exhaustive()
+    }
 }
 
 /// What becomes of new messages for a device that is disabled.

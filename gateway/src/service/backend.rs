@@ -72,7 +72,7 @@ impl AdminBackend for Backend {
         report.store.directory = self.directory.display().to_string();
         report.problems.extend(self.core.audit().problem());
         for source in &report.sources {
-            if let Some(reason) = &source.reason {
+            if let Some(reason) = source.reason.as_ref().filter(|reason| !report.problems.contains(reason)) {
                 let (name, kind, queue) = (&source.name, &source.kind, &source.queue);
                 report.problems.push(format!("source {name} ({kind}, {queue}): {}: {reason}", source.state));
             }
@@ -91,9 +91,10 @@ impl AdminBackend for Backend {
             return Err(BackupError::Relative { to });
         }
         let busy = Arc::clone(&self.backup).try_lock_owned().map_err(|_| BackupError::Busy)?;
+        // Before the snapshot: whatever the audit trail dates earlier must be in the backup.
+        let (directory, time_ms) = (self.directory.clone(), clock::now().wall_ms);
         let ticket = self.core.inquire(|answer| Command::Snapshot { answer }).await;
         let ticket = ticket.map_err(|_| BackupError::Stopped)?;
-        let (directory, time_ms) = (self.directory.clone(), clock::now().wall_ms);
         // Whoever asked may go meanwhile: the copy is finished all the same.
         let copied = tokio::task::spawn_blocking(move || {
             let copied = Snapshot::of(ticket, &directory, time_ms)?.copy_to(&to, incremental);

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use mqe_exits::Registry;
 use mqsc::{Kinds, Pattern};
+use store::{Journal, OpenOptions, Recovered, StoreError};
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 
@@ -14,6 +15,9 @@ use crate::audit::Who;
 use crate::config::Config;
 use crate::core::{Command, Core, Lane};
 use crate::report::{MqscAnswer, MqscRequest, RouteReport};
+
+/// A way to open the journal.
+pub(super) type Open = fn(OpenOptions) -> Result<(Journal, Recovered), StoreError>;
 
 /// A queue manager that nobody can reach but who opened it.
 pub(crate) struct Offline {
@@ -26,9 +30,18 @@ pub(crate) struct Offline {
 impl Offline {
     /// Opens the directory: nobody else can while it is open. Blocks.
     pub(crate) fn open(config: Config) -> anyhow::Result<Self> {
+        Self::open_with(config, Journal::open)
+    }
+
+    /// The same for a command that only reads: no file of the store changes, not even after a crash.
+    pub(crate) fn open_unchanged(config: Config) -> anyhow::Result<Self> {
+        Self::open_with(config, Journal::open_unchanged)
+    }
+
+    fn open_with(config: Config, open: Open) -> anyhow::Result<Self> {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
         let config = Arc::new(config);
-        let (core, parts) = runtime.block_on(start_core(&config, qmgr::ExitNames::default()))?;
+        let (core, parts) = runtime.block_on(start_core(&config, qmgr::ExitNames::default(), open))?;
         let task = runtime.spawn(core.serve());
         Ok(Self { config, runtime, parts, task })
     }

@@ -16,6 +16,7 @@ use crate::audit::{Entry, Who};
 use crate::config::{Config, Devices, Overrides, Section};
 use crate::core::{Command, CoreHandle, Lane, Reconfiguration};
 use crate::device::{self, DeviceRights};
+use crate::remote::RemoteSettings;
 use crate::report::RemoveMode;
 
 /// How the service was started.
@@ -38,7 +39,7 @@ pub(super) struct Reloader {
 enum Extent {
     DryRun,
     Changes,
-    /// Also exits that are as they were: they may have files of their own.
+    /// Also exits that are as they were and have no data.
     ChangesAndExits,
 }
 
@@ -87,6 +88,12 @@ impl Reloader {
             "other machines can reach [devices] at {}, and would need no token: keep require_token = true",
             config.devices.listen
         );
+        // These files are read for each connection. An error in one shows here, and not only at the next connection.
+        device::peers(&wanted)?;
+        for source in &wanted.sources {
+            RemoteSettings::of(&wanted, source)
+                .with_context(|| format!("[[source]] {}", wanted.source_name(source)))?;
+        }
         let new = FromConfig {
             rules: device::fleet_rules(&config)?,
             config: Arc::clone(&config),
@@ -97,7 +104,9 @@ impl Reloader {
             done.push("the enrolment keys have changed".to_owned());
         }
         let mut chain = None;
-        if extent == Extent::ChangesAndExits || config.exits != in_force.config.exits {
+        // The data of an exit may name a file, which only a new start reads again.
+        let has_data = config.exits.iter().any(|exit| !exit.data.is_empty());
+        if extent == Extent::ChangesAndExits || config.exits != in_force.config.exits || has_data {
             chain = Some(start_chain(&config, &self.invocation.registry).await?);
         }
         let devices = self.reconfigure(&in_force.config, &new, remove, dry_run).await;

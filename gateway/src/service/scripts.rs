@@ -30,9 +30,29 @@ pub(crate) async fn apply(core: &CoreHandle, files: &[PathBuf], go_on: bool) -> 
     Ok(())
 }
 
-fn read(file: &Path) -> anyhow::Result<Script> {
-    let text = std::fs::read(file).with_context(|| format!("cannot read the script {}", file.display()))?;
-    Ok(mqsc::read_script(&file.display().to_string(), &text))
+/// Reads a script from a file. A YAML wrapper, such as a ConfigMap, gets one error instead of one for each of its lines.
+pub(crate) fn read(file: &Path) -> anyhow::Result<Script> {
+    let name = file.display();
+    let text = std::fs::read(file).with_context(|| format!("cannot read the script {name}"))?;
+    let script = mqsc::read_script(&name.to_string(), &text);
+    if script.errors().next().is_some() {
+        let text = mqsc::text(&text);
+        let is_key =
+            |word: &str| word == "---" || (word.ends_with(':') && word.starts_with(char::is_alphabetic));
+        let mut first_words = text.lines().filter_map(|line| line.split_whitespace().next());
+        if first_words.find(|word| !word.starts_with('#')).is_some_and(is_key) {
+            let opens_block = |line: &str| line.trim_end().trim_end_matches(['-', '+']).ends_with(['|', '>']);
+            let begins = text
+                .lines()
+                .position(opens_block)
+                .map(|at| format!("; the script begins in line {}", at + 2));
+            anyhow::bail!(
+                "{name} is YAML, not MQSC: put the script into a file of its own{}",
+                begins.unwrap_or_default()
+            );
+        }
+    }
+    Ok(script)
 }
 
 async fn run(core: &CoreHandle, script: Script, go_on: bool) -> anyhow::Result<()> {

@@ -135,7 +135,7 @@ fn event(Traced { at_ms, id, device, happened }: Traced) -> TraceEvent {
 }
 
 fn device_name(name: &str) -> Result<DeviceName, Problem> {
-    DeviceName::new(name)
+    DeviceName::checked(name)
         .map_err(|error| Problem::malformed(format!("{name:?} is no name of a device: {error}")))
 }
 

@@ -9,11 +9,9 @@ use std::path::Path;
 
 use anyhow::Context;
 use serde::{Deserialize, Serialize};
+pub(crate) use store::tools::USERS_FILE;
 
 use super::hash;
-
-/// Its name in the data directory.
-pub(crate) const USERS_FILE: &str = "users.toml";
 
 const HEAD: &str = "# Users of the queue manager. `mqe-gateway users` changes this file; what counts is what it says when somebody connects.\n\n";
 
@@ -66,7 +64,15 @@ pub(super) fn read_file(file: &Path) -> anyhow::Result<UserTable> {
     let users: UserTable = toml::from_str(&text).map_err(|error| {
         let line =
             error.span().map_or(1, |span| 1 + text[..span.start.min(text.len())].matches('\n').count());
-        anyhow::anyhow!("{shown}, line {line}: {}", error.message())
+        // So could the message about a value of the wrong type, which repeats the value.
+        let message = error.message();
+        let message = message.rsplit_once(", expected ").filter(|_| message.starts_with("invalid ")).map_or_else(
+            || message.to_owned(),
+            |(_, expected)| format!("expected {expected}"),
+        );
+        anyhow::anyhow!(
+            "{shown}, line {line}: {message}; repair the file, copy it from a backup, or remove it and add the users again"
+        )
     })?;
     for (name, user) in &users {
         hash::check(&user.password).with_context(|| format!("{shown}, the password of user {name}"))?;
@@ -134,6 +140,7 @@ mod tests {
         assert!(!text.contains("secret") && !format!("{users:?}").contains("argon2"));
         for (from, to, part) in [
             ("[bob]", "[bob", "line"),
+            ("[ann]\npassword", "ann", "expected"),
             ("groups", "group", "unknown field"),
             ("m=19456", "m=99999999", "user ann"),
         ] {

@@ -54,7 +54,7 @@ pub(super) fn check(report: &CheckReport) -> String {
 }
 
 /// The first few of a list.
-fn some(values: &[impl ToString]) -> String {
+pub(super) fn some(values: &[impl ToString]) -> String {
     let shown: Vec<String> = values.iter().take(SHOWN_MAX).map(ToString::to_string).collect();
     let more = values.len().saturating_sub(SHOWN_MAX);
     if more == 0 { shown.join(", ") } else { format!("{} and {more} more", shown.join(", ")) }
@@ -223,7 +223,7 @@ fn when(time_ms: u64) -> String {
     time(time_ms).map_or_else(|| format!("{time_ms} ms since 1970"), |time| time.to_string())
 }
 
-fn sentences(out: &mut String, heading: &str, sentences: &[String]) {
+pub(super) fn sentences(out: &mut String, heading: &str, sentences: &[String]) {
     if !sentences.is_empty() {
         line!(out, "\n{heading}");
     }

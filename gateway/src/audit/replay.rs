@@ -1,0 +1,315 @@
+//! Finds in an audit trail the decisions about access that were made after a backup, so that a restored store can follow
+//! them. The trail holds no tokens or passwords: what was locked out can be locked out again, and the rest is only named.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::Path;
+
+use anyhow::Context;
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use store::tools::REPLAY_FILE;
+
+use super::{ACTS_FILE, OLD_FILES};
+use crate::report::{Intake, Operation};
+
+/// The acts of an audit trail that were not refused, oldest first.
+#[derive(Debug, Default)]
+pub(crate) struct History {
+    acts: Vec<Line>,
+    /// The lines that could not be read, as `FILE:LINE`.
+    unreadable: Vec<String>,
+    /// Whether rotation may have deleted older lines.
+    is_rotated: bool,
+}
+
+#[derive(Debug, Deserialize)]
+struct Line {
+    #[serde(deserialize_with = "timestamp")]
+    time: Timestamp,
+    act: String,
+    outcome: String,
+    who: Value,
+    #[serde(default)]
+    details: Value,
+}
+
+/// What a restored store must do to follow the trail, and what is left to the operator.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct Plan {
+    /// For the devices.
+    pub(crate) operations: Vec<Operation>,
+    /// The new groups of users, or `None` for users that were removed.
+    pub(crate) users: BTreeMap<String, Option<BTreeSet<String>>>,
+    /// Devices that were enrolled after the backup.
+    pub(crate) to_enrol: Vec<String>,
+    /// Devices that got another token after the backup.
+    pub(crate) to_rotate: Vec<String>,
+    /// Users that were added or got another password.
+    pub(crate) passwords: BTreeSet<String>,
+    /// Devices that were moved to another gateway.
+    pub(crate) moved: BTreeSet<String>,
+    /// MQSC commands that changed rights.
+    pub(crate) rights: Vec<String>,
+    /// Why the plan may be incomplete.
+    pub(crate) warnings: Vec<String>,
+}
+
+/// The sum of the acts on one device.
+#[derive(Debug, Default)]
+struct Device {
+    /// The token in the backup must not work any more.
+    is_locked_out: bool,
+    is_removed: bool,
+    is_enrolled: bool,
+    has_new_token: bool,
+    /// The last `enable` (`None`) or `disable`.
+    access: Option<Option<Intake>>,
+}
+
+impl History {
+    /// Reads the trail of a data directory with its rotated files, or one file.
+    pub(crate) fn read(path: &Path) -> anyhow::Result<Self> {
+        let mut files = vec![path.to_owned()];
+        let mut history = Self::default();
+        if path.is_dir() {
+            let old = (1..=OLD_FILES).rev().map(|number| path.join(format!("{ACTS_FILE}.{number}")));
+            files = old.chain([path.join(ACTS_FILE)]).filter(|file| file.exists()).collect();
+            history.is_rotated = files.len() > OLD_FILES as usize;
+        }
+        let mut lines_read = 0;
+        for file in &files {
+            let bytes = fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
+            let text = String::from_utf8_lossy(&bytes);
+            for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines()) {
+                match serde_json::from_str(line) {
+                    Ok(line) => {
+                        lines_read += 1;
+                        history.add(line);
+                    }
+                    Err(_) if line.trim().is_empty() => {}
+                    Err(_) => history.unreadable.push(format!("{}:{number}", file.display())),
+                }
+            }
+        }
+        anyhow::ensure!(
+            lines_read > 0,
+            "there is no audit trail in {}: give the old data directory, or a copy of its {ACTS_FILE} (JSON lines in UTF-8)",
+            path.display()
+        );
+        Ok(history)
+    }
+
+    /// An act has an `asked` line with all details, then one with its outcome. One that lacks the second may have been done.
+    fn add(&mut self, line: Line) {
+        // Acts overlap only as far as there are connections to the admin listener.
+        const OVERLAP_MAX: usize = 1_000;
+        let begins = |earlier: &Line| {
+            let is_same = |(key, value): (&String, &Value)| earlier.details[key] == *value;
+            earlier.outcome == "asked"
+                && (&earlier.act, &earlier.who) == (&line.act, &line.who)
+                && line.details.as_object().into_iter().flatten().all(is_same)
+        };
+        let back =
+            self.acts.iter().rev().take(OVERLAP_MAX).position(begins).filter(|_| line.outcome != "asked");
+        let asked = back.map(|back| self.acts.remove(self.acts.len() - 1 - back));
+        if line.outcome != "refused" {
+            self.acts.push(Line { details: asked.map_or(line.details, |asked| asked.details), ..line });
+        }
+    }
+
+    /// Sums up the acts from this time on.
+    pub(crate) fn since(&self, since: Timestamp) -> Plan {
+        let (mut plan, mut devices) = (Plan::default(), BTreeMap::<String, Device>::new());
+        for Line { act, details, .. } in self.acts.iter().filter(|line| line.time >= since) {
+            let listed = details["devices"].as_array().into_iter().flatten().chain([details]);
+            for name in listed.filter_map(|device| device["device"].as_str()) {
+                devices.entry(name.to_owned()).or_default().follow(act, details);
+            }
+            plan.follow(act, details);
+        }
+        for (name, device) in devices {
+            device.add_to(name, &mut plan);
+        }
+        if let Some(first) = self.unreadable.first() {
+            let count = self.unreadable.len();
+            plan.warnings
+                .push(format!("{count} lines of the audit trail cannot be read, the first at {first}"));
+        }
+        if let Some(first) = self.acts.first().filter(|first| self.is_rotated && first.time > since) {
+            plan.warnings
+                .push(format!("the audit trail begins at {}: earlier acts were rotated out", first.time));
+        }
+        plan
+    }
+}
+
+impl Plan {
+    fn follow(&mut self, act: &str, details: &Value) {
+        let text = |key: &str| details[key].as_str().unwrap_or_default().to_owned();
+        match act {
+            "remove-user" => {
+                self.passwords.remove(&text("user"));
+                self.users.insert(text("user"), None);
+            }
+            // One that was removed and added again stays removed: the backup has the old password.
+            "set-groups" if self.users.get(&text("user")) != Some(&None) => {
+                self.users.insert(
+                    text("user"),
+                    Some(BTreeSet::deserialize(&details["groups"]).unwrap_or_default()),
+                );
+            }
+            "add-user" | "set-password" => drop(self.passwords.insert(text("user"))),
+            "move-device" => drop(self.moved.insert(text("device"))),
+            "abandon-move" => drop(self.moved.remove(&text("device"))),
+            "mqsc" if matches!(text("command").split([' ', '(']).nth(1), Some("CHLAUTH" | "AUTHREC")) => {
+                self.rights.push(text("command"));
+            }
+            _ => {}
+        }
+    }
+}
+
+impl Device {
+    fn follow(&mut self, act: &str, details: &Value) {
+        match act {
+            "revoke-device" => (self.is_locked_out, self.has_new_token) = (true, false),
+            "rotate-tokens" => {
+                self.is_locked_out |= details["at_once"] == true;
+                self.has_new_token = true;
+            }
+            "remove-device" => (self.is_removed, self.access) = (true, None),
+            "enrol-devices" | "add-device" if self.is_removed => {
+                (self.is_removed, self.is_locked_out, self.has_new_token) = (false, true, true);
+            }
+            "enrol-devices" => (self.is_enrolled, self.has_new_token) = (true, true),
+            "disable-device" => {
+                self.access = Some(Some(Intake::deserialize(&details["intake"]).unwrap_or_default()))
+            }
+            // It also calls off a removal that is under way.
+            "enable-device" => (self.is_removed, self.access) = (false, Some(None)),
+            _ => {}
+        }
+    }
+
+    fn add_to(self, name: String, plan: &mut Plan) {
+        let device = || name.clone();
+        // A removal is replayed as a revocation, which destroys no messages.
+        if self.is_removed {
+            return plan.operations.push(Operation::RevokeDevice { device: name });
+        }
+        // A name that the backup does not know could otherwise come back through onboarding.
+        if self.is_locked_out || matches!(self.access, Some(Some(_))) {
+            plan.operations.push(Operation::AddDevice { device: device() });
+        }
+        plan.operations.extend(self.is_locked_out.then(|| Operation::RevokeDevice { device: device() }));
+        plan.operations.extend(self.access.map(|disabled| match disabled {
+            Some(intake) => Operation::DisableDevice { device: device(), intake },
+            None => Operation::EnableDevice { device: device() },
+        }));
+        match (self.has_new_token, self.is_enrolled && !self.is_locked_out) {
+            (true, true) => plan.to_enrol.push(name),
+            (true, false) => plan.to_rotate.push(name),
+            (false, _) => {}
+        }
+    }
+}
+
+/// Returns the operations that wait for the next start of this data directory.
+pub(crate) fn pending(directory: &Path) -> anyhow::Result<Option<Vec<Operation>>> {
+    let file = directory.join(REPLAY_FILE);
+    let read = match fs::read(&file) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        read => read.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)),
+    };
+    read.map(Some)
+        .with_context(|| format!("cannot read {}: remove it and run `store replay` again", file.display()))
+}
+
+/// Adds operations for the next start, durably.
+pub(crate) fn defer(directory: &Path, operations: &[Operation]) -> anyhow::Result<()> {
+    let all = [&pending(directory)?.unwrap_or_default(), operations].concat();
+    let (file, unfinished) = (directory.join(REPLAY_FILE), directory.join(format!("{REPLAY_FILE}.new")));
+    let write = || {
+        let mut new = File::create(&unfinished)?;
+        new.write_all(&serde_json::to_vec_pretty(&all)?)?;
+        new.sync_all()?;
+        fs::rename(&unfinished, &file)?;
+        File::open(directory)?.sync_all()
+    };
+    write().with_context(|| format!("cannot write {}", file.display()))
+}
+
+/// Removes the operations that were applied, durably: a later start must not revoke a token that was issued since.
+pub(crate) fn forget(directory: &Path) -> anyhow::Result<()> {
+    let file = directory.join(REPLAY_FILE);
+    let removed = fs::remove_file(&file).and_then(|()| File::open(directory)?.sync_all());
+    removed.with_context(|| format!("cannot remove {}", file.display()))
+}
+
+fn timestamp<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Timestamp, D::Error> {
+    String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// Returns the plan from second 10 on for lines of second, act, outcome and device.
+    fn plan(lines: &[(i64, &str, &str, &str)]) -> Plan {
+        let mut history = History::default();
+        for (second, act, outcome, device) in lines {
+            let (time, details) = (Timestamp::from_second(*second).unwrap(), json!({ "device": device }));
+            history.add(Line {
+                time,
+                act: (*act).to_owned(),
+                outcome: (*outcome).to_owned(),
+                who: json!({}),
+                details,
+            });
+        }
+        history.since(Timestamp::from_second(10).unwrap())
+    }
+
+    fn revoked(plan: &Plan) -> Vec<&str> {
+        let names = plan.operations.iter().filter_map(|operation| match operation {
+            Operation::RevokeDevice { device } => Some(device.as_str()),
+            _ => None,
+        });
+        names.collect()
+    }
+
+    #[test]
+    fn an_act_counts_unless_it_was_refused_or_ended_before_the_backup() {
+        let plan = plan(&[
+            (1, "revoke-device", "asked", "BEFORE"),
+            (2, "revoke-device", "done", "BEFORE"),
+            (9, "revoke-device", "asked", "ACROSS"),
+            (11, "revoke-device", "asked", "REFUSED"),
+            (11, "revoke-device", "done", "ACROSS"),
+            (12, "revoke-device", "refused", "REFUSED"),
+            (13, "revoke-device", "asked", "CRASHED"),
+        ]);
+        assert_eq!(revoked(&plan), ["ACROSS", "CRASHED"]);
+    }
+
+    #[test]
+    fn later_acts_never_bring_the_token_of_the_backup_back() {
+        let plan = plan(&[
+            (11, "revoke-device", "done", "REPLACED"),
+            (11, "remove-device", "done", "AGAIN"),
+            (11, "remove-device", "done", "KEPT"),
+            (12, "rotate-tokens", "done", "REPLACED"),
+            (12, "enrol-devices", "done", "AGAIN"),
+            (12, "enable-device", "done", "KEPT"),
+            (12, "enrol-devices", "done", "NEW"),
+        ]);
+        assert_eq!(revoked(&plan), ["AGAIN", "REPLACED"]);
+        assert_eq!(plan.to_rotate, ["AGAIN", "REPLACED"]);
+        assert_eq!(plan.to_enrol, ["NEW"]);
+    }
+}

@@ -1,0 +1,107 @@
+//! `store replay`: applies to a restored store the revocations that the old audit trail has after the backup.
+
+use std::path::Path;
+
+use serde_json::json;
+use store::tools;
+
+use super::show::some;
+use crate::audit::replay::{self, Plan};
+use crate::audit::{Audit, Entry, Who};
+use crate::cli::http::{Answer, ServiceArgs};
+use crate::cli::place::Place;
+use crate::report::Operation;
+use crate::users;
+
+/// Applies the plan, and returns sentences about what was done and what is left to do.
+pub(super) fn apply(plan: &Plan, place: &Place) -> anyhow::Result<Vec<String>> {
+    let directory = place.directory()?;
+    anyhow::ensure!(
+        tools::is_data_directory(&directory),
+        "there is no store in {}: give the restored one with --data",
+        directory.display()
+    );
+    change_users(plan, &directory)?;
+    let is_running = tools::is_in_use(&directory)?;
+    if is_running {
+        let service = ServiceArgs::of(None, place);
+        for operation in &plan.operations {
+            // 409 is expected: the plan does not know which devices the backup has.
+            let Answer { status, body } =
+                service.ask("POST", "/operate", &serde_json::to_string(operation)?)?;
+            let is_settled = status == 200 || (status == 409 && !body.contains("ask again"));
+            anyhow::ensure!(is_settled, "not done: {} (status {status})", body.trim());
+        }
+    } else if !plan.operations.is_empty() {
+        replay::defer(&directory, &plan.operations)?;
+    }
+    Ok(sentences(plan, if is_running { "now" } else { "by the next start, before it listens" }))
+}
+
+fn change_users(plan: &Plan, directory: &Path) -> anyhow::Result<()> {
+    if plan.users.is_empty() {
+        return Ok(());
+    }
+    users::change(directory, |users| {
+        for (name, groups) in &plan.users {
+            match (groups, users.get_mut(name)) {
+                (Some(groups), Some(user)) => user.groups.clone_from(groups),
+                _ => drop(users.remove(name)),
+            }
+        }
+        Ok(())
+    })?;
+    let audit = Audit::new(directory, u64::MAX);
+    for (user, groups) in &plan.users {
+        let act = if groups.is_some() { "set-groups" } else { "remove-user" };
+        audit.record_blocking(&Entry::new(
+            Who::this_process(),
+            act,
+            json!({ "user": user, "groups": groups }),
+        ))?;
+    }
+    Ok(())
+}
+
+fn sentences(plan: &Plan, when: &str) -> Vec<String> {
+    let [mut revoked, mut disabled, mut enabled, mut removed, mut regrouped] = [const { Vec::new() }; 5];
+    for operation in &plan.operations {
+        match operation {
+            Operation::RevokeDevice { device } => revoked.push(device),
+            Operation::DisableDevice { device, .. } => disabled.push(device),
+            Operation::EnableDevice { device } => enabled.push(device),
+            _ => {}
+        }
+    }
+    for (user, groups) in &plan.users {
+        if groups.is_some() { &mut regrouped } else { &mut removed }.push(user);
+    }
+    let lists: [(&str, Vec<&String>); 9] = [
+        (&format!("Devices revoked {when}"), revoked),
+        (&format!("Devices disabled {when}"), disabled),
+        (&format!("Devices enabled {when}"), enabled),
+        ("Users removed", removed),
+        ("Users whose groups were set", regrouped),
+        (
+            "Enrol these devices again with their tokens (`devices enrol --file TOKENS`)",
+            plan.to_enrol.iter().collect(),
+        ),
+        (
+            "Give these devices their current tokens again (`devices rotate --at-once --file TOKENS`)",
+            plan.to_rotate.iter().collect(),
+        ),
+        (
+            "Set the passwords of these users again (`users passwd`, `users add`)",
+            plan.passwords.iter().collect(),
+        ),
+        ("These devices were moved to another gateway and are here again", plan.moved.iter().collect()),
+    ];
+    let listed = lists.iter().filter(|(_, names)| !names.is_empty());
+    let mut sentences: Vec<String> = listed.map(|(what, names)| format!("{what}: {}", some(names))).collect();
+    sentences.extend(plan.rights.iter().map(|command| format!("Run this MQSC command again: {command}")));
+    if sentences.is_empty() {
+        sentences.push("The audit trail has no change of credentials or rights since then".to_owned());
+    }
+    sentences.extend(plan.warnings.iter().map(|warning| format!("WARNING: {warning}")));
+    sentences
+}

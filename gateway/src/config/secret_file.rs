@@ -1,0 +1,65 @@
+//! A file with a password or a shared secret. It is read for each new connection, so a secret can change without a restart.
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use anyhow::Context;
+
+/// Takes the secret from the content of its file, or says what is wrong without showing it.
+type Parse = fn(&[u8]) -> anyhow::Result<&[u8]>;
+
+#[derive(Clone)]
+pub(crate) struct SecretFile {
+    path: PathBuf,
+    parse: Parse,
+    last: Arc<Mutex<Vec<u8>>>,
+}
+
+impl SecretFile {
+    /// Reads the file for the first time.
+    pub(crate) fn open(path: &Path, parse: Parse) -> anyhow::Result<Self> {
+        Ok(Self { path: path.to_owned(), parse, last: Arc::new(Mutex::new(read(path, parse)?)) })
+    }
+
+    /// Returns the secret that the file has now. While the file is missing or invalid, as in the middle of its
+    /// replacement, that is the last valid one.
+    pub(crate) fn current(&self) -> Vec<u8> {
+        let read = read(&self.path, self.parse);
+        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        match read {
+            Ok(secret) => *last = secret,
+            // Not a warning: a stranger can cause this line by calling as a peer. `reload` and `check` report the file.
+            Err(error) => tracing::debug!("the secret stays as it was: {error:#}"),
+        }
+        last.clone()
+    }
+}
+
+impl fmt::Debug for SecretFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("SecretFile").field(&self.path).finish()
+    }
+}
+
+fn read(path: &Path, parse: Parse) -> anyhow::Result<Vec<u8>> {
+    let bytes = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
+    Ok(parse(&bytes).with_context(|| path.display().to_string())?.to_vec())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_valid_secret_is_kept_while_the_file_is_missing() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("secret");
+        std::fs::write(&path, "first").unwrap();
+        let file = SecretFile::open(&path, |bytes| Ok(bytes)).unwrap();
+        std::fs::write(&path, "second").unwrap();
+        assert_eq!(file.current(), b"second");
+        std::fs::remove_file(&path).unwrap();
+        assert_eq!(file.current(), b"second");
+    }
+}
