@@ -283,6 +283,11 @@ impl OutboxTask {
             return Ok(());
         }
         self.open = None;
+        let source = self.settings.name.clone();
+        let restored = |answer| Command::Outbox { command: OutboxCommand::Restored { source, answer } };
+        if let Some(why) = core.ask(Lane::Control, restored).await? {
+            return Err(Pause::Stop(why));
+        }
         self.control.set(State::Starting, None, None);
         let mut link = Link::connect(&self.settings).await.map_err(Pause::Retry)?;
         self.control.edit(|report| {
