@@ -9,10 +9,12 @@ mod addressing;
 mod administration;
 mod authority;
 mod auto_definition;
+mod backup;
 mod bad_calls;
 mod bad_input;
 mod channel_exits;
 mod channels;
+mod configuration;
 mod damaged;
 mod dead_letter_handler;
 mod dead_letters;
@@ -31,6 +33,7 @@ mod outbox;
 mod registry;
 mod remote;
 mod runmqsc;
+mod secrets;
 mod services;
 mod start_errors;
 mod tools;
@@ -71,6 +74,13 @@ fn command(service: &Service, args: &[&str]) -> Output {
     let mut command = Command::new(GATEWAY);
     command.args(args).arg("--data").arg(service.data()).current_dir(service.folder());
     command.output().unwrap()
+}
+
+/// Adds a user, or with `passwd` changes the password, which is left in the file `password` in the service's folder.
+#[track_caller]
+fn user(service: &Service, verb: &str, name: &str, password: &str) {
+    std::fs::write(service.folder().join("password"), password).unwrap();
+    tool(service, &["users", verb, name, "--password-file", "password"]);
 }
 
 /// Commands of MQSC that are all done; what runmqsc says.

@@ -126,3 +126,15 @@ fn a_data_directory_of_the_release_opens_whole() {
     gateway.restart();
     assert_whole(&hq, &gateway);
 }
+
+#[test]
+fn a_backup_of_the_release_restores_whole() {
+    let (hq, mut gateway) = prepare();
+    let report = tool(&gateway, &["store", "restore", fixture("backup").to_str().unwrap()]);
+    assert!(report.contains("The backup has no users.toml"), "{report}");
+    fs::copy(fixture("data/users.toml"), gateway.data().join("users.toml")).unwrap();
+    gateway.restart();
+    gateway.wait_until_source_says("outbox", "STOPPED", "restored with 2 messages");
+    tool(&gateway, &["sources", "start", "hq", "--outbox", "again"]);
+    assert_whole(&hq, &gateway);
+}

@@ -1,0 +1,219 @@
+//! Backup, restore and salvage cover the whole data directory, and a restored gateway neither repeats puts nor readmits
+//! what was revoked.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use integration_tests::device::Device;
+use integration_tests::frames::Frames;
+use integration_tests::service::{STOP, Service};
+use integration_tests::{linked, remote, wait};
+use mqe::frame::{ErrorCode, Frame, Hello};
+
+use crate::{DEVICE_SIM, GATEWAY, refused, tool, user};
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Stops the service, moves its data directory to `old`, and restores `backup`. Returns the report.
+fn restore(service: &mut Service, args: &[&str]) -> String {
+    service.stop();
+    let old = service.folder().join("old");
+    if old.exists() {
+        fs::remove_dir_all(&old).unwrap();
+    }
+    fs::rename(service.data(), old).unwrap();
+    tool(service, &[&["store", "restore", "backup"], args].concat())
+}
+
+fn hello(name: &str, token: &str) -> Hello {
+    Hello { token: format!("{token}-token-of-device-{name}").into(), ..Hello::new(name.parse().unwrap()) }
+}
+
+/// Runs `devices enrol` or `devices rotate` with the tokens of [`hello`].
+fn give(service: &Service, verb: &[&str], names: &[&str], token: &str) {
+    let lines: Vec<_> = names.iter().map(|name| format!("{name} {token}-token-of-device-{name}")).collect();
+    fs::write(service.folder().join("tokens.txt"), lines.join("\n")).unwrap();
+    tool(service, &[&["devices"], verb, &["--file", "tokens.txt"]].concat());
+}
+
+/// Connects a new device, and returns its next HELLO.
+fn first_contact(service: &Service, name: &str) -> Hello {
+    let first = hello(name, "first");
+    Hello { token: first.token.clone(), ..Frames::resume(service.devices(), first, Vec::new()).hello(name) }
+}
+
+fn refusal(service: &Service, hello: Hello) -> Option<ErrorCode> {
+    let mut frames = Frames::open(service.devices());
+    frames.send(&Frame::Hello(hello));
+    if let Frame::Error { code, .. } = frames.receive() { Some(code) } else { None }
+}
+
+#[test]
+fn users_are_in_every_copy_and_what_is_left_out_is_named() {
+    let mut service = Service::start(GATEWAY);
+    user(&service, "add", "ann", "first");
+    fs::write(service.data().join("notes.txt"), "mine").unwrap();
+    let online = tool(&service, &["store", "backup", "backup"]);
+    for name in ["admin.token:", "audit.jsonl:", "notes.txt:"] {
+        assert!(online.contains(name), "{online}");
+    }
+    user(&service, "add", "bob", "second");
+    tool(&service, &["store", "backup", "backup", "--incremental"]);
+    let users = fs::read(service.data().join("users.toml")).unwrap();
+    let assert_users = |directory: PathBuf| {
+        let file = directory.join("users.toml");
+        assert_eq!(fs::read(&file).unwrap(), users);
+        assert_eq!(fs::metadata(file).unwrap().permissions().mode() & 0o077, 0);
+    };
+    assert!(restore(&mut service, &[]).contains("admin.token:"));
+    assert_users(service.data());
+    assert!(!service.folder().join("backup/users.toml").exists(), "the superseded copy is removed");
+
+    let store = |args: &[&str]| {
+        let output =
+            Command::new(GATEWAY).arg("store").args(args).current_dir(service.folder()).output().unwrap();
+        String::from_utf8(output.stdout).unwrap()
+    };
+    store(&["backup", "offline", "--data", "old"]);
+    assert_users(service.folder().join("offline"));
+    assert!(store(&["salvage", "old", "saved"]).contains("audit.jsonl:"));
+    assert_users(service.folder().join("saved"));
+    let check = store(&["check", "--data", "old"]);
+    assert!(check.contains("notes.txt") && check.matches("note:").count() == 1, "{check}");
+    fs::write(service.folder().join("old/users.toml"), [0; 64]).unwrap();
+    assert!(store(&["check", "--data", "old"]).contains("DAMAGE: old/users.toml"));
+}
+
+#[test]
+fn a_restored_outbox_waits_for_a_decision_across_restarts() {
+    let mut hq = remote::queue_manager(GATEWAY);
+    hq.restart();
+    hq.mqsc("DEFINE QLOCAL(SALES)");
+    let mut gateway = remote::gateway(GATEWAY, &hq, "", "");
+    gateway.restart();
+    let device = Device::new(DEVICE_SIM, gateway.devices(), "DEV1", gateway.folder());
+    let drained = |gateway: &Service| {
+        wait::until("an empty outbox", PATIENCE, || (gateway.source("outbox")["waiting"] == 0).then_some(()));
+        linked::app(&hq).drain("SALES").into_iter().map(|got| got.data).collect::<Vec<_>>()
+    };
+    tool(&gateway, &["sources", "stop", "hq"]);
+    gateway.wait_until_source("outbox", "STOPPED");
+    device.push("SALES", &["before".to_owned()]);
+    tool(&gateway, &["store", "backup", "backup"]);
+    tool(&gateway, &["sources", "start", "hq"]);
+    assert_eq!(drained(&gateway), ["before"]);
+
+    restore(&mut gateway, &[]);
+    gateway.restart();
+    device.push("SALES", &["after".to_owned()]);
+    gateway.kill();
+    gateway.restart();
+    tool(&gateway, &["sources", "start", "hq"]);
+    gateway.wait_until_source_says("outbox", "STOPPED", "restored with 1 messages");
+    assert_eq!(gateway.status()["problems"].to_string().matches("--outbox drained").count(), 1);
+    assert_eq!(hq.depth("SALES"), 0);
+    tool(&gateway, &["sources", "start", "hq", "--outbox", "drained"]);
+    assert_eq!(drained(&gateway), ["after"]);
+    assert!(!gateway.status()["problems"].to_string().contains("restored"));
+}
+
+#[test]
+fn revocations_after_the_backup_are_replayed() {
+    let mut service = Service::start(GATEWAY);
+    user(&service, "add", "ann", "first");
+    give(&service, &["enrol"], &["STOLEN", "ROTATED", "REMOVED", "DISABLED", "LATE"], "first");
+    tool(&service, &["store", "backup", "backup"]);
+    give(&service, &["enrol"], &["DEV1"], "first");
+    tool(&service, &["devices", "revoke", "STOLEN", "DEV1"]);
+    give(&service, &["rotate", "--at-once"], &["ROTATED"], "second");
+    tool(&service, &["devices", "remove", "REMOVED"]);
+    tool(&service, &["devices", "disable", "DISABLED"]);
+    tool(&service, &["users", "remove", "ann"]);
+    let late = first_contact(&service, "LATE");
+    let assert_replayed = |service: &Service| {
+        for name in ["STOLEN", "ROTATED", "REMOVED", "DISABLED", "DEV1"] {
+            assert!(refusal(service, hello(name, "first")).is_some(), "{name}");
+        }
+        assert!(!tool(service, &["users", "list"]).contains("ann"));
+    };
+
+    let report = restore(&mut service, &["--replay", "old"]);
+    assert!(report.contains("--at-once --file TOKENS`): ROTATED\n"), "{report}");
+    service.restart();
+    assert_replayed(&service);
+    assert_eq!(refusal(&service, late), None, "its first contact was after the backup");
+    give(&service, &["rotate"], &["ROTATED"], "second");
+    service.kill();
+    service.restart();
+    assert_eq!(refusal(&service, hello("ROTATED", "second")), None, "the replay is done once");
+
+    // The command that a plain restore offers, here on a service that runs already.
+    let report = restore(&mut service, &[]);
+    let since = report.split("--since ").nth(1).unwrap().split(' ').next().unwrap();
+    service.restart();
+    assert_eq!(refusal(&service, hello("STOLEN", "first")), None);
+    assert!(refused(&service, &["store", "replay", "backup", "--since", since]).contains("no audit trail"));
+    tool(&service, &["store", "replay", "old", "--since", since]);
+    assert_replayed(&service);
+}
+
+#[test]
+fn a_device_that_is_enrolled_again_gets_in_with_its_old_state() {
+    let service = Service::start(GATEWAY);
+    give(&service, &["enrol"], &["PUMP1"], "first");
+    first_contact(&service, "PUMP1");
+    let second_store = first_contact(&service, "PUMP1");
+    tool(&service, &["devices", "remove", "PUMP1"]);
+    give(&service, &["enrol"], &["PUMP1"], "first");
+    // The first WELCOME is lost.
+    assert_eq!(refusal(&service, second_store.clone()), None);
+    Frames::resume(service.devices(), second_store, Vec::new());
+}
+
+#[test]
+fn devices_of_another_store_are_named_and_readmitted_in_bulk() {
+    let (service, names) = (Service::start(GATEWAY), ["PUMP1", "PUMP2"]);
+    give(&service, &["enrol"], &names, "first");
+    let foreign = |name| Hello {
+        incarnation: mqe::Incarnation(1),
+        giver: Some(mqe::StoreIdentity([7; 16])),
+        ..hello(name, "first")
+    };
+    assert_eq!(names.map(|name| refusal(&service, foreign(name))), [Some(ErrorCode::INCARNATION); 2]);
+    assert!(service.status()["problems"].to_string().contains("devices reset PUMP1 PUMP2"));
+    assert!(tool(&service, &["devices", "show", "PUMP2"]).contains("`devices reset PUMP2`"));
+    tool(&service, &["devices", "reset", "--file", "tokens.txt"]);
+    assert_eq!(service.status()["problems"].to_string(), "[]");
+    assert_eq!(names.map(|name| refusal(&service, foreign(name))), [None; 2]);
+}
+
+fn contents(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let paths = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
+    paths
+        .flat_map(|path| {
+            if path.is_dir() { contents(&path) } else { [(path.clone(), fs::read(path).unwrap())].into() }
+        })
+        .collect()
+}
+
+#[test]
+fn commands_that_only_read_leave_a_killed_store_unchanged_and_damage_names_the_salvage_command() {
+    let mut service = Service::prepare(GATEWAY).with_config("[store]\nsegment_bytes = 1048576");
+    service.restart();
+    service.mqsc("DEFINE QLOCAL(LAST.ONE)");
+    linked::app(&service).put_one("LAST.ONE", "", vec![7; 1_200_000]).unwrap();
+    service.kill();
+    let before = contents(&service.data());
+    assert!(tool(&service, &["dmpmqcfg"]).contains("LAST.ONE"));
+    assert!(tool(&service, &["route", "LAST.ONE"]).contains("LAST.ONE"));
+    assert!(contents(&service.data()) == before);
+
+    fs::write(service.data().join("checkpoint"), [0; 8192]).unwrap();
+    let command = format!("store salvage {0} {0}.saved", service.data().display());
+    let stderr = service.spawn().wait(STOP).stderr;
+    assert!(stderr.contains(&command), "{stderr}");
+}

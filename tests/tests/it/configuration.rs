@@ -1,0 +1,125 @@
+//! Every command finds the same data directory, `check` judges as `run` does, and errors state the rule at hand.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use integration_tests::process::{Process, folder};
+use integration_tests::service::{STOP, Service, free_address};
+use integration_tests::wait;
+
+use crate::{GATEWAY, command};
+
+fn program(folder: &Path, line: &str) -> Command {
+    let mut command = Command::new(GATEWAY);
+    command.args(line.split(' ')).current_dir(folder).env_remove("MQE_DATA").env("MQ_PASSWORD", "password");
+    command
+}
+
+/// Runs a command line, checks whether it succeeds, and returns all that it prints.
+#[track_caller]
+fn said(folder: &Path, line: &str, succeeds: bool) -> String {
+    let output = program(folder, line).output().unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert_eq!(output.status.success(), succeeds, "{line}: {text}");
+    text
+}
+
+#[test]
+fn every_command_finds_the_data_directory_of_the_configuration() {
+    let service = Service::start(GATEWAY);
+    let (here, elsewhere) = (service.folder(), folder());
+    let file = here.join("mqe-gateway.toml");
+    fs::write(&file, "[store]\ndirectory = 'data'\n").unwrap();
+    assert!(said(here, "users add ann", true).contains("wrote data/users.toml"));
+    for line in ["status", "users list", "dspmq", "devices list", "store stat", "dmpmqcfg", "park list"] {
+        said(here, line, true);
+        said(elsewhere.path(), &format!("{line} --config {}", file.display()), true);
+    }
+    said(here, "store backup backup", true);
+    assert!(
+        said(here, "store backup other --data nowhere", false).contains("cannot find a store in nowhere")
+    );
+    // An error elsewhere in the file is no obstacle, but one that may hide the directory is.
+    fs::write(&file, "[store]\ndirectory = 'data'\n[log]\nlevl = 1\n").unwrap();
+    said(here, "status", true);
+    fs::write(&file, "[store]\ndirectry = 'data'\n").unwrap();
+    assert!(said(here, "users add bob", false).contains("directry"));
+    assert!(!here.join("mqe-data").exists());
+}
+
+#[test]
+fn check_gives_the_verdict_of_run_and_both_report_exposed_developer_objects() {
+    const WARNING: &str = "DELETE CHANNEL(DEV.APP.SVRCONN)";
+    let folder = folder();
+    let here = folder.path();
+    let config = "[devices]\nlisten = '127.0.0.1:0'\n[admin]\nlisten = '127.0.0.1:0'\n[queue_manager]\nlisten = '0.0.0.0:0'\n";
+    fs::write(here.join("mqe-gateway.toml"), config).unwrap();
+    assert!(said(here, "check", false).contains(&said(here, "run", false)));
+    said(here, "check --insecure", true);
+    said(here, "users add ann", true);
+    assert!(said(here, "check", true).contains(WARNING));
+    assert!(said(here, "check --no-dev-objects", true).contains("nothing is wrong"));
+
+    let mut service = Process::start("gateway", program(here, "run"), here);
+    service.line(STOP).unwrap();
+    wait::until("the warning in the log", STOP, || service.log().contains(WARNING).then_some(()));
+    assert!(String::from_utf8(program(here, "status").output().unwrap().stdout).unwrap().contains(WARNING));
+    service.terminate();
+    service.wait(STOP);
+    // The objects are in the store now, whatever the option says.
+    assert!(said(here, "check --no-dev-objects", true).contains(WARNING));
+    fs::write(here.join("delete.mqsc"), format!("{WARNING}\nDELETE CHANNEL(DEV.ADMIN.SVRCONN)")).unwrap();
+    said(here, "runmqsc -f delete.mqsc", true);
+    assert!(said(here, "check --no-dev-objects", true).contains("nothing is wrong"));
+    fs::write(here.join("mqe-data/format"), "99\n").unwrap();
+    assert!(said(here, "check", false).contains("use a newer program"));
+}
+
+#[test]
+fn a_listener_object_exposes_developer_objects_too() {
+    let service = Service::start(GATEWAY);
+    service.mqsc(&format!("DEFINE LISTENER(ALL) TRPTYPE(TCP) PORT({})", free_address().port()));
+    assert_eq!(service.status()["problems"].to_string(), "[]");
+    service.mqsc("START LISTENER(ALL)");
+    assert!(service.status()["problems"].to_string().contains("developer objects"));
+}
+
+#[test]
+fn check_states_the_rule_of_the_key_or_file_at_hand() {
+    let folder = folder();
+    let yaml = "# objects\nkind: ConfigMap\ndata:\n  objects.mqsc: |-\n    DEFINE QLOCAL(A)\n";
+    fs::write(folder.path().join("map.yaml"), yaml).unwrap();
+    for (config, expected) in [
+        ("[devices]\nbytes_max = 10", "must be from 300 to"),
+        ("[devices]\nmessages_max = -1", "must be from 1 to 999999999"),
+        ("[admin]\nconnections_max = 99999999999", "must be from 1 to 10000"),
+        ("[park]\nbytes_max = 10", "no message fits"),
+        (
+            "[queue_manager]\nmqsc = ['map.yaml']",
+            "is YAML, not MQSC: put the script into a file of its own; the script begins in line 5",
+        ),
+    ] {
+        fs::write(folder.path().join("mqe-gateway.toml"), config).unwrap();
+        let text = said(folder.path(), "check", false);
+        assert!(text.contains(expected) && text.matches("mqe-gateway: ").count() == 1, "{text}");
+    }
+}
+
+#[test]
+fn the_admin_api_states_the_rule_at_hand_and_a_long_enrolment_is_summed_up() {
+    let service = Service::start(GATEWAY);
+    let (status, body) = service.get("/trigger?queue=NOSUCH");
+    assert!(status == 404 && body.contains("\"reason\":2085"), "{status} {body}");
+    assert_eq!(service.get("/trigger?queue=A-B").0, 400);
+    assert_eq!(service.get("/definitions?kind=nosuch").0, 400);
+    assert!(service.get("/devices/DEV%2F1").1.contains("A-Z a-z 0-9 . _ %"));
+
+    let names: Vec<String> = (0..11).map(|number| format!("PUMP{number}")).collect();
+    fs::write(service.folder().join("names"), names.join("\n")).unwrap();
+    let output = command(&service, &["devices", "enrol", "--file", "names", "--out", "tokens"]);
+    assert_eq!(
+        String::from_utf8(output.stderr).unwrap(),
+        "11 devices are enrolled; their tokens are in tokens\n"
+    );
+}
