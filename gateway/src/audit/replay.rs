@@ -186,7 +186,7 @@ impl Device {
             }
             "enrol-devices" => (self.is_enrolled, self.has_new_token) = (true, true),
             "disable-device" => {
-                self.access = Some(Some(Intake::deserialize(&details["intake"]).unwrap_or_default()))
+                self.access = Some(Some(Intake::deserialize(&details["intake"]).unwrap_or_default()));
             }
             // It also calls off a removal that is under way.
             "enable-device" => (self.is_removed, self.access) = (false, Some(None)),
