@@ -334,10 +334,11 @@ impl Pipe {
         Self { _slot: DESCRIPTORS.take(Use::Own), ..Self::new(stream) }
     }
 
-    /// Counts a finished connection whose peer never sent a byte, and returns whether it was one.
+    /// Counts a finished connection that its peer closed without sending a byte, and returns whether it was one.
     pub(crate) fn count_if_empty(&self) -> bool {
-        EMPTY_CONNECTIONS.fetch_add(u64::from(!self.heard), Ordering::Relaxed);
-        !self.heard
+        let is_empty = self.ended && !self.heard;
+        EMPTY_CONNECTIONS.fetch_add(is_empty.into(), Ordering::Relaxed);
+        is_empty
     }
 
     /// KAINT: seconds of silence after which the system probes. AUTO (-1) and 0 leave it at [`KEEPALIVE_AFTER`].
@@ -431,7 +432,10 @@ impl Pipe {
                 self.read_bytes = if read < READ_BYTES_MIN { READ_BYTES_MIN } else { READ_BYTES_MAX };
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            Err(error) => return Err(error),
+            Err(error) => {
+                self.ended = true;
+                return Err(error);
+            }
         }
         if before == 0 && self.buffer.is_empty() {
             self.buffer = BytesMut::new();

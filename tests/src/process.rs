@@ -181,7 +181,20 @@ impl Process {
 
     /// All it said on standard error.
     pub fn log(&self) -> String {
+        self.wait_for_log_writer();
         std::fs::read(&self.log).map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default()
+    }
+
+    /// Waits until the thread that writes the gateway's log is not runnable: then it has written all lines logged so far.
+    pub fn wait_for_log_writer(&self) {
+        let is_writing = |task: std::fs::DirEntry| {
+            let stat = std::fs::read_to_string(task.path().join("stat")).unwrap_or_default();
+            stat.contains("(log-writer) R") || stat.contains("(log-writer) D")
+        };
+        wait::until("the log writer", Duration::from_secs(60), || {
+            let tasks = std::fs::read_dir(format!("/proc/{}/task", self.child.id()));
+            (!tasks.into_iter().flatten().flatten().any(is_writing)).then_some(())
+        });
     }
 
     /// Its log from a position on, for a log that is asked for again and again.

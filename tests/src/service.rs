@@ -235,11 +235,12 @@ impl Service {
 
     /// All that all starts have logged.
     pub fn log(&self) -> String {
+        self.process.iter().for_each(Process::wait_for_log_writer);
         let log = std::fs::read(self.folder().join("gateway.log")).unwrap_or_default();
         String::from_utf8_lossy(&log).into_owned()
     }
 
-    /// Waits until the log contains this text: a thread writes the log, so a line can appear after what it reports.
+    /// Waits until the log contains this text.
     #[track_caller]
     pub fn wait_until_logged(&self, text: &str) {
         wait::until(&format!("{text:?} in the log"), START, || self.log().contains(text).then_some(()));

@@ -80,7 +80,7 @@ impl AdminConnectArgs {
     ) -> anyhow::Result<Connection> {
         let mut options = self.channel.options_on(appl_name, default_channel)?;
         options.qmgr_name = q_mgr;
-        let is_named = self.service.is_on_command_line();
+        let is_named = self.service.is_named() || self.service.place.is_on_command_line();
         if !self.channel.is_given() && (is_named || self.channel.server().is_none()) {
             match self.service.upgrade_to_mq() {
                 Ok(stream) => {

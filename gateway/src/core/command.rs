@@ -145,6 +145,8 @@ pub(crate) enum Command {
     Status { answer: oneshot::Sender<StatusReport> },
     /// The core's part of the health report.
     Health { answer: oneshot::Sender<super::CoreHealth> },
+    /// The warning about developer channels that other machines can reach, if there are any.
+    DeveloperWarning { answer: oneshot::Sender<Option<String>> },
     /// The store's figures.
     Store { answer: oneshot::Sender<StoreReport> },
     /// A copy of the store as it is: its files can be had from the ticket, outside of the core.

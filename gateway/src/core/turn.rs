@@ -612,6 +612,7 @@ impl Core {
                 self.begin_walk(Walk::status(answer));
             }
             Command::Health { answer } => reply(answer, self.health(turn)),
+            Command::DeveloperWarning { answer } => reply(answer, self.developer_warning()),
             Command::Store { answer } => reply(answer, self.store_report()),
             Command::Snapshot { answer } => {
                 // The checkpoint for it is taken where the store is looked after: now, not in a second.

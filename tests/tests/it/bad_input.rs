@@ -137,7 +137,9 @@ fn good_rounds(options: &ConnectOptions, stop: &AtomicBool) -> usize {
 fn bad_connections_end_and_nobody_else_notices() {
     let seed = Seed::new("bad_input");
     // A queue of its own for the good client: damaged conversations still put and get.
-    let mut service = Service::prepare(GATEWAY).with(&["--mqsc", "good.mqsc"]);
+    let service = Service::prepare(GATEWAY).with(&["--mqsc", "good.mqsc"]);
+    // Any debug directive turns the rate limit of the log off.
+    let mut service = service.after_shell("export RUST_LOG=info,none=debug");
     std::fs::write(service.folder().join("good.mqsc"), "DEFINE QLOCAL(APP.GOOD)\n").unwrap();
     service.restart();
     let options = service.connect_options("DEV.APP.SVRCONN");

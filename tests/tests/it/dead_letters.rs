@@ -110,7 +110,7 @@ fn without_a_dead_letter_queue_what_a_full_device_refuses_is_parked_and_others_g
     assert_eq!((&source["state"], &source["parked"]), (&"RUNNING".into(), &2.into()), "{status:#}");
     // For nobody who may become known: under the gateway's own name, until an operator or their time ends them.
     let parked = tool(&service, &["park", "list"]);
-    assert!(parked.contains("GATE1") && !parked.contains("DEV00001"), "{parked}");
+    assert!(parked.contains("\nGATE1 ") && !parked.contains("\nDEV00001"), "{parked}");
     let pull = |name: &str, count| {
         let pulled = Device::new(DEVICE_SIM, service.devices(), name, service.folder()).pull(count);
         pulled.iter().map(|message| message["payload"].as_str().unwrap().to_owned()).collect::<Vec<_>>()
