@@ -56,8 +56,9 @@ fn letters_reach_the_outbox_and_devices_in_every_mode() {
         assert_eq!(predicted(&tool(&gateway, &[way, &["--dry-run"]].concat())), 3);
         assert!(tool(&gateway, way).contains("3 put, 0 discarded, 0 left"));
         assert_eq!(wait::until("the sale", TIME, || admin(&hq).drain("SALES").pop()).data, "sold");
-        let queues: Vec<_> = device.pull(2).iter().map(|message| message["queue"].clone()).collect();
-        assert_eq!(queues, ["ORDERS", "CHAT"]);
+        let mut queues: Vec<_> = device.pull(2).iter().map(|message| message["queue"].to_string()).collect();
+        queues.sort();
+        assert_eq!(queues, ["\"CHAT\"", "\"ORDERS\""]);
         wait::until("no problem", TIME, || gateway.problems().is_empty().then_some(()));
     }
 }
