@@ -4,7 +4,6 @@
 mod api;
 mod endpoints;
 mod metrics;
-mod problem;
 mod routes;
 mod serve;
 mod token;
@@ -13,6 +12,7 @@ mod token;
 mod tests;
 
 use async_trait::async_trait;
+use axum::http::StatusCode;
 
 use crate::audit::{Audit, Who};
 use crate::report::{
@@ -21,8 +21,13 @@ use crate::report::{
     ParkedReport, RouteReport, SourceReport, StatusReport, StoreReport, TraceReport, TriggerReport,
 };
 
+pub use crate::report::Problem;
+pub(crate) use api::{Api, Call, Nothing};
 pub use endpoints::{ENDPOINTS_FILE, Endpoints, Stage, read_endpoints, write_endpoints};
-pub use problem::Problem;
+pub(crate) use routes::audited;
+#[cfg(test)]
+pub(crate) use routes::openapi;
+pub(crate) use serve::serve_with;
 pub use serve::{AdminBounds, serve, serve_bounded};
 pub use token::{TOKEN_FILE, ensure_token, read_token};
 
@@ -37,7 +42,7 @@ pub const OPERATOR_HEADER: &str = "Mqe-Operator";
 
 /// What the listener asks the service.
 #[async_trait]
-pub trait AdminBackend: Send + Sync + 'static {
+pub trait AdminBackend: std::any::Any + Send + Sync {
     /// Whether all listeners accept and recovery is done.
     fn ready(&self) -> bool;
     /// Where acts and refusals are written.
@@ -47,10 +52,6 @@ pub trait AdminBackend: Send + Sync + 'static {
     /// The state of everything, and the measurements behind its problems.
     async fn status_and_health(&self) -> (StatusReport, HealthReport) {
         (self.status().await, HealthReport::default())
-    }
-    /// Follows a jump of the system clock that is being ignored.
-    fn accept_clock(&self) -> Result<OperationReport, String> {
-        Err("this service does not watch the system clock".to_owned())
     }
     /// Serves an authenticated operator's connection as an MQ client with every permission. The default closes it.
     fn serve_mq(&self, _stream: tokio::net::TcpStream, _peer: std::net::SocketAddr) {}
@@ -105,4 +106,16 @@ pub enum BackupError {
     /// The target, or the store.
     #[error("{0}")]
     Store(#[from] store::StoreError),
+}
+
+impl From<BackupError> for Problem {
+    fn from(error: BackupError) -> Self {
+        let status = match &error {
+            BackupError::Relative { .. } => StatusCode::BAD_REQUEST,
+            BackupError::Busy => StatusCode::CONFLICT,
+            BackupError::Stopped => StatusCode::SERVICE_UNAVAILABLE,
+            BackupError::Store(_) => StatusCode::INTERNAL_SERVER_ERROR,
+        };
+        Self::new(status, format!("no backup was made: {error}"))
+    }
 }

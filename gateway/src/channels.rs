@@ -22,6 +22,7 @@ mod calling;
 mod doubt;
 mod error;
 mod exits;
+pub(crate) mod instances;
 mod link;
 mod outgoing;
 mod receiving;
@@ -80,7 +81,7 @@ pub(crate) struct ChannelServer {
     /// What ends each channel.
     pub(crate) at_work: AtWork,
     /// The sockets of server-connection channels.
-    pub(crate) clients: crate::mq::Instances,
+    pub(crate) clients: instances::Instances,
 }
 
 /// What ends each channel that is at work.

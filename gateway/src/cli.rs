@@ -1,44 +1,18 @@
 //! The command line: what can be said, and how a command ends. Each command has a file of its own in `cli/`.
 
-mod accept_clock;
-mod amqsbcg;
-mod amqsget;
-mod amqsput;
-mod channels;
+mod admin;
 mod check;
-mod connect;
 mod demo;
-mod devices;
-mod dmpmqcfg;
-mod dspmq;
-mod exits;
-mod explain_trigger;
 mod http;
 mod init;
-mod instead;
-mod lines;
 mod links;
 mod manual;
-mod messages;
-mod moving;
-mod mqrc;
-mod pages;
-mod park;
+mod mq;
 mod password;
 mod place;
-mod re_drive;
-mod registry;
-mod reload;
-mod route;
 mod run;
-mod runmqdlq;
-mod runmqsc;
-mod runmqtrm;
-mod sources;
-mod status;
 mod store;
 mod table;
-mod trace;
 mod users;
 
 #[cfg(test)]
@@ -46,16 +20,14 @@ mod tests;
 
 use std::ffi::OsString;
 use std::io;
-use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use mqe_exits::Registry;
 
-use self::instead::Instead;
+use mq::instead::Instead;
 
 use crate::config::Problems;
-use crate::report::StatusReport;
 use crate::telemetry;
 
 /// The program's name in its messages.
@@ -86,53 +58,55 @@ enum Command {
     /// Say all that is wrong with the configuration and the scripts; change nothing
     Check(check::CheckArgs),
     /// Apply the changed configuration file to the running service: devices, classes, limits, rights, exits
-    Reload(reload::ReloadArgs),
+    Reload(admin::reload::ReloadArgs),
     /// Show queue manager, listeners, devices and store of the running service, and what is wrong
-    Status(status::StatusArgs),
+    Status(admin::status::StatusArgs),
+    /// Print the JSON of any GET route of the admin API
+    Query(admin::query::QueryArgs),
     /// Confirm that a jump of the system clock was a correction, so that expiry follows it now
-    AcceptClock(accept_clock::AcceptClockArgs),
+    AcceptClock(admin::accept_clock::AcceptClockArgs),
     /// Enrol, watch, pause, move and remove the devices of the running service
-    Devices(devices::DevicesArgs),
+    Devices(admin::devices::DevicesArgs),
     /// Show the messages that wait for a device, print one, remove one
-    Messages(messages::MessagesArgs),
+    Messages(admin::messages::MessagesArgs),
     /// Say what happened to a message for a device
-    Trace(trace::TraceArgs),
+    Trace(admin::trace::TraceArgs),
     /// Show, start, stop and pause the listeners on transmission queues and their outboxes
-    Sources(sources::SourcesArgs),
+    Sources(admin::sources::SourcesArgs),
     /// Resolve a batch of a message channel that is in doubt, when the channel cannot do it itself
-    Channels(channels::ChannelsArgs),
+    Channels(admin::channels::ChannelsArgs),
     /// Show, release and purge messages that are parked for devices that are not known
-    Park(park::ParkArgs),
+    Park(admin::park::ParkArgs),
     /// Show the exits, and start them anew
-    Exits(exits::ExitsArgs),
+    Exits(admin::exits::ExitsArgs),
     /// Say where a message would go, and why
-    Route(route::RouteArgs),
+    Route(admin::route::RouteArgs),
     /// Say what the next message on a queue would start, and why it would not
-    ExplainTrigger(explain_trigger::ExplainTriggerArgs),
+    ExplainTrigger(admin::explain_trigger::ExplainTriggerArgs),
     /// Show, make, change and remove the users of the queue manager
     Users(users::UsersArgs),
     /// Check, measure, back up, restore and salvage the store
     Store(store::StoreArgs),
     /// Do commands of MQSC: define, alter, display and delete objects, and all that administrators do
-    Runmqsc(runmqsc::RunmqscArgs),
+    Runmqsc(mq::runmqsc::RunmqscArgs),
     /// Write the objects of a queue manager as MQSC that makes them again
-    Dmpmqcfg(dmpmqcfg::DmpmqcfgArgs),
+    Dmpmqcfg(mq::dmpmqcfg::DmpmqcfgArgs),
     /// Put each line of standard input as a message
-    Amqsput(amqsput::PutArgs),
+    Amqsput(mq::amqsput::PutArgs),
     /// Get messages and print each as a line
-    Amqsget(amqsget::GetArgs),
+    Amqsget(mq::amqsget::GetArgs),
     /// Show messages and leave them: descriptor and headers field by field, data in hex and text
-    Amqsbcg(amqsbcg::BrowseArgs),
+    Amqsbcg(mq::amqsbcg::BrowseArgs),
     /// Start the programs that trigger messages name: the trigger monitor
-    Runmqtrm(runmqtrm::RunmqtrmArgs),
+    Runmqtrm(mq::runmqtrm::RunmqtrmArgs),
     /// Try dead letters again, forward or discard them, as a rules table says: the dead-letter handler
-    Runmqdlq(runmqdlq::RunmqdlqArgs),
+    Runmqdlq(mq::runmqdlq::RunmqdlqArgs),
     /// Put dead letters once more where they should have gone
-    ReDrive(re_drive::ReDriveArgs),
+    ReDrive(mq::re_drive::ReDriveArgs),
     /// Say what a reason code means and what to do
-    Mqrc(mqrc::MqrcArgs),
+    Mqrc(mq::mqrc::MqrcArgs),
     /// Show the queue managers below the data directory, and whether they run
-    Dspmq(dspmq::DspmqArgs),
+    Dspmq(mq::dspmq::DspmqArgs),
     /// Make links by which the commands that IBM MQ has too can be called as there
     InstallLinks(links::LinksArgs),
     /// Print completions for a shell
@@ -140,13 +114,13 @@ enum Command {
     /// Write manual pages
     Man(manual::ManArgs),
     #[command(hide = true, about = "Not needed here: say what to do instead")]
-    Crtmqm(instead::InsteadArgs),
+    Crtmqm(mq::instead::InsteadArgs),
     #[command(hide = true, about = "Not needed here: say what to do instead")]
-    Strmqm(instead::InsteadArgs),
+    Strmqm(mq::instead::InsteadArgs),
     #[command(hide = true, about = "Not needed here: say what to do instead")]
-    Endmqm(instead::InsteadArgs),
+    Endmqm(mq::instead::InsteadArgs),
     #[command(hide = true, about = "Not needed here: say what to do instead")]
-    Runmqchi(instead::InsteadArgs),
+    Runmqchi(mq::instead::InsteadArgs),
 }
 
 impl Cli {
@@ -156,6 +130,12 @@ impl Cli {
         let matches = command.try_get_matches_from_mut(args)?;
         Self::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
     }
+}
+
+/// The definition of the command line, for the generated reference.
+#[cfg(test)]
+pub(crate) fn definition() -> clap::Command {
+    Cli::command()
 }
 
 /// Does what the command line says. `registry` holds the exits that a configuration can name.
@@ -176,41 +156,42 @@ fn dispatch(registry: Registry) -> ExitCode {
     };
     let result = match cli.command {
         // Its exit status says more than done or not.
-        Command::Runmqsc(args) => return runmqsc::run(args),
-        Command::Runmqtrm(args) => return runmqtrm::run(&args),
-        Command::Runmqdlq(args) => return runmqdlq::run(&args),
+        Command::Runmqsc(args) => return mq::runmqsc::run(args),
+        Command::Runmqtrm(args) => return mq::runmqtrm::run(&args),
+        Command::Runmqdlq(args) => return mq::runmqdlq::run(&args),
         Command::Run(args) => run::run(&args, registry),
         Command::Demo(args) => demo::run(&args),
         Command::Init(args) => init::run(&args),
         Command::Check(args) => check::run(&args, &registry),
-        Command::Reload(args) => reload::run(&args),
-        Command::Status(args) => status::run(&args),
-        Command::AcceptClock(args) => accept_clock::run(&args),
-        Command::Devices(args) => devices::run(&args),
-        Command::Messages(args) => messages::run(&args),
-        Command::Trace(args) => trace::run(&args),
-        Command::Sources(args) => sources::run(&args),
-        Command::Channels(args) => channels::run(&args),
-        Command::Park(args) => park::run(&args),
-        Command::Exits(args) => exits::run(&args),
-        Command::Route(args) => route::run(&args, &registry),
-        Command::ExplainTrigger(args) => explain_trigger::run(&args),
+        Command::Reload(args) => admin::reload::run(&args),
+        Command::Status(args) => admin::status::run(&args),
+        Command::Query(args) => admin::query::run(&args),
+        Command::AcceptClock(args) => admin::accept_clock::run(&args),
+        Command::Devices(args) => admin::devices::run(&args),
+        Command::Messages(args) => admin::messages::run(&args),
+        Command::Trace(args) => admin::trace::run(&args),
+        Command::Sources(args) => admin::sources::run(&args),
+        Command::Channels(args) => admin::channels::run(&args),
+        Command::Park(args) => admin::park::run(&args),
+        Command::Exits(args) => admin::exits::run(&args),
+        Command::Route(args) => admin::route::run(&args, &registry),
+        Command::ExplainTrigger(args) => admin::explain_trigger::run(&args),
         Command::Users(args) => users::run(&args),
         Command::Store(args) => store::run(&args),
-        Command::Dmpmqcfg(args) => dmpmqcfg::run(&args),
-        Command::Amqsput(args) => amqsput::run(&args),
-        Command::Amqsget(args) => amqsget::run(&args),
-        Command::Amqsbcg(args) => amqsbcg::run(&args),
-        Command::ReDrive(args) => re_drive::run(&args),
-        Command::Mqrc(args) => mqrc::run(&args),
-        Command::Dspmq(args) => dspmq::run(&args),
+        Command::Dmpmqcfg(args) => mq::dmpmqcfg::run(&args),
+        Command::Amqsput(args) => mq::amqsput::run(&args),
+        Command::Amqsget(args) => mq::amqsget::run(&args),
+        Command::Amqsbcg(args) => mq::amqsbcg::run(&args),
+        Command::ReDrive(args) => mq::re_drive::run(&args),
+        Command::Mqrc(args) => mq::mqrc::run(&args),
+        Command::Dspmq(args) => mq::dspmq::run(&args),
         Command::InstallLinks(args) => links::run(&args, &Cli::command()),
         Command::Completions(args) => manual::completions(&args, Cli::command()),
         Command::Man(args) => manual::pages(&args, Cli::command()),
-        Command::Crtmqm(_) => instead::run(Instead::Crtmqm),
-        Command::Strmqm(_) => instead::run(Instead::Strmqm),
-        Command::Endmqm(_) => instead::run(Instead::Endmqm),
-        Command::Runmqchi(_) => instead::run(Instead::Runmqchi),
+        Command::Crtmqm(_) => mq::instead::run(Instead::Crtmqm),
+        Command::Strmqm(_) => mq::instead::run(Instead::Strmqm),
+        Command::Endmqm(_) => mq::instead::run(Instead::Endmqm),
+        Command::Runmqchi(_) => mq::instead::run(Instead::Runmqchi),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,
@@ -221,12 +202,6 @@ fn dispatch(registry: Registry) -> ExitCode {
 /// Whether a command of IBM MQ of this name is one of this program too, when it is called by it.
 pub(crate) fn is_tool(name: &str) -> bool {
     links::called_by(&Cli::command(), Some(name.as_ref())).is_some()
-}
-
-/// The status of a service, for `demo`. Blocks.
-pub(crate) fn status_of(admin: String, data: &Path) -> anyhow::Result<StatusReport> {
-    let text = http::ServiceArgs::at(admin, data).get_json("/status")?;
-    Ok(serde_json::from_str(&text)?)
 }
 
 /// A command that has said all there is to say and still failed.

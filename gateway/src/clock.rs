@@ -45,6 +45,12 @@ pub(crate) struct Moment {
     pub(crate) instant: Instant,
 }
 
+impl From<Moment> for qmgr::Now {
+    fn from(Moment { wall_ms, instant }: Moment) -> Self {
+        Self { wall_ms, instant }
+    }
+}
+
 /// Waits for a moment, or for ever.
 pub(crate) async fn until(moment: Option<Instant>) {
     match moment {
@@ -143,7 +149,7 @@ fn system_now() -> Moment {
 
 fn since_1970() -> Duration {
     #[cfg(test)]
-    if let Some(since) = crate::simulation::since_1970() {
+    if let Some(since) = crate::tests::simulation::since_1970() {
         return since;
     }
     // A wall clock before 1970 is a machine without a clock: messages then carry that date, nothing else depends on it.

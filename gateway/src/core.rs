@@ -9,67 +9,51 @@
 //! by themselves, without a timer. It never waits for a socket, an exit or a body.
 
 mod application;
-mod bodies;
 mod channels;
-mod cold;
 mod command;
 mod command_server;
+mod delivery;
 mod devices;
-mod diagnose;
-mod downtime;
-mod durable;
 mod effects;
-mod exposure;
-#[cfg(test)]
-pub(crate) mod faulty;
-mod hand_over;
 mod handle;
-mod inspect;
 mod lanes;
-mod listing;
-mod moving;
 mod newest;
-mod operate;
-mod outbox;
-mod owed;
-mod read_first;
-mod recovery;
-mod redrive;
-mod registry;
+mod operator;
 mod reload;
-mod remote;
-mod space;
-mod status;
+mod storage;
 #[cfg(test)]
 pub(crate) mod tests;
-mod tokens;
 mod turn;
-mod walk;
 mod wiring;
 
 pub(crate) use application::Application;
-pub(crate) use bodies::{Bodies, Records, Share, has_same_end, read, write_long};
 pub(crate) use channels::{ChannelCommand, NextMessages, ToChannels};
+pub(crate) use command::BatchLimits;
 pub(crate) use command::{
     ChannelTerms, Command, DeadLetter, Delivery, DevicePut, DevicePutBody, HandOver, HandedOver, LockedBody,
     MqReply, MqscResult, Refused, RefusedBy, TakenKey, ToDevice, ToMq,
 };
 pub(crate) use command_server::{Exchange, Shown};
-pub(crate) use durable::{Announcer, Durable};
-pub(crate) use exposure::{DEVELOPER_CHANNELS, developer_warning};
-pub(crate) use hand_over::{APPL_NAME, dead_letter_by, dead_letter_message};
+pub(crate) use delivery::dead_letter::{dead_letter, split};
+pub(crate) use delivery::hand_over::{APPL_NAME, dead_letter_by, dead_letter_message};
+pub(crate) use delivery::outbox::{EndedHere, NextBatch, NextEntry, OutboxBell, OutboxCommand};
+pub(crate) use delivery::owed::EXPIRED;
+pub(crate) use delivery::redrive::redrive_queue;
+pub(crate) use delivery::remote::{RemoteBatch, RemoteState};
+pub(crate) use delivery::tokens::reply_token;
+pub(crate) use devices::moving::PeerCommand;
+pub(crate) use devices::rights::{At, DeviceRights};
 pub(crate) use handle::{ConnectionCount, CoreHandle, Farewell};
-pub(crate) use inspect::{EntryWork, Found, Inspection};
 pub(crate) use lanes::{Lane, Stopped};
-pub(crate) use listing::Listing;
-pub(crate) use moving::PeerCommand;
-pub(crate) use outbox::{EndedHere, NextBatch, NextEntry, OutboxBell, OutboxCommand};
-pub(crate) use owed::EXPIRED;
-pub(crate) use recovery::{Machinery, Machines};
-pub(crate) use redrive::redrive_queue;
+pub(crate) use operator::exposure::{DEVELOPER_CHANNELS, developer_warning};
+pub(crate) use operator::inspect::{EntryWork, Found, Inspection};
+pub(crate) use operator::listing::Listing;
+pub(crate) use operator::status::CoreHealth;
+pub(crate) use operator::status::STALLED_AFTER;
 pub(crate) use reload::Reconfiguration;
-pub(crate) use remote::{RemoteBatch, RemoteState};
-pub(crate) use status::CoreHealth;
-pub(crate) use tokens::reply_token;
+pub(crate) use storage::bodies::{Bodies, Records, Share, has_same_end, read, write_long};
+pub(crate) use storage::durable::{Announcer, Durable};
+pub(crate) use storage::identity::Identity;
+pub(crate) use storage::recovery::{Machinery, Machines};
 pub(crate) use turn::Core;
 pub(crate) use wiring::Wiring;

@@ -8,7 +8,6 @@ mod mover;
 mod peer_link;
 mod policy;
 mod puts;
-mod rights;
 mod traffic;
 
 use std::sync::Arc;
@@ -22,13 +21,12 @@ use tokio::sync::Semaphore;
 pub(crate) use connection::DeviceServer;
 pub(crate) use peer_link::peers;
 pub(crate) use policy::{fleet_rules, token_digest};
-pub(crate) use rights::{At, DeviceRights};
 pub(crate) use traffic::Traffic;
 
 use crate::clock::Moment;
 use crate::config::Config;
+use crate::core::Identity;
 use crate::net;
-use crate::service::Identity;
 use crate::supervisor::Supervisor;
 
 /// Serves devices on the listener, and moves them to other gateways.

@@ -28,20 +28,19 @@ pub mod cli;
 pub mod config;
 pub mod report;
 pub mod telemetry;
+#[cfg(test)]
+mod tests;
 
 mod channels;
 mod clock;
 mod core;
 mod dead_letters;
-mod demo;
 mod device;
 mod mq;
 mod net;
 mod outbox;
 mod remote;
 mod service;
-#[cfg(test)]
-mod simulation;
 mod source;
 mod supervisor;
 mod system;

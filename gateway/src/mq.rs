@@ -15,7 +15,6 @@ mod conversation;
 mod convert;
 mod deliver;
 mod exits;
-mod instances;
 mod socket;
 mod works;
 
@@ -25,7 +24,6 @@ use mq_wire::{Chars, Coding};
 
 use crate::config::{ByteOrder, QueueManager};
 
-pub(crate) use instances::Instances;
 pub(crate) use socket::{MqServer, serve};
 
 /// What the machines are told.

@@ -55,7 +55,7 @@ const READ_WHILE_WRITING_BYTES_MAX: usize = 1024 * 1024;
 pub(crate) async fn connect(options: &ConnectOptions) -> Result<Connection, ClientError> {
     #[cfg(test)]
     if turmoil::in_simulation() {
-        return crate::simulation::connect(options).await;
+        return crate::tests::simulation::connect(options).await;
     }
     Connection::connect(options).await
 }
@@ -201,7 +201,7 @@ pub(crate) async fn dial(address: SocketAddr, locals: &[SocketAddr]) -> io::Resu
 pub(crate) enum Listener {
     Tcp(TcpListener),
     #[cfg(test)]
-    Simulated(crate::simulation::Listener),
+    Simulated(crate::tests::simulation::Listener),
 }
 
 impl Listener {
@@ -238,7 +238,7 @@ impl Listener {
 pub(crate) enum Stream {
     Tcp(TcpStream),
     #[cfg(test)]
-    Simulated(crate::simulation::Stream),
+    Simulated(crate::tests::simulation::Stream),
 }
 
 impl Stream {

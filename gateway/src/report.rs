@@ -1,7 +1,9 @@
 //! What the service tells about itself: the answers of the admin listener, and what the commands print.
 
+mod definitions;
 mod health;
 mod operation;
+pub(crate) mod problem;
 mod registry;
 mod store;
 mod watch;
@@ -9,11 +11,13 @@ mod watch;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use definitions::definition_filter;
 pub use health::{ChannelHealth, HealthReport, StalledSource};
 pub use operation::{
     ClearedOutbox, MqscAnswer, MqscRequest, Operation, OperationReport, ParkAct, ParkedReport, RouteReport,
     SourceAct, TriggerConditionReport, TriggerPastReport, TriggerReport,
 };
+pub use problem::Problem;
 pub use registry::{ClassReport, DeviceToken, Intake, RemoveMode};
 pub use store::{BackupReport, BackupRequest, HistogramReport, SegmentReport, StoreReport};
 pub use watch::{

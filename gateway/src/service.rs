@@ -4,13 +4,13 @@ mod backend;
 mod command_server;
 mod commands;
 mod health;
-mod identity;
 mod initiator;
 mod machinery;
 mod move_messages;
 mod offline;
 mod operate;
 mod programs;
+pub(crate) mod queries;
 mod reload;
 mod route;
 mod runs;
@@ -24,11 +24,10 @@ mod tests;
 mod trigger;
 mod watch;
 
+use crate::core::Identity;
 use backend::Backend;
 use command_server::CommandServer;
-pub(crate) use commands::definition_filter;
 use health::Health;
-pub(crate) use identity::Identity;
 use machinery::FromConfig;
 pub(crate) use offline::Offline;
 use programs::{Programs, Surroundings};
@@ -251,7 +250,7 @@ pub(crate) async fn core_on(
         names: config.gateway_names(),
         outboxes: outboxes.clone(),
         device_puts: config.device_puts(),
-        device_rights: device::DeviceRights::of(config),
+        device_rights: crate::core::DeviceRights::of(config),
         serving: Arc::clone(&serving),
         machinery: Arc::new(in_force.clone()),
     };
@@ -341,7 +340,7 @@ impl Service {
             write_stall,
             count: Arc::clone(&count),
             at_work: AtWork::default(),
-            clients: mq::Instances::default(),
+            clients: crate::channels::instances::Instances::default(),
         });
         let mq = Arc::new(MqServer {
             core: core.connection(),
@@ -465,7 +464,9 @@ impl Service {
             bounds.connections_max = bounds.connections_max.min(DESCRIPTORS.admin_connections_max());
             let last = self.last.clone();
             self.tasks.spawn("admin listener", async move {
-                if let Err(error) = admin::serve_bounded(listener, token, backend, bounds, last).await {
+                if let Err(error) =
+                    admin::serve_with(listener, token, (backend, queries::routes), bounds, last).await
+                {
                     tracing::error!(%error, "the admin listener ended");
                 }
             });
@@ -482,7 +483,12 @@ impl Service {
         let (ended, ends) = mpsc::unbounded_channel();
         let mq = self.listeners.mq.parse().context("the MQ listener has no address")?;
         let programs = Programs {
-            surroundings: Arc::new(Surroundings::new(&self.names.0, data, mq)?),
+            surroundings: Arc::new(Surroundings::new(
+                &self.names.0,
+                data,
+                mq,
+                self.backend.reloader.invocation.is_tool,
+            )?),
             count: Arc::clone(&self.programs),
             tasks: self.tasks.clone(),
             quiesce: self.intake.clone(),

@@ -15,12 +15,10 @@ use std::time::Duration;
 
 use mq_wire::Reason;
 
-pub(crate) use address::{Addressing, dead_letter, delivery};
-pub(crate) use control::{
-    STALLED_AFTER, SourceControl, SourceKind, Sources, State, Wanted, rest, something_else,
-};
+pub(crate) use address::{Addressing, delivery};
+pub(crate) use control::{SourceControl, SourceKind, Sources, State, Wanted, rest, something_else};
 pub(crate) use exits::{Exits, exit_reports};
-pub(crate) use listener::{BatchLimits, Listener};
+pub(crate) use listener::Listener;
 pub(crate) use local::LocalQueue;
 pub(crate) use remote::RemoteQueue;
 pub(crate) use undelivered::Undelivered;

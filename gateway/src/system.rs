@@ -7,7 +7,7 @@ use tokio::task::JoinError;
 /// Fills with bits that nobody can foresee.
 pub(crate) fn random(bytes: &mut [u8]) -> io::Result<()> {
     #[cfg(test)]
-    if crate::simulation::random(bytes) {
+    if crate::tests::simulation::random(bytes) {
         return Ok(());
     }
     getrandom::fill(bytes)

@@ -14,25 +14,26 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::routes::Shared;
-use super::{API, AdminBackend, OPERATOR_HEADER, Problem, problem};
+use super::{API, AdminBackend, OPERATOR_HEADER, Problem};
 use crate::audit::Who;
+use crate::report::problem;
 
 /// Of an operator's name in the audit trail.
 const NAME_CHARS_MAX: usize = 64;
 
 /// What a handler has beside its arguments.
-pub(super) struct Call {
-    pub(super) backend: Arc<dyn AdminBackend>,
+pub(crate) struct Call {
+    pub(crate) backend: Arc<dyn AdminBackend>,
     pub(super) who: Who,
 }
 
 /// No parameters.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Nothing {}
+pub(crate) struct Nothing {}
 
 /// The routes so far.
-pub(super) struct Api {
+pub(crate) struct Api {
     router: Router<Arc<Shared>>,
     paths: Value,
     schemas: SchemaGenerator,
@@ -53,7 +54,7 @@ impl Api {
     }
 
     /// A question, with parameters in the path (`P`) and in the query (`Q`).
-    pub(super) fn get<P, Q, A, F>(
+    pub(crate) fn get<P, Q, A, F>(
         &mut self,
         path: &str,
         id: &str,
@@ -82,7 +83,7 @@ impl Api {
     }
 
     /// An act. It is finished, and written into the audit trail, also if whoever asked hangs up.
-    pub(super) fn post<B, A, F>(
+    pub(crate) fn post<B, A, F>(
         &mut self,
         path: &str,
         id: &str,

@@ -41,7 +41,7 @@ const OPEN: [&str; 4] = ["/healthz", "/readyz", "/metrics", "/openapi.json"];
 const BACKUP: &str = "/store/backup";
 
 /// What each request needs.
-pub(super) struct Shared {
+pub(crate) struct Shared {
     pub(super) token: String,
     pub(super) backend: Arc<dyn AdminBackend>,
     pub(super) request_time_max: Duration,
@@ -49,10 +49,10 @@ pub(super) struct Shared {
 }
 
 /// Health and metrics for everybody, the rest for those who have the token.
-pub(super) fn router(shared: Arc<Shared>) -> Router {
-    let (router, _) = api().finish();
+pub(super) fn router(shared: Arc<Shared>, more: MoreRoutes) -> Router {
+    let (router, description) = api(more).finish();
     router
-        .route("/openapi.json", get(async || Json(openapi())))
+        .route("/openapi.json", get(async move || Json(description)))
         .route(&format!("{API}{}", MQ_UPGRADE.0), get(upgrade_to_mq))
         .fallback(unknown)
         .method_not_allowed_fallback(async || {
@@ -64,11 +64,15 @@ pub(super) fn router(shared: Arc<Shared>) -> Router {
 }
 
 /// The description of all routes.
-pub(super) fn openapi() -> Value {
-    api().finish().1
+#[cfg(test)]
+pub(crate) fn openapi(more: MoreRoutes) -> Value {
+    api(more).finish().1
 }
 
-fn api() -> Api {
+/// Adds the routes that need more of the service than [`AdminBackend`] offers.
+pub(crate) type MoreRoutes = fn(&mut Api);
+
+fn api(more: MoreRoutes) -> Api {
     let mut api = Api::new();
     api.open("/healthz", "Whether the process answers", "text/plain", get(async || "alive\n"));
     api.open(
@@ -81,21 +85,6 @@ fn api() -> Api {
     api.get("/status", "status", "The state of everything", |call, Nothing {}, Nothing {}| async move {
         Ok(call.backend.status().await)
     });
-    api.get(
-        "/health",
-        "health",
-        "The measurements behind the problems in status",
-        |call, Nothing {}, Nothing {}| async move { Ok(call.backend.status_and_health().await.1) },
-    );
-    api.post(
-        "/clock/accept",
-        "accept-clock",
-        "Follow a jump of the system clock now",
-        REQUEST_BYTES_MAX,
-        |call, Nothing {}| async move {
-            Ok(audited(&call, "accept-clock", Value::Null, async { call.backend.accept_clock() }).await?)
-        },
-    );
     api.get("/store", "store", "The store's figures", |call, Nothing {}, Nothing {}| async move {
         Ok(call.backend.store().await)
     });
@@ -130,7 +119,7 @@ fn api() -> Api {
         call.backend.trigger(&of.queue).await.map_err(Problem::of_lookup)
     });
     api.get("/definitions", "definitions", "Objects as MQSC", |call, Nothing {}, of: Objects| async move {
-        crate::service::definition_filter(&of.kind, &of.name).map_err(Problem::malformed)?;
+        crate::report::definition_filter(&of.kind, &of.name).map_err(Problem::malformed)?;
         Ok(call.backend.definitions(&of.kind, &of.name).await?)
     });
     api.post("/operate", "operate", "Do an operation", OPERATION_BYTES_MAX, operate);
@@ -150,6 +139,7 @@ fn api() -> Api {
             Ok(audited(&call, "backup", json!(to), call.backend.backup(to)).await?)
         },
     );
+    more(&mut api);
     api
 }
 
@@ -256,7 +246,7 @@ async fn operate(call: Call, operation: Operation) -> Result<OperationReport, Pr
 }
 
 /// Does something between two lines of the audit trail. The first is on disk before, so that no crash leaves an act without one.
-async fn audited<T: serde::Serialize, E: std::fmt::Display>(
+pub(crate) async fn audited<T: serde::Serialize, E: std::fmt::Display>(
     call: &Call,
     act: &str,
     details: Value,

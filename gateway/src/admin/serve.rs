@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::AdminBackend;
-use super::routes::{Shared, router};
+use super::routes::{MoreRoutes, Shared, router};
 use crate::config::Admin;
 
 /// Header fields of a request at most.
@@ -65,13 +65,27 @@ pub async fn serve_bounded(
     bounds: AdminBounds,
     stop: CancellationToken,
 ) -> io::Result<()> {
+    serve_with(listener, token, (backend, |_| {}), bounds, stop).await
+}
+
+/// Like [`serve_bounded`], with the backend's own routes.
+pub(crate) async fn serve_with(
+    listener: TcpListener,
+    token: String,
+    (backend, more): (Arc<dyn AdminBackend>, MoreRoutes),
+    bounds: AdminBounds,
+    stop: CancellationToken,
+) -> io::Result<()> {
     let tracker = TaskTracker::new();
-    let service = TowerToHyperService::new(router(Arc::new(Shared {
-        tracker: tracker.clone(),
-        token,
-        backend,
-        request_time_max: bounds.request_time_max,
-    })));
+    let service = TowerToHyperService::new(router(
+        Arc::new(Shared {
+            tracker: tracker.clone(),
+            token,
+            backend,
+            request_time_max: bounds.request_time_max,
+        }),
+        more,
+    ));
     let places = Arc::new(Semaphore::new(bounds.connections_max.min(Semaphore::MAX_PERMITS)));
     loop {
         let place = tokio::select! {

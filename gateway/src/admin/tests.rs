@@ -279,24 +279,11 @@ async fn a_stop_does_not_wait_for_idle_connections() {
     running.end().await;
 }
 
-#[test]
-fn openapi_file_is_what_the_code_says() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/openapi.json");
-    let text = format!("{:#}\n", routes::openapi());
-    if std::env::var_os("MQE_UPDATE").is_some() {
-        std::fs::write(path, &text).unwrap();
-    }
-    assert!(
-        std::fs::read_to_string(path).unwrap() == text,
-        "the API has changed: run this test with MQE_UPDATE=1"
-    );
-}
-
 #[tokio::test]
 async fn openapi_routes_are_served_and_need_the_token_where_it_says() {
     let running = Running::start(Fake::default(), bounds()).await;
     let token = format!("Authorization: Bearer {TOKEN}\r\n");
-    for (path, methods) in routes::openapi()["paths"].as_object().unwrap() {
+    for (path, methods) in openapi(|_| {})["paths"].as_object().unwrap() {
         for (method, operation) in methods.as_object().unwrap() {
             let request = format!("{} {}", method.to_uppercase(), path.replace(['{', '}'], ""));
             let refused = running.ask(&request, "").await.starts_with("HTTP/1.1 401 ");
@@ -307,7 +294,7 @@ async fn openapi_routes_are_served_and_need_the_token_where_it_says() {
                 "{request}: {answer}"
             );
             assert!(
-                answer.starts_with("HTTP/1.1 200 ") || answer.contains(problem::CONTENT_TYPE),
+                answer.starts_with("HTTP/1.1 200 ") || answer.contains(crate::report::problem::CONTENT_TYPE),
                 "{request}: {answer}"
             );
         }

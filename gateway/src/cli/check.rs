@@ -11,8 +11,8 @@ use mqsc::{Effect, Script};
 use serde_json::json;
 
 use super::http::ServiceArgs;
+use super::mq::runmqsc::Target;
 use super::run::{Settings, refuse_exposed};
-use super::runmqsc::Target;
 use super::{PROGRAM, Said};
 use crate::config::{Config, Location, Problem, QueueManager, Section, suggestion};
 use crate::core::{DEVELOPER_CHANNELS, developer_warning};

@@ -1,9 +1,11 @@
-//! `demo`: the main job in a temporary directory; what it shows is [`crate::demo`]'s.
+//! `demo`: the main job in a temporary directory; this file parses the options.
+
+mod run;
 
 use clap::Args;
 
 use super::Said;
-use crate::demo::{self, DemoOptions};
+use run::DemoOptions;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  mqe-gateway demo --devices 1000 --messages 10")]
@@ -30,5 +32,5 @@ pub(super) fn run(args: &DemoArgs) -> anyhow::Result<()> {
         json: args.json,
     };
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    if runtime.block_on(demo::run(options))? { Ok(()) } else { Err(Said.into()) }
+    if runtime.block_on(run::run(options))? { Ok(()) } else { Err(Said.into()) }
 }

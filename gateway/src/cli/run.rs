@@ -86,7 +86,10 @@ pub(super) fn run(args: &RunArgs, registry: Registry) -> anyhow::Result<()> {
         .enable_all()
         .build()
         .context("cannot start the runtime")?
-        .block_on(service::run(config, Invocation { file, overrides, registry: Arc::new(registry) }))
+        .block_on(service::run(
+            config,
+            Invocation { file, overrides, registry: Arc::new(registry), is_tool: super::is_tool },
+        ))
 }
 
 /// INTERFACE.md 2: nobody is let in from outside by mistake.

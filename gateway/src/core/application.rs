@@ -10,10 +10,10 @@ use mq_wire::{
 use qmgr::{CallId, Connect, Entrance, GetRequest, OpenRequest, Reply, Rights, Verb};
 use tokio::sync::mpsc;
 
-use super::bodies::Bodies;
 use super::command::{Command, MqReply, ToMq};
 use super::handle::{CoreHandle, Farewell};
 use super::lanes::Lane;
+use super::storage::bodies::Bodies;
 
 /// One call after the other. What ends with the core's generation fails with 2009 (CONNECTION_BROKEN), as for any
 /// client.

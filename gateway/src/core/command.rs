@@ -9,22 +9,19 @@ use mqe::frame::{ErrorCode, Frame, MessageHead};
 use mqe::{DeviceMessage, DeviceName, RequestId, Sequence, Uid};
 use mqe_exits::ExitMessage;
 use mqsc::{Display, Name, ObjectKind, Pattern};
-use qmgr::{
-    CallId, ConnId, DisplayCursor, Got, Holder, NotTriggered, RouteExplanation, TriggerExplanation, Verb,
-};
+use qmgr::{CallId, ConnId, DisplayCursor, Got, Holder, NotTriggered, TriggerExplanation, Verb};
 use store::{BodyFile, BodyRef, Id, Position, Record, SnapshotTicket};
 use tokio::sync::{mpsc, oneshot};
 
-use super::bodies::Records;
 use super::channels::ChannelCommand;
-use super::cold::ColdDone;
 use super::command_server::{Exchange, Shown};
-use super::outbox::OutboxCommand;
-use super::owed::OwedRecord;
-use super::read_first::ReadRecord;
-use super::remote::{PreparedOutcome, RemoteBatch, RemoteState};
-use crate::report::{Operation, OperationReport, ParkedReport, StatusReport, StoreReport};
-use crate::source::BatchLimits;
+use super::delivery::outbox::OutboxCommand;
+use super::delivery::owed::OwedRecord;
+use super::delivery::remote::{PreparedOutcome, RemoteBatch, RemoteState};
+use super::storage::bodies::Records;
+use super::storage::cold::ColdDone;
+use super::storage::read_first::ReadRecord;
+use crate::report::{Operation, OperationReport, StatusReport};
 
 /// A command to the core.
 #[derive(Debug)]
@@ -143,28 +140,16 @@ pub(crate) enum Command {
     Damaged { id: Id, what: String },
     /// The core's part of the status.
     Status { answer: oneshot::Sender<StatusReport> },
-    /// The core's part of the health report.
-    Health { answer: oneshot::Sender<super::CoreHealth> },
-    /// The warning about developer channels that other machines can reach, if there are any.
-    DeveloperWarning { answer: oneshot::Sender<Option<String>> },
-    /// The store's figures.
-    Store { answer: oneshot::Sender<StoreReport> },
+    /// Reads something from the core: see [`super::CoreHandle::query`].
+    Query(Query),
     /// A copy of the store as it is: its files can be had from the ticket, outside of the core.
     Snapshot { answer: oneshot::Sender<SnapshotTicket> },
     /// An operator looks at devices or their messages.
     Inspect(super::Inspection),
-    /// What is parked.
-    Parked { answer: oneshot::Sender<Vec<ParkedReport>> },
     /// Something that an operator wants done with devices; when the position is durable it is.
     Operate { operation: Operation, answer: oneshot::Sender<Result<(OperationReport, Position), String>> },
-    /// How a name is resolved.
-    Route { queue: QName, q_mgr: QMgrName, answer: oneshot::Sender<RouteExplanation> },
     /// What the next message on a queue would trigger.
     ExplainTrigger { queue: QName, answer: oneshot::Sender<Result<TriggerExplanation, Reason>> },
-    /// What would become of a message for a device.
-    DeviceRoute { device: DeviceName, answer: oneshot::Sender<String> },
-    /// Where a queue of the gateway leads: a sentence.
-    OwnQueueRoute { queue: QName, answer: oneshot::Sender<String> },
     /// The service stops: waiting gets and long polls end, nothing new begins.
     Quiesce,
     /// The grace is over: every call of an MQ client that is still open ends, and so does every further one.
@@ -372,4 +357,20 @@ pub(crate) enum RefusedBy {
 pub(crate) struct MqscResult {
     pub(crate) outcome: mqsc::Outcome,
     pub(crate) needs: Option<Position>,
+}
+
+/// How much a batch may hold.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct BatchLimits {
+    pub(crate) messages_max: usize,
+    pub(crate) bytes_max: usize,
+}
+
+/// A function that reads the core's state and sends its result itself.
+pub(crate) struct Query(pub(super) Box<dyn FnOnce(&super::Core) + Send + Sync>);
+
+impl std::fmt::Debug for Query {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Query")
+    }
 }

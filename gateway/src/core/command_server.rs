@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 
 use super::command::{DeadLetter, LockedBody};
 use super::turn::{Core, LockAnswer, Turn, reply};
-use crate::source::BatchLimits;
+use crate::core::BatchLimits;
 
 /// Objects of a DISPLAY, and where it goes on.
 #[derive(Debug)]

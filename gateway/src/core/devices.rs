@@ -1,6 +1,10 @@
 //! The devices' commands: requests to the area, puts into the queue manager or another device's sub-queue, and what
 //! a device refuses for good.
 
+pub(super) mod moving;
+pub(super) mod registry;
+pub(super) mod rights;
+
 use mq_wire::{ApplName, ApplType, Chars, QMgrName, Reason};
 use mqe::area::{Accepted, PutGone, Undelivered};
 use mqe::frame::{FRAME_BYTES_MAX, Frame, PutOutcome};

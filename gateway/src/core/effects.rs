@@ -8,9 +8,9 @@ use mqe::area::AreaEffect;
 use qmgr::{CallId, ChannelRequest, ConnId, Effect, QueueManager, Refused, Reply, RunRequest, Verb};
 use store::Batch;
 
-use super::bodies::Records;
 use super::channels::ToChannels;
 use super::command::{MqReply, ToDevice, ToMq};
+use super::storage::bodies::Records;
 use super::turn::Core;
 use crate::audit::{Audit, Entry, Who};
 

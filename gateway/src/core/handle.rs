@@ -13,11 +13,12 @@ use store::{BodyFiles, Position, Room};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-use super::command::{ChannelTerms, Command};
-use super::durable::{Durable, NotDurable};
+use super::command::{ChannelTerms, Command, Query};
+use super::delivery::outbox::OutboxCommand;
 use super::lanes::{Lane, LaneSender, Stopped};
 use super::newest;
-use super::outbox::OutboxCommand;
+use super::storage::durable::{Durable, NotDurable};
+use super::turn::{Core, reply};
 use crate::audit::Audit;
 
 /// What belongs to one generation of the core's state.
@@ -115,6 +116,18 @@ impl CoreHandle {
                 outcome => return outcome,
             }
         }
+    }
+
+    /// Runs a function on the core's state, between two commands, and returns its result. The function must be quick.
+    pub(crate) async fn query<T: Send + 'static>(
+        &self,
+        read: impl Fn(&Core) -> T + Clone + Send + Sync + 'static,
+    ) -> Result<T, Stopped> {
+        self.inquire(|answer| {
+            let read = read.clone();
+            Command::Query(Query(Box::new(move |core| reply(answer, read(core)))))
+        })
+        .await
     }
 
     /// What a server-connection channel allows; none if there is no such channel.
@@ -243,5 +256,11 @@ pub(crate) struct Counted(Arc<ConnectionCount>);
 impl Drop for Counted {
     fn drop(&mut self) {
         self.0.now.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl From<Stopped> for crate::report::Problem {
+    fn from(_: Stopped) -> Self {
+        Self::unavailable("the service is stopping, or its journal failed: ask again")
     }
 }

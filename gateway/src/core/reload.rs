@@ -7,9 +7,9 @@ use mqe::DeviceName;
 use mqe::area::{Classes, FleetRules, OnboardError, Role};
 use store::Room;
 
-use super::recovery::Machinery;
+use super::storage::recovery::Machinery;
 use super::turn::{Core, Turn};
-use crate::device::DeviceRights;
+use crate::core::DeviceRights;
 use crate::report::RemoveMode;
 
 /// What is to hold from now on.

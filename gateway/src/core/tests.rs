@@ -2,6 +2,7 @@
 //! here is what must be one step over several.
 
 mod cold;
+pub(crate) mod faulty;
 mod outbox;
 pub(crate) mod read_first;
 mod recovery;
@@ -25,18 +26,19 @@ use store::mem::MemStore;
 use store::{Batch, Op, Record, Recovered};
 use tokio::sync::{mpsc, oneshot};
 
-use super::bodies::Bodies;
 use super::command::{
     Command, Delivery, HandOver, HandedOver, LockedBody, MqReply, Refused, RefusedBy, TakenKey, ToMq,
 };
-use super::durable::Announcer;
-use super::outbox::OutboxBell;
-use super::recovery::{Machinery, Machines, Made};
+use super::delivery::outbox::OutboxBell;
+use super::storage::bodies::Bodies;
+use super::storage::durable::Announcer;
+use super::storage::recovery::{Machinery, Machines, Made};
 use super::turn::{Core, Turn};
 use super::wiring::Wiring;
 use crate::clock::Moment;
-use crate::service::Identity;
-use crate::source::{self, Addressing, BatchLimits};
+use crate::core::BatchLimits;
+use crate::core::Identity;
+use crate::source::{self, Addressing};
 
 const APPLICATION: ConnId = ConnId(1);
 const HOLDER: Holder = Holder(1);
@@ -76,7 +78,7 @@ impl Machinery for TestMachinery {
 fn wiring(announcer: Arc<Announcer>) -> Wiring {
     Wiring {
         audit: crate::audit::Audit::default(),
-        device_rights: crate::device::DeviceRights::of(&Default::default()),
+        device_rights: crate::core::DeviceRights::of(&Default::default()),
         announcer,
         arrived: Arc::default(),
         redriven: Arc::default(),
@@ -376,7 +378,7 @@ fn arrival_and_expiry_at_a_device_are_reported_to_the_sender() {
     let record = harness.core.store().body(id, place).read();
     let mut turn = harness.core.begin();
     turn.now = later;
-    harness.core.pay(super::owed::OwedRecord::new(id, device, owed, record), &mut turn);
+    harness.core.pay(super::delivery::owed::OwedRecord::new(id, device, owed, record), &mut turn);
     harness.core.submit(turn);
     let report = harness.get("DEV.QUEUE.1").unwrap();
     assert_eq!((feedback(&report), &report.body[..]), (mq_wire::Feedback::EXPIRATION, &b"short"[..]));
@@ -387,7 +389,7 @@ fn arrival_and_expiry_at_a_device_are_reported_to_the_sender() {
 fn a_reply_token_leads_to_the_queue_of_its_device() {
     let mut harness = Harness::new();
     let (device, queue) = (DeviceName::new("DEV1").unwrap(), QName::new("ANSWERS").unwrap());
-    let token = super::tokens::reply_token(&device, &queue);
+    let token = super::delivery::tokens::reply_token(&device, &queue);
     let mut commit = store::Commit::default();
     assert_eq!(harness.core.tokens.add(token, device, queue, &mut commit), Ok(true));
     harness.put(&token.to_string(), "GATE1", "the answer");

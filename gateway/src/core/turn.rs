@@ -13,26 +13,26 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use super::channels::{self, ToChannels};
-use super::cold::{Cold, ColdCounts};
 use super::command::{ChannelTerms, Command, LockedBody, MqscResult, ToDevice, ToMq};
-use super::downtime::LastWrite;
-use super::durable::Durable;
+use super::delivery::outbox::{NextBatch, Targets};
+use super::delivery::remote::Remotes;
+use super::delivery::tokens::Tokens;
+use super::devices::moving::Links;
 use super::effects::is_unawaited;
 use super::handle::{CoreHandle, Generation};
 use super::lanes::{self, LaneSender, Lanes};
-use super::moving::Links;
 use super::newest;
-use super::outbox::{NextBatch, Targets};
-use super::read_first::Reads;
-use super::recovery::{Lasting, Machines, Made, Recoveries};
-use super::remote::Remotes;
-use super::space::Space;
-use super::tokens::Tokens;
-use super::walk::{Walk, Walks};
+use super::operator::walk::{Walk, Walks};
+use super::storage::cold::{Cold, ColdCounts};
+use super::storage::downtime::LastWrite;
+use super::storage::durable::Durable;
+use super::storage::read_first::Reads;
+use super::storage::recovery::{Lasting, Machines, Made, Recoveries};
+use super::storage::space::Space;
 use super::wiring::Wiring;
 use crate::clock::{self, Moment};
+use crate::core::BatchLimits;
 use crate::net::DESCRIPTORS;
-use crate::source::BatchLimits;
 
 /// Bytes at which a batch is handed over although the one before it is still being written.
 const BATCH_BYTES_FULL: usize = 1024 * 1024;
@@ -60,7 +60,7 @@ const SVRCONN: i32 = 7;
 #[derive(Debug)]
 pub(crate) struct Core {
     pub(super) store: Box<dyn Store>,
-    pub(super) queue_manager: QueueManager,
+    pub(crate) queue_manager: QueueManager,
     pub(super) area: Area,
     pub(super) tokens: Tokens,
     pub(super) remotes: Remotes,
@@ -89,7 +89,7 @@ pub(crate) struct Core {
     stopped: bool,
     pub(super) space: Space,
     pub(super) walks: Walks,
-    pub(super) inspector: super::inspect::Inspector,
+    pub(super) inspector: super::operator::inspect::Inspector,
     pub(super) cold: Cold,
     pub(super) reads: Reads,
     /// Why the dead-letter queue refused the last letter, for status; none if it took it.
@@ -611,16 +611,13 @@ impl Core {
             Command::Status { answer } => {
                 self.begin_walk(Walk::status(answer));
             }
-            Command::Health { answer } => reply(answer, self.health(turn)),
-            Command::DeveloperWarning { answer } => reply(answer, self.developer_warning()),
-            Command::Store { answer } => reply(answer, self.store_report()),
+            Command::Query(query) => query.0(self),
             Command::Snapshot { answer } => {
                 // The checkpoint for it is taken where the store is looked after: now, not in a second.
                 self.maintained = self.maintained.checked_sub(MAINTAIN_EVERY).unwrap_or(self.maintained);
                 reply(answer, self.store.snapshot());
             }
             Command::Inspect(inspection) => self.inspect(inspection, turn),
-            Command::Parked { answer } => reply(answer, self.parked_reports()),
             Command::Operate { operation, answer } => {
                 let outcome = self.operate(&operation, turn);
                 reply(answer, outcome.map(|report| (report, self.position(turn))));
@@ -628,14 +625,9 @@ impl Core {
             Command::Reconfigure { new, answer } => {
                 reply(answer, (self.reconfigure(*new, turn), self.position(turn)));
             }
-            Command::Route { queue, q_mgr, answer } => {
-                reply(answer, self.queue_manager.explain_route(queue, q_mgr));
-            }
             Command::ExplainTrigger { queue, answer } => {
                 reply(answer, self.queue_manager.explain_trigger(turn.qmgr_now(), queue));
             }
-            Command::DeviceRoute { device, answer } => reply(answer, self.device_route(&device)),
-            Command::OwnQueueRoute { queue, answer } => reply(answer, self.own_queue_route(&queue)),
             Command::Quiesce => {
                 self.queue_manager.quiesce(&mut turn.mq);
             }

@@ -42,7 +42,7 @@ pub(crate) struct Wiring {
     /// Where puts of devices go that name no queue manager, or an unknown one; none is the embedded queue manager.
     pub(crate) device_puts: Option<String>,
     /// Where devices may put.
-    pub(crate) device_rights: crate::device::DeviceRights,
+    pub(crate) device_rights: crate::core::DeviceRights,
     /// Whether the service has begun to serve, and does not stop yet: only then a failed journal is recovered.
     pub(crate) serving: Arc<AtomicBool>,
     /// Makes queue manager and area, again after a failure.

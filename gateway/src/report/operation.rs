@@ -1,6 +1,6 @@
 //! What an operator asks of a running service over the admin listener, and the answers.
 //!
-//! These types and their comments are `openapi.json`: `MQE_UPDATE=1 cargo test -p mqe-gateway --lib openapi` writes it anew. A field
+//! These types and their comments are `openapi.json`: `MQE_UPDATE=1 cargo test -p mqe-gateway --lib references` writes it anew. A field
 //! with a secret has `token`, `password`, `secret` or `credential` in its name: that keeps it out of the audit trail.
 
 use schemars::JsonSchema;

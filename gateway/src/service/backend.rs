@@ -17,7 +17,7 @@ use crate::admin::{AdminBackend, BackupError, Problem};
 use crate::audit::{Audit, Who};
 use crate::channels::ChannelServer;
 use crate::clock;
-use crate::core::{Command, ConnectionCount, CoreHandle, OutboxCommand};
+use crate::core::{Command, ConnectionCount, Core, CoreHandle, OutboxCommand};
 use crate::mq::{self, MqServer};
 use crate::net::{Accepted, Pipe, Stream};
 use crate::report::{
@@ -89,17 +89,9 @@ impl AdminBackend for Backend {
                 report.problems.push(format!("source {name} ({kind}, {queue}): {}: {reason}", source.state));
             }
         }
-        let core = self.core.inquire(|answer| Command::Health { answer }).await.unwrap_or_default();
+        let core = self.core.query(Core::health).await.unwrap_or_default();
         let health = self.health.check(core, &mut report);
         (report, health)
-    }
-
-    fn accept_clock(&self) -> Result<OperationReport, String> {
-        let jump =
-            clock::accept_jump().ok_or("the system clock has not jumped: there is nothing to accept")?;
-        Ok(OperationReport {
-            done: vec![format!("the jump of the system clock by {:+} s is accepted", jump.by_ms / 1_000)],
-        })
     }
 
     fn serve_mq(&self, stream: tokio::net::TcpStream, peer: std::net::SocketAddr) {
@@ -111,7 +103,7 @@ impl AdminBackend for Backend {
     }
 
     async fn store(&self) -> StoreReport {
-        let report = self.core.inquire(|answer| Command::Store { answer }).await.unwrap_or_default();
+        let report = self.core.query(Core::store_report).await.unwrap_or_default();
         StoreReport { directory: self.directory.display().to_string(), ..report }
     }
 
@@ -179,7 +171,7 @@ impl AdminBackend for Backend {
     }
 
     async fn parked(&self) -> Vec<ParkedReport> {
-        self.core.inquire(|answer| Command::Parked { answer }).await.unwrap_or_default()
+        self.core.query(Core::parked_reports).await.unwrap_or_default()
     }
 
     fn exits(&self) -> Vec<ExitReport> {
@@ -199,7 +191,7 @@ impl AdminBackend for Backend {
     }
 
     async fn definitions(&self, kind: &str, name: &str) -> Result<String, String> {
-        let (kinds, pattern) = commands::definition_filter(kind, name)?;
+        let (kinds, pattern) = crate::report::definition_filter(kind, name)?;
         commands::definitions(&self.core.connection(), kinds, pattern).await
     }
 

@@ -28,10 +28,10 @@ use tokio_util::sync::CancellationToken;
 use super::commands::{self, Steps};
 use crate::audit::Who;
 use crate::clock;
+use crate::core::BatchLimits;
 use crate::core::{
     Bodies, Command, CoreHandle, Delivery, Exchange, HandOver, Lane, LockedBody, Stopped, TakenKey, read,
 };
-use crate::source::BatchLimits;
 
 /// The holder of its locks.
 const HOLDER: Holder = Holder(2);

@@ -16,7 +16,6 @@ use tokio::process::{Child, Command};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use crate::cli;
 use crate::core::ConnectionCount;
 use crate::words::words;
 
@@ -165,16 +164,23 @@ pub(super) struct Surroundings {
     executable: PathBuf,
     /// MQSERVER: so that programs on mq-client or IBM's libraries find this queue manager.
     server: String,
+    is_tool: fn(&str) -> bool,
 }
 
 impl Surroundings {
-    pub(super) fn new(q_mgr: &str, data: &Path, mq: SocketAddr) -> io::Result<Self> {
+    pub(super) fn new(
+        q_mgr: &str,
+        data: &Path,
+        mq: SocketAddr,
+        is_tool: fn(&str) -> bool,
+    ) -> io::Result<Self> {
         let ip = if mq.ip().is_unspecified() { IpAddr::V4(Ipv4Addr::LOCALHOST) } else { mq.ip() };
         Ok(Self {
             q_mgr: q_mgr.to_owned(),
             data: std::path::absolute(data)?,
             executable: std::env::current_exe()?,
             server: format!("DEV.ADMIN.SVRCONN/TCP/{ip}({})", mq.port()),
+            is_tool,
         })
     }
 
@@ -211,7 +217,7 @@ impl Surroundings {
     /// as it is.
     fn program(&self, file: &str) -> Command {
         let path = Path::new(file);
-        let tool = path.file_name().and_then(|name| name.to_str()).filter(|name| cli::is_tool(name));
+        let tool = path.file_name().and_then(|name| name.to_str()).filter(|name| (self.is_tool)(name));
         match tool {
             Some(tool) if !path.exists() => {
                 let mut command = Command::new(&self.executable);
@@ -253,6 +259,7 @@ mod tests {
             data: "/var/my data".into(),
             executable: "/opt/mqe/bin/mqe-gateway".into(),
             server: String::new(),
+            is_tool: crate::cli::is_tool,
         }
     }
 

@@ -14,8 +14,9 @@ use super::machinery::FromConfig;
 use super::start_chain;
 use crate::audit::{Entry, Who};
 use crate::config::{Config, Devices, Overrides, Section};
+use crate::core::DeviceRights;
 use crate::core::{Command, CoreHandle, Lane, Reconfiguration};
-use crate::device::{self, DeviceRights};
+use crate::device;
 use crate::remote::RemoteSettings;
 use crate::report::RemoveMode;
 
@@ -25,6 +26,8 @@ pub(crate) struct Invocation {
     pub(crate) file: Option<PathBuf>,
     pub(crate) overrides: Overrides,
     pub(crate) registry: Arc<Registry>,
+    /// Whether this program has a command with the name of this IBM MQ tool.
+    pub(crate) is_tool: fn(&str) -> bool,
 }
 
 pub(super) struct Reloader {

@@ -9,7 +9,7 @@ use qmgr::RouteOutcome;
 
 use crate::clock;
 use crate::config::Config;
-use crate::core::{Command, CoreHandle, Delivery};
+use crate::core::{CoreHandle, Delivery};
 use crate::report::RouteReport;
 use crate::source::{Addressing, delivery};
 
@@ -52,8 +52,11 @@ impl Ways {
             name => QMgrName::new(name).map_err(|error| format!("the queue manager {name:?}: {error}"))?,
         };
         let stopped = |_| "the service is stopping: ask again".to_owned();
-        let route = |answer| Command::Route { queue, q_mgr, answer };
-        let found = self.core.inquire(route).await.map_err(stopped)?;
+        let found = self
+            .core
+            .query(move |core| core.queue_manager.explain_route(queue, q_mgr))
+            .await
+            .map_err(stopped)?;
         let mut steps = found.steps;
         let (queue, q_mgr) = match found.outcome {
             RouteOutcome::Remote { queue, q_mgr, transmission_queue } if self.drains(transmission_queue) => {
@@ -94,15 +97,16 @@ impl Ways {
             Addressing { q_mgr: self.q_mgr, names: Arc::clone(&self.names), refuses_segments: false };
         let ends = match delivery(passed, &addressing, &message, 0) {
             Delivery::Device { device, message } => {
-                let ask = |answer| Command::DeviceRoute { device, answer };
-                steps.push(format!("{}.", self.core.inquire(ask).await.map_err(stopped)?));
+                steps.push(format!(
+                    "{}.",
+                    self.core.query(move |core| core.device_route(&device)).await.map_err(stopped)?
+                ));
                 let whom = if device.is_class() { "each member of" } else { "device" };
                 format!("queue {} at {whom} {device}", message.queue)
             }
             Delivery::Queue { message } => {
                 let queue = message.queue;
-                let ask = |answer| Command::OwnQueueRoute { queue, answer };
-                self.core.inquire(ask).await.map_err(stopped)?
+                self.core.query(move |core| core.own_queue_route(&queue)).await.map_err(stopped)?
             }
             Delivery::Undeliverable { reason, why } => format!("undelivered: {why} ({reason})"),
             other => format!("{other:?}"),

@@ -8,12 +8,12 @@ use qmgr::Holder;
 
 use super::Parts;
 use crate::config::{Config, LOCAL_SOURCE, Segments};
-use crate::core::redrive_queue;
+use crate::core::{BatchLimits, redrive_queue};
 use crate::outbox::OutboxTask;
 use crate::remote::RemoteSettings;
 use crate::source::{
-    BatchLimits, Exits, Listener, LocalQueue, REDRIVE_SOURCE, RemoteQueue, SourceControl, SourceKind,
-    Sources, Undelivered, Wanted,
+    Exits, Listener, LocalQueue, REDRIVE_SOURCE, RemoteQueue, SourceControl, SourceKind, Sources,
+    Undelivered, Wanted,
 };
 use crate::supervisor::Supervisor;
 

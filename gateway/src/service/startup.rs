@@ -7,12 +7,12 @@ use serde_json::json;
 use store::tools::REPLAY_FILE;
 
 use crate::audit::{Entry, Who, replay};
-use crate::core::{Command, CoreHandle, Lane};
+use crate::core::{Command, Core, CoreHandle, Lane};
 use crate::system;
 
 pub(super) async fn before_serving(core: &CoreHandle, directory: &Path) -> anyhow::Result<()> {
     apply_replay(core, directory).await?;
-    if let Some(warning) = core.ask(Lane::Control, |answer| Command::DeveloperWarning { answer }).await? {
+    if let Some(warning) = core.query(Core::developer_warning).await? {
         tracing::warn!("{warning}");
     }
     Ok(())

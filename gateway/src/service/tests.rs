@@ -22,7 +22,7 @@ use store::Room;
 
 use super::*;
 use crate::admin::AdminBackend;
-use crate::core::faulty::{Disk, Faulty};
+use crate::core::tests::faulty::{Disk, Faulty};
 use crate::report::StatusReport;
 
 /// Until something that must happen has happened; far more than it takes.
@@ -81,6 +81,7 @@ impl Running {
             file: Some(folder.path().join(reload::FILE)),
             overrides: crate::config::Overrides::default(),
             registry,
+            is_tool: |_| false,
         };
         let rule = Registry::with_shipped().rule("fleet", "", Duration::from_secs(1)).unwrap();
         let mut service = Service::new(

@@ -2,14 +2,12 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-use mq_wire::{Chars, Coding, MessageFlags, Mqmd, Mqmde, Mqxqh, QMgrName, QName, Reader, Reason};
+use mq_wire::{Chars, MessageFlags, QMgrName, QName, Reason};
 use mqe::{DeviceMessage, DeviceName};
 use mqe_exits::ExitMessage;
-use store::BodyFile;
 
 use crate::clock;
-use crate::core::{DeadLetter, Delivery};
+use crate::core::{DeadLetter, Delivery, dead_letter, split};
 
 /// What addressing has to know.
 #[derive(Debug, Clone)]
@@ -60,29 +58,6 @@ pub(crate) fn delivery(
     }
 }
 
-/// The dead letter of a message as it lay on the transmission queue (mq-objects.md 1.8). One without a readable
-/// header goes as it is.
-///
-/// `file` holds the end of the message as it lay there.
-pub(crate) fn dead_letter(original: &ExitMessage, file: Option<BodyFile>, reason: Reason) -> DeadLetter {
-    match split(original.clone()) {
-        Some((xqh, body)) => DeadLetter {
-            reason,
-            // One that begins in the header was put with it: what is left of it is in no file.
-            file: file.filter(|file| file.length() <= body.len() as u64),
-            queue: xqh.remote_q_name,
-            q_mgr: xqh.remote_q_mgr_name,
-            md: xqh.msg_desc,
-            body,
-        },
-        None => {
-            let queue = QName(Chars::cut(original.origin().source()));
-            let (md, body) = original.clone().into_parts();
-            DeadLetter { reason, queue, q_mgr: QMgrName::BLANK, md, body, file }
-        }
-    }
-}
-
 /// Where the application sent it: for those who look for it.
 pub(crate) fn addressed_to(original: &ExitMessage) -> (QName, QMgrName) {
     match original.xqh() {
@@ -95,31 +70,4 @@ pub(crate) fn addressed_to(original: &ExitMessage) -> (QName, QMgrName) {
 pub(crate) fn parked_whole(original: &ExitMessage, q_mgr: QMgrName) -> DeviceMessage {
     let DeadLetter { queue, q_mgr: dead_q_mgr, md, body, .. } = dead_letter(original, None, Reason::NONE);
     DeviceMessage::from_mq(queue, q_mgr, &md, body, clock::now().wall_ms).with_via(queue, dead_q_mgr)
-}
-
-/// Header and payload. What an MQMDE says of group and segment goes into the descriptor (mq-objects.md 1.7).
-fn split(message: ExitMessage) -> Option<(Mqxqh, Bytes)> {
-    let (descriptor, data) = message.into_parts();
-    let mut reader = Reader::new(&data, Coding::of(descriptor.encoding, descriptor.ccsid));
-    let mut xqh = Mqxqh::decode(&mut reader).ok()?;
-    let md = &mut xqh.msg_desc;
-    if md.format.trimmed() != b"MQHMDE" {
-        return Some((xqh, data.slice(Mqxqh::LENGTH..)));
-    }
-    reader.set_coding(Coding::of(md.encoding, md.ccsid));
-    let mde = Mqmde::decode(&mut reader).ok()?;
-    let payload = data.slice(reader.position()..);
-    *md = Mqmd {
-        version: 2,
-        encoding: mde.encoding,
-        ccsid: mde.ccsid,
-        format: mde.format,
-        group_id: mde.group_id,
-        msg_seq_number: mde.msg_seq_number,
-        offset: mde.offset,
-        msg_flags: mde.msg_flags,
-        original_length: mde.original_length,
-        ..md.clone()
-    };
-    Some((xqh, payload))
 }

@@ -9,10 +9,8 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::clock;
+use crate::core::STALLED_AFTER;
 use crate::report::SourceReport;
-
-/// A source, outbox or channel that completes no step for this long is reported as stalled.
-pub(crate) const STALLED_AFTER: Duration = Duration::from_secs(30);
 
 /// What a source is to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -28,14 +28,7 @@ use super::control::{SourceControl, SourceKind, State, Wanted, rest, something_e
 use super::exits::{Addressed, Exits};
 use super::undelivered::{Decision, Undelivered};
 use crate::clock;
-use crate::core::{CoreHandle, HandOver, HandedOver, Stopped, TakenKey};
-
-/// How much a batch may hold.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct BatchLimits {
-    pub(crate) messages_max: usize,
-    pub(crate) bytes_max: usize,
-}
+use crate::core::{BatchLimits, CoreHandle, HandOver, HandedOver, Stopped, TakenKey};
 
 impl BatchLimits {
     /// What these leave for the rest of the batch.

@@ -10,8 +10,9 @@ use qmgr::Holder;
 use store::BodyFile;
 use tokio::sync::Notify;
 
-use super::listener::{BatchLimits, Pause, Piece, Taken, TransmissionQueue};
+use super::listener::{Pause, Piece, Taken, TransmissionQueue};
 use super::{RETRY_AFTER, SourceControl};
+use crate::core::BatchLimits;
 use crate::core::{Bodies, Command, CoreHandle, HandOver, HandedOver, Lane, LockedBody, Share, TakenKey};
 
 /// How often an idle source checks its queue, which shows that it is alive.

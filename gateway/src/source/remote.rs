@@ -23,8 +23,9 @@ use mqe_exits::{Direction, ExitMessage, Origin};
 use qmgr::{ReportKind, ReportMessage, report_message};
 
 use super::control::{SourceControl, State};
-use super::listener::{BatchLimits, Pause, Piece, Taken, TransmissionQueue};
+use super::listener::{Pause, Piece, Taken, TransmissionQueue};
 use crate::clock;
+use crate::core::BatchLimits;
 use crate::core::{
     Command, CoreHandle, Delivery, EXPIRED, HandOver, HandedOver, Lane, Refused, RefusedBy, RemoteBatch,
     TakenKey,
@@ -323,7 +324,7 @@ impl RemoteQueue {
             if open.done.contains(&handed.key) {
                 continue;
             }
-            let dead = super::dead_letter(&handed.original, None, reason);
+            let dead = crate::core::dead_letter(&handed.original, None, reason);
             match open.letters.put(&mut open.link, &dead, discard).await? {
                 None => {
                     open.done.insert(handed.key);

@@ -19,6 +19,9 @@ pub(super) const INTERVAL: Duration = Duration::from_secs(10);
 /// Statements with a field of this name are exempt: they report a line of an MQSC script, or one that the audit trail lacks.
 const EXEMPT_FIELD: &str = "line";
 
+/// The `audit` exit logs one line for each message, on request.
+const EXEMPT_TARGET: &str = "audit";
+
 #[derive(Debug, Clone, Default)]
 pub(super) struct RateLimit {
     statements: Arc<Mutex<HashMap<Identifier, Statement>>>,
@@ -49,7 +52,9 @@ impl RateLimit {
 
 impl<S: Subscriber> Layer<S> for RateLimit {
     fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
-        if event.metadata().fields().field(EXEMPT_FIELD).is_some() {
+        if event.metadata().target() == EXEMPT_TARGET
+            || event.metadata().fields().field(EXEMPT_FIELD).is_some()
+        {
             return true;
         }
         let mut statements = self.statements.lock().unwrap_or_else(PoisonError::into_inner);

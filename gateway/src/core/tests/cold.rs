@@ -13,9 +13,9 @@ use tokio::task::JoinHandle;
 use super::recovery::App;
 use super::*;
 use crate::core::ToDevice;
-use crate::core::faulty::{Disk, Faulty};
 use crate::core::handle::CoreHandle;
 use crate::core::lanes::Lane;
+use crate::core::tests::faulty::{Disk, Faulty};
 use crate::report::StatusReport;
 
 /// Far more than anything here takes.

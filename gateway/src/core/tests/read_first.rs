@@ -6,10 +6,10 @@ use mq_wire::{FormatName, MessageFlags, Persistence, ReportOptions};
 use qmgr::Reply;
 
 use super::*;
-use crate::core::bodies::Records;
 use crate::core::handle::CoreHandle;
 use crate::core::lanes::Lanes;
-use crate::core::read_first::ReadRecord;
+use crate::core::storage::bodies::Records;
+use crate::core::storage::read_first::ReadRecord;
 
 const BODY_BYTES: usize = 400 * 1024;
 /// Of [`wiring`].

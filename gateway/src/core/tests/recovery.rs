@@ -8,9 +8,9 @@ use store::{Room, StoreError};
 use tokio::task::JoinHandle;
 
 use super::*;
-use crate::core::faulty::{Disk, Faulty};
 use crate::core::handle::CoreHandle;
 use crate::core::lanes::{Lane, Stopped};
+use crate::core::tests::faulty::{Disk, Faulty};
 
 /// A core that serves, on a store that fails.
 pub(super) struct Live {

@@ -1,0 +1,18 @@
+//! Commands that call the admin API of a running service.
+
+pub(super) mod accept_clock;
+pub(super) mod channels;
+pub(super) mod devices;
+pub(super) mod exits;
+pub(super) mod explain_trigger;
+pub(super) mod messages;
+pub(super) mod moving;
+pub(super) mod pages;
+pub(super) mod park;
+pub(super) mod query;
+pub(super) mod registry;
+pub(super) mod reload;
+pub(super) mod route;
+pub(super) mod sources;
+pub(super) mod status;
+pub(super) mod trace;

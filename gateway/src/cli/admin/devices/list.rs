@@ -1,0 +1,120 @@
+//! `devices list`.
+
+use clap::Args;
+use jiff::{Span, SpanRelativeTo};
+
+use crate::cli::admin::pages::List;
+use crate::cli::http::ServiceArgs;
+use crate::cli::table::age;
+use crate::report::{DeviceOrder, DeviceQuery, DeviceReport};
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Example:\n  mqe-gateway devices list --sort waiting --limit 20\n  mqe-gateway devices list 'PUMP*' --waiting --unseen-for 7d"
+)]
+pub(super) struct ListArgs {
+    /// Only names like this; * stands for any characters
+    #[arg(value_name = "PATTERN")]
+    name: Option<String>,
+    /// Only members of this class
+    #[arg(long)]
+    class: Option<String>,
+    /// Only those that have messages
+    #[arg(long)]
+    waiting: bool,
+    /// Only those that are connected
+    #[arg(long, conflicts_with = "offline")]
+    connected: bool,
+    /// Only those that are not
+    #[arg(long)]
+    offline: bool,
+    /// Only those with a message of this age, such as 90s, 12h or 7d
+    #[arg(long, value_name = "TIME", value_parser = seconds)]
+    older_than: Option<u64>,
+    /// Only those that have not connected for so long, or ever; none that is moving or has moved away
+    #[arg(long, value_name = "TIME", value_parser = seconds)]
+    unseen_for: Option<u64>,
+    /// The order
+    #[arg(long, value_name = "BY", default_value = "name")]
+    sort: DeviceOrder,
+    /// Only the first so many
+    #[arg(long, value_name = "N")]
+    limit: Option<usize>,
+    #[command(flatten)]
+    service: ServiceArgs,
+    /// Print the list as JSON
+    #[arg(long)]
+    json: bool,
+}
+
+pub(super) fn run(args: &ListArgs) -> anyhow::Result<()> {
+    let heading = &["DEVICE", "CONNECTED", "WAITING", "IN DOUBT", "BYTES", "OLDEST", "LAST SEEN", "STATE"];
+    let list = List { service: &args.service, json: args.json, limit: args.limit, heading, row };
+    list.print("/devices", |after, wanted| DeviceQuery {
+        name: args.name.clone(),
+        class: args.class.clone(),
+        connected: (args.connected || args.offline).then_some(args.connected),
+        waiting: args.waiting,
+        older_than_s: args.older_than,
+        unseen_for_s: args.unseen_for,
+        sort: args.sort,
+        limit: Some(wanted),
+        after,
+    })
+}
+
+fn row(device: &DeviceReport, now_ms: u64) -> Vec<String> {
+    vec![
+        device.name.clone(),
+        if device.connected { "yes" } else { "no" }.to_owned(),
+        device.waiting.to_string(),
+        device.in_doubt.to_string(),
+        device.bytes.to_string(),
+        device.oldest_ms.map_or_else(|| "-".to_owned(), |at_ms| age(at_ms, now_ms)),
+        last_seen(device, |at_ms| format!("{} ago", age(at_ms, now_ms))),
+        state(device),
+    ]
+}
+
+pub(super) fn last_seen(device: &DeviceReport, when: impl Fn(u64) -> String) -> String {
+    match device.last_seen_ms {
+        _ if device.connected => "now".to_owned(),
+        Some(at_ms) => when(at_ms),
+        None if device.incarnation == 0 => "never".to_owned(),
+        None => "unknown".to_owned(),
+    }
+}
+
+pub(super) fn state(device: &DeviceReport) -> String {
+    let place = device.moving.as_ref().map_or("home", |moving| moving.state.as_str());
+    let marks = [
+        (place != "home", place),
+        (device.state != "enabled", device.state.as_str()),
+        (device.paused, "paused"),
+        (device.credential == "revoked", "revoked"),
+    ];
+    let marks: Vec<_> = marks.into_iter().filter_map(|(is, word)| is.then_some(word)).collect();
+    if marks.is_empty() { device.state.clone() } else { marks.join(",") }
+}
+
+fn seconds(text: &str) -> Result<u64, &'static str> {
+    let duration =
+        text.parse::<Span>().and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()));
+    duration
+        .ok()
+        .and_then(|duration| duration.as_secs().try_into().ok())
+        .ok_or("a time is like 90s, 15m, 12h or 7d")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_age_that_is_printed_can_be_given() {
+        for (text, s) in [("59s", 59), ("1m1s", 61), ("2h0m", 7_200), ("7d3h", 615_600)] {
+            assert_eq!((age(0, s * 1_000).as_str(), seconds(text)), (text, Ok(s)));
+        }
+        assert!(seconds("7").is_err() && seconds("-1h").is_err());
+    }
+}

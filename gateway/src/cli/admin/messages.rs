@@ -1,0 +1,121 @@
+//! `messages`: what waits for a device; one message; its removal.
+
+use std::io::{self, Write};
+
+use anyhow::Context;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use clap::Args;
+use mq_wire::Ccsid;
+
+use super::pages::List;
+use crate::cli::http::{ServiceArgs, path_part};
+use crate::cli::mq::amqsbcg::dump::dump;
+use crate::cli::table::{age, pairs, time, time_and_age};
+use crate::report::{MessageContent, MessageQuery, MessageReport, Operation};
+
+/// Of the data, for people.
+const SHOWN_BYTES_MAX: usize = 4096;
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Example:\n  mqe-gateway messages DEV00042 --queue ORDERS\n  mqe-gateway messages DEV00042 --show 1-17 --raw > order.xml\n\n\
+                  Looking changes nothing, and is written into the audit trail."
+)]
+pub(in crate::cli) struct MessagesArgs {
+    /// The device
+    #[arg(value_name = "D")]
+    device: String,
+    /// Only those for this queue of the device
+    #[arg(long, value_name = "Q", conflicts_with = "one")]
+    queue: Option<String>,
+    /// Only the oldest so many
+    #[arg(long, value_name = "N", conflicts_with = "one")]
+    limit: Option<usize>,
+    /// Print the message with this id or uid
+    #[arg(long, value_name = "ID", group = "one")]
+    show: Option<String>,
+    /// Print just its data, byte for byte
+    #[arg(long, requires = "show", conflicts_with_all = ["json", "remove"])]
+    raw: bool,
+    /// Throw the message with this id or uid away
+    #[arg(long, value_name = "ID", group = "one")]
+    remove: Option<String>,
+    /// Also if it is in doubt: the device may have it already
+    #[arg(long, requires = "remove", conflicts_with = "show")]
+    force: bool,
+    #[command(flatten)]
+    service: ServiceArgs,
+    /// Print the answer as JSON
+    #[arg(long)]
+    json: bool,
+}
+
+pub(in crate::cli) fn run(args: &MessagesArgs) -> anyhow::Result<()> {
+    let path = format!("/devices/{}/messages", path_part(&args.device));
+    if let Some(id) = args.remove.clone() {
+        let remove = Operation::RemoveMessage { device: args.device.clone(), id, force: args.force };
+        return args.service.operate(&remove, args.json);
+    }
+    if let Some(id) = &args.show {
+        return show(args, &args.service.get_json(&format!("{path}/{}", path_part(id)))?);
+    }
+    let heading = &["ID", "QUEUE", "AGE", "PRIORITY", "STATE", "DELIVERIES", "BYTES"];
+    let list = List { service: &args.service, json: args.json, limit: args.limit, heading, row };
+    list.print(&path, |after, wanted| MessageQuery {
+        queue: args.queue.clone(),
+        limit: args.queue.is_none().then_some(wanted),
+        after,
+    })
+}
+
+fn row(message: &MessageReport, now_ms: u64) -> Vec<String> {
+    vec![
+        message.id.clone(),
+        message.queue.clone().unwrap_or_else(|| "(unreadable)".to_owned()),
+        message.arrived_ms.map_or_else(|| "-".to_owned(), |at_ms| age(at_ms, now_ms)),
+        message.priority.to_string(),
+        message.state.clone(),
+        message.deliveries.to_string(),
+        message.bytes.to_string(),
+    ]
+}
+
+fn show(args: &MessagesArgs, json: &str) -> anyhow::Result<()> {
+    let mut out = io::stdout().lock();
+    if args.json {
+        return Ok(writeln!(out, "{json}")?);
+    }
+    let content: MessageContent = serde_json::from_str(json).context("the answer is not a message")?;
+    let data = BASE64_STANDARD.decode(&content.payload_base64).context("the answer is not a message")?;
+    if args.raw {
+        out.write_all(&data)?;
+        return Ok(out.flush()?);
+    }
+    let (message, now_ms) = (content.message, crate::clock::now().wall_ms);
+    let mut lines = vec![
+        ("id", message.id),
+        ("uid", message.uid),
+        ("queue", message.queue.unwrap_or_default()),
+        ("state", format!("{}, sent {} times", message.state, message.deliveries)),
+        ("arrived", message.arrived_ms.map(|at_ms| time_and_age(at_ms, now_ms)).unwrap_or_default()),
+        (
+            "expires",
+            message.expiry_ms.and_then(time).map_or_else(|| "never".to_owned(), |at| format!("{at:.0}")),
+        ),
+        ("priority", message.priority.to_string()),
+        ("persistent", if content.persistent { "yes" } else { "no" }.to_owned()),
+        ("message id", message.message_id.unwrap_or_default()),
+        ("correlation id", content.correlation_id),
+        ("put by", format!("{} ({}) at {}", content.user, content.application, content.origin_qmgr)),
+        ("format", format!("'{}', CCSID {}, encoding {}", content.format, content.ccsid, content.encoding)),
+    ];
+    if !content.reply_to.is_empty() {
+        lines.push(("reply to", format!("{} at {}", content.reply_to, content.reply_to_qmgr)));
+    }
+    lines.extend(content.properties.iter().map(|(name, value)| ("property", format!("{name} = {value}"))));
+    let (all, shown) = (data.len(), data.len().min(SHOWN_BYTES_MAX));
+    let cut = format!("showing {shown} of {all} bytes; --raw and --json give all");
+    lines.push(("data", if shown < all { cut } else { format!("{all} bytes") }));
+    out.write_all(pairs(&lines).as_bytes())?;
+    Ok(dump(&data[..shown], Ccsid(content.ccsid), &mut out)?)
+}

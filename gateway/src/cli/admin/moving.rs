@@ -1,0 +1,97 @@
+//! `devices move`: orders a move or calls it off, and waits for its end.
+
+use std::io::{self, Write};
+use std::time::Duration;
+
+use anyhow::Context;
+use clap::Args;
+use mqe::area::Role;
+
+use crate::cli::http::{ServiceArgs, path_part};
+use crate::clock;
+use crate::report::{DeviceReport, MoveReport, Operation, OperationReport};
+
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Each of the two gateways needs a [[peer]] for the other in its configuration. A move goes on by itself, also after a restart.\n\n\
+                        Example:\n  mqe-gateway devices move DEV00042 --to GATE2\n  mqe-gateway devices move DEV00042 --abandon"
+)]
+pub(in crate::cli) struct MoveArgs {
+    /// Its name
+    #[arg(value_name = "D")]
+    device: String,
+    /// The other gateway: the name of a peer
+    #[arg(long, value_name = "GATEWAY", required_unless_present = "abandon")]
+    to: Option<String>,
+    /// Call off a move that has not ended; the other gateway gives back what it has got, so it must be running
+    #[arg(long, conflicts_with = "to")]
+    abandon: bool,
+    /// Seconds to wait for the end; 0 only gives the order
+    #[arg(long, value_name = "SECONDS", default_value_t = 30)]
+    wait: u32,
+    #[command(flatten)]
+    service: ServiceArgs,
+    /// Print what was done as JSON
+    #[arg(long)]
+    json: bool,
+}
+
+pub(in crate::cli) fn run(args: &MoveArgs) -> anyhow::Result<()> {
+    let device = args.device.clone();
+    let operation = match args.to.clone() {
+        Some(to) => Operation::MoveDevice { device, to },
+        None => Operation::AbandonMove { device },
+    };
+    if args.wait == 0 {
+        return args.service.operate(&operation, args.json);
+    }
+    args.service.operated(&operation)?;
+    let device = &args.device;
+    let done = match (served_by(args)?, args.abandon) {
+        (Some(gateway), false) => format!(
+            "device {device} was moved to gateway {gateway}; what still comes for it here is forwarded"
+        ),
+        (None, true) => {
+            format!("the move was abandoned: device {device} is served here, with all its messages")
+        }
+        (Some(gateway), true) => {
+            anyhow::bail!("too late: device {device} is at gateway {gateway}; move it back from there")
+        }
+        (None, false) => anyhow::bail!("somebody has abandoned the move: device {device} is served here"),
+    };
+    let text = if args.json { serde_json::to_string(&OperationReport { done: vec![done] })? } else { done };
+    Ok(writeln!(io::stdout(), "{text}")?)
+}
+
+/// A move for people.
+pub(in crate::cli) fn sentence(MoveReport { state, gateway, trouble }: &MoveReport) -> String {
+    let trouble = trouble.as_ref().map_or_else(String::new, |trouble| format!(": {trouble}"));
+    format!("{state} ({gateway}){trouble}")
+}
+
+/// Waits until a gateway serves the device; none is this one.
+fn served_by(MoveArgs { device, service, wait, abandon, .. }: &MoveArgs) -> anyhow::Result<Option<String>> {
+    let until = clock::now().instant + Duration::from_secs((*wait).into());
+    let mut told = None;
+    loop {
+        let text = service.get_json(&format!("/devices/{}", path_part(device)))?;
+        let report: DeviceReport = serde_json::from_str(&text).context("the answer is not a report")?;
+        let Some(moving) = report.moving else { return Ok(None) };
+        if moving.state == Role::Away.name() {
+            return Ok(Some(moving.gateway));
+        }
+        anyhow::ensure!(
+            clock::now().instant < until,
+            "device {device} is still {}; this goes on by itself: see `devices show {device}` at both gateways{}",
+            sentence(&moving),
+            if *abandon { "" } else { ", or call it off with --abandon" }
+        );
+        if moving.trouble.is_some() && moving.trouble != told {
+            writeln!(io::stderr(), "waiting: {}", sentence(&moving))?;
+            told = moving.trouble;
+        }
+        std::thread::sleep(LOOK_EVERY);
+    }
+}

@@ -1,0 +1,58 @@
+//! A long list of the service, printed page by page: as a table, or as one JSON array.
+
+use std::io::{self, BufWriter, Write};
+
+use anyhow::Context;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::cli::http::ServiceArgs;
+use crate::cli::table::Table;
+use crate::report::Page;
+
+/// How a list is printed.
+pub(in crate::cli) struct List<'a, T> {
+    pub(in crate::cli) service: &'a ServiceArgs,
+    pub(in crate::cli) json: bool,
+    /// Items at most.
+    pub(in crate::cli) limit: Option<usize>,
+    pub(in crate::cli) heading: &'a [&'a str],
+    /// The cells of an item at a time.
+    pub(in crate::cli) row: fn(&T, u64) -> Vec<String>,
+}
+
+impl<T: Serialize + DeserializeOwned> List<'_, T> {
+    /// `query` is given where to go on, and how many are still wanted.
+    pub(in crate::cli) fn print<Q: Serialize>(
+        &self,
+        path: &str,
+        query: impl Fn(Option<String>, usize) -> Q,
+    ) -> anyhow::Result<()> {
+        let (mut out, mut table) = (BufWriter::new(io::stdout().lock()), Table::new(self.heading));
+        let (mut after, mut printed, limit) = (None, 0, self.limit.unwrap_or(usize::MAX));
+        loop {
+            let query = serde_urlencoded::to_string(query(after, limit - printed))?;
+            let text = self.service.get_json(&format!("{path}?{query}"))?;
+            let Page::<T> { mut items, next } =
+                serde_json::from_str(&text).context("the answer is not a list")?;
+            items.truncate(limit - printed);
+            if self.json {
+                for (index, item) in (printed..).zip(&items) {
+                    write!(out, "{}{}", if index == 0 { "[" } else { ",\n" }, serde_json::to_string(item)?)?;
+                }
+            } else if !items.is_empty() || next.is_none() {
+                let now_ms = crate::clock::now().wall_ms;
+                let rows: Vec<_> = items.iter().map(|item| (self.row)(item, now_ms)).collect();
+                out.write_all(table.rows(&rows).as_bytes())?;
+            }
+            (after, printed) = (next, printed + items.len());
+            if after.is_none() || printed == limit {
+                break;
+            }
+        }
+        if self.json {
+            writeln!(out, "{}]", if printed == 0 { "[" } else { "" })?;
+        }
+        Ok(out.flush()?)
+    }
+}

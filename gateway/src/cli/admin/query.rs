@@ -1,0 +1,26 @@
+//! `query`: prints the response to any GET route of the admin API.
+
+use std::io::{self, Write};
+
+use clap::Args;
+
+use crate::cli::http::ServiceArgs;
+
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  mqe-gateway query health\n  mqe-gateway query 'devices?limit=5'")]
+pub(in crate::cli) struct QueryArgs {
+    /// The route below /v1, URL-encoded; /openapi.json lists the routes
+    #[arg(value_name = "ROUTE")]
+    route: String,
+    #[command(flatten)]
+    service: ServiceArgs,
+}
+
+pub(in crate::cli) fn run(args: &QueryArgs) -> anyhow::Result<()> {
+    let route = args.route.trim_start_matches('/');
+    anyhow::ensure!(
+        route.bytes().all(|byte| byte.is_ascii_graphic()),
+        "the route must be URL-encoded: write a space as %20"
+    );
+    Ok(writeln!(io::stdout(), "{}", args.service.get_json(&format!("/{route}"))?)?)
+}

@@ -1,0 +1,43 @@
+//! `route`: where a message would go, and why.
+
+use std::io::{self, Write};
+
+use clap::Args;
+use mqe_exits::Registry;
+
+use crate::cli::http::ServiceArgs;
+use crate::cli::mq::runmqsc::Target;
+use crate::report::RouteReport;
+use crate::service::Offline;
+
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  mqe-gateway route 'ORDERS%DEV00042' GATE1")]
+pub(in crate::cli) struct RouteArgs {
+    /// The queue, as an application names it
+    #[arg(value_name = "QUEUE")]
+    queue: String,
+    /// Its queue manager; without one the embedded queue manager
+    #[arg(value_name = "QMGR", default_value = "")]
+    q_mgr: String,
+    #[command(flatten)]
+    service: ServiceArgs,
+    /// Print the report as JSON
+    #[arg(long)]
+    json: bool,
+}
+
+pub(in crate::cli) fn run(args: &RouteArgs, registry: &Registry) -> anyhow::Result<()> {
+    let target = Target::open(&args.service, Offline::open_unchanged)?;
+    let report = target.route(registry, &args.queue, &args.q_mgr);
+    target.close()?;
+    let report = report?;
+    let mut out = io::stdout().lock();
+    if args.json {
+        return Ok(writeln!(out, "{}", serde_json::to_string(&report)?)?);
+    }
+    let RouteReport { steps, ends } = report;
+    for (number, step) in steps.iter().enumerate() {
+        writeln!(out, "{}. {step}", number + 1)?;
+    }
+    Ok(writeln!(out, "=> {ends}")?)
+}

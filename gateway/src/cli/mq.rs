@@ -1,0 +1,15 @@
+//! Commands that bear the names of IBM MQ tools, and what they share.
+
+pub(super) mod amqsbcg;
+pub(super) mod amqsget;
+pub(super) mod amqsput;
+pub(super) mod connect;
+pub(super) mod dmpmqcfg;
+pub(super) mod dspmq;
+pub(super) mod instead;
+pub(super) mod lines;
+pub(super) mod mqrc;
+pub(super) mod re_drive;
+pub(super) mod runmqdlq;
+pub(super) mod runmqsc;
+pub(super) mod runmqtrm;

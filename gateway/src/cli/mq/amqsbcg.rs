@@ -1,0 +1,167 @@
+//! `amqsbcg`: looks at messages and leaves them where they are. Descriptor and headers field by field, data in hex and
+//! text.
+
+mod chain;
+pub(in crate::cli) mod dump;
+mod json;
+mod pcf;
+mod shown;
+mod structures;
+mod text;
+
+#[cfg(test)]
+mod tests;
+
+use std::io::{self, BufWriter, Write};
+use std::time::Duration;
+
+use anyhow::Context;
+use clap::Args;
+use mq_client::{ClientError, Got};
+use mq_wire::{
+    CloseOptions, Described, GetOptions, MatchOptions, Mqgmo, Mqmd, Mqod, MsgId, ObjectName, OpenOptions,
+    QMgrName,
+};
+
+use self::chain::Parts;
+use self::shown::Shown;
+use super::connect::{APP_CHANNEL, AdminConnectArgs};
+use crate::cli::block_on;
+
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  mqe-gateway amqsbcg DEV.DEAD.LETTER.QUEUE\n  \
+                  mqe-gateway amqsbcg GATE1 --count 1 --json\n\n\
+                  Names of fields and constants are those of MQMD and of the headers in the MQ documentation.")]
+pub(in crate::cli) struct BrowseArgs {
+    /// Queue to browse
+    #[arg(value_name = "QUEUE")]
+    queue: ObjectName,
+    /// Queue manager of the queue [default: the one connected to]
+    #[arg(value_name = "QMGR")]
+    qmgr: Option<QMgrName>,
+    #[command(flatten)]
+    connect: AdminConnectArgs,
+    /// End when nothing came for so many seconds
+    #[arg(long, value_name = "SECS", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=2_000_000))]
+    wait: u32,
+    /// End after so many messages
+    #[arg(long, value_name = "N")]
+    count: Option<u64>,
+    /// Only the message with this MsgId: up to 48 hexadecimal digits
+    #[arg(long, value_name = "HEX", value_parser = parse_id)]
+    id: Option<MsgId>,
+    /// Show no more than so many bytes of the data of each message
+    #[arg(long, value_name = "N")]
+    max_bytes: Option<usize>,
+    /// Print a JSON object for each message
+    #[arg(long)]
+    json: bool,
+}
+
+fn parse_id(text: &str) -> Result<MsgId, String> {
+    let digits = text.strip_prefix("X'").and_then(|rest| rest.strip_suffix('\'')).unwrap_or(text);
+    let id = MsgId::from_hex(digits).filter(|id| !id.is_none());
+    id.ok_or_else(|| "a MsgId is an even number of hexadecimal digits, 48 at most, not all zeros".to_owned())
+}
+
+pub(in crate::cli) fn run(args: &BrowseArgs) -> anyhow::Result<()> {
+    block_on(browse(args))
+}
+
+async fn browse(args: &BrowseArgs) -> anyhow::Result<()> {
+    let mut connection = args.connect.connect("amqsbcg", APP_CHANNEL, QMgrName::BLANK).await?;
+    let od = Mqod {
+        object_name: args.queue,
+        object_q_mgr_name: args.qmgr.unwrap_or(QMgrName::BLANK),
+        ..Mqod::default()
+    };
+    let opened = connection
+        .open(od, OpenOptions::BROWSE | OpenOptions::FAIL_IF_QUIESCING)
+        .await
+        .with_context(|| format!("cannot open {}", args.queue))?;
+    let mut out = BufWriter::new(io::stdout());
+    // The first of several with one id, unless more are asked for.
+    let count = args.count.unwrap_or(if args.id.is_some() { 1 } else { u64::MAX });
+    let mut number = 0;
+    while number < count {
+        // Version 2 brings all fields; in version 1 some would be in a header that nobody put there.
+        let md = Mqmd { version: 2, msg_id: args.id.unwrap_or(MsgId::NONE), ..Mqmd::default() };
+        let got = match connection.get_whole(opened.handle, md.clone(), browse_options(args)).await {
+            // The channel takes its beginning, and the browse goes on behind it.
+            Err(ClientError::TooLongForChannel { .. }) => {
+                let mut gmo = browse_options(args);
+                gmo.options |= GetOptions::ACCEPT_TRUNCATED_MSG;
+                connection.get(opened.handle, md, gmo, connection.max_msg_length()).await
+            }
+            got => got,
+        };
+        let Some(got) = got.with_context(|| format!("cannot browse {}", args.queue))? else { break };
+        number += 1;
+        print(args, number, &got, &mut out)?;
+        // Whoever waits sees what came.
+        out.flush()?;
+    }
+    connection.close(opened.handle, CloseOptions::empty()).await?;
+    connection.disconnect().await?;
+    if let Some(id) = args.id.filter(|_| number == 0) {
+        anyhow::bail!("there is no message with MsgId {id} on {}", args.queue);
+    }
+    if !args.json && number < count {
+        writeln!(out, "no more messages")?;
+    }
+    Ok(out.flush()?)
+}
+
+fn browse_options(args: &BrowseArgs) -> Mqgmo {
+    let wait = if args.wait == 0 { GetOptions::empty() } else { GetOptions::WAIT };
+    let milliseconds = Duration::from_secs(args.wait.into()).as_millis();
+    Mqgmo {
+        version: 2,
+        // All properties, as the header that they travel in.
+        options: wait
+            | GetOptions::BROWSE_NEXT
+            | GetOptions::FAIL_IF_QUIESCING
+            | GetOptions::PROPERTIES_FORCE_MQRFH2,
+        wait_interval: i32::try_from(milliseconds).unwrap_or(i32::MAX),
+        match_options: if args.id.is_some() { MatchOptions::MSG_ID } else { MatchOptions::empty() },
+        ..Mqgmo::default()
+    }
+}
+
+/// A message that is shown.
+struct Message<'a> {
+    number: u64,
+    descriptor: Vec<Shown>,
+    parts: Parts,
+    /// Headers and data, as far as the channel takes them.
+    whole: &'a [u8],
+    /// Bytes that headers and data have.
+    total_length: usize,
+    max_bytes: Option<usize>,
+}
+
+impl<'a> Message<'a> {
+    fn new(number: u64, md: &Mqmd, whole: &'a [u8]) -> Self {
+        let parts = Parts::of(Described::by(md), whole);
+        let total_length = whole.len();
+        Self { number, descriptor: structures::md(md), parts, whole, total_length, max_bytes: None }
+    }
+
+    /// Bytes of data behind the headers.
+    fn data_length(&self) -> usize {
+        self.total_length - self.parts.at
+    }
+
+    /// As many of them as came and are wanted.
+    fn data(&self) -> &'a [u8] {
+        let data = &self.whole[self.parts.at..];
+        &data[..data.len().min(self.max_bytes.unwrap_or(usize::MAX))]
+    }
+}
+
+fn print(args: &BrowseArgs, number: u64, got: &Got, out: &mut impl Write) -> io::Result<()> {
+    let total_length = got.data.len().max(got.total_length as usize);
+    let message =
+        Message { total_length, max_bytes: args.max_bytes, ..Message::new(number, &got.md, &got.data) };
+    if args.json { json::print(&message, out) } else { text::print(&message, out) }
+}

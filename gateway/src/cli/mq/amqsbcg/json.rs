@@ -1,0 +1,147 @@
+//! A message as one JSON object in a line. Its data is written piece by piece, because it may be long.
+
+use std::borrow::Cow;
+use std::io::{self, Write};
+
+use mq_wire::{ByteOrder, Ccsid, Described, Encoding};
+use serde_json::{Map, Value as Json, json};
+
+use super::Message;
+use super::chain::{FolderShown, Header, PropertyShown};
+use super::dump::characters;
+use super::shown::{Shown, Value, hex};
+use crate::cli::mq::lines::base64;
+
+/// Bytes that are encoded at once: whole groups of three.
+const PIECE: usize = 3 * 4096;
+
+/// Prints a message.
+pub(super) fn print(message: &Message<'_>, out: &mut impl Write) -> io::Result<()> {
+    let (length, data) = (message.data_length(), message.data());
+    let Described { format, encoding, ccsid } = message.parts.described;
+    let mut object = json!({
+        "number": message.number,
+        "descriptor": object(&message.descriptor),
+        "headers": message.parts.headers.iter().map(header).collect::<Vec<_>>(),
+        "data_offset": message.parts.at,
+        "data_length": length,
+        "data_format": format.text(),
+        "data_encoding": encoding.0,
+        "data_ccsid": ccsid.0,
+        "data_cut": data.len() < length,
+    });
+    if let Some(problem) = &message.parts.problem {
+        object["problem"] = problem.as_str().into();
+    }
+    let head = object.to_string();
+    let head = head.strip_suffix('}').unwrap_or(&head);
+    write!(out, "{head},\"data_base64\":\"")?;
+    for piece in data.chunks(PIECE) {
+        out.write_all(base64(piece).as_bytes())?;
+    }
+    out.write_all(b"\"")?;
+    if let Some(text) = Text::of(data, encoding, ccsid) {
+        out.write_all(b",\"data_text\":")?;
+        text.print(out)?;
+    }
+    out.write_all(b"}\n")
+}
+
+/// Data that is text.
+enum Text<'a> {
+    Whole(Cow<'a, str>),
+    /// In a set with one byte a character: it becomes text piece by piece.
+    Bytes(&'a [u8], Box<[Option<char>; 256]>),
+}
+
+impl<'a> Text<'a> {
+    /// The data as text, if it can be that: in its own character set, or in UTF-8.
+    fn of(data: &'a [u8], encoding: Encoding, ccsid: Ccsid) -> Option<Self> {
+        let decoded = if ccsid.is_utf_16() {
+            utf_16(data, encoding).map(|text| Self::Whole(text.into()))
+        } else if ccsid == Ccsid::UTF_8 || !ccsid.is_known() {
+            None
+        } else {
+            let characters = Box::new(characters(ccsid));
+            let is_text = data.iter().all(|byte| characters[usize::from(*byte)].is_some());
+            is_text.then_some(Self::Bytes(data, characters))
+        };
+        decoded.or_else(|| std::str::from_utf8(data).ok().map(|text| Self::Whole(text.into())))
+    }
+
+    fn print(&self, out: &mut impl Write) -> io::Result<()> {
+        match self {
+            Self::Whole(text) => Ok(serde_json::to_writer(out, text.as_ref())?),
+            Self::Bytes(data, characters) => {
+                out.write_all(b"\"")?;
+                for piece in data.chunks(PIECE) {
+                    let text: String =
+                        piece.iter().filter_map(|byte| characters[usize::from(*byte)]).collect();
+                    let quoted = serde_json::to_string(&text)?;
+                    out.write_all(&quoted.as_bytes()[1..quoted.len() - 1])?;
+                }
+                out.write_all(b"\"")
+            }
+        }
+    }
+}
+
+fn utf_16(data: &[u8], encoding: Encoding) -> Option<String> {
+    let units = data.chunks_exact(2).map(|pair| match encoding.byte_order() {
+        ByteOrder::Little => u16::from_le_bytes([pair[0], pair[1]]),
+        ByteOrder::Big => u16::from_be_bytes([pair[0], pair[1]]),
+    });
+    let text = char::decode_utf16(units).collect::<Result<_, _>>().ok();
+    text.filter(|_| data.len().is_multiple_of(2))
+}
+
+fn object(fields: &[Shown]) -> Json {
+    let mut object = Map::new();
+    for Shown { name, value } in fields {
+        let (value, called) = match value {
+            Value::Number(number, called) => ((*number).into(), called.as_str()),
+            Value::Text(text, called) => (text.as_str().into(), called.as_str()),
+            Value::Id(bytes) => (hex(bytes).into(), ""),
+            Value::Numbers(numbers) => (numbers.as_slice().into(), ""),
+            Value::Texts(texts) => (texts.as_slice().into(), ""),
+            Value::Structure(inner) => (self::object(inner), ""),
+        };
+        // A group that comes several times is a list of them.
+        match object.get_mut(&**name) {
+            Some(Json::Array(before)) if matches!(value, Json::Object(_)) => before.push(value),
+            Some(before) if before.is_object() => *before = Json::Array(vec![before.take(), value]),
+            _ => _ = object.insert(name.clone().into_owned(), value),
+        }
+        if !called.is_empty() {
+            object.insert(format!("{name}Name"), called.into());
+        }
+    }
+    object.into()
+}
+
+fn header(header: &Header) -> Json {
+    let mut json = json!({
+        "name": header.name,
+        "offset": header.at,
+        "length": header.length,
+        "fields": object(&header.fields),
+    });
+    if !header.folders.is_empty() {
+        json["folders"] = header.folders.iter().map(folder).collect();
+    }
+    json
+}
+
+fn folder(folder: &FolderShown) -> Json {
+    match &folder.read {
+        Ok(read) => {
+            let property = |p: &PropertyShown| match p.kind {
+                "" => json!({ "name": p.name, "value": p.value }),
+                kind => json!({ "name": p.name, "type": kind, "value": p.value }),
+            };
+            let properties: Vec<_> = read.properties.iter().map(property).collect();
+            json!({ "name": read.name, "text": folder.text, "properties": properties })
+        }
+        Err(problem) => json!({ "text": folder.text, "problem": problem }),
+    }
+}

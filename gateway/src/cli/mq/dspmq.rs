@@ -1,0 +1,224 @@
+//! `dspmq`: the queue managers below the data directory, and whether they run. It only looks.
+
+use std::fmt::Write as _;
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+
+use anyhow::Context;
+use clap::{Args, ValueEnum};
+use serde_json::json;
+use store::tools;
+
+use crate::admin::{Endpoints, Stage, read_endpoints};
+use crate::cli::place::Place;
+use crate::core::Identity;
+
+/// Where STATUS begins, counted from 0 (mq-objects.md 11.4).
+const STATUS_COLUMN: usize = 58;
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Example:\n  mqe-gateway dspmq\n  mqe-gateway dspmq --data /var/lib/mqe -m QM1 -o all\n\n\
+                  Looks at the data directory, and at the data directories directly below it."
+)]
+pub(in crate::cli) struct DspmqArgs {
+    #[command(flatten)]
+    place: Place,
+    /// Only this queue manager
+    #[arg(short = 'm', value_name = "NAME")]
+    name: Option<String>,
+    /// What to show: status, or all (with gateway, data directory and addresses)
+    #[arg(short = 'o', value_name = "WHAT", value_enum, default_value_t = What::Status, hide_possible_values = true)]
+    what: What,
+    /// Print a JSON object for each queue manager, with all there is
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum What {
+    Status,
+    All,
+}
+
+/// What is known of a queue manager.
+#[derive(Debug, PartialEq, Eq)]
+struct Found {
+    endpoints: Endpoints,
+    status: Status,
+    data: PathBuf,
+}
+
+/// The words of the manuals (mq-objects.md 11.4).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Status {
+    Starting,
+    Running,
+    Quiescing,
+    EndedNormally,
+    EndedImmediately,
+    EndedUnexpectedly,
+}
+
+impl Status {
+    fn word(self) -> &'static str {
+        match self {
+            Self::Starting => "Starting",
+            Self::Running => "Running",
+            Self::Quiescing => "Quiescing",
+            Self::EndedNormally => "Ended normally",
+            Self::EndedImmediately => "Ended immediately",
+            Self::EndedUnexpectedly => "Ended unexpectedly",
+        }
+    }
+
+    /// `stage` is what was said last, none by a directory on which nobody was ready yet. A start says nothing before it is
+    /// ready: one after a kill looks as if it ran already.
+    fn of(in_use: bool, stage: Option<Stage>) -> Self {
+        match (in_use, stage) {
+            (true, Some(Stage::Running)) => Self::Running,
+            (true, Some(Stage::Quiescing)) => Self::Quiescing,
+            (true, None | Some(Stage::Ended | Stage::EndedImmediately)) => Self::Starting,
+            // Made by a restore, or by a start that did not come so far: nothing ran.
+            (false, None | Some(Stage::Ended)) => Self::EndedNormally,
+            (false, Some(Stage::EndedImmediately)) => Self::EndedImmediately,
+            (false, Some(Stage::Running | Stage::Quiescing)) => Self::EndedUnexpectedly,
+        }
+    }
+
+    fn is_in_use(self) -> bool {
+        matches!(self, Self::Starting | Self::Running | Self::Quiescing)
+    }
+}
+
+pub(in crate::cli) fn run(args: &DspmqArgs) -> anyhow::Result<()> {
+    let root = args.place.directory()?;
+    let mut found = Vec::new();
+    for directory in data_directories(&root)? {
+        found.push(Found::look(directory)?);
+    }
+    if let Some(name) = &args.name {
+        found.retain(|found| found.endpoints.queue_manager == *name);
+        anyhow::ensure!(!found.is_empty(), "there is no queue manager {name} below {}", root.display());
+    }
+    let mut out = io::stdout();
+    for found in found {
+        writeln!(out, "{}", if args.json { found.json() } else { found.line(args.what) })?;
+    }
+    Ok(())
+}
+
+/// The directory itself and those directly below it, as far as they are data directories.
+fn data_directories(root: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    let failed = || format!("cannot look into {} (--data DIR says where else)", root.display());
+    let mut below = Vec::new();
+    for entry in std::fs::read_dir(root).with_context(failed)? {
+        let path = entry.with_context(failed)?.path();
+        if tools::is_data_directory(&path) {
+            below.push(path);
+        }
+    }
+    below.sort();
+    let itself = Some(root.to_owned()).filter(|root| tools::is_data_directory(root));
+    Ok(itself.into_iter().chain(below).collect())
+}
+
+impl Found {
+    fn look(data: PathBuf) -> anyhow::Result<Self> {
+        let in_use = || tools::is_in_use(&data).with_context(|| format!("cannot look at {}", data.display()));
+        // It may end between two looks: what it says as the last thing is believed only if it was so before and after.
+        let mut before = in_use()?;
+        let (in_use, endpoints) = loop {
+            let endpoints = read_endpoints(&data).ok();
+            let after = in_use()?;
+            if before == after {
+                break (after, endpoints);
+            }
+            before = after;
+        };
+        let status = Status::of(in_use, endpoints.as_ref().map(|endpoints| endpoints.stage));
+        let mut endpoints = endpoints.unwrap_or_default();
+        if endpoints.queue_manager.is_empty() && !status.is_in_use() {
+            endpoints.queue_manager = Identity::queue_manager_in(&data).unwrap_or_default();
+        }
+        Ok(Self { endpoints, status, data })
+    }
+
+    fn line(&self, what: What) -> String {
+        let name = match self.endpoints.queue_manager.as_str() {
+            "" => "?",
+            name => name,
+        };
+        let name = format!("QMNAME({name})");
+        let mut line = format!("{name:STATUS_COLUMN$}STATUS({})", self.status.word());
+        if what == What::All {
+            let Endpoints { gateway, listeners, .. } = &self.endpoints;
+            let data = self.data.display();
+            // A string takes all that is written to it.
+            let _ = write!(line, " GATEWAY({gateway}) DATA({data})");
+            if self.status.is_in_use() {
+                let _ = write!(
+                    line,
+                    " MQ({}) DEVICES({}) ADMIN({})",
+                    listeners.mq, listeners.devices, listeners.admin
+                );
+            }
+        }
+        line
+    }
+
+    fn json(&self) -> String {
+        let Endpoints { queue_manager, gateway, listeners, .. } = &self.endpoints;
+        let listeners = self.status.is_in_use().then_some(listeners);
+        json!({
+            "queue_manager": queue_manager,
+            "gateway": gateway,
+            "status": self.status.word(),
+            "data": self.data,
+            "listeners": listeners,
+        })
+        .to_string()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::report::Listeners;
+
+    #[test]
+    fn what_is_said_and_what_is_locked() {
+        let check = |in_use, stage, expected: &str| {
+            assert_eq!(Status::of(in_use, stage).word(), expected, "{in_use} {stage:?}");
+        };
+        check(true, None, "Starting");
+        check(true, Some(Stage::Running), "Running");
+        check(true, Some(Stage::Quiescing), "Quiescing");
+        check(true, Some(Stage::Ended), "Starting");
+        check(false, None, "Ended normally");
+        check(false, Some(Stage::Ended), "Ended normally");
+        check(false, Some(Stage::EndedImmediately), "Ended immediately");
+        check(false, Some(Stage::Running), "Ended unexpectedly");
+        check(false, Some(Stage::Quiescing), "Ended unexpectedly");
+    }
+
+    #[test]
+    fn lines() {
+        let listeners = Listeners { mq: "m:1".into(), devices: "d:2".into(), admin: "a:3".into() };
+        let (queue_manager, gateway) = ("QM1".to_owned(), "GATE1".to_owned());
+        let endpoints = Endpoints { queue_manager, gateway, stage: Stage::Running, listeners };
+        let mut found = Found { endpoints, status: Status::Running, data: "there".into() };
+        let line = found.line(What::Status);
+        assert_eq!(line.find("STATUS(Running)"), Some(58));
+        assert!(line.starts_with("QMNAME(QM1)  ") && line.ends_with("STATUS(Running)"), "{line}");
+        let expected = "STATUS(Running) GATEWAY(GATE1) DATA(there) MQ(m:1) DEVICES(d:2) ADMIN(a:3)";
+        assert!(found.line(What::All).ends_with(expected));
+        found.status = Status::EndedUnexpectedly;
+        found.endpoints.queue_manager = "Q".repeat(48);
+        let line = found.line(What::All);
+        assert_eq!(line.find("STATUS(Ended unexpectedly)"), Some(58));
+        assert!(line.ends_with(" GATEWAY(GATE1) DATA(there)"), "{line}");
+        found.endpoints.queue_manager.clear();
+        assert!(found.line(What::Status).starts_with("QMNAME(?) "));
+    }
+}

@@ -1,0 +1,67 @@
+//! `re-drive`: dead letters once more to where they should have gone.
+
+use anyhow::Context;
+use clap::Args;
+use mq_wire::{MsgId, QMgrName, QName};
+
+use super::connect::{ADMIN_CHANNEL, AdminConnectArgs};
+use super::runmqdlq::work;
+use crate::cli::block_on;
+use crate::dead_letters::{Only, Settings, Table};
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Example:\n  mqe-gateway re-drive --dry-run\n  mqe-gateway re-drive --where 'REASON(MQRC_Q_FULL) DESTQ(SHOP.*)' --rate 50\n  \
+                  mqe-gateway re-drive --id 414D5120514D31202020202020202020682B1A6701000000\n\n\
+                  --dry-run counts them by reason, queue and what would be done. A letter loses its dead-letter header and is as it was \
+                  before. One that fails again stays, and it is said why.\n\
+                  --where takes the patterns of runmqdlq: APPLIDAT APPLNAME APPLTYPE DESTQ DESTQM FEEDBACK FORMAT MSGTYPE PERSIST REASON \
+                  REPLYQ REPLYQM USERID"
+)]
+pub(in crate::cli) struct ReDriveArgs {
+    /// The queue with the dead letters [default: the queue manager's DEADQ]
+    #[arg(value_name = "QUEUE")]
+    queue: Option<QName>,
+    /// The queue manager: it is an error if it has another name [default: whichever it is]
+    #[arg(value_name = "QMGR")]
+    qmgr: Option<QMgrName>,
+    /// Only the message with this MsgId, 48 hexadecimal digits
+    #[arg(long, value_name = "ID", value_parser = msg_id)]
+    id: Option<MsgId>,
+    /// Only those that fit these patterns
+    #[arg(long = "where", value_name = "PATTERNS", default_value = "", hide_default_value = true)]
+    patterns: String,
+    /// At most so many a second
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    rate: Option<u32>,
+    /// Say what would be done with how many, and do nothing
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    connect: AdminConnectArgs,
+}
+
+pub(in crate::cli) fn run(args: &ReDriveArgs) -> anyhow::Result<()> {
+    let rules = format!("WAIT(NO)\n{} ACTION(RETRY)\n", args.patterns.replace(['\n', '\r'], " "));
+    let table = Table::read(&rules).map_err(|mistakes| {
+        let why: Vec<_> = mistakes.iter().map(|mistake| mistake.why.clone()).collect();
+        anyhow::anyhow!("--where {:?}: {}", args.patterns, why.join("; "))
+    })?;
+    let settings =
+        Settings { table, dry_run: args.dry_run, lists: false, only: args.id.map(Only), rate_max: args.rate };
+    block_on(async {
+        let connection =
+            args.connect.connect("re-drive", ADMIN_CHANNEL, args.qmgr.unwrap_or(QMgrName::BLANK)).await?;
+        work(connection, args.queue, settings, std::io::stdout()).await
+    })
+    .context("not all dead letters were looked at")?;
+    Ok(())
+}
+
+fn msg_id(text: &str) -> Result<MsgId, String> {
+    let digits = text.trim_start_matches("X'").trim_end_matches('\'');
+    let byte = |at: usize| digits.get(at..at + 2).and_then(|digits| u8::from_str_radix(digits, 16).ok());
+    let bytes: Option<Vec<u8>> = (0..digits.len()).step_by(2).map(byte).collect();
+    let id = bytes.and_then(|bytes| <[u8; 24]>::try_from(bytes).ok());
+    id.map(MsgId).ok_or_else(|| "a MsgId has 48 hexadecimal digits, as amqsbcg shows it".to_owned())
+}

@@ -1,0 +1,137 @@
+//! `runmqdlq`: the dead-letter handler. It tries dead letters again, forwards or discards them, as a rules table says
+//! (mq-objects.md 8).
+
+use std::io::{self, LineWriter, Read, Write};
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::Context;
+use clap::Args;
+use mq_client::Connection;
+use mq_wire::{QMgrName, QName};
+
+use super::connect::{ADMIN_CHANNEL, AdminConnectArgs, dead_letter_queue};
+use crate::cli::block_on;
+use crate::dead_letters::{Handler, Settings, Table, Totals};
+use crate::telemetry::{self, Output};
+
+/// Letters are left that somebody should look at (mq-objects.md 8.6).
+const LEFT: u8 = 4;
+/// It did not begin, or did not get to its end.
+const FAILED: u8 = 8;
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Example:\n  mqe-gateway runmqdlq DEV.DEAD.LETTER.QUEUE < dead.rules\n  mqe-gateway runmqdlq -f dead.rules --dry-run\n\n\
+                  A table, one entry a line (+ at the end of a line continues it):\n\
+                  \x20 WAIT(NO) RETRYINT(30)\n\
+                  \x20 REASON(MQRC_Q_FULL) ACTION(RETRY) RETRY(5)\n\
+                  \x20 DESTQ(SHOP.*) ACTION(FWD) FWDQ(SHOP.REPAIR) HEADER(NO)\n\
+                  \x20 ACTION(FWD) FWDQ(REALLY.DEAD)\n\n\
+                  The first rule that fits is tried, RETRY times and RETRYINT seconds apart, then the next one that fits. \
+                  What no rule settles stays. Without WAIT it never ends by itself.\n\n\
+                  A trigger monitor can start it, also with nothing but the rules: the trigger message says the queue.\n\n\
+                  Exit status: 0 the queue has no letters left, 4 some are left, 8 it could not begin or go on"
+)]
+pub(in crate::cli) struct RunmqdlqArgs {
+    /// The queue with the dead letters [default: INPUTQ of the table, else the queue manager's DEADQ]
+    #[arg(value_name = "QUEUE", value_parser = queue)]
+    queue: Option<QName>,
+    /// The queue manager: it is an error if it has another name [default: INPUTQM of the table, else whichever it is]
+    #[arg(value_name = "QMGR", value_parser = q_mgr)]
+    qmgr: Option<QMgrName>,
+    /// A trigger monitor puts its trigger message behind both
+    #[arg(hide = true)]
+    _trigger: Option<String>,
+    /// The rules table; without it, standard input is read to its end
+    #[arg(short = 'f', long, value_name = "FILE")]
+    file: Option<PathBuf>,
+    /// Say which rule would do what with each letter, and do nothing
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    connect: AdminConnectArgs,
+}
+
+/// The field of an MQTMC2 at this place (mq-objects.md 1.10); none: the text is none.
+fn triggered(text: &str, place: std::ops::Range<usize>) -> Option<&str> {
+    text.strip_prefix("TMC ").and_then(|_| text.get(place)).map(str::trim_end)
+}
+
+/// A queue's name, or the trigger message of a queue: so a trigger monitor can start the handler as it is.
+fn queue(text: &str) -> Result<QName, String> {
+    QName::new(triggered(text, 8..56).unwrap_or(text)).map_err(|error| error.to_string())
+}
+
+fn q_mgr(text: &str) -> Result<QMgrName, String> {
+    QMgrName::new(triggered(text, 684..732).unwrap_or(text)).map_err(|error| error.to_string())
+}
+
+pub(in crate::cli) fn run(args: &RunmqdlqArgs) -> ExitCode {
+    let ended = read_table(args).and_then(|table| block_on(handle(args, table)));
+    match ended {
+        Ok(Totals { left: 0, .. }) => ExitCode::SUCCESS,
+        Ok(_) => ExitCode::from(LEFT),
+        Err(error) => {
+            crate::cli::report(&error);
+            ExitCode::from(FAILED)
+        }
+    }
+}
+
+fn read_table(args: &RunmqdlqArgs) -> anyhow::Result<Table> {
+    let mut text = Vec::new();
+    match &args.file {
+        Some(file) => {
+            text = std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
+        }
+        None => _ = io::stdin().read_to_end(&mut text).context("cannot read the rules")?,
+    }
+    let source = args.file.as_ref().map_or_else(|| "rules".to_owned(), |file| file.display().to_string());
+    Table::read(&String::from_utf8_lossy(&text)).map_err(|mistakes| {
+        for mistake in &mistakes {
+            telemetry::print_error(format_args!("{source}:{mistake}"));
+        }
+        anyhow::anyhow!("the rules table has mistakes: {}; nothing is done", mistakes.len())
+    })
+}
+
+async fn handle(args: &RunmqdlqArgs, table: Table) -> anyhow::Result<Totals> {
+    let q_mgr = args.qmgr.or(table.control.q_mgr).unwrap_or(QMgrName::BLANK);
+    let connection = args.connect.connect("runmqdlq", ADMIN_CHANNEL, q_mgr).await?;
+    let queue = args.queue.or(table.control.queue);
+    let settings = Settings { table, dry_run: args.dry_run, lists: true, only: None, rate_max: None };
+    if args.dry_run {
+        return work(connection, queue, settings, io::stdout()).await;
+    }
+    // It may run for months, and must go on if nobody reads what it reports.
+    let output = Output::new(io::stdout());
+    let totals = work(connection, queue, settings, LineWriter::new(output.writer())).await;
+    output.close();
+    totals
+}
+
+/// Handles the letters of a queue, or of the queue manager's dead-letter queue.
+pub(in crate::cli) async fn work(
+    mut connection: Connection,
+    queue: Option<QName>,
+    settings: Settings,
+    mut out: impl Write,
+) -> anyhow::Result<Totals> {
+    let queue = match queue {
+        Some(queue) => queue,
+        None => dead_letter_queue(&mut connection)
+            .await?
+            .context("the queue manager has no DEADQ: name a queue")?,
+    };
+    let dry_run = settings.dry_run;
+    let handler = Handler::open(connection, queue, settings, &mut out).await;
+    let totals = handler.with_context(|| format!("cannot open {queue}"))?.run().await?;
+    let Totals { put, discarded, left } = totals;
+    if dry_run {
+        writeln!(out, "{queue}: {left} dead letters, nothing was done")?;
+    } else {
+        writeln!(out, "{queue}: {put} put, {discarded} discarded, {left} left")?;
+    }
+    Ok(totals)
+}

@@ -1,0 +1,298 @@
+//! `runmqsc`: commands of MQSC at a terminal or from a file, with the echo, the numbers and the closing lines that scripts know
+//! (mq-objects.md 4.4).
+
+mod command_server;
+mod input;
+
+use std::io::{self, Write};
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::Context;
+use clap::Args;
+use mq_wire::QMgrName;
+use mqe_exits::Registry;
+use mqsc::{Session, Step};
+
+use command_server::CommandServer;
+use input::Input;
+
+use super::connect::{ADMIN_CHANNEL, ConnectArgs};
+use crate::cli::http::{ServiceArgs, path_part};
+use crate::config::Config;
+use crate::report::definition_filter;
+use crate::report::{MqscAnswer, MqscRequest, RouteReport};
+use crate::service::Offline;
+
+/// Nothing could be done at all.
+const COULD_NOT_RUN: u8 = 20;
+/// Seconds that an answer of the command server is waited for when nobody says.
+const WAIT_SECONDS: u32 = 30;
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Example:\n  mqe-gateway runmqsc < objects.mqsc\n  echo 'DISPLAY QLOCAL(*) CURDEPTH' | mqe-gateway runmqsc -e\n  \
+                  mqe-gateway runmqsc -v -f objects.mqsc\n  \
+                  mqe-gateway runmqsc --connect 'DEV.ADMIN.SVRCONN/TCP/mq.example.com(1414)' < objects.mqsc\n\nExit status: 0 all was done, 10 a command was wrong or failed, 20 nothing could be done."
+)]
+pub(in crate::cli) struct RunmqscArgs {
+    /// The queue manager: it is an error if it has another name [default: whichever it is]
+    #[arg(value_name = "QMGR")]
+    qmgr: Option<QMgrName>,
+    /// Do not echo the commands
+    #[arg(short = 'e')]
+    no_echo: bool,
+    /// Print one JSON object for each command and nothing else: outcome (done, failed, syntax-error), AMQ number, text
+    #[arg(long)]
+    json: bool,
+    /// Read and check the commands, and do none of them
+    #[arg(short = 'v')]
+    verify: bool,
+    /// Connect as a client, as --connect or MQSERVER says, and have the commands done by the command server
+    #[arg(short = 'c')]
+    client: bool,
+    /// The same, and wait so many seconds for an answer [default: 30]
+    #[arg(short = 'w', value_name = "SECS", value_parser = clap::value_parser!(u32).range(1..=999_999))]
+    wait: Option<u32>,
+    /// Connect to this queue manager, and send the commands from there to QMGR
+    #[arg(short = 'm', value_name = "QMGR", requires = "qmgr")]
+    via: Option<QMgrName>,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    /// Read the commands from this file instead of standard input
+    #[arg(short = 'f', value_name = "FILE")]
+    file: Option<PathBuf>,
+    #[command(flatten)]
+    service: ServiceArgs,
+}
+
+/// Where commands are done.
+pub(in crate::cli) enum Target {
+    /// Nowhere: they are only read.
+    Verify,
+    /// The service that runs, over its admin listener.
+    Running(ServiceArgs),
+    /// A command server, over MQ.
+    CommandServer(Box<CommandServer>),
+    /// The queue manager of a directory whose service does not run.
+    Stopped(Box<Offline>),
+}
+
+pub(in crate::cli) fn run(args: RunmqscArgs) -> ExitCode {
+    match session(args) {
+        Ok(status) => ExitCode::from(status),
+        Err(error) => {
+            crate::cli::report(&error);
+            ExitCode::from(COULD_NOT_RUN)
+        }
+    }
+}
+
+fn session(args: RunmqscArgs) -> anyhow::Result<u8> {
+    let mut input = Input::open(args.file.as_deref())?;
+    let is_client = args.client || args.wait.is_some() || args.via.is_some() || args.connect.is_given();
+    let mut target = match args.verify {
+        true => Target::Verify,
+        false if is_client => Target::CommandServer(Box::new(args.command_server()?)),
+        false => Target::open(&args.service, Offline::open)?,
+    };
+    let name = target.queue_manager(args.qmgr)?;
+    let mut session = Session::new(input.name(), !args.no_echo && !args.json);
+    let act = if args.json { act_for_scripts } else { act };
+    let mut out = io::stdout();
+    if !args.json {
+        out.write_all(Session::banner(&name).as_bytes())?;
+    }
+    while !session.has_ended() {
+        let Some(line) = input.line(session.is_open())? else { break };
+        let steps = session.line(&line);
+        act(&mut session, &mut target, steps, &mut out)?;
+    }
+    let steps = session.finish();
+    act(&mut session, &mut target, steps, &mut out)?;
+    if !args.json {
+        out.write_all(session.trailer().as_bytes())?;
+    }
+    out.flush()?;
+    target.close()?;
+    Ok(session.exit_status())
+}
+
+fn act(
+    session: &mut Session,
+    target: &mut Target,
+    steps: Vec<Step>,
+    out: &mut io::Stdout,
+) -> anyhow::Result<()> {
+    for step in steps {
+        match step {
+            Step::Print(text) => out.write_all(text.as_bytes())?,
+            Step::Do { text, .. } => {
+                let failed = target.run(&text, out)?;
+                session.answered(failed);
+            }
+        }
+    }
+    Ok(out.flush()?)
+}
+
+fn act_for_scripts(
+    session: &mut Session,
+    target: &mut Target,
+    steps: Vec<Step>,
+    out: &mut io::Stdout,
+) -> anyhow::Result<()> {
+    for step in steps {
+        let (command, outcome, text) = match step {
+            // Without an echo nothing else is printed.
+            Step::Print(text) => (None, "syntax-error", text),
+            Step::Do { command, text } => {
+                let mut answer = Vec::new();
+                let failed = target.run(&text, &mut answer)?;
+                session.answered(failed);
+                let outcome = if failed { "failed" } else { "done" };
+                (Some(command.to_string()), outcome, String::from_utf8_lossy(&answer).into_owned())
+            }
+        };
+        let message = text.get(..7).filter(|number| number.starts_with("AMQ"));
+        writeln!(
+            out,
+            "{}",
+            serde_json::json!({ "command": command, "outcome": outcome, "message": message, "text": text })
+        )?;
+    }
+    Ok(())
+}
+
+impl RunmqscArgs {
+    fn command_server(&self) -> anyhow::Result<CommandServer> {
+        let mut options = self.connect.options_on("runmqsc", ADMIN_CHANNEL)?;
+        let qmgr = self.qmgr.unwrap_or(QMgrName::BLANK);
+        let (connected, commands) = match self.via {
+            Some(via) => (via, qmgr),
+            None => (qmgr, QMgrName::BLANK),
+        };
+        options.qmgr_name = connected;
+        CommandServer::connect(
+            &options,
+            commands,
+            Duration::from_secs(self.wait.unwrap_or(WAIT_SECONDS).into()),
+        )
+    }
+}
+
+impl Target {
+    /// The command server of the queue manager that a tool connects to.
+    pub(in crate::cli) fn connect(connect: &ConnectArgs, tool: &str) -> anyhow::Result<Self> {
+        let (options, wait) =
+            (connect.options_on(tool, ADMIN_CHANNEL)?, Duration::from_secs(WAIT_SECONDS.into()));
+        Ok(Self::CommandServer(Box::new(CommandServer::connect(&options, QMgrName::BLANK, wait)?)))
+    }
+
+    /// The service that has the directory, or the queue manager in it, opened by `offline`.
+    pub(in crate::cli) fn open(
+        service: &ServiceArgs,
+        offline: fn(Config) -> anyhow::Result<Offline>,
+    ) -> anyhow::Result<Self> {
+        if service.is_named() || store::tools::is_in_use(&service.data()?).unwrap_or(false) {
+            return Ok(Self::Running(service.clone()));
+        }
+        let config = service.place.config()?;
+        let directory = config.store.directory.clone();
+        anyhow::ensure!(
+            store::tools::is_data_directory(&directory),
+            "there is no queue manager in {}: start the service (`mqe-gateway run`), or give its directory with --data",
+            directory.display()
+        );
+        let offline = offline(config).with_context(|| format!("cannot open {}", directory.display()))?;
+        Ok(Self::Stopped(Box::new(offline)))
+    }
+
+    /// The name of the queue manager, if that is the one that is wanted.
+    pub(in crate::cli) fn queue_manager(&mut self, wanted: Option<QMgrName>) -> anyhow::Result<String> {
+        if matches!(self, Self::Verify) {
+            return Ok(wanted
+                .map_or_else(|| "none: the commands are only checked".to_owned(), |name| name.to_string()));
+        }
+        let mut answer = Vec::new();
+        let failed = self.run("DISPLAY QMGR QMNAME", &mut answer)?;
+        let answer = String::from_utf8_lossy(&answer);
+        anyhow::ensure!(!failed, "{}", answer.trim());
+        let name = answer.split_once("QMNAME(").and_then(|(_, rest)| rest.split(')').next());
+        let name = name.context("the queue manager did not say its name")?.to_owned();
+        if let Some(wanted) = wanted.filter(|wanted| wanted.to_string() != name) {
+            anyhow::bail!("AMQ8118E: there is no queue manager {wanted} here: this is {name}");
+        }
+        Ok(name)
+    }
+
+    /// Definitions as commands; `path` asks the admin listener for them.
+    pub(in crate::cli) fn definitions(
+        &mut self,
+        path: &str,
+        kind: &str,
+        name: &str,
+    ) -> anyhow::Result<String> {
+        match self {
+            Self::Verify => Ok(String::new()),
+            Self::CommandServer(server) => {
+                let (kinds, pattern) = definition_filter(kind, name).map_err(anyhow::Error::msg)?;
+                server.definitions(kinds, pattern)
+            }
+            Self::Running(service) => {
+                let answer = service.get(path)?;
+                anyhow::ensure!(answer.status == 200, "{} (status {})", answer.body.trim(), answer.status);
+                serde_json::from_str(&answer.body).context("the answer is no text")
+            }
+            Self::Stopped(offline) => {
+                let (kinds, pattern) = definition_filter(kind, name).map_err(anyhow::Error::msg)?;
+                offline.definitions(kinds, pattern).map_err(anyhow::Error::msg)
+            }
+        }
+    }
+
+    /// Where a message would go.
+    pub(in crate::cli) fn route(
+        &self,
+        registry: &Registry,
+        queue: &str,
+        q_mgr: &str,
+    ) -> anyhow::Result<RouteReport> {
+        match self {
+            // Neither is ever asked.
+            Self::Verify | Self::CommandServer(_) => Ok(RouteReport::default()),
+            Self::Running(service) => {
+                let path = format!("/route?queue={}&q_mgr={}", path_part(queue), path_part(q_mgr));
+                serde_json::from_str(&service.get_json(&path)?).context("the answer is not a report")
+            }
+            Self::Stopped(offline) => offline.route(registry, queue, q_mgr),
+        }
+    }
+
+    /// Has a command done, and prints what runmqsc prints of it. Says whether it failed.
+    pub(in crate::cli) fn run(&mut self, command: &str, out: &mut dyn Write) -> anyhow::Result<bool> {
+        let mut request = MqscRequest::from(command);
+        loop {
+            let MqscAnswer { text, failed, after } = match self {
+                Self::Verify => return Ok(false),
+                Self::CommandServer(server) => return server.run(command, out),
+                Self::Running(service) => service.mqsc(&request)?,
+                Self::Stopped(offline) => offline.mqsc(&request).map_err(anyhow::Error::msg)?,
+            };
+            out.write_all(text.as_bytes())?;
+            if after.is_none() {
+                return Ok(failed);
+            }
+            request.after = after;
+        }
+    }
+
+    pub(in crate::cli) fn close(self) -> anyhow::Result<()> {
+        match self {
+            Self::Stopped(offline) => offline.close(),
+            Self::CommandServer(server) => server.close(),
+            Self::Verify | Self::Running(_) => Ok(()),
+        }
+    }
+}

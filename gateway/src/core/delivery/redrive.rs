@@ -1,0 +1,94 @@
+//! Lets dead-letter handlers reach the destinations that only the gateway knows: devices, and the queue managers of its sources.
+//!
+//! A handler retries a letter with an ordinary MQPUT1 that passes the letter's context. The embedded queue manager cannot resolve
+//! these destinations, so an administrator's put of that kind is diverted to one transmission queue. A source of its own drains
+//! that queue in every configuration, which keeps the retry exactly-once and the same for `re-drive` and `runmqdlq`.
+
+use mq_wire::{Chars, OpenOptions, PutOptions, QMgrName, QName, Reason};
+use mqe::outbox::{EntryKind, OutboxEntry};
+use mqe::{DeviceMessage, DeviceName};
+use qmgr::{CallId, ConnId, RouteOutcome, Verb};
+use store::UnitId;
+
+use crate::core::turn::{Core, Turn};
+
+const QUEUE: &str = "SYSTEM.MQE.REDRIVE.QUEUE";
+
+/// The transmission queue of retried dead letters. It is defined when it is first needed.
+pub(crate) fn redrive_queue() -> QName {
+    QName(Chars::cut(QUEUE))
+}
+
+impl Core {
+    /// Applies a call of an MQ client.
+    pub(in crate::core) fn mq_call(&mut self, conn: ConnId, call: CallId, verb: Verb, turn: &mut Turn) {
+        let passes_context = match &verb {
+            Verb::Put1(put) | Verb::Put1File(put, _) => {
+                put.pmo.options.contains(PutOptions::PASS_ALL_CONTEXT).then_some(&put.od)
+            }
+            Verb::Open(open) => open.options.contains(OpenOptions::PASS_ALL_CONTEXT).then_some(&open.od),
+            _ => None,
+        };
+        let diverted = passes_context.is_some_and(|od| {
+            self.queue_manager.has_all_rights(conn)
+                && self.is_redriven(od.object_name.into(), od.object_q_mgr_name)
+        });
+        let (now, manager) = (turn.qmgr_now(), &mut self.queue_manager);
+        if !diverted {
+            return manager.apply(now, conn, call, verb, &mut turn.batch, &mut turn.mq);
+        }
+        if manager.explain_route(redrive_queue(), QMgrName::BLANK).outcome
+            == RouteOutcome::Refused(Reason::UNKNOWN_OBJECT_NAME)
+        {
+            let define = format!(
+                "DEFINE QLOCAL({QUEUE}) USAGE(XMITQ) PUT(ENABLED) GET(ENABLED) MAXDEPTH(999999999) MAXMSGL(104857600) \
+                 DESCR('Retried dead letters for devices and sources')"
+            );
+            if let Ok(define) = mqsc::read_command(&define) {
+                // If it fails, so does the put, with a reason code.
+                manager.run(now, &define, &mut turn.batch, &mut turn.mq);
+            }
+        }
+        manager.divert(Some(redrive_queue()));
+        manager.apply(now, conn, call, verb, &mut turn.batch, &mut turn.mq);
+        manager.divert(None);
+    }
+
+    fn is_redriven(&self, queue: QName, q_mgr: QMgrName) -> bool {
+        let is_gateway = self.wiring.names.contains(&q_mgr);
+        if self.source_of(&q_mgr).is_some() || is_gateway && !self.wiring.local {
+            return true;
+        }
+        let outcome = self.queue_manager.explain_route(queue, q_mgr).outcome;
+        outcome == RouteOutcome::Refused(Reason::UNKNOWN_REMOTE_Q_MGR)
+            && (is_gateway || self.is_device(q_mgr) || self.wiring.device_puts.is_some())
+    }
+
+    fn is_device(&self, q_mgr: QMgrName) -> bool {
+        DeviceName::try_from(q_mgr)
+            .is_ok_and(|name| self.area.device(&name).is_some() || self.area.may_enrol(&name))
+    }
+
+    /// The source whose outbox takes a retried letter for this queue manager; none if the letter is for a device.
+    pub(in crate::core) fn redrive_source(&self, q_mgr: QMgrName) -> Option<String> {
+        let is_local = self.wiring.names.contains(&q_mgr) || self.is_device(q_mgr);
+        self.source_of(&q_mgr).or_else(|| self.wiring.device_puts.clone().filter(|_| !is_local))
+    }
+
+    /// Adds a retried letter to an outbox.
+    pub(in crate::core) fn redrive_to_outbox(
+        &mut self,
+        source: &str,
+        message: &DeviceMessage,
+        unit: UnitId,
+        turn: &mut Turn,
+    ) -> Result<(), Reason> {
+        // The letter of a device's put has the device as its user, which `context = "set-identity"` passes on.
+        let user = DeviceName::new(&message.descriptor.user_identifier.text()).ok();
+        let device = user.filter(|user| self.area.device(user).is_some());
+        let q_mgr =
+            if self.source_of(&message.via_qmgr).is_some() { QMgrName::BLANK } else { message.via_qmgr };
+        let entry = OutboxEntry { kind: EntryKind::Put, device, q_mgr, message: message.clone() };
+        self.enter(source, device.as_ref(), &entry, unit, turn).map(drop)
+    }
+}

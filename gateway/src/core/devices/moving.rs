@@ -1,0 +1,132 @@
+//! The core's part in moving devices: an operator's orders, and the rounds of the links between gateways.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::time::Instant;
+
+use mq_wire::QMgrName;
+use mqe::peer::{Answer, Request};
+use mqe::{ConnId, DeviceName};
+use store::{BodyRef, Id, Place, Position};
+use tokio::sync::oneshot;
+
+use crate::core::turn::{Core, Turn, reply};
+
+/// Moves that do not go on which status names one by one.
+const PROBLEMS_MAX: usize = 10;
+
+/// Requests of one round.
+type Round<B> = Vec<(DeviceName, Request<B>)>;
+/// Where something goes that may be sent when the position is durable.
+type WhenDurable<T> = oneshot::Sender<(T, Position)>;
+
+/// Of the tasks of links between gateways.
+#[derive(Debug)]
+pub(crate) enum PeerCommand {
+    /// Answered when there is something to say to that gateway.
+    Wait { peer: QMgrName, answer: oneshot::Sender<()> },
+    /// The next round for it.
+    Next { peer: QMgrName, answer: WhenDurable<Round<BodyRef>> },
+    /// What it has answered.
+    Answered { peer: QMgrName, answers: Vec<(DeviceName, Answer)> },
+    /// The link to it is gone.
+    Ended { peer: QMgrName, trouble: Option<String> },
+    /// A round from it. A link that is fenced gets no answer.
+    Requests {
+        peer: QMgrName,
+        link: ConnId,
+        requests: Vec<(DeviceName, Request)>,
+        answer: WhenDurable<Vec<Answer>>,
+    },
+}
+
+/// Links that wait for work, or for the batch to be handed over.
+#[derive(Debug, Default)]
+pub(in crate::core) struct Links {
+    idle: BTreeMap<QMgrName, oneshot::Sender<()>>,
+    ready: Vec<Ready>,
+}
+
+#[derive(Debug)]
+enum Ready {
+    Round(WhenDurable<Round<BodyRef>>, Round<(Id, Place)>),
+    Answers(WhenDurable<Vec<Answer>>, Vec<Answer>),
+}
+
+impl Core {
+    pub(in crate::core) fn peer_command(&mut self, command: PeerCommand, turn: &mut Turn) {
+        let (now, batch, out) = (turn.mqe_now(), &mut turn.batch, &mut turn.area);
+        match command {
+            PeerCommand::Wait { peer, answer } => drop(self.links.idle.insert(peer, answer)),
+            PeerCommand::Next { peer, answer } => {
+                let round =
+                    self.area.next_requests(now, peer, |device| self.outbox.holds(device), batch, out);
+                self.links.ready.push(Ready::Round(answer, round));
+            }
+            PeerCommand::Answered { peer, answers } => {
+                for (device, answer) in answers {
+                    if answer == Answer::Ended {
+                        tracing::info!(%device, %peer, "the other gateway serves the device now");
+                    }
+                    self.area.peer_answered(now, peer, &device, answer, batch);
+                }
+            }
+            PeerCommand::Ended { peer, trouble } => self.area.link_ended(now, peer, trouble.as_deref()),
+            PeerCommand::Requests { peer, link, requests, answer } => {
+                let answers = self.area.peer_requests(now, (peer, link), requests, batch, out);
+                self.links.ready.extend(answers.map(|answers| Ready::Answers(answer, answers)));
+            }
+        }
+    }
+
+    /// The batch is with the store, and this is the newest position. That happens at least once a second.
+    pub(in crate::core) fn give_to_links(&mut self, now: Instant, newest: Position) {
+        let has_work = |peer: &QMgrName, _: &mut _| self.area.peer_due(*peer).is_some_and(|at| at <= now);
+        self.links.idle.extract_if(.., has_work).for_each(|(_, answer)| reply(answer, ()));
+        for ready in self.links.ready.drain(..) {
+            match ready {
+                Ready::Answers(answer, answers) => reply(answer, (answers, newest)),
+                Ready::Round(answer, round) => {
+                    let round = round.into_iter().map(|(device, request)| {
+                        let Ok(request) =
+                            request.try_map(|(id, place)| Ok::<_, Infallible>(self.store.body(id, place)));
+                        (device, request)
+                    });
+                    reply(answer, (round.collect(), newest));
+                }
+            }
+        }
+    }
+
+    pub(in crate::core) fn move_device(
+        &mut self,
+        device: DeviceName,
+        to: &str,
+        turn: &mut Turn,
+    ) -> Result<Vec<String>, String> {
+        let to = QMgrName::new(to).map_err(|error| format!("{to}: {error}"))?;
+        self.area
+            .move_device(turn.mqe_now(), &device, to, &mut turn.batch)
+            .map_err(|error| error.to_string())?;
+        Ok(vec![format!("device {device} is being moved to gateway {to}")])
+    }
+
+    pub(in crate::core) fn abandon_move(
+        &mut self,
+        device: DeviceName,
+        turn: &mut Turn,
+    ) -> Result<Vec<String>, String> {
+        self.area
+            .abandon_move(turn.mqe_now(), &device, &mut turn.batch)
+            .map_err(|error| error.to_string())?;
+        Ok(vec![format!("the move of device {device} is being abandoned")])
+    }
+
+    /// For status.
+    pub(in crate::core) fn move_problems(&self) -> impl Iterator<Item = String> {
+        self.area.troubled_moves().take(PROBLEMS_MAX).map(|(device, view)| {
+            let (state, why) = (view.role.name(), view.trouble.unwrap_or_default());
+            format!("device {device} ({state}) waits for gateway {}: {why}", view.peer)
+        })
+    }
+}

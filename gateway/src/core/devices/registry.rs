@@ -1,0 +1,260 @@
+//! The registry of devices: logins and rights, and what an operator does with credentials and states.
+
+use std::collections::BTreeSet;
+
+use mq_wire::{QMgrName, Reason, UserId};
+use mqe::area::{Access, Caller, Credential, Notice, NoticeKind, OnboardError, Removal, TokenDigest};
+use mqe::frame::Hello;
+use mqe::{ConnId, DeviceName, RequestId};
+use serde_json::{Value, json};
+
+use crate::audit::{Entry, Who};
+use crate::core::At;
+use crate::core::command::DevicePutBody;
+use crate::core::turn::{Core, Turn};
+use crate::report::{ClassReport, DeviceToken, Intake, RemoveMode};
+
+/// A sentence for each thing that was done, or why nothing was.
+type Done = Result<Vec<String>, String>;
+
+impl Core {
+    pub(in crate::core) fn device_hello(
+        &mut self,
+        conn: ConnId,
+        request: RequestId,
+        hello: &Hello,
+        caller: Caller,
+        turn: &mut Turn,
+    ) {
+        if self.area.login(turn.mqe_now(), (conn, request), hello, caller, &mut turn.batch, &mut turn.area) {
+            self.area.hello(conn, request, hello, &mut turn.batch, &mut turn.area);
+        }
+    }
+
+    /// As whom a device makes this put, if it may. Asked behind the exits, so about where the message really goes.
+    pub(in crate::core) fn authorise_put(
+        &self,
+        device: DeviceName,
+        body: &DevicePutBody,
+    ) -> Result<UserId, Reason> {
+        let rules = self.wiring.device_rights.of_class(self.area.classes().index_of(&device));
+        let md = &body.message.descriptor;
+        let refuse = |what: &str, why: String| self.not_authorized(device, format!("{what} {why}"));
+        rules.may_put(&body.queue, self.at(body.q_mgr)).map_err(|why| refuse("put to", why))?;
+        if body.token.is_none_or(|(token, _)| token != md.reply_to_q) {
+            let may = rules.may_reply_to(&device, &md.reply_to_q, self.at(md.reply_to_q_mgr));
+            may.map_err(|why| refuse("reply to", why))?;
+        }
+        Ok(rules.user)
+    }
+
+    pub(in crate::core) fn not_authorized(&self, device: DeviceName, text: String) -> Reason {
+        self.tell(&Notice { device, kind: NoticeKind::NotAuthorized, text });
+        Reason::NOT_AUTHORIZED
+    }
+
+    /// Passes on what the area has decided by itself.
+    pub(in crate::core) fn tell_notices(&mut self) {
+        for notice in self.area.take_notices() {
+            if notice.kind == NoticeKind::LoginRefused {
+                // It says more than the device was told.
+                self.inspector.refusals.note(notice.device, &notice.text);
+            }
+            self.tell(&notice);
+        }
+    }
+
+    pub(in crate::core) fn class_reports(&self) -> Vec<ClassReport> {
+        self.area
+            .class_usage()
+            .map(|(class, usage)| ClassReport {
+                name: class.name.clone(),
+                pattern: class.pattern.clone(),
+                devices: usage.devices,
+                messages: usage.messages,
+                bytes: usage.bytes,
+                fanning_out: self.area.fanning_out(&class.name) as u64,
+            })
+            .collect()
+    }
+
+    pub(in crate::core) fn may_be_device(&self, device: &DeviceName) -> Result<(), String> {
+        if self.is_own_name(device) {
+            return Err(format!("{device} is a name of the gateway itself: no device can have it"));
+        }
+        Ok(())
+    }
+
+    pub(in crate::core) fn add_device(&mut self, device: DeviceName, turn: &mut Turn) -> Done {
+        self.may_be_device(&device)?;
+        self.area.add_device(device, &mut turn.batch).map_err(said)?;
+        Ok(vec![format!("device {device} is known")])
+    }
+
+    /// All of them or none. The same token again is no error, so that a list that was cut short can be sent again.
+    pub(in crate::core) fn enrol_devices(&mut self, devices: &[DeviceToken], turn: &mut Turn) -> Done {
+        let tokens = read_tokens(devices)?;
+        for (device, token) in &tokens {
+            self.may_be_device(device)?;
+            match self.area.standing(device).map(|(_, standing)| standing.credential) {
+                Ok(Credential::Token(old)) if old != *token => {
+                    return Err(format!("device {device} has a token already: `devices rotate` replaces it"));
+                }
+                // Else an old list would bring a stolen token back.
+                Ok(Credential::Revoked) => {
+                    return Err(format!("device {device} is revoked: `devices rotate` gives it a new token"));
+                }
+                Ok(_) | Err(OnboardError::Unknown { .. }) => {}
+                Err(error) => return Err(said(error)),
+            }
+        }
+        for (device, _) in &tokens {
+            if self.area.device(device).is_none() {
+                self.area.add_device(*device, &mut turn.batch).map_err(said)?;
+            }
+        }
+        self.set_tokens(&tokens, true, "is enrolled", turn)
+    }
+
+    /// All of them or none.
+    pub(in crate::core) fn rotate_tokens(
+        &mut self,
+        devices: &[DeviceToken],
+        at_once: bool,
+        turn: &mut Turn,
+    ) -> Done {
+        let tokens = read_tokens(devices)?;
+        for (device, _) in &tokens {
+            self.area.standing(device).map_err(said)?;
+        }
+        self.set_tokens(&tokens, !at_once, "has a new token", turn)
+    }
+
+    pub(in crate::core) fn revoke_device(&mut self, device: &str, turn: &mut Turn) -> Done {
+        self.area.revoke(&name(device)?, &mut turn.batch, &mut turn.area).map_err(said)?;
+        Ok(vec![format!("device {device} is revoked")])
+    }
+
+    /// Disables a device, or without `disabled` enables it.
+    pub(in crate::core) fn switch_device(
+        &mut self,
+        device: &str,
+        disabled: Option<Intake>,
+        turn: &mut Turn,
+    ) -> Done {
+        let (access, what) = match disabled {
+            None => (Access::Enabled, "enabled"),
+            Some(Intake::Keep) => (Access::DisabledKeeping, "disabled; new messages are kept for it"),
+            Some(Intake::Refuse) => (Access::DisabledRefusing, "disabled; new messages for it are refused"),
+        };
+        self.area.set_access(&name(device)?, access, &mut turn.batch, &mut turn.area).map_err(said)?;
+        Ok(vec![format!("device {device} is {what}")])
+    }
+
+    pub(in crate::core) fn pause_device(&mut self, device: &str, paused: bool, turn: &mut Turn) -> Done {
+        self.area
+            .set_paused(turn.mqe_now(), &name(device)?, paused, &mut turn.batch, &mut turn.area)
+            .map_err(said)?;
+        let what = if paused { "paused; its messages are kept and not delivered" } else { "resumed" };
+        Ok(vec![format!("device {device} is {what}")])
+    }
+
+    pub(in crate::core) fn remove_device(
+        &mut self,
+        device: &str,
+        mode: RemoveMode,
+        force: bool,
+        turn: &mut Turn,
+    ) -> Done {
+        let device = name(device)?;
+        let messages =
+            self.area.device(&device).map_or(0, |view| view.waiting + view.in_doubt + view.arriving);
+        let fate = match mode {
+            RemoveMode::Refuse => "gone",
+            RemoveMode::Drain => "fetched",
+            RemoveMode::Return => "returned to the dead-letter queue",
+            RemoveMode::Purge => "purged",
+        };
+        let gone = self
+            .area
+            .retire(turn.mqe_now(), &device, mode.into(), force, &mut turn.batch, &mut turn.area)
+            .map_err(said)?;
+        self.inspector.refusals.settled(&device);
+        Ok(vec![match (gone, messages) {
+            (true, 0) => format!("device {device} is removed"),
+            (true, _) => format!("device {device} is removed; its {messages} messages are {fate}"),
+            (false, _) => format!("device {device} will be removed when its {messages} messages are {fate}"),
+        }])
+    }
+
+    fn set_tokens(
+        &mut self,
+        tokens: &[(DeviceName, TokenDigest)],
+        overlap: bool,
+        what: &str,
+        turn: &mut Turn,
+    ) -> Done {
+        let mut done = Vec::new();
+        for (device, token) in tokens {
+            self.area.set_token(device, *token, overlap, &mut turn.batch, &mut turn.area).map_err(said)?;
+            let rotating = self.area.device(device).is_some_and(|view| view.rotating);
+            let former = if rotating { "; the old token is valid until the new one is used" } else { "" };
+            done.push(format!("device {device} {what}{former}"));
+        }
+        Ok(done)
+    }
+
+    fn at(&self, q_mgr: QMgrName) -> At {
+        if self.wiring.names.contains(&q_mgr) {
+            At::Gateway(q_mgr)
+        } else if q_mgr.is_blank() || q_mgr == self.queue_manager.name() || self.source_of(&q_mgr).is_some() {
+            At::Home(q_mgr)
+        } else {
+            At::Other(q_mgr)
+        }
+    }
+
+    fn tell(&self, Notice { device, kind, text }: &Notice) {
+        let entry = |details| Entry::new(Who::named("device", device), kind.name(), details);
+        self.wiring.audit.access(&match kind {
+            NoticeKind::LoginRefused | NoticeKind::NotAuthorized => entry(Value::Null).refused(text),
+            _ => entry(json!({ "what": text })),
+        });
+        if kind.is_warning() {
+            tracing::warn!(%device, event = kind.name(), "{text}");
+        } else {
+            tracing::debug!(%device, event = kind.name(), "{text}");
+        }
+    }
+}
+
+impl From<RemoveMode> for Removal {
+    fn from(mode: RemoveMode) -> Self {
+        match mode {
+            RemoveMode::Refuse => Self::Refuse,
+            RemoveMode::Drain => Self::Drain,
+            RemoveMode::Return => Self::Return,
+            RemoveMode::Purge => Self::Purge,
+        }
+    }
+}
+
+fn read_tokens(devices: &[DeviceToken]) -> Result<Vec<(DeviceName, TokenDigest)>, String> {
+    let (mut seen, mut tokens) = (BTreeSet::new(), Vec::new());
+    for DeviceToken { device, token_sha256 } in devices {
+        if !seen.insert(device) {
+            return Err(format!("device {device} is named twice"));
+        }
+        let wrong = || format!("device {device}: token_sha256 is not 64 or 32 hexadecimal digits");
+        tokens.push((name(device)?, TokenDigest::from_hex(token_sha256).ok_or_else(wrong)?));
+    }
+    Ok(tokens)
+}
+
+fn name(name: &str) -> Result<DeviceName, String> {
+    DeviceName::checked(name).map_err(|error| format!("{name}: {error}"))
+}
+
+fn said(error: OnboardError) -> String {
+    error.to_string()
+}

@@ -1,0 +1,9 @@
+//! Operators' queries and operations, as the core runs them.
+
+pub(super) mod diagnose;
+pub(super) mod exposure;
+pub(super) mod inspect;
+pub(super) mod listing;
+pub(super) mod operate;
+pub(super) mod status;
+pub(super) mod walk;

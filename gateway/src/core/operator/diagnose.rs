@@ -1,0 +1,187 @@
+//! Why a device gets nothing, as far as the core knows. What is wrong with a source is added by the service.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use mqe::DeviceName;
+use mqe::area::{AreaEffect, Counter, Credential, DeviceView, Role};
+use mqe::frame::{ErrorCode, Frame};
+
+use super::status::{device_report, time};
+use crate::core::turn::Core;
+use crate::report::DeviceDiagnosis;
+use crate::report::Problem;
+
+/// Names whose last refusal is remembered: anybody can claim any name.
+const REFUSALS_MAX: usize = 4_096;
+
+/// Why HELLOs were refused lately.
+#[derive(Debug, Default)]
+pub(in crate::core) struct Refusals {
+    last: BTreeMap<DeviceName, Option<(u64, String)>>,
+    order: VecDeque<DeviceName>,
+    /// Devices that logged in with a store which the gateway does not accept. Only known devices come so far.
+    need_reset: BTreeSet<DeviceName>,
+}
+
+impl Refusals {
+    pub(in crate::core) fn note(&mut self, device: DeviceName, why: &str) {
+        if self.last.insert(device, Some((crate::clock::now().wall_ms, why.to_owned()))).is_none() {
+            self.order.push_back(device);
+        }
+        if self.order.len() > REFUSALS_MAX
+            && let Some(oldest) = self.order.pop_front()
+        {
+            self.last.remove(&oldest);
+        }
+    }
+
+    /// What came of a HELLO on a connection.
+    pub(in crate::core) fn note_answer(
+        &mut self,
+        device: DeviceName,
+        of: mqe::ConnId,
+        effects: &[AreaEffect],
+    ) {
+        for effect in effects {
+            match effect {
+                AreaEffect::Frame { conn, frame: Frame::Redirect { .. }, .. } if *conn == of => {
+                    // The ERROR behind it is no refusal.
+                    self.last.get_mut(&device).map(Option::take);
+                    return;
+                }
+                AreaEffect::Frame { conn, frame: Frame::Error { code, text, .. }, .. } if *conn == of => {
+                    if *code == ErrorCode::INCARNATION {
+                        self.need_reset.insert(device);
+                    }
+                    self.note(device, text);
+                }
+                AreaEffect::Frame { frame: Frame::Welcome(_), .. } => {
+                    self.settled(&device);
+                    _ = self.last.get_mut(&device).map(Option::take);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Notes that a device needs no reset any more.
+    pub(in crate::core) fn settled(&mut self, device: &DeviceName) {
+        self.need_reset.remove(device);
+    }
+
+    /// Returns the line of `status` about devices that stay locked out until an operator acts.
+    pub(in crate::core) fn problem(&self) -> Option<String> {
+        const NAMED_MAX: usize = 20;
+        let names: Vec<String> = self.need_reset.iter().take(NAMED_MAX).map(ToString::to_string).collect();
+        let (count, names) = (self.need_reset.len(), names.join(" "));
+        let more = if count > NAMED_MAX { " ..." } else { "" };
+        (count > 0).then(|| {
+            format!(
+                "{count} devices were refused because their stored state is not the one that the gateway knows; to \
+                 readmit them: `mqe-gateway devices reset {names}{more}`, or with --file"
+            )
+        })
+    }
+
+    fn of(&self, device: &DeviceName) -> Option<String> {
+        let (at_ms, why) = self.last.get(device)?.as_ref()?;
+        let remedy = self.need_reset.get(device).map(|name| format!("; `devices reset {name}` readmits it"));
+        Some(format!(
+            "a connection under its name was refused at {}: {why}{}",
+            time(*at_ms),
+            remedy.unwrap_or_default()
+        ))
+    }
+}
+
+impl Core {
+    pub(in crate::core) fn diagnose(&self, name: &DeviceName) -> Result<DeviceDiagnosis, Problem> {
+        let view = self.area.device(name).ok_or_else(|| self.no_device(name))?;
+        let (standing, policy, mut why) = (view.standing, self.area.classes().policy(name), Vec::new());
+        if let Some(moving) =
+            view.moving.as_ref().filter(|moving| !matches!(moving.role, Role::Home | Role::Leaving))
+        {
+            why.push(match moving.role {
+                Role::Away => format!("it has moved to gateway {}: ask there", moving.peer),
+                _ => format!(
+                    "it is served again when its move between here and gateway {} has ended",
+                    moving.peer
+                ),
+            });
+            // It must log in here to be redirected.
+            why.extend(self.inspector.refusals.of(name));
+            return Ok(DeviceDiagnosis { device: device_report(view), why });
+        }
+        let state = standing.access.name();
+        if !standing.access.may_connect() {
+            why.push(format!("it is {state} and may not connect: `devices enable {name}`"));
+        }
+        if !standing.access.takes_messages() {
+            why.push(format!(
+                "it is {state}, so new messages for it are undelivered: `devices enable {name}`"
+            ));
+        }
+        if standing.paused {
+            why.push(format!("it is paused: `devices resume {name}`"));
+        }
+        if standing.credential == Credential::Revoked {
+            why.push("its token is revoked: `devices rotate` gives it a new one".to_owned());
+        }
+        let refused = self.inspector.refusals.of(name);
+        // One that was refused has the right name and address.
+        let is_explained = refused.is_some() && view.last_seen_ms.is_none();
+        why.extend(refused);
+        why.extend(of_connection(&view).filter(|_| !is_explained));
+        let messages = view.waiting + view.in_doubt;
+        if messages >= policy.messages_max as usize || view.bytes >= policy.bytes_max / 10 * 9 {
+            why.push(format!("it is at or near its limit of {} messages and {} bytes: beyond it messages are undelivered or displace others", policy.messages_max, policy.bytes_max));
+        }
+        if messages == 0 {
+            why.push(match view.counters.get(Counter::Accepted) {
+                0 => "no message has ever come for it: `route QUEUE QMGR` says where an address leads"
+                    .to_owned(),
+                all => format!(
+                    "nothing waits: of its {all} messages {} were delivered",
+                    view.counters.get(Counter::Delivered)
+                ),
+            });
+        }
+        Ok(DeviceDiagnosis { device: device_report(view), why })
+    }
+
+    /// That a name is no device, with all that is known of it.
+    pub(in crate::core) fn no_device(&self, name: &DeviceName) -> Problem {
+        if self.is_own_name(name) {
+            let parked = self.parked_for_no_device().map_or_else(String::new, |parked| format!("; {parked}"));
+            return Problem::not_found(format!("{name} is the name of the gateway, not of a device{parked}"));
+        }
+        let remedy = match self.area.parked().find(|parked| parked.device == *name) {
+            Some(parked) => {
+                format!("{} messages are parked for it: `park release --device {name}`", parked.messages)
+            }
+            None if self.area.may_enrol(name) => {
+                "it becomes one by its first message or connection".to_owned()
+            }
+            None => format!("`devices add {name}` or `devices enrol` makes it one"),
+        };
+        let refused = self.inspector.refusals.of(name).map_or_else(String::new, |why| format!("; {why}"));
+        Problem::not_found(format!("there is no device {name}; {remedy}{refused}"))
+    }
+}
+
+fn of_connection(view: &DeviceView) -> Option<String> {
+    let in_doubt = view.in_doubt;
+    Some(match view.session {
+        None if view.incarnation.0 == 0 && view.last_seen_ms.is_none() => {
+            "it has never connected, and the gateway calls nobody: check the name and the address on the device".to_owned()
+        }
+        None if in_doubt > 0 => format!("it is not connected; its next connection settles the {in_doubt} messages in doubt"),
+        None => "it is not connected".to_owned(),
+        Some(_) if !view.resumed => "it is connected, and has not sent RESUME".to_owned(),
+        Some(_) if view.in_doubt_full => format!("it has not confirmed {in_doubt} messages, and gets no more until it does"),
+        Some(_) if in_doubt > 0 => format!("it was sent {in_doubt} messages that it has not confirmed yet"),
+        Some(_) if view.waiting == 0 || view.standing.paused => return None,
+        Some(_) if view.asking => "it has deferred the messages that wait".to_owned(),
+        Some(_) => "it is connected, and does not ask for messages (GET)".to_owned(),
+    })
+}

@@ -1,0 +1,31 @@
+//! Developer objects on a listener that other machines can reach: one warning for `check`, `status` and the log.
+
+use mq_wire::{ChannelName, Chars};
+
+use crate::core::turn::Core;
+
+/// The channels that `dev_objects` defines.
+pub(crate) const DEVELOPER_CHANNELS: [&str; 2] = ["DEV.APP.SVRCONN", "DEV.ADMIN.SVRCONN"];
+
+/// Returns the warning for these developer channels, unless there are none.
+pub(crate) fn developer_warning(channels: &[&str]) -> Option<String> {
+    let commands: Vec<String> = channels.iter().map(|name| format!("DELETE CHANNEL({name})")).collect();
+    (!channels.is_empty()).then(|| {
+        format!(
+            "developer objects are defined and other machines can reach an MQ listener; their channels bypass the usual \
+             authority checks: set dev_objects = false in [queue_manager] and, on an existing store, run {}",
+            commands.join(" and ")
+        )
+    })
+}
+
+impl Core {
+    /// Looks at the objects and not at `dev_objects`: they stay when that is turned off.
+    pub(crate) fn developer_warning(&self) -> Option<String> {
+        let is_exposed = |name: &&str| {
+            self.queue_manager.channel(&ChannelName(Chars::cut(name))).is_some()
+                && self.queue_manager.is_reachable()
+        };
+        developer_warning(&DEVELOPER_CHANNELS.into_iter().filter(is_exposed).collect::<Vec<_>>())
+    }
+}

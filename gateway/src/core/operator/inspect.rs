@@ -1,0 +1,232 @@
+//! An operator looks at the messages of a device, or ends some. Bodies are read by whoever asks (`service/watch.rs`).
+
+use std::time::{Duration, Instant};
+
+use mqe::DeviceName;
+use mqe::area::{MessageState, MessageView, Sought, Traced};
+use store::{BodyRef, Id, Position};
+use tokio::sync::oneshot;
+
+use super::diagnose::Refusals;
+use super::listing::Listing;
+use super::walk::Walk;
+use crate::core::turn::{Core, Turn, reply};
+use crate::report::DeviceDiagnosis;
+use crate::report::Problem;
+
+/// How long entries are waited for that are not in memory.
+const LOAD_TIME_MAX: Duration = Duration::from_secs(10);
+/// Devices looked at in one step of a search.
+const STEP_DEVICES_MAX: usize = 4_000;
+
+type Answer<T> = oneshot::Sender<Result<T, Problem>>;
+
+/// What an operator asks about devices.
+#[derive(Debug)]
+pub(crate) enum Inspection {
+    Devices {
+        list: Box<Listing>,
+        answer: oneshot::Sender<Box<Listing>>,
+    },
+    Device {
+        device: DeviceName,
+        answer: Answer<DeviceDiagnosis>,
+    },
+    /// It waits until the device's entries are in memory.
+    Entries {
+        device: DeviceName,
+        work: EntryWork,
+    },
+    /// The events, and how far the history reaches.
+    Trace {
+        sought: Sought,
+        answer: oneshot::Sender<(Vec<Traced>, (u64, usize))>,
+    },
+    /// A step of the search for a message: the last name that was looked at, and whether it has it.
+    Holder {
+        sought: Sought,
+        after: Option<DeviceName>,
+        answer: oneshot::Sender<Option<(DeviceName, bool)>>,
+    },
+    /// The position that the answers so far depend on.
+    Position {
+        answer: oneshot::Sender<Position>,
+    },
+}
+
+/// What needs all entries of a device.
+#[derive(Debug)]
+pub(crate) enum EntryWork {
+    /// So many messages with the lowest ids from this one on.
+    List {
+        from: Id,
+        count: usize,
+        answer: Answer<Vec<Found>>,
+    },
+    /// One message, by its id or uid.
+    One {
+        name: String,
+        answer: Answer<Vec<Found>>,
+    },
+    Remove {
+        name: String,
+        force: bool,
+        answer: Answer<String>,
+    },
+}
+
+/// A message that can be read.
+#[derive(Debug)]
+pub(crate) struct Found {
+    pub(crate) view: MessageView,
+    pub(crate) arrived_ms: Option<u64>,
+    pub(crate) body: BodyRef,
+}
+
+/// What the core keeps for operators.
+#[derive(Debug, Default)]
+pub(in crate::core) struct Inspector {
+    loading: Vec<(DeviceName, EntryWork, Instant)>,
+    /// Their bodies can be had when the batch is with the store.
+    found: Vec<(Answer<Vec<Found>>, Vec<MessageView>)>,
+    pub(in crate::core) refusals: Refusals,
+}
+
+impl Core {
+    pub(in crate::core) fn inspect(&mut self, inspection: Inspection, turn: &mut Turn) {
+        match inspection {
+            Inspection::Devices { list, answer } => self.begin_walk(Walk::devices(list, answer)),
+            Inspection::Device { device, answer } => reply(answer, self.diagnose(&device)),
+            Inspection::Entries { device, work } => {
+                self.inspector.loading.push((device, work, turn.now.instant + LOAD_TIME_MAX));
+                self.inspect_loaded(turn);
+            }
+            Inspection::Trace { sought, answer } => {
+                reply(answer, (self.area.trace(sought), self.area.history_reach()));
+            }
+            Inspection::Holder { sought, after, answer } => {
+                let Some(id) = self.area.id_sought(sought) else { return reply(answer, None) };
+                let step = self.area.holders(id, after.as_ref()).take(STEP_DEVICES_MAX);
+                reply(answer, step.reduce(|found, next| if found.1 { found } else { next }));
+            }
+            Inspection::Position { answer } => reply(answer, self.position(turn)),
+        }
+    }
+
+    /// Does what has its entries now: at once, since they may leave memory again.
+    pub(in crate::core) fn inspect_loaded(&mut self, turn: &mut Turn) {
+        for (device, work, until) in std::mem::take(&mut self.inspector.loading) {
+            let ready = match self.area.warm(&device) {
+                Ok(true) => Ok(()),
+                Ok(false) if turn.now.instant < until => {
+                    self.inspector.loading.push((device, work, until));
+                    continue;
+                }
+                Ok(false) => {
+                    Err(Problem::unavailable("the device's messages cannot be loaded: see `status`"))
+                }
+                Err(_) => Err(self.no_device(&device)),
+            };
+            let (answer, views) = match work {
+                EntryWork::List { from, count, answer } => {
+                    (answer, ready.map(|()| self.lowest(&device, from, count)))
+                }
+                EntryWork::One { name, answer } => {
+                    (answer, ready.and_then(|()| Ok(vec![self.named(&device, &name)?])))
+                }
+                EntryWork::Remove { name, force, answer } => {
+                    reply(answer, ready.and_then(|()| self.remove_message(&device, &name, force, turn)));
+                    continue;
+                }
+            };
+            match views {
+                Ok(views) => self.inspector.found.push((answer, views)),
+                Err(problem) => reply(answer, Err(problem)),
+            }
+        }
+    }
+
+    /// The batch is with the store.
+    pub(in crate::core) fn give_inspected(&mut self) {
+        for (answer, views) in self.inspector.found.drain(..) {
+            let found = |view: MessageView| Found {
+                view,
+                arrived_ms: self.area.arrived_ms(view.id),
+                body: self.store.body(view.id, view.place),
+            };
+            reply(answer, Ok(views.into_iter().map(found).collect()));
+        }
+    }
+
+    pub(in crate::core) fn purge_device(
+        &mut self,
+        device: DeviceName,
+        turn: &mut Turn,
+    ) -> Result<Vec<String>, String> {
+        let cleared = self.area.clear(&device, &mut turn.batch).map_err(|error| error.to_string())?;
+        let mut done = vec![format!(
+            "{} messages ({} bytes) of device {device} were purged",
+            cleared.messages, cleared.bytes
+        )];
+        if cleared.kept > 0 {
+            done.push(format!(
+                "{} stay, being in doubt or just arriving: see `messages {device}`",
+                cleared.kept
+            ));
+        }
+        Ok(done)
+    }
+
+    fn lowest(&self, device: &DeviceName, from: Id, count: usize) -> Vec<MessageView> {
+        let mut taken = [0; 10];
+        // Those that wait come by priority, and within it by id.
+        let may_be_among = |view: &MessageView| {
+            let waits = matches!(view.state, MessageState::Waiting | MessageState::Deferred);
+            let taken = &mut taken[usize::from(view.priority.min(9))];
+            *taken += usize::from(waits);
+            *taken <= count
+        };
+        let all = self.area.messages(device).into_iter().flatten();
+        let mut views: Vec<_> = all.filter(|view| view.id >= from).filter(may_be_among).collect();
+        views.sort_unstable_by_key(|view| view.id);
+        views.truncate(count);
+        views
+    }
+
+    fn named(&self, device: &DeviceName, name: &str) -> Result<MessageView, Problem> {
+        let (id, uid) = (name.parse::<Id>().ok(), mqe::Uid::from_text(name));
+        let mut all = self.area.messages(device).into_iter().flatten();
+        all.find(|view| Some(view.id) == id || Some(view.uid) == uid).ok_or_else(|| {
+            Problem::not_found(format!("device {device} has no message {name}: `messages {device}` lists the ids, `trace` says what became of one"))
+        })
+    }
+
+    fn remove_message(
+        &mut self,
+        device: &DeviceName,
+        name: &str,
+        force: bool,
+        turn: &mut Turn,
+    ) -> Result<String, Problem> {
+        let MessageView { id, uid, state, .. } = self.named(device, name)?;
+        let (ended, remark) = match state {
+            MessageState::Waiting | MessageState::Deferred => {
+                (self.area.clear_one(device, id, &mut turn.batch), "")
+            }
+            _ if force => (
+                self.area.force(turn.mqe_now(), device, uid, &mut turn.batch),
+                " by force: the device may have it",
+            ),
+            _ => {
+                return Err(format!(
+                    "message {id} is in doubt: the device may have it; --force removes it all the same"
+                )
+                .into());
+            }
+        };
+        match ended.map_err(|error| error.to_string())? {
+            true => Ok(format!("message {id} of device {device} was removed{remark}")),
+            false => Err(format!("message {id} cannot be removed now: see `devices show {device}`").into()),
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! One page of a list of devices. However many there are, it holds a page: the best so far, behind a cursor.
+
+use std::collections::BTreeMap;
+
+use mqe::DeviceName;
+use mqe::area::{DeviceView, matches};
+
+use super::status::device_report;
+use crate::report::{DeviceOrder, DeviceQuery, DeviceReport, Page};
+
+const PAGE_DEVICES: usize = 1_000;
+const PAGE_DEVICES_MAX: usize = 10_000;
+
+/// A place in the order: a rank, and among equals the name.
+type Key = (u64, DeviceName);
+
+/// A page in the making.
+#[derive(Debug, Clone)]
+pub(crate) struct Listing {
+    query: DeviceQuery,
+    now_ms: u64,
+    after: Option<Key>,
+    limit: usize,
+    best: BTreeMap<Key, DeviceView>,
+    more: bool,
+}
+
+impl Listing {
+    pub(crate) fn new(query: DeviceQuery, now_ms: u64) -> Result<Self, String> {
+        let key = |text: &str| {
+            let (rank, name) = text.split_once(':')?;
+            Some((rank.parse().ok()?, DeviceName::new(name).ok()?))
+        };
+        let after = query
+            .after
+            .as_deref()
+            .map(|text| key(text).ok_or("`after` is not the `next` of a page"))
+            .transpose()?;
+        let limit = query.limit.unwrap_or(PAGE_DEVICES).clamp(1, PAGE_DEVICES_MAX);
+        Ok(Self { query, now_ms, after, limit, best: BTreeMap::new(), more: false })
+    }
+
+    /// No device up to this name is on the page.
+    pub(in crate::core) fn begins_behind(&self) -> Option<DeviceName> {
+        self.after.filter(|_| self.query.sort == DeviceOrder::Name).map(|(_, name)| name)
+    }
+
+    /// Whether no later name can be on it.
+    pub(in crate::core) fn is_complete(&self) -> bool {
+        self.more && self.query.sort == DeviceOrder::Name
+    }
+
+    pub(in crate::core) fn offer(&mut self, view: DeviceView) {
+        let rank = match self.query.sort {
+            DeviceOrder::Name => 0,
+            DeviceOrder::Waiting => u64::MAX - (view.waiting + view.in_doubt) as u64,
+            DeviceOrder::Bytes => u64::MAX - view.bytes,
+            DeviceOrder::Oldest => view.oldest_ms.unwrap_or(u64::MAX),
+            // Their time goes on from page to page.
+            DeviceOrder::LastSeen if view.session.is_some() => u64::MAX,
+            DeviceOrder::LastSeen => view.last_seen_ms.unwrap_or(0),
+        };
+        let key = (rank, view.name);
+        if self.after >= Some(key) || !self.wants(&view) {
+            return;
+        }
+        if self.best.len() == self.limit {
+            self.more = true;
+            let Some(last) = self.best.last_entry().filter(|last| *last.key() > key) else { return };
+            last.remove();
+        }
+        self.best.insert(key, view);
+    }
+
+    /// For whoever asked to call: making the reports is no work for the core.
+    pub(crate) fn page(self) -> Page<DeviceReport> {
+        let next =
+            self.best.keys().next_back().filter(|_| self.more).map(|(rank, name)| format!("{rank}:{name}"));
+        Page { items: self.best.into_values().map(device_report).collect(), next }
+    }
+
+    fn wants(&self, view: &DeviceView) -> bool {
+        let DeviceQuery { name, class, connected, waiting, older_than_s, unseen_for_s, .. } = &self.query;
+        let age_s = |at_ms: u64| self.now_ms.saturating_sub(at_ms) / 1_000;
+        (!waiting || view.waiting + view.in_doubt > 0)
+            && connected.is_none_or(|connected| connected == view.session.is_some())
+            && older_than_s.is_none_or(|least| view.oldest_ms.is_some_and(|at_ms| age_s(at_ms) >= least))
+            && unseen_for_s.is_none_or(|least| {
+                // Such lists are used to remove devices: not those that another gateway sees, or whose time is not known.
+                view.moving.is_none()
+                    && view.last_seen_ms.map_or(view.incarnation.0 == 0, |at_ms| age_s(at_ms) >= least)
+            })
+            && (class.is_none() || *class == view.class)
+            && name.as_ref().is_none_or(|name| matches(name.as_bytes(), view.name.trimmed()))
+    }
+}

@@ -1,0 +1,170 @@
+//! What an operator does with devices and parked messages, and the core's part of `route`.
+
+use mq_wire::{QMgrName, QName, Reason};
+use mqe::DeviceName;
+use mqe::area::{DeviceView, MoveView, Role};
+use qmgr::RouteOutcome;
+use store::Id;
+
+use crate::core::turn::{Core, Turn};
+use crate::report::{Operation, OperationReport, ParkAct, ParkedReport};
+
+/// Parked messages that one command ends.
+const PURGE_MAX: u64 = 10_000;
+
+impl Core {
+    pub(crate) fn parked_reports(&self) -> Vec<ParkedReport> {
+        let report = |view: mqe::area::ParkedView| ParkedReport {
+            device: view.device.to_string(),
+            messages: view.messages as u64,
+            bytes: view.bytes,
+            oldest_ms: view.oldest_ms,
+        };
+        self.area.parked().map(report).collect()
+    }
+
+    /// Does something with devices. What is about tasks is done there.
+    pub(in crate::core) fn operate(
+        &mut self,
+        operation: &Operation,
+        turn: &mut Turn,
+    ) -> Result<OperationReport, String> {
+        let name = |name: &str| DeviceName::checked(name).map_err(|error| format!("{name}: {error}"));
+        let done = match operation {
+            Operation::AddDevice { device } => self.add_device(name(device)?, turn)?,
+            Operation::ResetDevice { device } => {
+                let device = name(device)?;
+                self.area.reset_device(&device, &mut turn.batch).map_err(|error| error.to_string())?;
+                self.inspector.refusals.settled(&device);
+                vec![format!("the next HELLO of device {device} is let in, under a new incarnation")]
+            }
+            Operation::EnrolDevices { devices } => self.enrol_devices(devices, turn)?,
+            Operation::RotateTokens { devices, at_once } => self.rotate_tokens(devices, *at_once, turn)?,
+            Operation::RevokeDevice { device } => self.revoke_device(device, turn)?,
+            Operation::DisableDevice { device, intake } => self.switch_device(device, Some(*intake), turn)?,
+            Operation::EnableDevice { device } => self.switch_device(device, None, turn)?,
+            Operation::PauseDevice { device } => self.pause_device(device, true, turn)?,
+            Operation::ResumeDevice { device } => self.pause_device(device, false, turn)?,
+            Operation::RemoveDevice { device, mode, force } => {
+                self.remove_device(device, *mode, *force, turn)?
+            }
+            Operation::MoveDevice { device, to } => self.move_device(name(device)?, to, turn)?,
+            Operation::AbandonMove { device } => self.abandon_move(name(device)?, turn)?,
+            Operation::PurgeDevice { device } => self.purge_device(name(device)?, turn)?,
+            Operation::DropEntry { source, entry } => vec![self.drop_entry(source, entry, turn)?],
+            Operation::Park { act, device } => {
+                let devices = match device {
+                    Some(device) => vec![name(device)?],
+                    None => self.area.parked().map(|view| view.device).collect(),
+                };
+                let mut done = Vec::new();
+                for device in devices {
+                    done.push(self.park_act(*act, &device, turn)?);
+                }
+                done
+            }
+            Operation::Source { .. }
+            | Operation::RemoveMessage { .. }
+            | Operation::Reload { .. }
+            | Operation::ReloadExits
+            | Operation::ResolveChannel { .. } => Vec::new(),
+        };
+        for line in &done {
+            tracing::info!(what = line, "an operator's act");
+        }
+        Ok(OperationReport { done })
+    }
+
+    /// Ends an entry of an outbox that cannot be read, so that what is behind it goes on. One that can be read is never lost by
+    /// a word: it is put, or ends as the rules say.
+    fn drop_entry(&mut self, source: &str, entry: &str, turn: &mut Turn) -> Result<String, String> {
+        let id: Id = entry.parse().map_err(|error: store::IdError| format!("{entry}: {error}"))?;
+        if self.outbox.lane(source, id).is_none() {
+            return Err(format!("the outbox for {source} has no entry {id}"));
+        }
+        let Some(why) = self.lasting.damaged.remove(&id) else {
+            return Err(format!(
+                "entry {id} was not found damaged: it is put when its queue manager takes it"
+            ));
+        };
+        let device = self.area.awaiting(id);
+        self.refuse_entry(source, id, Reason::OBJECT_DAMAGED, turn);
+        self.ring([source.to_owned()].into());
+        let told = device.map_or_else(String::new, |device| format!("; device {device} is told"));
+        // What is lost stays in the log.
+        tracing::warn!(source, %id, ?device, why, "an entry of the outbox was dropped, its message is lost");
+        Ok(format!("entry {id} of the outbox for {source} was dropped, its message is lost{told}"))
+    }
+
+    fn park_act(&mut self, act: ParkAct, device: &DeviceName, turn: &mut Turn) -> Result<String, String> {
+        let nothing = |_| format!("nothing is parked for device {device}");
+        let again = act == ParkAct::Release && self.is_own_name(device);
+        if act == ParkAct::Release && !again {
+            let messages = self.area.park_release(device, &mut turn.batch).map_err(nothing)?;
+            return Ok(format!("device {device} is known, {messages} messages wait for it"));
+        }
+        let mut ended = 0;
+        loop {
+            let step = match again {
+                true => self.area.park_again(turn.mqe_now(), device, &mut turn.batch),
+                false => self.area.park_purge(device, &mut turn.batch),
+            };
+            let step = step.map_err(nothing)?;
+            ended += step;
+            if step == 0 || ended >= PURGE_MAX {
+                let more = if step == 0 { "" } else { ", there are more: say it again" };
+                return Ok(match again {
+                    true => format!(
+                        "{ended} messages that were for no device go again where they were first put{more}"
+                    ),
+                    false => format!("{ended} messages for device {device} were purged{more}"),
+                });
+            }
+        }
+    }
+
+    /// Under its first name is parked what is for no device.
+    pub(in crate::core) fn is_own_name(&self, device: &DeviceName) -> bool {
+        self.wiring.names.contains(&device.queue_manager())
+    }
+
+    /// What would become of a message for a device.
+    pub(crate) fn device_route(&self, device: &DeviceName) -> String {
+        if device.is_class() {
+            return match self.area.classes().addressed(device).and_then(|at| self.area.class_usage().nth(at))
+            {
+                Some((class, usage)) => {
+                    format!("class {} has {} devices; each gets a copy", class.name, usage.devices)
+                }
+                None => format!("{device} is the address of no class: undelivered"),
+            };
+        }
+        match self.area.device(device) {
+            Some(DeviceView { moving: Some(MoveView { role: Role::Away, peer, .. }), .. }) => {
+                format!("device {device} was moved to gateway {peer}: it is forwarded there")
+            }
+            Some(view) if !view.standing.access.takes_messages() => format!(
+                "device {device} is {} and takes no messages: undelivered",
+                view.standing.access.name()
+            ),
+            Some(view) => format!("device {device} is known; {} messages wait for it", view.waiting),
+            None if self.area.may_enrol(device) => {
+                format!("device {device} is not known, and becomes known with its first message")
+            }
+            None => format!("device {device} is not known, and no onboarding rule lets it in: undelivered"),
+        }
+    }
+
+    /// Where a queue of the gateway itself leads.
+    pub(crate) fn own_queue_route(&self, queue: &QName) -> String {
+        if let Some((device, queue)) = self.tokens.find(queue) {
+            return format!("it is a reply token for queue {queue} of device {device}");
+        }
+        match self.queue_manager.explain_route(*queue, QMgrName::BLANK).outcome {
+            RouteOutcome::Local { queue } => {
+                format!("it is for the gateway itself, whose queue {queue} is there")
+            }
+            _ => format!("it is for the gateway itself, which has no local queue {queue}: undelivered"),
+        }
+    }
+}

@@ -1,0 +1,182 @@
+//! The core's part of the reports.
+
+use jiff::Timestamp;
+use mqe::area::{Counter, Credential, DeviceView};
+
+use crate::core::storage::cold::ColdCounts;
+use crate::core::turn::Core;
+use crate::report::{
+    AreaReport, ChannelHealth, DeviceReport, MoveReport, QueueReport, StatusReport, StoreReport,
+};
+
+/// A source, outbox or channel that completes no step for this long is reported as stalled.
+pub(crate) const STALLED_AFTER: std::time::Duration = std::time::Duration::from_secs(30);
+
+/// The core's part of the health report.
+#[derive(Debug, Default)]
+pub(crate) struct CoreHealth {
+    pub(crate) channels: Vec<ChannelHealth>,
+    pub(crate) dead_letter_queue: Option<String>,
+    /// The entries in each outbox, including those of sources that are no longer configured.
+    pub(crate) outboxes: Vec<(String, u64)>,
+}
+
+impl Core {
+    pub(crate) fn health(&self) -> CoreHealth {
+        let channels =
+            self.queue_manager.channel_progress(crate::clock::now().into(), STALLED_AFTER).into_iter();
+        let channels = channels.map(|channel| ChannelHealth {
+            name: channel.name.to_string(),
+            state: channel.state.to_string(),
+            waiting: channel.waiting,
+            stalled: channel.stalled,
+        });
+        let outboxes =
+            self.outbox.targets().map(|name| (name.to_owned(), self.outbox.depth(name).messages as u64));
+        CoreHealth {
+            channels: channels.collect(),
+            dead_letter_queue: self.queue_manager.dead_letter_queue().map(|queue| queue.to_string()),
+            outboxes: outboxes.collect(),
+        }
+    }
+
+    /// Explains the messages that are parked under the gateway's own name, if there are any.
+    pub(in crate::core) fn parked_for_no_device(&self) -> Option<String> {
+        let parked = self.area.parked().find(|parked| self.is_own_name(&parked.device))?;
+        let why =
+            self.lasting.parked_why.as_ref().map_or_else(String::new, |why| format!(" (the last: {why})"));
+        Some(format!(
+            "{} messages are parked under the gateway's own name because neither their destination nor a dead-letter queue \
+             accepted them{why}: fix the cause, then run `mqe-gateway park release --device {}`",
+            parked.messages, parked.device
+        ))
+    }
+
+    /// With what was found at the devices.
+    pub(in crate::core) fn status(&self, area: AreaReport) -> StatusReport {
+        let shown = |view: &qmgr::QueueView| view.depth > 0 || view.open_input > 0 || view.open_output > 0;
+        let queues = self.queue_manager.queues().filter(shown).map(|view| QueueReport {
+            name: view.name.to_string(),
+            depth: view.depth,
+            uncommitted: view.uncommitted,
+            open_input: view.open_input,
+            open_output: view.open_output,
+        });
+        let mut report = StatusReport {
+            queue_manager: self.queue_manager.name().to_string(),
+            queues: queues.collect(),
+            area,
+            apply_us: (&self.lasting.apply_us).into(),
+            store: self.store_report(),
+            ..StatusReport::default()
+        };
+        if self.queue_manager.dead_letter_queue().is_none() {
+            let what = "the queue manager has no dead-letter queue: what cannot be delivered is parked, and when the park area is full the listener waits; ALTER QMGR DEADQ(...)";
+            report.problems.push(what.to_owned());
+        } else if let Some(reason) = self.letters_refused {
+            report.problems.push(format!(
+                "the dead-letter queue refused the last letter ({reason}: {}): what it was for waits",
+                reason.meaning().unwrap_or("see the reason code")
+            ));
+        }
+        report.problems.extend(self.parked_for_no_device());
+        self.report_channels(&mut report);
+        let unsynced = crate::clock::now().instant.saturating_duration_since(self.synced.1);
+        if unsynced >= STALLED_AFTER {
+            let seconds = unsynced.as_secs();
+            report
+                .problems
+                .push(format!("a write to the journal has not completed for {seconds} s: check the disk"));
+        }
+        if report.store.short_of_room {
+            report.problems.push(NO_ROOM.to_owned());
+        }
+        if let Some(recovered) = &report.store.recovered {
+            report.problems.push(format!(
+                "the journal could not be written {} times since the start, and was recovered, last {recovered}; look \
+                 at the disk; a restart of the service clears this",
+                report.store.recoveries
+            ));
+        }
+        report.problems.extend(report.store.damaged.iter().map(|what| {
+            format!("damaged: {what}: its segment stays; stop the service and see `mqe-gateway store check`")
+        }));
+        report.problems.extend(self.cold.problems());
+        report.problems.extend(self.move_problems());
+        report.problems.extend(self.outbox.targets().filter_map(|source| self.restored_outbox(source)));
+        report.problems.extend(self.inspector.refusals.problem());
+        report.problems.extend(self.developer_warning());
+        report.problems.extend(self.lasting.damaged.values().map(|what| format!("damaged: {what}")));
+        report
+    }
+
+    /// The report with what memory has of the devices' messages.
+    pub(in crate::core) fn with_memory(&self, area: AreaReport) -> AreaReport {
+        let ColdCounts { evictions, loads, rebuilds } = self.lasting.cold;
+        AreaReport {
+            classes: self.class_reports(),
+            index_bytes: self.area.index_bytes(),
+            index_bytes_max: self.area.index_bytes_max(),
+            evicted_devices: self.area.evicted_devices() as u64,
+            parked: self.area.parked_totals().0,
+            parked_bytes: self.area.parked_totals().1,
+            owed: self.area.owed() as u64,
+            puts_waiting: self.area.puts_waiting() as u64,
+            evictions,
+            loads,
+            rebuilds,
+            ..area
+        }
+    }
+
+    pub(crate) fn store_report(&self) -> StoreReport {
+        let recoveries = &self.lasting.recoveries;
+        StoreReport {
+            recoveries: recoveries.count,
+            recovered: recoveries.last.as_ref().map(|(why, when)| format!("{}: {why}", time(*when))),
+            ..self.store().stat().into()
+        }
+    }
+}
+
+/// What to do without room.
+const NO_ROOM: &str = "the disk is full: new messages are refused until there is room; make some, or let queues and \
+                       devices be drained";
+
+/// A wall clock time for people.
+pub(in crate::core) fn time(wall_ms: u64) -> String {
+    let time = i64::try_from(wall_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
+    time.map_or_else(|| "at some time".to_owned(), |time| format!("{time:.0}"))
+}
+
+pub(in crate::core) fn device_report(view: DeviceView) -> DeviceReport {
+    DeviceReport {
+        name: view.name.to_string(),
+        class: view.class.clone(),
+        state: view.standing.access.name().to_owned(),
+        paused: view.standing.paused,
+        credential: match view.standing.credential {
+            Credential::None => "none",
+            Credential::Token(_) if view.rotating => "rotating",
+            Credential::Token(_) => "token",
+            Credential::Revoked => "revoked",
+        }
+        .to_owned(),
+        moving: view.moving.map(|moving| MoveReport {
+            state: moving.role.name().to_owned(),
+            gateway: moving.peer.to_string(),
+            trouble: moving.trouble,
+        }),
+        connected: view.session.is_some(),
+        last_seen_ms: view.last_seen_ms,
+        oldest_ms: view.oldest_ms,
+        waiting: view.waiting as u64,
+        in_doubt: view.in_doubt as u64,
+        bytes: view.bytes,
+        incarnation: view.incarnation.0,
+        counters: Counter::ALL
+            .iter()
+            .map(|counter| (counter.name().to_owned(), view.counters.get(*counter)))
+            .collect(),
+    }
+}

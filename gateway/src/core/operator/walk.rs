@@ -1,0 +1,167 @@
+//! Reports that look at all devices: in steps, so that a hundred thousand of them do not hold up what else waits.
+
+use std::collections::VecDeque;
+
+use mqe::DeviceName;
+use mqe::area::Counter;
+use tokio::sync::oneshot;
+
+use super::listing::Listing;
+use crate::core::turn::{Core, reply};
+use crate::report::{AreaReport, StatusReport};
+
+/// Devices looked at in one step (DESIGN.md 4, bounded steps).
+const STEP_DEVICES_MAX: usize = 1_000;
+/// Sums over all devices are made again so often, if counts have moved meanwhile.
+const AGAIN_MAX: u32 = 10;
+
+/// A report in the making.
+#[derive(Debug)]
+pub(in crate::core) struct Walk {
+    /// The last device that was looked at.
+    after: Option<DeviceName>,
+    what: What,
+}
+
+#[derive(Debug)]
+enum What {
+    Status { totals: Box<Totals>, answer: oneshot::Sender<StatusReport> },
+    Devices { list: Box<Listing>, answer: oneshot::Sender<Box<Listing>> },
+}
+
+#[derive(Debug, Default)]
+struct Totals {
+    devices: u64,
+    waiting: u64,
+    in_doubt: u64,
+    bytes: u64,
+    backlog: store::Histogram,
+    with_messages: u64,
+    oldest_age_s: u64,
+    /// In the order of [`Counter::ALL`].
+    ends: Vec<u64>,
+    /// [`mqe::area::Area::counter_moves`] at the beginning.
+    moves: u64,
+    /// How often it has begun.
+    begun: u32,
+}
+
+impl Totals {
+    fn begin(begun: u32) -> Box<Self> {
+        Box::new(Self { ends: vec![0; Counter::ALL.len()], begun, ..Self::default() })
+    }
+}
+
+impl Walk {
+    pub(in crate::core) fn status(answer: oneshot::Sender<StatusReport>) -> Self {
+        Self { after: None, what: What::Status { totals: Totals::begin(1), answer } }
+    }
+
+    pub(in crate::core) fn devices(list: Box<Listing>, answer: oneshot::Sender<Box<Listing>>) -> Self {
+        Self { after: list.begins_behind(), what: What::Devices { list, answer } }
+    }
+
+    fn is_awaited(&self) -> bool {
+        match &self.what {
+            What::Status { answer, .. } => !answer.is_closed(),
+            What::Devices { answer, .. } => !answer.is_closed(),
+        }
+    }
+}
+
+/// The reports in the making, in the order in which they were asked for.
+pub(in crate::core) type Walks = VecDeque<Walk>;
+
+impl Core {
+    /// Begins a report; it is answered at once where there is little to look at.
+    pub(in crate::core) fn begin_walk(&mut self, walk: Walk) {
+        self.walks.push_back(walk);
+        if self.walks.len() == 1 {
+            self.walk();
+        }
+    }
+
+    /// One step of the oldest report.
+    pub(in crate::core) fn walk(&mut self) {
+        // Anybody may ask for metrics and hang up.
+        self.walks.retain(Walk::is_awaited);
+        let Some(walk) = self.walks.pop_front() else { return };
+        if let Some(rest) = self.walk_devices(walk) {
+            self.walks.push_front(rest);
+        }
+    }
+
+    /// Gives back what has not come to its end.
+    fn walk_devices(&self, mut walk: Walk) -> Option<Walk> {
+        if let (None, What::Status { totals, .. }) = (walk.after, &mut walk.what) {
+            totals.moves = self.area.counter_moves();
+        }
+        let (mut looked_at, now_ms) = (0, crate::clock::now().wall_ms);
+        for view in self.area.devices(walk.after.as_ref()).take(STEP_DEVICES_MAX) {
+            looked_at += 1;
+            walk.after = Some(view.name);
+            match &mut walk.what {
+                What::Status { totals, .. } => {
+                    totals.devices += 1;
+                    totals.waiting += view.waiting as u64;
+                    totals.in_doubt += view.in_doubt as u64;
+                    totals.bytes += view.bytes;
+                    let messages = (view.waiting + view.in_doubt) as u64;
+                    totals.backlog.add(messages);
+                    totals.with_messages += u64::from(messages > 0);
+                    let age_s = view.oldest_ms.map_or(0, |at_ms| now_ms.saturating_sub(at_ms) / 1_000);
+                    totals.oldest_age_s = totals.oldest_age_s.max(age_s);
+                    for (sum, counter) in totals.ends.iter_mut().zip(Counter::ALL) {
+                        *sum += view.counters.get(*counter);
+                    }
+                }
+                What::Devices { list, .. } => list.offer(view),
+            }
+        }
+        let is_complete = matches!(&walk.what, What::Devices { list, .. } if list.is_complete());
+        if looked_at == STEP_DEVICES_MAX && !is_complete {
+            return Some(walk);
+        }
+        match walk.what {
+            // A counter that goes back, or counts something twice for a moment, is wrong for ever where rates are made of it.
+            What::Status { totals, answer }
+                if totals.moves != self.area.counter_moves() && totals.begun < AGAIN_MAX =>
+            {
+                let what = What::Status { totals: Totals::begin(totals.begun + 1), answer };
+                return Some(Walk { after: None, what });
+            }
+            What::Status { mut totals, answer } => {
+                // Ends of messages for devices that are not known are ends too.
+                let unknown = self.area.unknown_counters();
+                for (sum, counter) in totals.ends.iter_mut().zip(Counter::ALL) {
+                    *sum += unknown.get(*counter);
+                }
+                reply(answer, self.status(self.with_memory((*totals).into())));
+            }
+            What::Devices { list, answer } => reply(answer, list),
+        }
+        None
+    }
+}
+
+impl From<Totals> for AreaReport {
+    fn from(totals: Totals) -> Self {
+        let Totals { devices, waiting, in_doubt, bytes, ends, backlog, with_messages, oldest_age_s, .. } =
+            totals;
+        // Without devices nothing can have ended, but in the park area.
+        let none = devices == 0 && ends.iter().all(|sum| *sum == 0);
+        let ends = Counter::ALL.iter().map(|counter| counter.name().to_owned()).zip(ends);
+        let ends = if none { Default::default() } else { ends.collect() };
+        Self {
+            devices,
+            messages: waiting + in_doubt,
+            bytes,
+            in_doubt,
+            ends,
+            backlog: (&backlog).into(),
+            devices_with_messages: with_messages,
+            oldest_age_s,
+            ..Self::default()
+        }
+    }
+}

@@ -1,0 +1,10 @@
+//! The core's use of the store: bodies, durability, free space, recovery and identity.
+
+pub(super) mod bodies;
+pub(super) mod cold;
+pub(super) mod downtime;
+pub(super) mod durable;
+pub(super) mod identity;
+pub(super) mod read_first;
+pub(super) mod recovery;
+pub(super) mod space;

@@ -1,0 +1,53 @@
+//! Logs how long the store was not written, and what expires because of it.
+//!
+//! A start under a wrong clock cannot be told from a start after a long outage, so nothing is held back; the log line is what
+//! lets an operator explain missing messages.
+//!
+//! | key | value |
+//! |---|---|
+//! | `gW` | wall-clock milliseconds of a recent write, big-endian |
+
+use store::{Batch, Commit, Recovered};
+
+use crate::core::operator::status::time;
+
+const KEY: &[u8] = b"gW";
+/// The time is stored at most this often, and only with other changes.
+const SAVE_EVERY_MS: u64 = 60_000;
+/// Shorter gaps are not logged.
+const GAP_MS_MIN: u64 = 3_600_000;
+
+/// When the time was last stored.
+#[derive(Debug)]
+pub(in crate::core) struct LastWrite(u64);
+
+impl LastWrite {
+    /// Reads the stored time, and logs a large difference from `now_ms`.
+    pub(in crate::core) fn recover(recovered: &Recovered, now_ms: u64) -> Self {
+        let value = recovered.keyed.iter().find(|(key, _)| key == KEY);
+        let Some(last_ms) = value.and_then(|(_, value)| value[..].try_into().ok()).map(u64::from_be_bytes)
+        else {
+            return Self(0);
+        };
+        if now_ms.abs_diff(last_ms) >= GAP_MS_MIN {
+            let passed = |message: &&store::RecoveredMessage| (last_ms..=now_ms).contains(&message.expiry_ms);
+            tracing::warn!(
+                last_write = time(last_ms),
+                gap_hours = (now_ms as i64 - last_ms as i64) / 3_600_000,
+                expired_messages = recovered.messages.iter().filter(passed).count(),
+                "the clock is far from the time of the last write to the store; expiry, age limits and park time count the gap"
+            );
+        }
+        Self(last_ms)
+    }
+
+    /// Adds the time to a batch that is about to be written, if that is due.
+    pub(in crate::core) fn save(&mut self, now_ms: u64, batch: &mut Batch) {
+        if !batch.is_empty() && now_ms.abs_diff(self.0) >= SAVE_EVERY_MS {
+            self.0 = now_ms;
+            let mut commit = Commit::default();
+            commit.set(KEY, now_ms.to_be_bytes().to_vec());
+            batch.commit(commit);
+        }
+    }
+}

@@ -1,0 +1,48 @@
+//! Selects the objects of a dump by type and name.
+
+use mq_wire::{Chars, QName};
+use mqsc::{Kinds, ObjectKind, Pattern, Space};
+
+/// Which objects `dmpmqcfg -t TYPE -n NAME` is about.
+pub(crate) fn definition_filter(kind: &str, name: &str) -> Result<(Kinds, Pattern), String> {
+    let spaces: &[(&str, &[Space])] = &[
+        ("all", &[]),
+        ("qmgr", &[Space::QueueManager]),
+        ("queue", &[Space::Queue]),
+        ("channel", &[Space::Channel]),
+        ("clntconn", &[Space::ClientChannel]),
+        ("process", &[Space::Process]),
+        ("namelist", &[Space::Namelist]),
+        ("listener", &[Space::Listener]),
+        ("service", &[Space::Service]),
+        ("authinfo", &[Space::AuthInfo]),
+        ("topic", &[Space::Topic]),
+        ("sub", &[Space::Subscription]),
+        ("comminfo", &[Space::CommInfo]),
+        ("chlauth", &[Space::ChannelAuth]),
+        ("authrec", &[Space::Authority]),
+    ];
+    let found = spaces.iter().find(|(word, _)| word.eq_ignore_ascii_case(kind)).ok_or_else(|| {
+        let words: Vec<_> = spaces.iter().map(|(word, _)| *word).collect();
+        format!("{kind:?} is no type of object: it is one of {}", words.join(", "))
+    })?;
+    let is_meant = |kind: &ObjectKind| {
+        let has_definition = kind.is_defined()
+            || *kind == ObjectKind::QueueManager
+            || *kind == ObjectKind::AuthorityRecord
+            || Kinds::CHANNEL_AUTHS.contains(*kind);
+        has_definition && (found.1.is_empty() || found.1.contains(&kind.space()))
+    };
+    let kinds: Vec<ObjectKind> = ObjectKind::ALL.iter().copied().filter(is_meant).collect();
+    let (beginning, generic) = name.strip_suffix('*').map_or((name, false), |beginning| (beginning, true));
+    let object = match beginning {
+        "" => QName(Chars::cut("")),
+        text => QName::new(text).map_err(|error| format!("the name {name:?}: {error}"))?,
+    };
+    let pattern = if generic || name.is_empty() {
+        Pattern::Generic(object.into())
+    } else {
+        Pattern::Specific(object.into())
+    };
+    Ok((Kinds::of(&kinds), pattern))
+}

@@ -1,0 +1,81 @@
+//! Why a request has no answer, as problem details (RFC 9457).
+
+use axum::Json;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use mq_wire::Reason;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+pub(crate) const CONTENT_TYPE: &str = "application/problem+json";
+
+/// Why a request was not done (RFC 9457).
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, thiserror::Error)]
+#[error("{detail}")]
+pub struct Problem {
+    /// The HTTP status.
+    pub status: u16,
+    /// Its name.
+    pub title: String,
+    /// What is wrong, and what to do.
+    pub detail: String,
+}
+
+/// Why a request was not done (RFC 9457).
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "Problem")]
+pub(crate) struct Body {
+    #[serde(flatten)]
+    problem: Problem,
+    /// The MQ reason code, if the detail names one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<i32>,
+}
+
+/// Finds the reason code in a sentence, where it reads `2085 (MQRC_UNKNOWN_OBJECT_NAME)`. The backend's errors are text.
+fn reason_in(detail: &str) -> Option<i32> {
+    detail.split_once(" (MQRC_")?.0.rsplit(' ').next()?.parse().ok()
+}
+
+impl Problem {
+    /// The refusal of a question about one object: 404 if there is none of that name.
+    pub(crate) fn of_lookup(why: String) -> Self {
+        if reason_in(&why) == Some(Reason::UNKNOWN_OBJECT_NAME.0) { Self::not_found(why) } else { why.into() }
+    }
+
+    pub(crate) fn new(status: StatusCode, detail: impl Into<String>) -> Self {
+        let title = status.canonical_reason().unwrap_or_default().to_owned();
+        Self { status: status.as_u16(), title, detail: detail.into() }
+    }
+
+    pub(crate) fn malformed(detail: impl Into<String>) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, detail)
+    }
+
+    pub(crate) fn not_found(detail: impl Into<String>) -> Self {
+        Self::new(StatusCode::NOT_FOUND, detail)
+    }
+
+    pub(crate) fn unavailable(detail: impl Into<String>) -> Self {
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, detail)
+    }
+}
+
+/// The service has understood, and will not.
+impl From<String> for Problem {
+    fn from(why: String) -> Self {
+        Self::new(StatusCode::CONFLICT, why)
+    }
+}
+
+impl IntoResponse for Problem {
+    fn into_response(self) -> Response {
+        let status = StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        (
+            status,
+            [(header::CONTENT_TYPE, CONTENT_TYPE)],
+            Json(Body { reason: reason_in(&self.detail), problem: self }),
+        )
+            .into_response()
+    }
+}

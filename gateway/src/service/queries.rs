@@ -1,0 +1,45 @@
+//! Admin routes that use the service directly. Add a new query here: its route, parameters and response type need no other
+//! file, and [`CoreHandle::query`](crate::core::CoreHandle::query) reads the core's state.
+
+use std::any::Any;
+use std::sync::Arc;
+
+use serde_json::Value;
+
+use super::backend::Backend;
+use crate::admin::{AdminBackend, Api, Call, Nothing, audited};
+use crate::clock;
+use crate::report::{HealthReport, OperationReport, Problem};
+
+/// Bytes of a request without parameters.
+const EMPTY_BYTES_MAX: usize = 1_024;
+
+pub(crate) fn routes(api: &mut Api) {
+    api.get("/health", "health", "Get the measurements behind the problems in status", health);
+    api.post(
+        "/clock/accept",
+        "accept-clock",
+        "Follow a jump of the system clock now",
+        EMPTY_BYTES_MAX,
+        accept_clock,
+    );
+}
+
+async fn health(call: Call, _: Nothing, _: Nothing) -> Result<HealthReport, Problem> {
+    Ok(backend(&call)?.status_and_health().await.1)
+}
+
+async fn accept_clock(call: Call, _: Nothing) -> Result<OperationReport, Problem> {
+    let accept = async {
+        let jump = clock::accept_jump()
+            .ok_or("the system clock has not jumped: there is nothing to accept".to_owned())?;
+        let done = format!("the jump of the system clock by {:+} s is accepted", jump.by_ms / 1_000);
+        Ok::<_, String>(OperationReport { done: vec![done] })
+    };
+    Ok(audited(&call, "accept-clock", Value::Null, accept).await?)
+}
+
+fn backend(call: &Call) -> Result<Arc<Backend>, Problem> {
+    let backend: Arc<dyn Any + Send + Sync> = Arc::<dyn AdminBackend>::clone(&call.backend);
+    backend.downcast().map_err(|_| Problem::not_found("this listener has no service behind it"))
+}

@@ -1,0 +1,87 @@
+//! Keeps the generated references current. `MQE_UPDATE=1 cargo test -p mqe-gateway --lib references` rewrites them.
+
+use std::fmt::Write;
+use std::path::Path;
+
+use crate::admin::openapi;
+use crate::service::queries;
+
+const NOTICE: &str = "<!-- Generated: MQE_UPDATE=1 cargo test -p mqe-gateway --lib references -->";
+
+fn check(file: &str, text: &str) {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(file);
+    if std::env::var_os("MQE_UPDATE").is_some() {
+        std::fs::write(&path, text).unwrap();
+    }
+    let is_current = std::fs::read_to_string(path).is_ok_and(|written| written == text);
+    assert!(is_current, "gateway/{file} is out of date: run this test with MQE_UPDATE=1");
+}
+
+fn cell(text: &str) -> String {
+    text.trim().replace('|', "\\|").replace('<', "&lt;").replace('*', "\\*")
+}
+
+#[test]
+fn openapi_file_is_current() {
+    check("openapi.json", &format!("{:#}\n", openapi(queries::routes)));
+}
+
+#[test]
+fn admin_api_reference_is_current() {
+    let mut page = format!(
+        "{NOTICE}\n# Admin API reference\n\n[`openapi.json`](../../openapi.json) has the parameters and schemas. \
+         [Monitoring](../guide/monitoring.md#the-admin-api) shows how to call the API.\n\n\
+         | Route | Token | Purpose |\n|---|---|---|\n"
+    );
+    for (path, methods) in openapi(queries::routes)["paths"].as_object().unwrap() {
+        for (method, operation) in methods.as_object().unwrap() {
+            let token = if operation["security"].is_null() { "required" } else { "" };
+            let summary = cell(operation["summary"].as_str().unwrap());
+            writeln!(page, "| `{} {path}` | {token} | {summary} |", method.to_uppercase()).unwrap();
+        }
+    }
+    check("docs/reference/admin-api.md", &page);
+}
+
+#[test]
+fn cli_reference_is_current() {
+    fn describe(command: &clap::Command, page: &mut String) {
+        // The values of environment variables are those of whoever runs the test.
+        let mut shown = command.clone().mut_args(|arg| arg.hide_env_values(true));
+        let name = command.get_bin_name().unwrap_or(command.get_name());
+        writeln!(page, "\n## {name}\n\n```text\n{}\n```", shown.render_help().to_string().trim_end())
+            .unwrap();
+        let commands = command
+            .get_subcommands()
+            .filter(|command| !command.is_hide_set() && command.get_name() != "help");
+        commands.for_each(|command| describe(command, page));
+    }
+    let mut page = format!("{NOTICE}\n# Command-line reference\n\nThe output of `-h` for each command.\n");
+    let mut program = crate::cli::definition();
+    program.build();
+    describe(&program, &mut page);
+    check("docs/reference/cli.md", &page);
+}
+
+#[test]
+fn configuration_reference_is_current() {
+    let mut page = format!("{NOTICE}\n# Configuration reference\n\n");
+    let mut comment = String::new();
+    for line in include_str!("../../mqe-gateway.toml").lines() {
+        // Optional sections are commented out without a space after the `#`.
+        match (line.strip_prefix("# "), line.trim_start_matches('#')) {
+            (Some(text), _) => write!(comment, "{text} ").unwrap(),
+            (None, "") => writeln!(page, "{}", std::mem::take(&mut comment).trim_end()).unwrap(),
+            (None, section) if section.starts_with('[') => {
+                let about = cell(&std::mem::take(&mut comment));
+                writeln!(page, "\n## `{section}`\n\n{about}\n\n| Key | Default | Meaning |\n|---|---|---|")
+                    .unwrap();
+            }
+            (None, setting) => {
+                let (key, value) = setting.split_once(" = ").unwrap();
+                writeln!(page, "| `{key}` | `{value}` | {} |", cell(&std::mem::take(&mut comment))).unwrap();
+            }
+        }
+    }
+    check("docs/reference/configuration.md", &page.replace("\n\n\n", "\n\n"));
+}
