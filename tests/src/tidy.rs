@@ -5,7 +5,9 @@
 //! say (`unsafe`, `unwrap`, missing documentation) is left to them.
 
 mod layers;
+mod links;
 mod manifests;
+mod modules;
 mod rust;
 mod text;
 mod tree;
@@ -21,6 +23,8 @@ pub fn problems(files: &[File]) -> Vec<String> {
     let members = members(files);
     let mut problems = manifests(&members);
     problems.extend(layers(&packages(&members), &members));
+    problems.extend(modules::module_layers(files));
+    problems.extend(links::dangling_references(files));
     problems.extend(openings_and_lengths(files));
     problems.extend(placeholders(files));
     problems.extend(machine_paths(files));

@@ -1,0 +1,65 @@
+//! Keeps the modules of `gateway/src` free of import cycles: a module may use only those of lower layers.
+
+use crate::tidy::{File, Source};
+
+/// From the top down.
+const LAYERS: &[&[&str]] = &[
+    &["cli"],
+    &["service"],
+    &["outbox"],
+    &["mq", "source", "dead_letters"],
+    &["device", "channels", "remote"],
+    &["core", "admin"],
+    &["net", "audit", "users", "telemetry", "supervisor"],
+    &["config", "report", "clock", "system", "words"],
+];
+
+fn layer(module: &str) -> Option<usize> {
+    LAYERS.iter().position(|layer| layer.contains(&module))
+}
+
+/// Finds imports in product code that point up or sideways.
+pub(super) fn module_layers(files: &[File]) -> Vec<String> {
+    let mut problems = Vec::new();
+    for file in files {
+        let Some(path) = file.path.strip_prefix("gateway/src/").and_then(|path| path.strip_suffix(".rs"))
+        else {
+            continue;
+        };
+        let place: Vec<&str> = path.split('/').collect();
+        if matches!(place[0], "lib" | "main") || place.contains(&"tests") {
+            continue;
+        }
+        let Some(own) = layer(place[0]) else {
+            problems.push(format!("{}: the module {} has no layer yet: give it one", file.path, place[0]));
+            continue;
+        };
+        let to_root = "super::".repeat(place.len());
+        for used in Source::paths(&Source::of(file).product) {
+            let Some(rest) = used.path.strip_prefix("crate::").or(used.path.strip_prefix(&to_root)) else {
+                continue;
+            };
+            let module = rest.split("::").next().unwrap_or_default();
+            if module != place[0] && layer(module).is_none_or(|other| other <= own) {
+                problems
+                    .push(format!("{}:{}: {} must not use {}", file.path, used.line, place[0], used.path));
+            }
+        }
+    }
+    problems
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_lower_layers_may_be_used() {
+        let problems = |path, text| module_layers(&[File::new(path, text)]).len();
+        assert_eq!(problems("gateway/src/core/turn.rs", "use crate::{clock, core::Lane};"), 0);
+        assert_eq!(problems("gateway/src/core/turn.rs", "use crate::{admin::Problem, source};"), 2);
+        assert_eq!(problems("gateway/src/core/turn.rs", "use super::super::service::Identity;"), 1);
+        assert_eq!(problems("gateway/src/core/tests.rs", "use crate::source;"), 0);
+        assert_eq!(problems("gateway/src/new.rs", ""), 1);
+    }
+}
