@@ -66,9 +66,10 @@ impl ExitMessage {
         Arc::make_mut(&mut self.descriptor)
     }
 
-    /// How the header is coded: byte order and code page that the descriptor announces.
+    /// Returns the header's byte order and code page: those that the descriptor announces, unless the header's own bytes
+    /// contradict them.
     pub fn coding(&self) -> Coding {
-        Coding::of(self.descriptor.encoding, self.descriptor.ccsid)
+        Coding::of_header(self.descriptor.encoding, self.descriptor.ccsid, self.bytes())
     }
 
     /// All bytes, from the MQXQH on.

@@ -144,7 +144,7 @@ fn unwrap(
 ) -> Result<DevicePutBody, Reason> {
     // Not `source::split`: an MQMDE in a device's payload is the payload's.
     let (outer, data) = passed.into_parts();
-    let mut reader = Reader::new(&data, Coding::of(outer.encoding, outer.ccsid));
+    let mut reader = Reader::new(&data, Coding::of_header(outer.encoding, outer.ccsid, &data));
     let Ok(xqh) = Mqxqh::decode(&mut reader) else { return Err(Reason::XQH_ERROR) };
     let payload = data.slice(reader.position()..);
     let before = message.descriptor;

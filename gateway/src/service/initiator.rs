@@ -71,6 +71,6 @@ fn trigger_message(md: &Mqmd, data: &Bytes) -> Result<Mqtm, String> {
     if md.format != FormatName::TRIGGER {
         return Err(format!("its format is {:?}, not MQTRIG", md.format));
     }
-    let mut reader = Reader::new(data, Coding::of(md.encoding, md.ccsid));
+    let mut reader = Reader::new(data, Coding::of_header(md.encoding, md.ccsid, data));
     Mqtm::decode(&mut reader).map_err(|error| error.to_string())
 }

@@ -7,12 +7,14 @@ mod ascii;
 mod charset;
 mod converter;
 mod ebcdic;
+mod field;
 mod pages;
 
 use std::borrow::Cow;
 
 pub(crate) use self::charset::Charset;
 pub use self::converter::{Converter, EbcdicNewline, InvalidText, UnknownCcsid};
+pub use self::field::{decode_field, encode_field, field_text, text_field};
 use self::pages::{Names, Page};
 use crate::{Ccsid, Encoding};
 
@@ -81,10 +83,9 @@ pub(crate) fn encode_in(text: &str, charset: Charset, ccsid: Ccsid) -> Option<Co
     text.chars().all(|character| charset.encode(character, &mut bytes)).then_some(Cow::Owned(bytes))
 }
 
-/// How fixed character fields in this character set go to ISO 8859-1, in which they are held, and back. `None` where
-/// bytes stay as they are: in ISO 8859-1, in sets that are not known, and in UTF-8, whose characters outside of names would
-/// not always fit their field again.
-pub(crate) fn names(ccsid: Ccsid) -> Option<&'static Names> {
+/// Returns the byte-for-byte mapping between a single-byte page and ISO 8859-1; `None` for ISO 8859-1 itself, for unknown
+/// sets, and for UTF-8, which has no such mapping.
+fn names(ccsid: Ccsid) -> Option<&'static Names> {
     match ccsid {
         Ccsid::LATIN_1 | Ccsid::UTF_8 | Ccsid::Q_MGR => None,
         _ => Page::of(ccsid.0).map(Page::names),

@@ -7,8 +7,8 @@ use std::str::FromStr;
 
 use bytes::{BufMut, BytesMut};
 
-use crate::ccsid::names;
-use crate::codec::{Coding, Field};
+use crate::ccsid::{decode_field, encode_field};
+use crate::codec::{Ccsid, Coding, Field};
 
 /// A character field of N bytes, padded with blanks, held in ISO 8859-1 whatever it is on the wire. Zero bytes are
 /// accepted as padding when it is read (mq-wire.md 5.11), and equal to blanks ever after; only
@@ -121,16 +121,21 @@ impl<const N: usize> Field for Chars<N> {
     fn read(bytes: &[u8], coding: Coding) -> Self {
         let mut fixed = [0; N];
         fixed.copy_from_slice(&bytes[..N]);
-        if let Some(names) = names(coding.ccsid) {
-            fixed = fixed.map(|byte| names.to_latin_1[usize::from(byte)]);
+        if coding.ccsid == Ccsid::LATIN_1 {
+            return Self::from_bytes(fixed);
         }
-        Self::from_bytes(fixed)
+        // Zeros are found first: their position is that on the wire, which UTF-8 shifts.
+        let zeros_from = Self::from_bytes(fixed).zeros_from;
+        if let Some(padding) = fixed.get_mut(usize::from(zeros_from)..) {
+            padding.fill(0);
+        }
+        decode_field(&mut fixed, coding.ccsid);
+        Self { zeros_from, ..Self::from_bytes(fixed) }
     }
     fn write(&self, out: &mut BytesMut, coding: Coding) {
-        match names(coding.ccsid) {
-            Some(names) => out.extend(self.bytes.iter().map(|byte| names.from_latin_1[usize::from(*byte)])),
-            None => out.put_slice(&self.bytes),
-        }
+        let mut bytes = self.bytes;
+        encode_field(&mut bytes, coding.ccsid);
+        out.put_slice(&bytes);
     }
     fn write_as_read(&self, out: &mut BytesMut, coding: Coding) {
         self.write(out, coding);
@@ -285,7 +290,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::{ByteOrder, Ccsid, Writer};
+    use crate::{ByteOrder, Writer};
 
     const EBCDIC: Coding = Coding { order: ByteOrder::Big, ccsid: Ccsid(500) };
 
@@ -362,7 +367,7 @@ mod tests {
         }
 
         #[test]
-        fn no_byte_is_lost_in_any_set(bytes: [u8; 12], ccsid in prop::sample::select(vec![37, 437, 500, 819, 850, 1141, 1208, 1252, 943])) {
+        fn no_byte_is_lost_in_a_single_byte_set(bytes: [u8; 12], ccsid in prop::sample::select(vec![37, 437, 500, 819, 850, 1141, 1252, 943])) {
             let coding = Coding { order: ByteOrder::Big, ccsid: Ccsid(ccsid) };
             let mut out = BytesMut::new();
             Writer::as_read(&mut out, coding).field(&Chars::<12>::read(&bytes, coding));

@@ -66,6 +66,23 @@ impl Coding {
     pub const fn of(encoding: Encoding, ccsid: Ccsid) -> Self {
         Self { order: encoding.byte_order(), ccsid }
     }
+
+    /// Returns the coding of the header at the start of `bytes`. Where the header's identifier or version contradicts the
+    /// announced coding, the header decides, for all of its fields. This also covers EBCDIC pages that have no table here:
+    /// they are read as CCSID 500, which has the characters of names at the same code points.
+    pub fn of_header(encoding: Encoding, ccsid: Ccsid, bytes: &[u8]) -> Self {
+        let ccsid = match bytes.first() {
+            Some(b'A'..=b'Z') if ccsid.is_ebcdic() => Ccsid::LATIN_1,
+            Some(0xC1..=0xE9) if !ccsid.is_ebcdic() => Ccsid(500),
+            _ => ccsid,
+        };
+        let order = match bytes.get(4..8) {
+            Some([0, 0, 0, 1..=255]) => ByteOrder::Big,
+            Some([1..=255, 0, 0, 0]) => ByteOrder::Little,
+            _ => encoding.byte_order(),
+        };
+        Self { order, ccsid }
+    }
 }
 
 /// What a structure's field is and where it lies; see the `FIELDS` of each structure.

@@ -275,6 +275,9 @@ impl Walk<'_> {
     fn measure(&self, header: &Header, from: Form) -> Result<usize, Reason> {
         ensure(!from.ccsid.is_utf_16(), Reason::SOURCE_CCSID_ERROR)?;
         let rest = &self.data[self.at..];
+        // An ASCII header that is announced as EBCDIC would be converted to garbage.
+        let own = crate::Coding::of_header(from.encoding, from.ccsid, rest);
+        ensure(own.ccsid.is_ebcdic() || !from.ccsid.is_ebcdic(), header.error)?;
         let mut reader = Reader::new(rest, from.coding());
         let invalid = |_| header.error;
         reader.struc_id("", header.id).map_err(invalid)?;

@@ -48,7 +48,10 @@ pub use call::{
     GetReplyBody, InquireBody, Lpoo, Mqsts, OpenBody, Put1Body, Put1ReplyBody, PutBody, PutReplyBody,
     SpiBody, SpiCall, SpiCapability, SpiHeader, SpiOpen, SpiQuery, SpiReserve, SpiVerb, StatBody,
 };
-pub use ccsid::{Converter, EbcdicNewline, InvalidText, UnknownCcsid, decode_text, encode_text};
+pub use ccsid::{
+    Converter, EbcdicNewline, InvalidText, UnknownCcsid, decode_field, decode_text, encode_field,
+    encode_text, field_text, text_field,
+};
 pub use chars::{
     ApplName, ChannelName, Chars, FormatName, NameError, ObjectName, QMgrName, QName, UserId, is_name_byte,
 };

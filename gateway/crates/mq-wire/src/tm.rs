@@ -30,7 +30,8 @@ impl Mqtm {
     pub const CHARACTERS_LENGTH: usize = 732;
 
     /// The MQTMC2 of the trigger message: its fields at the same places, all of them characters, and the queue manager from
-    /// which the trigger monitor got it. The type of the application is left blank.
+    /// which the trigger monitor got it. The type of the application is left blank. Text is UTF-8, as a
+    /// program expects of its arguments.
     pub fn characters(&self, q_mgr: QMgrName) -> [u8; Self::CHARACTERS_LENGTH] {
         let fields: [&[u8]; 10] = [
             b"TMC ",
@@ -50,6 +51,7 @@ impl Mqtm {
             // The lengths of the fields are those of the structure: they add up.
             if let Some((place, behind)) = std::mem::take(&mut rest).split_at_mut_checked(field.len()) {
                 place.copy_from_slice(field);
+                crate::encode_field(place, crate::Ccsid::UTF_8);
                 rest = behind;
             }
         }

@@ -26,7 +26,7 @@ impl Mqxqh {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{ByteOrder, Ccsid, Coding, DecodeErrorKind, Reader, Writer};
+    use crate::{ByteOrder, Ccsid, Coding, DecodeErrorKind, Encoding, Reader, Writer};
 
     const EBCDIC: Coding = Coding { order: ByteOrder::Big, ccsid: Ccsid(500) };
 
@@ -50,6 +50,19 @@ mod tests {
         let error = Mqxqh::decode(&mut Reader::new(&bytes, Coding::NATIVE)).unwrap_err();
         assert_eq!((error.structure, error.field, error.offset), ("MQMD", "Version", 108));
         assert_eq!(error.kind, DecodeErrorKind::Version { found: 2 });
+    }
+
+    #[test]
+    fn a_header_is_read_in_its_own_coding_whatever_was_announced() {
+        for coding in [Coding::NATIVE, EBCDIC] {
+            let bytes = written(coding);
+            for ccsid in [819, 1208, 500, 870, 0] {
+                for encoding in [Encoding::BIG, Encoding::LITTLE] {
+                    let found = Coding::of_header(encoding, Ccsid(ccsid), &bytes);
+                    assert_eq!(Mqxqh::decode(&mut Reader::new(&bytes, found)), Ok(Mqxqh::default()));
+                }
+            }
+        }
     }
 
     #[test]

@@ -298,7 +298,20 @@ impl Row {
 
     /// Whether the value fits.
     pub fn check(&self, value: &Value) -> Result<(), ValueError> {
-        self.values.check(value)
+        self.values.check(value)?;
+        match (self.values, value) {
+            (ValueType::Text { max }, Value::Text(text)) if self.is_copied_to_a_field() => {
+                fits_a_field(text, max)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether the text takes effect through a fixed-length field, of a trigger message or as a user id. A substituted or
+    /// cut character would name another program or user there.
+    fn is_copied_to_a_field(&self) -> bool {
+        use Attribute::{APPLICID, CLNTUSER, ENVRDATA, MCAUSER, TRIGDATA, USERDATA};
+        matches!(self.attribute, APPLICID | CLNTUSER | ENVRDATA | MCAUSER | TRIGDATA | USERDATA)
     }
 
     /// The value of the words between the parentheses.
@@ -322,7 +335,10 @@ impl Row {
         }
         match words {
             [] => Err(ValueError::Empty),
-            [word] => self.values.read_one(&word.value(), word.quoted),
+            [word] => {
+                let value = self.values.read_one(&word.value(), word.quoted)?;
+                self.check(&value).map(|()| value)
+            }
             several => Err(too_many(several, 1)),
         }
     }
@@ -431,6 +447,18 @@ impl ValueType {
         let Self::Int { words, .. } = *self else { return None };
         words.iter().find(|(_, known)| *known == number).map(|(keyword, _)| *keyword)
     }
+}
+
+/// Checks that text survives a field of `max` bytes, which is held in ISO 8859-1 and may be written in UTF-8.
+fn fits_a_field(text: &str, max: usize) -> Result<(), ValueError> {
+    if let Some(found) = text.chars().find(|character| u8::try_from(*character).is_err()) {
+        let allowed = "the characters of ISO 8859-1".to_owned();
+        return Err(ValueError::NotChoice { value: found.to_string(), allowed });
+    }
+    if text.len() > max {
+        return Err(ValueError::Length { value: text.to_owned(), length: text.len(), max });
+    }
+    Ok(())
 }
 
 fn not_choice(value: &str, words: &[(Keyword, i32)]) -> ValueError {

@@ -49,7 +49,7 @@ pub(crate) fn take_extension(md: &Mqmd, body: &Bytes, ccsid: Ccsid) -> Result<Op
     if said || md.format != FormatName::MD_EXTENSION || !own {
         return Ok(None);
     }
-    let mut reader = Reader::new(body, Coding::NATIVE);
+    let mut reader = Reader::new(body, Coding::of_header(md.encoding, ccsid, body));
     let extension = Mqmde::decode(&mut reader).map_err(|_| Reason::MDE_ERROR)?;
     let whole = extension.version == 2 && extension.struc_length as usize == Mqmde::length(2);
     if !whole || extension.flags != 0 {
@@ -90,7 +90,7 @@ pub(crate) fn wrap(
     }
     let header = Mqxqh { remote_q_name, remote_q_mgr_name, msg_desc: embedded, ..Mqxqh::default() };
     let mut out = BytesMut::with_capacity(Mqxqh::LENGTH + Mqmde::length(2) + body.len());
-    let mut writer = Writer::new(&mut out, Coding::NATIVE);
+    let mut writer = Writer::new(&mut out, Coding::of(Encoding::NATIVE, ccsid));
     header.encode(&mut writer);
     if extended {
         Mqmde::of(md).encode(&mut writer);

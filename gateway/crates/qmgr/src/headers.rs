@@ -2,7 +2,7 @@
 //! and a cut between segments never goes through one. What an application puts with a descriptor of version 2 is looked
 //! at: whether each is what its format says. What is in them is of no interest here.
 
-use mq_wire::{ByteOrder, Ccsid, Encoding, FormatName, Mqdlh, Mqmd, Mqxqh, Reason};
+use mq_wire::{ByteOrder, Ccsid, Coding, Encoding, Field, FormatName, Mqdlh, Mqmd, Mqxqh, Reader, Reason};
 
 /// What follows the headers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,7 +35,8 @@ impl Headers {
 
     fn next(self, data: &[u8]) -> Option<Self> {
         let rest = data.get(self.length..)?;
-        let order = self.encoding.byte_order();
+        let coding = Coding::of_header(self.encoding, self.ccsid, rest);
+        let order = coding.order;
         // Where encoding, character set and format of what follows stand (mq-objects.md 1.7, 1.8).
         let (length, [encoding, ccsid, format]) = if self.format == FormatName::DEAD_LETTER_HEADER {
             (Mqdlh::length(1), [108, 112, 116])
@@ -56,7 +57,7 @@ impl Headers {
         };
         Some(Self {
             length: self.length + length,
-            format: FormatName::from_bytes(rest.get(format..format + 8)?.try_into().ok()?),
+            format: FormatName::read(rest.get(format..format + 8)?, coding),
             encoding: Encoding(number(rest, encoding, order)?),
             ccsid,
         })
@@ -110,8 +111,10 @@ pub(crate) fn check(md: &Mqmd, data: &[u8]) -> Result<(), Reason> {
         }
         let next = at.next(data);
         if let Some(rule) = RULES.iter().find(|rule| rule.format == at.format) {
-            // Whoever writes EBCDIC writes the identifier in it too.
-            let named = at.ccsid.is_ebcdic() || rest.starts_with(rule.id);
+            // A character set that is not known here may be an EBCDIC page.
+            let may_be_ebcdic = at.ccsid.is_ebcdic() || !at.ccsid.is_known();
+            let reader = Reader::new(rest, Coding::of_header(at.encoding, at.ccsid, rest));
+            let named = rest.starts_with(rule.id) || (may_be_ebcdic && reader.at_struc_id(*rule.id));
             let whole = rest.len() >= rule.length && number(rest, 4, order) == Some(rule.version);
             let says =
                 !is_variable(rule.format) || next.is_some_and(|next| next.length - at.length >= rule.length);

@@ -117,7 +117,13 @@ impl QueueManager {
                 });
                 return Ok(Selected::Characters(names.flatten().copied().collect()));
             }
-            if let Some(characters) = row.characters(&value) {
+            if let Some(mut characters) = row.characters(&value) {
+                // The queue manager's character set may have characters that ISO 8859-1 lacks.
+                if let Value::Text(text) = &value
+                    && text.chars().any(|character| u8::try_from(character).is_err())
+                {
+                    characters = mq_wire::text_field(text, characters.len(), self.ccsid());
+                }
                 return Ok(Selected::Characters(characters));
             }
             return row.number(&value).map(Selected::Integer).ok_or(Reason::SELECTOR_ERROR);

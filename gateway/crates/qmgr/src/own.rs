@@ -108,7 +108,7 @@ impl QueueManager {
             ..Mqdlh::default()
         };
         let mut out = BytesMut::with_capacity(Mqdlh::length(1) + body.len());
-        let mut writer = Writer::new(&mut out, Coding::NATIVE);
+        let mut writer = Writer::new(&mut out, Coding::of(Encoding::NATIVE, self.ccsid()));
         header.encode(&mut writer);
         if extended {
             Mqmde::of(&md).encode(&mut writer);

@@ -297,7 +297,7 @@ fn asking(kind: ReportKind, record: Option<(&Bytes, &Bytes)>) -> Option<(Mqmd, B
         return None;
     }
     // What expires on a transmission queue is known to its sender by the descriptor and the data behind the header.
-    let header = Mqxqh::decode(&mut Reader::new(body, Coding::of(md.encoding, md.ccsid)));
+    let header = Mqxqh::decode(&mut Reader::new(body, Coding::of_header(md.encoding, md.ccsid, body)));
     let Some(header) = header.ok().filter(|_| md.format == FormatName::XMIT_Q_HEADER) else {
         return Some((md, body.clone()));
     };

@@ -185,7 +185,7 @@ impl QueueManager {
             self.note_unmet(now, number, event, unmet);
             return None;
         }
-        let body = message::body(&situation);
+        let body = message::body(&situation, self.ccsid());
         let TriggerFacts { init_q, kind, .. } = object.facts.trigger;
         let second = self.triggers.putting == Some(Putting::DeadLetter);
         if let Some(local) = self.directory.local_mut(number) {

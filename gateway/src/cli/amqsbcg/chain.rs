@@ -87,7 +87,8 @@ impl Parts {
                 parts.commands(coding, data);
                 return parts;
             }
-            let mut reader = Reader::new(&data[parts.at..], coding);
+            let rest = &data[parts.at..];
+            let mut reader = Reader::new(rest, Coding::of_header(encoding, ccsid, rest));
             let read = match header(format, &mut reader) {
                 None => break,
                 Some(Ok(read)) => read,

@@ -130,7 +130,11 @@ impl CommandServer {
             };
             let asked = connection.put(*commands, md, pmo, message.encode(CODING)).await?;
             loop {
-                let wanted = Mqmd { correl_id: CorrelId::from(asked.md.msg_id), ..Mqmd::default() };
+                let wanted = Mqmd {
+                    correl_id: CorrelId::from(asked.md.msg_id),
+                    ccsid: CODING.ccsid,
+                    ..Mqmd::default()
+                };
                 let Some(got) = connection.get_whole(*answers, wanted, next_answer(*wait)).await? else {
                     return Ok(false);
                 };

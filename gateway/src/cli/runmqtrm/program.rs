@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStringExt;
 use std::process::Stdio;
 
 use mq_client::Got;
-use mq_wire::{ApplType, Coding, DecodeError, Feedback, FormatName, Mqtm, QMgrName, Reader};
+use mq_wire::{ApplType, Coding, DecodeError, Feedback, FormatName, Mqtm, QMgrName, Reader, field_text};
 use tokio::process::{Child, Command};
 
 use crate::words::words;
@@ -79,7 +79,7 @@ pub(super) fn trigger_message(got: &Got) -> Result<Mqtm, NotStarted> {
     if got.md.format != FormatName::TRIGGER {
         return Err(NotStarted::Format(got.md.format));
     }
-    let mut reader = Reader::new(&got.data, Coding::of(got.md.encoding, got.md.ccsid));
+    let mut reader = Reader::new(&got.data, Coding::of_header(got.md.encoding, got.md.ccsid, &got.data));
     let message = Mqtm::decode(&mut reader)?;
     if !reader.rest().is_empty() {
         return Err(NotStarted::Length(got.total_length as usize));
@@ -96,7 +96,9 @@ fn command_line(message: &Mqtm, q_mgr: QMgrName, shell: bool) -> Result<Vec<OsSt
     if message.appl_type != ApplType::UNIX {
         return Err(NotStarted::Type(message.appl_type));
     }
-    let (program, environment) = (message.appl_id.trimmed(), message.env_data.trimmed());
+    let (program, environment) =
+        (field_text(message.appl_id.trimmed()), field_text(message.env_data.trimmed()));
+    let (program, environment) = (program.as_bytes(), environment.as_bytes());
     if program.is_empty() {
         return Err(NotStarted::Blank);
     }

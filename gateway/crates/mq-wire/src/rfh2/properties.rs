@@ -257,8 +257,9 @@ fn chain(of: Described, data: &[u8]) -> Chain {
     let mut chain = Chain { links: Vec::new(), next: of, length: 0 };
     while chain.next.format == FormatName::RF_HEADER_2 && chain.links.len() < HEADERS_MAX {
         let described = chain.next;
-        let coding = Coding::of(described.encoding, described.ccsid);
-        let mut reader = Reader::new(&data[chain.length..], coding);
+        let rest = &data[chain.length..];
+        let ccsid = Coding::of_header(described.encoding, described.ccsid, rest).ccsid;
+        let mut reader = Reader::new(rest, Coding::of(described.encoding, ccsid));
         let Ok(header) = Mqrfh2::decode(&mut reader) else { break };
         let length = reader.position();
         let folders = header.folders.iter().map(|text| Holds::of(text)).collect();
@@ -269,7 +270,7 @@ fn chain(of: Described, data: &[u8]) -> Chain {
             ccsid: if inherits { described.ccsid } else { header.ccsid },
         };
         chain.length += length;
-        chain.links.push(Link { described, header, length, folders });
+        chain.links.push(Link { described: Described { ccsid, ..described }, header, length, folders });
     }
     chain
 }

@@ -152,7 +152,7 @@ impl QueueManager {
     ) -> (String, String) {
         let groups = self.settings.accounts.groups(&user);
         let is_theirs = |entity: &Entity| match entity {
-            Entity::Principal(principal) => user.trimmed() == principal.as_bytes(),
+            Entity::Principal(principal) => user.text() == *principal,
             Entity::Group(group) => groups.contains(group) || group == super::EVERYBODY,
         };
         let object = name.object();

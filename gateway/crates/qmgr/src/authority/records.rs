@@ -233,7 +233,8 @@ impl Authorities {
 
     /// Whether a record names the user.
     pub(crate) fn names(&self, user: UserId) -> bool {
-        let is_theirs = |key: &RecordKey| matches!(&key.entity, Entity::Principal(name) if name.as_bytes() == user.trimmed());
+        let is_theirs =
+            |key: &RecordKey| matches!(&key.entity, Entity::Principal(name) if *name == user.text());
         self.records.keys().any(is_theirs)
     }
 

@@ -14,7 +14,7 @@ use crate::object::Definition;
 use crate::verb::Now;
 
 /// Its data: the MQTM, of the attributes as they are now.
-pub(super) fn body(of: &Situation<'_>) -> Bytes {
+pub(super) fn body(of: &Situation<'_>, ccsid: Ccsid) -> Bytes {
     let queue = &of.object.definition;
     let mut tm = Mqtm {
         q_name: queue.queue_name(),
@@ -31,7 +31,7 @@ pub(super) fn body(of: &Situation<'_>) -> Bytes {
         tm.user_data = text(process, Attribute::USERDATA);
     }
     let mut out = BytesMut::with_capacity(Mqtm::length(1));
-    tm.encode(&mut Writer::new(&mut out, Coding::NATIVE));
+    tm.encode(&mut Writer::new(&mut out, Coding { ccsid, ..Coding::NATIVE }));
     out.freeze()
 }
 
@@ -42,9 +42,9 @@ pub(crate) fn is_dead_trigger_of(queue: QName, md: &Mqmd, data: &[u8]) -> bool {
         return false;
     }
     let headers = Headers::of(md, data);
-    let coding = Coding::of(headers.encoding, headers.ccsid);
+    let coding = |trigger| Coding::of_header(headers.encoding, headers.ccsid, trigger);
     let trigger = data.get(headers.length..).filter(|_| headers.format == FormatName::TRIGGER);
-    let trigger = trigger.and_then(|trigger| Mqtm::decode(&mut Reader::new(trigger, coding)).ok());
+    let trigger = trigger.and_then(|trigger| Mqtm::decode(&mut Reader::new(trigger, coding(trigger))).ok());
     trigger.is_some_and(|trigger| trigger.q_name == queue)
 }
 

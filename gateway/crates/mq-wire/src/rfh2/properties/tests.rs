@@ -119,10 +119,10 @@ fn a_header_that_cannot_be_read_is_data() {
         let data = written(EBCDIC, &[header(&[folder], TEXT)], b"body");
         assert_eq!(without_properties(EBCDIC, &data), (EBCDIC, data.clone()), "{folder}");
     }
-    // Another format, or a header in another form than is said.
+    // Another format or byte order than is announced. In the code page the header's identifier decides.
     assert_eq!(properties_length(TEXT, &data), 0);
     assert_eq!(properties_length(Described { encoding: Encoding::LITTLE, ..EBCDIC }, &data), 0);
-    assert_eq!(properties_length(Described { ccsid: Ccsid::LATIN_1, ..EBCDIC }, &data), 0);
+    assert_eq!(properties_length(Described { ccsid: Ccsid(870), ..EBCDIC }, &data), data.len());
 }
 
 #[test]
