@@ -1,48 +1,122 @@
-//! Character attributes of MQINQ and MQSET: on the wire in the code page of the conversation, for the owner in
-//! ISO 8859-1 like every other character field. Where one attribute ends and the next begins does not matter here.
+//! Text in MQI calls that is not a field of a structure: character attributes, status characters and credentials.
+//! The wire has it in the conversation's code page.
 
-use bytes::{Bytes, BytesMut};
-use mq_wire::{Chars, Coding, Field, Writer};
+use std::borrow::Cow;
 
-/// From the wire.
-pub(crate) fn decode(chars: &[u8], coding: Coding) -> Vec<u8> {
-    chars.iter().map(|byte| decode_byte(*byte, coding)).collect()
+use mq_wire::{Ccsid, Selector, decode_field, decode_text, encode_field, encode_text};
+
+/// Converts the character attributes of MQINQ or MQSET from the wire to ISO 8859-1.
+pub(crate) fn decode(chars: &[u8], selectors: &[Selector], ccsid: Ccsid) -> Vec<u8> {
+    let mut chars = each_attribute(chars, selectors, |field| decode_field(field, ccsid));
+    chars.iter_mut().filter(|byte| **byte == 0).for_each(|byte| *byte = b' ');
+    chars
 }
 
-/// To the wire.
-pub(crate) fn encode(chars: &[u8], coding: Coding) -> Bytes {
-    chars.iter().map(|byte| encode_byte(*byte, coding)).collect()
+/// Converts them from ISO 8859-1 to the wire.
+pub(crate) fn encode(chars: &[u8], selectors: &[Selector], ccsid: Ccsid) -> Vec<u8> {
+    each_attribute(chars, selectors, |field| encode_field(field, ccsid))
 }
 
-/// One character from the wire.
-pub(crate) fn decode_byte(byte: u8, coding: Coding) -> u8 {
-    let [character] = *Chars::<1>::read(&[byte], coding).as_bytes();
-    character
+/// Converts one status character from the wire.
+pub(crate) fn decode_byte(byte: u8, ccsid: Ccsid) -> u8 {
+    decode(&[byte], &[], ccsid)[0]
 }
 
-/// One character to the wire.
-pub(crate) fn encode_byte(character: u8, coding: Coding) -> u8 {
-    let mut out = BytesMut::with_capacity(1);
-    Writer::new(&mut out, coding).field(&Chars::from_bytes([character]));
-    out.first().copied().unwrap_or(character)
+/// Converts one status character to the wire.
+pub(crate) fn encode_byte(byte: u8, ccsid: Ccsid) -> u8 {
+    encode(&[if byte == 0 { b' ' } else { byte }], &[], ccsid)[0]
+}
+
+/// Converts a user id or password from the wire to UTF-8. Outside EBCDIC, valid UTF-8 is taken as it is: some clients
+/// send the bytes that they were given, whatever the code page.
+pub(crate) fn decode_credential(bytes: &[u8], ccsid: Ccsid) -> Cow<'_, str> {
+    let verbatim = str::from_utf8(bytes).ok().filter(|_| !ccsid.is_ebcdic());
+    let text = verbatim.map(Cow::Borrowed).or_else(|| decode_text(bytes, ccsid));
+    text.unwrap_or_else(|| mq_wire::field_text(bytes))
+}
+
+/// Converts a user id or password to the wire. One that the code page cannot express is sent as it is, except in EBCDIC,
+/// where even its letters would change: `None`.
+pub(crate) fn encode_credential(bytes: &[u8], ccsid: Ccsid) -> Option<Cow<'_, [u8]>> {
+    let converted = str::from_utf8(bytes).ok().and_then(|text| encode_text(text, ccsid));
+    converted.or_else(|| (!ccsid.is_ebcdic()).then_some(Cow::Borrowed(bytes)))
+}
+
+/// Returns the character set of a password. IBM's Java client writes it in ISO 8859-1 in every page that extends ASCII.
+pub(crate) fn password_ccsid(conversation: Ccsid) -> Ccsid {
+    if conversation.is_ebcdic() || conversation == Ccsid::UTF_8 { conversation } else { Ccsid::LATIN_1 }
+}
+
+/// Converts each attribute by itself, so that text which grows or shrinks in UTF-8 does not shift the next one.
+fn each_attribute(chars: &[u8], selectors: &[Selector], convert: impl Fn(&mut [u8])) -> Vec<u8> {
+    let mut chars = chars.to_vec();
+    let mut rest = &mut chars[..];
+    for length in selectors.iter().filter_map(|selector| length(*selector)) {
+        let (field, behind) = rest.split_at_mut(length.min(rest.len()));
+        convert(field);
+        rest = behind;
+    }
+    convert(rest);
+    chars
+}
+
+/// Returns the length of a character attribute (the MQ_*_LENGTH constants); `None` for an integer attribute.
+fn length(selector: Selector) -> Option<usize> {
+    Some(match selector.0 {
+        ..=2000 => return None,
+        // Application id.
+        2001 => 256,
+        // Environment data, user data, channel auto-definition exit, cluster workload exit, custom.
+        2007 | 2021 | 2026 | 2033 | 2119 => 128,
+        // Descriptions, trigger data, certificate label.
+        2009 | 2011 | 2013 | 2014 | 2023 | 2121 => 64,
+        // Cluster workload data.
+        2034 => 32,
+        // Cluster channel name.
+        2124 => 20,
+        // Dates, coupling facility structure.
+        2004 | 2027 | 2039 => 12,
+        // Times, storage class, version.
+        2005 | 2022 | 2028 | 2120 => 8,
+        // Queue sharing group.
+        2040 => 4,
+        // The names of a namelist, however many.
+        2020 => usize::MAX,
+        _ => 48,
+    })
 }
 
 #[cfg(test)]
 mod tests {
-    use mq_wire::{ByteOrder, Ccsid};
-
     use super::*;
 
     #[test]
-    fn attributes_go_to_the_code_page_and_come_back() {
-        let check = |ccsid, bytes: &[u8]| {
-            let coding = Coding { order: ByteOrder::Big, ccsid: Ccsid(ccsid) };
-            assert_eq!(encode(b"Q1 \xE9", coding)[..], *bytes, "{ccsid}");
-            assert_eq!(decode(bytes, coding), b"Q1 \xE9", "{ccsid}");
-        };
-        check(819, b"Q1 \xE9");
-        check(850, b"Q1 \x82");
-        check(500, b"\xD8\xF1\x40\x51");
-        assert_eq!(decode(b"Q1\0", Coding::NATIVE), b"Q1 ", "zero bytes are padding (mq-wire.md 5.11)");
+    fn attributes_are_converted_in_every_code_page() {
+        for (ccsid, bytes) in
+            [(819, b"Q1\xE9 "), (850, b"Q1\x82 "), (500, b"\xD8\xF1\x51\x40"), (1208, b"Q1\xC3\xA9")]
+        {
+            assert_eq!(encode(b"Q1\xE9 ", &[], Ccsid(ccsid)), bytes, "{ccsid}");
+            assert_eq!(decode(bytes, &[], Ccsid(ccsid)), b"Q1\xE9 ", "{ccsid}");
+        }
+        assert_eq!(decode(b"Q1\0", &[], Ccsid::LATIN_1), b"Q1 ", "zero bytes are padding");
+    }
+
+    #[test]
+    fn utf_8_does_not_shift_the_next_attribute() {
+        let selectors = [2013, 3, 2016].map(Selector);
+        let wire = format!("{:63}{:48}", "é", "Q1");
+        let held = decode(wire.as_bytes(), &selectors, Ccsid::UTF_8);
+        assert_eq!((held[0], &held[64..66]), (0xE9, &b"Q1"[..]));
+        assert_eq!(encode(&held, &selectors, Ccsid::UTF_8), wire.as_bytes());
+    }
+
+    #[test]
+    fn credentials_survive_every_code_page_or_are_refused() {
+        for ccsid in [819, 850, 1208, 500, 273].map(Ccsid) {
+            let wire = encode_credential("pä$$wort".as_bytes(), ccsid).unwrap();
+            assert_eq!(decode_credential(&wire, ccsid), "pä$$wort");
+        }
+        assert_eq!(decode_credential("pä€".as_bytes(), Ccsid::LATIN_1), "pä€");
+        assert_eq!(encode_credential("€".as_bytes(), Ccsid(500)), None);
     }
 }

@@ -20,7 +20,6 @@
 //! conversations (here a connection has one); it would cost the password in clear, for from FAP 13 on its protection
 //! is not public. FAP 14 has nothing that a client needs.
 
-mod attributes;
 mod form;
 mod state;
 
@@ -29,9 +28,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use mq_wire::{
-    ApplName, ApplType, ChannelName, Chars, Coding, ControlFlags1, MsgId, QMgrName, Reason, SegmentType,
-};
+use mq_wire::{ApplName, ApplType, ChannelName, Chars, ControlFlags1, MsgId, QMgrName, Reason, SegmentType};
 
 use crate::error::{ConnectionError, OwnerError, PeerError};
 use crate::event::CallId;
@@ -181,7 +178,7 @@ struct Shared {
 impl ClientConnection {
     /// A connection over a socket that was just made: the first bytes are ready to be sent.
     pub fn new(config: Arc<ClientConfig>, now: Instant) -> Self {
-        let mut outbound = Outbound::new(Coding::NATIVE);
+        let mut outbound = Outbound::of_client();
         let proposal = State::proposal(&config);
         State::propose(&proposal, &mut outbound);
         let shared = Shared {

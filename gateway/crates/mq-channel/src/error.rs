@@ -1,6 +1,6 @@
 //! What can go wrong on a connection, and whose fault it is. Every one of these ends the connection.
 
-use mq_wire::{DecodeError, Reason, SegmentType, SocketActionType, StatusCode};
+use mq_wire::{Ccsid, DecodeError, Reason, SegmentType, SocketActionType, StatusCode};
 
 /// Why a connection is over.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -22,6 +22,9 @@ pub enum ConnectionError {
         /// What the peer wants.
         theirs: i64,
     },
+    /// The user id or password cannot be written in the queue manager's character set.
+    #[error("the user id or password has a character that the queue manager's CCSID {} lacks", .0.0)]
+    Credentials(Ccsid),
     /// The peer closed the socket without ending the channel.
     #[error("the peer closed the socket {0}")]
     Closed(&'static str),
@@ -43,6 +46,7 @@ impl ConnectionError {
         match self {
             Self::Refused(code) => refusal_reason(*code),
             Self::Negotiation { .. } => Reason::CHANNEL_CONFIG_ERROR,
+            Self::Credentials(_) => Reason::NOT_AUTHORIZED,
             Self::Owner(_) => Reason::UNEXPECTED_ERROR,
             Self::Peer(_) | Self::Closed(_) | Self::Silent(_) | Self::Idle => Reason::CONNECTION_BROKEN,
         }
@@ -53,6 +57,7 @@ impl ConnectionError {
         match self {
             Self::Peer(error) => Some(error.status()),
             Self::Negotiation { .. } => Some(StatusCode::NEGOTIATION_FAILED),
+            Self::Credentials(_) => Some(StatusCode::CCSID_NOT_SUPPORTED),
             Self::Silent(_) => Some(StatusCode::TIMEOUT_EXPIRED),
             Self::Owner(_) => Some(StatusCode::QM_UNAVAILABLE),
             Self::Refused(_) | Self::Closed(_) | Self::Idle => None,

@@ -15,6 +15,7 @@
 //! client end speaks A.
 //! What a call *does* is not known here: requests are handed over and replies brought into the form that was asked.
 
+mod characters;
 mod client;
 mod error;
 mod event;

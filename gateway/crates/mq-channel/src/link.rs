@@ -291,13 +291,25 @@ impl Message {
 /// The writing half. Its `Debug` shows lengths only: passwords pass through here.
 pub(crate) struct Outbound {
     coding: Coding,
+    /// A client's eye-catcher stays ASCII in every code page, as that of IBM's client does.
+    is_client: bool,
     segment_bytes_max: usize,
     queue: VecDeque<Bytes>,
 }
 
 impl Outbound {
     pub(crate) fn new(coding: Coding) -> Self {
-        Self { coding, segment_bytes_max: SEGMENT_BYTES_MAX as usize, queue: VecDeque::new() }
+        Self {
+            coding,
+            is_client: false,
+            segment_bytes_max: SEGMENT_BYTES_MAX as usize,
+            queue: VecDeque::new(),
+        }
+    }
+
+    /// Creates the writing half of a client.
+    pub(crate) fn of_client() -> Self {
+        Self { is_client: true, ..Self::new(Coding::NATIVE) }
     }
 
     /// How the fields of what is sent are coded.
@@ -364,7 +376,7 @@ impl Outbound {
             request_id: to.request,
             control_flags_1: flags,
             // A queue manager whose names are EBCDIC says so in the first three bytes (mq-wire.md 0.3).
-            ebcdic: self.coding.ccsid.is_ebcdic(),
+            ebcdic: self.coding.ccsid.is_ebcdic() && !self.is_client,
             order: self.coding.order,
             encoding,
             // A character set that two bytes cannot name is none that a TSH can announce.

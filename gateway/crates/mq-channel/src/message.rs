@@ -20,15 +20,16 @@
 //! | what | written | read as well |
 //! |---|---|---|
 //! | RESYNC | length and sequence number, the unit in the segment's header | no body; length, unit and number |
-//! | its answer | RESYNC in the same form with the receiver's own last batch | STATUS without an error: committed; with "sequence" or "batch failed": not |
-//! | consent to a batch | STATUS without a body, REQUEST_ACCEPTED, the batch's unit | any STATUS without an error that does not just close, any unit |
-//! | RESET | without a request for an answer | any answer that is no error |
+//! | its answer | RESYNC in the same form with the receiver's own last batch | STATUS that names the batch's unit: committed, or with "sequence" or "batch failed" not |
+//! | consent to a batch | STATUS without a body, REQUEST_ACCEPTED, the batch's unit | any STATUS with the batch's unit that is no error and does not just close |
+//! | request for confirmation | CONFIRM_REQUEST on the last message | a STATUS with CONFIRM_REQUEST after it |
+//! | RESET | without a request for an answer | a request for one; any answer that is no error |
 //! | MSH, number of the segment | from 0 | from 1; the offset in the message |
 //! | MSH in later segments of a message | there | not there |
 //! | MSH, DataLength | bytes of the message in this segment | bytes of the whole message |
-//! | number of a message outside of the batch | 0 | any |
+//! | number of a message outside of the batch | 0, to another gateway only | any; it may or may not use up a number |
 //! | heartbeat | CONFIRM_REQUEST asks for the answer | the same |
-//! | an orderly end | STATUS without a body, CLOSE_CHANNEL | the end of the stream between batches |
+//! | an orderly end | STATUS without a body, CLOSE_CHANNEL | the same with a reason; the end of the stream between batches |
 //! | a receiver that is to stop | REQUEST_CLOSE in its next answer | CLOSE_CHANNEL |
 //! | PING, its length | counts itself | does not |
 //! | a requester | CapFlags1 08 | with others beside it |

@@ -5,7 +5,7 @@
 //! and clients then ignore values that were changed silently.
 
 use bytes::{Bytes, BytesMut};
-use mq_wire::{CapFlags1, CapFlags2, CapFlags3, Coding, ErrFlags1, InitialData, Writer};
+use mq_wire::{CapFlags1, CapFlags2, CapFlags3, Coding, ErrFlags1, ErrFlags2, InitialData, Writer};
 
 use crate::client::ClientConfig;
 use crate::error::{ConnectionError, PeerError};
@@ -26,14 +26,14 @@ const MAX_TRANSMISSION_SIZE: u32 = 32_748;
 const CAP_1: CapFlags1 =
     CapFlags1::CONVERSION_CAPABLE.union(CapFlags1::SPLIT_MESSAGE).union(CapFlags1::MQREQUEST);
 /// With SPIREQUEST clients reserve message ids, and put without waiting for answers (mq-wire-observed-base.md 3.5).
-const CAP_2: CapFlags2 =
-    CapFlags2::DIST_LIST_CAPABLE.union(CapFlags2::XAREQUEST).union(CapFlags2::SPIREQUEST);
-/// What our own client offers: it waits for the answer of every put.
-const CLIENT_CAP_2: CapFlags2 = CapFlags2::DIST_LIST_CAPABLE.union(CapFlags2::XAREQUEST);
-/// The refusal of GEN_CONNTAG_CAP may be taken badly (mq-wire-observed.md 2).
-const CAP_3: CapFlags3 = CapFlags3::GEN_CONNTAG_CAP;
+/// Distribution lists and XA are not implemented, so they are refused.
+const CAP_2: CapFlags2 = CapFlags2::SPIREQUEST;
+/// What our own client offers. It never opens a distribution list, but the flag also governs version 2 of MQOD and MQPMO,
+/// which it does send.
+const CLIENT_CAP_2: CapFlags2 = CapFlags2::DIST_LIST_CAPABLE;
+const CAP_3: CapFlags3 = CapFlags3::empty();
 /// Without MULTIPLEX_SYNCGET a client reads by REQUEST_MSGS on shared sockets.
-const SHARED_CAP_3: CapFlags3 = CAP_3.union(CapFlags3::MULTIPLEX_SYNCGET);
+const SHARED_CAP_3: CapFlags3 = CapFlags3::MULTIPLEX_SYNCGET;
 
 /// Which of the shapes of mq-wire-observed.md 1 is spoken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -162,7 +162,8 @@ pub(crate) fn first_answer(
         cap_flags_2: proposal.cap_flags_2 & CAP_2,
         ecap_flags_2: proposal.cap_flags_2 - CAP_2,
         cap_flags_3: proposal.cap_flags_3 & cap_3,
-        ecap_flags_3: proposal.cap_flags_3 - cap_3,
+        // Connection tags belong to a higher level than ours: the flag is cleared, but not named as a refusal.
+        ecap_flags_3: proposal.cap_flags_3 - cap_3 - CapFlags3::GEN_CONNTAG_CAP,
         conv_per_socket: i32::try_from(shape.conversations()).unwrap_or_default(),
         // Of the algorithms of password protection the client's own list: its first one must be in front
         // (mq-wire-observed-base.md 3.2).
@@ -177,6 +178,7 @@ pub(crate) fn first_answer(
     changed.set(ErrFlags1::MAX_MSG_SIZE, answer.max_msg_size != proposal.max_msg_size);
     changed.set(ErrFlags1::HEARTBEAT_INTERVAL, answer.heartbeat_interval != proposal.heartbeat_interval);
     answer.err_flags_1 = changed;
+    answer.err_flags_2 = refuse_compression(&mut answer);
     sign(&mut answer, config);
     answer
 }
@@ -211,6 +213,7 @@ pub(crate) fn second_answer(
     {
         return Err(refuse("SPIREQUEST", 0_u8, 1_u8));
     }
+    check_uncompressed(again)?;
     if again.channel_name != offer.channel_name {
         return Err(PeerError::OtherChannel.into());
     }
@@ -225,8 +228,10 @@ pub(crate) fn second_answer(
         ecap_flags_2: CapFlags2::empty(),
         cap_flags_3: again.cap_flags_3 & cap_3,
         ecap_flags_3: CapFlags3::empty(),
+        err_flags_2: ErrFlags2::empty(),
         ..again.clone()
     };
+    refuse_compression(&mut answer);
     sign(&mut answer, config);
     Ok(answer)
 }
@@ -263,6 +268,7 @@ pub(crate) fn adopt(ours: &InitialData, theirs: &InitialData) -> Result<InitialD
     if theirs.conv_per_socket > 0 {
         return Err(refuse("ConvPerSocket", 0, u32::try_from(theirs.conv_per_socket).unwrap_or_default()));
     }
+    check_uncompressed(theirs)?;
     let fap_level = ours.fap_level.min(theirs.fap_level);
     Ok(InitialData {
         length: length_at(fap_level),
@@ -285,6 +291,34 @@ pub(crate) fn encode(id: &InitialData, coding: Coding) -> Bytes {
     let ccsid = u16::try_from(coding.ccsid.0).unwrap_or_default();
     InitialData { ccsid, ..id.clone() }.encode(&mut Writer::new(&mut body, coding));
     body.freeze()
+}
+
+/// Replaces the compression lists with "none", and returns the flags of the lists that offered anything else. Repeating a
+/// list would agree to its first entry.
+pub(crate) fn refuse_compression(answer: &mut InitialData) -> ErrFlags2 {
+    let offers = |list: &[u8]| list.iter().any(|entry| compresses(*entry));
+    let mut refused = ErrFlags2::empty();
+    refused.set(ErrFlags2::HDR_COMP_LIST, offers(&answer.hdr_comp_list));
+    refused.set(ErrFlags2::MSG_COMP_LIST, offers(&answer.msg_comp_list));
+    let InitialData { hdr_comp_list, msg_comp_list, .. } = InitialData::default();
+    (answer.hdr_comp_list, answer.msg_comp_list) = (hdr_comp_list, msg_comp_list);
+    // Without TLS there is no key to reset.
+    answer.ssl_key_reset = 0;
+    refused
+}
+
+/// Returns the compression that initial data selects, if any: the first entry of a list.
+pub(crate) fn compression(id: &InitialData) -> Option<u8> {
+    [id.hdr_comp_list[0], id.msg_comp_list[0]].into_iter().find(|entry| compresses(*entry))
+}
+
+/// 0 is MQCOMPRESS_NONE, 0xFF an unused entry.
+fn compresses(entry: u8) -> bool {
+    !matches!(entry, 0 | 0xFF)
+}
+
+fn check_uncompressed(id: &InitialData) -> Result<(), ConnectionError> {
+    compression(id).map_or(Ok(()), |theirs| Err(refuse("compression", 0, theirs)))
 }
 
 /// The larger one counts; none if one end has none (mq-wire.md 3.6).
@@ -329,6 +363,32 @@ mod tests {
             conv_per_socket: 10,
             ..InitialData::default()
         }
+    }
+
+    #[test]
+    fn only_implemented_options_are_agreed() {
+        let everything = InitialData {
+            cap_flags_1: CapFlags1::all(),
+            cap_flags_2: CapFlags2::all(),
+            cap_flags_3: CapFlags3::all(),
+            hdr_comp_list: [8, 0],
+            msg_comp_list: [2; 16],
+            ssl_key_reset: 1,
+            max_transmission_size: MAX_TRANSMISSION_SIZE,
+            ..java()
+        };
+        let config = ServerConfig::new(mq_wire::QMgrName::BLANK, mq_wire::Chars::BLANK);
+        let offer = first_answer(&everything, &config, &ChannelTerms::default());
+        assert_eq!(
+            (offer.cap_flags_1.bits(), offer.cap_flags_2.bits(), offer.cap_flags_3.bits()),
+            (0x26, 0x40, 0x08)
+        );
+        assert_eq!((offer.err_flags_2.bits(), compression(&offer), offer.ssl_key_reset), (3, None, 0));
+        assert!(second_answer(&offer, &offer, &config).unwrap().err_flags_2.is_empty());
+        let insists = InitialData { msg_comp_list: [2; 16], ..offer.clone() };
+        assert_eq!(second_answer(&offer, &insists, &config), Err(refuse("compression", 0, 2)));
+        let imposes = InitialData { conv_per_socket: 0, ..insists };
+        assert_eq!(adopt(&offer, &imposes), Err(refuse("compression", 0, 2)));
     }
 
     #[test]

@@ -5,12 +5,13 @@ mod pump;
 mod stream;
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mq_channel::{ClientConfig, ClientConnection, ClientEvent, ClientTerms};
 use mq_wire::QMgrName;
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, lookup_host};
 use tokio::time;
 
 use crate::error::{BreakCause, ClientError};
@@ -53,18 +54,31 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Connects: socket, channel, MQCONN.
+    /// Connects: socket, channel, MQCONN. If the host name has several addresses, each is tried until one completes all of
+    /// these steps.
     pub async fn connect(options: &ConnectOptions) -> Result<Self, ClientError> {
+        let found = within(options, lookup_host((options.host.as_str(), options.port))).await?;
+        Self::connect_any(found.collect(), options).await
+    }
+
+    async fn connect_any(addresses: Vec<SocketAddr>, options: &ConnectOptions) -> Result<Self, ClientError> {
+        let mut failure = unreachable(options, io::ErrorKind::AddrNotAvailable.into());
+        for address in addresses {
+            match Self::connect_to(address, options).await {
+                Ok(connection) => return Ok(connection),
+                // An address that answered explains more than one that did not.
+                Err(error) if matches!(failure, ClientError::Unreachable { .. }) => failure = error,
+                Err(error) => tracing::debug!(%address, %error, "failed to connect"),
+            }
+        }
+        Err(failure)
+    }
+
+    async fn connect_to(address: SocketAddr, options: &ConnectOptions) -> Result<Self, ClientError> {
         let begun = now();
-        let unreachable =
-            |source| ClientError::Unreachable { host: options.host.clone(), port: options.port, source };
-        let socket = TcpStream::connect((options.host.as_str(), options.port));
-        let stream = match time::timeout(options.connect_timeout, socket).await {
-            Ok(stream) => stream.map_err(unreachable)?,
-            Err(_) => return Err(unreachable(io::ErrorKind::TimedOut.into())),
-        };
-        prepare(&stream).map_err(unreachable)?;
-        tracing::trace!(host = options.host, port = options.port, channel = %options.channel, "socket connected");
+        let stream = within(options, TcpStream::connect(address)).await?;
+        prepare(&stream).map_err(|source| unreachable(options, source))?;
+        tracing::trace!(%address, channel = %options.channel, "socket connected");
         Self::start(Stream::Tcp(stream), options, begun).await
     }
 
@@ -166,10 +180,55 @@ fn config(options: &ConnectOptions) -> ClientConfig {
     }
 }
 
+fn unreachable(options: &ConnectOptions, source: io::Error) -> ClientError {
+    ClientError::Unreachable { host: options.host.clone(), port: options.port, source }
+}
+
+/// Runs a step of connecting under the connect timeout.
+async fn within<T>(
+    options: &ConnectOptions,
+    step: impl Future<Output = io::Result<T>>,
+) -> Result<T, ClientError> {
+    let outcome = time::timeout(options.connect_timeout, step).await;
+    outcome
+        .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+        .map_err(|source| unreachable(options, source))
+}
+
 fn prepare(stream: &TcpStream) -> io::Result<()> {
     // Calls and replies are small and awaited: nothing is gained by holding them back.
     stream.set_nodelay(true)?;
     // No heartbeats flow between calls (mq-wire.md 3.11), so only this finds a host that is gone.
     let keepalive = socket2::TcpKeepalive::new().with_time(KEEPALIVE);
     socket2::SockRef::from(stream).set_tcp_keepalive(&keepalive)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncWriteExt;
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn every_address_of_a_host_is_tried_after_a_failed_handshake() {
+        let listen = || TcpListener::bind("127.0.0.1:0");
+        let (closes, garbles, silent) =
+            (listen().await.unwrap(), listen().await.unwrap(), listen().await.unwrap());
+        let last = listen().await.unwrap();
+        let addresses = [&closes, &garbles, &silent, &last].map(|listener| listener.local_addr().unwrap());
+        let mut options = ConnectOptions::parse("A/TCP/localhost").unwrap();
+        options.connect_timeout = Duration::from_millis(200);
+        let servers = async {
+            drop(closes.accept().await.unwrap());
+            let (mut stream, _) = garbles.accept().await.unwrap();
+            stream.write_all(b"HTTP/1.0 400 Bad Request\r\n").await.unwrap();
+            last.accept().await.unwrap()
+        };
+        tokio::select! {
+            biased;
+            _ = servers => {}
+            outcome = Connection::connect_any(addresses.to_vec(), &options) => panic!("gave up early: {outcome:?}"),
+        }
+    }
 }

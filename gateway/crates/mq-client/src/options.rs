@@ -33,7 +33,7 @@ pub struct ConnectOptions {
     /// Whether to ask for puts without answers. Where the queue manager agrees, a put with
     /// `PutOptions::ASYNC_RESPONSE` is not waited for; where not, it is put all the same, and waited for.
     pub asynchronous_puts: bool,
-    /// The most time that connecting may take, from the socket to the answer of MQCONN.
+    /// The most time that connecting to one address may take, from the socket to the answer of MQCONN.
     pub connect_timeout: Duration,
     /// The most time that the queue manager may take for an answer, beyond the wait interval of a get.
     pub reply_timeout: Duration,

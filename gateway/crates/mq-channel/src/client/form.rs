@@ -5,12 +5,13 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use mq_wire::{
     ApiHeader, AttributesBody, Call, CloseBody, Coding, CompCode, ConnectBody, ConnectOptionsPart, Fcno,
-    Field, Fopa, GetBody, GetOptions, InitialData, InquireBody, Mqgmo, Mqmd, Mqod, Mqpmo, Mqsts, MsgId,
-    OpenBody, Persistence, Put1Body, PutBody, PutOptions, Reason, SegmentKind, SegmentType, SpiBody, SpiCall,
+    Field, Fopa, GetBody, GetOptions, InquireBody, Mqgmo, Mqmd, Mqod, Mqpmo, Mqsts, MsgId, OpenBody,
+    Persistence, Put1Body, PutBody, PutOptions, Reason, SegmentKind, SegmentType, SpiBody, SpiCall,
     SpiHeader, SpiReserve, SpiVerb, StatBody, Writer,
 };
 
-use super::{ClientConfig, ReservedIds, attributes};
+use super::{ClientConfig, ReservedIds};
+use crate::characters;
 use crate::error::{OwnerError, PeerError};
 use crate::link::{Arrived, Message};
 use crate::negotiate::Agreed;
@@ -20,6 +21,9 @@ use crate::request::Request;
 /// What IBM's client asks for (mq-wire-observed-base.md 3.5): as many ids as there can be, in a reply of 44 bytes.
 const RESERVE_IDS: u32 = 0xFF_FFFF;
 const RESERVE_REPLY_BYTES: u32 = 44;
+
+/// Position of the FCNO in the body of MQCONN.
+const FCNO_OFFSET: usize = 120;
 
 /// What was asked, as far as the answer depends on it.
 #[derive(Debug)]
@@ -74,7 +78,11 @@ pub(crate) fn ask(
         }
         Request::Open { od, options } => {
             // FOPA came with FAP 9 (mq-wire-observed-base.md 2.2).
-            let fopa = (agreed.fap_level >= 9).then(Fopa::short);
+            let fopa = (agreed.fap_level >= 9).then(|| Fopa {
+                def_read_ahead: 0,
+                property_control: 0,
+                ..Fopa::short()
+            });
             let od = without_records(*od);
             (SegmentType::MQOPEN, Call::Open(Box::new(OpenBody { od, options, fopa, ..OpenBody::default() })))
         }
@@ -100,7 +108,7 @@ pub(crate) fn ask(
             // More can never come, and the queue manager need not be asked to hold it ready.
             buffer_length = room.min(agreed.max_msg_length);
             wait = gmo.options.contains(GetOptions::WAIT).then_some(gmo.wait_interval);
-            let gmo = with_status(gmo, |status| attributes::encode_byte(status, out));
+            let gmo = with_status(gmo, |status| characters::encode_byte(status, out.ccsid));
             (SegmentType::MQGET, Call::Get(Box::new(GetBody { md, gmo, buffer_length })))
         }
         Request::Inquire { handle: object, selectors, int_count, char_length } => {
@@ -111,7 +119,7 @@ pub(crate) fn ask(
         }
         Request::Set { handle: object, selectors, ints, chars } => {
             handle = object;
-            let char_attrs = attributes::encode(&chars, out);
+            let char_attrs = characters::encode(&chars, &selectors, out.ccsid).into();
             let body = AttributesBody { selectors, int_attrs: ints, char_attrs };
             (SegmentType::MQSET, Call::Attributes(body))
         }
@@ -133,7 +141,12 @@ pub(crate) fn ask(
     };
     let form = Form { segment_type, name, buffer_length, wait, attributes };
     let length = payload.len();
-    let (message, bytes) = message(segment_type, handle, &call, payload, buffer_length, out);
+    // The reply to MQINQ adds the values to the request; IBM's client announces one byte more.
+    let reply_room = match segment_type {
+        SegmentType::MQINQ => attributes.0.saturating_mul(4).saturating_add(attributes.1).saturating_add(1),
+        _ => buffer_length,
+    };
+    let (message, bytes) = message(segment_type, handle, &call, payload, reply_room, out);
     // Only where the queue manager cannot join segments; then nothing but data is ever too long.
     let over = bytes.saturating_sub(room as usize);
     if over > 0 {
@@ -144,18 +157,12 @@ pub(crate) fn ask(
 }
 
 /// MQCONN in the form of the agreed level (mq-wire-observed-base.md 2.2).
-pub(crate) fn connect(config: &ClientConfig, agreed: Agreed, id: &InitialData, out: Coding) -> Message {
+pub(crate) fn connect(config: &ClientConfig, agreed: Agreed, out: Coding) -> Message {
     let fcno = match agreed.fap_level {
         ..=6 => None,
         7..=11 => Some((1, 0)),
         _ => Some((2, Fcno::REST_LENGTHS[0])),
     };
-    let mut start = BytesMut::with_capacity(60);
-    let writer = &mut Writer::new(&mut start, out);
-    writer.field(&id.product_id);
-    writer.field(&id.q_mgr_id);
-    let mut area = [0; 128];
-    area[..start.len()].copy_from_slice(&start);
     let body = ConnectBody {
         q_mgr_name: config.qmgr_name,
         appl_name: config.appl_name,
@@ -166,7 +173,8 @@ pub(crate) fn connect(config: &ClientConfig, agreed: Agreed, id: &InitialData, o
             fcno: fcno.map(|(version, rest)| Fcno {
                 version,
                 flags: 0,
-                area,
+                // The connection tag, which is not used.
+                area: [0; 128],
                 rest: Bytes::from(vec![0; rest]),
             }),
             ..ConnectOptionsPart::default()
@@ -259,7 +267,7 @@ impl Form {
                 }
                 let data = arrived.keep(data);
                 let coding = arrived.header.coding();
-                let gmo = with_status(body.gmo, |status| attributes::decode_byte(status, coding));
+                let gmo = with_status(body.gmo, |status| characters::decode_byte(status, coding.ccsid));
                 Reply::Get { cc, reason, md: body.md, gmo, total_length: body.data_length, data }
             }
             (SegmentType::MQINQ, Call::Attributes(body)) => {
@@ -268,7 +276,8 @@ impl Form {
                     let state = "with other lengths of the attributes than were asked for";
                     return Err(PeerError::Unexpected { segment: SegmentType::MQINQ_REPLY, state });
                 }
-                let chars = attributes::decode(&body.char_attrs, arrived.header.coding());
+                let chars =
+                    characters::decode(&body.char_attrs, &body.selectors, arrived.header.coding().ccsid);
                 Reply::Inquire { cc, reason, ints: body.int_attrs, chars }
             }
             (SegmentType::MQSTAT, Call::Stat(body)) => Reply::Stat {
@@ -363,6 +372,15 @@ fn message(
             put1.put.encode_before_data(writer);
         }
         other => other.encode(writer),
+    }
+    // IBM's client keeps the identifiers of the protocol's own structures in ASCII, in every code page.
+    match call {
+        Call::Connect(_) if body.len() > FCNO_OFFSET => body[FCNO_OFFSET..][..4].copy_from_slice(&Fcno::ID),
+        Call::Open(open) if open.fopa.is_some() => {
+            let offset = body.len() - Fopa::LEAST;
+            body[offset..][..4].copy_from_slice(&Fopa::ID);
+        }
+        _ => {}
     }
     let api = ApiHeader { object_handle, ..ApiHeader::default() };
     let bytes = SegmentKind::Tsh.header_length() + ApiHeader::LENGTH + body.len() + data.len();

@@ -5,16 +5,16 @@ use std::ops::Range;
 use bytes::{Bytes, BytesMut};
 use mq_wire::{
     ApiHeader, Body, ByteOrder, Call, CapFlags1, CapFlags2, Ccsid, CompCode, ConnAuth, ControlFlags1,
-    InitialData, SegmentHeader, SegmentType, UserIdData, Writer, encode_text,
+    InitialData, SegmentHeader, SegmentType, UserIdData, Writer,
 };
 
 use super::form::{self, Form};
 use super::{ClientConfig, ClientEvent, END_FLAGS, Shared};
+use crate::characters::{encode_credential, password_ccsid};
 use crate::error::{ConnectionError, PeerError};
 use crate::event::CallId;
 use crate::link::{Address, Arrived, Outbound};
 use crate::negotiate::{self, Agreed};
-use crate::request::Password;
 
 /// Queue managers were seen to need two.
 const ROUNDS_MAX: u32 = 4;
@@ -33,8 +33,6 @@ pub(crate) enum State {
     Authenticating {
         /// What counts on this connection.
         agreed: Agreed,
-        /// MQCONN, which comes next.
-        id: Box<InitialData>,
     },
     /// MQCONN was sent.
     Connecting {
@@ -81,7 +79,7 @@ impl State {
 
     /// Sends initial data.
     pub(crate) fn propose(proposal: &InitialData, out: &mut Outbound) {
-        let body = negotiate::encode(proposal, out.coding());
+        let body = with_ascii_id(negotiate::encode(proposal, out.coding()).into(), InitialData::ID);
         let flags = ControlFlags1::FIRST | ControlFlags1::LAST | ControlFlags1::CONFIRM_REQUEST;
         out.control(Address::PLAIN, SegmentType::INITIAL_DATA, flags, &body);
     }
@@ -91,10 +89,8 @@ impl State {
         let header = &arrived.header;
         let segment = header.segment_type;
         match (self, segment) {
-            (Self::Authenticating { agreed, id }, SegmentType::STATUS)
-                if is_consent(header, &arrived.body) =>
-            {
-                Self::connect(agreed, &id, shared)
+            (Self::Authenticating { agreed }, SegmentType::STATUS) if is_consent(header, &arrived.body) => {
+                Self::connect(agreed, shared)
             }
             (state, SegmentType::STATUS) => match decode(arrived)? {
                 Body::Status(Some(status)) => Err(ConnectionError::Refused(status.code)),
@@ -182,20 +178,34 @@ impl State {
         let whole = ControlFlags1::FIRST | ControlFlags1::LAST;
         let mut body = BytesMut::new();
         uid.encode(&mut Writer::new(&mut body, coding));
-        shared.outbound.control(Address::PLAIN, SegmentType::USERID, whole, &body);
+        shared.outbound.control(
+            Address::PLAIN,
+            SegmentType::USERID,
+            whole,
+            &with_ascii_id(body, UserIdData::ID),
+        );
         let Some(password) = &shared.config.password else {
-            return Self::connect(agreed, &id, shared);
+            return Self::connect(agreed, shared);
         };
-        let (user, password) = credentials(&user, password, coding.ccsid);
-        let caut = ConnAuth::new(user, password, agreed.fap_level);
+        let encode = |text: &[u8], ccsid| {
+            let bytes = encode_credential(text, ccsid).map(|bytes| Bytes::copy_from_slice(&bytes));
+            bytes.ok_or(ConnectionError::Credentials(ccsid))
+        };
+        let password = encode(password.as_bytes(), password_ccsid(coding.ccsid))?;
+        let caut = ConnAuth::new(encode(user.as_bytes(), coding.ccsid)?, password, agreed.fap_level);
         let mut body = BytesMut::new();
         caut.encode(&mut Writer::new(&mut body, coding));
-        shared.outbound.control(Address::PLAIN, SegmentType::CONAUTH_INFO, whole, &body);
-        Ok(Self::Authenticating { agreed, id: Box::new(id) })
+        shared.outbound.control(
+            Address::PLAIN,
+            SegmentType::CONAUTH_INFO,
+            whole,
+            &with_ascii_id(body, ConnAuth::ID),
+        );
+        Ok(Self::Authenticating { agreed })
     }
 
-    fn connect(agreed: Agreed, id: &InitialData, shared: &mut Shared) -> Result<Self, ConnectionError> {
-        let message = form::connect(&shared.config, agreed, id, shared.outbound.coding());
+    fn connect(agreed: Agreed, shared: &mut Shared) -> Result<Self, ConnectionError> {
+        let message = form::connect(&shared.config, agreed, shared.outbound.coding());
         shared.outbound.call(Address::PLAIN, &message);
         Ok(Self::Connecting { agreed })
     }
@@ -227,14 +237,10 @@ impl State {
     }
 }
 
-/// Both as they go out: the user in the code page of the conversation. The password is bytes, not text, except for a
-/// queue manager in EBCDIC, where the same bytes would be another password.
-fn credentials(user: &str, password: &Password, ccsid: Ccsid) -> (Bytes, Bytes) {
-    let user_bytes = encode_text(user, ccsid).unwrap_or(user.as_bytes().into());
-    let text = std::str::from_utf8(password.as_bytes()).ok().filter(|_| ccsid.is_ebcdic());
-    let translated = text.and_then(|text| encode_text(text, ccsid));
-    let password_bytes = translated.unwrap_or(password.as_bytes().into());
-    (Bytes::copy_from_slice(&user_bytes), Bytes::copy_from_slice(&password_bytes))
+/// Restores the identifier of a handshake structure: IBM's client keeps these in ASCII in every code page.
+fn with_ascii_id(mut structure: BytesMut, id: [u8; 4]) -> BytesMut {
+    structure[..id.len()].copy_from_slice(&id);
+    structure
 }
 
 /// Header only, without ERROR and CLOSE (mq-wire-observed-base.md 3.3).

@@ -216,6 +216,7 @@ fn securing(
         }
         SegmentType::STATUS => match wire::status(arrived)? {
             Said::Error { code, value } => Err(MessageError::Refused { code, value }),
+            Said::Fine if wire::closes(arrived) => Err(MessageError::Closed("in the security exchange")),
             Said::Fine => Ok(State::Agreed(terms)),
         },
         other => Err(unexpected(other, "in the security exchange")),

@@ -38,6 +38,10 @@ pub struct ReceivingEnd {
     /// The number of the next message, and that of the one before it.
     expected: u32,
     latest: u32,
+    /// The number of the next message if the partner also numbers its fast messages.
+    expected_with_fast: u32,
+    /// The unit of work of the messages that have come since the last confirmation, if any have.
+    unit: Option<Luwid>,
     /// Messages of the batch under way.
     messages: u16,
     /// The owner wants to stop.
@@ -105,6 +109,8 @@ impl ReceivingEnd {
             last,
             expected,
             latest: last.sequence,
+            expected_with_fast: expected,
+            unit: None,
             messages: 0,
             stopping: false,
         })
@@ -148,15 +154,7 @@ impl ReceivingEnd {
                     self.wire.heartbeat(now, self.wish());
                 }
             }
-            (SegmentType::STATUS, _) => {
-                if let Said::Error { code, value } = wire::status(&arrived)? {
-                    return Err(MessageError::Refused { code, value });
-                }
-                if flags.contains(ControlFlags1::CLOSE_CHANNEL) {
-                    self.state = State::Closed;
-                    self.events.push_back(ReceivingEvent::Ended(ChannelEnd::Said));
-                }
-            }
+            (SegmentType::STATUS, _) => return self.status(now, &arrived),
             (SegmentType::PING, State::Idle) => {
                 let body = Body::Opaque(arrived.body);
                 self.wire.segment(now, SegmentType::PING, ControlFlags1::empty(), Luwid::NONE, &body);
@@ -175,12 +173,52 @@ impl ReceivingEnd {
                 let Body::Reset(reset) = wire::decode(&arrived)? else {
                     return Err(unexpected(SegmentType::RESET, "of no known form"));
                 };
-                self.expected = reset.sequence;
+                (self.expected, self.expected_with_fast) = (reset.sequence, reset.sequence);
                 self.events.push_back(ReceivingEvent::Reset { sequence: reset.sequence });
+                if flags.contains(ControlFlags1::CONFIRM_REQUEST) {
+                    self.acknowledge(now);
+                }
             }
             (segment, state) => return Err(unexpected(segment, state.name())),
         }
         Ok(())
+    }
+
+    fn status(&mut self, now: Instant, arrived: &Arrived) -> Result<(), MessageError> {
+        let closes = wire::closes(arrived);
+        if let (Said::Error { code, value }, false) = (wire::status(arrived)?, closes) {
+            return Err(MessageError::Refused { code, value });
+        }
+        // A sender with a batch interval asks for the confirmation after its last message has gone.
+        if arrived.header.control_flags_1.contains(ControlFlags1::CONFIRM_REQUEST) {
+            match (&self.state, self.unit) {
+                (State::Idle, Some(unit)) => {
+                    let named = Luwid(arrived.header.luwid);
+                    self.confirm(if named == Luwid::NONE { unit } else { named });
+                    return Ok(());
+                }
+                (State::Idle, None) => self.acknowledge(now),
+                (state, _) => return Err(unexpected(SegmentType::STATUS, state.name())),
+            }
+        }
+        if closes {
+            self.state = State::Closed;
+            self.events.push_back(ReceivingEvent::Ended(ChannelEnd::Said));
+        }
+        Ok(())
+    }
+
+    /// Answers a request that commits nothing. The answer names the last committed batch, never one that is not here.
+    fn acknowledge(&mut self, now: Instant) {
+        self.wire.consent(now, ControlFlags1::REQUEST_ACCEPTED | self.wish(), self.last.luwid);
+    }
+
+    /// Ends the batch: the owner is to commit it.
+    fn confirm(&mut self, luwid: Luwid) {
+        let batch = LastBatch { luwid, sequence: self.latest };
+        self.unit = None;
+        self.events.push_back(ReceivingEvent::Confirm(batch));
+        self.state = State::Committing(batch);
     }
 
     fn message(&mut self, arrived: Arrived) -> Result<(), MessageError> {
@@ -226,29 +264,34 @@ impl ReceivingEnd {
         if msh.msg_length as usize != data.len() {
             return Err(MessageError::Segments { sequence: msh.seq_number });
         }
-        let mut reader = Reader::new(&data, coding);
+        let encoding = last.header.encoding;
+        let mut reader = Reader::new(&data, Coding::of_header(encoding, coding.ccsid, &data));
         let header = Mqxqh::decode(&mut reader)
             .map_err(|error| PeerError::Decode { segment: SegmentType::MESSAGE, error })?;
         let persistent = header.msg_desc.persistence == Persistence::PERSISTENT;
         let in_batch = persistent || !self.terms.fast;
         if in_batch {
             let (found, expected) = (msh.seq_number, self.expected);
-            if found != expected {
+            if found != expected && found != self.expected_with_fast {
                 return Err(MessageError::Sequence { found, expected });
             }
             if self.messages >= self.terms.batch_messages {
                 return Err(unexpected(SegmentType::MESSAGE, "in a batch that has as many as were agreed"));
             }
             self.messages += 1;
-            (self.latest, self.expected) = (found, next_sequence(expected, self.terms.wrap));
+            (self.latest, self.expected) = (found, next_sequence(found, self.terms.wrap));
+            self.expected_with_fast = self.expected;
+        } else {
+            self.expected_with_fast = next_sequence(self.expected_with_fast, self.terms.wrap);
         }
         let data = data.slice(Mqxqh::LENGTH..);
         self.events.push_back(ReceivingEvent::Message(Received { in_batch, header, data }));
         self.state = State::Idle;
+        let luwid = Luwid(last.header.luwid);
         if flags.contains(ControlFlags1::CONFIRM_REQUEST) {
-            let batch = LastBatch { luwid: Luwid(last.header.luwid), sequence: self.latest };
-            self.events.push_back(ReceivingEvent::Confirm(batch));
-            self.state = State::Committing(batch);
+            self.confirm(luwid);
+        } else if in_batch || self.unit.is_none() {
+            self.unit = Some(luwid);
         }
         Ok(())
     }

@@ -11,6 +11,9 @@ use super::wire::{self, OutMessage, Said, Wire};
 use super::{AgreedTerms, LastBatch, Opened, silence_max};
 use crate::link::Arrived;
 
+/// Why a reply decides nothing. Deleting a batch on such a reply could lose it, and sending it again could duplicate it.
+const UNNAMED: &str = "that does not name the batch in doubt";
+
 /// The end that sends.
 ///
 /// ```text
@@ -36,6 +39,8 @@ pub struct SendingEnd {
     /// A heartbeat is to be answered by then.
     beat: Option<Instant>,
     doubt: bool,
+    /// A RESET was sent, which some partners answer with a STATUS.
+    reset_unanswered: bool,
 }
 
 #[derive(Debug)]
@@ -43,8 +48,8 @@ enum State {
     Idle,
     Batch { last: OutMessage },
     Checking { last: OutMessage },
-    Confirming { by: Option<Instant> },
-    Resolving { asked: Luwid, by: Option<Instant> },
+    Confirming { asked: Luwid, by: Option<Instant> },
+    Resolving { asked: LastBatch, by: Option<Instant> },
     Pinging { by: Option<Instant> },
     Closed,
 }
@@ -78,7 +83,15 @@ impl SendingEnd {
     pub fn new(opened: Opened) -> Option<Self> {
         let Opened { wire, terms, sends } = opened;
         let (state, events) = (State::Idle, VecDeque::new());
-        sends.then_some(Self { wire, terms, state, events, beat: None, doubt: false })
+        sends.then_some(Self {
+            wire,
+            terms,
+            state,
+            events,
+            beat: None,
+            doubt: false,
+            reset_unanswered: false,
+        })
     }
 
     /// What was agreed.
@@ -101,11 +114,12 @@ impl SendingEnd {
         let LastBatch { luwid, sequence } = batch;
         self.doubt = true;
         self.wire.resync(now, ControlFlags1::CONFIRM_REQUEST, luwid, Resync::Numbered(sequence));
-        self.state = State::Resolving { asked: luwid, by: self.patience(now) };
+        self.state = State::Resolving { asked: batch, by: self.patience(now) };
     }
 
     /// Tells the partner which number comes next.
     pub fn reset(&mut self, now: Instant, sequence: u32) {
+        self.reset_unanswered = true;
         self.wire.reset(now, sequence);
     }
 
@@ -147,8 +161,8 @@ impl SendingEnd {
     fn ask(&mut self, now: Instant, mut last: OutMessage) {
         last.confirm = true;
         self.doubt = true;
+        self.state = State::Confirming { asked: last.luwid, by: self.patience(now) };
         self.wire.message(now, last);
-        self.state = State::Confirming { by: self.patience(now) };
     }
 
     /// Sends data that the partner sends back, as much as fits one segment; then the channel is to be closed.
@@ -197,11 +211,17 @@ impl SendingEnd {
             (SegmentType::HEARTBEAT, state) => self.heartbeat(now, flags, state),
             (SegmentType::STATUS, state) => self.status(arrived, state)?,
             (SegmentType::RESYNC, State::Resolving { asked, .. }) => {
-                let luwid = match wire::decode(arrived)? {
-                    Body::Resync(Resync::Whole(luwid, _)) => luwid,
-                    _ => Luwid(arrived.header.luwid),
+                let in_header = Luwid(arrived.header.luwid);
+                let (luwid, sequence) = match wire::decode(arrived)? {
+                    Body::Resync(Resync::Whole(luwid, sequence)) => (luwid, sequence),
+                    Body::Resync(Resync::Numbered(sequence)) => (in_header, sequence),
+                    _ => (in_header, asked.sequence),
                 };
-                self.resolved(luwid == asked)
+                let is_answer = !flags.intersects(ControlFlags1::ERROR | ControlFlags1::CONFIRM_REQUEST);
+                if !is_answer || (luwid == asked.luwid && sequence != asked.sequence) {
+                    return Err(unexpected(segment, UNNAMED));
+                }
+                self.resolved(luwid == asked.luwid)
             }
             (SegmentType::PING, State::Pinging { .. }) => {
                 self.events.push_back(SendingEvent::Pinged);
@@ -229,7 +249,7 @@ impl SendingEnd {
                 std::mem::replace(&mut self.state, State::Closed)
             }
             // The partner waits to try a message again.
-            State::Confirming { .. } => State::Confirming { by: self.patience(now) },
+            State::Confirming { asked, .. } => State::Confirming { asked, by: self.patience(now) },
             other => other,
         }
     }
@@ -239,19 +259,27 @@ impl SendingEnd {
         let flags = arrived.header.control_flags_1;
         let only_closes =
             flags.contains(ControlFlags1::CLOSE_CHANNEL) && !flags.contains(ControlFlags1::REQUEST_ACCEPTED);
+        let named = Luwid(arrived.header.luwid);
+        let may_answer_reset = std::mem::take(&mut self.reset_unanswered);
         match (said, state) {
+            (_, state @ (State::Idle | State::Batch { .. })) if wire::closes(arrived) => Ok(state),
             // An orderly end may have crossed the question. Taken for a yes it would lose the batch; doubt costs one question.
             (Said::Fine, state @ (State::Confirming { .. } | State::Resolving { .. })) if only_closes => {
                 Err(MessageError::Closed(state.name()))
             }
-            (Said::Fine, State::Confirming { .. }) => {
+            (Said::Fine, State::Confirming { asked, .. }) if named == asked => {
                 self.doubt = false;
                 let dead_letters = arrived.header.control_flags_1.contains(ControlFlags1::DLQ_USED);
                 self.events.push_back(SendingEvent::Committed { dead_letters });
                 Ok(State::Idle)
             }
-            (Said::Fine, State::Resolving { .. }) => Ok(self.resolved(true)),
-            (Said::Error { code, .. }, State::Resolving { .. }) if says_nothing_there(code) => {
+            (Said::Fine, State::Resolving { asked, .. }) if named == asked.luwid => Ok(self.resolved(true)),
+            (Said::Fine, State::Confirming { .. } | State::Resolving { .. }) if !may_answer_reset => {
+                Err(unexpected(SegmentType::STATUS, UNNAMED))
+            }
+            (Said::Error { code, .. }, State::Resolving { asked, .. })
+                if named == asked.luwid && says_nothing_there(code) =>
+            {
                 Ok(self.resolved(false))
             }
             (Said::Error { code, value: None }, State::Confirming { .. }) if says_backed_out(code) => {
@@ -285,7 +313,7 @@ impl SendingEnd {
     /// When [`Self::handle_timeout`] wants to be called.
     pub fn poll_timeout(&self) -> Option<Instant> {
         match &self.state {
-            State::Confirming { by } | State::Resolving { by, .. } | State::Pinging { by } => *by,
+            State::Confirming { by, .. } | State::Resolving { by, .. } | State::Pinging { by } => *by,
             State::Checking { .. } => self.beat,
             State::Idle | State::Batch { .. } => self.beat.or_else(|| self.quiet_until()),
             State::Closed => None,

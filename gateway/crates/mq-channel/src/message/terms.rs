@@ -7,6 +7,7 @@ use mq_wire::{
 
 use super::error::{MessageError, WRAP};
 use crate::link::SEGMENT_BYTES_MIN;
+use crate::negotiate::{compression, refuse_compression};
 
 /// The highest level: what the captured sender of mq-wire.md 7.3 speaks.
 const FAP_LEVEL: u8 = 13;
@@ -142,7 +143,10 @@ const EFL_LENGTH: u16 = (InitialData::WHOLE - 102) as u16;
 /// were proposed, the proposal has to come again with them.
 pub(crate) fn answer(proposal: &InitialData, terms: &MessageTerms) -> Result<InitialData, MessageError> {
     check(proposal, terms)?;
-    let cap_2 = CAP_2 - (CapFlags2::FAST_MESSAGES_REQUIRED - own_flags(terms));
+    let mut cap_2 = own_flags(terms);
+    if proposal.cap_flags_1.contains(CapFlags1::REQUEST_INITIATION) && !is_gateway(proposal, terms) {
+        cap_2 -= CapFlags2::FAST_MESSAGES_REQUIRED;
+    }
     let mut answer = InitialData {
         fap_level: proposal.fap_level.min(FAP_LEVEL),
         max_msgs_per_batch: batch(proposal.max_msgs_per_batch, terms.batch_messages),
@@ -169,6 +173,7 @@ pub(crate) fn answer(proposal: &InitialData, terms: &MessageTerms) -> Result<Ini
     changed.set(ErrFlags1::MAX_MSG_SIZE, answer.max_msg_size != proposal.max_msg_size);
     changed.set(ErrFlags1::HEARTBEAT_INTERVAL, answer.heartbeat_interval != proposal.heartbeat_interval);
     answer.err_flags_1 = changed;
+    answer.err_flags_2 = refuse_compression(&mut answer);
     sign(&mut answer, terms);
     Ok(answer)
 }
@@ -189,6 +194,14 @@ pub(crate) fn adopt(
     terms: &MessageTerms,
 ) -> Result<InitialData, MessageError> {
     check(answer, terms)?;
+    if let Some(theirs) = compression(answer) {
+        return Err(MessageError::Negotiation { what: "compression", ours: 0, theirs: theirs.into() });
+    }
+    let mut cap_flags_2 = proposed.cap_flags_2 & answer.cap_flags_2;
+    if !proposed.cap_flags_1.contains(CapFlags1::REQUEST_INITIATION) && !is_gateway(answer, terms) {
+        cap_flags_2 -= CapFlags2::FAST_MESSAGES_REQUIRED;
+    }
+    let optional = CapFlags1::CONVERSION_CAPABLE | CapFlags1::SPLIT_MESSAGE;
     Ok(InitialData {
         fap_level: proposed.fap_level.min(answer.fap_level),
         max_msgs_per_batch: batch(proposed.max_msgs_per_batch, answer.max_msgs_per_batch),
@@ -196,8 +209,8 @@ pub(crate) fn adopt(
         max_msg_size: unsplit(answer, proposed.max_msg_size.min(answer.max_msg_size)),
         heartbeat_interval: heartbeat(proposed.heartbeat_interval, answer.heartbeat_interval),
         // What a requester says of itself its partner does not repeat.
-        cap_flags_1: proposed.cap_flags_1,
-        cap_flags_2: proposed.cap_flags_2 & answer.cap_flags_2,
+        cap_flags_1: proposed.cap_flags_1 - (answer.ecap_flags_1 & optional),
+        cap_flags_2,
         ..proposed.clone()
     })
 }
@@ -205,6 +218,12 @@ pub(crate) fn adopt(
 /// What counts, by the initial data that both ends have accepted.
 pub(crate) fn agreed(id: &InitialData, partner: Partner) -> AgreedTerms {
     AgreedTerms::of(id, partner)
+}
+
+/// Whether the partner is this product, which sends no process id. Fast messages are sent to no other: how IBM MQ numbers
+/// them is not known, and a wrong number would stop the channel at the next persistent message.
+fn is_gateway(theirs: &InitialData, terms: &MessageTerms) -> bool {
+    theirs.product_id == terms.product_id && theirs.process_id == 0
 }
 
 /// What cannot be settled by taking the lower value.
@@ -262,6 +281,7 @@ fn sign(id: &mut InitialData, terms: &MessageTerms) {
     id.q_mgr_name = terms.qmgr_name;
     id.q_mgr_id = terms.qmgr_id;
     id.product_id = terms.product_id;
+    (id.process_id, id.thread_id, id.trace_id) = (0, 0, 0);
     // No password is ever sent here.
     id.password_algorithms = [0, 0xFFFF, 0xFFFF, 0xFFFF, 0xFFFF, 0xFFFF, 0xFFFF, 0xFFFF, 0xFFFF, 0xFFFF];
     id.random = [0; 12];
@@ -316,6 +336,25 @@ mod tests {
         check(terms(), small.clone(), (10, 1_000, 300, false));
         check(small.clone(), terms(), (10, 1_000, 300, false));
         check(terms(), MessageTerms { heartbeat_s: 0, ..small }, (10, 1_000, 0, false));
+    }
+
+    #[test]
+    fn compression_is_never_agreed() {
+        let proposal = InitialData { msg_comp_list: [2; 16], ..propose(&terms(), true) };
+        let answer = answer(&proposal, &terms()).unwrap();
+        assert_eq!((consents(&answer), answer.err_flags_2.bits(), compression(&answer)), (false, 2, None));
+        assert!(adopt(&propose(&terms(), true), &proposal, &terms()).is_err());
+    }
+
+    #[test]
+    fn fast_messages_are_sent_only_to_another_gateway() {
+        let is_fast = |id: InitialData| id.cap_flags_2.contains(CapFlags2::FAST_MESSAGES_REQUIRED);
+        for (process_id, fast) in [(0, true), (4321, false)] {
+            let partner = |sends| InitialData { process_id, ..propose(&terms(), sends) };
+            assert_eq!(is_fast(adopt(&propose(&terms(), true), &partner(true), &terms()).unwrap()), fast);
+            assert_eq!(is_fast(answer(&partner(false), &terms()).unwrap()), fast);
+            assert!(is_fast(answer(&partner(true), &terms()).unwrap()), "they are received from anybody");
+        }
     }
 
     #[test]

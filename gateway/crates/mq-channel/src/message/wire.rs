@@ -260,6 +260,12 @@ pub(crate) fn status(arrived: &Arrived) -> Result<Said, MessageError> {
     })
 }
 
+/// Whether a segment ends the channel in order. It may carry a reason all the same, such as the disconnect interval.
+pub(crate) fn closes(arrived: &Arrived) -> bool {
+    let flags = arrived.header.control_flags_1;
+    flags.contains(ControlFlags1::CLOSE_CHANNEL) && !flags.contains(ControlFlags1::ERROR)
+}
+
 pub(crate) fn decode(arrived: &Arrived) -> Result<Body, MessageError> {
     let segment = arrived.header.segment_type;
     // No structure of a message channel depends on the level.

@@ -16,14 +16,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use mq_wire::{
-    Body, Ccsid, Chars, Coding, CompCode, ConnAuth, ControlFlags1, Field, GetOptions, Reason, SegmentType,
-    UserIdData,
+    Body, Coding, CompCode, ConnAuth, ControlFlags1, GetOptions, Reason, SegmentType, UserIdData, field_text,
 };
 
 use super::form::{self, Asked, Form};
 use super::heartbeat::Heartbeat;
 use super::unanswered::Unanswered;
 use super::{Shared, xa};
+use crate::characters::{decode_credential, password_ccsid};
 use crate::error::{ConnectionError, OwnerError, PeerError};
 use crate::event::{CallId, Event};
 use crate::link::{Address, Arrived, CALL_OVERHEAD_BYTES, Message};
@@ -530,17 +530,19 @@ impl Identity {
         if self.authenticated {
             return;
         }
-        self.user = if uid.long_user_id.is_blank() { uid.user_id.text() } else { uid.long_user_id.text() };
+        let user =
+            if uid.long_user_id.is_blank() { uid.user_id.trimmed() } else { uid.long_user_id.trimmed() };
+        self.user = field_text(user).into_owned();
         // Compatibility mode: a short password in clear (mq-wire-observed-base.md 2.2).
-        let password = uid.password.0.trimmed();
-        self.password = (!password.is_empty()).then(|| Password::new(password));
+        let password = field_text(uid.password.0.trimmed());
+        self.password = (!password.is_empty()).then(|| Password::new(password.as_bytes()));
     }
 
     fn conn_auth(&mut self, caut: &ConnAuth, coding: Coding) {
         self.authenticated = true;
-        self.user = text(&caut.user_id, coding);
-        let password = caut.password_in_clear();
-        self.password = (!password.is_empty()).then(|| Password::new(password));
+        self.user = decode_credential(&caut.user_id, coding.ccsid).into_owned();
+        let password = decode_credential(caut.password_in_clear(), password_ccsid(coding.ccsid));
+        self.password = (!password.is_empty()).then(|| Password::new(password.as_bytes()));
     }
 }
 
@@ -555,12 +557,4 @@ pub(crate) fn unexpected(segment: SegmentType, state: &'static str) -> Connectio
         return PeerError::Unknown(segment).into();
     }
     PeerError::Unexpected { segment, state }.into()
-}
-
-/// A user's name as text. Names outside of the invariant characters exist in UTF-8 and Latin-1.
-fn text(bytes: &[u8], coding: Coding) -> String {
-    if coding.ccsid == Ccsid::UTF_8 {
-        return String::from_utf8_lossy(bytes).into_owned();
-    }
-    bytes.iter().map(|byte| char::from(Chars::<1>::read(&[*byte], coding).as_bytes()[0])).collect()
 }

@@ -6,10 +6,9 @@ mod answer;
 mod ask;
 mod wrong;
 
-use bytes::BytesMut;
 use mq_wire::{
-    Chars, Coding, ConnectBody, Field, InquireBody, Mqgmo, Mqmd, Mqod, OpenBody, OpenOptions, PutOptions,
-    Reason, SegmentType, SpiHeader, SpiOpen, SpiQuery, StatBody,
+    ConnectBody, InquireBody, Mqgmo, Mqmd, Mqod, OpenBody, OpenOptions, PutOptions, Reason, SegmentType,
+    SpiHeader, SpiOpen, SpiQuery, StatBody,
 };
 
 use crate::link::Message;
@@ -151,16 +150,4 @@ impl Silent {
         let silent = agreed.spi && options.contains(PutOptions::ASYNC_RESPONSE);
         silent.then_some(Self { in_unit: options.contains(PutOptions::SYNCPOINT) })
     }
-}
-
-/// Character attributes on their way to the client, in its character set.
-fn chars_out(chars: Vec<u8>, coding: Coding) -> Vec<u8> {
-    if !coding.ccsid.is_ebcdic() {
-        return chars;
-    }
-    let mut out = BytesMut::with_capacity(chars.len());
-    for byte in chars {
-        Chars::<1>::from_bytes([byte]).write(&mut out, coding);
-    }
-    out.to_vec()
 }

@@ -237,8 +237,12 @@ fn what_differs_is_changed_and_flagged() {
         first.err_flags_1,
         ErrFlags1::FAP_LEVEL | ErrFlags1::MAX_MSG_SIZE | ErrFlags1::HEARTBEAT_INTERVAL
     );
-    assert_eq!((first.cap_flags_2.bits(), first.ecap_flags_2.bits()), (0x51, 0));
-    assert_eq!((first.cap_flags_3.bits(), first.ecap_flags_3.bits()), (0x20, 0x08));
+    assert_eq!(
+        (first.cap_flags_2.bits(), first.ecap_flags_2.bits()),
+        (0x40, 0x11),
+        "no distribution lists, no XA"
+    );
+    assert_eq!((first.cap_flags_3.bits(), first.ecap_flags_3.bits()), (0, 0x08));
     assert_eq!(first.q_mgr_name.to_string(), "QM1");
 }
 
@@ -249,8 +253,12 @@ fn sharing_is_agreed_with_all_that_belongs_to_it() {
     let terms = ChannelTerms { conversations: 3, ..ChannelTerms::default() };
     let first = negotiate_on(terms, std::slice::from_ref(&java)).unwrap().remove(0);
     assert_eq!((first.fap_level, first.conv_per_socket), (14, 3));
-    assert_eq!((first.cap_flags_3.bits(), first.ecap_flags_3.bits()), (0x28, 0));
-    assert_eq!((first.cap_flags_2.bits(), first.ecap_flags_2.bits()), (0x51, 0));
+    assert_eq!((first.cap_flags_3.bits(), first.ecap_flags_3.bits()), (0x08, 0));
+    assert_eq!(
+        (first.cap_flags_2.bits(), first.ecap_flags_2.bits()),
+        (0x40, 0x11),
+        "no distribution lists, no XA"
+    );
     // The client's own algorithms, and random bytes of ours.
     assert_eq!((first.password_algorithms, first.random), (algorithms, [0; 12]));
     let again = |change: fn(&mut InitialData)| {
@@ -262,7 +270,7 @@ fn sharing_is_agreed_with_all_that_belongs_to_it() {
     assert_eq!((answer.fap_level, answer.conv_per_socket, answer.err_flags_1.bits()), (14, 3, 0));
     // A client may still take less, even no sharing at all.
     let alone = again(|id| (id.conv_per_socket, id.fap_level) = (0, 12)).unwrap();
-    assert_eq!((alone.conv_per_socket, alone.cap_flags_3.bits()), (0, 0x20));
+    assert_eq!((alone.conv_per_socket, alone.cap_flags_3.bits()), (0, 0));
     assert_eq!(again(|id| id.conv_per_socket = 1).unwrap().conv_per_socket, 1);
     assert!(again(|id| id.conv_per_socket = 4).is_err());
     assert!(again(|id| id.fap_level = 15).is_err());

@@ -5,7 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use mq_channel::{AsyncPuts, ClientEvent, Reply, Request};
 use mq_wire::{
-    CloseOptions, CompCode, GetOptions, Mqgmo, Mqmd, Mqod, Mqpmo, OpenOptions, PutOptions, Reason, Selector,
+    Ccsid, CloseOptions, CompCode, GetOptions, Mqgmo, Mqmd, Mqod, Mqpmo, OpenOptions, PutOptions, Reason,
+    Selector,
 };
 
 use super::Connection;
@@ -68,6 +69,7 @@ impl Connection {
         buffer_length: u32,
     ) -> Result<Option<Got>, ClientError> {
         let gmo = self.checked("MQGET", check::gmo(gmo, self.terms.fap_level))?;
+        let md = with_own_ccsid(md);
         match self.call(Request::Get { handle, md, gmo, buffer_length }).await {
             Ok(Reply::Get { reason, md, gmo, total_length, data, .. }) => {
                 if reason != Reason::TRUNCATED_MSG_FAILED {
@@ -188,6 +190,7 @@ impl Connection {
         pmo: Mqpmo,
         data: Bytes,
     ) -> Result<Put, ClientError> {
+        let md = with_own_ccsid(md);
         let call = if od.is_some() { "MQPUT1" } else { "MQPUT" };
         let pmo = self.checked(call, check::pmo(pmo, self.terms.fap_level))?;
         if self.terms.unanswered_puts && check::may_be_unanswered(&md, &pmo) {
@@ -247,6 +250,12 @@ impl Connection {
     fn checked<T>(&self, call: &'static str, checked: Result<T, Reason>) -> Result<T, ClientError> {
         checked.map_err(|reason| ClientError::Call { call, reason })
     }
+}
+
+/// In a client's descriptor CCSID 0 means the client's character set. The queue manager would take its own, which may be
+/// EBCDIC.
+fn with_own_ccsid(md: Mqmd) -> Mqmd {
+    if md.ccsid == Ccsid::Q_MGR { Mqmd { ccsid: Ccsid::LATIN_1, ..md } } else { md }
 }
 
 fn put_request(od: Option<Box<Mqod>>, handle: i32, md: Mqmd, pmo: Mqpmo, data: Bytes) -> Request {

@@ -169,7 +169,7 @@ impl Conversation {
         assert_eq!((segment.segment_type, segment.cf1), (segment::USERID, 0x30));
         let length = if self.fap() < 5 { 28 } else { 132 };
         assert_eq!(segment.body.len(), length, "USERID at FAP {}", self.fap());
-        assert_eq!(self.coding().text(&segment.body[..4]), "UID");
+        assert_eq!(&segment.body[..4], b"UID ");
         self.user = Some(UID.read_cut(&segment.body, 0, self.coding()));
         let type_at = self.header.length() - 19;
         let mut start = [0; 20];

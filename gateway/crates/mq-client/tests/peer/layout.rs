@@ -95,9 +95,11 @@ impl<const N: usize> From<[u8; N]> for Value {
 
 impl Layout {
     /// The fields of the structure at the start of `bytes`, and its length there. The identifier is compared in the
-    /// code page of the conversation, and a version that the table does not have is a fault of the sender.
+    /// code page of the conversation (ASCII for the protocol's own structures), and a version that the table does not have is a fault of the sender.
     pub(crate) fn read(&self, bytes: &[u8], coding: Coding) -> (Fields, usize) {
-        assert_eq!(coding.text(&bytes[..4]), self.id.trim_end(), "the identifier of {}", self.id);
+        let is_of_protocol = ["ID", "UID", "CAUT", "FCNO", "FOPA"].contains(&self.id.trim_end());
+        let of_id = if is_of_protocol { Coding { ccsid: 819, ..coding } } else { coding };
+        assert_eq!(of_id.text(&bytes[..4]), self.id.trim_end(), "the identifier of {}", self.id);
         let (version, length) = match self.lengths {
             [(0, length)] => (0, *length),
             known => {

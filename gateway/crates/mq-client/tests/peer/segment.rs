@@ -85,11 +85,7 @@ impl Segment {
         };
         let order = Coding { big, ccsid: 819 };
         let coding = Coding { big, ccsid: order.read_u16(&rest[16..]) };
-        assert_eq!(
-            coding.ebcdic(),
-            start[0] == 0xE3,
-            "the identifier is in the code page of the conversation"
-        );
+        assert_eq!(start[0], b'T', "a client's eye-catcher is ASCII in every code page");
         assert_eq!(rest[3], 0, "ControlFlags2: no compression was agreed");
         assert_eq!(rest[18..20], [0, 0], "the reserved bytes of the header");
         Some(Segment {

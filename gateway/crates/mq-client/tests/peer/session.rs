@@ -175,7 +175,7 @@ async fn what_the_client_proposes() {
     let id: &Fields = &peer.proposed;
     assert_eq!(id.number("FapLevel"), 12);
     assert_eq!(id.number("CapFlags1"), 0x26);
-    assert_eq!(id.number("CapFlags2"), 0x51, "as IBM's client: lists, XA, SPI");
+    assert_eq!(id.number("CapFlags2"), 0x41, "as IBM's client, without XA");
     assert_eq!(id.number("CapFlags3"), 0);
     assert_eq!(id.number("MaxTransmissionSize"), 32748);
     assert_eq!(id.number("MaxMsgSize"), 104_857_600);

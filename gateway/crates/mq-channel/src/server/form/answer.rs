@@ -8,6 +8,7 @@ use mq_wire::{
 };
 
 use super::{Form, FormBody};
+use crate::characters;
 use crate::error::OwnerError;
 use crate::link::Message;
 use crate::reply::{AsyncPuts, OpenDefaults, Reply};
@@ -256,7 +257,7 @@ fn put_reply(md: Mqmd, md_version: i32, pmo: Mqpmo, pmo_version: i32, data_lengt
 fn gmo_out(mut gmo: Mqgmo, version: i32, out: Coding) -> Mqgmo {
     gmo.version = version;
     for state in [&mut gmo.group_status, &mut gmo.segment_status, &mut gmo.segmentation] {
-        *state = super::chars_out(vec![*state], out).first().copied().unwrap_or(*state);
+        *state = characters::encode_byte(*state, out.ccsid);
     }
     gmo
 }
@@ -266,7 +267,7 @@ fn gmo_out(mut gmo: Mqgmo, version: i32, out: Coding) -> Mqgmo {
 fn inquire_reply(asked: InquireBody, mut ints: Vec<i32>, mut chars: Vec<u8>, out: Coding) -> Call {
     ints.resize(asked.int_attr_count as usize, 0);
     chars.resize(asked.char_attr_length as usize, b' ');
-    let char_attrs = super::chars_out(chars, out).into();
+    let char_attrs = characters::encode(&chars, &asked.selectors, out.ccsid).into();
     Call::Attributes(AttributesBody { selectors: asked.selectors, int_attrs: ints, char_attrs })
 }
 

@@ -1,11 +1,12 @@
 //! A call as a request of the owner, and what its answer needs of it: one function a call.
 
 use mq_wire::{
-    ApiHeader, AttributesBody, Call, Chars, Coding, ConnectBody, Field, GetBody, GetOptions, InquireBody,
-    Mqod, Mqpmo, OpenBody, Put1Body, PutBody, Reason, SegmentType, SpiBody, SpiCall, SpiReserve, StatBody,
+    ApiHeader, AttributesBody, Call, Coding, ConnectBody, GetBody, GetOptions, InquireBody, Mqod, Mqpmo,
+    OpenBody, Put1Body, PutBody, Reason, SegmentType, SpiBody, SpiCall, SpiReserve, StatBody,
 };
 
 use super::{Asked, Form, FormBody, Silent, refused};
+use crate::characters;
 use crate::error::PeerError;
 use crate::link::Arrived;
 use crate::negotiate::Agreed;
@@ -160,7 +161,7 @@ fn inquire(handle: i32, body: InquireBody) -> Read {
 
 fn set(arrived: &Arrived, handle: i32, body: AttributesBody) -> Read {
     let AttributesBody { selectors, int_attrs, char_attrs } = body;
-    let chars = chars_in(&char_attrs, arrived.header.coding());
+    let chars = characters::decode(&char_attrs, &selectors, arrived.header.coding().ccsid);
     Read::of(Request::Set { handle, selectors, ints: int_attrs, chars }, FormBody::Plain)
 }
 
@@ -218,12 +219,4 @@ fn refusal_of_records(version: i32, records: i32, reason: Reason) -> Option<Reas
 /// A message longer than the channel allows, which the client did not find itself.
 fn too_long(length: usize, agreed: &Agreed) -> Option<Reason> {
     (length > agreed.max_msg_length as usize).then_some(Reason::MSG_TOO_BIG_FOR_CHANNEL)
-}
-
-/// Character attributes as the owner has them: in ASCII, like all names.
-fn chars_in(bytes: &[u8], coding: Coding) -> Vec<u8> {
-    if !coding.ccsid.is_ebcdic() {
-        return bytes.to_vec();
-    }
-    bytes.iter().map(|byte| Chars::<1>::read(&[*byte], coding).as_bytes()[0]).collect()
 }

@@ -228,6 +228,84 @@ fn an_orderly_end_is_no_consent() {
 }
 
 #[test]
+fn a_reply_that_does_not_name_the_batch_leaves_it_in_doubt() {
+    let now = Instant::now();
+    let resolving = || {
+        let mut end = sender();
+        end.resolve(now, LastBatch { luwid: Luwid(LUWID), sequence: 7 });
+        end
+    };
+    let mut cases = vec![
+        (resolving(), segment(RESYNC, 0, LUWID, &[8, 0, 0, 0, 6, 0, 0, 0])),
+        (resolving(), segment(RESYNC, 0x02, LUWID, &[])),
+        (resolving(), segment(RESYNC, 0x01, LUWID, &[])),
+        (resolving(), status(StatusCode::MSG_SEQUENCE_ERROR.0, None)),
+    ];
+    for (flags, luwid) in [(0, [0; 8]), (0x40, [0; 8]), (0x40, [4; 8])] {
+        cases.extend([resolving(), confirming(now)].map(|end| (end, segment(STATUS, flags, luwid, &[]))));
+    }
+    for (mut end, reply) in cases {
+        end.handle_bytes(now, &reply).unwrap_err();
+        assert_eq!((end.is_in_doubt(), end.poll_event()), (true, None), "{reply:02X?}");
+    }
+}
+
+#[test]
+fn the_reply_to_a_reset_does_not_commit_the_next_batch() {
+    let (mut end, now) = (sender(), Instant::now());
+    end.reset(now, 1);
+    end.send(now, Luwid(LUWID), 1, wrapped(b"x", true).into());
+    end.confirm(now, None);
+    end.handle_bytes(now, &segment(STATUS, 0x40, [0; 8], &[])).unwrap();
+    assert_eq!(end.poll_event(), None);
+    end.handle_bytes(now, &segment(STATUS, 0x40, LUWID, &[])).unwrap();
+    assert_eq!(end.poll_event(), Some(SendingEvent::Committed { dead_letters: false }));
+}
+
+#[test]
+fn every_request_for_confirmation_is_answered() {
+    let (mut end, now) = (receiver(0), Instant::now());
+    for request in
+        [segment(RESET, 0x01, [0; 8], &[8, 0, 0, 0, 5, 0, 0, 0]), segment(STATUS, 0x01, LUWID, &[])]
+    {
+        end.handle_bytes(now, &request).unwrap();
+        let answer = end.poll_output().unwrap();
+        assert_eq!(
+            (parts(&answer), &answer[12..20]),
+            ((STATUS, 0x40, &[][..]), &[9; 8][..]),
+            "names no new batch"
+        );
+    }
+    end.handle_bytes(now, &[message(5, 0x30), segment(STATUS, 0x01, [0; 8], &[])].concat()).unwrap();
+    let batch = LastBatch { luwid: Luwid(LUWID), sequence: 5 };
+    assert_eq!(std::iter::from_fn(|| end.poll_event()).last(), Some(ReceivingEvent::Confirm(batch)));
+    assert_eq!(end.poll_output(), None, "not before the batch is on disk");
+    end.committed(now, false).unwrap();
+    assert_eq!(end.poll_output().unwrap()[12..20], LUWID);
+}
+
+#[test]
+fn fast_messages_may_or_may_not_use_up_sequence_numbers() {
+    let data = wrapped(b"x", false);
+    let fast = |sequence| segment(MESSAGE, 0x30, LUWID, &msh(sequence, 429, 0, 429, &data));
+    for (next, accepted) in [(2, true), (4, true), (3, false), (5, false)] {
+        let (mut end, now) = (receiver(0), Instant::now());
+        let segments = [message(1, 0x30), fast(2), fast(3), message(next, 0x30), message(next + 1, 0x31)];
+        assert_eq!(end.handle_bytes(now, &segments.concat()).is_ok(), accepted, "{next}");
+    }
+}
+
+#[test]
+fn a_close_with_a_reason_but_no_error_is_an_orderly_end() {
+    let (close, now) = (segment(STATUS, 0x08, [0; 8], &[8, 0, 0, 0, 8, 0, 0, 0]), Instant::now());
+    let (mut receiving, mut sending) = (receiver(0), sender());
+    receiving.handle_bytes(now, &close).unwrap();
+    assert!(matches!(receiving.poll_event(), Some(ReceivingEvent::Ended(_))));
+    sending.handle_bytes(now, &close).unwrap();
+    assert_eq!(sending.poll_event(), Some(SendingEvent::CloseWanted));
+}
+
+#[test]
 fn a_batch_that_never_ends_is_refused() {
     let (mut end, now) = (receiver(0), Instant::now());
     let refused = (1..100).find(|sequence| end.handle_bytes(now, &message(*sequence, 0x30)).is_err());
