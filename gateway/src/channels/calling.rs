@@ -1,6 +1,7 @@
 //! A channel that this end starts: it calls the partner, and both agree.
 
-use std::net::IpAddr;
+use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -15,7 +16,7 @@ use super::link::Link;
 use super::{Channel, ChannelServer, address};
 use crate::clock;
 use crate::core::{ChannelCommand, Command, Farewell};
-use crate::net::{self, Pipe};
+use crate::net;
 
 /// Starts a channel, and runs it until it is over.
 pub(super) async fn start(
@@ -43,21 +44,17 @@ pub(super) async fn start(
 }
 
 async fn begin(channel: &Channel<'_>, kind: ObjectKind) -> Result<(), ChannelError> {
-    let (run, name) = (channel.run, channel.name);
+    let Channel { server, run, name, attributes, .. } = *channel;
     super::ask(channel.core, |answer| ChannelCommand::Open { run, answer })
         .await?
         .map_err(ChannelError::of_queue)?;
-    let sends = kind != ObjectKind::Requester;
+    let dialler =
+        Dialler { server, name, attributes, sends: kind != ObjectKind::Requester, channel: Some(channel) };
     let agreed = tokio::select! {
         biased;
         () = channel.ends.at_once.cancelled() => return Err(ChannelError::Stopped { in_doubt: false }),
         () = channel.ends.quiesce.cancelled() => return Err(ChannelError::Stopped { in_doubt: false }),
-        agreed = async {
-            let (mut link, connection) = reach(channel.server, name, channel.attributes).await?;
-            channel.tell(ChannelCommand::Binds { run, connection }).await?;
-            let call = agree(channel.server, channel.attributes, name, sends, &mut link).await?;
-            Ok::<_, ChannelError>((link, call))
-        } => agreed,
+        agreed = dialler.reach() => agreed,
     };
     match agreed? {
         (link, Call::Opened(opened)) => channel.open(opened, link).await,
@@ -68,43 +65,74 @@ async fn begin(channel: &Channel<'_>, kind: ObjectKind) -> Result<(), ChannelErr
     }
 }
 
-/// Connects to the first address of CONNAME that answers, and starts the exits.
-async fn reach(
-    server: &ChannelServer,
+/// Calls the addresses of a channel's CONNAME.
+struct Dialler<'a> {
+    server: &'a ChannelServer,
     name: ChannelName,
-    attributes: &Attributes,
-) -> Result<(Link, String), ChannelError> {
-    let text = |attribute| attributes.text(attribute).unwrap_or_default();
-    let addresses = address::addresses(text(Attribute::CONNAME)).map_err(ChannelError::NoAddress)?;
-    let mut wrong = Vec::new();
-    for address in addresses {
-        let dialled = dial(&address, text(Attribute::LOCLADDR));
-        match tokio::time::timeout(server.patience, dialled).await {
-            Ok(Ok((pipe, reached))) => {
-                let mut link = Link::new(pipe, server.write_stall);
-                let context =
-                    ChannelContext { name, partner: QMgrName::BLANK, address: reached, calls: true };
-                link.serve(server, context, attributes).await?;
-                return Ok((link, address.to_string()));
-            }
-            Ok(Err(why)) => wrong.push(format!("{address}: {why}")),
-            Err(_) => wrong.push(format!("{address}: no answer in {} s", server.patience.as_secs())),
-        }
-    }
-    Err(ChannelError::NoAddress(wrong.join("; ")))
+    attributes: &'a Attributes,
+    sends: bool,
+    /// The running channel, whose status shows the address being called; none for a ping or a question.
+    channel: Option<&'a Channel<'a>>,
 }
 
-async fn dial(address: &address::Address, local: &str) -> Result<(Pipe, IpAddr), String> {
-    let found = tokio::net::lookup_host((address.host.as_str(), address.port)).await;
-    let mut why = "the name has no address".to_owned();
-    for partner in found.map_err(|error| error.to_string())? {
-        let locals = address::local_addresses(local, partner.ip())?;
-        match net::dial(partner, &locals).await {
-            Ok(pipe) => return Ok((pipe, partner.ip())),
-            Err(error) => why = error.to_string(),
+impl Dialler<'_> {
+    /// Tries each address of each host in CONNAME until one completes the handshake.
+    async fn reach(&self) -> Result<(Link, Call), ChannelError> {
+        let conname = self.attributes.text(Attribute::CONNAME).unwrap_or_default();
+        let addresses = address::addresses(conname).map_err(ChannelError::NoAddress)?;
+        let (mut unreachable, mut failed) = (Vec::new(), Vec::new());
+        for address in &addresses {
+            let resolved = self.in_time(tokio::net::lookup_host((address.host.as_str(), address.port))).await;
+            let partners: Vec<_> = resolved.map(Iterator::collect).unwrap_or_else(|why| {
+                unreachable.push(format!("{address}: {why}"));
+                Vec::new()
+            });
+            for partner in partners {
+                match self.call(address, partner).await {
+                    Ok(reached) => return Ok(reached),
+                    Err(error @ ChannelError::Core { .. }) => return Err(error),
+                    Err(ChannelError::NoAddress(why)) => unreachable.push(format!("{address}: {why}")),
+                    Err(error) => failed.push((address, error)),
+                }
+            }
+        }
+        // A partner that hung up on a requester may still call back.
+        if let Some(at) = failed.iter().position(|(_, error)| matches!(error, ChannelError::CallsBack)) {
+            return Err(failed.swap_remove(at).1);
+        }
+        if failed.len() == 1 {
+            return Err(failed.remove(0).1);
+        }
+        unreachable.extend(failed.iter().map(|(address, error)| format!("{address}: {error}")));
+        Err(ChannelError::NoAddress(unreachable.join("; ")))
+    }
+
+    /// Connects to one address, starts the exits and negotiates.
+    async fn call(
+        &self,
+        address: &address::Address,
+        partner: SocketAddr,
+    ) -> Result<(Link, Call), ChannelError> {
+        let Self { server, name, attributes, sends, channel } = *self;
+        let local = attributes.text(Attribute::LOCLADDR).unwrap_or_default();
+        let locals = address::local_addresses(local, partner.ip()).map_err(ChannelError::NoAddress)?;
+        let pipe = self.in_time(net::dial(partner, &locals)).await.map_err(ChannelError::NoAddress)?;
+        let mut link = Link::new(pipe, server.write_stall);
+        let context = ChannelContext { name, partner: QMgrName::BLANK, address: partner.ip(), calls: true };
+        link.serve(server, context, attributes).await?;
+        if let Some(channel) = channel {
+            channel.tell(ChannelCommand::Binds { run: channel.run, connection: address.to_string() }).await?;
+        }
+        let call = agree(server, attributes, name, sends, &mut link).await?;
+        Ok((link, call))
+    }
+
+    async fn in_time<T>(&self, step: impl Future<Output = io::Result<T>>) -> Result<T, String> {
+        match tokio::time::timeout(self.server.patience, step).await {
+            Ok(outcome) => outcome.map_err(|error| error.to_string()),
+            Err(_) => Err(format!("no answer in {} s", self.server.patience.as_secs())),
         }
     }
-    Err(why)
 }
 
 /// Negotiates until both ends agree, or the partner wants to call back.
@@ -144,7 +172,11 @@ async fn hear(caller: &mut Caller, link: &mut Link) -> Result<(), ChannelError> 
     tokio::select! {
         read = link.read() => match read? {
             Some(bytes) => caller.handle_bytes(clock::now().instant, &bytes)?,
-            None => caller.handle_end_of_stream()?,
+            None => {
+                caller.handle_end_of_stream()?;
+                // A sender that will call back may just hang up, but so may anything else: other addresses are tried too.
+                return Err(ChannelError::CallsBack);
+            }
         },
         () = clock::until(caller.poll_timeout()) => caller.handle_timeout(clock::now().instant)?,
     }
@@ -190,8 +222,8 @@ async fn question(
     attributes: &Attributes,
     ask: impl FnOnce(&mut SendingEnd),
 ) -> Result<(QMgrName, SendingEvent), ChannelError> {
-    let (mut link, _) = reach(server, name, attributes).await?;
-    let Call::Opened(mut opened) = agree(server, attributes, name, true, &mut link).await? else {
+    let dialler = Dialler { server, name, attributes, sends: true, channel: None };
+    let (mut link, Call::Opened(mut opened)) = dialler.reach().await? else {
         return Err(ChannelError::CallsBack);
     };
     let partner = opened.terms().partner.qmgr_name;
@@ -199,7 +231,10 @@ async fn question(
     let mut end = SendingEnd::new(opened).ok_or(ChannelError::CallsBack)?;
     ask(&mut end);
     let answer = loop {
-        if let Some(answer) = end.poll_event() {
+        // A wish to close says nothing about a batch.
+        if let Some(answer) =
+            std::iter::from_fn(|| end.poll_event()).find(|event| *event != SendingEvent::CloseWanted)
+        {
             break answer;
         }
         link.flush(|| end.poll_output()).await?;

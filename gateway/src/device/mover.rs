@@ -90,8 +90,7 @@ async fn carry(
     peer: &Peer,
     retry: &mut Duration,
 ) -> anyhow::Result<()> {
-    let call = tokio::time::timeout(server.handshake_timeout, Link::call(server.gateway, peer));
-    let (mut link, mut pipe) = call.await.ok().context("it does not answer")??;
+    let (mut link, mut pipe) = Link::call(server.gateway, peer, server.handshake_timeout).await?;
     let mut used = clock::now().instant;
     // Before the other end takes it for dead.
     while let Ok(woken) = tokio::time::timeout_at((used + PATIENCE / 2).into(), has_work(core, peer)).await {

@@ -62,15 +62,26 @@ pub(super) struct Link {
 }
 
 impl Link {
-    pub(super) async fn call(own: QMgrName, peer: &Peer) -> anyhow::Result<(Self, Pipe)> {
-        let mut pipe = Err(std::io::Error::other("the host has no address"));
-        for address in tokio::net::lookup_host(&peer.address).await? {
-            pipe = net::dial(address, &[]).await;
-            if pipe.is_ok() {
-                break;
+    /// Calls each address of the peer's host, for `patience` at most, until one completes the handshake.
+    pub(super) async fn call(own: QMgrName, peer: &Peer, patience: Duration) -> anyhow::Result<(Self, Pipe)> {
+        let found = tokio::time::timeout(patience, tokio::net::lookup_host(&peer.address)).await;
+        let mut failures = Vec::new();
+        for address in found.ok().context("its host name was not resolved in time")?? {
+            match tokio::time::timeout(patience, Self::call_at(own, peer, address)).await {
+                Ok(Ok(linked)) => return Ok(linked),
+                Ok(Err(error)) => failures.push(format!("{address}: {error:#}")),
+                Err(_) => failures.push(format!("{address}: it does not answer")),
             }
         }
-        let (mut pipe, greeting) = (pipe?, greeting(own)?);
+        anyhow::bail!(failures.join("; "))
+    }
+
+    async fn call_at(
+        own: QMgrName,
+        peer: &Peer,
+        address: std::net::SocketAddr,
+    ) -> anyhow::Result<(Self, Pipe)> {
+        let (mut pipe, greeting) = (net::dial(address, &[]).await?, greeting(own)?);
         pipe.write(greeting.clone(), PATIENCE).await?;
         let answer = next_frame(&mut Splitter::new(HELLO_BYTES_MAX), &mut pipe).await?;
         let answer = match Frame::decode(&answer.context("it has closed the connection")?)?.1 {

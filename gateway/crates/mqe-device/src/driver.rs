@@ -14,7 +14,7 @@ use mqe::{DeviceMessage, Sequence, Uid};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use super::link::{Link, LinkEvent, Output};
+use super::link::{Link, LinkEvent, Output, Suspects};
 use super::status::count;
 use super::storage::{DeviceStore, Entry};
 use super::{DeviceError, DeviceOptions, Intake, NewPut, Received, Status};
@@ -80,6 +80,7 @@ pub(super) struct Driver<S> {
     fell_back: bool,
     /// Tries since a gateway last answered.
     unanswered: u32,
+    suspects: Suspects,
     status: Status,
     commands: mpsc::Receiver<Command>,
     inbox: mpsc::UnboundedSender<Received>,
@@ -114,6 +115,7 @@ impl<S: DeviceStore> Driver<S> {
             fenced: 0,
             fell_back: false,
             unanswered: 0,
+            suspects: Suspects::default(),
             status: Status::default(),
             commands,
             inbox,
@@ -172,9 +174,10 @@ impl<S: DeviceStore> Driver<S> {
                 self.fell_back = redirected.take_if(|_| is_turn).is_some();
                 let address = redirected.unwrap_or_else(|| self.options.route.address(self.connections));
                 self.connections += 1;
-                self.link = Link::dial(address, self.options.connect_timeout);
+                self.link = Link::dial(address, self.suspects.clone(), self.options.connect_timeout);
             }
-            LinkEvent::Connected => {
+            LinkEvent::Connected(address) => {
+                self.suspects.add(address);
                 count(&self.options.counts.connections, 1);
                 self.emptied = false;
                 self.machine.connected(now());
@@ -417,6 +420,7 @@ impl<S: DeviceStore> Driver<S> {
             self.status.sessions += 1;
             self.status.trouble = None;
             self.failures = 0;
+            self.suspects.acquit();
             self.unanswered = 0;
         }
         self.tell();

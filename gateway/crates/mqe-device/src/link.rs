@@ -2,17 +2,18 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{self, Instant};
 
 /// Bytes taken from the socket at once.
 const READ_BYTES_MAX: usize = 16 * 1024;
 
-type Connecting = Pin<Box<dyn Future<Output = io::Result<TcpStream>> + Send>>;
+type Connecting = Pin<Box<dyn Future<Output = io::Result<(TcpStream, SocketAddr)>> + Send>>;
 
 /// The link.
 pub(super) enum Link {
@@ -26,7 +27,8 @@ pub(super) enum Link {
 pub(super) enum LinkEvent {
     /// The pause is over.
     Dial,
-    Connected,
+    /// Connected to this address.
+    Connected(SocketAddr),
     /// Connecting failed, or the connection broke.
     Broken(io::Error),
     /// Some of the output was written, or there may be input: [`Link::read`].
@@ -34,14 +36,25 @@ pub(super) enum LinkEvent {
 }
 
 impl Link {
-    pub(super) fn dial(address: String, timeout: Duration) -> Self {
+    /// Connects to the first address of the host that accepts, trying `suspects` last.
+    pub(super) fn dial(address: String, suspects: Suspects, timeout: Duration) -> Self {
         Self::Connecting(Box::pin(async move {
-            let connecting = time::timeout(timeout, TcpStream::connect(&address)).await;
-            let stream = connecting.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-            let stream =
-                stream.map_err(|error| io::Error::new(error.kind(), format!("{address}: {error}")))?;
+            let connect = async {
+                let found = within(timeout, lookup_host(&address)).await?;
+                let mut outcome = Err(io::ErrorKind::AddrNotAvailable.into());
+                for address in suspects.last(found.collect()) {
+                    outcome =
+                        within(timeout, TcpStream::connect(address)).await.map(|stream| (stream, address));
+                    if outcome.is_ok() {
+                        break;
+                    }
+                }
+                outcome
+            };
+            let (stream, reached) =
+                connect.await.map_err(|error| io::Error::new(error.kind(), format!("{address}: {error}")))?;
             stream.set_nodelay(true)?;
-            Ok(stream)
+            Ok((stream, reached))
         }))
     }
 
@@ -53,9 +66,9 @@ impl Link {
                 LinkEvent::Dial
             }
             Self::Connecting(connecting) => match connecting.await {
-                Ok(stream) => {
+                Ok((stream, address)) => {
                     *self = Self::Up(stream);
-                    LinkEvent::Connected
+                    LinkEvent::Connected(address)
                 }
                 Err(error) => LinkEvent::Broken(error),
             },
@@ -88,6 +101,38 @@ impl Link {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(()),
             Err(error) => Err(error),
         }
+    }
+}
+
+async fn within<T>(timeout: Duration, step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    time::timeout(timeout, step).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+}
+
+/// Addresses that accepted a connection since the last session, oldest first. Without this, a host's first address would
+/// be dialled forever if it accepts and then closes or stays silent.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Suspects(Vec<SocketAddr>);
+
+impl Suspects {
+    const MAX: usize = 32;
+
+    pub(super) fn add(&mut self, address: SocketAddr) {
+        self.0.retain(|known| *known != address);
+        self.0.push(address);
+        if self.0.len() > Self::MAX {
+            self.0.remove(0);
+        }
+    }
+
+    /// Forgets the newest, which has completed its handshake.
+    pub(super) fn acquit(&mut self) {
+        self.0.pop();
+    }
+
+    /// Sorts the suspects to the end of `addresses`.
+    fn last(&self, mut addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
+        addresses.sort_by_key(|address| self.0.iter().position(|known| known == address));
+        addresses
     }
 }
 
@@ -141,5 +186,22 @@ impl Output {
             }
             self.pieces.pop_front();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_without_a_session_is_dialled_last() {
+        let [one, two] = [1, 2].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
+        let mut suspects = Suspects::default();
+        suspects.add(one);
+        assert_eq!(suspects.last(vec![one, two]), [two, one]);
+        suspects.add(two);
+        assert_eq!(suspects.last(vec![one, two]), [one, two]);
+        suspects.acquit();
+        assert_eq!(suspects.last(vec![one, two]), [two, one]);
     }
 }
