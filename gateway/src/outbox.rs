@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use mq_wire::Reason;
+use mq_wire::{Ccsid, Reason};
 use mqe::outbox::{OutboxEntry, TargetState};
 use store::{BodyRef, Id};
 use tokio::sync::watch;
@@ -27,7 +27,7 @@ use crate::core::{
     Command, CoreHandle, EndedHere, Lane, NextBatch, NextEntry, OutboxBell, OutboxCommand, Stopped, read,
 };
 use crate::remote::{
-    Backoff, Failed, Found, Letters, Link, RemoteSettings, SyncDirection, SyncKey, SyncQueue,
+    Backoff, Failed, Found, Letters, Link, RemoteSettings, SyncDirection, SyncKey, SyncQueue, UnitLimit,
 };
 use crate::source::{SourceControl, State, Wanted, rest, something_else};
 
@@ -45,6 +45,7 @@ pub(crate) struct OutboxTask {
     limits: (usize, u64),
     stop: CancellationToken,
     backoff: Backoff,
+    unit_limit: UnitLimit,
     open: Option<Open>,
     /// Why the puts of a device wait, while others go on.
     held: Option<String>,
@@ -83,7 +84,19 @@ impl OutboxTask {
         stop: CancellationToken,
     ) -> Self {
         let backoff = Backoff::new(&settings.name, &store);
-        Self { core, settings, store, control, bell, limits, stop, backoff, open: None, held: None }
+        Self {
+            core,
+            settings,
+            store,
+            control,
+            bell,
+            limits,
+            stop,
+            backoff,
+            unit_limit: UnitLimit::default(),
+            open: None,
+            held: None,
+        }
     }
 
     /// Runs until the service stops.
@@ -183,7 +196,9 @@ impl OutboxTask {
                 continue;
             }
             core.durable(Some(batch.needs)).await.map_err(|_| Pause::Recovery)?;
+            let messages = batch.entries.len();
             if let Err(failed) = self.bring(core, batch).await? {
+                self.unit_limit.failed(&self.settings.name, &failed, messages);
                 return Err(Pause::Retry(failed.why().to_owned()));
             }
         }
@@ -197,7 +212,7 @@ impl OutboxTask {
 
     async fn next(&self, core: &CoreHandle) -> Result<NextBatch, Pause> {
         let source = self.settings.name.clone();
-        let (messages_max, bytes_max) = self.limits;
+        let (messages_max, bytes_max) = (self.unit_limit.apply(self.limits.0), self.limits.1);
         let next = |answer| Command::Outbox {
             command: OutboxCommand::Next { source, messages_max, bytes_max, answer },
         };
@@ -265,9 +280,10 @@ impl OutboxTask {
         match open.link.connection.commit().await.map_err(Failed::from) {
             Ok(()) => open.sync.committed(),
             // Whatever the reason is, the sync message says on a new connection what became of it.
-            Err(failed) => return Ok(Err(Failed::Gone(failed.why().to_owned()))),
+            Err(failed) => return Ok(Err(failed)),
         }
         self.backoff.reset();
+        self.unit_limit.committed();
         let number = batch.number;
         end(core, source, number, done).await?;
         self.control.edit(|report| {
@@ -383,7 +399,13 @@ const LAST_WORD_MAX: Duration = Duration::from_secs(5);
 async fn entry(body: BodyRef) -> Result<OutboxEntry, String> {
     let record = read(body).await.map_err(|error| error.to_string())?;
     let entry = OutboxEntry::from_record(&record.envelope, record.body).map_err(|error| error.to_string())?;
-    Ok(OutboxEntry { message: entry.message.with_file(record.file), ..entry })
+    let mut message = entry.message.with_file(record.file);
+    // A device that names no character set does not mean the queue manager's, which may be EBCDIC.
+    if message.descriptor.ccsid == Ccsid::Q_MGR {
+        let is_utf_8 = str::from_utf8(&message.payload).is_ok();
+        message.descriptor.ccsid = if is_utf_8 { Ccsid::UTF_8 } else { Ccsid::LATIN_1 };
+    }
+    Ok(OutboxEntry { message, ..entry })
 }
 
 async fn hold(core: &CoreHandle, source: &str, id: Id) -> Result<(), Pause> {

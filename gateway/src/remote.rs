@@ -4,11 +4,15 @@
 mod backoff;
 mod letters;
 mod link;
+mod reasons;
 mod settings;
 mod sync;
+mod unit_limit;
 
 pub(crate) use backoff::Backoff;
 pub(crate) use letters::{Letters, qmgr_now};
 pub(crate) use link::{Failed, Link, is_shutdown};
+pub(crate) use reasons::is_temporary;
 pub(crate) use settings::RemoteSettings;
 pub(crate) use sync::{Found, SyncDirection, SyncKey, SyncQueue};
+pub(crate) use unit_limit::UnitLimit;

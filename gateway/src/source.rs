@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use mq_wire::Reason;
 
-pub(crate) use address::{Addressing, dead_letter, delivery};
+pub(crate) use address::{Addressing, dead_letter, delivery, expiry_left};
 pub(crate) use control::{SourceControl, SourceKind, Sources, State, Wanted, rest, something_else};
 pub(crate) use exits::{Exits, exit_reports};
 pub(crate) use listener::{BatchLimits, Listener};

@@ -13,7 +13,6 @@ use mqsc::{Attribute, Keyword};
 use qmgr::ChannelLetter;
 
 use super::Channel;
-use crate::clock;
 use crate::core::{self, LockedBody};
 
 /// A message that cannot go over the channel.
@@ -94,7 +93,7 @@ async fn read(
     let record = core::read(locked.body).await.map_err(|error| unread(error.to_string()))?;
     let outer = Mqmd::decode(&mut Reader::new(&record.envelope, Coding::NATIVE))
         .map_err(|error| unread(format!("its descriptor: {error}")))?;
-    let coding = Coding::of(outer.encoding, outer.ccsid);
+    let coding = Coding::of_header(outer.encoding, outer.ccsid, &record.body);
     let header = Mqxqh::decode(&mut Reader::new(&record.body, coding));
     let mut header = match header {
         Ok(header) if outer.format == FormatName::XMIT_Q_HEADER => header,
@@ -108,15 +107,14 @@ async fn read(
         }
     };
     let mut data = record.body.slice(Mqxqh::LENGTH..);
-    let mut changed = coding != Coding::NATIVE;
+    let mut changed = coding != Coding::NATIVE || coding != Coding::of(outer.encoding, outer.ccsid);
     // An application may have written the header itself. The partner counts by this one, and the batch here by the other.
     if header.msg_desc.persistence != outer.persistence {
         header.msg_desc.persistence = outer.persistence;
         changed = true;
     }
     if expiry_ms != 0 {
-        let tenths = expiry_ms.saturating_sub(clock::now().wall_ms).div_ceil(100);
-        header.msg_desc.expiry = i32::try_from(tenths).unwrap_or(i32::MAX).max(1);
+        header.msg_desc.expiry = crate::source::expiry_left(expiry_ms);
         changed = true;
     }
     if channel.attributes.is(Attribute::CONVERT, Keyword::YES) && header.msg_desc.format != FormatName::NONE {

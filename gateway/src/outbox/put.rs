@@ -10,7 +10,7 @@ use super::Open;
 use crate::clock;
 use crate::config::MessageContext;
 use crate::core::{DeadLetter, EXPIRED, EndedHere};
-use crate::remote::{Failed, RemoteSettings, qmgr_now};
+use crate::remote::{Failed, RemoteSettings, is_temporary, qmgr_now};
 use crate::report::SourceReport;
 
 /// What became of an entry.
@@ -91,8 +91,7 @@ impl Open {
             }
             EntryKind::Report => {
                 let (queue, q_mgr) = (message.queue, entry.q_mgr);
-                self.letters.report(&mut self.link, ReportMessage { queue, q_mgr, md, body }).await?;
-                return Ok(Put::Done(End::Put));
+                return self.report(ReportMessage { queue, q_mgr, md, body }, End::Put).await;
             }
             EntryKind::DeadLetter(reason) => Some((reason, String::new())),
         };
@@ -131,10 +130,18 @@ impl Open {
         let md = Mqmd { expiry: EXPIRED, ..entry.message.descriptor.clone() };
         let (md, data) = entry.message.joined(md);
         let (this, kind) = (self.link.q_mgr, ReportKind::Expiration);
-        if let Some(report) = report_message(qmgr_now(), this, kind, &md, &data, md.expiry) {
-            self.letters.report(&mut self.link, report).await?;
+        match report_message(qmgr_now(), this, kind, &md, &data, md.expiry) {
+            Some(report) => self.report(report, End::Expired).await,
+            None => Ok(Put::Done(End::Expired)),
         }
-        Ok(Put::Done(End::Expired))
+    }
+
+    /// Puts a report with which an entry ends.
+    async fn report(&mut self, report: ReportMessage, end: End) -> Result<Put, Failed> {
+        match self.letters.report(&mut self.link, report).await {
+            Err(Failed::Refused(reason, _)) => Ok(Put::Later(reason)),
+            outcome => outcome.map(|()| Put::Done(end)),
+        }
     }
 
     /// MQPUT1 of a device's message; the reason, if it is refused.
@@ -153,33 +160,12 @@ impl Open {
             md.user_identifier = Chars::cut(&device.to_string());
         }
         let pmo = Mqpmo { options, ..Mqpmo::default() };
-        match self
-            .link
-            .connection
-            .put1(od, md, pmo, body)
-            .await
-            .map_err(|error| Failed::from(error).in_unit())
-        {
+        match self.link.connection.put1(od, md, pmo, body).await.map_err(Failed::from) {
             Ok(_) => Ok(None),
             Err(Failed::Refused(reason, why)) => Ok(Some((reason, why))),
             Err(failed) => Err(failed),
         }
     }
-}
-
-/// Whether there may be room later: a full queue is drained, an inhibited one is allowed again.
-fn is_temporary(reason: Reason) -> bool {
-    matches!(
-        reason,
-        Reason::Q_FULL
-            | Reason::PUT_INHIBITED
-            | Reason::Q_SPACE_NOT_AVAILABLE
-            | Reason::STORAGE_NOT_AVAILABLE
-            | Reason::STORAGE_MEDIUM_FULL
-            // Of the unit of work: there is room in the next one.
-            | Reason::SYNCPOINT_LIMIT_REACHED
-            | Reason::RESOURCE_PROBLEM
-    )
 }
 
 /// Whether the dead-letter queue never takes a message: there is none, or the message is too long for it or for the channel.

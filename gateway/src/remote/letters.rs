@@ -2,10 +2,13 @@
 //! senders want of arrivals and exceptions.
 
 use mq_client::ClientError;
-use mq_wire::{Feedback, Mqod, Mqpmo, ObjectName, OpenOptions, PutOptions, QName, Reason, ReportOptions};
+use mq_wire::{
+    Feedback, Mqod, Mqpmo, ObjectName, OpenOptions, Persistence, PutOptions, QName, Reason, ReportOptions,
+};
 use qmgr::{ReportKind, ReportMessage, report_message};
 
 use super::link::{Failed, Link};
+use super::reasons::is_temporary;
 use crate::clock;
 use crate::core::{DeadLetter, dead_letter_message};
 
@@ -51,25 +54,27 @@ impl Letters {
         Ok(None)
     }
 
-    /// Puts a report where it belongs, else to the dead-letter queue, else nowhere: nothing ever waits for a report.
+    /// Puts a report where it belongs, else to the dead-letter queue, else nowhere. A persistent report is not dropped
+    /// while either refusal is temporary: that is [`Failed::Refused`], and the caller retries.
     pub(crate) async fn report(&mut self, link: &mut Link, report: ReportMessage) -> Result<(), Failed> {
         let ReportMessage { queue, q_mgr, md, body } = report;
         let od = Mqod { object_name: ObjectName::from(queue), object_q_mgr_name: q_mgr, ..Mqod::default() };
         let pmo =
             Mqpmo { options: PutOptions::SYNCPOINT | PutOptions::FAIL_IF_QUIESCING, ..Mqpmo::default() };
-        match link
-            .connection
-            .put1(od, md.clone(), pmo, body.clone())
-            .await
-            .map_err(|error| Failed::from(error).in_unit())
-        {
+        match link.connection.put1(od, md.clone(), pmo, body.clone()).await.map_err(Failed::from) {
             Ok(_) => Ok(()),
             Err(Failed::Refused(reason, why)) => {
                 let dead = DeadLetter { reason, queue, q_mgr, md, body, file: None };
                 let (md, body) = dead_letter_message(&dead, clock::now().wall_ms);
-                if self.letter(link, md, body).await?.is_some() {
-                    tracing::warn!(%queue, %q_mgr, why, "a report can be put nowhere: it is dropped");
+                let Some((refused, letter_why)) = self.letter(link, md, body).await? else { return Ok(()) };
+                let temporary = [reason, refused].into_iter().find(|reason| is_temporary(*reason));
+                if let Some(reason) = temporary.filter(|_| dead.md.persistence == Persistence::PERSISTENT) {
+                    return Err(Failed::Refused(
+                        reason,
+                        format!("a report for {queue} cannot be put: {why}; {letter_why}"),
+                    ));
                 }
+                tracing::warn!(%queue, %q_mgr, why, "a report can be put nowhere: it is dropped");
                 Ok(())
             }
             Err(failed) => Err(failed),
@@ -106,7 +111,7 @@ impl Letters {
 }
 
 fn refusal(error: ClientError, queue: QName) -> Result<Option<(Reason, String)>, Failed> {
-    match Failed::from(error).in_unit() {
+    match Failed::from(error) {
         Failed::Refused(reason, why) => Ok(Some((reason, format!("{queue}: {why}")))),
         failed => Err(failed),
     }

@@ -25,24 +25,17 @@ pub(crate) enum Failed {
     Gone(String),
     /// The call was refused; the connection is good.
     Refused(Reason, String),
+    /// The unit of work is full (2024) or was backed out (2003). No single message is at fault: all of it is done again.
+    Unit(Reason, String),
     /// Whether the unit of work was committed is not known: connect again, and look.
     Unknown(String),
 }
 
 impl Failed {
-    /// The same for a put in a unit of work: one that was backed out is not the message's fault, and what was put before
-    /// it is gone too. The whole unit is done again on a new connection.
-    pub(crate) fn in_unit(self) -> Self {
-        match self {
-            Self::Refused(Reason::BACKED_OUT, why) => Self::Gone(why),
-            other => other,
-        }
-    }
-
     /// The same for people.
     pub(crate) fn why(&self) -> &str {
         match self {
-            Self::Gone(why) | Self::Refused(_, why) | Self::Unknown(why) => why,
+            Self::Gone(why) | Self::Refused(_, why) | Self::Unit(_, why) | Self::Unknown(why) => why,
         }
     }
 }
@@ -54,6 +47,9 @@ impl From<ClientError> for Failed {
             ClientError::OutcomeUnknown { .. } => Self::Unknown(why),
             // Controlled and immediate shutdown: what is asked now and later ends like that (mq-objects.md 2.2).
             _ if is_ending(reason) => Self::Gone(why),
+            ClientError::Call { reason: Reason::BACKED_OUT | Reason::SYNCPOINT_LIMIT_REACHED, .. } => {
+                Self::Unit(reason, why)
+            }
             ClientError::Call { reason, .. } => Self::Refused(reason, why),
             ClientError::TooLongForChannel { .. } => Self::Refused(reason, why),
             _ => Self::Gone(why),
@@ -104,8 +100,9 @@ impl Link {
         let asking = OpenOptions::INQUIRE | OpenOptions::FAIL_IF_QUIESCING;
         let asked = async {
             let object = connection.open(od, asking).await?;
-            let selectors = vec![Selector::CA_DEAD_LETTER_Q_NAME, Selector::CA_Q_MGR_IDENTIFIER];
-            let found = connection.inquire(object.handle, selectors, 96).await?;
+            let selectors =
+                vec![Selector::CA_DEAD_LETTER_Q_NAME, Selector::CA_Q_MGR_IDENTIFIER, Selector::CA_Q_MGR_NAME];
+            let found = connection.inquire(object.handle, selectors, 3 * 48).await?;
             connection.close(object.handle, CloseOptions::empty()).await?;
             Ok::<_, ClientError>(found)
         };
@@ -117,7 +114,8 @@ impl Link {
         let dead_letter_queue = text(0..48).filter(|name| !name.is_empty());
         let dead_letter_queue = dead_letter_queue.and_then(|name| QName::new(&name).ok());
         let q_mgr_id = text(48..96).filter(|id| !id.is_empty()).ok_or("it has no identifier")?;
-        let q_mgr = connection.qmgr_name();
+        // The reply to MQCONN may only repeat the name that was asked for, which can be blank.
+        let q_mgr = text(96..144).and_then(|name| QMgrName::new(&name).ok()).ok_or("it has no name")?;
         Ok(Self { connection, q_mgr, q_mgr_id, dead_letter_queue, address })
     }
 

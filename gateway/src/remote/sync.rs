@@ -173,9 +173,10 @@ impl SyncQueue {
         let put = link.connection.put(self.handle, md, pmo, self.key.body(number, entries)).await?;
         self.next = Some(put.md.msg_id);
         let Some(current) = self.current else { return Ok(true) };
-        let md = Mqmd { msg_id: current, ..Mqmd::default() };
+        // A shared queue on z/OS has one index. With INDXTYPE(CORRELID) it finds a MsgId only together with the CorrelId.
+        let md = Mqmd { msg_id: current, correl_id: self.key.correl_id(), ..Mqmd::default() };
         let mut gmo = Self::matching(GetOptions::SYNCPOINT | GetOptions::ACCEPT_TRUNCATED_MSG);
-        gmo.match_options = MatchOptions::MSG_ID;
+        gmo.match_options |= MatchOptions::MSG_ID;
         Ok(link.connection.get(self.handle, md, gmo, 0).await?.is_some())
     }
 

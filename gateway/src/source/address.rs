@@ -72,7 +72,8 @@ pub(crate) fn dead_letter(original: &ExitMessage, file: Option<BodyFile>, reason
             file: file.filter(|file| file.length() <= body.len() as u64),
             queue: xqh.remote_q_name,
             q_mgr: xqh.remote_q_mgr_name,
-            md: xqh.msg_desc,
+            // The embedded descriptor has the expiry of the time of the put, the outer one what is left of it.
+            md: Mqmd { expiry: original.descriptor().expiry, ..xqh.msg_desc },
             body,
         },
         None => {
@@ -81,6 +82,12 @@ pub(crate) fn dead_letter(original: &ExitMessage, file: Option<BodyFile>, reason
             DeadLetter { reason, queue, q_mgr: QMgrName::BLANK, md, body, file }
         }
     }
+}
+
+/// Returns the Expiry field, in tenths of a second, of a message that expires at this wall clock time.
+pub(crate) fn expiry_left(expiry_ms: u64) -> i32 {
+    let tenths = expiry_ms.saturating_sub(clock::now().wall_ms).div_ceil(100);
+    i32::try_from(tenths).unwrap_or(i32::MAX).max(1)
 }
 
 /// Where the application sent it: for those who look for it.
@@ -99,14 +106,19 @@ pub(crate) fn parked_whole(original: &ExitMessage, q_mgr: QMgrName) -> DeviceMes
 
 /// Header and payload. What an MQMDE says of group and segment goes into the descriptor (mq-objects.md 1.7).
 fn split(message: ExitMessage) -> Option<(Mqxqh, Bytes)> {
-    let (descriptor, data) = message.into_parts();
-    let mut reader = Reader::new(&data, Coding::of(descriptor.encoding, descriptor.ccsid));
+    let coding = message.coding();
+    let (_, data) = message.into_parts();
+    let mut reader = Reader::new(&data, coding);
     let mut xqh = Mqxqh::decode(&mut reader).ok()?;
+    // Names in another code page than the header's identifier are garbage. The dead letter then keeps the header.
+    if !xqh.remote_q_name.trimmed().is_ascii() || !xqh.remote_q_mgr_name.trimmed().is_ascii() {
+        return None;
+    }
     let md = &mut xqh.msg_desc;
     if md.format.trimmed() != b"MQHMDE" {
         return Some((xqh, data.slice(Mqxqh::LENGTH..)));
     }
-    reader.set_coding(Coding::of(md.encoding, md.ccsid));
+    reader.set_coding(Coding::of_header(md.encoding, md.ccsid, reader.rest()));
     let mde = Mqmde::decode(&mut reader).ok()?;
     let payload = data.slice(reader.position()..);
     *md = Mqmd {

@@ -143,8 +143,13 @@ impl TransmissionQueue for LocalQueue {
 
 /// A locked message as the exits see it, and the file that holds the end of it, if one does.
 async fn message(origin: Origin, locked: LockedBody) -> Result<(ExitMessage, Option<BodyFile>), String> {
+    let expiry_ms = locked.expiry_ms;
     let record = crate::core::read(locked.body).await.map_err(|error| error.to_string())?;
-    let descriptor = Mqmd::decode(&mut Reader::new(&record.envelope, Coding::NATIVE))
+    let mut descriptor = Mqmd::decode(&mut Reader::new(&record.envelope, Coding::NATIVE))
         .map_err(|error| format!("its descriptor: {error}"))?;
+    // What is left of the expiry, as MQGET would return it.
+    if expiry_ms != 0 {
+        descriptor.expiry = super::expiry_left(expiry_ms);
+    }
     Ok((ExitMessage::new(origin, descriptor, record.body), record.file))
 }

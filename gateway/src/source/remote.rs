@@ -29,11 +29,16 @@ use crate::core::{
     Command, CoreHandle, Delivery, EXPIRED, HandOver, HandedOver, Lane, OutboxCommand, Refused, RefusedBy,
     RemoteBatch, TakenKey,
 };
-use crate::remote::{Backoff, Failed, Letters, Link, RemoteSettings, SyncQueue, qmgr_now};
+use crate::remote::{
+    Backoff, Failed, Letters, Link, RemoteSettings, SyncQueue, UnitLimit, is_temporary, qmgr_now,
+};
 
 /// Messages that are taken before the exits see the first of them. Each piece wakes their threads, which costs as much as getting
 /// a few messages.
 const PIECE_MESSAGES_MAX: usize = 32;
+
+/// The protocol level that introduced message properties.
+const PROPERTIES_FAP_LEVEL: u8 = 9;
 
 /// The transmission queue of another queue manager.
 #[derive(Debug)]
@@ -44,6 +49,7 @@ pub(crate) struct RemoteQueue {
     control: Arc<SourceControl>,
     origin: Origin,
     backoff: Backoff,
+    unit_limit: UnitLimit,
     core: Option<Arc<CoreHandle>>,
     open: Option<Open>,
     keys: u64,
@@ -66,12 +72,24 @@ impl RemoteQueue {
     pub(crate) fn new(settings: Arc<RemoteSettings>, store: [u8; 16], control: Arc<SourceControl>) -> Self {
         let origin = Origin::new(&settings.name, Direction::FromMq);
         let backoff = Backoff::new(&settings.name, &store);
-        Self { settings, store, control, origin, backoff, core: None, open: None, keys: 0 }
+        Self {
+            settings,
+            store,
+            control,
+            origin,
+            backoff,
+            unit_limit: UnitLimit::default(),
+            core: None,
+            open: None,
+            keys: 0,
+        }
     }
 
     /// The connection is no good any more.
     fn lost(&mut self, failed: Failed) -> Pause {
-        self.open = None;
+        if let Some(open) = self.open.take() {
+            self.unit_limit.failed(&self.settings.name, &failed, open.taken.len());
+        }
         Pause::Retry { why: failed.why().to_owned(), after: self.backoff.next() }
     }
 
@@ -85,9 +103,18 @@ impl RemoteQueue {
             return Err(Pause::Retry { why: LOST.to_owned(), after: Duration::ZERO });
         };
         let waiting = if wait.is_some() { GetOptions::WAIT } else { GetOptions::empty() };
+        if open.taken.len() >= self.unit_limit.apply(usize::MAX) {
+            return Ok(None);
+        }
+        let mut options = GetOptions::SYNCPOINT | GetOptions::FAIL_IF_QUIESCING | waiting;
+        // Otherwise the queue's PROPCTL decides, and its default drops the properties of many messages.
+        options.set(
+            GetOptions::PROPERTIES_FORCE_MQRFH2,
+            open.link.connection.terms().fap_level >= PROPERTIES_FAP_LEVEL,
+        );
         let gmo = Mqgmo {
             version: 2,
-            options: GetOptions::SYNCPOINT | GetOptions::FAIL_IF_QUIESCING | waiting,
+            options,
             wait_interval: wait.map_or(0, |wait| i32::try_from(wait.as_millis()).unwrap_or(i32::MAX)),
             match_options: MatchOptions::empty(),
             ..Mqgmo::default()
@@ -159,7 +186,9 @@ impl TransmissionQueue for RemoteQueue {
             // An old connection, which the queue manager has not given up yet, or another gateway.
             Err(Failed::Refused(Reason::OBJECT_IN_USE, why)) => {
                 let why = format!(
-                    "the transmission queue is in use, by another gateway or an older connection: {why}"
+                    "the transmission queue is in use, by another gateway or an older connection: {why}; on the queue manager, \
+                     DISPLAY QSTATUS({}) TYPE(HANDLE) shows the holder, and STOP CONN ends a stale connection",
+                    self.settings.queue
                 );
                 return Err(Pause::Retry { why, after: self.backoff.next() });
             }
@@ -233,17 +262,19 @@ impl TransmissionQueue for RemoteQueue {
                 open.taken.clear();
                 open.done.clear();
                 self.backoff.reset();
+                self.unit_limit.committed();
                 self.decide(&core, number, true).await?;
                 self.control.edit(|report| report.batch = number);
                 Ok(prepared.handed_over)
             }
             // Backed out instead, and said so: the messages come again.
-            Err(Failed::Refused(Reason::BACKED_OUT, why)) => {
+            Err(failed @ Failed::Unit(Reason::BACKED_OUT, _)) => {
+                self.unit_limit.failed(&self.settings.name, &failed, open.taken.len());
                 open.sync.iter_mut().for_each(SyncQueue::backed_out);
                 open.taken.clear();
                 open.done.clear();
                 self.decide(&core, number, false).await?;
-                let why = format!("the unit of work was not committed: {why}");
+                let why = format!("the unit of work was not committed: {}", failed.why());
                 Err(Pause::Retry { why, after: self.backoff.next() })
             }
             // Any other reason does not prove that it was backed out: recovery looks at the sync message.
@@ -330,7 +361,13 @@ impl RemoteQueue {
                 }
                 Some((reason, why)) => {
                     let by = RefusedBy::DeadLetterQueue;
-                    refused.push(Refused { key: handed.key, reason, why, temporary: false, by });
+                    refused.push(Refused {
+                        key: handed.key,
+                        reason,
+                        why,
+                        temporary: is_temporary(reason),
+                        by,
+                    });
                 }
             }
         }
