@@ -1,103 +1,175 @@
-//! What the administrator of an IBM MQ queue manager must run, so that a gateway can drain a transmission queue there: MQSC
-//! with the objects and the rights of the channel's user, and nothing more.
+//! Prints the MQSC that prepares an IBM MQ queue manager for a gateway: objects, a channel that admits one user with its
+//! password, and that user's authorities.
 
-use std::fmt::Write;
+use std::collections::BTreeSet;
 
 use crate::config::{Config, MessageContext, SourceSection};
 
-/// The channel and the user that the commands make, where the configuration names none.
+/// The channel and the user, where the configuration names none.
 const CHANNEL: &str = "MQE.GATEWAY";
 const USER: &str = "mqegate";
+/// The queues that the gateway may put to, where `may_put` does not name them.
+const APPLICATION_QUEUES: &str = "APP.**";
+/// Matches the dead-letter queues of a default and of a developer queue manager.
+const DEAD_LETTER_QUEUES: &str = "**.DEAD.LETTER.QUEUE";
+/// IBM's default MAXMSGL of a queue manager, which neither a queue nor a channel may exceed.
+const MESSAGE_BYTES_MAX: u32 = 4_194_304;
 
-/// The commands for all sources of a configuration; for one by default if it has none. Behind them the configuration.
+/// Returns the commands for each source of a configuration, or for a default source if it has none.
 pub(super) fn commands(config: &Config) -> String {
     let example = [SourceSection::default()];
     let sources = if config.sources.is_empty() { &example[..] } else { &config.sources };
-    let mut out = String::new();
-    for source in sources {
-        commands_for(config, source, &mut out);
-    }
-    out
+    let script = |source| {
+        let script = Script::new(config, source);
+        [script.preface(), script.queues(), script.channels(), script.authorities(), script.configuration()]
+            .join("\n")
+    };
+    sources.iter().map(script).collect::<Vec<_>>().join("\n")
 }
 
-fn commands_for(config: &Config, source: &SourceSection, out: &mut String) {
-    let gateway = config.gateway.name;
-    let queue = config.transmission_queue_of(source);
-    let address = source.connect.0.first();
-    let channel = address.map_or_else(|| CHANNEL.to_owned(), |address| address.channel.to_string());
-    let user = if source.user.is_empty() { USER } else { &source.user };
-    let dead = source.dead_letter_queue.map(|queue| queue.to_string());
-    let mut line = |text: String| {
-        // A string takes all that is written to it.
-        let _ = writeln!(out, "{text}");
-    };
-    let name = source.queue_manager.map_or_else(String::new, |name| format!(" {name}"));
-    line(format!("* For runmqsc on the queue manager{name}, as an administrator of it."));
-    line(format!("* The transmission queue: applications put to QUEUE%DEVICE at queue manager {gateway}."));
-    line(format!(
-        "DEFINE QLOCAL('{queue}') USAGE(XMITQ) DEFPSIST(YES) MAXDEPTH(999999999) MAXMSGL(4194304) NOREPLACE"
-    ));
-    if queue.0 != gateway.0 {
-        line("* The gateway's name leads to it.".to_owned());
-        line(format!(
-            "DEFINE QREMOTE('{gateway}') RNAME('') RQMNAME('{gateway}') XMITQ('{queue}') NOREPLACE"
-        ));
+/// The script for one source.
+struct Script<'a> {
+    config: &'a Config,
+    source: &'a SourceSection,
+    /// The transmission queue.
+    queue: String,
+    /// The queue manager aliases that lead to it.
+    aliases: BTreeSet<String>,
+    /// The user, escaped for a quoted MQSC string.
+    user: String,
+}
+
+impl<'a> Script<'a> {
+    fn new(config: &'a Config, source: &'a SourceSection) -> Self {
+        let queue = config.transmission_queue_of(source).to_string();
+        let names = config.gateway.aliases.iter().chain([&config.gateway.name]);
+        let aliases = names.map(ToString::to_string).filter(|name| *name != queue).collect();
+        Self { config, source, queue, aliases, user: user_of(source).replace('\'', "''") }
     }
-    for alias in &config.gateway.aliases {
-        line(format!("DEFINE QREMOTE('{alias}') RNAME('') RQMNAME('{alias}') XMITQ('{queue}') NOREPLACE"));
+
+    fn preface(&self) -> String {
+        let name = self.source.queue_manager.map_or_else(String::new, |name| format!(" {name}"));
+        let user = user_of(self.source);
+        format!(
+            "* Run this with runmqsc as an administrator of the queue manager{name}.\n\
+             * First create the user {user} there, with a password and a primary group of its own: where authorities\n\
+             * are kept by group, PRINCIPAL grants them to that whole group.\n\
+             * The queue manager needs CHLAUTH(ENABLED), and a CONNAUTH that checks passwords with ADOPTCTX(YES).\n\
+             * For z/OS, which has no SET AUTHREC, see the RACF commands in gateway/docs/guide/ibm-mq.md.\n"
+        )
     }
-    if let Some(sync) = source.sync_queue {
-        line(
-            "* The gateway's own notes of its units of work: one message for each direction. Never clear it."
-                .to_owned(),
+
+    fn queues(&self) -> String {
+        let (gateway, queue) = (self.config.gateway.name, &self.queue);
+        let mut out = format!(
+            "* The transmission queue: applications put to QUEUE%DEVICE at queue manager {gateway}.\n\
+             * MAXMSGL includes a header of 428 bytes. Raise it on the queue manager, queue and channel together.\n\
+             DEFINE QLOCAL('{queue}') USAGE(XMITQ) DEFPSIST(YES) PROPCTL(ALL) MAXDEPTH(999999999) \
+             MAXMSGL({MESSAGE_BYTES_MAX}) NOREPLACE\n"
         );
-        line(format!("DEFINE QLOCAL('{sync}') DEFPSIST(YES) MAXDEPTH(5000) NOREPLACE"));
+        for alias in &self.aliases {
+            out += &format!(
+                "DEFINE QREMOTE('{alias}') RNAME('') RQMNAME('{alias}') XMITQ('{queue}') NOREPLACE\n"
+            );
+        }
+        if let Some(sync) = self.source.sync_queue {
+            out += &format!(
+                "* The sync queue records which units of work were committed. Never clear it.\n\
+                 * On z/OS add INDXTYPE(CORRELID).\n\
+                 DEFINE QLOCAL('{sync}') DEFPSIST(YES) SHARE MAXDEPTH(5000) NOREPLACE\n"
+            );
+        }
+        out
     }
-    line(
-        "* The channel: whoever comes acts as this user. Put the gateway's address in place of the star."
-            .to_owned(),
-    );
-    line(format!(
-        "DEFINE CHANNEL('{channel}') CHLTYPE(SVRCONN) TRPTYPE(TCP) MCAUSER('{user}') MAXMSGL(104857600) NOREPLACE"
-    ));
-    line(format!(
-        "SET CHLAUTH('{channel}') TYPE(ADDRESSMAP) ADDRESS('*') USERSRC(CHANNEL) CHCKCLNT(ASQMGR) ACTION(REPLACE)"
-    ));
-    line("* Rights: connecting, and its own queues.".to_owned());
-    let rights = |profile: &str, kind: &str, rights: &str| {
-        let profile = if profile.is_empty() { String::new() } else { format!("PROFILE('{profile}') ") };
-        format!("SET AUTHREC {profile}OBJTYPE({kind}) PRINCIPAL('{user}') AUTHADD({rights})")
+
+    fn channels(&self) -> String {
+        let user = &self.user;
+        let mut channels: BTreeSet<_> =
+            self.source.connect.0.iter().map(|address| address.channel.to_string()).collect();
+        if channels.is_empty() {
+            channels.insert(CHANNEL.to_owned());
+        }
+        let mut out = "* The channel admits only the gateway's user, with its password. To admit it from one host only, add\n\
+                       * ADDRESS to the USERMAP record. DISCINT ends a connection whose host has vanished.\n"
+            .to_owned();
+        for channel in channels {
+            out += &format!(
+                "DEFINE CHANNEL('{channel}') CHLTYPE(SVRCONN) TRPTYPE(TCP) MCAUSER('*NOACCESS') DISCINT(120) \
+                 MAXMSGL({MESSAGE_BYTES_MAX}) NOREPLACE\n\
+                 SET CHLAUTH('{channel}') TYPE(ADDRESSMAP) ADDRESS('*') USERSRC(NOACCESS) ACTION(REPLACE)\n\
+                 SET CHLAUTH('{channel}') TYPE(USERMAP) CLNTUSER('{user}') USERSRC(MAP) MCAUSER('{user}') \
+                 CHCKCLNT(REQUIRED) ACTION(REPLACE)\n"
+            );
+        }
+        out
+    }
+
+    fn authorities(&self) -> String {
+        let Self { queue, user, .. } = self;
+        let grant = |profile: &str, rights: &str| {
+            format!("SET AUTHREC PROFILE('{profile}') OBJTYPE(QUEUE) PRINCIPAL('{user}') AUTHADD({rights})\n")
+        };
+        // Setting context needs the authority on both the queue manager and the queue.
+        let set_id = if self.source.context == MessageContext::SetIdentity { ",SETID" } else { "" };
+        let put = format!("PUT{set_id}");
+        let mut out = format!(
+            "* The gateway's own queues. It puts to the transmission queue when it releases or re-drives a message.\n\
+             SET AUTHREC OBJTYPE(QMGR) PRINCIPAL('{user}') AUTHADD(CONNECT,INQ,SETALL{set_id})\n"
+        );
+        out += &grant(queue, &format!("GET,BROWSE,INQ,{put}"));
+        out.extend(self.aliases.iter().map(|alias| grant(alias, &put)));
+        out.extend(self.source.sync_queue.map(|sync| grant(&sync.to_string(), "PUT,GET,BROWSE,INQ")));
+        out += "* The dead-letter queue. If DISPLAY QMGR DEADQ is blank or does not match, set dead_letter_queue in\n\
+                * the source and print this script again.\n";
+        let dead = self.source.dead_letter_queue.map(|queue| queue.to_string());
+        out += &grant(dead.as_deref().unwrap_or(DEAD_LETTER_QUEUES), "PUT,SETALL");
+        out += "* The queues that devices put to and that reports go to. A put to any other becomes a dead letter (2035).\n";
+        out.extend(application_queues(self.config).iter().map(|profile| grant(profile, &put)));
+        out += "* For replies and reports to a further queue manager, fill in its transmission queue:\n* ";
+        out += &grant("XMITQ.NAME", &put);
+        out += "* Applications that send to devices need this authority. Fill in their group:\n";
+        for profile in [queue].into_iter().chain(&self.aliases) {
+            out += &format!(
+                "* SET AUTHREC PROFILE('{profile}') OBJTYPE(QUEUE) GROUP('GROUP.NAME') AUTHADD(PUT)\n"
+            );
+        }
+        out + "REFRESH SECURITY TYPE(AUTHSERV)\n"
+    }
+
+    fn configuration(&self) -> String {
+        let address = self.source.connect.0.first();
+        let connect = address.map_or_else(|| format!("{CHANNEL}/TCP/HOST(1414)"), ToString::to_string);
+        let sync = self.source.sync_queue.map_or_else(String::new, |queue| queue.to_string());
+        format!(
+            "* In the gateway's configuration:\n\
+             *   [[source]]\n\
+             *   connect = \"{connect}\"\n\
+             *   user = \"{}\"\n\
+             *   password_file = \"FILE\"\n\
+             *   transmission_queue = \"{}\"\n\
+             *   sync_queue = \"{sync}\"\n",
+            user_of(self.source),
+            self.queue
+        )
+    }
+}
+
+fn user_of(source: &SourceSection) -> &str {
+    if source.user.is_empty() { USER } else { &source.user }
+}
+
+/// Returns the authority profiles for the `may_put` patterns. A pattern is taken over if it is a name or ends in `.*`. A
+/// wider one could cover transmission and command queues, and gives [`APPLICATION_QUEUES`] instead.
+fn application_queues(config: &Config) -> BTreeSet<String> {
+    let classes = config.classes.iter().map(|class| &class.devices).chain([&config.devices]);
+    let profile = |pattern: &str| match pattern.strip_suffix(".*").unwrap_or(pattern) {
+        stem if stem.contains('*') || stem.split('.').next() == Some("SYSTEM") => {
+            APPLICATION_QUEUES.to_owned()
+        }
+        stem if stem == pattern => pattern.to_owned(),
+        stem => format!("{stem}.**"),
     };
-    let identity = source.context == MessageContext::SetIdentity;
-    // What context a put may set is a right at the queue manager and at the queue.
-    line(rights("", "QMGR", if identity { "CONNECT,INQ,SETALL,SETID" } else { "CONNECT,INQ,SETALL" }));
-    line(rights(&queue.to_string(), "QUEUE", "GET,BROWSE,INQ"));
-    if let Some(sync) = source.sync_queue {
-        line(rights(&sync.to_string(), "QUEUE", "PUT,GET,BROWSE,INQ"));
-    }
-    line("* Dead letters keep the context of their messages; without SETALL they have that of the channel's user.".to_owned());
-    line(
-        "* The queue manager's dead-letter queue (DISPLAY QMGR DEADQ), if it has another name than this."
-            .to_owned(),
-    );
-    line(rights(dead.as_deref().unwrap_or("SYSTEM.DEAD.LETTER.QUEUE"), "QUEUE", "PUT,SETALL"));
-    line("* What devices put into, and where reports go: one for each queue or generic profile, without the star.".to_owned());
-    line("* Until then their puts are dead letters with reason 2035.".to_owned());
-    let set = if identity { "PUT,SETID" } else { "PUT" };
-    line(format!("* {}", rights("APP.**", "QUEUE", set)));
-    line("REFRESH SECURITY TYPE(AUTHSERV)".to_owned());
-    line(String::new());
-    line("* And in the gateway's configuration:".to_owned());
-    line("*   [[source]]".to_owned());
-    let connect = address.map_or_else(|| format!("{channel}/TCP/HOST(1414)"), ToString::to_string);
-    line(format!("*   connect = \"{connect}\""));
-    line(format!("*   user = \"{user}\""));
-    line("*   password_file = \"FILE\"".to_owned());
-    line(format!("*   transmission_queue = \"{queue}\""));
-    line(format!(
-        "*   sync_queue = \"{}\"",
-        source.sync_queue.map_or_else(String::new, |queue| queue.to_string())
-    ));
+    classes.flat_map(|devices| &devices.may_put).map(|pattern| profile(&pattern.queue)).collect()
 }
 
 #[cfg(test)]
@@ -109,7 +181,7 @@ mod tests {
     #[test]
     fn the_commands_name_what_the_configuration_names() {
         let text = "[gateway]\nname = 'EAST'\naliases = ['WEST']\n[[source]]\nconnect = 'A.B/TCP/h(1)'\nuser = 'gw'\n\
-                    transmission_queue = 'TO.EAST'\nsync_queue = 'MY.SYNC'\n";
+                    transmission_queue = 'TO.EAST'\nsync_queue = 'MY.SYNC'\n[devices]\nmay_put = ['METER.*', 'LOG']\n";
         let (config, problems) = Config::parse(Path::new("f.toml"), text);
         assert!(problems.is_empty(), "{problems:?}");
         let commands = commands(&config);
@@ -117,14 +189,18 @@ mod tests {
             "DEFINE QLOCAL('TO.EAST') USAGE(XMITQ)",
             "DEFINE QREMOTE('EAST') RNAME('') RQMNAME('EAST') XMITQ('TO.EAST')",
             "DEFINE QREMOTE('WEST')",
-            "DEFINE QLOCAL('MY.SYNC')",
-            "DEFINE CHANNEL('A.B') CHLTYPE(SVRCONN) TRPTYPE(TCP) MCAUSER('gw')",
+            "DEFINE QLOCAL('MY.SYNC') DEFPSIST(YES) SHARE",
+            "DEFINE CHANNEL('A.B') CHLTYPE(SVRCONN) TRPTYPE(TCP) MCAUSER('*NOACCESS') DISCINT(120)",
+            "SET CHLAUTH('A.B') TYPE(USERMAP) CLNTUSER('gw') USERSRC(MAP) MCAUSER('gw') CHCKCLNT(REQUIRED)",
+            "SET AUTHREC PROFILE('METER.**') OBJTYPE(QUEUE) PRINCIPAL('gw') AUTHADD(PUT)",
+            "SET AUTHREC PROFILE('LOG') OBJTYPE(QUEUE) PRINCIPAL('gw') AUTHADD(PUT)",
             "SET AUTHREC OBJTYPE(QMGR) PRINCIPAL('gw') AUTHADD(CONNECT,INQ,SETALL)",
             "*   sync_queue = \"MY.SYNC\"",
-            "SET AUTHREC PROFILE('TO.EAST') OBJTYPE(QUEUE) PRINCIPAL('gw') AUTHADD(GET,BROWSE,INQ)",
+            "SET AUTHREC PROFILE('TO.EAST') OBJTYPE(QUEUE) PRINCIPAL('gw') AUTHADD(GET,BROWSE,INQ,PUT)",
         ] {
             assert!(commands.contains(part), "{part} in:\n{commands}");
         }
+        assert!(!commands.contains(APPLICATION_QUEUES));
         assert!(super::commands(&Config::default()).contains("DEFINE QLOCAL('GATE1') USAGE(XMITQ)"));
     }
 }
