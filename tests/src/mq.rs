@@ -162,7 +162,7 @@ impl Mq {
         length: u32,
     ) -> Result<String, ClientError> {
         let found = self.runtime.block_on(self.connection.inquire(handle, vec![selector], length))?;
-        Ok(String::from_utf8_lossy(&found.chars).trim_end().to_owned())
+        Ok(mq_wire::field_text(&found.chars).trim_end().to_owned())
     }
 
     /// Disconnects, which commits.

@@ -25,6 +25,8 @@ pub struct Relay {
 struct Passed {
     client: AtomicUsize,
     server: AtomicUsize,
+    /// What clients sent since [`Relay::record`] began.
+    recording: Mutex<Option<Vec<u8>>>,
 }
 
 impl Relay {
@@ -55,6 +57,14 @@ impl Relay {
     /// Bytes that went through so far: from clients, and to them.
     pub fn bytes(&self) -> (usize, usize) {
         (self.passed.client.load(Ordering::Relaxed), self.passed.server.load(Ordering::Relaxed))
+    }
+
+    /// Runs a client, and returns the bytes that it sent up to its last reply.
+    pub fn record(&self, client: impl FnOnce()) -> Vec<u8> {
+        let recording = || self.passed.recording.lock().expect("no relay thread panics");
+        *recording() = Some(Vec::new());
+        client();
+        recording().take().unwrap_or_default()
     }
 
     /// Everything so far is in the file, and nothing more is written while the guard is held.
@@ -109,6 +119,10 @@ fn pump(
             let mut capture = capture.lock().expect("no relay thread panics");
             let mut flow = flow.lock().expect("no relay thread panics");
             counter.fetch_add(read, Ordering::Relaxed);
+            let mut recording = passed.recording.lock().expect("no relay thread panics");
+            if let (Sender::Client, Some(recording)) = (sender, recording.as_mut()) {
+                recording.extend_from_slice(&buffer[..read]);
+            }
             match read {
                 0 => capture.ended(&mut flow, sender),
                 _ => capture.sent(&mut flow, sender, &buffer[..read]),

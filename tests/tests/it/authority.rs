@@ -1,21 +1,20 @@
-//! Who gets in and what they may do, as people set it up: users with passwords, IBM's own classes with them, our tools, listeners that
-//! others can reach, and the rights that `init --ibm-mq` asks for. The decisions themselves are `tests/cases/authority`.
+//! Who gets in and what they may do, as people set it up: users with passwords, IBM's own classes with them, our tools, and listeners that
+//! others can reach. The decisions themselves are `tests/cases/authority`.
 
 use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
-use integration_tests::device::Device;
-use integration_tests::mq::{Mq, reason};
+use integration_tests::mq::Mq;
 use integration_tests::service::{Service, free_address};
 use integration_tests::wait;
 use mq_client::{ConnectOptions, Password};
-use mq_wire::{OpenOptions, Reason};
+use mq_wire::Reason;
 use pretty_assertions::assert_eq;
 
 use crate::interop::java;
-use crate::{DEVICE_SIM, GATEWAY, tool};
+use crate::{GATEWAY, tool};
 
 const TIME: Duration = Duration::from_secs(60);
 /// What must be nowhere but in requests.
@@ -174,48 +173,4 @@ fn where_other_machines_can_reach_the_listener_credentials_are_required() {
     }
     // On the loopback listener beside it nothing has changed.
     Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
-}
-
-/// What `init --ibm-mq` prints is run on a queue manager without developer objects. With that, and nothing more, a source works.
-#[test]
-fn the_rights_that_a_remote_source_asks_for_are_enough_and_all_that_it_has() {
-    let hq = Service::prepare(GATEWAY).named("HQ", "GATEHQ");
-    let config = "[queue_manager]\nname = \"HQ\"\ndev_objects = false\n[gateway]\nname = \"GATEHQ\"\n";
-    let mut hq = hq.with_config(config);
-    hq.restart();
-    let connect = format!("MQE.GATEWAY/TCP/127.0.0.1({})", hq.mq().port());
-    let source = format!("[[source]]\nname = \"hq\"\nconnect = \"{connect}\"\nuser = \"mqegate\"\n");
-    let gateway = Service::prepare(GATEWAY).with_config(&source);
-    let config = gateway.folder().join("under-test.toml");
-    let init = Command::new(GATEWAY).args(["init", "--ibm-mq", "--config"]).arg(config).output().unwrap();
-    let commands = String::from_utf8(init.stdout).unwrap();
-    let done = tool_mqsc(&hq, &commands);
-    assert!(done.contains("No commands have a syntax error.") && !done.contains("E: "), "{done}");
-    // The queue of the applications, and theirs to use.
-    tool_mqsc(
-        &hq,
-        "DEFINE QLOCAL(APP.IN)\nDEFINE CHANNEL(APPS) CHLTYPE(SVRCONN) MCAUSER('shop')\n\
-         SET AUTHREC OBJTYPE(QMGR) PRINCIPAL('shop') AUTHADD(CONNECT)\n\
-         SET AUTHREC PROFILE('GATE1') OBJTYPE(QUEUE) PRINCIPAL('shop') AUTHADD(PUT)\n\
-         SET AUTHREC PROFILE('APP.IN') OBJTYPE(QUEUE) PRINCIPAL('shop') AUTHADD(GET)\n\
-         SET AUTHREC PROFILE('APP.**') OBJTYPE(QUEUE) PRINCIPAL('mqegate') AUTHADD(PUT)",
-    );
-    let mut gateway = gateway.with(&[]);
-    gateway.restart();
-    let mut app = Mq::connect(&hq.connect_options("APPS")).unwrap();
-    app.put_one("ORDERS%DEV00001", "GATE1", "an order").unwrap();
-    let device = Device::new(DEVICE_SIM, gateway.devices(), "DEV00001", gateway.folder());
-    assert_eq!(device.pull(1)[0]["payload"], "an order");
-    device.push("APP.IN", &["an answer".to_owned()]);
-    let answers = wait::until("the answer", TIME, || Some(app.drain("APP.IN")).filter(|all| !all.is_empty()));
-    assert_eq!(answers[0].data, "an answer");
-    // Nothing more: not the applications' queue, not another user's place.
-    let mut as_gateway = Mq::connect(&hq.connect_options("MQE.GATEWAY")).unwrap();
-    for (queue, options) in [
-        ("APP.IN", OpenOptions::INPUT_SHARED),
-        ("GATE1", OpenOptions::OUTPUT),
-        ("SYSTEM.ADMIN.COMMAND.QUEUE", OpenOptions::OUTPUT),
-    ] {
-        assert_eq!(reason(as_gateway.open(queue, "", options)), Reason::NOT_AUTHORIZED, "{queue}");
-    }
 }

@@ -5,6 +5,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails loudly")]
 
 mod acceptance;
+mod address_lists;
 mod addressing;
 mod administration;
 mod authority;
@@ -13,13 +14,16 @@ mod bad_calls;
 mod bad_input;
 mod channel_exits;
 mod channels;
+mod code_pages;
 mod damaged;
 mod dead_letter_handler;
 mod dead_letters;
 mod defaults;
 mod device_protocol;
+mod differential;
 mod escalation;
 mod graceful_stop;
+mod ibm_mq;
 mod interop;
 mod listeners;
 mod moving;
