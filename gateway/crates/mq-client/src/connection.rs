@@ -9,8 +9,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mq_channel::{ClientConfig, ClientConnection, ClientEvent, ClientTerms};
-use mq_wire::QMgrName;
+use mq_channel::{ClientConfig, ClientConnection, ClientEvent, ClientTerms, Password};
+use mq_wire::{QMgrName, Reason};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time;
 
@@ -64,7 +64,7 @@ impl Connection {
     async fn connect_any(addresses: Vec<SocketAddr>, options: &ConnectOptions) -> Result<Self, ClientError> {
         let mut failure = unreachable(options, io::ErrorKind::AddrNotAvailable.into());
         for address in addresses {
-            match Self::connect_to(address, options).await {
+            match Self::log_in(address, options).await {
                 Ok(connection) => return Ok(connection),
                 // An address that answered explains more than one that did not.
                 Err(error) if matches!(failure, ClientError::Unreachable { .. }) => failure = error,
@@ -72,6 +72,24 @@ impl Connection {
             }
         }
         Err(failure)
+    }
+
+    /// Connects to one address. A password outside ASCII that is refused is tried once more as its UTF-8 bytes: a queue
+    /// manager may compare the bytes with the stored password without converting them.
+    async fn log_in(address: SocketAddr, options: &ConnectOptions) -> Result<Self, ClientError> {
+        let outcome = Self::connect_to(address, options).await;
+        let is_refused = matches!(outcome, Err(ClientError::Refused { reason: Reason::NOT_AUTHORIZED, .. }));
+        let password = options.password.as_ref().map(Password::as_bytes);
+        let Some(password) = password.filter(|password| is_refused && !password.is_ascii()) else {
+            return outcome;
+        };
+        // One character for each byte, which ISO 8859-1 turns back into that byte.
+        let verbatim: String = password.iter().copied().map(char::from).collect();
+        Self::connect_to(
+            address,
+            &ConnectOptions { password: Some(Password::new(verbatim)), ..options.clone() },
+        )
+        .await
     }
 
     async fn connect_to(address: SocketAddr, options: &ConnectOptions) -> Result<Self, ClientError> {
