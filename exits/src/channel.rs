@@ -1,4 +1,4 @@
-//! Exits on MQ channels (mq-objects.md 9): those that a channel's definition names in MQSC.
+//! Exits on MQ channels: those that a channel's definition names in MQSC.
 //!
 //! | attribute | trait | sees |
 //! |---|---|---|
@@ -130,7 +130,7 @@ impl fmt::Display for NamedExit {
     }
 }
 
-/// Why exits end their channel (mq-objects.md 9.4, 9.7).
+/// Why exits end their channel.
 #[derive(Debug, thiserror::Error)]
 pub enum EndedByExit {
     /// One has decided so.

@@ -1,7 +1,7 @@
 //! `destination-rewrite`: lets an application write a device into the name of a queue.
 //!
 //! A message for `ORDERS%DEV00042` at the gateway's queue manager name goes to queue `ORDERS` of device `DEV00042`,
-//! so MQ needs one definition for any number of devices (mq-objects.md 10.1). The rule is [`rewrite`], a function of
+//! so MQ needs one definition for any number of devices. The rule is [`rewrite`], a function of
 //! bytes; here are its options and the exit around it. Length limit: queue, separator and device take 48 characters
 //! together.
 //!
@@ -34,7 +34,7 @@ pub use rewrite::{Destination, Outcome, Part, rewrite, split};
 
 use crate::{DataOptions, Direction, ExitContext, ExitError, ExitMessage, ExitResponse, ReceiveExit};
 
-/// How names are rewritten (mq-objects.md 10.5).
+/// How names are rewritten.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RewriteOptions {
     /// What stands between the parts: a name character, in ASCII.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use mq_wire::{DecodeError, Reason};
 
-/// MQFB_STOPPED_BY_MSG_EXIT (mq-objects.md 2.4), in the field of MQDLH that takes reasons and feedback codes alike.
+/// MQFB_STOPPED_BY_MSG_EXIT, in the field of MQDLH that takes reasons and feedback codes alike.
 pub const STOPPED_BY_MSG_EXIT: Reason = Reason(268);
 
 /// An exit, or the chain around it, that failed.

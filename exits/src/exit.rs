@@ -77,7 +77,7 @@ pub trait ReceiveExit: Send + Sync + 'static {
     }
 }
 
-/// What an exit decides about a message (mq-objects.md 9.4).
+/// What an exit decides about a message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ExitResponse {

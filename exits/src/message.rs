@@ -33,7 +33,7 @@ impl ExitMessage {
         let mut writer = Writer::new(&mut bytes, coding);
         header.encode(&mut writer);
         writer.raw(payload);
-        // The fields that both descriptors have in common (mq-objects.md 1.7).
+        // The fields that both descriptors have in common.
         let descriptor = Mqmd {
             version: 2,
             encoding: mq_wire::Encoding::NATIVE,

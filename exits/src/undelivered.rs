@@ -1,5 +1,5 @@
 //! What becomes of a message that is not delivered: the rule, the shipped ones, and the guard around one that a program
-//! brings (mqe.md 4.6). What each answer then does is the gateway's.
+//! brings. What each answer then does is the gateway's.
 
 mod shipped;
 

@@ -52,7 +52,7 @@ pub(crate) use starter::Starter;
 use error::ChannelError;
 use link::Link;
 
-/// Product and version, as partners show them (mq-wire.md 3.1): a queue manager on this platform, of the level that the
+/// Product and version, as partners show them: a queue manager on this platform, of the level that the
 /// protocol here is of.
 const PRODUCT: &str = "MQMM09040000";
 

@@ -50,7 +50,7 @@ pub const DEFAULT_FILE: &str = "mqe-gateway.toml";
 /// The file with every key, its default and a sentence.
 pub const ANNOTATED: &str = include_str!("../mqe-gateway.toml");
 
-/// Sections of INTERFACE.md 6 that this version does not have.
+/// Planned sections that this version does not have.
 const LATER: &[&str] = &["tls", "auth"];
 
 /// Everything that can be configured.
@@ -198,7 +198,7 @@ impl Config {
         self.exits.iter().map(with_separator).collect()
     }
 
-    /// The onboarding in force: never [`Onboarding::Auto`] (INTERFACE.md 2).
+    /// The onboarding in force: never [`Onboarding::Auto`].
     pub fn onboarding(&self) -> Onboarding {
         match self.devices.onboarding {
             Onboarding::Auto if self.devices.listen.ip().is_loopback() && self.queue_manager.dev_objects => {

@@ -1,4 +1,4 @@
-//! Dead letters tried again, by rules (mq-objects.md 8): for `runmqdlq`, which reads a table of them, and for `re-drive`, which
+//! Dead letters tried again, by rules: for `runmqdlq`, which reads a table of them, and for `re-drive`, which
 //! makes one of its arguments.
 //!
 //! | module | what |

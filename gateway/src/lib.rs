@@ -20,7 +20,7 @@
 //! }
 //! ```
 //!
-//! `ARCHITECTURE.md` beside this crate is the map.
+//! `architecture.md` beside this crate is the map.
 
 pub mod admin;
 pub mod audit;

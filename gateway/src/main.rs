@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use mqe_gateway::Gateway;
 
-/// Gives memory back to the system after a start has read a large store (ARCHITECTURE.md). A program of one's own may
+/// Gives memory back to the system after a start has read a large store (architecture.md). A program of one's own may
 /// name it too.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;

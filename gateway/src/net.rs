@@ -243,8 +243,7 @@ pub(crate) enum Stream {
 
 impl Stream {
     /// Requests and answers are small and awaited: nothing may wait for more bytes. A client that vanished without a word
-    /// (power, network) holds its unit of work: probes find out, since a server may not send heartbeats to every client
-    /// (mq-wire-observed-base.md 7).
+    /// (power, network) holds its unit of work: probes find out, since a server may not send heartbeats to every client.
     fn set_up(&self) -> io::Result<()> {
         match self {
             Self::Tcp(stream) => {

@@ -1,5 +1,5 @@
 //! The task of an outbox: brings to a queue manager what waits for it, in units of work with a sync message that names just the
-//! entries which were put (ONCE.md 3).
+//! entries which were put (exactly-once.md#device-to-mq).
 //!
 //! ```text
 //!  next batch (noted, durable) ──> MQPUT1 each │ sync message (number, entries) │ MQCMIT ──> they end ──> next batch

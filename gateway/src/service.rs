@@ -520,7 +520,7 @@ impl Service {
         self.backend.serving.store(serving, Ordering::Release);
     }
 
-    /// The line that scripts wait for (INTERFACE.md 3).
+    /// The line that scripts wait for.
     fn say_ready(&self, directory: &Path) {
         self.serving(true);
         let Listeners { mq, devices, admin } = &self.listeners;

@@ -37,13 +37,13 @@ pub enum Fault {
     HoldCommit(u32),
 }
 
-/// Completion and reason codes of the answers (mq-objects.md 2).
+/// Completion and reason codes of the answers.
 const MQCC_WARNING: u32 = 1;
 const MQCC_FAILED: u32 = 2;
 const MQRC_BACKED_OUT: u32 = 2003;
 const MQRC_UNEXPECTED_ERROR: u32 = 2195;
 
-/// Calls, and answers to them (mq-wire.md 4.3).
+/// Calls, and answers to them.
 const MQDISC: u8 = 0x82;
 const MQCLOSE: u8 = 0x84;
 const MQGET: u8 = 0x85;
@@ -53,10 +53,10 @@ const MQCMIT_REPLY: u8 = 0x9A;
 const MQCLOSE_REPLY: u8 = 0x94;
 const MQBACK_REPLY: u8 = 0x9B;
 const MQGET_REPLY: u8 = 0x95;
-/// A segment's type stands behind id, length and byte order; in a TSHM behind two more ids (mq-wire.md 2.1).
+/// A segment's type stands behind id, length and byte order; in a TSHM behind two more ids.
 const TYPE: [usize; 2] = [9, 17];
 const HEADER: [usize; 2] = [28, 36];
-/// Places in the API header behind it: length, completion code, reason, handle (mq-wire.md 4.2).
+/// Places in the API header behind it: length, completion code, reason, handle.
 const COMPLETION: usize = 4;
 const REASON: usize = 8;
 const HANDLE: usize = 12;

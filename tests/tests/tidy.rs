@@ -29,7 +29,8 @@ fn every_package_is_seen() {
 #[test]
 fn every_test_that_the_architecture_names_is_there() {
     let files = workspace().unwrap();
-    let document = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../gateway/ARCHITECTURE.md");
+    let document =
+        PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../gateway/docs/internals/architecture.md");
     let text = std::fs::read_to_string(document).unwrap();
     let table = text.split("\n## ").find(|chapter| chapter.starts_with("What proves")).expect("the chapter");
     let names: Vec<&str> = table.lines().filter(|line| line.starts_with('|')).flat_map(quoted).collect();

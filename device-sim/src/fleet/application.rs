@@ -68,7 +68,7 @@ impl Application {
     }
 
     /// The store has died with this in it. What had reached it counts as delivered; the books learn which messages, and
-    /// no others, the protocol now allows to come twice or never (PROTOCOL.md, "What is promised").
+    /// no others, the protocol now allows to come twice or never (device-protocol.md, "What is promised").
     pub(super) fn lose_store(&mut self, content: &Content) -> anyhow::Result<()> {
         self.recover(content)?;
         let mut unused = Vec::new();

@@ -1,5 +1,5 @@
 //! Units of work as a careful MQ application makes them: each replaces a *state message* of the application with the
-//! unit's number, so that after a broken connection it can find out whether the unit was committed (ONCE.md 4 does the
+//! unit's number, so that after a broken connection it can find out whether the unit was committed (exactly-once.md#sources does the
 //! same for the gateway's source).
 
 use std::sync::Arc;

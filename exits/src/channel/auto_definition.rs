@@ -1,4 +1,4 @@
-//! CHADEXIT: whether, and how, a channel is defined for a caller (mq-objects.md 7.12). Checking the values is MQSC's.
+//! CHADEXIT: whether, and how, a channel is defined for a caller. Checking the values is MQSC's.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ pub trait AutoDefinitionExit: ChannelExit {
     ) -> Result<AutoDefinitionResponse, ExitError>;
 }
 
-/// What an auto-definition exit answers (mq-objects.md 9.4).
+/// What an auto-definition exit answers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum AutoDefinitionResponse {

@@ -1,4 +1,4 @@
-//! MSGEXIT: a [`ReceiveExit`] on a message channel (mq-objects.md 9.4 to 9.6). It sees all messages of its channel, in order.
+//! MSGEXIT: a [`ReceiveExit`] on a message channel. It sees all messages of its channel, in order.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! MREXIT, and what holds without one: whether a receiver tries a message again (mq-objects.md 7.8, 9.4).
+//! MREXIT, and what holds without one: whether a receiver tries a message again.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use mq_wire::{Mqxqh, Reason};
 use super::{ChannelContext, ChannelExit, ChannelExits, EndedByExit, ExitPoint};
 use crate::ExitError;
 
-/// The highest MRTMR (mq-objects.md 3.7).
+/// The highest MRTMR.
 const INTERVAL_MAX: Duration = Duration::from_millis(999_999_999);
 
 /// Decides whether a message that its queue has refused is tried again. It is asked for every reason, whatever MRRTY says.
@@ -45,7 +45,7 @@ impl FailedPut {
     }
 }
 
-/// What a retry exit answers (mq-objects.md 9.4).
+/// What a retry exit answers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RetryResponse {

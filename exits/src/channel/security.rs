@@ -1,4 +1,4 @@
-//! SCYEXIT: the exits of both ends talk before the channel opens (mq-objects.md 9.5). How their messages travel is the protocol's.
+//! SCYEXIT: the exits of both ends talk before the channel opens. How their messages travel is the protocol's.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -33,7 +33,7 @@ pub trait SecurityExit: ChannelExit {
     ) -> Result<SecurityResponse, ExitError>;
 }
 
-/// What a security exit answers (mq-objects.md 9.4).
+/// What a security exit answers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SecurityResponse {

@@ -1,4 +1,4 @@
-//! SENDEXIT and RCVEXIT: exits that see transmission segments (mq-objects.md 9.5, 9.6). Cutting them out of the stream is the
+//! SENDEXIT and RCVEXIT: exits that see transmission segments. Cutting them out of the stream is the
 //! gateway's.
 
 use async_trait::async_trait;
@@ -46,7 +46,7 @@ pub trait SegmentExit: ChannelExit {
     }
 }
 
-/// What a send or receive exit answers (mq-objects.md 9.4).
+/// What a send or receive exit answers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SegmentResponse {

@@ -1,4 +1,4 @@
-//! The responses of mq-objects.md 9.4, the order of 9.5 and 9.6, and exits that misbehave at each point.
+//! The responses of channel exits, the order of their calls, and exits that misbehave at each point.
 
 use std::net::Ipv4Addr;
 use std::sync::{Mutex, RwLock};

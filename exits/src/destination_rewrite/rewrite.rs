@@ -1,4 +1,4 @@
-//! The rule itself, on the bytes of an MQXQH (mq-objects.md 10.5). It computes everything before it writes anything:
+//! The rule itself, on the bytes of an MQXQH. It computes everything before it writes anything:
 //! on every outcome but "rewritten" no byte changes. Outside of the two names no byte ever changes.
 
 use std::fmt;
@@ -8,7 +8,7 @@ use mq_wire::{QMgrName, is_name_byte};
 
 use super::{OnlyIfQMgr, Order, RewriteOptions};
 
-/// Offsets in MQXQH (mq-objects.md 1.7).
+/// Offsets in MQXQH.
 const VERSION: Range<usize> = 4..8;
 const REMOTE_Q_NAME: Range<usize> = 8..56;
 const REMOTE_Q_MGR_NAME: Range<usize> = 56..104;
@@ -110,7 +110,7 @@ pub fn split(
     options: &RewriteOptions,
     gateway_names: &[QMgrName],
 ) -> Result<Destination, Outcome> {
-    // The numbers are the steps of mq-objects.md 10.5. 1:
+    // The steps of the rewrite are numbered. 1:
     if header.len() < NAMES_END {
         return Err(Outcome::TooShort);
     }
@@ -198,7 +198,7 @@ enum Charset {
     Ebcdic,
 }
 
-/// First EBCDIC code, first ASCII code and number of each run of name characters (mq-objects.md 10.5).
+/// First EBCDIC code, first ASCII code and number of each run of name characters.
 const EBCDIC_RUNS: [(u8, u8, u8); 12] = [
     (0x4B, b'.', 1),
     (0x61, b'/', 1),

@@ -1,4 +1,4 @@
-//! Every row of the table of mq-objects.md 10.6, the properties named below it, and the exit around the rule.
+//! A table of names and their rewrites, properties of the rule, and the exit around the rule.
 
 use bytes::BytesMut;
 use mq_wire::{Ccsid, Chars, Coding, Encoding, Field, Mqmd, Mqxqh, Writer};

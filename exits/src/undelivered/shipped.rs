@@ -1,4 +1,4 @@
-//! The shipped rules, with the numbers of mqe.md 4.6.
+//! The shipped undelivered rules.
 
 use std::time::Duration;
 

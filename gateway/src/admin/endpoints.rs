@@ -1,4 +1,4 @@
-//! `endpoints.json` in the data directory: the real addresses of the listeners, for the commands (INTERFACE.md 3), whose
+//! `endpoints.json` in the data directory: the real addresses of the listeners, for the commands, whose
 //! they are, and how the service that wrote it ended.
 
 use std::io;

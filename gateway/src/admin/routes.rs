@@ -25,7 +25,7 @@ use crate::report::{
     BackupRequest, MessageContent, MessageQuery, MessageReport, MqscRequest, Operation, OperationReport, Page,
 };
 
-/// A command of MQSC has at most 32,768 characters (mq-objects.md 4.1), each of which may take six bytes in JSON.
+/// A command of MQSC has at most 32,768 characters, each of which may take six bytes in JSON.
 const COMMAND_BYTES_MAX: usize = 6 * 32_768 + 1024;
 
 /// A path and little more.

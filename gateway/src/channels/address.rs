@@ -1,4 +1,4 @@
-//! CONNAME and LOCLADDR (mq-objects.md 3.7): where a partner is, and from where it is called.
+//! CONNAME and LOCLADDR: where a partner is, and from where it is called.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 

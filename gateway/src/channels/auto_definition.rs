@@ -1,4 +1,4 @@
-//! A channel defines itself (mq-objects.md 7.12): CHADEXIT is asked, and what it has changed is read as MQSC reads it.
+//! A channel defines itself: CHADEXIT is asked, and what it has changed is read as MQSC reads it.
 
 use std::fmt::Write;
 

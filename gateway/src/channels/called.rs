@@ -1,5 +1,5 @@
 //! A channel that the partner starts: its definition is found or made, the security exit decides, and only then the queue manager
-//! lets it run (mq-objects.md 7.3).
+//! lets it run.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

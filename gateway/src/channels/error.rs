@@ -1,4 +1,4 @@
-//! Why a channel ends: a line for the log, with the number that MQ gives it (mq-objects.md 2.5), and what to do.
+//! Why a channel ends: a line for the log, with the number that MQ gives it, and what to do.
 
 use std::io;
 

@@ -14,7 +14,7 @@ const POINTS: [(ExitPoint, Attribute, Attribute); 5] = [
     (ExitPoint::Retry, Attribute::MREXIT, Attribute::MRDATA),
 ];
 
-/// The exits of a channel. Names and data go together by their positions (mq-objects.md 9.6).
+/// The exits of a channel. Names and data go together by their positions.
 pub(crate) fn named_exits(attributes: &Attributes) -> Vec<NamedExit> {
     let at = |(point, names, data)| {
         let pairs = attributes.texts(names).zip(attributes.texts(data).chain(std::iter::repeat("")));

@@ -98,7 +98,7 @@ async fn read(
     let mut header = match header {
         Ok(header) if outer.format == FormatName::XMIT_Q_HEADER => header,
         _ => {
-            // Somebody has put it there without a transmission header (mq-objects.md 7.8).
+            // Somebody has put it there without a transmission header.
             let reason = Reason(Feedback::XMIT_Q_MSG_ERROR.0);
             let (queue, q_mgr) =
                 (channel.attributes.name(Attribute::XMITQ).unwrap_or_default().into(), channel.server.q_mgr);

@@ -1,5 +1,5 @@
 //! The receiving end: messages pass the message exits, go to the core as they come, and are real with their batch. The partner hears
-//! that it is here when it is on disk. A message that its queue refuses is tried again, and all behind it wait (mq-objects.md 7.8).
+//! that it is here when it is on disk. A message that its queue refuses is tried again, and all behind it wait.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -92,7 +92,7 @@ pub(super) fn run(args: &RunArgs, registry: Registry) -> anyhow::Result<()> {
         ))
 }
 
-/// INTERFACE.md 2: nobody is let in from outside by mistake.
+/// Nobody is let in from outside by mistake.
 pub(super) fn refuse_exposed(config: &Config) -> anyhow::Result<()> {
     let has_users = !users::read(&config.store.directory)?.is_empty();
     let exposed: Vec<String> = config

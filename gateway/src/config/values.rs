@@ -191,7 +191,7 @@ impl fmt::Display for Separator {
 impl FromStr for Separator {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
-        // mq-objects.md 10.5 asks for a character of names; letters and digits would cut names apart.
+        // It must be valid in names; letters and digits would cut names apart.
         match text {
             "%" | "/" | "." | "_" => Ok(Self(text.chars().next().unwrap_or('%'))),
             _ => Err(format!("{text:?} cannot separate names: use one of % / . _")),

@@ -290,7 +290,7 @@ pub(crate) enum Delivery {
     Park { device: DeviceName, message: Box<DeviceMessage>, why: String },
     /// To the outbox of a source: a dead letter that is retried.
     Outbox { source: String, message: Box<DeviceMessage> },
-    /// To a queue of the gateway itself, or to where a reply token leads (mqe.md 6.4 step 3, 6.5).
+    /// To a queue of the gateway itself, or to where a reply token leads.
     Queue { message: Box<DeviceMessage> },
     /// Nowhere as it is: always refused, so that the undelivered rule decides.
     Undeliverable { reason: Reason, why: String },
@@ -300,7 +300,7 @@ pub(crate) enum Delivery {
     Discard(Reason),
 }
 
-/// A dead letter before its header is made (mq-objects.md 1.8).
+/// A dead letter before its header is made.
 #[derive(Debug)]
 pub(crate) struct DeadLetter {
     pub(crate) reason: Reason,

@@ -42,7 +42,7 @@ impl Core {
     }
 
     /// Puts that came through the exits, in the order of their sequences. One that finds no room holds all behind it
-    /// (ONCE.md 3: else the order is broken).
+    /// (exactly-once.md#device-to-mq; else the order is broken).
     pub(super) fn device_puts(&mut self, conn: ConnId, puts: Vec<DevicePut>, turn: &mut Turn) {
         let mut held = false;
         for put in puts {
@@ -151,7 +151,7 @@ impl Core {
             return Ok(None);
         };
         let putter = Putter {
-            // The authenticated name, never the device's word (DESIGN.md 6).
+            // The authenticated name, never the device's word.
             user: Chars::cut(&device.to_string()),
             appl_name: ApplName::cut(&device.to_string()),
             appl_type: ApplType::USER,
@@ -264,7 +264,7 @@ impl Core {
     }
 }
 
-/// Whether the same put may be taken later: then the device keeps it, and order behind it (ONCE.md 3).
+/// Whether the same put may be taken later: then the device keeps it, and order behind it (exactly-once.md#device-to-mq).
 pub(super) fn is_temporary(reason: Reason) -> bool {
     matches!(
         reason,

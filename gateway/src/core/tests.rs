@@ -347,7 +347,7 @@ fn an_exception_is_reported_and_the_message_is_discarded_if_that_is_wanted() {
     assert!(harness.get("DEV.QUEUE.1").is_none());
 }
 
-/// Reports of the gateway: when a message is stored for its device, and when it expires there (mqe.md 9.4, 2).
+/// Reports of the gateway: when a message is stored for its device, and when it expires there.
 #[test]
 fn arrival_and_expiry_at_a_device_are_reported_to_the_sender() {
     let mut harness = Harness::new();

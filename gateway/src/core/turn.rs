@@ -53,7 +53,7 @@ const GATHER: Duration = Duration::from_millis(3);
 /// How often the store may take a checkpoint.
 const MAINTAIN_EVERY: Duration = Duration::from_secs(1);
 
-/// MQCHT_SVRCONN (mq-objects.md 3.7).
+/// MQCHT_SVRCONN.
 const SVRCONN: i32 = 7;
 
 /// Queue manager, area and store, and whoever waits for their answers.
@@ -666,5 +666,5 @@ pub(super) fn reply<T>(answer: oneshot::Sender<T>, value: T) {
     drop(answer.send(value));
 }
 
-/// MAXMSGL of a channel that names none: that of the queue manager (mq-objects.md 3.2, 100 MiB).
+/// MAXMSGL of a channel that names none: that of the queue manager.
 pub(super) const MAX_MSG_LENGTH: u32 = 104_857_600;

@@ -1,5 +1,4 @@
-//! The handler at work: it looks at each letter on the queue, tries the first rule that fits, and comes back for those that failed
-//! (mq-objects.md 8.6).
+//! The handler at work: it looks at each letter on the queue, tries the first rule that fits, and comes back for those that failed.
 //!
 //! A letter is taken and put in one unit of work, so a crash neither loses nor doubles it. Letters that go through share a unit;
 //! if one of them fails, all of it is undone and done again one by one, and only what failed by itself counts as a try.
@@ -18,6 +17,7 @@ use super::forecast::Forecast;
 use super::rule::{Action, Letter, Put};
 use super::table::{Table, Wait};
 use crate::clock;
+use crate::remote::supports_properties;
 
 /// Letters in one unit of work.
 const UNIT_LETTERS_MAX: usize = 50;
@@ -208,11 +208,24 @@ impl<W: Write> Handler<W> {
         self.pass += 1;
     }
 
+    /// Returns the get option that keeps a dead letter's properties with its data, whatever the queue's `PROPCTL`.
+    fn properties(&self) -> GetOptions {
+        if supports_properties(&self.connection) {
+            GetOptions::PROPERTIES_FORCE_MQRFH2
+        } else {
+            GetOptions::empty()
+        }
+    }
+
     /// The next letter, which stays; of its data no more than the header.
     async fn look(&mut self, first: bool, wait: Duration) -> Result<Option<Got>, ClientError> {
         let place = if first { GetOptions::BROWSE_FIRST } else { GetOptions::BROWSE_NEXT };
         let waits = if wait.is_zero() { GetOptions::empty() } else { GetOptions::WAIT };
-        let options = place | waits | GetOptions::FAIL_IF_QUIESCING | GetOptions::ACCEPT_TRUNCATED_MSG | self.properties();
+        let options = place
+            | waits
+            | GetOptions::FAIL_IF_QUIESCING
+            | GetOptions::ACCEPT_TRUNCATED_MSG
+            | self.properties();
         let wait_interval = i32::try_from(wait.as_millis()).unwrap_or(i32::MAX);
         let gmo = Mqgmo { version: 3, options, wait_interval, ..Mqgmo::default() };
         self.connection.get(self.handle, any_letter(), gmo, Mqdlh::length(1) as u32).await
@@ -348,7 +361,10 @@ impl<W: Write> Handler<W> {
 
     /// Takes the letter that was looked at, all of it; none: somebody else has it.
     async fn take(&mut self) -> Result<Option<Got>, ClientError> {
-        let options = GetOptions::MSG_UNDER_CURSOR | GetOptions::SYNCPOINT | GetOptions::FAIL_IF_QUIESCING | self.properties();
+        let options = GetOptions::MSG_UNDER_CURSOR
+            | GetOptions::SYNCPOINT
+            | GetOptions::FAIL_IF_QUIESCING
+            | self.properties();
         let gmo = Mqgmo { options, ..Mqgmo::default() };
         match self.connection.get_whole(self.handle, any_letter(), gmo).await {
             Err(ClientError::Call { reason: Reason::NO_MSG_UNDER_CURSOR, .. }) => Ok(None),

@@ -1,4 +1,4 @@
-//! From lines to entries: comments, continuation by `+` and `-` (mq-objects.md 8.2).
+//! From lines to entries: comments, continuation by `+` and `-`.
 
 /// A place in a rules table; both are counted from 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

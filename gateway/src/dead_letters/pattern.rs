@@ -1,4 +1,4 @@
-//! Which letters a rule is for: patterns on fields of the descriptor and of the dead-letter header (mq-objects.md 8.4).
+//! Which letters a rule is for: patterns on fields of the descriptor and of the dead-letter header.
 
 use mq_wire::{ApplType, Feedback, MsgType, Persistence, Reason};
 

@@ -1,4 +1,4 @@
-//! A letter, and what a rule does with it (mq-objects.md 8.5).
+//! A letter, and what a rule does with it.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! A rules table: control data and rules, or all that is wrong with it (mq-objects.md 8.2, 8.3, 8.5).
+//! A rules table: control data and rules, or all that is wrong with it.
 
 use std::time::Duration;
 

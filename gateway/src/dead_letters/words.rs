@@ -1,4 +1,4 @@
-//! From an entry to keywords, each with its value (mq-objects.md 8.2).
+//! From an entry to keywords, each with its value.
 
 use super::lines::{Entry, Place};
 

@@ -113,7 +113,7 @@ fn wrap(
         tracing::info!(%device, %error, "a put that cannot be read");
         Reason::MD_ERROR
     })?;
-    // Who sent it is the authenticated name, never the device's word (DESIGN.md 6). Nor does the device choose the address
+    // Who sent it is the authenticated name, never the device's word. Nor does the device choose the address
     // in a dead letter, to which an administrator may send it again.
     message.descriptor.user_identifier = Chars::cut(&device.to_string());
     message.origin_qmgr = device.queue_manager();
@@ -162,7 +162,7 @@ fn unwrap(
     Ok(DevicePutBody { queue: xqh.remote_q_name, q_mgr: xqh.remote_q_mgr_name, token, message })
 }
 
-/// Replies come home without a definition for each device (mqe.md 6.5): the reply-to queue of the device becomes
+/// Replies come home without a definition for each device: the reply-to queue of the device becomes
 /// `QUEUE%DEVICE` at the gateway, or a token that stands for it: then both are given.
 fn reply_to(device: &DeviceName, md: &mut Mqmd, names: Names) -> Option<Token> {
     let own = md.reply_to_q_mgr.is_blank() || md.reply_to_q_mgr == device.queue_manager();

@@ -182,7 +182,7 @@ fn open_defaults(queue: Option<qmgr::QueueDefaults>) -> channel::OpenDefaults {
         property_control: queue.property_control,
         ..channel::OpenDefaults::default()
     });
-    // Read-ahead 2 (disabled) keeps clients on MQGET (mq-wire-observed-base.md 1).
+    // Read-ahead 2 (disabled) keeps clients on MQGET.
     channel::OpenDefaults { read_ahead: 2, ..defaults.unwrap_or_default() }
 }
 

@@ -178,7 +178,7 @@ fn reply(got: &Got, mut md: Mqmd, body: Bytes, wanted: Option<Wanted>, buffer_le
     Reply::Get { cc, reason, md, gmo: Mqgmo { returned_length, ..got.gmo.clone() }, total_length, data }
 }
 
-/// The data behind an MQMDE, which says what a descriptor of version 1 cannot (mq-objects.md 1.3).
+/// The data behind an MQMDE, which says what a descriptor of version 1 cannot.
 fn extended(md: &Mqmd, of: Described, data: &[u8]) -> Bytes {
     let extension = Mqmde { encoding: of.encoding, ccsid: of.ccsid, format: of.format, ..Mqmde::of(md) };
     let mut out = BytesMut::with_capacity(Mqmde::length(2) + data.len());

@@ -492,7 +492,7 @@ impl Socket<'_> {
         let arrival =
             Arrival { channel: *name, address: self.peer.ip(), login, exposed: self.exposed, exit_user };
         let verb = Verb::Connect(Box::new(qmgr::Connect {
-            // A star before the name: any queue manager will do (mq-wire.md 4.2).
+            // A star before the name: any queue manager will do.
             q_mgr: match connect.qmgr_name.trimmed().first() {
                 Some(b'*') => QMgrName::BLANK,
                 _ => connect.qmgr_name,
@@ -623,7 +623,7 @@ impl Socket<'_> {
         Ok(self.machine.reply(now, call, reply)?)
     }
 
-    /// `AMQC`, the queue manager's name, and the number of the connection (mq-wire.md 4.2, FCNO).
+    /// `AMQC`, the queue manager's name, and the number of the connection.
     fn connection_id(&self, conn: qmgr::ConnId) -> [u8; 24] {
         let mut id = [0; 24];
         id[..4].copy_from_slice(b"AMQC");

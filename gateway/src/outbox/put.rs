@@ -156,7 +156,7 @@ impl Open {
         let mut options = PutOptions::SYNCPOINT | PutOptions::FAIL_IF_QUIESCING;
         if let (MessageContext::SetIdentity, Some(device)) = (settings.context, &entry.device) {
             options |= PutOptions::SET_IDENTITY_CONTEXT;
-            // The authenticated name, never the device's word (DESIGN.md 6).
+            // The authenticated name, never the device's word.
             md.user_identifier = Chars::cut(&device.to_string());
         }
         let pmo = Mqpmo { options, ..Mqpmo::default() };

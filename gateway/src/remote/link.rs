@@ -45,7 +45,7 @@ impl From<ClientError> for Failed {
         let (reason, why) = (error.reason(), error.to_string());
         match error {
             ClientError::OutcomeUnknown { .. } => Self::Unknown(why),
-            // Controlled and immediate shutdown: what is asked now and later ends like that (mq-objects.md 2.2).
+            // Controlled and immediate shutdown: what is asked now and later ends like that.
             _ if is_ending(reason) => Self::Gone(why),
             ClientError::Call { reason: Reason::BACKED_OUT | Reason::SYNCPOINT_LIMIT_REACHED, .. } => {
                 Self::Unit(reason, why)
@@ -128,4 +128,9 @@ impl Link {
             other => other,
         })
     }
+}
+
+/// Returns whether the queue manager speaks protocol level 9 or later, which introduced message properties.
+pub(crate) fn supports_properties(connection: &Connection) -> bool {
+    connection.terms().fap_level >= 9
 }

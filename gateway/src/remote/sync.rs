@@ -1,5 +1,5 @@
 //! The sync message: one for each store, source and direction on the queue manager's sync queue, replaced in each unit of
-//! work. After a cut the number in it says whether the last unit of work was committed (ONCE.md 3 and 4).
+//! work. After a cut the number in it says whether the last unit of work was committed (exactly-once.md#device-to-mq).
 //!
 //! It is found by its CorrelId, and says in clear whose it is. The new one is put before the old one is taken away: the
 //! depth of a queue counts puts that are not committed and leaves out such gets (IBM MQ reference, CurrentQDepth), so a unit

@@ -1,4 +1,4 @@
-//! The command server: commands that come as messages (PCF, mq-objects.md 11.5) are done one after the other, and answered to the
+//! The command server: commands that come as messages (PCF) are done one after the other, and answered to the
 //! reply-to queue. What a message says is for `mqsc::pcf`, what becomes of the command for the queue manager.
 //!
 //! ```text

@@ -1,5 +1,5 @@
-//! A channel initiator: it reads an initiation queue, and starts the channel that each trigger message is for
-//! (mq-objects.md 6.11). Which one that is, and whether it may start, the queue manager says.
+//! A channel initiator: it reads an initiation queue, and starts the channel that each trigger message is for.
+//! Which one that is, and whether it may start, the queue manager says.
 
 use bytes::Bytes;
 use mq_wire::{Coding, FormatName, Mqmd, Mqtm, OpenOptions, QName, Reader, Reason};

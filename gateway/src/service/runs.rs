@@ -17,7 +17,7 @@ use crate::mq::{self, MqServer};
 use crate::net;
 use crate::supervisor::Supervisor;
 
-/// The port of a listener with PORT(0) (mq-objects.md 3.8).
+/// The port of a listener with PORT(0).
 const PORT: u16 = 1414;
 
 /// Starts and stops what the queue manager asks for.

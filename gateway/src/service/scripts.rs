@@ -1,4 +1,4 @@
-//! MQSC scripts at the start: all are read and checked first, then applied in the order given (INTERFACE.md 3).
+//! MQSC scripts at the start: all are read and checked first, then applied in the order given.
 
 use std::path::{Path, PathBuf};
 

@@ -20,7 +20,7 @@ pub(crate) struct Addressing {
     pub(crate) refuses_segments: bool,
 }
 
-/// Where a message goes that came through the exits: queue and device are what its MQXQH says now (mqe.md 6.4).
+/// Where a message goes that came through the exits: queue and device are what its MQXQH says now.
 pub(crate) fn delivery(
     message: ExitMessage,
     addressing: &Addressing,

@@ -44,7 +44,7 @@ impl SourceKind {
     }
 }
 
-/// What a source does (mqe.md 3.8).
+/// What a source does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum State {
     /// It connects, or decides about its last batch.

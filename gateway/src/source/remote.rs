@@ -1,4 +1,4 @@
-//! The transmission queue of another queue manager, reached over its client protocol: ONCE.md 4 to the letter.
+//! The transmission queue of another queue manager, reached over its client protocol: exactly-once.md#sources to the letter.
 //!
 //! ```text
 //!  connect ──> exclusive open ──> recovery: sync message against journal ──> ready
@@ -32,14 +32,12 @@ use crate::core::{
 };
 use crate::remote::{
     Backoff, Failed, Letters, Link, RemoteSettings, SyncQueue, UnitLimit, is_temporary, qmgr_now,
+    supports_properties,
 };
 
 /// Messages that are taken before the exits see the first of them. Each piece wakes their threads, which costs as much as getting
 /// a few messages.
 const PIECE_MESSAGES_MAX: usize = 32;
-
-/// The protocol level that introduced message properties.
-const PROPERTIES_FAP_LEVEL: u8 = 9;
 
 /// The transmission queue of another queue manager.
 #[derive(Debug)]
@@ -110,10 +108,7 @@ impl RemoteQueue {
         }
         let mut options = GetOptions::SYNCPOINT | GetOptions::FAIL_IF_QUIESCING | waiting;
         // Otherwise the queue's PROPCTL decides, and its default drops the properties of many messages.
-        options.set(
-            GetOptions::PROPERTIES_FORCE_MQRFH2,
-            open.link.connection.terms().fap_level >= PROPERTIES_FAP_LEVEL,
-        );
+        options.set(GetOptions::PROPERTIES_FORCE_MQRFH2, supports_properties(&open.link.connection));
         let gmo = Mqgmo {
             version: 2,
             options,
@@ -145,7 +140,7 @@ impl RemoteQueue {
         let key = TakenKey(self.keys);
         self.keys += 1;
         open.taken.push((key, got.md.msg_id));
-        // What is left when it is got, which the queue manager has counted down (mqe.md 4.1).
+        // What is left when it is got, which the queue manager has counted down.
         let expiry_ms = u64::try_from(got.md.expiry)
             .ok()
             .map_or(0, |tenths| clock::now().wall_ms.saturating_add(tenths.saturating_mul(100)));

@@ -1,5 +1,5 @@
 //! What becomes of messages that were not taken where they were to go: the configured rule is asked, and what it says is
-//! turned into other deliveries, or into a wait (mqe.md 4.6).
+//! turned into other deliveries, or into a wait.
 //!
 //! ```text
 //!  the device ──refuses──> rule ──> park ──full──> dead-letter queue ──refuses──> later (RETRYING)
@@ -20,7 +20,7 @@ use super::listener::Pause;
 use crate::clock;
 use crate::core::{Delivery, HandOver, Refused, RefusedBy, TakenKey};
 
-/// Waits for room on a dead-letter queue and in the park area: doubled each time up to the longest (mqe.md 4.6).
+/// Waits for room on a dead-letter queue and in the park area: doubled each time up to the longest.
 const FIRST_WAIT: Duration = Duration::from_secs(1);
 const LONGEST_WAIT: Duration = Duration::from_secs(300);
 

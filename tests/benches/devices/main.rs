@@ -1,4 +1,4 @@
-//! Devices by the ten thousand, against the budgets of DESIGN.md 9. What is compared takes turns in one run; figures are
+//! Devices by the ten thousand, against the targets in benchmarks.md. What is compared takes turns in one run; figures are
 //! medians. Nothing is asserted of them.
 //!
 //! `cargo bench -p integration-tests --bench devices [-- [short] [install] [PART]...]`

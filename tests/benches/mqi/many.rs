@@ -17,7 +17,7 @@ const CONNECTIONS: usize = 50;
 const BODY_BYTES: usize = 256;
 const SLICES: usize = 5;
 const SLICE: Duration = Duration::from_secs(1);
-/// TSH 28, API header 16, MQMD 364, MQPMO 128, DataLength 4 and the data; the reply has none (mq-wire.md 5.1).
+/// TSH 28, API header 16, MQMD 364, MQPMO 128, DataLength 4 and the data; the reply has none.
 const SIZES: Sizes =
     Sizes { question: 28 + 16 + 364 + 128 + 4 + BODY_BYTES, answer: 28 + 16 + 364 + 128 + 4 };
 

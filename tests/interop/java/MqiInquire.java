@@ -1,4 +1,4 @@
-// MQINQ: every selector of the queue manager (mq-objects 3.2), of each type of queue (3.3), of processes and namelists,
+// MQINQ: every selector of the queue manager, of each type of queue, of processes and namelists,
 // and every misuse.
 
 import static com.ibm.mq.constants.CMQC.*;

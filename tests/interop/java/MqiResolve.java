@@ -1,4 +1,4 @@
-// Name resolution: the vectors of mq-objects 5.7 and what else 5.3 to 5.6 say, by MQOPEN and by MQPUT1.
+// Name resolution: test vectors, by MQOPEN and by MQPUT1.
 
 import static com.ibm.mq.constants.CMQC.*;
 

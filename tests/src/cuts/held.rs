@@ -42,7 +42,7 @@ impl Held {
     pub fn close_queue(&self) -> io::Result<()> {
         self.connection.alone.store(true, Ordering::SeqCst);
         let header = HEADER[usize::from(self.segment[3] == b'M')];
-        // A transport header like that of the request, the API header with the handle, and no options (mq-wire.md 4.2, 4.5).
+        // A transport header like that of the request, the API header with the handle, and no options.
         let mut close = self.segment[..header].to_owned();
         close.resize(header + 20, 0);
         let length = u32::try_from(close.len()).expect("it is short");

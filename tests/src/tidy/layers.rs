@@ -1,4 +1,4 @@
-//! The layering of DESIGN.md 3: which package may use which, where the outside world may be named, who reads a clock.
+//! The layering of architecture.md: which package may use which, where the outside world may be named, who reads a clock.
 
 use crate::tidy::{File, Package, Path, Source};
 

@@ -1,6 +1,6 @@
 //! A batch is prepared, the gateway is killed, and before it comes back the sync queue or the transmission queue is not what it
-//! was: cleared by an operator, or its messages have expired. Nothing is doubled, and the source goes on by itself (ONCE.md 4;
-//! mqe.md 4.2).
+//! was: cleared by an operator, or its messages have expired. Nothing is doubled, and the source goes on by itself
+//! (exactly-once.md#sources).
 
 use std::time::Duration;
 
@@ -42,7 +42,7 @@ fn row_a_sync_queue_that_was_cleared_with_a_batch_prepared_is_replaced_by_the_me
     }
 }
 
-/// Of puts that were under way nobody knows but who looks: they are neither lost nor put twice by a guess (ONCE.md 3).
+/// Of puts that were under way nobody knows but who looks: they are neither lost nor put twice by a guess (exactly-once.md#device-to-mq).
 #[test]
 fn row_a_sync_queue_that_was_cleared_with_puts_under_way_waits_for_an_operators_word() {
     for (committed, word) in [(true, "drained"), (false, "again")] {

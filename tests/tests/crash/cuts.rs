@@ -1,6 +1,6 @@
 //! The connections between a gateway and its queue manager are cut at every single request, before it and with its answer
-//! lost, and MQCMIT is answered with "backed out" and with other failures: after each of them exactly one copy, both ways (ONCE.md 3 and 4, mqe.md 4.2
-//! and 4.4).
+//! lost, and MQCMIT is answered with "backed out" and with other failures: after each of them exactly one copy, both ways
+//! (exactly-once.md#device-to-mq).
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! The gateway has lost its connection at some step, and the queue manager does not know of it yet: of a batch, of a put, of a
 //! recovery that had just begun. While the old side is there nothing is decided wrong, and when it ends, late or never having
-//! got the request, there is exactly one copy (ONCE.md 3 and 4).
+//! got the request, there is exactly one copy (exactly-once.md#device-to-mq).
 
 use std::time::Duration;
 

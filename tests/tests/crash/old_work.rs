@@ -1,5 +1,5 @@
 //! The gateway has lost its connection, and the queue manager keeps the old unit of work for a while: with its handles, and
-//! then without them. Until it ends nothing is decided; then there is exactly one copy, however it ends (ONCE.md 3 and 4). And
+//! then without them. Until it ends nothing is decided; then there is exactly one copy, however it ends (exactly-once.md#device-to-mq). And
 //! a standby, which has a store of its own, takes over when the first gateway's connection is gone.
 
 use integration_tests::cuts::Fault;

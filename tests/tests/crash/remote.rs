@@ -1,5 +1,5 @@
 //! A gateway and the queue manager that it reaches over the client protocol, both killed again and again under a fleet in
-//! both directions: every message once (ONCE.md 3 and 4).
+//! both directions: every message once (exactly-once.md#device-to-mq).
 
 use std::time::{Duration, Instant};
 

@@ -1,6 +1,6 @@
 //! The gateway is stopped while a request of a batch, or the answer to it, is under way: at each step of the batch, by a signal, by
 //! two of them, and by an operator who stops the source; and it is killed there. Whatever was begun is committed as a whole or
-//! backed out, and MQDISC, which would commit, never ends an open unit of work (ONCE.md 4).
+//! backed out, and MQDISC, which would commit, never ends an open unit of work (exactly-once.md#sources).
 
 use integration_tests::cuts::{Fault, Held};
 use integration_tests::mq::persistent;
@@ -64,7 +64,7 @@ fn row_a_source_that_is_stopped_at_any_step_of_a_batch_leaves_exactly_one_copy()
     });
 }
 
-/// mqe.md 10 #2, for a queue manager of its own. That of the gateway has no steps between which a kill could fall, but for those
+/// Acceptance check 2, for a queue manager of its own. That of the gateway has no steps between which a kill could fall, but for those
 /// of the journal: kills of it at random are in `devices`.
 #[test]
 fn acceptance_02_a_kill_at_any_step_of_a_batch_leaves_exactly_one_copy() {

@@ -1,5 +1,5 @@
 //! `kill -9` at random moments around the answer to a put on a queue that triggers. Trigger messages do not survive it, messages do:
-//! whoever opens the initiation queue afterwards must hear of them, or they would wait for ever (mq-objects.md 6.4, C13c).
+//! whoever opens the initiation queue afterwards must hear of them, or they would wait for ever.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

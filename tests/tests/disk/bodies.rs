@@ -19,7 +19,7 @@ use crate::looks::{TIME, assert_clean, command, is_drained};
 
 const LONG: usize = 3 << 20;
 const QUEUE: &str = "DEV.QUEUE.1";
-/// A checkpoint comes within a minute (STORE.md 4).
+/// A checkpoint comes within a minute (store.md#checkpoints-and-compaction).
 const CHECKPOINT: Duration = Duration::from_secs(120);
 
 /// Files below `bodies/`.

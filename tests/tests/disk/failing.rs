@@ -1,5 +1,5 @@
 //! A disk that really fails: its device lies on a tmpfs without room for some of its blocks, so a write that the file
-//! system had room for never reaches it, and the sync says so (STORE.md 3.4 and 6).
+//! system had room for never reaches it, and the sync says so (store.md#start-and-recovery).
 
 use std::fs;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
 //! A full disk: intake pauses and says so, everything that drains the store goes on, also over a SIGKILL, and intake
-//! resumes by itself (STORE.md 6).
+//! resumes by itself (store.md#a-full-or-failing-disk).
 
 use std::fs;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Checks of mqe.md 10 that are nobody else's. Each has its number in its name, here and elsewhere: `cargo test acceptance_NN`.
+//! Acceptance checks that are nobody else's. Each has its number in its name, here and elsewhere: `cargo test acceptance_NN`.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

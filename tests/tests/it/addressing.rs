@@ -1,4 +1,4 @@
-//! How MQ applications address devices (mqe.md 6.2, 6.3): each way with its definitions for a whole fleet with two queues each,
+//! How MQ applications address devices: each way with its definitions for a whole fleet with two queues each,
 //! generated, loaded and used. What they count is what the article counts.
 
 use std::fmt::Write;
@@ -145,7 +145,7 @@ fn each_way_of_addressing_reaches_every_queue_of_every_device() {
     }
 }
 
-/// mqe.md 10 #1: with one definition each device gets just what is for it, by priority and then as it was put.
+/// With one definition each device gets just what is for it, by priority and then as it was put.
 #[test]
 fn acceptance_01_each_device_gets_its_messages_by_priority_then_arrival_with_one_definition() {
     let devices = tools::count(10_000, 100) as usize;

@@ -1,5 +1,4 @@
-//! The cases about administration, each by the number that it has among the cases of the design papers: mistakes that cost others
-//! their night, tried with the real program. Further ones are told in the scripts of `tests/cases/mqsc` (P69, P70, P72).
+//! Common administration mistakes, tried against the real program. The scripts in `tests/cases/mqsc` cover more.
 
 use std::fmt::Write as _;
 use std::fs;

@@ -1,4 +1,4 @@
-//! Channels that define themselves (mq-objects.md 7.12).
+//! Channels that define themselves.
 
 use integration_tests::linked::{Pair, wait_for_log};
 use integration_tests::mq::{Mq, reason};
@@ -17,7 +17,7 @@ fn event(service: &Service) -> (i32, Option<i32>) {
     (words[7], words.windows(4).find(|found| found[..3] == [3, 16, 1013]).map(|found| found[3]))
 }
 
-/// The session of `gateway/CHANNELS.md`.
+/// The session of `gateway/channels.md`.
 #[test]
 fn a_receiver_defines_itself_and_the_handler_brings_its_dead_letter_home() {
     let mut pair = Pair::new(GATEWAY);

@@ -48,11 +48,11 @@ const INITIAL_DATA: u8 = 0x01;
 const STATUS: u8 = 0x05;
 const NOTIFICATION: u8 = 0x0F;
 const MQDISC_REPLY: u8 = 0x92;
-/// Calls; their replies are 16 higher (mq-wire 2.2).
+/// Calls; their replies are 16 higher.
 const CALLS: Range<u8> = 0x81..0x90;
 /// Calls that name a handle, without SPI: MQCLOSE to MQINQ.
 const WITH_HANDLE: Range<u8> = 0x84..0x8A;
-/// ControlFlags1: the first and the last segment of a call (mq-wire 1.3).
+/// ControlFlags1: the first and the last segment of a call.
 const FIRST: u8 = 0x10;
 const LAST: u8 = 0x20;
 
@@ -89,7 +89,7 @@ enum Pieces {
     Of(usize),
 }
 
-/// Where the part of a segment begins that is the same in all of its headers (mq-wire 1.1, 1.2).
+/// Where the part of a segment begins that is the same in all of its headers.
 fn common(segment: &[u8]) -> usize {
     if segment.starts_with(b"TSH ") { 8 } else { 16 }
 }
@@ -112,7 +112,7 @@ fn body(segment: &[u8]) -> usize {
     common(segment) + 20
 }
 
-/// The ObjectHandle of the API header (mq-wire 4.1), as the bytes are: both ends here are little-endian.
+/// The ObjectHandle of the API header, as the bytes are: both ends here are little-endian.
 fn handle(segment: &[u8]) -> Option<u32> {
     let at = body(segment) + 12;
     segment.get(at..at + 4).and_then(|bytes| bytes.try_into().ok()).map(u32::from_le_bytes)
@@ -148,7 +148,7 @@ fn steps(recording: &str) -> Vec<Step> {
         }
         if segment["dir"] == "c>s" {
             if let Some(gmo) = bytes.windows(4).position(|id| id == b"GMO ") {
-                // WaitInterval: the message that came then does not come now (mq-wire 5.5).
+                // WaitInterval: the message that came then does not come now.
                 set_u32(&mut bytes, gmo + 12, WAIT_MS.to_le_bytes());
             }
             let goes_on = steps

@@ -1,4 +1,4 @@
-//! Exits on message channels and on those of clients (mq-objects.md 9), from outside. The exits are in `integration_tests::exits`.
+//! Exits on message channels and on those of clients, from outside. The exits are in `integration_tests::exits`.
 
 use std::time::Duration;
 
@@ -141,7 +141,7 @@ fn define_and_start_check_that_an_exit_fits() {
     }
 }
 
-/// Against mq-objects.md 9.5, these classes give their send exits nothing but calls, and begin the security exchange themselves.
+/// These classes give their send exits nothing but calls, and begin the security exchange themselves.
 #[test]
 fn ibms_classes_talk_to_our_exits_with_their_own() {
     let Some(java) = java() else { return };

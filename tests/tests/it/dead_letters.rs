@@ -18,14 +18,14 @@ const TIME: Duration = Duration::from_secs(30);
 fn acceptance_05_bad_addresses_are_dead_lettered_and_good_messages_behind_them_arrive() {
     let service = Service::start(GATEWAY);
     let mut app = Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
-    // Queue name at the gateway and the reason: what MQOPEN would say to such a name (mq-objects.md 10.5, 10.6).
+    // Queue name at the gateway and the reason: what MQOPEN would say to such a name.
     let bad = [
         ("ORDERS", Reason::UNKNOWN_OBJECT_NAME),
         ("%DEV00001", Reason::UNKNOWN_OBJECT_NAME),
         ("ORDERS%", Reason::UNKNOWN_OBJECT_Q_MGR),
         ("%", Reason::UNKNOWN_OBJECT_NAME),
     ];
-    // One whose sender wants it discarded is no dead letter (mqe.md 10 #5).
+    // One whose sender wants it discarded is no dead letter.
     let discard = Mqmd { report: ReportOptions::DISCARD_MSG, ..persistent() };
     app.put_md("ORDERS", "GATE1", discard, "discarded").unwrap();
     for (index, (queue, _)) in bad.iter().enumerate() {
@@ -90,7 +90,7 @@ fn a_full_device_is_2053_and_others_go_on() {
     assert_eq!(pull("DEV00001", 1), ["later"]);
 }
 
-/// mqe.md 4.6: "DLQ name missing or put fails: park".
+/// A message is parked if there is no dead-letter queue, or the put to it fails.
 #[test]
 fn without_a_dead_letter_queue_what_a_full_device_refuses_is_parked_and_others_go_on() {
     let service = Service::prepare(GATEWAY).with_config("[devices]\nmessages_max = 3\n");

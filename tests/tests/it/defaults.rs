@@ -1,4 +1,4 @@
-//! What is there at the first start (INTERFACE.md 2), asked for over a client connection.
+//! What is there at the first start, asked for over a client connection.
 
 use integration_tests::mq::{Mq, reason};
 use integration_tests::service::Service;
@@ -22,7 +22,7 @@ const QUEUES: &[(&str, i32, i32, i32)] = &[
     ("SYSTEM.DEAD.LETTER.QUEUE", NORMAL, 999_999_999, 104_857_600),
 ];
 
-/// Queues that only have to be there; mq-objects.md 3.10 has no numbers for them that a user would rely on.
+/// Queues that only have to be there.
 const PRESENT: &[&str] = &[
     "SYSTEM.ADMIN.COMMAND.QUEUE",
     "SYSTEM.ADMIN.CHANNEL.EVENT",

@@ -12,7 +12,7 @@ use mq_wire::{GetOptions, OpenOptions, PutOptions, Reason};
 
 use crate::GATEWAY;
 
-/// The grace period of a service (INTERFACE.md 3, `[limits] grace_seconds`), and some time to end in order.
+/// The grace period of a service (`[limits] grace_seconds`), and some time to end in order.
 const GRACE: Duration = Duration::from_secs(15);
 
 #[test]

@@ -154,7 +154,7 @@ fn numbers(messages: &[Value]) -> BTreeSet<usize> {
     set
 }
 
-/// What `device-sim pull` shows of a message of the fleet (INTERFACE.md 5).
+/// What `device-sim pull` shows of a message of the fleet.
 fn check_message(message: &Value) {
     let payload = message["payload"].as_str().unwrap();
     assert!(payload.starts_with("42:") && payload.contains('#'), "{payload}");

@@ -21,7 +21,7 @@ const TIME: Duration = Duration::from_secs(900);
 const CHANNEL: &str = "DEV.ADMIN.SVRCONN";
 /// The folder whose cases end the service.
 const ENDING: &str = "quiesce";
-/// Reasons of mq-objects.md 2.2, ranges apart.
+/// Reasons that an MQI call can return, ranges apart.
 const REASONS: usize = 200;
 /// Rows that the list has at least.
 const ROWS_MIN: usize = 400;
@@ -112,7 +112,7 @@ fn all_tables_are_whole() {
     println!("{} rows in {} folders", rows.len(), all.len());
 }
 
-/// Every reason of mq-objects.md 2.2: with the cases in which it comes, or with why none can bring it about.
+/// Every reason that an MQI call can return: with the cases in which it comes, or with why none can bring it about.
 #[test]
 fn each_reason_has_its_cases() {
     let all = std::iter::once(cases()).chain(folders());
@@ -140,13 +140,10 @@ fn each_reason_has_its_cases() {
     println!("{} reasons: {given} with cases, {not} with why there are none", numbers.len());
 }
 
-/// A document and what stands where in it.
+/// Returns whether `text` names the source of an expected result.
 fn is_section(text: &str) -> bool {
-    let after = |document: &str| text.strip_prefix(document).and_then(|rest| rest.strip_prefix(' '));
-    let numbered =
-        ["mq-objects", "mq-wire", "mq-wire-observed", "mq-wire-observed-base"].into_iter().find_map(after);
-    numbered.is_some_and(|section| section.starts_with(|first: char| first.is_ascii_digit()))
-        || after("IBM MQ reference,").is_some_and(|topic| topic.len() > 2)
+    let topic = |source: &str| text.strip_prefix(source).is_some_and(|topic| topic.len() > 2);
+    topic("IBM MQ reference, ") || topic("observed, ")
 }
 
 fn cases() -> PathBuf {

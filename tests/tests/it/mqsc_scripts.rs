@@ -1,4 +1,4 @@
-//! MQSC scripts at the start (INTERFACE.md 3).
+//! MQSC scripts at the start.
 
 use std::fs;
 

@@ -104,7 +104,7 @@ fn put(gateway: &Service, name: &str, queue: &str, texts: &[String], change: fn(
     })
 }
 
-/// ONCE.md 3: "where a queue waits for MQ before it answers, the answer to a repeat waits too".
+/// exactly-once.md#device-to-mq: "where a queue waits for MQ before it answers, the answer to a repeat waits too".
 #[test]
 fn a_put_that_waits_is_answered_when_it_is_in_the_queue_manager_also_by_a_gateway_that_was_killed() {
     let (mut hq, mut gateway) = pair("put_wait = true", "[devices]\nlong_poll_seconds_max = 1\n");
@@ -166,7 +166,7 @@ fn a_put_that_expires_in_the_outbox_is_reported_and_counted_apart() {
     assert!(outbox.len() == 1 && outbox[0].ends_with(" 2"), "{outbox:?}");
 }
 
-/// ONCE.md 3: "what can never be put goes to the dead-letter queue"; what no queue there can take ends here.
+/// exactly-once.md#device-to-mq: "what can never be put goes to the dead-letter queue"; what no queue there can take ends here.
 #[test]
 fn a_put_that_is_too_long_holds_nobody_and_is_a_dead_letter_where_one_can_be_made() {
     let hq = queue_manager(&format!("DEFINE QLOCAL(SHORT) MAXMSGL(1000)\n{}", longest(50_000)));
@@ -201,7 +201,7 @@ fn a_put_that_is_too_long_holds_nobody_and_is_a_dead_letter_where_one_can_be_mad
     assert_eq!(hq.depth(DEAD), 0);
 }
 
-/// mqe.md 4.6: "DLQ name missing or put fails: park".
+/// A message is parked if there is no dead-letter queue, or the put to it fails.
 #[test]
 fn a_put_that_is_too_long_is_parked_without_a_dead_letter_queue_and_refused_to_a_device_that_waits() {
     let hq = queue_manager(&longest(50_000));

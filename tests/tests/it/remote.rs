@@ -132,7 +132,7 @@ fn messages_for_an_unknown_device_are_parked_until_it_is_let_in() {
     assert_eq!(gateway.source("remote")["parked"], 3);
 }
 
-/// mqe.md 10 #4: growing waits, the listener stops, the message is still on the transmission queue.
+/// Growing waits, the listener stops, the message is still on the transmission queue.
 #[test]
 fn acceptance_04_compat_waits_and_stops_and_an_operator_starts_it_again() {
     let rule = "[gateway]\nundelivered = \"compat\"\nundelivered_data = \"first=1 max=1 tries=3\"\n";
@@ -182,7 +182,6 @@ fn a_message_that_waited_for_its_next_try_and_is_there_no_more_is_not_waited_for
     }
 }
 
-/// mqe.md 10 #9.
 #[test]
 fn acceptance_09_a_source_that_is_stopped_keeps_puts_of_devices_or_tells_them_to_come_later() {
     let (hq, gateway) = pair("", "");
@@ -225,7 +224,7 @@ fn a_queue_manager_that_goes_away_is_found_again_and_a_standby_of_another_identi
     assert_eq!(device(&gateway, "DEV00001").pull(1)[0]["payload"], "with the new one");
 }
 
-/// ONCE.md 4: a foreign or wrong sync message stops just this source; a cleared one is written anew.
+/// exactly-once.md#sources: a foreign or wrong sync message stops just this source; a cleared one is written anew.
 #[test]
 fn a_sync_queue_that_was_cleared_or_is_somebody_elses() {
     let (hq, mut gateway) = pair("", "");

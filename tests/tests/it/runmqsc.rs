@@ -1,4 +1,4 @@
-//! Whole sessions of runmqsc: against a service, a stopped queue manager, and nothing at all (mq-objects.md 4.4, INTERFACE.md 4).
+//! Whole sessions of runmqsc: against a service, a stopped queue manager, and nothing at all.
 
 use std::path::Path;
 use std::process::{Command, Output, Stdio};

@@ -1,5 +1,5 @@
-//! The rows of mq-objects.md 7.8 between two processes: what each end of a channel does with a message that cannot go on. Dead
-//! letters are compared with bytes that are laid out here from mq-objects.md 1.8.
+//! Undelivered messages between two processes: what each end of a channel does with a message that cannot go on. Dead
+//! letters are compared with bytes that are laid out here by hand.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The application's end of an MQI channel, without sharing (mq-wire.md 3.10.1). It talks to any queue manager that
+//! The application's end of an MQI channel, without sharing. It talks to any queue manager that
 //! lets it: the responder's byte order, character set and lower values are taken over.
 //!
 //! ```text
@@ -15,7 +15,7 @@
 //! Nothing is ever sent twice and nothing is committed that was not asked for: what a broken connection leaves open
 //! is for the owner to find out.
 //!
-//! Shape A of mq-wire-observed.md it stays, with FAP 12 and ConvPerSocket 0, which every queue manager grants. Shape B
+//! It uses shape A, with FAP 12 and ConvPerSocket 0, which every queue manager grants. Shape B
 //! would bring heartbeats between calls (here TCP's keep-alive finds a dead host) and a socket for several
 //! conversations (here a connection has one); it would cost the password in clear, for from FAP 13 on its protection
 //! is not public. FAP 14 has nothing that a client needs.
@@ -120,7 +120,7 @@ pub enum ClientEvent {
     },
 }
 
-/// Message ids that the queue manager will give to nobody else (mq-wire-observed-base.md 3.5).
+/// Message ids that the queue manager will give to nobody else.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReservedIds {
     /// The first one.
@@ -315,7 +315,7 @@ impl ClientConnection {
     }
 
     /// How long a queue manager may be silent while an MQGET waits: interval and a minute, twice the interval when
-    /// that is shorter (mq-wire.md 3.11), and never less than it takes a busy one to get round to it.
+    /// that is shorter, and never less than it takes a busy one to get round to it.
     fn silence_max(&self) -> Option<Duration> {
         let interval = Duration::from_secs(self.shared.heartbeat_s.into());
         let grace = interval.clamp(Duration::from_secs(30), Duration::from_secs(60));
@@ -358,6 +358,6 @@ impl ClientConnection {
     }
 }
 
-/// With a header-only STATUS and these flags a client ends (mq-wire-observed-base.md 2.3): 0x38.
+/// With a header-only STATUS and these flags a client ends: 0x38.
 const END_FLAGS: ControlFlags1 =
     ControlFlags1::FIRST.union(ControlFlags1::LAST).union(ControlFlags1::CLOSE_CHANNEL);

@@ -40,8 +40,8 @@ pub enum ConnectionError {
 }
 
 impl ConnectionError {
-    /// What a program on this connection is told. The first answers to a client have reasons of their own
-    /// (mq-wire-observed-base.md 5); whatever comes later is a broken connection.
+    /// What a program on this connection is told. The first answers to a client have reasons of their own;
+    /// whatever comes later is a broken connection.
     pub fn reason(&self) -> Reason {
         match self {
             Self::Refused(code) => refusal_reason(*code),
@@ -52,7 +52,7 @@ impl ConnectionError {
         }
     }
 
-    /// The status that tells the peer, where there is something to tell (mq-wire.md 3.8).
+    /// The status that tells the peer, where there is something to tell.
     pub(crate) fn status(&self) -> Option<StatusCode> {
         match self {
             Self::Peer(error) => Some(error.status()),

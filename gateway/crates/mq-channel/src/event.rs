@@ -40,7 +40,7 @@ pub enum Event {
     Ended,
 }
 
-/// What a client says about itself when it asks for a channel (mq-wire.md 3.1).
+/// What a client says about itself when it asks for a channel.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChannelRequest {
     /// The channel.
@@ -64,8 +64,7 @@ pub struct ChannelTerms {
     pub conversations: u32,
     /// DISCINT: seconds without a call after which a conversation is ended, 0 for never.
     pub idle_s: u32,
-    /// A password may be checked, and the socket has no TLS: clients must send it in clear, which they do up to FAP 12
-    /// (mq-wire-observed.md 1).
+    /// A password may be checked, and the socket has no TLS: clients must send it in clear, which they do up to FAP 12.
     pub passwords_in_clear: bool,
     /// Character set of everything that is sent; none: that of the configuration.
     pub ccsid: Option<Ccsid>,
@@ -75,7 +74,7 @@ pub struct ChannelTerms {
 }
 
 impl Default for ChannelTerms {
-    /// What a channel has when its definition says nothing: 4 MiB, 300 seconds, 10 conversations (mq-objects.md 3.7).
+    /// What a channel has when its definition says nothing: 4 MiB, 300 seconds, 10 conversations.
     fn default() -> Self {
         Self {
             max_msg_length: 4_194_304,

@@ -10,7 +10,7 @@
 //!  timer  <- poll_timeout    └────────────┘  poll_output -> socket
 //! ```
 //!
-//! The server end speaks two shapes of mq-wire-observed.md: A, one conversation in TSH segments up to FAP 12, and B,
+//! The server end speaks two shapes of the protocol: A, one conversation in TSH segments up to FAP 12, and B,
 //! several conversations on a socket in TSHM segments from FAP 13 on, served independently; both read by MQGET. The
 //! client end speaks A.
 //! What a call *does* is not known here: requests are handed over and replies brought into the form that was asked.

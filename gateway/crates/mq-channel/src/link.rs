@@ -1,5 +1,5 @@
 //! Bytes to segments to calls and back, the same for both ends: cutting segments out of the stream, joining the
-//! segments of a call, and splitting what is too long for one (mq-wire.md 1.5). What a body means is not known here.
+//! segments of a call, and splitting what is too long for one. What a body means is not known here.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
@@ -14,14 +14,14 @@ use mq_wire::{
 
 use crate::error::PeerError;
 
-/// The most bytes of a segment until both ends have agreed on less: what both of them announce (mq-wire.md 1.5).
+/// The most bytes of a segment until both ends have agreed on less: what both of them announce.
 pub(crate) const SEGMENT_BYTES_MAX: u32 = 32_766;
 
 /// The least MaxTransmissionSize worth talking: the longest structures of any call fit one segment.
 pub(crate) const SEGMENT_BYTES_MIN: u32 = 2_048;
 
-/// What a call has beside its data: API header 16, MQOD 400, MQMD 364, MQPMO 176 or MQGMO 112, DataLength 4
-/// (mq-wire.md 5.1), or the selectors and values of MQINQ and MQSET; rounded up generously.
+/// What a call has beside its data: API header 16, MQOD 400, MQMD 364, MQPMO 176 or MQGMO 112, DataLength 4,
+/// or the selectors and values of MQINQ and MQSET; rounded up generously.
 pub(crate) const CALL_OVERHEAD_BYTES: usize = 8_192;
 
 /// The most memory that the buffer of an idle connection keeps.
@@ -347,8 +347,7 @@ impl Outbound {
         self.segment(to, segment_type, flags, &[body]);
     }
 
-    /// Sends a call or reply in as many segments as it takes, each but the last filled to the agreed length exactly
-    /// (mq-wire-observed-base.md 4.1).
+    /// Sends a call or reply in as many segments as it takes, each but the last filled to the agreed length exactly.
     pub(crate) fn call(&mut self, to: Address, message: &Message) {
         let segment_type = message.segment_type;
         let (mut head, mut data) = (&message.head[..], &message.data[..]);
@@ -375,7 +374,7 @@ impl Outbound {
             conversation_id: to.conversation,
             request_id: to.request,
             control_flags_1: flags,
-            // A queue manager whose names are EBCDIC says so in the first three bytes (mq-wire.md 0.3).
+            // A queue manager whose names are EBCDIC says so in the first three bytes.
             ebcdic: self.coding.ccsid.is_ebcdic() && !self.is_client,
             order: self.coding.order,
             encoding,
@@ -389,7 +388,7 @@ impl Outbound {
         for part in parts {
             out.extend_from_slice(part);
         }
-        // SegmentLength, big-endian in every coding (mq-wire.md 1.1): the parts came after the header was written.
+        // SegmentLength, big-endian in every coding: the parts came after the header was written.
         let length = u32::try_from(out.len()).unwrap_or(u32::MAX);
         out[4..8].copy_from_slice(&length.to_be_bytes());
         self.queue.push_back(out.freeze());

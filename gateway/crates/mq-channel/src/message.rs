@@ -1,4 +1,4 @@
-//! Message channels between queue managers (mq-wire.md 3.10.3, 5.9): both ends, without I/O.
+//! Message channels between queue managers: both ends, without I/O.
 //!
 //! ```text
 //!  Caller ──┐                     ┌── SendingEnd     takes messages, asks for confirmation batch by batch
@@ -14,7 +14,7 @@
 //!
 //! # What is guessed
 //!
-//! Nobody has published this protocol. Where mq-wire.md has more than one hypothesis, all are read and the first is written. This
+//! Nobody has published this protocol. Where public sources allow more than one reading, all are read and the first is written. This
 //! is the whole list; nothing else in the code depends on such a choice.
 //!
 //! | what | written | read as well |
@@ -100,7 +100,7 @@ pub enum FirstSegment {
 }
 
 impl FirstSegment {
-    /// Looks at the first bytes of a connection. A client says MQREQUEST in its initial data, nobody else does (mq-wire.md 3.3).
+    /// Looks at the first bytes of a connection. A client says MQREQUEST in its initial data, nobody else does.
     pub fn of(bytes: &[u8]) -> Self {
         let Ok(header) = SegmentHeader::peek(bytes, SEGMENT_BYTES_MAX as usize) else { return Self::Other };
         let Some((header, length)) = header else { return Self::Unclear };
@@ -122,7 +122,7 @@ pub fn next_sequence(sequence: u32, wrap: u32) -> u32 {
     if sequence >= wrap { 1 } else { sequence + 1 }
 }
 
-/// How long a partner may be silent where an answer or a heartbeat is due (mq-objects.md 7.7); none: for ever.
+/// How long a partner may be silent where an answer or a heartbeat is due; none: for ever.
 pub fn silence_max(heartbeat_s: u32) -> Option<Duration> {
     let seconds = match heartbeat_s {
         0 => return None,

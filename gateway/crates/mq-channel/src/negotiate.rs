@@ -1,4 +1,4 @@
-//! What the two ends agree upon when a channel starts (mq-wire.md 3.6, mq-wire-observed-base.md 3.1).
+//! What the two ends agree upon when a channel starts.
 //!
 //! Always in two rounds: the first answer carries ERROR and the responder's values, the initiator sends its initial
 //! data again with those, the second answer consents. A first answer without ERROR would mean "your proposal stands",
@@ -13,19 +13,19 @@ use crate::event::ChannelTerms;
 use crate::link::{CALL_OVERHEAD_BYTES, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
 use crate::server::ServerConfig;
 
-/// The level of shape A; from 13 on passwords are protected in a way that is not public (mq-wire-observed.md 1).
+/// The level of shape A; from 13 on passwords are protected in a way that is not public.
 const PLAIN_FAP_LEVEL: u8 = 12;
-/// The least level of shape B: below it clients read by REQUEST_MSGS on shared sockets (mq-wire-observed-base.md 1).
+/// The least level of shape B: below it clients read by REQUEST_MSGS on shared sockets.
 const SHARED_FAP_LEVEL_MIN: u8 = 13;
 /// The lowest level that names queue manager and heartbeat; IBM's client was seen to work down to it.
 const FAP_LEVEL_MIN: u8 = 4;
 
-/// What both ends announce (mq-wire.md 3.1).
+/// What both ends announce.
 const MAX_TRANSMISSION_SIZE: u32 = 32_748;
 
 const CAP_1: CapFlags1 =
     CapFlags1::CONVERSION_CAPABLE.union(CapFlags1::SPLIT_MESSAGE).union(CapFlags1::MQREQUEST);
-/// With SPIREQUEST clients reserve message ids, and put without waiting for answers (mq-wire-observed-base.md 3.5).
+/// With SPIREQUEST clients reserve message ids, and put without waiting for answers.
 /// Distribution lists and XA are not implemented, so they are refused.
 const CAP_2: CapFlags2 = CapFlags2::SPIREQUEST;
 /// What our own client offers. It never opens a distribution list, but the flag also governs version 2 of MQOD and MQPMO,
@@ -35,7 +35,7 @@ const CAP_3: CapFlags3 = CapFlags3::empty();
 /// Without MULTIPLEX_SYNCGET a client reads by REQUEST_MSGS on shared sockets.
 const SHARED_CAP_3: CapFlags3 = CapFlags3::MULTIPLEX_SYNCGET;
 
-/// Which of the shapes of mq-wire-observed.md 1 is spoken.
+/// Which of the two shapes of the protocol is spoken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Shape {
     /// A: one conversation, TSH segments.
@@ -130,7 +130,7 @@ impl From<&InitialData> for Agreed {
     }
 }
 
-/// Whether a client asks, and not a sender or requester channel (mq-wire.md 3.3).
+/// Whether a client asks, and not a sender or requester channel.
 pub(crate) fn check_initiator(proposal: &InitialData) -> Result<(), ConnectionError> {
     if !proposal.cap_flags_1.contains(CapFlags1::MQREQUEST) {
         return Err(PeerError::NotAClient.into());
@@ -144,7 +144,7 @@ pub(crate) fn check_initiator(proposal: &InitialData) -> Result<(), ConnectionEr
     Ok(())
 }
 
-/// The responder's first answer: as long as the proposal, what is not known returned unchanged (mq-wire.md 3.1).
+/// The responder's first answer: as long as the proposal, what is not known returned unchanged.
 pub(crate) fn first_answer(
     proposal: &InitialData,
     config: &ServerConfig,
@@ -165,8 +165,7 @@ pub(crate) fn first_answer(
         // Connection tags belong to a higher level than ours: the flag is cleared, but not named as a refusal.
         ecap_flags_3: proposal.cap_flags_3 - cap_3 - CapFlags3::GEN_CONNTAG_CAP,
         conv_per_socket: i32::try_from(shape.conversations()).unwrap_or_default(),
-        // Of the algorithms of password protection the client's own list: its first one must be in front
-        // (mq-wire-observed-base.md 3.2).
+        // Of the algorithms of password protection the client's own list: its first one must be in front.
         ..proposal.clone()
     };
     let mut changed = ErrFlags1::empty();
@@ -249,7 +248,7 @@ pub(crate) fn propose(config: &ClientConfig) -> InitialData {
         ccsid: Coding::NATIVE.ccsid.0 as u16,
         q_mgr_name: config.qmgr_name,
         heartbeat_interval: config.heartbeat_s,
-        // Length of what follows this field (mq-wire.md 3.1).
+        // Length of what follows this field.
         efl_length: 0x6A,
         conv_per_socket: 0,
         product_id: config.product_id,
@@ -321,7 +320,7 @@ fn check_uncompressed(id: &InitialData) -> Result<(), ConnectionError> {
     compression(id).map_or(Ok(()), |theirs| Err(refuse("compression", 0, theirs)))
 }
 
-/// The larger one counts; none if one end has none (mq-wire.md 3.6).
+/// The larger one counts; none if one end has none.
 fn heartbeat(ours: u32, theirs: u32) -> u32 {
     if ours == 0 || theirs == 0 { 0 } else { ours.max(theirs) }
 }
@@ -335,7 +334,7 @@ fn sign(answer: &mut InitialData, config: &ServerConfig) {
     answer.efl_length = 0;
 }
 
-/// How long the structure is that a client sends at a level (mq-wire-observed-base.md 2.2).
+/// How long the structure is that a client sends at a level.
 fn length_at(fap_level: u8) -> usize {
     match fap_level {
         ..=8 => 128,
@@ -354,7 +353,7 @@ const _: () = assert!(MAX_TRANSMISSION_SIZE <= SEGMENT_BYTES_MAX);
 mod tests {
     use super::*;
 
-    /// The first segment of IBM's client (mq-wire-observed-base.md 2.1).
+    /// The first segment of IBM's client.
     fn java() -> InitialData {
         InitialData {
             fap_level: 17,

@@ -9,7 +9,7 @@ use mq_wire::{
 ///
 /// Every request takes the variant of its name; Close, Set, Commit, Back, Disconnect and Stat take [`Reply::Plain`], and
 /// so does a get that unlocks. A failure may be a [`Reply::Plain`] for every request: the machine adds what the client
-/// insists on (a failed MQOPEN carries the whole body of the request, mq-wire-observed-base.md 4.1). Structures go out
+/// insists on (a failed MQOPEN carries the whole body of the request). Structures go out
 /// in the version in which they were asked, whatever the `version` here is.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
@@ -21,7 +21,7 @@ pub enum Reply {
         reason: Reason,
         /// The queue manager's real name.
         qmgr_name: QMgrName,
-        /// `AMQC`, 12 characters of the queue manager's name, 8 unique bytes (mq-wire.md 4.2).
+        /// `AMQC`, 12 characters of the queue manager's name, 8 unique bytes.
         connection_id: [u8; 24],
     },
     /// MQOPEN.
@@ -71,7 +71,7 @@ pub enum Reply {
         md: Mqmd,
         /// With the resolved name and the status bytes.
         gmo: Mqgmo,
-        /// The length of the whole message, also where less is delivered (mq-wire-observed-base.md 4.1).
+        /// The length of the whole message, also where less is delivered.
         total_length: u32,
         /// What is delivered: at most `buffer_length` of the request.
         data: Bytes,
@@ -136,7 +136,7 @@ impl Reply {
     }
 }
 
-/// What a successful open says about the object (mq-wire.md 4.12.6, 5.12).
+/// What a successful open says about the object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OpenDefaults {
     /// DEFPSIST; -1 for what is not a queue.

@@ -9,7 +9,7 @@ use mq_wire::{
     Selector,
 };
 
-/// One call of a connection, from MQCONN to MQDISC (mq-wire.md 2.2).
+/// One call of a connection, from MQCONN to MQDISC.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Request {
     /// MQCONN, MQCONNX: with what the client said about itself before.
@@ -87,7 +87,7 @@ pub enum Request {
     Commit,
     /// MQBACK.
     Back,
-    /// MQDISC. It commits an open unit of work (mq-wire.md 4.3).
+    /// MQDISC. It commits an open unit of work.
     Disconnect,
     /// SPI RESERVE: ids for messages that the client puts without waiting.
     Reserve,
@@ -122,7 +122,7 @@ impl Request {
 /// Who connects, and to what.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Connect {
-    /// The queue manager wanted; blank or starting with `*` takes any (mq-wire.md 4.2).
+    /// The queue manager wanted; blank or starting with `*` takes any.
     pub qmgr_name: QMgrName,
     /// The application's name.
     pub appl_name: ApplName,
@@ -130,7 +130,7 @@ pub struct Connect {
     pub appl_type: ApplType,
     /// Its accounting token.
     pub accounting_token: AccountingToken,
-    /// Who it runs as, by its own word: from CONAUTH_INFO if there was one, else from USERID (mq-wire.md 3.5).
+    /// Who it runs as, by its own word: from CONAUTH_INFO if there was one, else from USERID.
     pub user: String,
     /// The password in clear, if there was one.
     pub password: Option<Password>,

@@ -5,7 +5,7 @@ use mq_wire::{SegmentHeader, SegmentType};
 
 use crate::link::SEGMENT_BYTES_MAX;
 
-/// Eye-catcher and length (mq-wire.md 1.1).
+/// Eye-catcher and length.
 const PREFIX: u32 = 8;
 
 /// A length that no segment has.

@@ -1,4 +1,4 @@
-//! The queue manager's end of an MQI channel, with and without sharing (mq-wire.md 3.10.1, 3.10.2).
+//! The queue manager's end of an MQI channel, with and without sharing.
 //!
 //! ```text
 //!           INITIAL_DATA             channel_accepted             INITIAL_DATA
@@ -10,7 +10,7 @@
 //!
 //! The second initial data fix the shape. What happens while the channel is open is in `open`, a conversation in
 //! `conversation`. Whatever does not fit a state ends the connection with a STATUS. Until MQCONN has come and after
-//! MQDISC a deadline runs, since clients never time out (mq-wire-observed.md 2).
+//! MQDISC a deadline runs, since clients never time out.
 //!
 //! Memory of a connection: of each conversation at most one call of the agreed MAXMSGL and 8 KiB that is being joined,
 //! and what the owner holds of an open one, or of [`UNANSWERED_BYTES_MAX`] of puts; of all of them together

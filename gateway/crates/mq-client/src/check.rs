@@ -2,7 +2,7 @@
 //! manager to check.
 //!
 //! A structure of a version that the level does not know is sent in the highest version that it knows, if nothing is
-//! lost by that (mq-wire.md 3.2: what MQ 7.0 added came with FAP 9).
+//! lost by that (what MQ 7.0 added came with FAP 9).
 
 use mq_wire::{MessageFlags, Mqgmo, Mqmd, Mqod, Mqpmo, PutOptions, Reason};
 

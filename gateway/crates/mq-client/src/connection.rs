@@ -216,7 +216,7 @@ async fn within<T>(
 fn prepare(stream: &TcpStream) -> io::Result<()> {
     // Calls and replies are small and awaited: nothing is gained by holding them back.
     stream.set_nodelay(true)?;
-    // No heartbeats flow between calls (mq-wire.md 3.11), so only this finds a host that is gone.
+    // No heartbeats flow between calls, so only this finds a host that is gone.
     let keepalive = socket2::TcpKeepalive::new().with_time(KEEPALIVE);
     socket2::SockRef::from(stream).set_tcp_keepalive(&keepalive)
 }

@@ -132,8 +132,7 @@ impl ClientError {
     }
 
     /// The status with which the queue manager refused or ended the channel, if it said one. Where a channel starts it
-    /// decides about the reason; later the reason is 2009 whatever it is, as with IBM's client
-    /// (mq-wire-observed-base.md 5).
+    /// decides about the reason; later the reason is 2009 whatever it is, as with IBM's client.
     pub fn status(&self) -> Option<StatusCode> {
         let source = match self {
             Self::Channel { source, .. } => source,

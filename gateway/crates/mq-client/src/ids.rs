@@ -1,5 +1,5 @@
 //! Message ids that the queue manager reserved for this connection: whoever puts without waiting for the answer must
-//! know the id of what was put (mq-wire-observed-base.md 3.5). When to ask for more is for the caller.
+//! know the id of what was put. When to ask for more is for the caller.
 
 use mq_channel::ReservedIds;
 use mq_wire::MsgId;
@@ -46,7 +46,7 @@ mod tests {
         ReservedIds { base: MsgId(base), granted, counter_offset }.into()
     }
 
-    /// The example of mq-wire-observed-base.md 3.5: 77 AA 00 and 256 more is 77 AB 00.
+    /// As recorded: 77 AA 00 and 256 more is 77 AB 00.
     #[test]
     fn ids_are_counted_with_carry_to_the_right() {
         let mut base = [7; 24];

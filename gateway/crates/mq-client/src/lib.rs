@@ -22,7 +22,7 @@
 //! whatever they are there, message data is never touched.
 //!
 //! What it never does: commit by itself, repeat a call, connect again. Where [`ClientError::is_in_doubt`] says so, nobody
-//! knows whether the last call was done; that is for the caller to find out (`ONCE.md` 4).
+//! knows whether the last call was done; that is for the caller to find out (exactly-once.md#sources).
 
 mod check;
 mod connection;

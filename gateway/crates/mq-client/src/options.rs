@@ -5,7 +5,7 @@ use std::time::Duration;
 use mq_channel::Password;
 use mq_wire::{ApplName, ChannelName, Chars, NameError, QMgrName};
 
-/// The port that MQ has when none is given (mq-wire.md 0.2).
+/// The port that MQ has when none is given.
 const DEFAULT_PORT: u16 = 1414;
 
 /// Everything that a connection needs to know before it is made.
@@ -21,7 +21,7 @@ pub struct ConnectOptions {
     pub qmgr_name: QMgrName,
     /// User, when the queue manager is to be told one.
     pub user: String,
-    /// Password of `user`. It goes over the wire in clear: FAP 12 has no protection for it (mq-wire.md 3.5).
+    /// Password of `user`. It goes over the wire in clear: FAP 12 has no protection for it.
     pub password: Option<Password>,
     /// The name under which the queue manager shows this application.
     pub appl_name: ApplName,

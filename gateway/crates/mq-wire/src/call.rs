@@ -1,5 +1,5 @@
-//! Calls: the API header and the bodies behind it (mq-wire.md 4). A body is read after the segments of its call were
-//! joined; bytes after its end are padding and ignored (mq-wire-observed-base.md 2.2).
+//! Calls: the API header and the bodies behind it. A body is read after the segments of its call were
+//! joined; bytes after its end are padding and ignored.
 //!
 //! Message data is a slice of the body it came in, not a copy. Which call a handle or a channel may take is left to
 //! the channel; what it does, to the queue manager.
@@ -75,7 +75,7 @@ impl Call {
         if !segment_type.is_reply() || api.comp_code != CompCode::FAILED {
             return Self::decode_whole(segment_type, api, body, coding);
         }
-        // Nobody knows how far queue managers cut the bodies of failed replies (mq-wire.md 4.1); reason and
+        // Nobody knows how far queue managers cut the bodies of failed replies; reason and
         // completion code, which are all that matters then, are in the API header.
         if body.is_empty() {
             return Ok(Self::Empty);
@@ -96,8 +96,7 @@ impl Call {
             | SegmentType::MQCMIT_REPLY
             | SegmentType::MQBACK
             | SegmentType::MQBACK_REPLY => Self::Empty,
-            // Nothing comes back from these two; some queue managers send the request's body back all the same
-            // (mq-wire-observed-base.md 4.1).
+            // Nothing comes back from these two; some queue managers send the request's body back all the same.
             SegmentType::MQCLOSE_REPLY | SegmentType::MQSET_REPLY if body.is_empty() => Self::Empty,
             SegmentType::MQCONN | SegmentType::MQCONN_REPLY => {
                 Self::Connect(Box::new(ConnectBody::decode(body, coding)?))

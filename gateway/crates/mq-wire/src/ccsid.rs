@@ -1,5 +1,5 @@
 //! Text in a character set: the single-byte pages of [`pages`], UTF-8 and UTF-16, and what is known of each by number
-//! (CDRA; mq-wire.md 0.3 for names).
+//! (CDRA).
 //!
 //! Which parts of a message are text is for `convert` to say.
 

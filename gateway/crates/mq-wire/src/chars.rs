@@ -11,7 +11,7 @@ use crate::ccsid::{decode_field, encode_field};
 use crate::codec::{Ccsid, Coding, Field};
 
 /// A character field of N bytes, padded with blanks, held in ISO 8859-1 whatever it is on the wire. Zero bytes are
-/// accepted as padding when it is read (mq-wire.md 5.11), and equal to blanks ever after; only
+/// accepted as padding when it is read, and equal to blanks ever after; only
 /// [`Writer::as_read`](crate::Writer::as_read) writes them again.
 #[derive(Clone, Copy)]
 pub struct Chars<const N: usize> {
@@ -169,7 +169,7 @@ pub enum NameError {
     Blank,
 }
 
-/// Whether the byte may stand in an MQ name (mq-objects.md 3.1).
+/// Whether the byte may stand in an MQ name.
 pub const fn is_name_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'/' | b'_' | b'%')
 }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use bytes::{BufMut, BytesMut};
 
-/// Byte order of the integers of a segment (mq-wire.md 1.1, ByteOrder).
+/// Byte order of the integers of a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ByteOrder {
     /// ByteOrder 1.
@@ -13,7 +13,7 @@ pub enum ByteOrder {
     Little,
 }
 
-/// A coded character set id (mq-wire.md 0.3). Unknown numbers survive.
+/// A coded character set id. Unknown numbers survive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Ccsid(pub i32);
 
@@ -25,7 +25,7 @@ impl Ccsid {
     /// UTF-8.
     pub const UTF_8: Self = Self(1208);
 
-    /// Whether names in this character set are EBCDIC (mq-wire.md 0.3: the invariant characters suffice for names).
+    /// Whether names in this character set are EBCDIC (the invariant characters suffice for names).
     pub const fn is_ebcdic(self) -> bool {
         matches!(self.0, 37 | 273 | 277 | 278 | 280 | 284 | 285 | 297 | 500 | 871 | 1047 | 1140..=1149)
     }

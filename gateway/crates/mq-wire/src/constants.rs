@@ -1,4 +1,4 @@
-//! Families of codes (mq-wire.md 10.1, 10.3, 10.4; mq-objects.md 2). The sentences say what a person can do about it.
+//! Families of codes. The sentences say what a person can do about it.
 
 mod feedback;
 mod format;

@@ -1,4 +1,4 @@
-//! MQGMO_CONVERT: a whole message as the getter wants it (the IBM MQ reference, MQGET, "Data conversion"; mq-wire.md 6).
+//! MQGMO_CONVERT: a whole message as the getter wants it (the IBM MQ reference, MQGET, "Data conversion").
 //!
 //! A message is a chain of headers, each of which describes what follows it, and then data. Each part goes to the wanted
 //! form from its own; what cannot be converted stays as it is with all that follows it, and the header in front of it (or

@@ -1,4 +1,4 @@
-//! MQDLH, the dead-letter header (mq-wire.md 5.8, mq-objects.md 1.8).
+//! MQDLH, the dead-letter header.
 
 use crate::constants::{ApplType, Reason};
 use crate::{ApplName, Ccsid, Chars, Encoding, FormatName, QMgrName, QName};

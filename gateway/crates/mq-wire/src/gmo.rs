@@ -1,4 +1,4 @@
-//! MQGMO, the get-message options (mq-wire.md 5.5).
+//! MQGMO, the get-message options.
 
 use crate::options::{GetOptions, MatchOptions};
 use crate::{MsgToken, QName};

@@ -98,7 +98,7 @@ macro_rules! wire_struct {
 }
 
 /// Declares a structure that grew over the levels of the protocol without a version that could be trusted: what is
-/// there is told by its length (mq-wire.md 3.1). Fields beyond the end read as zeros, bytes beyond the last known
+/// there is told by its length. Fields beyond the end read as zeros, bytes beyond the last known
 /// field are kept; both come out again as they came in.
 ///
 /// Gives the type with `length` (bytes of the known part) and `tail` (what follows it), `Default` (whole length),

@@ -1,4 +1,4 @@
-//! MQMD, the message descriptor (mq-wire.md 5.3, mq-objects.md 1.2).
+//! MQMD, the message descriptor.
 
 use crate::constants::{ApplType, Feedback, MsgType, Persistence};
 use crate::options::{MessageFlags, ReportOptions};

@@ -1,4 +1,4 @@
-//! MQMDE, the extension of a version-1 descriptor (mq-objects.md 1.3).
+//! MQMDE, the extension of a version-1 descriptor.
 
 use crate::{Ccsid, Chars, Encoding, FormatName, GroupId, MessageFlags, Mqmd};
 

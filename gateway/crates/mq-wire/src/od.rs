@@ -1,11 +1,11 @@
-//! MQOD, the object descriptor (mq-wire.md 5.2), and MQCHARV.
+//! MQOD, the object descriptor, and MQCHARV.
 
 use bytes::BytesMut;
 
 use crate::constants::ObjectType;
 use crate::{Chars, Coding, Field, ObjectName, QMgrName, UserId};
 
-/// A variable-length string as the wire describes it (mq-wire.md 5.2). The string itself is not here.
+/// A variable-length string as the wire describes it. The string itself is not here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Mqcharv {
     /// Pointer, of no meaning to the peer.

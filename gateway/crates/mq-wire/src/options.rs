@@ -1,4 +1,4 @@
-//! Bit sets of the calls and the descriptor (mq-wire.md 10.2). Unknown bits survive, so that what is refused can be named.
+//! Bit sets of the calls and the descriptor. Unknown bits survive, so that what is refused can be named.
 
 flags! {
     /// MQOO_*, options of MQOPEN.

@@ -1,5 +1,5 @@
-//! Programmable command formats: commands, their answers, events, statistics and accounting as messages (mq-objects.md
-//! 11.2, 11.5; the IBM MQ reference, "Structures for commands and responses"). What a command means, and which
+//! Programmable command formats: commands, their answers, events, statistics and accounting as messages
+//! (the IBM MQ reference, "Structures for commands and responses"). What a command means, and which
 //! parameters it takes, is for the command server to say.
 //!
 //! A message is one header and the parameters that it counts. Each parameter is a structure of its own type with its

@@ -1,4 +1,4 @@
-//! MQPMO, the put-message options (mq-wire.md 5.4).
+//! MQPMO, the put-message options.
 
 use crate::options::PutOptions;
 use crate::{QMgrName, QName};

@@ -1,5 +1,5 @@
-//! MQRFH2, the rules and formatting header version 2, and the message properties that it carries (mq-objects.md 1.11; the
-//! IBM MQ reference, "MQRFH2" and "Property names").
+//! MQRFH2, the rules and formatting header version 2, and the message properties that it carries
+//! (the IBM MQ reference, "MQRFH2" and "Property names").
 //!
 //! A message has its properties in the MQRFH2 at its front, in folders that are known for it or say so themselves. What a
 //! getter sees of them is for [`deliver`] to say. Properties of the message descriptor are not among them, and message

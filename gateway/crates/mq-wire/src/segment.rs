@@ -1,7 +1,7 @@
-//! Transport segments: the header in its three forms, and cutting them out of a stream of bytes (mq-wire.md 1).
+//! Transport segments: the header in its three forms, and cutting them out of a stream of bytes.
 //!
 //! What a body holds is in the modules below and in [`crate::call`]; [`crate::Body`] puts them together. Joining the
-//! segments of one call (mq-wire.md 1.5) is left to the channel.
+//! segments of one call is left to the channel.
 
 mod conn_auth;
 mod initial_data;
@@ -114,7 +114,7 @@ impl SegmentHeader {
     }
 
     /// How the fields of the body are coded. An EBCDIC eye-catcher decides for the names too when the CCSID is not
-    /// one that is known as EBCDIC (mq-wire.md 0.3: replies of z/OS).
+    /// one that is known as EBCDIC (replies of z/OS).
     pub const fn coding(&self) -> Coding {
         let ccsid = Ccsid(self.ccsid as i32);
         let ccsid = if self.ebcdic && !ccsid.is_ebcdic() { Ccsid(500) } else { ccsid };
@@ -151,7 +151,7 @@ impl SegmentHeader {
                 return Err(at("ByteOrder", order_offset, kind));
             }
         };
-        // Ids are big-endian whatever the order of the segment (mq-wire.md 0.3).
+        // Ids are big-endian whatever the order of the segment.
         let mut ids =
             Reader::new(&header[8..order_offset], Coding { order: ByteOrder::Big, ..Coding::NATIVE });
         let (conversation_id, request_id) = match kind {

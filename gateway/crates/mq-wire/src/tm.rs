@@ -1,4 +1,4 @@
-//! MQTM, the trigger message, and MQTMC2, what a started program is given of it (mq-objects.md 1.9, 1.10).
+//! MQTM, the trigger message, and MQTMC2, what a started program is given of it.
 
 use crate::constants::ApplType;
 use crate::{Chars, QMgrName, QName};

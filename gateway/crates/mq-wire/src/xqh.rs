@@ -1,4 +1,4 @@
-//! MQXQH, the transmission queue header (mq-wire.md 5.6, mq-objects.md 1.7).
+//! MQXQH, the transmission queue header.
 
 use crate::{Mqmd, QMgrName, QName};
 

@@ -116,7 +116,7 @@ fn headers_of_the_others_come_back_and_their_bodies_can_be_read() {
     assert_eq!(counts, [89, 89, 94, 146, 241, 225, 239, 212, 350]);
 }
 
-/// This one was not recorded: it is the conversation that mq-wire.md 7.3 puts together of what is known.
+/// This one was not recorded: it is reconstructed from public descriptions.
 #[test]
 fn a_batch_of_a_message_channel_comes_back_whole() {
     assert_eq!(whole("message-channel.jsonl", 13), (8, 0));

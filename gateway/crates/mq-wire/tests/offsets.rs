@@ -22,7 +22,6 @@ fn check(fields: &[FieldInfo], expected: &[(&str, usize)]) {
 
 #[test]
 fn structures_of_messages() {
-    // mq-wire.md 5.3, 5.6 to 5.8.
     check(
         Mqmd::FIELDS,
         &[("expiry", 16), ("ccsid", 28), ("msg_id", 48), ("correl_id", 72), ("reply_to_q", 100)],
@@ -39,7 +38,6 @@ fn structures_of_messages() {
 
 #[test]
 fn structures_of_calls() {
-    // mq-wire.md 5.2, 5.4, 5.5, 5.12, 5.13, 4.12.6.
     check(Mqod::FIELDS, &[("alternate_user_id", 156), ("recs_present", 168), ("resolved_q_name", 240)]);
     check(Mqod::FIELDS, &[("object_string", 336), ("res_object_string", 376), ("resolved_type", 396)]);
     check(
@@ -57,7 +55,6 @@ fn structures_of_calls() {
 
 #[test]
 fn structures_of_channel_start() {
-    // mq-wire.md 3.1, 3.5.
     check(
         InitialData::FIELDS,
         &[("max_msgs_per_batch", 10), ("max_transmission_size", 12), ("channel_name", 24)],

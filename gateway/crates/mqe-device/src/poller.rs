@@ -1,4 +1,4 @@
-//! For a device that is connected only now and then: MQe's *home server queue* (mqe.md 2.7).
+//! For a device that is connected only now and then: MQe's *home server queue*.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""A device written from PROTOCOL.md (version 1): puts TEXT, then fetches into its inbox, each once and once only.
+"""A device written from device-protocol.md (version 1): puts TEXT, then fetches into its inbox, each once and once only.
 usage: [MQE_DEVICE_TOKEN=...] device.py HOST PORT DEVICE DATABASE [QUEUE TEXT]. After any failure: run it again, without TEXT."""
 import os, socket, sqlite3, sys
 from struct import pack, unpack, unpack_from

@@ -1,5 +1,5 @@
 //! The store-and-forward area: a durable sub-queue for each device, and the rules of once and once only on the
-//! gateway's side (ONCE.md 1 to 3, mqe.md 2.5, 2.6, 2.8).
+//! gateway's side (exactly-once.md#general-rules).
 //!
 //! A pure state machine on the store's batches: what changes is added to the [`Batch`] of the turn, what must be said
 //! or done comes out as [`AreaEffect`]s, each with the position that must be durable first. Bodies are never here;
@@ -83,7 +83,7 @@ use devices::Devices;
 pub struct AreaSettings {
     /// The gateway's name.
     pub gateway: QMgrName,
-    /// The identity of the store; another one after a restore (ONCE.md 1).
+    /// The identity of the store; another one after a restore (exactly-once.md#general-rules).
     pub identity: StoreIdentity,
     /// Who may enrol itself.
     pub onboarding: Onboarding,
@@ -101,13 +101,13 @@ pub struct AreaSettings {
     pub message_bytes_max: u32,
     /// Most messages in doubt of one device; a GET gives nothing beyond.
     pub in_doubt_max: u32,
-    /// Without a confirm for so long a message is sent again (ONCE.md 2).
+    /// Without a confirm for so long a message is sent again (exactly-once.md#gateway-to-device).
     pub resend_after: Duration,
     /// Time between two sweeps for expired messages.
     pub sweep_every: Duration,
     /// Most bytes that the entries of waiting messages take in memory; above it those of idle devices leave it.
     pub index_bytes_max: u64,
-    /// What becomes of non-persistent messages at a start (mqe.md 2.6, 10: `np_class`).
+    /// What becomes of non-persistent messages at a start (`np_class`).
     pub non_persistent: NonPersistent,
     /// Events of messages that are remembered for [`Area::trace`].
     pub history_events_max: usize,
@@ -118,7 +118,7 @@ pub struct AreaSettings {
 }
 
 impl AreaSettings {
-    /// The defaults of INTERFACE.md 2, without anybody who may enrol itself.
+    /// The defaults, without anybody who may enrol itself.
     pub fn new(gateway: QMgrName, identity: StoreIdentity) -> Self {
         Self {
             gateway,
@@ -278,7 +278,7 @@ pub struct Area {
 
 impl Area {
     /// Says whether the store has room. While it is short, messages, puts and new devices are told to come later; what
-    /// drains the store goes on (STORE.md 6).
+    /// drains the store goes on (store.md#a-full-or-failing-disk).
     pub fn set_room(&mut self, room: Room) {
         self.room = room;
     }

@@ -1,4 +1,4 @@
-//! Message properties between MQ and devices (mqe.md 4.5): in MQ they are MQRFH2 in front of the data, for a device they are
+//! Message properties between MQ and devices: in MQ they are MQRFH2 in front of the data, for a device they are
 //! fields of its message, with their types, and the data is the application's alone.
 //!
 //! What MQ has sent is given back byte for byte: the headers travel in the envelope beside the fields, and a message that goes

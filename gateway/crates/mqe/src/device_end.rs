@@ -1,4 +1,4 @@
-//! The device's end: the device's half of ONCE.md 2 and 3 as a machine without socket, file or clock.
+//! The device's end: the device's half of exactly-once.md#gateway-to-device as a machine without socket, file or clock.
 //!
 //! ```text
 //!  Off ──connected──> Settling ──HELLO──> Greeting ──WELCOME──> Persisting ──persisted, RESUME──> Resuming ──RESUMED──> Ready
@@ -238,7 +238,7 @@ impl Device {
         }
     }
 
-    /// A new connection; an older one is given up, and nothing more is taken from it, read or unread (ONCE.md 2).
+    /// A new connection; an older one is given up, and nothing more is taken from it, read or unread (exactly-once.md#gateway-to-device).
     pub fn connected(&mut self, now: Instant) {
         self.disconnected();
         self.phase = Phase::Settling;
@@ -495,7 +495,7 @@ impl Device {
         let part_bytes = self.settings.part_bytes.min(welcome.part_bytes);
         self.cutter = Cutter { part_bytes, partial: welcome.partial };
         self.splitter.set_frame_bytes_max(welcome.limits.frame_bytes_max as usize);
-        // Durable before the first RESUME that carries them (ONCE.md 2).
+        // Durable before the first RESUME that carries them (exactly-once.md#gateway-to-device).
         let (incarnation, session) = (welcome.incarnation, welcome.session);
         let mut records = vec![DeviceRecord::Resuming { incarnation, session }];
         records

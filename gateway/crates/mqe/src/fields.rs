@@ -1,4 +1,4 @@
-//! MQeFields: an unordered set of (name, type, value), and its canonical bytes (mqe.md 1.2, 8.4).
+//! MQeFields: an unordered set of (name, type, value), and its canonical bytes.
 //!
 //! Bytes: count u16; for each field, in ascending order of the names: length of the name u8, name, type u8, value.
 //! Values of fixed size stand as they are, others behind a length u32; an array is a count u32, the type of its
@@ -16,7 +16,7 @@ pub const VALUES_MAX: usize = 8_192;
 /// The deepest nesting of objects.
 pub const DEPTH_MAX: usize = 8;
 
-/// A value of a field. The numbers are the type codes of the C interface (mqe.md 1.2).
+/// A value of a field. The numbers are the type codes of the C interface.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Value {
     /// 0xC0: bytes without a type.
@@ -33,13 +33,13 @@ pub enum Value {
     Short(i16),
     /// 0xC6.
     Int(i32),
-    /// 0xC7; 8 bytes (the table's 4 is a mistake of the manual, mqe.md 1.2).
+    /// 0xC7; 8 bytes (the table's 4 is a mistake of the manual).
     Long(i64),
     /// 0xC8.
     Float(f32),
     /// 0xC9.
     Double(f64),
-    /// 0xCA: values of one type, which is not itself an array. An empty one is a null (mqe.md 1.2): its type is bytes.
+    /// 0xCA: values of one type, which is not itself an array. An empty one is a null: its type is bytes.
     Array(Vec<Value>),
     /// 0xCB: a nested object.
     Fields(Fields),
@@ -197,7 +197,7 @@ impl Fields {
     pub(crate) fn int(&self, name: &str) -> Option<i32> {
         match self.0.get(name) {
             Some(Value::Int(value)) => Some(*value),
-            // mqe.md 4.5: some say byte, some say integer; accept any that fits.
+            // Some say byte, some say integer; accept any that fits.
             Some(Value::Byte(value)) => Some(i32::from(*value)),
             Some(Value::Short(value)) => Some(i32::from(*value)),
             Some(Value::Long(value)) => i32::try_from(*value).ok(),
@@ -251,7 +251,7 @@ impl FieldsWriter {
     }
 }
 
-/// Whether the bytes may be a field name: visible ASCII without the punctuation that names forbid (mqe.md 1.1, 1.2).
+/// Whether the bytes may be a field name: visible ASCII without the punctuation that names forbid.
 pub fn is_name(name: &[u8]) -> bool {
     (1..=255).contains(&name.len())
         && name.iter().all(|b| b.is_ascii_graphic() && !b"{}[]#():;,'\"=".contains(b))

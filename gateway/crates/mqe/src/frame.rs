@@ -1,5 +1,5 @@
-//! The frames of the device protocol: types, bytes, limits, error codes (mqe.md 8.3; `PROTOCOL.md` is the same for
-//! people who write a device).
+//! The frames of the device protocol: types, bytes, limits, error codes
+//! (`device-protocol.md` is the same for people who write a device).
 //!
 //! A frame is: length u32 of what follows, type u8, request id u32, body. Big-endian. What frames mean, and in which
 //! order they come, is for the two machines and the area.
@@ -77,7 +77,7 @@ pub struct Hello {
     pub token: Bytes,
     /// What it is, for people; at most 64 characters.
     pub product: String,
-    /// Who gave its incarnation, as the last WELCOME said (ONCE.md 5).
+    /// Who gave its incarnation, as the last WELCOME said (exactly-once.md#moving-a-device).
     pub giver: Option<StoreIdentity>,
     /// Longer payloads shall come in parts of this length; 0: all come whole.
     pub part_bytes: u32,

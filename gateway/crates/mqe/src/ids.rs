@@ -8,7 +8,7 @@ use store::Id;
 
 use crate::wire::{Cursor, DecodeError};
 
-/// The name of a device: that of its queue manager, without `/` (mqe.md 1.1).
+/// The name of a device: that of its queue manager, without `/`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DeviceName([u8; 48]);
 
@@ -91,7 +91,7 @@ impl fmt::Debug for DeviceName {
     }
 }
 
-/// Names a store. A restored or copied store goes on under a new one (ONCE.md 1).
+/// Names a store. A restored or copied store goes on under a new one (exactly-once.md#general-rules).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct StoreIdentity(pub [u8; 16]);
 
@@ -107,7 +107,7 @@ impl fmt::Debug for StoreIdentity {
     }
 }
 
-/// The name of a message on the wire: the store that took it in, and its id there (ONCE.md 1).
+/// The name of a message on the wire: the store that took it in, and its id there (exactly-once.md#general-rules).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Uid {
     /// The store that took the message in.

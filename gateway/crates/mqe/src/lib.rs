@@ -1,12 +1,12 @@
 //! MQ Everyplace for this product: messages and fields, the device protocol, the store-and-forward area.
 //!
-//! - [`fields`] and [`message`]: what a message is between gateway and device, and its bytes (mqe.md 1.2, 8.4).
-//! - [`frame`]: the frames of the device protocol; `PROTOCOL.md` beside this crate describes them for a device in
+//! - [`fields`] and [`message`]: what a message is between gateway and device, and its bytes.
+//! - [`frame`]: the frames of the device protocol; `device-protocol.md` beside this crate describes them for a device in
 //!   another language.
 //! - [`gateway_end`] and [`device_end`]: the two ends of a connection as machines without sockets.
 //! - [`parts`]: long payloads in parts that go on after a cut.
 //! - [`peer`]: what gateways say to each other when a device moves.
-//! - [`area`]: a durable sub-queue for each device, and the rules of once and once only (ONCE.md 1 to 3).
+//! - [`area`]: a durable sub-queue for each device, and the rules of once and once only (exactly-once.md#general-rules).
 //!
 //! Nothing here opens a socket or a file, reads a clock or draws a random number: time, connection numbers and the
 //! store's batches come in as parameters, frames and effects go out as values.

@@ -1,7 +1,7 @@
 //! A message between gateway and device: where it goes, the MQ descriptor, properties, payload; and its envelope.
 //!
-//! The *envelope* is everything but the payload, as [`Fields`] with reserved names (mqe.md 1.3, 4.5: only values that
-//! are not the default are there; the payload is never changed). `PROTOCOL.md` lists the names for devices.
+//! The *envelope* is everything but the payload, as [`Fields`] with reserved names
+//! (only values that are not the default are there; the payload is never changed). `device-protocol.md` lists the names for devices.
 
 use bytes::Bytes;
 use mq_wire::{
@@ -49,7 +49,7 @@ pub struct DeviceMessage {
 /// Room for an envelope with ids and context.
 const ENVELOPE_BYTES_USUAL: usize = 448;
 
-/// Tenths of a second to milliseconds (mqe.md 4.5).
+/// Tenths of a second to milliseconds.
 const EXPIRY_UNIT_MS: u64 = 100;
 
 impl DeviceMessage {
@@ -114,7 +114,7 @@ impl DeviceMessage {
         Self { file, ..self }
     }
 
-    /// The descriptor for MQ, with the expiry that is left (rounded up, mqe.md 4.5). None if nothing is left: an
+    /// The descriptor for MQ, with the expiry that is left (rounded up). None if nothing is left: an
     /// expired message is not put.
     pub fn to_mq(&self, wall_ms: u64) -> Option<Mqmd> {
         let expiry = match self.expiry_ms {

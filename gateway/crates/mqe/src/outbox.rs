@@ -1,4 +1,4 @@
-//! The outbox: what must reach other queue managers later, in order, once and once only (ONCE.md 3). Puts of devices, reports
+//! The outbox: what must reach other queue managers later, in order, once and once only (exactly-once.md#device-to-mq). Puts of devices, reports
 //! and dead letters are entered in the unit of their cause; each is a message record of its own.
 //!
 //! A pure state machine on the store's batches, like the area. A *target* is a queue manager; its task asks for the next

@@ -1,4 +1,4 @@
-//! Long payloads in parts, so that a cut costs one part and not the whole (`PROTOCOL.md`, "Parts").
+//! Long payloads in parts, so that a cut costs one part and not the whole (`device-protocol.md`, "Parts").
 //!
 //! Parts are a matter of the two ends alone: the area sees whole messages and whole puts, so no rule of once and once only
 //! depends on them. Whoever loses what it had of a payload gets it again from the beginning.

@@ -1,4 +1,4 @@
-//! What gateways say to each other when a device moves (ONCE.md 5), and its bytes. What it means is the area's; the socket
+//! What gateways say to each other when a device moves (exactly-once.md#moving-a-device), and its bytes. What it means is the area's; the socket
 //! and the proof of who speaks are the owner's.
 //!
 //! The gateway that gives a device up sends a list of requests, at most one for each device, and gets a list of answers.

@@ -1,4 +1,4 @@
-//! The rules of ONCE.md as tests of two machines, an area, and a variable called `time`.
+//! The rules of exactly-once.md as tests of two machines, an area, and a variable called `time`.
 
 mod acceptance;
 mod breaks;

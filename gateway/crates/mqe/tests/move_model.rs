@@ -1,4 +1,4 @@
-//! The rules of "Moving a device" (ARCHITECTURE.md) in every order of events, for two gateways and one device.
+//! The rules of "Moving a device" (architecture.md) in every order of events, for two gateways and one device.
 //! It tries the rules, and uses none of the crate's code.
 //!
 //! Messages and moves are bounded; faults are not. A step is one durable unit, and a batch holds one message.

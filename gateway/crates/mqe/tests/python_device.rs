@@ -1,4 +1,4 @@
-//! `PROTOCOL.md` is enough to write a device: the one in Python (`examples/device.py`) fetches and puts through a
+//! `device-protocol.md` is enough to write a device: the one in Python (`examples/device.py`) fetches and puts through a
 //! connection that is cut at the worst moment, and everything comes once.
 
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test may fail loudly, its helpers too")]

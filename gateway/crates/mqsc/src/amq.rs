@@ -1,4 +1,4 @@
-//! The numbered messages that answer commands (mq-objects.md 4.8).
+//! The numbered messages that answer commands.
 
 use std::fmt;
 

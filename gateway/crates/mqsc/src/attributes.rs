@@ -53,7 +53,7 @@ impl Attributes {
     }
 
     /// Every attribute that can be set on an object of this kind, with the values of its SYSTEM.DEFAULT object when
-    /// the queue manager is created (mq-objects.md 3.2, 3.3, 3.7).
+    /// the queue manager is created.
     pub fn defaults(kind: ObjectKind) -> Self {
         rows(kind).filter_map(|row| Some((row.attribute(), row.default_value()?))).collect()
     }

@@ -88,7 +88,7 @@ fn comment_hint(word: &str) -> &'static str {
 }
 
 impl Mistake {
-    /// The number of its message (mq-objects.md 4.8).
+    /// The number of its message.
     pub fn amq(&self) -> Amq {
         match self {
             Self::Name { .. } | Self::Generic { .. } => Amq::NAME,

@@ -1,4 +1,4 @@
-//! WHERE: which objects a DISPLAY is about, by the value of one attribute (mq-objects.md 4.5).
+//! WHERE: which objects a DISPLAY is about, by the value of one attribute.
 
 use std::cmp::Ordering;
 
@@ -41,7 +41,7 @@ macro_rules! operators {
                 match word { $($word => Some(Self::$operator),)+ _ => None }
             }
 
-            /// The operator with this number in PCF (mq-objects.md 11.5).
+            /// The operator with this number in PCF.
             pub fn from_number(number: i32) -> Option<Self> {
                 match number { $($number => Some(Self::$operator),)+ _ => None }
             }

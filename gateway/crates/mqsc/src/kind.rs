@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::words::Keyword;
 
-/// Whose names must differ: objects in one space cannot share a name (mq-objects.md 3.1).
+/// Whose names must differ: objects in one space cannot share a name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Space {
     /// The queue manager, which is alone.
@@ -93,7 +93,7 @@ const fn auth(word: &'static str) -> Option<(&'static str, &'static str)> {
     Some(("AUTHTYPE", word))
 }
 
-// Numbers of types: MQQT (mq-objects.md 3.3), MQCHT, MQAIT, MQCAUT; of what is at work the types of PCF. Default objects: mq-objects.md 3.10.
+// Numbers of types: MQQT, MQCHT, MQAIT, MQCAUT; of what is at work the types of PCF.
 kinds! {
     /// The queue manager itself.
     QueueManager: QueueManager, "QMGR", "QMNAME", None, None, None, "queue manager";
@@ -227,7 +227,7 @@ impl ObjectKind {
         !matches!(self.space(), Space::QueueManager | Space::ChannelAuth | Space::Authority | Space::Status)
     }
 
-    /// Whether it is a queue of any type. All queues share one name space (mq-objects.md 3.1).
+    /// Whether it is a queue of any type. All queues share one name space.
     pub const fn is_queue(self) -> bool {
         Kinds::QUEUES.contains(self)
     }

@@ -152,7 +152,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// A word; parentheses within it must be in pairs, as in `CONNAME(host(1414))`, which MQ refuses and many scripts
-    /// have (mq-objects.md 4.1).
+    /// have.
     fn unquoted(&mut self, keyword: &Word) -> Result<Word, At> {
         let offset = self.at;
         let mut depth = 0_u32;

@@ -1,4 +1,4 @@
-//! Commands as messages (PCF, mq-objects.md 11.5; the IBM MQ reference, "Definitions of the Programmable Command Formats"): what
+//! Commands as messages (PCF; the IBM MQ reference, "Definitions of the Programmable Command Formats"): what
 //! one says is the same [`Command`] as in MQSC, and what becomes of it is told in answers.
 //!
 //! The ids of attributes are those of the table; beside them a command has a few parameters of its own, which stand in `family`

@@ -1,4 +1,4 @@
-//! Printing: what runmqsc shows for an answer (mq-objects.md 4.4), and definitions as MQSC that reads back to the same
+//! Printing: what runmqsc shows for an answer, and definitions as MQSC that reads back to the same
 //! object.
 
 use std::fmt::Write as _;

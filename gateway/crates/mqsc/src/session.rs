@@ -1,4 +1,4 @@
-//! What runmqsc prints around the answers: echo with numbers, mistakes, and the closing lines (mq-objects.md 4.4). Lines come in as
+//! What runmqsc prints around the answers: echo with numbers, mistakes, and the closing lines. Lines come in as
 //! they are read, so that an administrator at a terminal and a file are the same.
 
 use std::fmt::Write as _;

@@ -1,4 +1,4 @@
-//! From lines to commands: comments, continuation, semicolons (mq-objects.md 4.1). What a command says is for `parse`.
+//! From lines to commands: comments, continuation, semicolons. What a command says is for `parse`.
 //!
 //! A line may be of any length; a command is refused above 32,768 characters, the limit of MQ.
 

@@ -92,7 +92,7 @@ enum Initial {
     Text(&'static str),
 }
 
-/// Whether DISPLAY shows it whatever is asked for: a channel's status is of no use without its partner (mq-objects.md 4.6).
+/// Whether DISPLAY shows it whatever is asked for: a channel's status is of no use without its partner.
 pub(crate) fn is_always_shown(kind: ObjectKind, attribute: Attribute) -> bool {
     kind == ObjectKind::ChannelStatus && status::CHANNEL_STATUS_ALWAYS.contains(&attribute)
 }
@@ -144,7 +144,7 @@ const fn text(max: usize) -> ValueType {
     ValueType::Text { max }
 }
 
-/// Families of words that many attributes share, with their numbers (mq-objects.md 3).
+/// Families of words that many attributes share, with their numbers.
 mod choices {
     use Keyword::*;
 

@@ -1,4 +1,4 @@
-//! The verbs and nouns of the language, with their short forms, and which go together (mq-objects.md 4.3).
+//! The verbs and nouns of the language, with their short forms, and which go together.
 
 use std::fmt;
 

@@ -98,7 +98,7 @@ words! {
     }
 }
 
-/// Other spellings of attributes (mq-objects.md 3.3).
+/// Other spellings of attributes.
 const SYNONYMS: &[(&str, Attribute)] = &[("TARGQ", Attribute::TARGET)];
 
 impl Attribute {

@@ -1,4 +1,4 @@
-//! `gateway/ATTRIBUTES.md`: every attribute with its number, default and verbs, and the test in which it changes what happens, or
+//! `gateway/docs/reference/attributes.md`: every attribute with its number, default and verbs, and the test in which it changes what happens, or
 //! why it does not. The tables say the first, `attributes.txt` beside this file the second.
 //!
 //! The page is written anew with `MQE_UPDATE=1 cargo test -p mqsc --test attributes`.
@@ -206,12 +206,15 @@ fn every_attribute_has_a_test_or_a_reason_and_the_page_says_so() {
         wrong.push(format!("{family}: there is no {word}"));
     }
     assert!(wrong.is_empty(), "{} wrong:\n{}", wrong.len(), wrong.join("\n"));
-    let path = root().join("gateway/ATTRIBUTES.md");
+    let path = root().join("gateway/docs/reference/attributes.md");
     if std::env::var_os("MQE_UPDATE").is_some() {
         fs::write(&path, &page).unwrap();
     }
     let written = fs::read_to_string(&path).unwrap_or_default();
-    assert!(written == page, "gateway/ATTRIBUTES.md is not what the tables say: see the text of this file");
+    assert!(
+        written == page,
+        "gateway/docs/reference/attributes.md is not what the tables say: see the text of this file"
+    );
 }
 
 const HEAD: &str = "# Attributes

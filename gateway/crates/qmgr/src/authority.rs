@@ -58,7 +58,7 @@ use crate::manager::QueueManager;
 pub enum Rights {
     /// The owner itself, and administrators that it knows: everything.
     Admin,
-    /// What nobody in particular puts, such as reports: everything but SYSTEM and transmission queues (DESIGN.md 6).
+    /// What nobody in particular puts, such as reports: everything but SYSTEM and transmission queues.
     Device,
     /// A device that acts as this user: what that user may put, and of it only what is neither a SYSTEM nor a transmission queue,
     /// by whatever name.
@@ -135,7 +135,7 @@ impl QueueManager {
         self.rules.refused.push(refused);
     }
 
-    /// The records of a new queue manager, or of one that an older version has made (INTERFACE.md 2).
+    /// The records of a new queue manager, or of one that an older version has made.
     pub(crate) fn add_default_rules(&mut self, now_ms: u64, has: u8, commit: &mut Commit) {
         for command in crate::defaults::rules(self.settings.dev_objects, has) {
             // They are ours: a test runs all of them.

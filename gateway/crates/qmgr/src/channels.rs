@@ -1,4 +1,4 @@
-//! Message channels between queue managers (mq-objects.md 7), as far as they are the queue manager's: which of them run, in what
+//! Message channels between queue managers, as far as they are the queue manager's: which of them run, in what
 //! state they are, which batches went through them, and which one is in doubt. Sockets and segments are the owner's.
 //!
 //! ```text
@@ -56,7 +56,7 @@ pub use undelivered::{ChannelLetter, Disposal, NowhereToGo, UndeliveredCounts};
 pub(crate) use record::{REST, Rest, SYNC, Sync};
 pub(crate) use statistics::ChannelStatistics;
 
-/// The program that an MCA is, for the headers of its dead letters (mq-objects.md 1.8).
+/// The program that an MCA is, for the headers of its dead letters.
 const AGENT: &str = "mqe-gateway";
 
 /// A channel at work: one for each partner of a receiver. Never given again while the queue manager lives.
@@ -93,7 +93,7 @@ pub enum ChannelRequest {
     },
 }
 
-/// How far a channel is (mq-objects.md 7.2).
+/// How far a channel is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ChannelState {
     /// The owner was asked to start it.
@@ -228,7 +228,7 @@ impl Run {
     }
 
     /// A batch went through, or there is nothing to send: it has all its tries again. To reach the partner is not enough, or a
-    /// batch that is always refused would never end in STOPPED (mq-objects.md 7.8, against the letter of 7.4).
+    /// batch that is always refused would never end in STOPPED.
     fn has_recovered(&mut self) {
         self.tries = run::all_tries(&self.attributes);
     }
@@ -305,7 +305,7 @@ pub(crate) fn sends(kind: ObjectKind) -> bool {
     matches!(kind, ObjectKind::Sender | ObjectKind::Server)
 }
 
-/// Whether this end may call its partner: a server only if it is said whom (mq-objects.md 7.1).
+/// Whether this end may call its partner: a server only if it is said whom.
 pub(crate) fn may_call(kind: ObjectKind, attributes: &Attributes) -> bool {
     match kind {
         ObjectKind::Sender | ObjectKind::Requester => true,

@@ -1,4 +1,4 @@
-//! CLEAR QLOCAL, and the messages of queues that are deleted: as many as there are, in bounded steps (STORE.md 4).
+//! CLEAR QLOCAL, and the messages of queues that are deleted: as many as there are, in bounded steps (store.md#checkpoints-and-compaction).
 //!
 //! What is cleared leaves its queue at once and as a whole: from then on nobody sees it and it counts nowhere. What one
 //! step cannot kill is collected by the next ones. For that, "cleared up to this id" is durable first, and goes with

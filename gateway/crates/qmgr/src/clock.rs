@@ -39,7 +39,7 @@ fn parts(wall_ms: u64) -> Parts {
     }
 }
 
-/// PutDate and PutTime: `YYYYMMDD` and `HHMMSSTH`, GMT (mq-objects.md 1.2).
+/// PutDate and PutTime: `YYYYMMDD` and `HHMMSSTH`, GMT.
 pub fn put_date_time(wall_ms: u64) -> (Chars<8>, Chars<8>) {
     let Parts { year, month, day, hour, minute, second, hundredth } = parts(wall_ms);
     (digits([year / 100, year, month, day]), digits([hour, minute, second, hundredth]))
@@ -51,7 +51,7 @@ fn digits(numbers: [u64; 4]) -> Chars<8> {
     Chars::from_bytes(std::array::from_fn(|at| b'0' + (pairs[at / 2][at % 2] % 10) as u8))
 }
 
-/// Dates of definitions: `YYYY-MM-DD` and `HH.MM.SS` (mq-objects.md 3.2).
+/// Dates of definitions: `YYYY-MM-DD` and `HH.MM.SS`.
 pub(crate) fn definition_date_time(wall_ms: u64) -> (String, String) {
     let Parts { year, month, day, hour, minute, second, .. } = parts(wall_ms);
     (format!("{year:04}-{month:02}-{day:02}"), format!("{hour:02}.{minute:02}.{second:02}"))

@@ -1,4 +1,4 @@
-//! The context of a message: who put it, when, on whose behalf (mq-objects.md 1.2, 1.5).
+//! The context of a message: who put it, when, on whose behalf.
 
 use mq_wire::{ApplName, ApplType, Mqmd, OpenOptions, PutOptions, Reason, UserId};
 

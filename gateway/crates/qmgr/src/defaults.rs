@@ -1,4 +1,4 @@
-//! The objects that a new queue manager has (mq-objects.md 3.10, INTERFACE.md 2).
+//! The objects that a new queue manager has.
 
 use mq_wire::{Chars, QName};
 use mqsc::{Attribute, Attributes, Keyword, Name, ObjectKind, Value};
@@ -12,7 +12,7 @@ const LENGTH_MAX: i32 = 104_857_600;
 
 /// As whom applications act on a queue manager with developer objects.
 pub(crate) const APPLICATIONS: &str = "app";
-/// As whom devices put (DESIGN.md 6).
+/// As whom devices put.
 pub const DEVICES: &str = "device";
 
 const DEV_AUTH_INFO: &str = "DEV.AUTHINFO";
@@ -148,7 +148,7 @@ pub(crate) fn dev_conn_auth() -> Value {
     Value::Name(QName(Chars::cut(DEV_AUTH_INFO)).into())
 }
 
-/// Those of MQ (mq-objects.md 3.9), and what devices may.
+/// Those of MQ, and what devices may.
 const RULES: &[&str] = &[
     "SET CHLAUTH('*') TYPE(BLOCKUSER) USERLIST('*MQADMIN') DESCR('Default rule: no administrators')",
     "SET CHLAUTH('SYSTEM.*') TYPE(ADDRESSMAP) ADDRESS('*') USERSRC(NOACCESS) DESCR('Default rule: no SYSTEM channels')",

@@ -1,4 +1,4 @@
-//! Descriptors as they are stored, and the transmission queue header (mq-objects.md 1.7).
+//! Descriptors as they are stored, and the transmission queue header.
 
 use bytes::{Bytes, BytesMut};
 use mq_wire::{
@@ -171,7 +171,7 @@ mod tests {
         wrap(now, this, Ccsid::LATIN_1, to, msg_id, md, &Bytes::from_static(b"data"))
     }
 
-    /// The table of mq-objects.md 1.7, right column.
+    /// The descriptor on the transmission queue.
     #[test]
     fn golden_header() {
         let (_, data) = wrapped(&md());
@@ -205,7 +205,7 @@ mod tests {
         assert_eq!(data, expected);
     }
 
-    /// The table of mq-objects.md 1.7, middle column.
+    /// The descriptor inside the MQXQH.
     #[test]
     fn golden_descriptor() {
         let (outer, _) = wrapped(&md());

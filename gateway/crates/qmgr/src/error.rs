@@ -42,7 +42,7 @@ pub enum RecordError {
     },
 }
 
-/// Reason codes that are not in the common list (mq-objects.md 2.2).
+/// Reason codes that are not in the common list.
 pub(crate) mod reason {
     use super::Reason;
 

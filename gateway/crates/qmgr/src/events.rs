@@ -1,5 +1,5 @@
-//! Events: what administrators ask to hear of, as messages in PCF on the queues SYSTEM.ADMIN.*.EVENT (mq-objects.md 11.2;
-//! the IBM MQ reference, "Event message descriptions").
+//! Events: what administrators ask to hear of, as messages in PCF on the queues SYSTEM.ADMIN.*.EVENT
+//! (the IBM MQ reference, "Event message descriptions").
 //!
 //! Whoever knows of something says so with [`QueueManager::tell`]. It is kept until the step ends, and put in the same
 //! batch as all else that the step writes. An event that its queue does not take is lost, as in MQ.
@@ -36,7 +36,7 @@ pub struct Event {
     parameters: Vec<Parameter>,
 }
 
-/// What an event's reason means where it does not say enough (MQRQ, mq-objects.md 2.3).
+/// What an event's reason means where it does not say enough (MQRQ).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the names say it")]
 pub enum Qualifier {

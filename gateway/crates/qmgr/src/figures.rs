@@ -1,5 +1,5 @@
-//! What is counted of a local queue, for RESET QSTATS, DISPLAY QSTATUS and performance events (mq-objects.md 4.7, 11.2; IBM MQ,
-//! "Queue depth events" and "Queue service interval events").
+//! What is counted of a local queue, for RESET QSTATS, DISPLAY QSTATUS and performance events
+//! (IBM MQ, "Queue depth events" and "Queue service interval events").
 //!
 //! Each performance event is told once: it arms the opposite one, whatever the attributes of the queue say, and that arms it
 //! again. So somebody who asks to hear of a queue that fills up hears as well when it is empty again.

@@ -254,7 +254,7 @@ impl QueueManager {
         if route.path.iter().any(inhibited) { Err(Reason::GET_INHIBITED) } else { Ok(()) }
     }
 
-    /// Which messages match (mq-objects.md 1.6); an id of zeros matches all.
+    /// Which messages match; an id of zeros matches all.
     fn want(&self, queue: u64, request: &GetRequest, matching: MatchOptions) -> (Want, Option<IdCheck>) {
         let on = |option| matching.contains(option);
         let msg_id = Some(request.msg_id).filter(|id| on(MatchOptions::MSG_ID) && !id.is_none());

@@ -15,7 +15,7 @@ use crate::read_first::Reading;
 use crate::special::Special;
 use crate::verb::{CallId, ConnId, Got, Now, Part};
 
-/// Bytes of an MQMDE (mq-objects.md 1.3).
+/// Bytes of an MQMDE.
 const EXTENSION_LENGTH: u32 = 72;
 
 /// A message as it is handed out: one physical message, or the segments of a logical one.
@@ -189,7 +189,7 @@ impl QueueManager {
         if !found.rest.is_empty() && found.entry.persistent() && !in_unit && messages > 0 {
             return Err(Reason::UOW_NOT_AVAILABLE);
         }
-        // The report on the delivery is in the unit as well (mq-objects.md 3.2, MAXUMSGS).
+        // The report on the delivery is in the unit as well.
         let report = usize::from(found.entry.flags.contains(Flags::COD));
         if in_unit && messages + found.entries().count() + report > self.unit_messages_max() {
             return Err(Reason::SYNCPOINT_LIMIT_REACHED);
@@ -332,8 +332,7 @@ impl QueueManager {
         else {
             return;
         };
-        // A browse that ends in 2080 leaves the cursor where it was: the client simply asks again
-        // (mq-wire-observed-base.md 4.1).
+        // A browse that ends in 2080 leaves the cursor where it was: the client simply asks again.
         handle.cursor = Some(found.key);
         let co_op = handle.options.contains(OpenOptions::CO_OP);
         let Some(local) = self.directory.local_mut(plan.queue) else { return };

@@ -37,7 +37,7 @@ impl Headers {
         let rest = data.get(self.length..)?;
         let coding = Coding::of_header(self.encoding, self.ccsid, rest);
         let order = coding.order;
-        // Where encoding, character set and format of what follows stand (mq-objects.md 1.7, 1.8).
+        // Where encoding, character set and format of what follows stand.
         let (length, [encoding, ccsid, format]) = if self.format == FormatName::DEAD_LETTER_HEADER {
             (Mqdlh::length(1), [108, 112, 116])
         } else if self.format == FormatName::XMIT_Q_HEADER {
@@ -75,7 +75,7 @@ struct Rule {
     reason: Reason,
 }
 
-/// Headers that are looked at (IBM MQ reference, MQPUT usage notes; mq-objects.md 1.7 to 1.12).
+/// Headers that are looked at (IBM MQ reference, MQPUT usage notes).
 const RULES: &[Rule] = &[
     Rule {
         format: FormatName::DEAD_LETTER_HEADER,

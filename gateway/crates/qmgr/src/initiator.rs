@@ -1,4 +1,4 @@
-//! Channel initiators (mq-objects.md 6.11): START CHINIT and STOP CHINIT, and which channel a trigger message is for. The owner
+//! Channel initiators: START CHINIT and STOP CHINIT, and which channel a trigger message is for. The owner
 //! reads the initiation queues; here is what it needs to know.
 
 use mq_wire::{ChannelName, Chars, Mqtm, QName};
@@ -10,7 +10,7 @@ use crate::manager::QueueManager;
 use crate::running::RunRequest;
 use crate::verb::{Effect, Now};
 
-/// MaxInitiators (mq-objects.md 6.11).
+/// MaxInitiators.
 const INITIATORS_MAX: usize = 3;
 /// The one that SCHINIT is about.
 const DEFAULT_QUEUE: &str = "SYSTEM.CHANNEL.INITQ";
@@ -69,7 +69,7 @@ impl QueueManager {
         Ok(first)
     }
 
-    /// Whether a channel initiator runs: without one, no channel is tried again (mq-objects.md 7.4).
+    /// Whether a channel initiator runs: without one, no channel is tried again.
     pub fn has_initiator(&self) -> bool {
         self.initiators().next().is_some()
     }

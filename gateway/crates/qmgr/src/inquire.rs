@@ -17,7 +17,7 @@ pub(crate) const FIRST_CHARACTERS: i32 = 2001;
 pub(crate) const SELECTORS_MAX: usize = 256;
 /// What stands for an integer that the type of queue does not have (MQIAV_NOT_APPLICABLE).
 const NOT_APPLICABLE: i32 = -1;
-/// Platform: UNIX (mq-wire.md 10.3).
+/// Platform: UNIX.
 const PLATFORM_UNIX: i32 = 3;
 
 impl QueueManager {
@@ -98,7 +98,7 @@ impl QueueManager {
             (Selector::CA_Q_MGR_NAME, ObjectKind::QueueManager) => {
                 return Ok(Selected::Characters(self.settings.name.0.as_bytes().to_vec()));
             }
-            // Not licensed (mq-wire-observed-base.md 2.3).
+            // Not licensed.
             (Selector::IA_ADVANCED_CAPABILITY, ObjectKind::QueueManager) => return Ok(Selected::Integer(0)),
             (Selector::CA_Q_NAME, kind) if kind.is_queue() => return Ok(name()),
             (Selector::CA_PROCESS_NAME, ObjectKind::Process)
@@ -150,7 +150,7 @@ impl QueueManager {
         local: Option<&Local>,
         attribute: Attribute,
     ) -> Option<Value> {
-        // As it is in force (INTERFACE.md 2).
+        // As it is in force.
         if attribute == Attribute::CHCKCLNT && self.are_credentials_required(self.settings.exposed) {
             return definition.attributes.get(attribute).map(|_| Value::Keyword(Keyword::REQUIRED));
         }
@@ -191,7 +191,7 @@ impl QueueManager {
     }
 }
 
-/// The command queue, which the queue manager names (mq-objects.md 3.2).
+/// The command queue, which the queue manager names.
 pub(crate) const COMMAND_QUEUE: &str = "SYSTEM.ADMIN.COMMAND.QUEUE";
 
 enum Selected {

@@ -37,7 +37,7 @@
 //! |---|---|
 //! | `verb`, `settings` | what crosses the seam |
 //! | `attributes`, `object`, `defaults` | definitions: the table of attributes, their record, the default objects |
-//! | `resolve`, `route` | name resolution (mq-objects.md 5), and its explanation |
+//! | `resolve`, `route` | name resolution, and its explanation |
 //! | `queue`, `index`, `waiting` | a local queue: its messages in order, who waits for which |
 //! | `open`, `put`, `context`, `get`, `offer`, `inquire`, `set`, `unit` | the verbs |
 //! | `order`, `segment`, `report`, `headers` | groups and segments at a put, reports |

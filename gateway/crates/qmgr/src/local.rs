@@ -1,5 +1,5 @@
 //! The gateway's own way to the queues, without a connection: locks on a transmission queue, and puts in a unit of
-//! the owner that also holds what the owner writes (ONCE.md 4, last row).
+//! the owner that also holds what the owner writes (exactly-once.md#sources).
 //!
 //! A lock takes the message off the queue, like a get in a unit of work, until it is given back or taken for good.
 
@@ -64,7 +64,7 @@ pub enum PutContext {
     Default,
     /// Identity as in the descriptor, origin from the putter and the clock.
     SetIdentity,
-    /// All as in the descriptor: dead letters keep the originator's (mq-objects.md 1.8). As it is with an MCA, the
+    /// All as in the descriptor: dead letters keep the originator's. As it is with an MCA, the
     /// rest of the descriptor is not looked at either.
     SetAll,
 }

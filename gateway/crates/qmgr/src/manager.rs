@@ -252,7 +252,7 @@ impl QueueManager {
     }
 
     /// Says whether the store has room, whenever that changes. While it is short, puts end with 2192, definitions and
-    /// MQSET with 2071 (STORE.md 6). All that drains goes on: gets, browses, commits (of puts made before too),
+    /// MQSET with 2071 (store.md#a-full-or-failing-disk). All that drains goes on: gets, browses, commits (of puts made before too),
     /// back-outs, closes, DELETE.
     pub fn set_room(&mut self, room: Room) {
         self.room = room;

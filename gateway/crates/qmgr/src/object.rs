@@ -119,7 +119,7 @@ impl Facts {
     }
 
     /// Whether what decides where messages go, or who may get them, is the same: else open handles are of no more
-    /// use (mq-objects.md 5.4, 2041).
+    /// use.
     pub(crate) fn same_route(&self, other: &Self) -> bool {
         (self.target, self.rname, self.rqmname, self.xmitq, self.transmission)
             == (other.target, other.rname, other.rqmname, other.xmitq, other.transmission)

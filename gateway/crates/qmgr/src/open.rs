@@ -1,4 +1,4 @@
-//! MQOPEN and MQCLOSE: from a name to a handle (mq-objects.md 5), sharing, dynamic queues.
+//! MQOPEN and MQCLOSE: from a name to a handle, sharing, dynamic queues.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ use crate::verb::{ConnId, Effect, Now, OpenRequest, Opened, QueueDefaults, Reply
 
 const INPUT: OpenOptions =
     OpenOptions::INPUT_AS_Q_DEF.union(OpenOptions::INPUT_SHARED).union(OpenOptions::INPUT_EXCLUSIVE);
-/// Options that need a local queue (mq-objects.md 5.4).
+/// Options that need a local queue.
 const LOCAL_ONLY: OpenOptions = INPUT.union(OpenOptions::BROWSE).union(OpenOptions::SET);
 const SET_CONTEXT: OpenOptions = OpenOptions::SET_IDENTITY_CONTEXT.union(OpenOptions::SET_ALL_CONTEXT);
 const CONTEXT: OpenOptions =
@@ -35,7 +35,7 @@ const DESTINATION: OpenOptions =
 const ATTRIBUTES_ONLY: OpenOptions =
     OpenOptions::INQUIRE.union(OpenOptions::FAIL_IF_QUIESCING).union(OpenOptions::ALTERNATE_USER_AUTHORITY);
 
-/// Longest beginning of a dynamic queue's name (mq-objects.md 3.1).
+/// Longest beginning of a dynamic queue's name.
 const DYNAMIC_PREFIX_MAX: usize = 33;
 
 impl QueueManager {
@@ -354,7 +354,7 @@ impl QueueManager {
         Ok(Answer::at(needs, reply))
     }
 
-    /// Whether MQCO_DELETE may be done (mq-objects.md 2.2: 2045, 2055).
+    /// Whether MQCO_DELETE may be done (2045, 2055).
     fn check_delete(&self, handle: &Handle, purge: bool) -> Result<(), Reason> {
         let Target::Queue(route) = &handle.target else { return Err(Reason::OPTION_NOT_VALID_FOR_TYPE) };
         route.check(&self.directory)?;
@@ -509,7 +509,7 @@ fn queue_defaults(object: &Object) -> QueueDefaults {
     }
 }
 
-/// What MQOPEN gives back in the descriptor (mq-objects.md 1.4).
+/// What MQOPEN gives back in the descriptor.
 fn describe(od: &mut Mqod, route: &Route, options: OpenOptions, used: Option<&Object>, this: QMgrName) {
     if od.version >= 2 {
         od.known_dest_count = i32::from(!route.remote);

@@ -1,6 +1,6 @@
 //! Groups and segments at a put: what GroupId, MsgSeqNumber and Offset a message gets, and what the handle keeps of
-//! the group or logical message that is not complete yet (mq-objects.md 1.2, 1.5; IBM MQ reference, "MQPMO options"
-//! and the reasons 2185, 2241, 2242, 2245). Cutting a message into segments is in `segment`.
+//! the group or logical message that is not complete yet
+//! (IBM MQ reference, "MQPMO options" and the reasons 2185, 2241, 2242, 2245). Cutting a message into segments is in `segment`.
 
 use mq_wire::{GroupId, MessageFlags, Mqmd, MsgType, Reason};
 

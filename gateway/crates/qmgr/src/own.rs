@@ -59,7 +59,7 @@ impl QueueManager {
         Ok(())
     }
 
-    /// Puts what cannot go where it should onto the dead-letter queue, behind an MQDLH (mq-objects.md 1.8).
+    /// Puts what cannot go where it should onto the dead-letter queue, behind an MQDLH.
     #[expect(
         clippy::too_many_arguments,
         reason = "a message, where it should have gone, and where it is written"

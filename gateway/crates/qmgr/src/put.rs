@@ -170,7 +170,7 @@ impl QueueManager {
         Ok((Answer::at(needs, Reply::Put(Box::new(put))), order))
     }
 
-    /// The options as they go back (mq-objects.md 1.5): where the message went.
+    /// The options as they go back: where the message went.
     fn described(&self, mut pmo: Mqpmo, route: &Route) -> Mqpmo {
         pmo.known_dest_count = i32::from(!route.remote);
         pmo.unknown_dest_count = i32::from(route.remote);

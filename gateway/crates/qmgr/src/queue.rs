@@ -115,7 +115,7 @@ impl Counts {
 }
 
 impl Local {
-    /// CURDEPTH: a get in a unit of work counts at once, a put too (mq-objects.md, cases: depth).
+    /// CURDEPTH: a get in a unit of work counts at once, a put too.
     pub(crate) fn depth(&self) -> u64 {
         self.index.len() as u64 + self.uncommitted_puts.all() + self.locked.all()
     }

@@ -1,4 +1,4 @@
-//! Report messages that the queue manager makes (mq-objects.md 1.13, 2.4; IBM MQ reference, "Report"): on arrival, on
+//! Report messages that the queue manager makes (IBM MQ reference, "Report"): on arrival, on
 //! delivery, on expiry, and for whoever cannot deliver a message. Each goes to the reply-to queue of its message by name
 //! resolution, in the same unit of work as what it tells of; if it cannot be put there, to the dead-letter queue, and
 //! if not there either, nowhere, which is counted. Nobody is ever refused anything because of a report.
@@ -154,7 +154,7 @@ impl QueueManager {
     }
 
     /// Reports, in the unit of work of the owner's commit record, that a message could not be delivered, if it asks for
-    /// that. The feedback is the reason, or a code of mq-objects.md 2.4. Says what is to become of the message itself.
+    /// that. The feedback is the reason, or an MQFB_* code. Says what is to become of the message itself.
     pub fn exception_report(
         &mut self,
         now: Now,

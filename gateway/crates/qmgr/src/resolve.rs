@@ -1,4 +1,4 @@
-//! Name resolution (mq-objects.md 5.3): from the names of an object descriptor to the queue that is used here. It looks
+//! Name resolution: from the names of an object descriptor to the queue that is used here. It looks
 //! at definitions and changes nothing; told to, it says each step. What of it is for people is in `route`.
 //!
 //! There are no clusters here: a name that only a cluster would know is not known (2085, 2087). A queue manager alias

@@ -312,7 +312,7 @@ impl QueueManager {
     }
 }
 
-/// What an object must have that its default does not give (mq-objects.md 3.7).
+/// What an object must have that its default does not give.
 fn is_whole(kind: ObjectKind, name: Name, attributes: &Attributes) -> Result<(), Refusal> {
     let needs: &[Attribute] = match kind {
         ObjectKind::Sender => &[Attribute::CONNAME, Attribute::XMITQ],

@@ -40,7 +40,7 @@ impl QueueManager {
     }
 }
 
-/// What MQSET may change (mq-objects.md 3.3).
+/// What MQSET may change.
 const SETTABLE: &[(Attribute, Reason)] = &[
     (Attribute::GET, Reason::INHIBIT_VALUE_ERROR),
     (Attribute::PUT, Reason::INHIBIT_VALUE_ERROR),

@@ -16,24 +16,24 @@ pub struct Settings {
     pub id: Chars<48>,
     /// Name of the gateway: the default transmission queue that is made for it.
     pub gateway: QMgrName,
-    /// Whether the developer defaults are made at the first start (INTERFACE.md 2).
+    /// Whether the developer defaults are made at the first start.
     pub dev_objects: bool,
     /// Whether SERVICE objects start their programs; if not, they are kept and shown.
     pub services: bool,
     /// Key of the 64-bit hashes of MsgId and CorrelId. Random at the first start; after that the one that is in the
     /// store counts, since the hashes are there too.
     pub hash_key: [u64; 2],
-    /// Whether a partner that calls again takes the place of its own channel that still looks alive (mq-objects.md 7.13).
+    /// Whether a partner that calls again takes the place of its own channel that still looks alive.
     pub adopts_channels: bool,
     /// The exits that channels can name.
     pub exits: ExitNames,
-    /// Command level to announce (mq-wire-observed.md 2: 9xx).
+    /// Command level to announce (9xx).
     pub command_level: i32,
     /// Users and their groups.
     pub accounts: Arc<dyn Accounts>,
     /// The listener that the owner has without a LISTENER object, for DISPLAY LSSTATUS.
     pub listener: Option<std::net::SocketAddr>,
-    /// Whether the MQ listener can be reached from other machines: credentials are required then (INTERFACE.md 2).
+    /// Whether the MQ listener can be reached from other machines: credentials are required then.
     pub exposed: bool,
     /// Whether they are not as long as no user is defined (`--insecure`).
     pub insecure: bool,

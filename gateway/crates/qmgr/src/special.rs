@@ -31,7 +31,7 @@ pub(crate) struct Special {
     pub(crate) group: Option<Grouped>,
 }
 
-/// What the second version of the descriptor says of a message in a group, and of a segment (mq-objects.md 1.2).
+/// What the second version of the descriptor says of a message in a group, and of a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Grouped {
     pub(crate) group_id: GroupId,

@@ -134,7 +134,7 @@ impl QueueManager {
             missing.retain(|(kind, name, _)| manager.definition(*kind, *name).is_none());
             new_rules = Some(read.defaults);
         }
-        // Nobody was asked for credentials before: with developer objects that stays so (INTERFACE.md 2).
+        // Nobody was asked for credentials before: with developer objects that stays so.
         let default = Attributes::defaults(ObjectKind::QueueManager);
         let untouched = |of: &Attributes| of.get(Attribute::CONNAUTH) == default.get(Attribute::CONNAUTH);
         if !first

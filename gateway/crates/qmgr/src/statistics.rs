@@ -357,7 +357,7 @@ fn identity(object: &Object) -> Vec<Parameter> {
     ]
 }
 
-/// MQCA_CREATION_DATE and _TIME (mq-objects.md 3.3)
+/// MQCA_CREATION_DATE and _TIME
 const CREATION_DATE: ParameterId = ParameterId(2004);
 const CREATION_TIME: ParameterId = ParameterId(2005);
 

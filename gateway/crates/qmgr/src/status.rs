@@ -1,4 +1,4 @@
-//! DISPLAY of what is at work: QSTATUS, CONN, QMSTATUS (mq-objects.md 4.7). What is only measured with
+//! DISPLAY of what is at work: QSTATUS, CONN, QMSTATUS. What is only measured with
 //! MONQ is blank without it, as in MQ.
 
 use mq_wire::{ApplType, ObjectName, OpenOptions};

@@ -1,4 +1,4 @@
-//! Triggering (mq-objects.md 6): messages on initiation queues that say which queue has work.
+//! Triggering: messages on initiation queues that say which queue has work.
 //!
 //! Whether a queue triggers is decided by the conditions (`condition`) at the moment of an event: a put (in `put/store`), or
 //! one of those that are noted with `look_at` and looked at when the event ends. What is to be put waits as [`Trigger`],
@@ -47,7 +47,7 @@ pub(crate) struct Trigger {
     init_q: QName,
     /// Its MQTM.
     body: Bytes,
-    /// Whether it is put although the unit of work that made it is backed out: others may count on it (mq-objects.md 6.5).
+    /// Whether it is put although the unit of work that made it is backed out: others may count on it.
     lasting: bool,
     /// Whether the dead letter of a trigger message made it.
     second: bool,
@@ -222,7 +222,7 @@ impl QueueManager {
         self.triggers.warnings.push(format!("{queue} does not trigger: {found}; {advice}"));
     }
 
-    /// After DEPTH the trigger is off until somebody turns it on again (mq-objects.md 6.2).
+    /// After DEPTH the trigger is off until somebody turns it on again.
     fn turn_trigger_off(&mut self, number: u64, batch: &mut Batch) {
         let Some(object) = self.directory.get_mut(number) else { return };
         object.definition.attributes.set(Attribute::TRIGGER, Value::Flag(false));

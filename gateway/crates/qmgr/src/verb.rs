@@ -214,7 +214,7 @@ pub struct SetRequest {
     pub characters: Bytes,
 }
 
-/// Identity and origin context of a message (mq-objects.md 1.2).
+/// Identity and origin context of a message.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Context {
     /// UserIdentifier.
@@ -344,7 +344,7 @@ pub struct Opened {
     pub defaults: Option<QueueDefaults>,
 }
 
-/// Attributes of a queue that its users act upon (mq-objects.md 3.3).
+/// Attributes of a queue that its users act upon.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct QueueDefaults {
     /// DEFPSIST.
@@ -355,7 +355,7 @@ pub struct QueueDefaults {
     pub property_control: i32,
 }
 
-/// Message properties at the beginning of the data: MQRFH2 headers (mq-objects.md 1.11).
+/// Message properties at the beginning of the data: MQRFH2 headers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Properties {
     /// Bytes that they take; 0 if there are none.

@@ -1,4 +1,4 @@
-//! Files of long bodies (STORE.md 5): written and synced by whoever has the bytes, before the record that names them.
+//! Files of long bodies (store.md#bodies): written and synced by whoever has the bytes, before the record that names them.
 //!
 //! A file has a number of its own and is counted by the messages that name it; it goes when the death of the last one
 //! is in a durable checkpoint. One that no record ever named goes with its handle.
@@ -10,7 +10,7 @@ use crate::files::{Files, failed};
 use crate::planted::{Bug, is_planted};
 use crate::{Id, StoreError};
 
-/// Bodies longer than this belong into a file (STORE.md 1).
+/// Bodies longer than this belong into a file (store.md#files).
 pub const BODY_FILE_BYTES: usize = 1 << 20;
 
 /// The directory of the bodies.

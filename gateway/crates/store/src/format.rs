@@ -1,4 +1,4 @@
-//! The bytes of the journal: what `FORMAT.md` describes, in code. Little-endian throughout.
+//! The bytes of the journal: what `disk-format.md` describes, in code. Little-endian throughout.
 //!
 //! Encoding and decoding only; where things lie is `layout`, what they mean is for the journal.
 
@@ -10,7 +10,7 @@ pub(crate) mod record;
 /// The version in the `format` file that this code writes and reads.
 pub(crate) const VERSION: u32 = 2;
 
-/// Groups begin at multiples of this (STORE.md 2), so that no acknowledged byte is ever written again.
+/// Groups begin at multiples of this (store.md#records-units-and-groups), so that no acknowledged byte is ever written again.
 pub(crate) const BLOCK: u64 = 4096;
 
 /// A reader over bytes that may be anything: every step is checked.

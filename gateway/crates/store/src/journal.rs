@@ -1,7 +1,7 @@
 //! The store on disk: the core's half of the journal.
 //!
 //! In its turn the core lays out batches, keeps the ledger of what lives, and takes checkpoints; the committer's thread
-//! makes them durable. The rules and their reasons are in STORE.md, the bytes in `FORMAT.md`. Which segment is compacted,
+//! makes them durable. The rules and their reasons are in store.md, the bytes in `disk-format.md`. Which segment is compacted,
 //! and when, is in `upkeep`.
 
 mod chain;
@@ -54,12 +54,12 @@ use crate::{
 };
 
 const LOCK: &str = "lock";
-/// STORE.md 1.
+/// store.md#files.
 const SEGMENT_BYTES: u64 = 64 << 20;
 /// Less than this is not worth a segment.
 const SEGMENT_BYTES_MIN: u64 = 64 << 10;
 const CACHE_BYTES: usize = 2 << 20;
-/// A mark follows after this time without work (STORE.md 2).
+/// A mark follows after this time without work (store.md#records-units-and-groups).
 const MARK_AFTER: Duration = Duration::from_millis(100);
 /// How a journal is opened.
 #[derive(Debug, Clone)]

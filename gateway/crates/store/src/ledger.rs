@@ -200,7 +200,7 @@ impl Ledger {
     }
 
     /// A record of what was moved, and where its copies lie: each lives if just that record lived at its old place
-    /// (STORE.md 4: what died in the meantime stays dead).
+    /// (store.md#checkpoints-and-compaction; what died in the meantime stays dead).
     pub(crate) fn moved(
         &mut self,
         place: Place,

@@ -62,7 +62,7 @@ pub trait Store: Send + Debug {
     fn maintain(&mut self, monotonic_ms: u64);
 
     /// Called in the core's turn, with the batch that is open: adds the copies of live records that compaction has
-    /// read since (STORE.md 4). `moved` is told of each message; it says whether nobody keeps the old place any more.
+    /// read since (store.md#checkpoints-and-compaction). `moved` is told of each message; it says whether nobody keeps the old place any more.
     /// While somebody does, the store goes on to understand it. Costs nothing while there is nothing to move; when
     /// there is, [`Watch::turn_wanted`] was called.
     fn compact(&mut self, batch: &mut Batch, moved: &mut dyn FnMut(&Moved) -> bool);
@@ -84,7 +84,7 @@ pub trait Store: Send + Debug {
     /// due at once.
     fn snapshot(&mut self) -> SnapshotTicket;
 
-    /// After [`Watch::failed`], in a process that has served: decides by STORE.md 3.4 what is real, begins a new start
+    /// After [`Watch::failed`], in a process that has served: decides by store.md#start-and-recovery what is real, begins a new start
     /// and goes on with that. Whoever was answered nothing must be told nothing: all positions and batches of before
     /// are void. An error means that the process must end. May block.
     fn recover(&mut self) -> Result<Recovered, StoreError>;
@@ -146,7 +146,7 @@ pub struct Recovered {
     /// The units that were prepared and not decided, in the order of their ids.
     pub prepared: Vec<PreparedUnit>,
     /// Whether this is the first start on a restored backup: what was handed out after the backup was made is not
-    /// known here, so the store needs a new identity (ONCE.md 1).
+    /// known here, so the store needs a new identity (exactly-once.md#general-rules).
     pub restored: bool,
 }
 

@@ -1,5 +1,5 @@
 //! Bugs that the crash test plants in the code to see that it would find them: the switches of the store's model, by
-//! their names there (STORE.md 8). Outside of this crate's tests none is ever planted, and all of this is nothing.
+//! their names there (store.md#how-it-is-tested). Outside of this crate's tests none is ever planted, and all of this is nothing.
 
 /// A rule that is broken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,11 +1,11 @@
-//! A second reader of the store's files, written from FORMAT.md alone: it shares no line with the first, so it shares
+//! A second reader of the store's files, written from disk-format.md alone: it shares no line with the first, so it shares
 //! no misunderstanding either. Every crash test compares what it finds with what a start finds.
 //!
 //! It reads whole files, checks more than a start must, and is in no hurry. It writes nothing, and leaves to others
 //! what is derived (sled), what a start must decide beyond reading (numbers, leftovers, orphaned bodies), and the
 //! rules about what lives through a start at all: a message that is not persistent is told like any other.
 //!
-//! Where FORMAT.md leaves a choice, the place says "chosen".
+//! Where disk-format.md leaves a choice, the place says "chosen".
 
 mod checkpoint;
 mod raw;
@@ -74,7 +74,7 @@ pub(crate) enum Refusal {
     },
 }
 
-/// Reads the store as FORMAT.md 6 says. A directory that is not a store yet holds nothing.
+/// Reads the store as disk-format.md 6 says. A directory that is not a store yet holds nothing.
 pub(crate) fn read(source: &dyn Source) -> Result<Held, Refusal> {
     let numbers = segment_numbers(source);
     match source.read("format") {

@@ -34,7 +34,7 @@ pub(crate) struct DemoOptions {
     pub(crate) json: bool,
 }
 
-/// The gateway's name by default (INTERFACE.md 2).
+/// The gateway's name by default.
 const GATEWAY: &str = "GATE1";
 /// Messages in a unit of work of the application.
 const UNIT_MESSAGES: u32 = 20;

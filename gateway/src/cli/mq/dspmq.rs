@@ -13,7 +13,7 @@ use crate::admin::{Endpoints, Stage, read_endpoints};
 use crate::cli::place::Place;
 use crate::core::Identity;
 
-/// Where STATUS begins, counted from 0 (mq-objects.md 11.4).
+/// Where STATUS begins, counted from 0.
 const STATUS_COLUMN: usize = 58;
 
 #[derive(Debug, Args)]
@@ -49,7 +49,7 @@ struct Found {
     data: PathBuf,
 }
 
-/// The words of the manuals (mq-objects.md 11.4).
+/// The words of the manuals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Status {
     Starting,

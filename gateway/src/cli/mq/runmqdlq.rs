@@ -1,5 +1,4 @@
-//! `runmqdlq`: the dead-letter handler. It tries dead letters again, forwards or discards them, as a rules table says
-//! (mq-objects.md 8).
+//! `runmqdlq`: the dead-letter handler. It tries dead letters again, forwards or discards them, as a rules table says.
 
 use std::io::{self, LineWriter, Read, Write};
 use std::path::PathBuf;
@@ -15,7 +14,7 @@ use crate::cli::block_on;
 use crate::dead_letters::{Handler, Settings, Table, Totals};
 use crate::telemetry::{self, Output};
 
-/// Letters are left that somebody should look at (mq-objects.md 8.6).
+/// Letters are left that somebody should look at.
 const LEFT: u8 = 4;
 /// It did not begin, or did not get to its end.
 const FAILED: u8 = 8;
@@ -53,7 +52,7 @@ pub(in crate::cli) struct RunmqdlqArgs {
     connect: AdminConnectArgs,
 }
 
-/// The field of an MQTMC2 at this place (mq-objects.md 1.10); none: the text is none.
+/// The field of an MQTMC2 at this place; none: the text is none.
 fn triggered(text: &str, place: std::ops::Range<usize>) -> Option<&str> {
     text.strip_prefix("TMC ").and_then(|_| text.get(place)).map(str::trim_end)
 }

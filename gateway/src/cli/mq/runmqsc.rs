@@ -1,5 +1,4 @@
-//! `runmqsc`: commands of MQSC at a terminal or from a file, with the echo, the numbers and the closing lines that scripts know
-//! (mq-objects.md 4.4).
+//! `runmqsc`: commands of MQSC at a terminal or from a file, with the echo, the numbers and the closing lines that scripts know.
 
 mod command_server;
 mod input;

@@ -1,5 +1,5 @@
-//! `runmqtrm`: the trigger monitor. It waits on an initiation queue and starts the program that each trigger message names
-//! (mq-objects.md 6.10). It is a client like any other, of this queue manager or of IBM's.
+//! `runmqtrm`: the trigger monitor. It waits on an initiation queue and starts the program that each trigger message names.
+//! It is a client like any other, of this queue manager or of IBM's.
 
 mod monitor;
 mod program;
@@ -24,7 +24,7 @@ use crate::config::Log;
 use crate::remote::{Backoff, is_shutdown};
 use crate::{clock, telemetry};
 
-/// An error ended it (mq-objects.md 6.10).
+/// An error ended it.
 const INTERRUPTED: u8 = 10;
 /// It did not begin.
 const COULD_NOT_START: u8 = 20;

@@ -7,7 +7,7 @@ use store::BodyFile;
 
 use crate::core::DeadLetter;
 
-/// The dead letter of a message as it lay on the transmission queue (mq-objects.md 1.8). One without a readable
+/// The dead letter of a message as it lay on the transmission queue. One without a readable
 /// header goes as it is.
 ///
 /// `file` holds the end of the message as it lay there.
@@ -31,7 +31,7 @@ pub(crate) fn dead_letter(original: &ExitMessage, file: Option<BodyFile>, reason
     }
 }
 
-/// Header and payload. What an MQMDE says of group and segment goes into the descriptor (mq-objects.md 1.7).
+/// Header and payload. What an MQMDE says of group and segment goes into the descriptor.
 pub(crate) fn split(message: ExitMessage) -> Option<(Mqxqh, Bytes)> {
     let coding = message.coding();
     let (_, data) = message.into_parts();

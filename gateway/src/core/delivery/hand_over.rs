@@ -1,4 +1,4 @@
-//! The hand-over of a batch from a transmission queue to devices: one unit, one commit record (ONCE.md 4, last row).
+//! The hand-over of a batch from a transmission queue to devices: one unit, one commit record (exactly-once.md#sources).
 
 use std::collections::HashSet;
 
@@ -232,7 +232,7 @@ impl Core {
     }
 
     /// A message for the gateway itself: a reply token leads to a device, anything else is a queue of the embedded queue
-    /// manager. Never one that leads out again: it would come back here, and again (mqe.md 6.4 step 3).
+    /// manager. Never one that leads out again: it would come back here, and again.
     fn own_queue(
         &mut self,
         message: &DeviceMessage,
@@ -311,7 +311,7 @@ impl Core {
         outcome
     }
 
-    /// The letter (mq-objects.md 1.8): the descriptor is the message's own but for format, coding and context, which stay
+    /// The letter: the descriptor is the message's own but for format, coding and context, which stay
     /// the originator's.
     fn try_dead_letter(
         &mut self,
@@ -341,7 +341,7 @@ pub(in crate::core) fn putter(rights: Rights) -> Putter {
     }
 }
 
-/// Descriptor and data of a dead letter (mq-objects.md 1.8): the message's own but for format, coding and header.
+/// Descriptor and data of a dead letter: the message's own but for format, coding and header.
 pub(crate) fn dead_letter_message(dead: &DeadLetter, wall_ms: u64) -> (Mqmd, Bytes) {
     dead_letter_by(APPL_NAME, dead, wall_ms)
 }

@@ -1,5 +1,5 @@
 //! The core's side of the outbox: where puts of devices go, what must reach other queue managers later, and the commands of the
-//! tasks that bring it there (ONCE.md 3).
+//! tasks that bring it there (exactly-once.md#device-to-mq).
 //!
 //! | key | value |
 //! |---|---|

@@ -1,5 +1,5 @@
 //! What is owed for messages that have ended (`mqe::area::Owed`): their records are read beside the core, and come back as
-//! commands, which make the report, the dead letter or the new put in one unit with the end of the debt (ONCE.md 3).
+//! commands, which make the report, the dead letter or the new put in one unit with the end of the debt (exactly-once.md#device-to-mq).
 
 use bytes::Bytes;
 use mq_wire::{Mqmd, QMgrName, Reason, ReportOptions};

@@ -1,4 +1,4 @@
-//! Batches of remote sources (ONCE.md 4): durable but invisible, then visible when MQCMIT was done. What the journal knows of
+//! Batches of remote sources (exactly-once.md#sources): durable but invisible, then visible when MQCMIT was done. What the journal knows of
 //! each source is keyed state; the last batch that is not decided is a unit that was prepared.
 //!
 //! | key | value |

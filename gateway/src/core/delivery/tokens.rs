@@ -1,5 +1,5 @@
 //! Reply tokens: short names for reply-to queues of devices that do not fit into 48 characters together with the device's
-//! name (mqe.md 6.5). A table in the keyed state says what each stands for; it grows in the unit of the put that names a new
+//! name. A table in the keyed state says what each stands for; it grows in the unit of the put that names a new
 //! one, and never shrinks, since nobody knows how long an application keeps an address.
 //!
 //! | key | value |

@@ -1,4 +1,4 @@
-//! Where a device may put, and where it may have replies and reports sent (DESIGN.md 6). These rules hold for every
+//! Where a device may put, and where it may have replies and reports sent. These rules hold for every
 //! destination; the embedded queue manager then also asks its authority records.
 
 use mq_wire::{QMgrName, QName, UserId};

@@ -10,7 +10,7 @@ use super::listing::Listing;
 use crate::core::turn::{Core, reply};
 use crate::report::{AreaReport, StatusReport};
 
-/// Devices looked at in one step (DESIGN.md 4, bounded steps).
+/// Devices looked at in one step.
 const STEP_DEVICES_MAX: usize = 1_000;
 /// Sums over all devices are made again so often, if counts have moved meanwhile.
 const AGAIN_MAX: u32 = 10;

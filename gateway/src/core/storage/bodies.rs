@@ -147,7 +147,7 @@ impl Records {
     }
 }
 
-/// Writes a long body into a file, before the command that puts it (STORE.md 5). None where it is short; or where
+/// Writes a long body into a file, before the command that puts it (store.md#bodies). None where it is short; or where
 /// there is no room, since the core refuses it then.
 pub(crate) async fn write_long(core: &CoreHandle, body: &Bytes) -> Result<Option<BodyFile>, StoreError> {
     if body.len() <= BODY_FILE_BYTES || core.room() == Room::Short {

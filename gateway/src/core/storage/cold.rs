@@ -1,4 +1,4 @@
-//! Entries of idle devices on their way out of memory and back (STORE.md 7).
+//! Entries of idle devices on their way out of memory and back (store.md#the-index-and-sled).
 //!
 //! The area says what must go and what must come. The derived index, and the journal where the index has lost something,
 //! are used on the blocking pool; what came of it is a command to the same generation. Of each kind (out, in, in from

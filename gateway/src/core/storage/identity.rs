@@ -18,7 +18,7 @@ const MADE: &str = "_YYYY-MM-DD_hh.mm.ss";
 /// What a store is given once.
 #[derive(Debug, Clone)]
 pub(crate) struct Identity {
-    /// Names the store in uids (ONCE.md 1).
+    /// Names the store in uids (exactly-once.md#general-rules).
     pub(crate) store: [u8; 16],
     /// QMID of the queue manager: its name and when it was made.
     pub(crate) qmgr_id: Chars<48>,
@@ -57,7 +57,7 @@ impl Identity {
             };
             if recovered.restored {
                 // What was handed out after the backup was made is not known here, and its numbers come again: uids
-                // of the new store must not be taken for those (ONCE.md 1). The area keeps the old identity for the
+                // of the new store must not be taken for those (exactly-once.md#general-rules). The area keeps the old identity for the
                 // messages of older starts; the queue manager stays the same one.
                 identity.store = random()?;
                 tracing::warn!("a restored backup: the store goes on under a new identity");

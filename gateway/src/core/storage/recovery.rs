@@ -1,4 +1,4 @@
-//! What a start makes of a store, and the recovery in a process that has served (STORE.md 3.4 and 6).
+//! What a start makes of a store, and the recovery in a process that has served (store.md#start-and-recovery).
 //!
 //! When a write or a sync fails, memory is ahead of the disk. Nobody is answered, all connections are dropped, and
 //! queue manager and area are made anew of what the store says is real: a new generation. Listeners, exits and
@@ -50,7 +50,7 @@ pub(crate) struct Machines {
     pub(crate) identity: Identity,
 }
 
-/// A store with what was made of it; nothing may be served before `first` is durable (STORE.md 3.3).
+/// A store with what was made of it; nothing may be served before `first` is durable (store.md#start-and-recovery).
 #[derive(Debug)]
 pub(in crate::core) struct Made {
     pub(in crate::core) store: Box<dyn Store>,

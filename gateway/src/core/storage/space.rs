@@ -7,7 +7,7 @@ use crate::core::newest;
 use crate::core::turn::{Core, Turn};
 
 /// Owners with this bit are the area's, or with the next one too the outbox's; the others are the queue manager's
-/// (ARCHITECTURE.md, keys and owners).
+/// (architecture.md, keys and owners).
 const OF_AREA: u64 = 1 << 63;
 
 /// Whether there is room, as the tasks around the core see it.

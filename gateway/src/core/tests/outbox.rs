@@ -1,5 +1,5 @@
 //! Puts of a device to another queue manager that are answered when they are there, on a store that fails at each batch in
-//! turn: each is there once and in order, and the device hears "taken" of none that is not (ONCE.md 3).
+//! turn: each is there once and in order, and the device hears "taken" of none that is not (exactly-once.md#device-to-mq).
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Frames of a device's connection in the order in which the core made them, when a body among them is slow (ONCE.md 1).
+//! Frames of a device's connection in the order in which the core made them, when a body among them is slow (exactly-once.md#general-rules).
 
 use mqe::frame::{Decoded, Frame, Hello, Splitter, VERSION};
 use mqe::{Incarnation, RequestId, SessionId};

@@ -1,5 +1,5 @@
 //! A gateway with a remote source on a store that fails, and its queue manager on one that does not: wherever a generation ends,
-//! each message is there once, both ways (ONCE.md 3 and 4).
+//! each message is there once, both ways (exactly-once.md#device-to-mq).
 
 use super::*;
 

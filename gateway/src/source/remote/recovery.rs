@@ -1,4 +1,4 @@
-//! What became of the last batch: the sync message on the queue manager against the journal (ONCE.md 4, recovery). Done under
+//! What became of the last batch: the sync message on the queue manager against the journal (exactly-once.md#sources, recovery). Done under
 //! the exclusive open of the transmission queue, before anything is taken.
 //!
 //! | sync message | journal | what it means |
@@ -130,7 +130,7 @@ impl RemoteQueue {
         }
     }
 
-    /// Without a sync message: MQ has committed if none of the batch's messages is there any more (mqe.md 4.2). Gives the
+    /// Without a sync message: MQ has committed if none of the batch's messages is there any more. Gives the
     /// number of the last batch that is committed.
     async fn look_up(
         &mut self,

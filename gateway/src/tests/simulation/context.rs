@@ -42,7 +42,7 @@ pub(crate) enum Target {
 impl Target {
     fn is(self, bytes: &[u8]) -> bool {
         let commits = [SegmentType::MQCMIT, SegmentType::MQCMIT_REPLY];
-        // Head of a segment (mq-wire.md 2.1): its type is the tenth byte.
+        // Head of a segment: its type is the tenth byte.
         let kind = bytes.get(9).filter(|_| bytes.starts_with(b"TSH"));
         self == Self::All || kind.is_some_and(|kind| commits.iter().any(|commit| commit.0 == *kind))
     }

@@ -16,7 +16,7 @@ use crate::service::{Invocation, Service, Sockets, core_on, undelivered_rule};
 const SYNC_MAX: u64 = 4;
 const LONG_SYNC_MAX: u64 = 300;
 
-/// Runs until its host crashes, or its disk fails in a start: then only the next start may decide (STORE.md 6). What else
+/// Runs until its host crashes, or its disk fails in a start: then only the next start may decide (store.md#a-full-or-failing-disk). What else
 /// ends it is a fault.
 pub(crate) async fn serve(config: Arc<Config>, disk: Arc<Disk>) -> turmoil::Result {
     match run(config, Arc::clone(&disk)).await {

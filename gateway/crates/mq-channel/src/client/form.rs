@@ -18,7 +18,7 @@ use crate::negotiate::Agreed;
 use crate::reply::{AsyncPuts, OpenDefaults, PutObject, Reply};
 use crate::request::Request;
 
-/// What IBM's client asks for (mq-wire-observed-base.md 3.5): as many ids as there can be, in a reply of 44 bytes.
+/// What IBM's client asks for: as many ids as there can be, in a reply of 44 bytes.
 const RESERVE_IDS: u32 = 0xFF_FFFF;
 const RESERVE_REPLY_BYTES: u32 = 44;
 
@@ -46,8 +46,7 @@ pub(crate) enum PutAnswer {
 }
 
 impl PutAnswer {
-    /// The options that say so. Without SPIREQUEST every put is answered, and what the caller said stays
-    /// (mq-wire-observed-base.md 2.2, 4.2).
+    /// The options that say so. Without SPIREQUEST every put is answered, and what the caller said stays.
     fn say(self, agreed: Agreed, options: PutOptions) -> PutOptions {
         let both = PutOptions::ASYNC_RESPONSE | PutOptions::SYNC_RESPONSE;
         match self {
@@ -77,7 +76,7 @@ pub(crate) fn ask(
             return Err(OwnerError::CallNotPossible("that the connection makes itself: MQCONN"));
         }
         Request::Open { od, options } => {
-            // FOPA came with FAP 9 (mq-wire-observed-base.md 2.2).
+            // FOPA came with FAP 9.
             let fopa = (agreed.fap_level >= 9).then(|| Fopa {
                 def_read_ahead: 0,
                 property_control: 0,
@@ -156,7 +155,7 @@ pub(crate) fn ask(
     Ok((form, message))
 }
 
-/// MQCONN in the form of the agreed level (mq-wire-observed-base.md 2.2).
+/// MQCONN in the form of the agreed level.
 pub(crate) fn connect(config: &ClientConfig, agreed: Agreed, out: Coding) -> Message {
     let fcno = match agreed.fap_level {
         ..=6 => None,
@@ -226,7 +225,7 @@ impl Form {
         let SpiCall::Reserve(SpiReserve::Reply { granted, counter_offset, base }) = spi.call else {
             return Err(PeerError::Answer(SegmentType::SPI_REPLY));
         };
-        // IBM's client refuses both of these (mq-wire-observed-base.md 3.5).
+        // IBM's client refuses both of these.
         let counter_offset = counter_offset as usize;
         if granted == 0 || !(1..<MsgId as Field>::LENGTH).contains(&counter_offset) {
             return Err(PeerError::Answer(SegmentType::SPI_REPLY));
@@ -235,7 +234,7 @@ impl Form {
     }
 
     /// The reply that has come. A failure is told by completion code and reason alone, since nobody knows how far
-    /// queue managers cut the rest (mq-wire.md 4.1).
+    /// queue managers cut the rest.
     pub(crate) fn reply(self, arrived: &Arrived, api: ApiHeader, body: Call) -> Result<Reply, PeerError> {
         let (cc, reason) = (api.comp_code, api.reason);
         if cc == CompCode::FAILED {
@@ -325,7 +324,7 @@ fn put_body(
     Ok(PutBody { md, pmo, records: Bytes::new(), data: data.clone() })
 }
 
-/// The status bytes of MQGMO are characters (mq-wire.md 5.5), which mq-wire holds as they are on the wire.
+/// The status bytes of MQGMO are characters, which mq-wire holds as they are on the wire.
 fn with_status(gmo: Mqgmo, translate: impl Fn(u8) -> u8) -> Mqgmo {
     // Version 1 has none.
     if gmo.version < 2 {

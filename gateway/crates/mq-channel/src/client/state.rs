@@ -135,7 +135,7 @@ impl State {
         }
     }
 
-    /// The responder's byte order and character set count from now on, and its values (mq-wire.md 0.3, 3.6).
+    /// The responder's byte order and character set count from now on, and its values.
     fn answered(
         proposal: &InitialData,
         rounds: u32,
@@ -146,7 +146,7 @@ impl State {
         let theirs = header.coding();
         let mut coding = shared.outbound.coding();
         coding.order = theirs.order;
-        // IBM's client writes to a queue manager in EBCDIC in EBCDIC, too (mq-wire-observed-base.md 2.2).
+        // IBM's client writes to a queue manager in EBCDIC in EBCDIC, too.
         if theirs.ccsid != Ccsid::Q_MGR {
             coding.ccsid = theirs.ccsid;
         }
@@ -243,14 +243,14 @@ fn with_ascii_id(mut structure: BytesMut, id: [u8; 4]) -> BytesMut {
     structure
 }
 
-/// Header only, without ERROR and CLOSE (mq-wire-observed-base.md 3.3).
+/// Header only, without ERROR and CLOSE.
 fn is_consent(header: &SegmentHeader, body: &Bytes) -> bool {
     let refusing = ControlFlags1::ERROR | ControlFlags1::CLOSE_CHANNEL;
     body.is_empty() && !header.control_flags_1.intersects(refusing)
 }
 
 /// The header of an MQCONN reply as it should be: queue managers on z/OS answer in EBCDIC and big-endian whatever their
-/// header says (mq-wire.md 0.3). Names are of characters that are ASCII, or else EBCDIC above 0x80; a failure may come
+/// header says. Names are of characters that are ASCII, or else EBCDIC above 0x80; a failure may come
 /// without a name, and then only its completion code tells the order.
 fn connect_header(arrived: &Arrived) -> SegmentHeader {
     const COMP_CODE: Range<usize> = 4..8;

@@ -168,7 +168,7 @@ impl Called {
         self.wire.refuse(now, code, None);
     }
 
-    /// The partner asks a sender to send, which calls back itself (mq-objects.md 7.1).
+    /// The partner asks a sender to send, which calls back itself.
     pub fn call_back(&mut self, now: Instant) {
         self.state = State::Closed;
         self.wire.consent(now, ControlFlags1::CLOSE_CHANNEL, Luwid::NONE);

@@ -1,4 +1,4 @@
-//! What the two ends of a message channel agree upon (mq-objects.md 7.3, mq-wire.md 3.6).
+//! What the two ends of a message channel agree upon.
 
 use mq_wire::{
     ByteOrder, CapFlags1, CapFlags2, CapFlags3, Ccsid, ChannelName, Chars, ErrFlags1, InitialData, Mqxqh,
@@ -9,13 +9,13 @@ use super::error::{MessageError, WRAP};
 use crate::link::SEGMENT_BYTES_MIN;
 use crate::negotiate::{compression, refuse_compression};
 
-/// The highest level: what the captured sender of mq-wire.md 7.3 speaks.
+/// The highest level: what the sender in a public capture speaks.
 const FAP_LEVEL: u8 = 13;
 /// The lowest level that names queue manager and heartbeat.
 const FAP_LEVEL_MIN: u8 = 4;
-/// What both ends announce (mq-wire.md 3.1).
+/// What both ends announce.
 const MAX_TRANSMISSION_SIZE: u32 = 32_748;
-/// What a MESSAGE segment has beside data (mq-wire.md 3.6).
+/// What a MESSAGE segment has beside data.
 const OVERHEAD: u32 = (SegmentKind::Tsh.header_length() + Msh::WHOLE + Mqxqh::LENGTH) as u32;
 
 /// What a sending end says of itself.
@@ -24,7 +24,7 @@ const SENDER: CapFlags1 =
 const CAP_1: CapFlags1 = SENDER.union(CapFlags1::REQUEST_INITIATION).union(CapFlags1::REQUEST_SECURITY);
 /// Headers are written as they are stored here, and read as whoever sends them stores them.
 const CAP_2: CapFlags2 = CapFlags2::FAST_MESSAGES_REQUIRED.union(CapFlags2::RESPONDER_CONVERSION);
-/// Without message properties: they come and go as an MQRFH2 in the data (PROPCTL, mq-objects.md 3.7).
+/// Without message properties: they come and go as an MQRFH2 in the data (PROPCTL).
 const CAP_3: CapFlags3 = CapFlags3::empty();
 
 /// What the definition of a channel says, at one end.
@@ -136,7 +136,7 @@ pub(crate) fn propose(terms: &MessageTerms, sends: bool) -> InitialData {
     id
 }
 
-/// Bytes behind that field in a structure of this length (mq-wire.md 3.1).
+/// Bytes behind that field in a structure of this length.
 const EFL_LENGTH: u16 = (InitialData::WHOLE - 102) as u16;
 
 /// What the end that was called answers: as long as the proposal, with the values that it accepts. If they are not all those that
@@ -265,7 +265,7 @@ fn batch(one: u16, other: u16) -> u16 {
     }
 }
 
-/// The larger one; none if one end has none (mq-wire.md 3.6).
+/// The larger one; none if one end has none.
 fn heartbeat(one: u32, other: u32) -> u32 {
     if one == 0 || other == 0 { 0 } else { one.max(other) }
 }

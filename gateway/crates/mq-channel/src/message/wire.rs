@@ -230,7 +230,7 @@ fn write_part(
     };
     msh.encode(&mut Writer::new(out, coding));
     out.extend_from_slice(part);
-    // SegmentLength, big-endian in every coding (mq-wire.md 1.1): the body came after the header was written.
+    // SegmentLength, big-endian in every coding: the body came after the header was written.
     let length = (out.len() - start) as u32;
     out[start + 4..start + 8].copy_from_slice(&length.to_be_bytes());
     message.at = end;

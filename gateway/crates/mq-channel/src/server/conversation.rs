@@ -10,7 +10,7 @@
 //! ```
 //!
 //! One call is open at a time, or several puts whose answers the client does not wait for (`Putting`, in the place of
-//! `Calling`). What it sends behind these is held until they are done and counted (mq-wire-observed-base.md 4.2).
+//! `Calling`). What it sends behind these is held until they are done and counted.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -103,7 +103,7 @@ enum BackingOut {
 pub(crate) struct Identity {
     user: String,
     password: Option<Password>,
-    /// CONAUTH_INFO has come: it counts more than USERID (mq-wire.md 3.5).
+    /// CONAUTH_INFO has come: it counts more than USERID.
     authenticated: bool,
 }
 
@@ -498,15 +498,14 @@ impl Identity {
         let body = Body::decode(&arrived.header, &arrived.body, around.agreed.fap_level)
             .map_err(|error| PeerError::Decode { segment, error })?;
         match body {
-            // No answer is sent (mq-wire.md 3.5).
+            // No answer is sent.
             Body::UserId(uid) => {
                 self.user_id(&uid);
                 Ok(true)
             }
             Body::ConnAuth(caut) => {
                 self.conn_auth(&caut, arrived.header.coding());
-                // Consent is a header without a body; whether the password is right is said in reply to MQCONN
-                // (mq-wire-observed-base.md 3.3).
+                // Consent is a header without a body; whether the password is right is said in reply to MQCONN.
                 let to = Address::of(&arrived.header);
                 around.shared.outbound.control(to, SegmentType::STATUS, ControlFlags1::empty(), &[]);
                 Ok(false)
@@ -533,7 +532,7 @@ impl Identity {
         let user =
             if uid.long_user_id.is_blank() { uid.user_id.trimmed() } else { uid.long_user_id.trimmed() };
         self.user = field_text(user).into_owned();
-        // Compatibility mode: a short password in clear (mq-wire-observed-base.md 2.2).
+        // Compatibility mode: a short password in clear.
         let password = field_text(uid.password.0.trimmed());
         self.password = (!password.is_empty()).then(|| Password::new(password.as_bytes()));
     }
@@ -552,7 +551,7 @@ fn is_identity(segment: SegmentType) -> bool {
 }
 
 pub(crate) fn unexpected(segment: SegmentType, state: &'static str) -> ConnectionError {
-    // XA has names, but what comes at another time than a call is none that this machine serves (mq-wire.md 2.3).
+    // XA has names, but what comes at another time than a call is none that this machine serves.
     if segment.name().is_none() || segment.0 >= SegmentType::XA_START.0 {
         return PeerError::Unknown(segment).into();
     }

@@ -1,5 +1,5 @@
 //! The form in which a client asked, so that the answer comes in the same: MQOPEN or SPI OPEN, the versions of
-//! structures, the length of LPOO and FOPA (mq-wire-observed.md 2, mq-wire-observed-base.md 4.1). Calls are read in `ask`,
+//! structures, the length of LPOO and FOPA. Calls are read in `ask`,
 //! the answers made in `answer`, what is wrong with a body gets its reason in `wrong`.
 
 mod answer;
@@ -42,7 +42,7 @@ pub(crate) struct Form {
     silent: Option<Silent>,
 }
 
-/// A put that the client does not wait for (mq-wire-observed-base.md 4.2).
+/// A put that the client does not wait for.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Silent {
     /// Whether it belongs to the unit of work.

@@ -1,5 +1,5 @@
 //! Heartbeats. Without sharing while an MQGET waits, the only time when a client reads them; on a shared socket whenever
-//! nothing has come for some time (mq-wire.md 3.11, mq-wire-observed-base.md 7).
+//! nothing has come for some time.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ use crate::link::{Address, Outbound};
 
 /// The least time that a client has for its answer, however short the interval is.
 const GRACE_MIN: Duration = Duration::from_secs(10);
-/// The most that is added to the interval before a silent client is dead (mq-wire.md 3.11).
+/// The most that is added to the interval before a silent client is dead.
 const GRACE_MAX: Duration = Duration::from_secs(60);
 
 /// The heartbeats of one waiting call.
@@ -66,7 +66,7 @@ impl Heartbeat {
     }
 }
 
-/// What is added to the interval before a server asks: the client's own heartbeat comes first (mq-wire.md 3.11).
+/// What is added to the interval before a server asks: the client's own heartbeat comes first.
 const SERVER_DELAY: Duration = Duration::from_secs(5);
 
 /// The heartbeats of a shared socket.

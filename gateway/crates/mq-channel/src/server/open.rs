@@ -1,7 +1,7 @@
 //! A channel that has started: its conversations, and what concerns the socket as a whole.
 //!
 //! Without sharing there is one conversation, 0, in TSH segments. On a shared socket conversations come and go with
-//! SOCKET_ACTION, each segment names its own, and heartbeats go in TSHC both ways (mq-wire-observed-base.md 3.4, 7).
+//! SOCKET_ACTION, each segment names its own, and heartbeats go in TSHC both ways.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -211,7 +211,7 @@ impl Open {
         if starting && !self.agreed.is_shared() {
             return Err(unexpected(arrived.header.segment_type, self.name()));
         }
-        // Without CONFIRM_REQUEST it is the answer to ours (mq-wire.md 3.11).
+        // Without CONFIRM_REQUEST it is the answer to ours.
         if arrived.header.control_flags_1.contains(ControlFlags1::CONFIRM_REQUEST) {
             let to = if self.agreed.is_shared() { Address::SOCKET } else { Address::PLAIN };
             let whole = ControlFlags1::FIRST | ControlFlags1::LAST;
@@ -243,7 +243,7 @@ impl Open {
                 let deadline = now + shared.config.handshake_timeout;
                 self.conversations.insert(id, Conversation::new(id, self.uid.clone(), deadline));
                 self.deadline = None;
-                // The ids of the question; the numbers behind them are for traces only (mq-wire.md 3.9).
+                // The ids of the question; the numbers behind them are for traces only.
                 let answer = SocketAction { action: SocketActionType::STARTED, ..action };
                 let mut body = BytesMut::new();
                 answer.encode(&mut Writer::new(&mut body, shared.outbound.coding()));
@@ -260,7 +260,7 @@ impl Open {
                 if !self.conversations.is_empty() {
                     return Ok(Goes::On);
                 }
-                // With the last one the client says that it closes the socket (mq-wire-observed-base.md 2.3).
+                // With the last one the client says that it closes the socket.
                 if arrived.header.control_flags_1.contains(ControlFlags1::CLOSE_CHANNEL) {
                     return Ok(Goes::Ended);
                 }

@@ -147,7 +147,7 @@ impl State {
 
 impl Shared {
     /// Sends a status that ends the channel: CLOSE must be set, else clients do not take it (base 5). On a shared socket
-    /// it concerns the whole of it: told to conversations it is not noticed (mq-wire-observed-jms.md 4.9).
+    /// it concerns the whole of it: told to conversations it is not noticed.
     pub(crate) fn refuse(&mut self, code: StatusCode) {
         let mut body = BytesMut::new();
         Status::new(code).encode(&mut Writer::new(&mut body, self.outbound.coding()));

@@ -1,4 +1,4 @@
-//! Calls of XA (mq-wire.md 4.13): none is served, each is answered.
+//! Calls of XA: none is served, each is answered.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use mq_wire::{Coding, Reader, SegmentType, Writer};
@@ -28,7 +28,7 @@ pub(crate) fn refused(arrived: &Arrived, out: Coding) -> Bytes {
     let length = arrived.body.len().min(FIELDS);
     given[..length].copy_from_slice(&arrived.body[..length]);
     let mut body = BytesMut::with_capacity(FIELDS + 4);
-    // Counted as if the header had 28 bytes, in every byte order (mq-wire.md 4.1, 4.13).
+    // Counted as if the header had 28 bytes, in every byte order.
     body.put_u32((28 + FIELDS + if branches.is_some() { 4 } else { 0 }) as u32);
     let mut writer = Writer::new(&mut body, out);
     writer.field(&code);

@@ -1,5 +1,5 @@
 //! What IBM MQ classes for Java sent, replayed into the server machine: the events are what the client meant, the
-//! answers have the form of those that it accepted (mq-wire-observed-base.md 9).
+//! answers have the form of those that it accepted.
 
 use std::sync::Arc;
 use std::time::Instant;

@@ -212,7 +212,7 @@ fn negotiate_on(terms: ChannelTerms, proposals: &[InitialData]) -> Result<Vec<In
     Ok(answers)
 }
 
-/// What IBM's client proposes (mq-wire-observed-base.md 2.1).
+/// What IBM's client proposes.
 fn java() -> InitialData {
     InitialData {
         fap_level: 17,
@@ -341,7 +341,7 @@ fn old_queue_manager(change: fn(&mut InitialData), flags: u8) -> Vec<(SegmentTyp
 #[test]
 fn the_client_goes_down_to_the_level_of_the_queue_manager() {
     let (id, uid, conn) = (SegmentType::INITIAL_DATA, SegmentType::USERID, SegmentType::MQCONN);
-    // Lengths of mq-wire-observed-base.md 2.2: initial data 128, 160, 208; MQCONN 260 and 332.
+    // Recorded lengths: initial data 128, 160, 208; MQCONN 260 and 332.
     let sent = old_queue_manager(|id| id.fap_level = 8, 0x02);
     assert_eq!(sent, [(id, 28 + 128), (uid, 28 + 132), (conn, 28 + 16 + 260)]);
     let sent = old_queue_manager(|id| id.fap_level = 9, 0x02);

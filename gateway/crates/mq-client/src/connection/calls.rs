@@ -15,13 +15,13 @@ use crate::check;
 use crate::error::ClientError;
 use crate::results::{Got, Inquired, Opened, Put};
 
-/// MQSTAT_TYPE_ASYNC_ERROR (mq-wire-observed-base.md 4.2).
+/// MQSTAT_TYPE_ASYNC_ERROR.
 const STAT_ASYNC_ERROR: u32 = 0;
 
 /// MQRC_OUTCOME_PENDING.
 const OUTCOME_PENDING: Reason = Reason(2124);
 
-/// The buffer that a get of unknown length begins with, as IBM's client does (mq-wire.md 4.8): most messages fit, and no
+/// The buffer that a get of unknown length begins with, as IBM's client does: most messages fit, and no
 /// queue manager is asked to hold the longest message ready.
 const FIRST_BUFFER_BYTES: u32 = 4096;
 
@@ -91,7 +91,7 @@ impl Connection {
 
     /// MQGET of a message whatever its length: it begins with a short buffer and comes back with a longer one after
     /// 2080. The whole waits no longer than `gmo` says. In between others may take the message, and the next one comes;
-    /// a browse that ends in 2080 has not moved the cursor (mq-wire-observed-base.md 4.1).
+    /// a browse that ends in 2080 has not moved the cursor.
     pub async fn get_whole(&mut self, handle: i32, md: Mqmd, gmo: Mqgmo) -> Result<Option<Got>, ClientError> {
         let interval =
             u64::try_from(gmo.wait_interval).ok().filter(|_| gmo.options.contains(GetOptions::WAIT));
@@ -119,7 +119,7 @@ impl Connection {
         selectors: Vec<Selector>,
         char_length: u32,
     ) -> Result<Inquired, ClientError> {
-        // MQIA_*: up to 2000; MQCA_*: above (mq-wire.md 10.4).
+        // MQIA_*: up to 2000; MQCA_*: above.
         let ints = selectors.iter().filter(|selector| selector.0 <= 2000).count();
         let int_count = u32::try_from(ints).unwrap_or(u32::MAX);
         match self.call(Request::Inquire { handle, selectors, int_count, char_length }).await? {

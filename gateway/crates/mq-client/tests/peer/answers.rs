@@ -61,7 +61,7 @@ impl<'a> Parts<'a> {
         part
     }
 
-    /// FOPA at the end of MQOPEN, which may be left out (mq-wire.md 4.4).
+    /// FOPA at the end of MQOPEN, which may be left out.
     pub(crate) fn fopa(&mut self) -> Option<Fields> {
         (self.rest.len() >= 28).then(|| self.structure(&FOPA))
     }
@@ -77,7 +77,7 @@ impl<'a> Parts<'a> {
     }
 }
 
-/// Selectors, integers and characters of MQINQ and MQSET (mq-wire.md 4.9).
+/// Selectors, integers and characters of MQINQ and MQSET.
 pub(crate) struct Attributes {
     pub(crate) selectors: Vec<u32>,
     pub(crate) integers: u32,
@@ -140,7 +140,7 @@ pub(crate) fn full_md(version: u32) -> Fields {
 }
 
 impl Conversation {
-    /// Answers an MQOPEN well: the structures as received, names resolved, a handle (mq-wire.md 4.4).
+    /// Answers an MQOPEN well: the structures as received, names resolved, a handle.
     pub(crate) async fn answer_open(&mut self, call: &Call, handle: u32) -> (Fields, u32) {
         let coding = self.coding();
         let mut parts = call.parts(self);

@@ -1,5 +1,5 @@
 //! Asynchronous puts: not answered where SPIREQUEST was agreed, with ids from SPI RESERVE, and MQSTAT after them; answered
-//! everywhere else (mq-wire-observed-base.md 3.5, 4.2).
+//! everywhere else.
 
 use bytes::Bytes;
 use mq_wire::{CompCode, CorrelId, MessageFlags, Mqmd, Mqpmo, MsgId, PutOptions, Reason};

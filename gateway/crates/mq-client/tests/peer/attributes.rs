@@ -36,7 +36,7 @@ async fn characters_of_every_code_page() {
                 );
                 assert_eq!((parts.number(), parts.text(64)), (1, "donnée {x}".to_owned()));
                 parts.end();
-                // Some send the request's body back (mq-wire-observed-base.md 4.1).
+                // Some send the request's body back.
                 let body = call.body.clone();
                 peer.reply(&call, (0, 0), 2, &body).await;
             };

@@ -1,4 +1,4 @@
-//! How a peer writes numbers and characters: its byte order and its code page (mq-wire.md 0.3), written here a second
+//! How a peer writes numbers and characters: its byte order and its code page, written here a second
 //! time, by hand, so that a mistake in the codecs of the code under test is seen. What the bytes mean is in `layout`.
 
 /// Byte order and CCSID of one end of a conversation.
@@ -62,7 +62,7 @@ impl Coding {
         bytes
     }
 
-    /// The text in a field, without the padding (mq-wire.md 5.11: zero bytes are padding too).
+    /// The text in a field, without the padding (zero bytes are padding too).
     pub(crate) fn text(self, bytes: &[u8]) -> String {
         let mut text = String::new();
         let mut rest = bytes;

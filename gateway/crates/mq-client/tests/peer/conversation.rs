@@ -1,4 +1,4 @@
-//! The peer itself: accepts the client, plays the handshake of mq-wire.md 3 and then lets a test read call after call
+//! The peer itself: accepts the client, plays the handshake and then lets a test read call after call
 //! and answer each as it likes. Everything the client must do whatever the test is about is asserted here: the order of
 //! the segments, their headers, lengths and flags.
 
@@ -46,7 +46,7 @@ pub(crate) struct Call {
     header: Header,
 }
 
-/// The form of MQCONN that belongs to each level (mq-wire-observed-base.md 2.2): body length, FCNO version.
+/// The form of MQCONN that belongs to each level: body length, FCNO version.
 pub(crate) fn connect_form(fap: u32) -> (usize, Option<u32>) {
     match fap {
         0..=6 => (120, None),
@@ -198,7 +198,7 @@ impl Conversation {
         call
     }
 
-    /// The next call, joined from its segments. A heartbeat in between is answered (mq-wire-observed-base.md 7).
+    /// The next call, joined from its segments. A heartbeat in between is answered.
     pub(crate) async fn any_call(&mut self) -> Option<Call> {
         let first = loop {
             let segment = self.segment().await?;
@@ -279,12 +279,12 @@ impl Conversation {
         parts.iter().enumerate().map(segment).collect()
     }
 
-    /// Answers with the API header alone (mq-wire-observed-base.md 4.1).
+    /// Answers with the API header alone.
     pub(crate) async fn fail(&mut self, call: &Call, reason: u32) {
         self.reply(call, (2, reason), call.handle, &[]).await;
     }
 
-    /// MQCONN as the agreed level wants it (mq-wire-observed-base.md 2.2).
+    /// MQCONN as the agreed level wants it.
     pub(crate) fn check_connect(&self, call: &Call) {
         let (length, version) = connect_form(self.fap());
         assert_eq!(call.body.len(), length, "MQCONN at FAP {}", self.fap());
@@ -296,7 +296,7 @@ impl Conversation {
         }
     }
 
-    /// The reply to MQCONN: the request with the name and the connection id filled in (mq-wire.md 4.2).
+    /// The reply to MQCONN: the request with the name and the connection id filled in.
     pub(crate) async fn answer_connect(&mut self, call: &Call, comp_code: u32, reason: u32) {
         let mut body = call.body.clone();
         body.resize(self.setting.connect_body.unwrap_or(body.len()), 0);
@@ -335,13 +335,13 @@ impl Conversation {
         segment.write(&mut self.socket).await;
     }
 
-    /// STATUS with a code (mq-wire.md 3.8), in the flags given.
+    /// STATUS with a code, in the flags given.
     pub(crate) async fn status(&mut self, code: u32, cf1: u8) {
         let body = [self.coding().u32(8), self.coding().u32(code)].concat();
         self.control(segment::STATUS, cf1, &body).await;
     }
 
-    /// MQDISC and what follows it, until the client closes (mq-wire-observed-base.md 2.3).
+    /// MQDISC and what follows it, until the client closes.
     pub(crate) async fn disconnected(mut self) {
         let call = self.call(0x82).await;
         assert!(call.body.is_empty());
@@ -372,7 +372,7 @@ impl Conversation {
     }
 }
 
-/// The client's first segment: always TSH, whatever comes later (mq-wire.md 3.10).
+/// The client's first segment: always TSH, whatever comes later.
 fn check_first(first: &Segment) {
     assert_eq!(first.header, Header::Tsh);
     assert_eq!(first.segment_type, segment::INITIAL_DATA);
@@ -395,7 +395,7 @@ fn check_first(first: &Segment) {
     }
 }
 
-/// What this queue manager can accept of a proposal, and whether it differs (mq-wire.md 3.6).
+/// What this queue manager can accept of a proposal, and whether it differs.
 fn answer(setting: &Setting, proposed: &Fields) -> (Fields, bool) {
     let number = |name| proposed.number(name);
     let fap = number("FapLevel").min(u32::from(setting.fap));
@@ -436,7 +436,7 @@ fn answer(setting: &Setting, proposed: &Fields) -> (Fields, bool) {
     (fields, changed)
 }
 
-/// The client's second initial data: the agreed values, nothing of its own any more (mq-wire.md 3.6 step 4).
+/// The client's second initial data: the agreed values, nothing of its own any more.
 fn check_second(second: &Segment, setting: &Setting, answer: &Fields, header: Header) -> Fields {
     assert_eq!(second.header, header, "TSHM from the second initial data on, if shared");
     assert_eq!(second.segment_type, segment::INITIAL_DATA);

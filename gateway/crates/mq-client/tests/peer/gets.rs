@@ -105,7 +105,7 @@ async fn a_browse_with_cursor_lock_and_marks() {
             let (md, gmo) = (parts.md(), parts.gmo());
             assert_eq!(gmo.number("Options"), bits);
             let body = peer.got(&md, &answered(&gmo), 1, b"x");
-            // A 2033 has no DataLength (mq-wire-observed-base.md 4.1).
+            // A 2033 has no DataLength.
             let end = if codes.0 == 2 { body.len() - 5 } else { body.len() };
             peer.reply(&call, codes, 2, &body[..end]).await;
         };

@@ -1,5 +1,4 @@
-//! Signs of life: answered whenever they come, asked for by nobody on an unshared socket, missed when they do not come
-//! (mq-wire-observed-base.md 7).
+//! Signs of life: answered whenever they come, asked for by nobody on an unshared socket, missed when they do not come.
 
 use std::time::Duration;
 
@@ -44,7 +43,7 @@ async fn heartbeats_in_a_wait_are_answered() {
     }
 }
 
-/// A queue manager should not (mq-wire-observed-base.md 7), but one that comes between two calls does no harm: it is
+/// A queue manager should not, but one that comes between two calls does no harm: it is
 /// answered with the next of them, before or after the request.
 #[tokio::test]
 async fn heartbeats_between_calls_do_no_harm() {

@@ -1,4 +1,4 @@
-//! Reads and writes the fixed structures by tables of offsets copied from mq-wire.md 3 and 5. A structure is a bag of
+//! Reads and writes the fixed structures by tables of offsets. A structure is a bag of
 //! named fields here: a test names those it looks at, everything else is zero or blank.
 
 use std::collections::BTreeMap;

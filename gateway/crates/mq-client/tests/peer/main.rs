@@ -1,4 +1,4 @@
-//! The client against a queue manager played by a script. The peer was written from mq-wire.md and the pages of what was
+//! The client against a queue manager played by a script. The peer was written from public descriptions and from what was
 //! observed, not from the code under test: it has readers, writers, code pages and tables of offsets of its own, so
 //! that a mistake in the codecs shows. It asserts field by field what the client sends, and answers as a queue manager
 //! of any level, byte order and code page may, or badly, or not at all.

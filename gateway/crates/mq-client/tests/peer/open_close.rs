@@ -97,7 +97,7 @@ async fn errors_in_every_form() {
             for form in 0..4 {
                 let script = async {
                     let call = peer.call(0x83).await;
-                    // Whole (mq-wire-observed-base.md 4.1), header alone, cut in the middle, and with rubbish.
+                    // Whole, header alone, cut in the middle, and with rubbish.
                     let body = match form {
                         0 => call.body.clone(),
                         1 => Vec::new(),
@@ -121,7 +121,7 @@ async fn a_warning_opens_the_queue() {
     let (mut connection, mut peer) = connected(Setting::default()).await;
     let script = async {
         let call = peer.call(0x83).await;
-        // FOPA of 84 bytes, as a 9.1.2 queue manager answers (mq-wire.md 4.4), where 28 were sent.
+        // FOPA of 84 bytes, as a 9.1.2 queue manager answers, where 28 were sent.
         let mut body = call.body[..172].to_vec();
         let fopa = Fields::new(1).set("Length", 84).set("DefPersistence", 1).set("DefPutResponseType", 2);
         body.extend(FOPA.write(&fopa, peer.coding()));

@@ -178,7 +178,7 @@ async fn every_field_of_put1() {
             let od = Mqod { version, object_name: "ONE.QUEUE".parse().unwrap(), ..Mqod::default() };
             let script = async {
                 let call = peer.call(0x87).await;
-                assert_eq!(call.handle, u32::MAX, "no handle (mq-wire-observed-base.md 2.2)");
+                assert_eq!(call.handle, u32::MAX, "no handle");
                 let mut parts = call.parts(&peer);
                 let od = parts.od();
                 assert_eq!((od.version, od.text("ObjectName")), (version as u32, "ONE.QUEUE"));
@@ -206,7 +206,7 @@ async fn every_field_of_put1() {
 }
 
 /// A group of three, the second message in two segments, put in logical order: the queue manager fills in group, number
-/// and offset (mq-objects.md 1), and the program gets them back.
+/// and offset, and the program gets them back.
 #[tokio::test]
 async fn a_group_with_segments_in_logical_order() {
     let (mut connection, mut peer) = connected(Setting::default().big()).await;

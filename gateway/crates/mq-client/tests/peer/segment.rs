@@ -1,4 +1,4 @@
-//! One segment on the socket (mq-wire.md 1): its header, read and written by hand.
+//! One segment on the socket: its header, read and written by hand.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ pub(crate) struct Segment {
     pub(crate) header: Header,
     pub(crate) coding: Coding,
     pub(crate) segment_type: u8,
-    /// ControlFlags1, mq-wire.md 1.3.
+    /// ControlFlags1.
     pub(crate) cf1: u8,
     pub(crate) cf2: u8,
     pub(crate) encoding: u32,

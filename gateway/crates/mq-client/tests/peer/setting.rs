@@ -9,16 +9,16 @@ pub(crate) struct Setting {
     pub(crate) fap: u8,
     /// SHARECNV of the channel; 0 is no sharing, plain TSH.
     pub(crate) conversations: u32,
-    /// SPIREQUEST agreed, so that asynchronous puts get no reply (mq-wire-observed-base.md 4.2).
+    /// SPIREQUEST agreed, so that asynchronous puts get no reply.
     pub(crate) spi: bool,
     pub(crate) transmission_bytes_max: u32,
     pub(crate) message_bytes_max: u32,
     pub(crate) heartbeat_seconds: u32,
-    /// Does not ask for a second round: "your proposal stands" (mq-wire-observed-base.md 3.1).
+    /// Does not ask for a second round: "your proposal stands".
     pub(crate) one_round: bool,
-    /// The MQCONN reply is this many bytes whatever the request had (mq-wire-observed-base.md 4.1).
+    /// The MQCONN reply is this many bytes whatever the request had.
     pub(crate) connect_body: Option<usize>,
-    /// The first answer is this many bytes whatever the request had (mq-wire-observed-base.md 3.2).
+    /// The first answer is this many bytes whatever the request had.
     pub(crate) answer_bytes: Option<usize>,
 }
 
@@ -28,7 +28,7 @@ pub(crate) const QM_ID: &str = "QM.PEER_2026-01-02_03.04.05";
 pub(crate) const CONNECTION_ID: [u8; 24] = *b"AMQCQM.PEER     \x01\x02\x03\x04\x05\x06\x07\x08";
 
 impl Default for Setting {
-    /// A distributed queue manager with the defaults of mq-wire.md 3.7, but shape A.
+    /// A distributed queue manager with the usual defaults, but shape A.
     fn default() -> Setting {
         Setting {
             coding: Coding { big: false, ccsid: 819 },

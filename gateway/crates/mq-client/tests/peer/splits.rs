@@ -1,4 +1,4 @@
-//! Messages longer than a segment, both ways, at every length around the borders (mq-wire.md 1.5).
+//! Messages longer than a segment, both ways, at every length around the borders.
 
 use bytes::Bytes;
 use mq_client::{ClientError, Connection};
@@ -79,7 +79,7 @@ async fn the_longest_message_that_was_agreed() {
     there_and_back(&mut connection, &mut peer, 4_194_304).await;
 }
 
-/// Where SPLIT_MESSAGE is refused a put of more than one segment is not even begun (mq-wire-observed-base.md 3.2).
+/// Where SPLIT_MESSAGE is refused a put of more than one segment is not even begun.
 #[tokio::test]
 async fn without_splitting_a_put_has_to_fit_one_segment() {
     let peer = Peer::listen(Setting::default()).await;

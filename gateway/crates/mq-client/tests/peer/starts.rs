@@ -15,7 +15,7 @@ use crate::segment::{self, Header, Segment};
 use crate::setting::Setting;
 use crate::structures::{FCNO, ID};
 
-/// The reasons of mq-wire-observed-base.md 5, except that 0x14 is the 2035 of mq-wire.md 3.8.
+/// The reasons that IBM's Java client reports, except that 0x14 is 2035.
 fn reason_of(code: u32) -> u32 {
     match code {
         0x01 => 2540,
@@ -58,7 +58,7 @@ async fn every_status_has_its_reason() {
     }
 }
 
-/// A queue manager that refuses in the byte order of the client (mq-wire.md 3.8), after the second round, or after the
+/// A queue manager that refuses in the byte order of the client, after the second round, or after the
 /// password.
 #[tokio::test]
 async fn a_status_at_a_later_step() {
@@ -110,7 +110,7 @@ async fn mqconn_refused_in_every_form() {
     }
 }
 
-/// Queue managers on z/OS answer MQCONN in EBCDIC and big-endian whatever the header says (mq-wire.md 0.3).
+/// Queue managers on z/OS answer MQCONN in EBCDIC and big-endian whatever the header says.
 #[tokio::test]
 async fn an_mqconn_reply_of_z_os() {
     let (header, truth) = (Coding { big: false, ccsid: 819 }, Coding { big: true, ccsid: 500 });
@@ -172,7 +172,7 @@ async fn user_and_password_in_clear() {
     }
 }
 
-/// Consent has the forms of mq-wire-observed-base.md 3.3; everything else is none.
+/// Consent has the forms that IBM's Java client accepts; everything else is none.
 #[tokio::test]
 async fn consent_to_a_password_and_what_is_none() {
     for (cf1, good) in [(0x00, true), (0x30, true), (0x40, true), (0x02, false), (0x0A, false)] {

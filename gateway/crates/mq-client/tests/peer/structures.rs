@@ -1,9 +1,9 @@
-//! The tables of offsets: one structure each, with the section of mq-wire.md it is copied from.
+//! The tables of offsets: one structure each.
 
 use crate::layout::Kind::{Bytes, Chars, U8, U16, U32};
 use crate::layout::Layout;
 
-/// mq-wire.md 3.1. As long as the level says (mq-wire-observed-base.md 2.2), so it is read and written cut.
+/// As long as the level says, so it is read and written cut.
 pub(crate) const ID: Layout = Layout {
     id: "ID",
     lengths: &[(0, 240)],
@@ -40,7 +40,7 @@ pub(crate) const ID: Layout = Layout {
     ],
 };
 
-/// mq-wire.md 3.5: 28 bytes below FAP 5, else 132.
+/// 28 bytes below FAP 5, else 132.
 pub(crate) const UID: Layout = Layout {
     id: "UID",
     lengths: &[(0, 132)],
@@ -54,7 +54,7 @@ pub(crate) const UID: Layout = Layout {
     ],
 };
 
-/// mq-wire.md 3.5, the fixed part. The strings follow.
+/// The fixed part. The strings follow.
 pub(crate) const CAUT: Layout = Layout {
     id: "CAUT",
     lengths: &[(0, 24)],
@@ -67,14 +67,13 @@ pub(crate) const CAUT: Layout = Layout {
     ],
 };
 
-/// mq-wire.md 4.2, the part after the 120 bytes of the oldest body.
+/// MQCONN: the part after the 120 bytes of the oldest body.
 pub(crate) const FCNO: Layout = Layout {
     id: "FCNO",
     lengths: &[(1, 140), (2, 212), (3, 340), (4, 352)],
     fields: &[("Flags", 8, U32), ("ConnTag", 12, Bytes(128))],
 };
 
-/// mq-wire.md 5.2.
 pub(crate) const OD: Layout = Layout {
     id: "OD",
     lengths: &[(1, 168), (2, 200), (3, 336), (4, 400)],
@@ -102,7 +101,6 @@ pub(crate) const OD: Layout = Layout {
     ],
 };
 
-/// mq-wire.md 5.3.
 pub(crate) const MD: Layout = Layout {
     id: "MD",
     lengths: &[(1, 324), (2, 364)],
@@ -137,7 +135,6 @@ pub(crate) const MD: Layout = Layout {
     ],
 };
 
-/// mq-wire.md 5.4.
 pub(crate) const PMO: Layout = Layout {
     id: "PMO",
     lengths: &[(1, 128), (2, 152), (3, 176)],
@@ -163,7 +160,6 @@ pub(crate) const PMO: Layout = Layout {
     ],
 };
 
-/// mq-wire.md 5.5.
 pub(crate) const GMO: Layout = Layout {
     id: "GMO",
     lengths: &[(1, 72), (2, 80), (3, 100), (4, 112)],
@@ -185,7 +181,7 @@ pub(crate) const GMO: Layout = Layout {
     ],
 };
 
-/// mq-wire.md 5.12, the form of 28 bytes.
+/// The form of 28 bytes.
 pub(crate) const FOPA: Layout = Layout {
     id: "FOPA",
     lengths: &[(1, 28)],
@@ -198,7 +194,7 @@ pub(crate) const FOPA: Layout = Layout {
     ],
 };
 
-/// mq-wire.md 5.13; on the wire after the type (mq-wire-observed-base.md 4.2).
+/// On the wire after the type.
 pub(crate) const STS: Layout = Layout {
     id: "STAT",
     lengths: &[(1, 224), (2, 272)],

@@ -1,4 +1,4 @@
-//! The API header, first in every call and reply (mq-wire.md 4.1).
+//! The API header, first in every call and reply.
 
 use crate::{ByteOrder, Coding, CompCode, DecodeError, Reader, Reason, Writer};
 
@@ -45,7 +45,7 @@ impl ApiHeader {
     }
 
     /// The `reply_length` of a reply whose body behind this header has so many bytes: 28, 16 and those, whatever
-    /// header the segment has (mq-wire.md 4.1).
+    /// header the segment has.
     pub fn reply_length_of(body_length: usize) -> u32 {
         u32::try_from(28 + Self::LENGTH + body_length).unwrap_or(u32::MAX)
     }

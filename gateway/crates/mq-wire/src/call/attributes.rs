@@ -1,4 +1,4 @@
-//! MQINQ and MQSET (mq-wire.md 4.9).
+//! MQINQ and MQSET.
 
 use bytes::Bytes;
 
@@ -10,7 +10,7 @@ const TITLE: &str = "MQINQ";
 /// Request of MQINQ: which attributes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct InquireBody {
-    /// Integers that the reply must hold, even if fewer integer selectors are given (mq-wire-observed-base.md 4.1).
+    /// Integers that the reply must hold, even if fewer integer selectors are given.
     pub int_attr_count: u32,
     /// Characters that the reply must hold.
     pub char_attr_length: u32,

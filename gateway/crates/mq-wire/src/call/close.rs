@@ -1,4 +1,4 @@
-//! MQCLOSE (mq-wire.md 4.5). The reply needs no body.
+//! MQCLOSE. The reply needs no body.
 
 use bytes::Bytes;
 

@@ -1,4 +1,4 @@
-//! MQCONN and MQCONNX (mq-wire.md 4.2). The body grew over the levels and is read by its length; a reply sends the
+//! MQCONN and MQCONNX. The body grew over the levels and is read by its length; a reply sends the
 //! request's body back with the name and the connection id filled in.
 
 use bytes::Bytes;
@@ -104,7 +104,7 @@ impl Fcno {
     /// The structure identifier.
     pub const ID: [u8; 4] = *b"FCNO";
 
-    /// What versions 2, 3 and 4 add to the length (mq-wire-observed-base.md 2.2), for bodies of 332, 460, 472 bytes.
+    /// What versions 2, 3 and 4 add to the length, for bodies of 332, 460, 472 bytes.
     pub const REST_LENGTHS: [usize; 3] = [72, 200, 212];
 
     /// The connection id of a reply.

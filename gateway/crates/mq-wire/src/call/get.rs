@@ -1,4 +1,4 @@
-//! MQGET (mq-wire.md 4.8).
+//! MQGET.
 
 use bytes::Bytes;
 
@@ -44,7 +44,7 @@ pub struct GetReplyBody {
     pub md: Mqmd,
     /// With the resolved name and the state of group and segment.
     pub gmo: Mqgmo,
-    /// Length of the whole message, also when less of it follows (mq-wire-observed-base.md 4.1).
+    /// Length of the whole message, also when less of it follows.
     pub data_length: u32,
     /// The data that fitted the client's buffer.
     pub data: Bytes,

@@ -1,4 +1,4 @@
-//! MQOPEN (mq-wire.md 4.4) and FOPA, the open attributes behind it (mq-wire.md 5.12).
+//! MQOPEN and FOPA, the open attributes behind it.
 
 use bytes::Bytes;
 
@@ -7,7 +7,7 @@ use crate::{Chars, Coding, DecodeError, Mqod, OpenOptions, Reader, Writer};
 
 const TITLE: &str = "MQOPEN";
 
-/// Request and reply of MQOPEN. A failed reply must carry it whole (mq-wire-observed-base.md 4.1).
+/// Request and reply of MQOPEN. A failed reply must carry it whole.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct OpenBody {
     /// What to open; the reply has the resolved names.
@@ -53,7 +53,7 @@ impl OpenBody {
     }
 }
 
-/// The object and response records behind an object descriptor (mq-wire.md 5.2).
+/// The object and response records behind an object descriptor.
 pub(super) fn od_records(reader: &mut Reader<'_>, body: &Bytes, od: &Mqod) -> Result<Bytes, DecodeError> {
     let records = records_length(reader, Mqod::TITLE, od.recs_present, 96, od.object_rec_offset)?;
     let responses = records_length(reader, Mqod::TITLE, od.recs_present, 8, od.response_rec_offset)?;

@@ -1,4 +1,4 @@
-//! MQPUT and MQPUT1 (mq-wire.md 4.6, 4.7).
+//! MQPUT and MQPUT1.
 
 use bytes::Bytes;
 
@@ -140,7 +140,7 @@ impl Put1ReplyBody {
     }
 }
 
-/// The put message and response records behind put-message options (mq-wire.md 5.4).
+/// The put message and response records behind put-message options.
 fn pmo_records(reader: &mut Reader<'_>, body: &Bytes, pmo: &Mqpmo) -> Result<Bytes, DecodeError> {
     let fields = [(1, 24), (2, 24), (4, 24), (8, 4), (0x10, 32)];
     let record =

@@ -1,4 +1,4 @@
-//! SPI, the verbs behind MQI calls (mq-wire.md 4.12, mq-wire-observed-base.md 3.5): QUERY, OPEN and RESERVE. The other
+//! SPI, the verbs behind MQI calls: QUERY, OPEN and RESERVE. The other
 //! verbs are kept as bytes.
 
 mod open;

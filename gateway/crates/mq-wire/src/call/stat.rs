@@ -1,4 +1,4 @@
-//! MQSTAT, the status of asynchronous puts (mq-wire-observed-base.md 4.2, mq-wire.md 5.13).
+//! MQSTAT, the status of asynchronous puts.
 
 use bytes::Bytes;
 

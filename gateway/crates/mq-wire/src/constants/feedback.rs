@@ -1,4 +1,4 @@
-//! Feedback codes (mq-objects.md 2.4). A report of an exception carries a [`Reason`](crate::Reason) in their place:
+//! Feedback codes. A report of an exception carries a [`Reason`](crate::Reason) in their place:
 //! the numbers never overlap.
 
 constants! {

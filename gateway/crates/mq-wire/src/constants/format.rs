@@ -1,4 +1,4 @@
-//! Format names (mq-objects.md 1.13): what the data after a descriptor or header is.
+//! Format names: what the data after a descriptor or header is.
 
 use crate::FormatName;
 

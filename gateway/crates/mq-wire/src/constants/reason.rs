@@ -1,4 +1,4 @@
-//! Reason codes (mq-objects.md 2.2 and 2.3, mq-wire.md 10.1). The sentences say what a person can do about it.
+//! Reason codes. The sentences say what a person can do about it.
 //!
 //! Those of commands (MQRCCF; the IBM MQ reference, "PCF reason codes") are in a block of their own and keep the CCF in
 //! their names: both families have a SUPPRESSED_BY_EXIT. What only brokers of queued publish/subscribe say is left out.

@@ -166,7 +166,7 @@ impl Between {
 }
 
 /// Whether both encodings exist. A part of an encoding that is the same on both sides is not looked at. `numbers` needs
-/// integers to be defined. (MQENC_*: mq-objects.md 1.13.)
+/// integers to be defined. (MQENC_* in the IBM MQ reference.)
 fn check_encodings(from: Encoding, to: Encoding, numbers: bool) -> Result<(), Reason> {
     const INTEGER: i32 = !0xFF0;
     let part = |mask: i32| (from.0 & mask, to.0 & mask);

@@ -2,7 +2,7 @@
 //! `variable` and `pcf` to convert.
 //!
 //! Headers that this crate has no type for (MQIIH, MQCIH, MQWIH, MQRMH, MQDH, MQEPH) are here only, since nothing but
-//! conversion reads them. Sources: the IBM MQ reference, "MQI data types"; mq-objects.md 1.2 to 1.12.
+//! conversion reads them. Sources: the IBM MQ reference, "MQI data types".
 
 use super::between::Between;
 use crate::{FormatName, Reason};
@@ -179,7 +179,7 @@ const DH: &[Fields] = &[Text(4), Integers(4), Text(8), Integers(5)];
 /// With the MQCFH in it.
 const EPH: &[Fields] = &[Text(4), Integers(4), Text(8), Integers(10)];
 
-/// The trigger message, which is no header: nothing follows it (mq-objects.md 1.9).
+/// The trigger message, which is no header: nothing follows it.
 pub(super) const TM: &[Fields] =
     &[Text(4), Integers(1), Text(48), Text(48), Text(64), Integers(1), Text(256), Text(128), Text(128)];
 

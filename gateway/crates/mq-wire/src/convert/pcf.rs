@@ -1,5 +1,5 @@
 //! Commands, their answers and events (PCF): one header and its parameters, with groups in each other
-//! (mq-objects.md 11.5; the IBM MQ reference, "Structures for commands and responses").
+//! (the IBM MQ reference, "Structures for commands and responses").
 //!
 //! Strings grow and shrink as they need. A string's own CodedCharSetId counts where it is not zero, and is then that of
 //! the target; zero stays, and means that of the message.

@@ -1,4 +1,4 @@
-//! Commands and kinds of event (mq-objects.md 11.5; the IBM MQ reference, "MQCMD_* (Command Codes)").
+//! Commands and kinds of event (the IBM MQ reference, "MQCMD_* (Command Codes)").
 
 constants! {
     /// What an MQCFH is about: a command, or the command that is answered; an event, statistics or accounting. The

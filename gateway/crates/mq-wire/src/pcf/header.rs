@@ -1,4 +1,4 @@
-//! MQCFH, the header (mq-objects.md 11.5; the IBM MQ reference, "MQCFH - PCF header").
+//! MQCFH, the header (the IBM MQ reference, "MQCFH - PCF header").
 
 use super::{CommandId, PcfError, Type};
 use crate::{CompCode, DecodeError, DecodeErrorKind, Reason};

@@ -1,4 +1,4 @@
-//! Parameters and their values (mq-objects.md 11.5).
+//! Parameters and their values.
 
 use bytes::Bytes;
 

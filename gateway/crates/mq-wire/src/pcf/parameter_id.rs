@@ -1,4 +1,4 @@
-//! Ids of parameters (mq-objects.md 11.5; the IBM MQ reference, "MQIACF_* (Command format Integer Parameter Types)" and
+//! Ids of parameters (the IBM MQ reference, "MQIACF_* (Command format Integer Parameter Types)" and
 //! the families after it).
 //!
 //! An attribute of an object has the number of its selector as its id. Those that events, accounting and statistics

@@ -1,4 +1,4 @@
-//! Bytes from the table in mq-objects.md 11.5, round trips, and every way in which bytes can be wrong.
+//! Known bytes, round trips, and every way in which bytes can be wrong.
 
 use proptest::prelude::*;
 
@@ -401,7 +401,6 @@ fn numbers_have_names() {
     assert_eq!(ParameterId::CACF_Q_NAMES.to_string(), "3011 (MQCACF_Q_NAMES)");
     assert_eq!(ParameterId::from(Selector::CA_Q_NAME), ParameterId::CA_Q_NAME);
     assert_eq!(format!("{:?}", ParameterId(9_999)), "9999");
-    // mq-objects.md 11.5.
     let escape = (CommandId::ESCAPE, ParameterId::CACF_ESCAPE_TEXT, ParameterId::IACF_ESCAPE_TYPE);
     assert_eq!(escape, (CommandId(38), ParameterId(3014), ParameterId(1017)));
     let range = (CommandId::CHANGE_LISTENER, CommandId::INQUIRE_LISTENER_STATUS);

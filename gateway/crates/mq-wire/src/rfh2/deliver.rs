@@ -1,5 +1,5 @@
-//! What a getter sees of a message's properties (the IBM MQ reference, MQGMO "Options", PropertyControl; mq-objects.md
-//! 3.3, PROPCTL).
+//! What a getter sees of a message's properties
+//! (the IBM MQ reference, MQGMO "Options", PropertyControl).
 
 use bytes::Bytes;
 

@@ -1,4 +1,4 @@
-//! CAUT, user and password (mq-wire.md 3.5, mq-wire-observed-base.md 3.3). It is answered by a plain STATUS.
+//! CAUT, user and password. It is answered by a plain STATUS.
 
 use bytes::Bytes;
 

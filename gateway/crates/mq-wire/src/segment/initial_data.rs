@@ -1,4 +1,4 @@
-//! ID, the initial data with which a channel starts (mq-wire.md 3.1, 3.3, 3.4).
+//! ID, the initial data with which a channel starts.
 
 use crate::{Ccsid, ChannelName, Chars, QMgrName};
 

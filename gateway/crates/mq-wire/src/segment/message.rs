@@ -1,4 +1,4 @@
-//! What message channels send beside headers and data of a message: MSH, RESET, RESYNC and PING (mq-wire.md 5.9).
+//! What message channels send beside headers and data of a message: MSH, RESET, RESYNC and PING.
 
 use bytes::Bytes;
 
@@ -11,7 +11,7 @@ sized_struct! {
         seq_number: u32 = 0,
         /// Bytes of the message in this segment.
         data_length: u32 = 0,
-        /// Which segment of the message this is. Not explained anywhere: it may be an offset as well (mq-wire.md 8, item 28).
+        /// Which segment of the message this is. Not explained anywhere: it may be an offset as well.
         segment_number: u32 = 0,
         /// Bytes of the whole message, MQXQH included.
         msg_length: u32 = 0,
@@ -56,7 +56,7 @@ impl Reset {
 }
 
 /// RESYNC: which batch is in doubt, or which one was the last. Nobody has published its body; these are the three forms that
-/// mq-wire.md 5.9 thinks possible, in its order. The unit of work is in the segment's header in all of them.
+/// public sources allow, the most likely first. The unit of work is in the segment's header in all of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Resync {
     /// Length and sequence number, like RESET.

@@ -1,4 +1,4 @@
-//! SOCKET_ACTION, start and end of conversations on a shared socket (mq-wire.md 3.9, mq-wire-observed-base.md 3.4).
+//! SOCKET_ACTION, start and end of conversations on a shared socket.
 
 use crate::{DecodeError, Reader, Writer};
 

@@ -1,4 +1,4 @@
-//! STATUS, a code or plain consent (mq-wire.md 3.8, mq-wire-observed-base.md 5).
+//! STATUS, a code or plain consent.
 
 use bytes::Bytes;
 

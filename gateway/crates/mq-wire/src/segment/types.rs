@@ -1,4 +1,4 @@
-//! What a segment is, and its flags (mq-wire.md 1.3, 1.4, 2).
+//! What a segment is, and its flags.
 
 constants! {
     /// The type of a segment.
@@ -72,7 +72,7 @@ constants! {
 }
 
 impl SegmentType {
-    /// Whether the body starts with the API header: MQI and SPI calls and their replies (mq-wire.md 4.1).
+    /// Whether the body starts with the API header: MQI and SPI calls and their replies.
     pub const fn is_call(self) -> bool {
         matches!(self.0, 0x81..=0x9F)
     }
@@ -92,7 +92,7 @@ impl SegmentType {
 }
 
 flags! {
-    /// ControlFlags1 (mq-wire.md 1.3).
+    /// ControlFlags1.
     ControlFlags1(u8) {
         /// The sender wants an answer.
         CONFIRM_REQUEST = 0x01;
@@ -111,7 +111,7 @@ flags! {
         /// A message of the batch went to the dead-letter queue.
         DLQ_USED = 0x80;
     }
-    /// ControlFlags2 (mq-wire.md 1.4).
+    /// ControlFlags2.
     ControlFlags2(u8) {
         /// Headers are compressed.
         HDRCOMP = 0x01;

@@ -1,4 +1,4 @@
-//! UID, who the client says it is (mq-wire.md 3.5). No answer is sent to it.
+//! UID, who the client says it is. No answer is sent to it.
 
 use crate::{Chars, Secret, UserId};
 

@@ -1,4 +1,4 @@
-//! Classes of devices: which names belong to one, and the limits and policies that hold for them (DESIGN.md 6).
+//! Classes of devices: which names belong to one, and the limits and policies that hold for them.
 //!
 //! Membership follows from the name and is not stored, so a changed configuration needs no migration.
 
@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::TokenDigest;
 use crate::DeviceName;
 
-/// What happens to a message for a device that is full (mqe.md 2.6, 5).
+/// What happens to a message for a device that is full.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WhenFull {
     /// Expired messages make room; if there are none it is refused.
@@ -29,7 +29,7 @@ pub struct Policy {
     pub when_full: WhenFull,
     /// A message expires at the latest so long after it was taken in.
     pub age_max: Option<Duration>,
-    /// A message that is in doubt for so long is ended by force (ONCE.md 2).
+    /// A message that is in doubt for so long is ended by force (exactly-once.md#gateway-to-device).
     pub in_doubt_age_max: Option<Duration>,
     /// The poison limit: a message that is released so often is a dead letter.
     pub releases_max: u8,
@@ -40,7 +40,7 @@ pub struct Policy {
 }
 
 impl Default for Policy {
-    /// The defaults of INTERFACE.md 2, ONCE.md 2 and mqe.md 2.6.
+    /// The defaults of the `[devices]` section.
     fn default() -> Self {
         Self {
             messages_max: 100_000,

@@ -1,4 +1,4 @@
-//! The purge of a device's messages: a long command as keyed state (STORE.md 4).
+//! The purge of a device's messages: a long command as keyed state (store.md#checkpoints-and-compaction).
 //!
 //! Its begin says up to which id it goes, and which messages it leaves alone: what is in doubt and what open units hold
 //! at that moment. From then on the others are invisible; the steps only collect, and a restart goes on with them.

@@ -1,4 +1,4 @@
-//! Entries of idle devices leave memory when all of them together take too much (STORE.md 7).
+//! Entries of idle devices leave memory when all of them together take too much (store.md#the-index-and-sled).
 //!
 //! What is away is with the owner, in a derived index: it is asked to keep it and to bring it by [`Area::poll_cold`].
 //! Only devices at rest are concerned: nothing in doubt, no mark, no connection, no open unit. Counts and bytes stay in

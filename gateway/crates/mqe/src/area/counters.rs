@@ -1,4 +1,4 @@
-//! What became of a device's messages: keyed state, changed in the unit of the cause (ONCE.md 1).
+//! What became of a device's messages: keyed state, changed in the unit of the cause (exactly-once.md#general-rules).
 //!
 //! How many were taken in is not kept: it is how many there are and how many have ended, so that a message for a device
 //! changes no counter, and a device that was only given messages has none stored.
@@ -199,7 +199,7 @@ impl Counts {
     }
 }
 
-/// What became of messages of devices that are forgotten: each end is counted for ever (DESIGN.md 6).
+/// What became of messages of devices that are forgotten: each end is counted for ever.
 #[derive(Debug, Default)]
 pub(super) struct Forgotten {
     pub(super) counts: Counts,

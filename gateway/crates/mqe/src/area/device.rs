@@ -121,7 +121,7 @@ pub(super) struct InDoubt {
     pub(super) rejected: Option<Reason>,
 }
 
-/// Per priority the highest order key handed out since the last RESUME, and when (ONCE.md 2).
+/// Per priority the highest order key handed out since the last RESUME, and when (exactly-once.md#gateway-to-device).
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Mark {
     pub(super) when_ms: u64,
@@ -168,7 +168,7 @@ pub(super) struct Link {
     pub(super) puts_in_flight: u32,
     /// Of these, those that wait for the end of their entries in the outbox, and until when.
     pub(super) put_waits: BTreeMap<Sequence, (RequestId, Instant)>,
-    /// The newest position at which something of the device changed: "already gone" and "none" depend on it (ONCE.md 1).
+    /// The newest position at which something of the device changed: "already gone" and "none" depend on it (exactly-once.md#general-rules).
     pub(super) newest: Position,
 }
 
@@ -392,7 +392,7 @@ impl Device {
 mod tests {
     use super::*;
 
-    /// DESIGN.md 9: a known idle device costs at most 300 bytes of the whole process, its keys in the store included.
+    /// A known idle device costs at most 300 bytes of the whole process, its keys in the store included.
     #[test]
     fn an_idle_device_is_small() {
         assert_eq!(size_of::<Option<Device>>(), 152);

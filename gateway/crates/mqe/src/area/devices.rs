@@ -227,7 +227,7 @@ mod tests {
         assert!(devices.chunks.is_empty() && devices.names.is_empty());
     }
 
-    /// DESIGN.md 9: what an idle device costs here, with what malloc takes.
+    /// What an idle device costs here, with what malloc takes.
     #[test]
     fn an_idle_device_is_small() {
         let mut devices = Devices::default();

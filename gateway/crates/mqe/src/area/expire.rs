@@ -1,4 +1,4 @@
-//! What time does: long polls end, messages are sent again, expired ones go (ONCE.md 2, mqe.md 2.6).
+//! What time does: long polls end, messages are sent again, expired ones go (exactly-once.md#gateway-to-device).
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ use crate::Now;
 const STEP_MAX: usize = 1_000;
 /// Most messages of these devices that it looks at.
 const LOOKS_MAX: usize = 100_000;
-/// Wall time may run away from the monotonic clock by so much before expiry stops (DESIGN.md 4).
+/// Wall time may run away from the monotonic clock by so much before expiry stops.
 const JUMP_MS: u64 = 60_000;
 /// For so long it stops.
 const JUMP_PAUSE: Duration = Duration::from_secs(600);

@@ -1,5 +1,5 @@
-//! Messages that a device never settles: those it releases again and again (the poison limit, mqe.md 2.6, 7), and those that
-//! stay in doubt (forced ends, ONCE.md 2). Only the device's own word counts as a failure; a bad link never does.
+//! Messages that a device never settles: those it releases again and again (the poison limit), and those that
+//! stay in doubt (forced ends; exactly-once.md#gateway-to-device). Only the device's own word counts as a failure; a bad link never does.
 
 use std::ops::RangeInclusive;
 

@@ -1,4 +1,4 @@
-//! GET: a window of messages goes in doubt, under a durable mark, before any of its frames leaves (ONCE.md 2).
+//! GET: a window of messages goes in doubt, under a durable mark, before any of its frames leaves (exactly-once.md#gateway-to-device).
 
 use std::time::Duration;
 
@@ -168,7 +168,7 @@ impl Area {
         Given { given: given.len() as u32, more: expired == EXPIRED_MAX }
     }
 
-    /// Sends again what was not confirmed in time, at most one window at once; it stays in doubt (ONCE.md 2). What the
+    /// Sends again what was not confirmed in time, at most one window at once; it stays in doubt (exactly-once.md#gateway-to-device). What the
     /// device refused is said again to the owner.
     pub(super) fn resend(&mut self, number: u32, now: Now, out: &mut Vec<AreaEffect>) {
         let Some(device) = self.devices.get_mut(number) else { return };

@@ -1,4 +1,4 @@
-//! Messages come in: written ahead in the unit of a hand-over, visible when the unit is real (DESIGN.md 4).
+//! Messages come in: written ahead in the unit of a hand-over, visible when the unit is real.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +28,7 @@ pub enum Accepted {
     Expired,
 }
 
-/// Why the area does not take a message; the undelivered rule decides (mqe.md 4.6).
+/// Why the area does not take a message; the undelivered rule decides.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Undelivered {
@@ -142,8 +142,8 @@ impl Undelivered {
         }
     }
 
-    /// Whether it may go later without anybody doing anything: the whole intake waits (mqe.md 4.6, "total full";
-    /// STORE.md 6).
+    /// Whether it may go later without anybody doing anything: the whole intake waits
+    /// (store.md#a-full-or-failing-disk).
     pub fn is_temporary(&self) -> bool {
         matches!(
             self,
@@ -317,7 +317,7 @@ impl Area {
         for Written { number, entry } in stored {
             let live = self.devices.get_mut(*number).and_then(|device| device.live.as_deref_mut());
             if let Some(live) = live.filter(|live| live.mark.covers(entry.priority, entry.id)) {
-                // The unit was open for long: after a restart it must not look handed out (ONCE.md 2).
+                // The unit was open for long: after a restart it must not look handed out (exactly-once.md#gateway-to-device).
                 live.mark.except.insert(entry.id);
                 marks.insert(*number);
             }

@@ -1,4 +1,4 @@
-//! Limits of a device, of its class and of all, and what happens at them (mqe.md 2.6, 5).
+//! Limits of a device, of its class and of all, and what happens at them.
 //!
 //! Old messages are displaced when the unit of the new ones is real, not when they are offered: a batch that is backed out
 //! has cost nothing.
@@ -54,7 +54,7 @@ impl Area {
         }
         let role = self.moves.role(number);
         if role.is_held() && role != Role::Away {
-            // Limits are off while it is being moved (ONCE.md 5).
+            // Limits are off while it is being moved (exactly-once.md#moving-a-device).
             return Ok(());
         }
         let policy = self.classes().policy(&name);

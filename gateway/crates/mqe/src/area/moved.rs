@@ -1,4 +1,4 @@
-//! Messages that compaction wrote again at another place: a later kill or read names the new one (STORE.md 4).
+//! Messages that compaction wrote again at another place: a later kill or read names the new one (store.md#checkpoints-and-compaction).
 
 use store::Moved;
 

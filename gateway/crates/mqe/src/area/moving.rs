@@ -1,4 +1,4 @@
-//! A device moves to another gateway with all that is known of it (ONCE.md 5).
+//! A device moves to another gateway with all that is known of it (exactly-once.md#moving-a-device).
 //!
 //! ```text
 //!  old:  Home ──move──> Leaving ──linked, outbox clear──> Frozen ──END answered──> Away (forwards, redirects)

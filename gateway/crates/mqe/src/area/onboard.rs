@@ -1,4 +1,4 @@
-//! Which devices there are: enrolment by pattern, listing, removal, reset (INTERFACE.md 2, mqe.md 2.6).
+//! Which devices there are: enrolment by pattern, listing, removal, reset.
 
 use mq_wire::QMgrName;
 use store::{Batch, Commit};
@@ -112,7 +112,7 @@ impl Area {
         Ok(())
     }
 
-    /// Removes a device that has no messages (mqe.md 2.6, 4: refuse otherwise). A connection of it ends.
+    /// Removes a device that has no messages (refuse otherwise). A connection of it ends.
     pub fn remove_device(
         &mut self,
         device: &DeviceName,
@@ -169,7 +169,7 @@ impl Area {
         Ok(())
     }
 
-    /// Lets the next HELLO of the device in, whatever its incarnation, under a new one (ONCE.md 2).
+    /// Lets the next HELLO of the device in, whatever its incarnation, under a new one (exactly-once.md#gateway-to-device).
     pub fn reset_device(&mut self, device: &DeviceName, batch: &mut Batch) -> Result<(), OnboardError> {
         let number = self.own_number(device)?;
         if let Some(found) = self.devices.get_mut(number) {

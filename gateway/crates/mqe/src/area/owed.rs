@@ -1,6 +1,6 @@
 //! What is still owed when a message has ended: a report to its sender, a dead letter, or another try. The message ends, and is counted,
-//! in one unit with the note of what is owed; its record lives on until the owner has done it (ONCE.md 3, "report in the
-//! unit of the confirm").
+//! in one unit with the note of what is owed; its record lives on until the owner has done it
+//! (exactly-once.md#device-to-mq).
 //!
 //! The owner reads the record, and calls [`Area::paid`] in the unit of what it did, or [`Area::unpaid`].
 

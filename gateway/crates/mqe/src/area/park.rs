@@ -1,4 +1,4 @@
-//! The park area: messages for devices that are not known, until they are (mqe.md 2.6, 3).
+//! The park area: messages for devices that are not known, until they are.
 //!
 //! A device that is not known gets a record all the same, with a flag, and its messages lie in its sub-queue: when it
 //! becomes known the flag goes, and they are there, in order. Until then nobody but this file knows of it. How long a
@@ -33,7 +33,7 @@ pub struct ParkLimits {
 }
 
 impl Default for ParkLimits {
-    /// The defaults of mqe.md 4.6.
+    /// The defaults of the `[park]` section.
     fn default() -> Self {
         Self { messages_max: 10_000, bytes_max: 256 << 20, time_max: Duration::from_secs(24 * 60 * 60) }
     }

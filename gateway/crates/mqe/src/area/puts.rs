@@ -1,11 +1,11 @@
-//! Puts of devices: seen before, credit, BUSY, and the mark in the unit of the put (ONCE.md 3).
+//! Puts of devices: seen before, credit, BUSY, and the mark in the unit of the put (exactly-once.md#device-to-mq).
 //!
 //! The owner's path of a put: [`Area::put_arrived`]; if [`PutCheck::New`], rights and exits; then either, in one unit,
 //! [`Area::put_in_unit`] with the put itself, and [`Area::put_answer`]; or [`Area::put_refused`]; or
 //! [`Area::put_busy`].
 //!
 //! Where a put shall be answered when it is in another queue manager, its unit has [`Area::put_in_unit_with_entry`] instead:
-//! the mark keeps which entry of the outbox the put waits for, so that a repeat waits too (ONCE.md 3), until
+//! the mark keeps which entry of the outbox the put waits for, so that a repeat waits too (exactly-once.md#device-to-mq), until
 //! [`Area::entries_ended`].
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +24,7 @@ use crate::{ConnId, DecodeError, DeviceName, Incarnation, Now, RequestId, Sequen
 
 /// How far below the highest sequence outcomes are kept; the credit is at most that.
 pub(crate) const CREDIT_MAX: u64 = 256;
-/// Incarnations whose marks are kept (ONCE.md 2).
+/// Incarnations whose marks are kept (exactly-once.md#gateway-to-device).
 const INCARNATIONS_MAX: usize = 8;
 /// What a put behind a BUSY one is told to wait.
 const BUSY_RETRY_MS: u32 = 1_000;

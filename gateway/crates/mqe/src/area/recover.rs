@@ -1,5 +1,5 @@
 //! The area out of what the store recovered: just the unconfirmed up to the mark of their priority are in doubt
-//! (ONCE.md 2).
+//! (exactly-once.md#gateway-to-device).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

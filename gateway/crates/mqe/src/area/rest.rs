@@ -1,8 +1,8 @@
 //! What a device leaves behind that comes to rest: nothing but its record, its counters and its put marks.
 //!
-//! The mark says what may be in doubt after a restart (ONCE.md 2). When nothing is in doubt and the device is gone it
+//! The mark says what may be in doubt after a restart (exactly-once.md#gateway-to-device). When nothing is in doubt and the device is gone it
 //! says nothing: whatever was handed out has ended, or waits again by the device's own word. It is removed then, and
-//! not at the next RESUME, which may never come: a device at rest shall cost little (DESIGN.md 9).
+//! not at the next RESUME, which may never come: a device at rest shall cost little.
 
 use store::{Batch, Commit};
 

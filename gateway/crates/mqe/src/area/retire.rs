@@ -1,4 +1,4 @@
-//! The removal of a device that has messages (mqe.md 2.6, 4). Its record says that it is being removed, and how; the rest
+//! The removal of a device that has messages. Its record says that it is being removed, and how; the rest
 //! follows in bounded steps, and goes on after a restart.
 
 use std::collections::BTreeSet;

@@ -1,4 +1,4 @@
-//! HELLO, RESUME and the end of a connection: sessions, incarnations, fencing (ONCE.md 2).
+//! HELLO, RESUME and the end of a connection: sessions, incarnations, fencing (exactly-once.md#gateway-to-device).
 
 use std::collections::BTreeMap;
 
@@ -151,7 +151,7 @@ impl Area {
         self.set_timer(number);
     }
 
-    /// What the device has stored and refused, in one unit (ONCE.md 2).
+    /// What the device has stored and refused, in one unit (exactly-once.md#gateway-to-device).
     pub fn resume(
         &mut self,
         conn: ConnId,

@@ -1,4 +1,4 @@
-//! The device's word on a message: confirm, reject, release; and an operator's force (ONCE.md 2).
+//! The device's word on a message: confirm, reject, release; and an operator's force (exactly-once.md#gateway-to-device).
 
 use mq_wire::Reason;
 use store::{Batch, Commit, Id};
@@ -198,7 +198,7 @@ impl Area {
     }
 
     /// Whether the device speaks of a message of another store, or of one whose end was forced: that is counted, and
-    /// ends nothing (ONCE.md 1, 2).
+    /// ends nothing (exactly-once.md#general-rules).
     fn is_old_word(&mut self, number: u32, uid: &Uid, commit: &mut Commit) -> bool {
         let is_ours = *uid == self.uid(uid.id);
         let Some(device) = self.devices.get_mut(number) else { return true };
@@ -236,7 +236,7 @@ mod tests {
     use super::*;
     use crate::area::AreaSettings;
 
-    /// DESIGN.md 9: an idle device is small, and stays so when somebody asks for what it does not have.
+    /// An idle device is small, and stays so when somebody asks for what it does not have.
     #[test]
     fn a_refusal_that_is_not_there_costs_an_idle_device_nothing() {
         let settings = AreaSettings::new(QMgrName::new("GATE1").unwrap(), StoreIdentity::default());

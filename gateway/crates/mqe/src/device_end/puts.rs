@@ -1,4 +1,4 @@
-//! The device's puts: in order, within the credit, the long ones in parts (ONCE.md 3).
+//! The device's puts: in order, within the credit, the long ones in parts (exactly-once.md#device-to-mq).
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +7,7 @@ use crate::Sequence;
 use crate::frame::{Frame, Put, PutOutcome};
 
 impl Device {
-    /// Puts go in order, below the lowest unanswered sequence + credit, counted by what is durable here (ONCE.md 3).
+    /// Puts go in order, below the lowest unanswered sequence + credit, counted by what is durable here (exactly-once.md#device-to-mq).
     pub(super) fn send_puts(&mut self, now: Instant) {
         if self.busy_until.is_some() {
             return;

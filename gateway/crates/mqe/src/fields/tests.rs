@@ -48,7 +48,7 @@ fn fields_round_trip_and_every_prefix_is_refused() {
     refused(&longer, &DecodeErrorKind::Trailing { left: 1 });
 }
 
-/// The layout of mqe.md 8.4, byte by byte.
+/// The layout of device-protocol.md, byte by byte.
 #[test]
 fn golden_bytes() {
     let mut fields = Fields::new();

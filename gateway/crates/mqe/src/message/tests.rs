@@ -74,7 +74,7 @@ fn envelopes_round_trip() {
     assert!(full().envelope().len() < ENVELOPE_BYTES_MAX / 50);
 }
 
-/// mqe.md 4.5: only values that are not the default are stored.
+/// Only values that are not the default are stored.
 #[test]
 fn a_plain_message_has_a_short_envelope() {
     let plain = DeviceMessage::new(QName::new("Q").unwrap(), Bytes::new());

@@ -1,4 +1,4 @@
-//! The outbox against a queue manager that may be cut off at any step, and a store that crashes (ONCE.md 3).
+//! The outbox against a queue manager that may be cut off at any step, and a store that crashes (exactly-once.md#device-to-mq).
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Checks of mqe.md 10, and cases from the field, that are about one device's sessions.
+//! Acceptance checks, and cases from the field, that are about one device's sessions.
 
 use mq_wire::Reason;
 

@@ -1,6 +1,6 @@
-//! The crash matrices of mqe.md 2.2 and 2.8: each exchange is broken at each of its steps, in each way.
+//! Crash matrices: each exchange is broken at each of its steps, in each way.
 //!
-//! A put has one flow here (ONCE.md 3), so the rows of 2.2 are: the put or its answer is lost, the device's note of the
+//! A put has one flow here (exactly-once.md#device-to-mq), so the rows of 2.2 are: the put or its answer is lost, the device's note of the
 //! answer is lost, and the put comes to nothing.
 
 use super::pair::{Decide, Pair, Puts};

@@ -1,4 +1,4 @@
-//! The rows of ONCE.md 3, the local part: device to gateway to the local queue manager.
+//! The rows of exactly-once.md#device-to-mq, the local part: device to gateway to the local queue manager.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The rows of ONCE.md 1, and enrolment.
+//! The rows of exactly-once.md#general-rules, and enrolment.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! DESIGN.md 9: what devices and messages cost, in the process and in keys of the store.
+//! What devices and messages cost, in the process and in keys of the store.
 
 use std::time::Instant;
 

@@ -1,4 +1,4 @@
-//! The rows of ONCE.md 5, and seeded schedules of moves with every fault.
+//! The rows of exactly-once.md#moving-a-device, and seeded schedules of moves with every fault.
 
 mod operated;
 mod world;

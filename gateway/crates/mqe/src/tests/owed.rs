@@ -33,7 +33,7 @@ fn reports(pair: &Pair) -> usize {
     pair.disk.values(b"y").len()
 }
 
-/// ONCE.md 3, "report in the unit of the confirm": lost or twice else.
+/// exactly-once.md#device-to-mq, "report in the unit of the confirm": lost or twice else.
 #[test]
 fn row_the_report_is_owed_in_the_unit_of_the_confirm() {
     // A crash after: the confirm is on disk, the debt is with the owner, paid, paid on disk.
@@ -297,7 +297,7 @@ fn non_persistent_parked_messages_that_a_start_loses_leave_nothing() {
     }
 }
 
-/// DESIGN.md 6: each accepted message ends as exactly one of the list, counted for ever.
+/// Each accepted message ends as exactly one of the list, counted for ever.
 #[test]
 fn ends_in_the_park_area_stay_counted_when_the_device_is_forgotten() {
     let mut pair = listed(ParkLimits { time_max: Duration::from_secs(100), ..ParkLimits::default() });
@@ -321,7 +321,7 @@ fn ends_in_the_park_area_stay_counted_when_the_device_is_forgotten() {
     }
 }
 
-/// ONCE.md 2, "mark per priority of what was handed out": what never was is not kept from expiry.
+/// exactly-once.md#gateway-to-device, "mark per priority of what was handed out": what never was is not kept from expiry.
 #[test]
 fn row_a_unit_that_becomes_real_below_the_mark_was_not_handed_out() {
     let mut pair = Pair::new();

@@ -295,7 +295,7 @@ impl Pair {
         let mut batch = self.disk.begin();
         self.area = Area::new(self.settings.clone(), &recovered, now, &mut batch).unwrap();
         self.disk.submit(&batch);
-        // Durable before anything is served (STORE.md 3).
+        // Durable before anything is served (store.md#start-and-recovery).
         self.sync_all();
         self.tidy();
     }

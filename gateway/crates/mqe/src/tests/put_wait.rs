@@ -1,5 +1,5 @@
-//! Puts that are answered when they are in the other queue manager (ONCE.md 3: "where a queue waits for MQ before it answers,
-//! the answer to a repeat waits too").
+//! Puts that are answered when they are in the other queue manager
+//! (exactly-once.md#device-to-mq; "where a queue waits for MQ before it answers, the answer to a repeat waits too").
 
 use std::time::Duration;
 

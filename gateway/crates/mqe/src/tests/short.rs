@@ -1,4 +1,4 @@
-//! The disk is full: nothing new is taken, what drains goes on, and afterwards all goes on in its order (STORE.md 6).
+//! The disk is full: nothing new is taken, what drains goes on, and afterwards all goes on in its order (store.md#a-full-or-failing-disk).
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The rows of ONCE.md 2, each with what breaks without it.
+//! The rows of exactly-once.md#gateway-to-device, each with what breaks without it.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The reasons for what is refused (mq-objects.md 2.3).
+//! The reasons for what is refused.
 
 use mq_wire::Reason;
 use mq_wire::pcf::ParameterId;

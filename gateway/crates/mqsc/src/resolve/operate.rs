@@ -8,9 +8,9 @@ use crate::error::Mistake;
 use crate::parse::Parameter;
 use crate::verb::{Noun, Verb};
 
-/// The most that a sequence number can be (mq-objects.md 4.3).
+/// The most that a sequence number can be.
 pub(crate) const SEQUENCE_MAX: i32 = 999_999_999;
-/// Bytes of PING CHANNEL (mq-objects.md 4.3).
+/// Bytes of PING CHANNEL.
 pub(crate) const PING_BYTES: (i32, i32, i32) = (16, 32_768, 64);
 /// The initiation queue of START CHINIT without INITQ.
 pub(crate) const INITIATION_QUEUE: &str = "SYSTEM.CHANNEL.INITQ";
@@ -290,7 +290,7 @@ impl Resolver {
                 _ => self.unknown(Verb::Stop, parameter),
             }
         }
-        // One of several instances starts again by itself, the channel does not (mq-objects.md 4.3).
+        // One of several instances starts again by itself, the channel does not.
         let all = queue_manager.is_none() && connection.is_none();
         let stays_stopped = status.unwrap_or(all);
         let stop = StopChannel { name, mode, stays_stopped, queue_manager, connection, ignore_state };

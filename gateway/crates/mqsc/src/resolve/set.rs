@@ -1,4 +1,4 @@
-//! SET CHLAUTH, SET AUTHREC and DELETE AUTHREC (mq-objects.md 3.9).
+//! SET CHLAUTH, SET AUTHREC and DELETE AUTHREC.
 
 use mq_wire::{Chars, ObjectName};
 

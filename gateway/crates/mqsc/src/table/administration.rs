@@ -1,4 +1,4 @@
-//! Attributes of processes, namelists, listeners and services (mq-objects.md 3.6, 3.8), in alphabetical order.
+//! Attributes of processes, namelists, listeners and services, in alphabetical order.
 
 use Attribute::*;
 use Initial::{Blank, Int, Word};

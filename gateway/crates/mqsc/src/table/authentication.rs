@@ -1,4 +1,4 @@
-//! Attributes of authentication information, of channel authentication records, and of authority records (mq-objects.md 3.9), in
+//! Attributes of authentication information, of channel authentication records, and of authority records, in
 //! alphabetical order.
 
 use Attribute::*;

@@ -1,4 +1,4 @@
-//! Attributes of channels (mq-objects.md 3.7), in alphabetical order. What is there only for clusters, telemetry and AMQP is
+//! Attributes of channels, in alphabetical order. What is there only for clusters, telemetry and AMQP is
 //! kept and shown.
 
 use Attribute::*;

@@ -1,4 +1,4 @@
-//! Attributes of queues (mq-objects.md 3.3; order of 4.5, later additions at their place in the alphabet).
+//! Attributes of queues (order of 4.5, later additions at their place in the alphabet).
 
 use Attribute::*;
 use Initial::{Blank, Flag, Int, Word};

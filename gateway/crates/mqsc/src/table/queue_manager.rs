@@ -1,4 +1,4 @@
-//! Attributes of the queue manager (mq-objects.md 3.2), in alphabetical order.
+//! Attributes of the queue manager, in alphabetical order.
 
 use Attribute::*;
 use Initial::{Blank, Int, Word};
@@ -30,7 +30,6 @@ pub(super) static ROWS: &[Row] = &[
     set(Q, CHAD, 55, SWITCH, Word(K::DISABLED)),
     set(Q, CHADEV, 56, SWITCH, Word(K::DISABLED)),
     set(Q, CHADEXIT, 2026, text(128), Blank),
-    // What is in force without it is in INTERFACE.md 2.
     set(Q, CHLAUTH, 248, SWITCH, Word(K::ENABLED)),
     set(Q, CHLEV, 73, Choice(&[(K::ENABLED, 1), (K::DISABLED, 0), (K::EXCEPTION, 2)]), Word(K::DISABLED)),
     set(Q, CLWLDATA, 2034, text(32), Blank).never(),

@@ -1,5 +1,5 @@
-//! What DISPLAY shows of things at work: queues, handles, connections, channels, listeners, services, the queue manager (mq-objects.md
-//! 4.6, 4.7), in alphabetical order. None of it can be set.
+//! What DISPLAY shows of things at work: queues, handles, connections, channels, listeners, services, the queue manager,
+//! in alphabetical order. None of it can be set.
 
 use Attribute::*;
 use ValueType::{Choice, List, Name};

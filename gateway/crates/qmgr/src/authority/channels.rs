@@ -1,4 +1,4 @@
-//! Channel authentication records (CHLAUTH, mq-objects.md 3.9), and which of them counts for a connection.
+//! Channel authentication records (CHLAUTH), and which of them counts for a connection.
 //!
 //! Of several that match, one that names the channel goes before one with wildcards; then one for a certificate before one for a
 //! user or a queue manager, and that before one for an address (IBM MQ, "Interaction between channel authentication records");

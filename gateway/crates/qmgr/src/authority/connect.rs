@@ -1,5 +1,5 @@
-//! MQCONN through a channel: who the connection acts as, or why it is refused (mq-objects.md 3.9; IBM MQ, "Determining which user
-//! is used for authorization").
+//! MQCONN through a channel: who the connection acts as, or why it is refused
+//! (IBM MQ, "Determining which user is used for authorization").
 //!
 //! 1. An address that is blocked is refused.
 //! 2. A wrong password of a user that is defined is refused, unless CHCKCLNT(NONE). One of a user that is not defined counts as
@@ -48,7 +48,7 @@ pub struct Arrival {
     pub address: IpAddr,
     /// What came of its credentials.
     pub login: Login,
-    /// Whether its listener can be reached from other machines: credentials are required there (INTERFACE.md 2).
+    /// Whether its listener can be reached from other machines: credentials are required there.
     pub exposed: bool,
     /// As whom the security exit of the channel wants it to act.
     pub exit_user: Option<UserId>,

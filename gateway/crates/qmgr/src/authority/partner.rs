@@ -1,4 +1,4 @@
-//! A queue manager that calls through a message channel (mq-objects.md 7.3): the same records as for clients, without passwords.
+//! A queue manager that calls through a message channel: the same records as for clients, without passwords.
 //!
 //! 1. An address that is blocked is refused.
 //! 2. Its messages are put as the user that the security exit names, else as MCAUSER of the mapping that counts, else as that of

@@ -1,4 +1,4 @@
-//! The definition that a caller asks for, and channels that define themselves (mq-objects.md 7.12). The owner asks CHADEXIT in
+//! The definition that a caller asks for, and channels that define themselves. The owner asks CHADEXIT in
 //! between.
 
 use std::net::IpAddr;

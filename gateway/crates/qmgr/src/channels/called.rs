@@ -1,4 +1,4 @@
-//! A partner calls: whether it is let in, and what for (mq-objects.md 7.1, 7.3, 7.12, 7.13).
+//! A partner calls: whether it is let in, and what for.
 
 use mq_wire::{ChannelName, QMgrName, Reason, StatusCode, UserId};
 use mqsc::{Attribute, Attributes, Name, ObjectKind, Space, Value};
@@ -9,7 +9,7 @@ use super::{AutoDefinition, ChannelEnding, ChannelRequest, ChannelRun, Run, Star
 use crate::manager::QueueManager;
 use crate::verb::{Effect, Now};
 
-/// What SEQWRAP may be (mq-objects.md 3.7).
+/// What SEQWRAP may be.
 const SEQWRAP: std::ops::RangeInclusive<i32> = 100..=999_999_999;
 
 /// A partner calls.

@@ -1,4 +1,4 @@
-//! DISPLAY CHSTATUS (mq-objects.md 4.6): channels that are not inactive, or what is saved of each partner.
+//! DISPLAY CHSTATUS: channels that are not inactive, or what is saved of each partner.
 
 use std::time::Instant;
 
@@ -190,7 +190,7 @@ impl Sync {
 }
 
 impl Run {
-    /// What it does just now, as far as the queue manager knows (mq-objects.md 4.6).
+    /// What it does just now, as far as the queue manager knows.
     fn substate(&self) -> Keyword {
         match (self.state, self.sends) {
             (ChannelState::Starting | ChannelState::Initializing, _) => Keyword::NETCONNECT,

@@ -1,4 +1,4 @@
-//! The receiving end: messages are put in one unit of work with the number of their batch (mq-objects.md 7.5, 7.8).
+//! The receiving end: messages are put in one unit of work with the number of their batch.
 //!
 //! A message that has nowhere to go (`undelivered`) has its batch refused as a whole, and that comes again.
 
@@ -202,7 +202,7 @@ fn agent(run: &Run) -> UserId {
     UserId::cut(run.attributes.text(Attribute::MCAUSER).unwrap_or_default())
 }
 
-/// As whom a message is put: PUTAUT and MCAUSER (mq-objects.md 7.8). Its descriptor stays as it is.
+/// As whom a message is put: PUTAUT and MCAUSER. Its descriptor stays as it is.
 fn putter(run: &Run, md: &Mqmd) -> Putter {
     // A message that names nobody must not have more rights than its channel.
     let of_message = run.attributes.is(Attribute::PUTAUT, Keyword::CTX) && !md.user_identifier.is_blank();

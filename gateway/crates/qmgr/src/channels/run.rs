@@ -15,8 +15,7 @@ use crate::verb::{ConnId, Connect, Effect, Entrance, Now, OpenRequest, Rights};
 pub enum StartedBy {
     /// START CHANNEL.
     Operator,
-    /// The channel initiator, for a trigger message: a channel that is stopped, retrying or at work stays as it is
-    /// (mq-objects.md 6.11).
+    /// The channel initiator, for a trigger message: a channel that is stopped, retrying or at work stays as it is.
     Initiator,
     /// A requester that wants to be called back.
     Partner,
@@ -75,7 +74,7 @@ pub enum ChannelEnding {
         /// Whether the partner may have the batch that was under way.
         in_doubt: bool,
     },
-    /// An exit of this end has decided so: a sending end that called is STOPPED (mq-objects.md 9.4).
+    /// An exit of this end has decided so: a sending end that called is STOPPED.
     ByExit {
         /// Whether the partner may have the batch that was under way.
         in_doubt: bool,

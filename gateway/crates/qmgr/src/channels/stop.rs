@@ -1,4 +1,4 @@
-//! How a channel ends, and what it is then (mq-objects.md 7.4).
+//! How a channel ends, and what it is then.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -215,7 +215,7 @@ impl QueueManager {
     /// An error: the next try, as SHORTRTY and LONGRTY say; without any left the channel is stopped.
     fn try_again(&mut self, now: Now, work: Run, batch: &mut Batch, out: &mut Vec<Effect>) {
         let Run { name, attributes, connection, tries, .. } = work;
-        // Tries are the channel initiator's (mq-objects.md 7.4).
+        // Tries are the channel initiator's.
         if !self.has_initiator() {
             return self.forget_rest(name, batch);
         }

@@ -1,4 +1,4 @@
-//! What either end of a channel does with a message that cannot go on (mq-objects.md 7.8): the report that it asks for, then
+//! What either end of a channel does with a message that cannot go on: the report that it asks for, then
 //! discard or dead letter. Whether a put is tried again before that, the owner decides.
 
 use std::fmt;

@@ -1,5 +1,5 @@
 //! What MQPUT and MQPUT1 refuse before anything is looked at but the call itself: options, and values that a
-//! descriptor must not have (mq-objects.md 1.2, 1.5, 2.2; IBM MQ reference, "Report options and message flags").
+//! descriptor must not have (IBM MQ reference, "Report options and message flags").
 //!
 //! The fields of the descriptor are checked in the order in which they stand in it.
 

@@ -26,7 +26,7 @@ use crate::special::Special;
 use crate::trigger::is_dead_trigger_of;
 use crate::verb::{Now, Properties};
 
-/// MQ_MSG_HEADER_LENGTH: room that a transmission queue needs beside the data (mq-objects.md 1.7).
+/// MQ_MSG_HEADER_LENGTH: room that a transmission queue needs beside the data.
 const HEADER_LENGTH: u32 = 4_000;
 /// MAXPRTY.
 const PRIORITY_MAX: i32 = 9;
@@ -72,7 +72,7 @@ enum Parts {
 }
 
 impl Prepared {
-    /// Messages that it takes in a unit of work: segments, and reports on their arrival (mq-objects.md 3.2, MAXUMSGS).
+    /// Messages that it takes in a unit of work: segments, and reports on their arrival.
     pub(crate) fn messages(&self, remote: bool) -> usize {
         let parts = self.parts();
         if !remote && ReportKind::Arrival.is_wanted(&self.md) { 2 * parts } else { parts }
@@ -289,8 +289,7 @@ impl QueueManager {
         Ok(held)
     }
 
-    /// Whether the message goes onto a transmission queue as it is: the sending end looks at what is in it
-    /// (mq-objects.md 1.7).
+    /// Whether the message goes onto a transmission queue as it is: the sending end looks at what is in it.
     fn is_raw(&self, route: &Route) -> bool {
         !route.remote && self.directory.get(route.used).is_some_and(|object| object.facts.transmission)
     }
@@ -409,7 +408,7 @@ impl QueueManager {
         Ok((md, warning))
     }
 
-    /// Reply-to queue alias (mq-objects.md 5.6). The queue manager of the reply-to queue is never left blank (1.7).
+    /// Reply-to queue alias. The queue manager of the reply-to queue is never left blank (1.7).
     fn substitute_reply_to(&self, md: &mut Mqmd) {
         if !md.reply_to_q_mgr.is_blank() {
             return;

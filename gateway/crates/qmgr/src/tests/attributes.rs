@@ -19,7 +19,7 @@ fn inquire(qm: &mut Qm, conn: ConnId, handle: i32, selectors: &[i32]) -> Result<
     }
 }
 
-/// What the base client asks at its start (mq-wire-observed-base.md 2.3).
+/// What the base client asks at its start.
 #[test]
 fn the_queue_manager() {
     let mut qm = Qm::new();

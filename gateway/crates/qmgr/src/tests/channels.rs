@@ -1,4 +1,4 @@
-//! Message channels: one test for each change of state in mq-objects.md 7.2, and batches with restarts at each step.
+//! Message channels: one test for each change of state, and batches with restarts at each step.
 
 mod batches;
 mod rights;

@@ -114,7 +114,6 @@ fn channels() {
     assert_eq!(qm.restart().qm.channel(&name), None);
 }
 
-/// INTERFACE.md 2.
 #[test]
 fn a_new_queue_manager_has_its_objects() {
     let mut qm = Qm::new();

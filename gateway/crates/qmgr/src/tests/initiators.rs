@@ -1,4 +1,4 @@
-//! Channel initiators: how many, on which queues, and which channel a trigger message is for (mq-objects.md 6.11).
+//! Channel initiators: how many, on which queues, and which channel a trigger message is for.
 
 use mq_wire::*;
 use mqsc::{Outcome, Refusal};

@@ -65,7 +65,7 @@ fn locks_are_in_order_and_bounded() {
     assert_eq!((qm.depth("GATE1"), qm.view("GATE1").uncommitted), (5, 0));
 }
 
-/// ONCE.md 4, last row: locks looked at again, new records and the deaths of the old in one unit.
+/// exactly-once.md#sources, last row: locks looked at again, new records and the deaths of the old in one unit.
 #[test]
 fn a_hand_over_is_one_unit() {
     let mut qm = start(3);

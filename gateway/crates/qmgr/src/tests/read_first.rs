@@ -134,7 +134,7 @@ fn a_get_or_browse_finds_what_has_expired() {
     }
 }
 
-/// PROPCTL of the definition that was named, and the options of the call (mq-objects.md 3.3).
+/// PROPCTL of the definition that was named, and the options of the call.
 #[test]
 fn properties_that_are_not_delivered_are_skipped() {
     let mut qm = Qm::new();

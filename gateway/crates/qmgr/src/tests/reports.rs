@@ -322,7 +322,7 @@ fn a_report_that_cannot_be_put_is_a_dead_letter() {
         assert_eq!(taken.body[172..], *b"data");
     }
     assert_eq!(qm.qm.reports_dropped(), 0);
-    // What version 1 cannot say is behind the MQDLH (mq-objects.md 1.8).
+    // What version 1 cannot say is behind the MQDLH.
     let md = Mqmd {
         reply_to_q: QName::new("NOQ").unwrap(),
         msg_flags: MessageFlags::MSG_IN_GROUP,
@@ -451,7 +451,7 @@ fn reports_on_segments_are_like_segments() {
     assert_eq!(qm.depth("REPORTS"), 0);
 }
 
-/// mq-objects.md 3.2, MAXUMSGS.
+/// MAXUMSGS.
 #[test]
 fn a_report_on_delivery_counts_in_the_unit_of_work() {
     let (mut qm, conn, handle, _) = world();

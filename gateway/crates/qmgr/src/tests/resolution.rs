@@ -1,4 +1,4 @@
-//! Name resolution: the test vectors of mq-objects.md 5.7, reply-to aliases (5.6), what is checked after it (5.4).
+//! Name resolution: test vectors, reply-to aliases, and the checks that follow.
 
 use mq_wire::*;
 
@@ -66,7 +66,7 @@ fn check(qm: &mut Qm, q_mgr: &str, queue: &str, expected: &str) {
     qm.closed(conn);
 }
 
-/// DEFXMITQ, M, N, where it leads. First every vector of mq-objects.md 5.7, then what else 5.3 and 5.5 say.
+/// DEFXMITQ, M, N, where it leads.
 const VECTORS: &[(&str, &str, &str, &str)] = &[
     ("", "", "QL1", "local QL1"),
     ("", "", "QA1", "local QL1"),
@@ -120,7 +120,7 @@ const VECTORS: &[(&str, &str, &str, &str)] = &[
     ("", "GATE1", "ORDERS%DEV00042", "ORDERS%DEV00042 at GATE1 via GATE1"),
 ];
 
-/// Vectors of mq-objects.md 5.7: each name and each DEFXMITQ in it counts.
+/// Each name and each DEFXMITQ in the vectors counts.
 const VECTORS_OF_5_7: usize = 31;
 
 #[test]
@@ -243,7 +243,7 @@ fn reply_to_aliases() {
     check("", "", ("", "QM1"));
 }
 
-/// What a real application puts to a device, byte for byte where it is ours to say (mq-objects.md 1.7).
+/// What a real application puts to a device, byte for byte where it is ours to say.
 #[test]
 fn a_message_for_the_gateway_is_wrapped() {
     let mut qm = Qm::new();

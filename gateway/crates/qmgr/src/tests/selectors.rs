@@ -1,4 +1,4 @@
-//! Every selector of mq-objects.md 3.2 and 3.3, asked of every type of object: what MQINQ answers, and what MQSET takes.
+//! Every selector of queue manager and queues, asked of every type of object: what MQINQ answers, and what MQSET takes.
 
 use bytes::Bytes;
 use mq_wire::*;

@@ -1,4 +1,4 @@
-//! Triggering, row by row of mq-objects.md 6: each condition and event with what just misses it.
+//! Triggering: each condition and event with what just misses it.
 
 mod cases;
 mod conditions;

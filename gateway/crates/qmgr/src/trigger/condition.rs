@@ -1,4 +1,4 @@
-//! The conditions of a trigger message (mq-objects.md 6.3, 6.4), a function each. What decides and what explains ask the same
+//! The conditions of a trigger message, a function each. What decides and what explains ask the same
 //! functions: so they cannot disagree.
 
 use std::time::{Duration, Instant};
@@ -77,7 +77,7 @@ pub enum TriggerEvent {
     Served,
 }
 
-/// A condition, in the order of mq-objects.md 6.3.
+/// A condition, in the order of the IBM MQ topic "Conditions for a trigger event".
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Condition {
     /// C1: the queue is a local one.
@@ -240,7 +240,7 @@ impl<'a> Situation<'a> {
 
 impl Object {
     /// Whether a message of this priority counts for triggering. On a queue in the order of arrival each is as if it had
-    /// the queue's default priority (mq-objects.md 6.2).
+    /// the queue's default priority.
     fn counts(&self, priority: u8) -> bool {
         let priority = if self.facts.fifo { self.facts.def_priority } else { priority };
         priority >= self.facts.trigger.priority

@@ -1,4 +1,4 @@
-//! The trigger message (mq-objects.md 1.9, 6.6): half of it from the queue, half from the process.
+//! The trigger message: half of it from the queue, half from the process.
 
 use bytes::{Bytes, BytesMut};
 use mq_wire::{

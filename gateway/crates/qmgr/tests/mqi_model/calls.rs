@@ -12,7 +12,7 @@ pub(crate) type Id = [u8; 24];
 
 pub(crate) const NO_ID: Id = [0; 24];
 
-/// Values of mq-objects.md 1.2 to 1.6 and 1.13 that the model looks at.
+/// MQI constants that the model looks at.
 pub(crate) mod value {
     pub(crate) const OO_INPUT_AS_Q_DEF: i32 = 0x1;
     pub(crate) const OO_INPUT_SHARED: i32 = 0x2;
@@ -115,7 +115,7 @@ pub(crate) mod value {
     pub(crate) const SEL_OPEN_OUTPUT: i32 = 18;
 }
 
-/// The message descriptor, as far as the model has one (mq-objects.md 1.2).
+/// The message descriptor, as far as the model has one.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Md {
     pub(crate) report: i32,
@@ -206,13 +206,13 @@ impl fmt::Debug for Short<'_> {
 /// What stands before the data that an application gave.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Header {
-    /// MQXQH, mq-objects.md 1.7.
+    /// MQXQH.
     Transmission { q: String, qm: String, md: Box<Md> },
-    /// MQDLH, mq-objects.md 1.8.
+    /// MQDLH.
     DeadLetter { reason: i32, q: String, extension: Option<Extension> },
 }
 
-/// MQMDE behind an MQDLH: what the descriptor of a dead letter does not say (mq-objects.md 1.3).
+/// MQMDE behind an MQDLH: what the descriptor of a dead letter does not say.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Extension {
     pub(crate) group_id: Id,

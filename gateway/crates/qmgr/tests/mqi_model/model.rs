@@ -1,4 +1,4 @@
-//! The simplest possible queue manager in memory, from mq-objects.md 1, 2, 3.2 to 3.5 and 5 and from what IBM documents of MQ. No
+//! The simplest possible queue manager in memory, from what IBM documents of MQ. No
 //! index, no cleverness: every question is a walk over everything. It knows nothing of the crate that it is compared with.
 
 mod checks;
@@ -19,7 +19,7 @@ pub(crate) use objects::{Definition, Kind, Resolved};
 pub(crate) const PERMANENT: u8 = 2;
 pub(crate) const TEMPORARY: u8 = 3;
 
-/// Attributes of the queue manager, mq-objects.md 3.2.
+/// Attributes of the queue manager.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     pub(crate) name: String,

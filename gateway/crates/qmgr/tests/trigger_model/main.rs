@@ -1,4 +1,4 @@
-//! Triggering against a model that was written from mq-objects.md 6 alone: whatever programs, administrators and crashes do, there
+//! Triggering against a model that was written from IBM's description alone: whatever programs, administrators and crashes do, there
 //! are exactly the trigger messages that it says, and `explain-trigger` says them before.
 
 #![allow(

@@ -1,4 +1,4 @@
-//! Triggering as mq-objects.md 6 tells it, in the plainest way: lists, and counting by looking at everything. It shares nothing
+//! Triggering as IBM describes it, in the plainest way: lists, and counting by looking at everything. It shares nothing
 //! with the queue manager, and was written from the text.
 
 use std::collections::BTreeSet;

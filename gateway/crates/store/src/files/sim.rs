@@ -500,7 +500,7 @@ impl File for SimFile {
                 inode.length_dirty = true;
             }
             let again = inode.written.iter().any(|(from, to)| *from < begin + count && begin < *to);
-            assert!(!again, "{name} is written again at {begin} (STORE.md 2)");
+            assert!(!again, "{name} is written again at {begin} (store.md#records-units-and-groups)");
             inode.written.push((begin, begin + count));
             inode.cache[begin..begin + count].copy_from_slice(&bytes[..count]);
             inode.dirty.extend(begin / SECTOR..=(begin + count - 1) / SECTOR);

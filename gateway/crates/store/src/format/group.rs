@@ -1,4 +1,4 @@
-//! The header of a group, and the three kinds of group: records, mark, start (STORE.md 2 and 3).
+//! The header of a group, and the three kinds of group: records, mark, start (store.md#records-units-and-groups).
 
 use super::{Append, Cursor};
 use crate::layout::Spot;

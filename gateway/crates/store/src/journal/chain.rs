@@ -1,4 +1,4 @@
-//! Finds what of the journal behind the checkpoint is real, by STORE.md 3 rules 1 and 2: start groups first, then
+//! Finds what of the journal behind the checkpoint is real, by store.md#start-and-recovery rules 1 and 2: start groups first, then
 //! the groups between them, then what is claimed.
 
 use std::collections::{BTreeMap, HashSet};

@@ -26,7 +26,7 @@ impl Failure {
     }
 }
 
-/// Writes a checkpoint. Each attempt uses a new file: a failed sync is never repeated (STORE.md 4).
+/// Writes a checkpoint. Each attempt uses a new file: a failed sync is never repeated (store.md#checkpoints-and-compaction).
 pub(crate) fn write(
     files: &dyn Files,
     lock: &dyn Lock,

@@ -105,7 +105,7 @@ impl Committer {
         self.write_checkpoint()
     }
 
-    /// Nothing has come for a while: claims what is on disk (STORE.md 2), unless a batch is being laid out there, or a
+    /// Nothing has come for a while: claims what is on disk (store.md#records-units-and-groups), unless a batch is being laid out there, or a
     /// checkpoint is on its way that was taken there.
     pub(crate) fn idle(&mut self) -> Result<(), StoreError> {
         if self.writer.is_unclaimed()
@@ -127,7 +127,7 @@ impl Committer {
             || !self.lingering.is_empty()
     }
 
-    /// While intake pauses for want of room: looks again every second, for ever (STORE.md 6).
+    /// While intake pauses for want of room: looks again every second, for ever (store.md#a-full-or-failing-disk).
     fn look_for_room(&mut self) {
         if self.writer.space.is_short() && self.looked.elapsed() >= LOOK_FOR_ROOM {
             self.look_for_room_now();

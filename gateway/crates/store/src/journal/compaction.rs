@@ -1,5 +1,5 @@
 //! Compaction: reads what lives in sparse segments, outside of the core, so that the core can write it again
-//! (STORE.md 4). Which segment, and how much at a time, is decided by the core's half, in `journal`.
+//! (store.md#checkpoints-and-compaction). Which segment, and how much at a time, is decided by the core's half, in `journal`.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};

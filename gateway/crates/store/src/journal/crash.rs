@@ -1,6 +1,6 @@
 //! Crashes from a seed: random work on a simulated disk, stopped inside any file operation, also during a start and
 //! several in a row; after each the journal must hold a state that its order allows, with everything acknowledged in
-//! it and nothing in part, and never take back what it has shown (STORE.md 8).
+//! it and nothing in part, and never take back what it has shown (store.md#how-it-is-tested).
 
 mod world;
 

@@ -1,4 +1,4 @@
-//! A start: what the directory holds, and a new segment to go on in (STORE.md 3).
+//! A start: what the directory holds, and a new segment to go on in (store.md#start-and-recovery).
 //!
 //! Nothing is given out, removed or cleaned before the start group, its mark and the checkpoint are durable. A failure
 //! anywhere here ends the start; only the next one may decide again.
@@ -27,7 +27,7 @@ const FORMAT: &str = "format";
 const FORMAT_NEW: &str = "format.new";
 /// There from a restore until the first start on it is done.
 pub(crate) const RESTORED: &str = "restored";
-/// What differs is only what this one did not know (FORMAT.md).
+/// What differs is only what this one did not know (disk-format.md).
 const OLDEST_VERSION: u32 = 1;
 /// An id has so many bits for the start.
 const STARTS_MAX: u32 = 1 << 24;
@@ -103,7 +103,7 @@ pub(crate) struct Begin {
     /// The version of the directory.
     pub(crate) version: u32,
     /// In a process that has served: where the last sync that returned has come. Nothing behind that is real, whatever
-    /// the page cache shows (STORE.md 3.4).
+    /// the page cache shows (store.md#start-and-recovery).
     pub(crate) cut: Option<Spot>,
     /// In a process that has served.
     pub(crate) is_recovery: bool,

@@ -1,7 +1,7 @@
 //! Room on disk beside the segments: a reserve for bad times, and old segments that are kept to be written again.
 //!
 //! The reserve is one file with space and nothing in it. When the disk is full it is shortened, step by step, for
-//! those who drain the store (STORE.md 6); from then on intake pauses, until the reserve is whole again and there is a
+//! those who drain the store (store.md#a-full-or-failing-disk); from then on intake pauses, until the reserve is whole again and there is a
 //! little more. A segment that nobody needs keeps its blocks: to write into those again is cheaper than to get new
 //! ones, and it keeps room for us that nobody else can take.
 
@@ -12,7 +12,7 @@ use super::reader::{DIRECTORY, SegmentFile, Slot, path_of};
 use crate::StoreError;
 use crate::files::{File, Files, failed};
 
-/// What the reserve holds: three of these (STORE.md 6). A whole segment each would be a fifth of a gigabyte for an
+/// What the reserve holds: three of these (store.md#a-full-or-failing-disk). A whole segment each would be a fifth of a gigabyte for an
 /// empty store; what must go on without room (starts, confirms, commits, moves) is small.
 const RESERVE_PART_BYTES: u64 = 8 << 20;
 const RESERVE_PARTS: u64 = 3;

@@ -1,4 +1,4 @@
-//! Each rule of STORE.md 2 to 5 that is built, as a test with its name. Crashes at random are in `crash`.
+//! Each rule of store.md#records-units-and-groups to 5 that is built, as a test with its name. Crashes at random are in `crash`.
 
 mod bad;
 mod directory;

@@ -1,5 +1,5 @@
 //! What the core's half does beside its batches: decides when a checkpoint is due, which segment is compacted and how
-//! fast, and what goes when nothing is written (STORE.md 4).
+//! fast, and what goes when nothing is written (store.md#checkpoints-and-compaction).
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::{Duration, Instant};
@@ -12,7 +12,7 @@ use crate::format::record::{self, Parsed};
 use crate::ledger::Segment;
 use crate::{Moved, Op, Room, StoreError, UnitId};
 
-/// A checkpoint is due after this many bytes, or this long after the first record that none covers (STORE.md 4).
+/// A checkpoint is due after this many bytes, or this long after the first record that none covers (store.md#checkpoints-and-compaction).
 const CHECKPOINT_BYTES: u64 = 64 << 20;
 const CHECKPOINT_AFTER_MS: u64 = 60_000;
 /// Or at once when half a segment only waits for it to be dropped, but not more often than this (a seed of the simulation

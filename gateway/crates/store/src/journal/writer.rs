@@ -1,6 +1,6 @@
 //! Writes groups into segments: encodes, writes once, syncs once, seals a full segment and begins the next.
 //!
-//! It knows the order of writes and syncs that STORE.md 2 asks for, and nothing of batches or threads.
+//! It knows the order of writes and syncs that store.md#records-units-and-groups asks for, and nothing of batches or threads.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -79,7 +79,7 @@ pub(crate) struct From {
 
 impl Writer {
     /// Begins a new segment with a start group that holds `copies`, and makes it durable, then claims it: start
-    /// group, fdatasync, directory sync, mark, fdatasync (STORE.md 3).
+    /// group, fdatasync, directory sync, mark, fdatasync (store.md#start-and-recovery).
     pub(crate) fn start(
         segments: Arc<Segments>,
         mut space: Space,

@@ -1,4 +1,4 @@
-//! The checkpoint: FORMAT.md 5. What is done with it stands in the parent.
+//! The checkpoint: disk-format.md 5. What is done with it stands in the parent.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Numbers and checksums, as the first page of FORMAT.md has them. What the bytes mean is told elsewhere.
+//! Numbers and checksums, as the first page of disk-format.md has them. What the bytes mean is told elsewhere.
 
 /// CRC-32 (ISO-HDLC).
 pub(super) fn crc32(bytes: &[u8]) -> u32 {

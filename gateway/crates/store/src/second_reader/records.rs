@@ -1,4 +1,4 @@
-//! Records: FORMAT.md 3, their bytes. What they mean is in `state`.
+//! Records: disk-format.md 3, their bytes. What they mean is in `state`.
 //!
 //! Chosen: flags, counts and lengths that the document does not know are damage, never passed over.
 

@@ -1,4 +1,4 @@
-//! Segments, groups and footers: FORMAT.md 2 and 4. What lies in the groups is the business of `records`.
+//! Segments, groups and footers: disk-format.md 2 and 4. What lies in the groups is the business of `records`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;

@@ -1,4 +1,4 @@
-//! What the records mean: the second half of FORMAT.md 3, and step 1 of 6 for the single record.
+//! What the records mean: the second half of disk-format.md 3, and step 1 of 6 for the single record.
 
 use std::collections::{BTreeMap, BTreeSet};
 

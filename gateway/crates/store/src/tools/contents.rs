@@ -1,4 +1,4 @@
-//! What a store holds, by the meaning of its records (FORMAT.md 3), kept simple: all of it in maps.
+//! What a store holds, by the meaning of its records (disk-format.md 3), kept simple: all of it in maps.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 

@@ -1,4 +1,4 @@
-//! `store restore`: a data directory from a backup, and what that means for once and once only (ONCE.md 1).
+//! `store restore`: a data directory from a backup, and what that means for once and once only (exactly-once.md#general-rules).
 
 use std::path::Path;
 
@@ -14,7 +14,7 @@ use crate::files::real::RealFiles;
 use crate::files::{Files, failed};
 use crate::format::VERSION;
 
-/// The empty file that makes the first start take a new identity (FORMAT.md 1).
+/// The empty file that makes the first start take a new identity (disk-format.md 1).
 pub(crate) const RESTORED: &str = "restored";
 /// Bytes copied at once.
 const PIECE_BYTES: usize = 1 << 20;

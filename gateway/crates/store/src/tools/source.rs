@@ -16,7 +16,7 @@ pub(crate) const LOCK: &str = "lock";
 /// Files that are read as a whole are not longer than this: a checkpoint of a store with 2^33 records.
 const WHOLE_BYTES_MAX: u64 = 2 << 30;
 
-/// The files of a store, by the paths that FORMAT.md gives them.
+/// The files of a store, by the paths that disk-format.md gives them.
 #[derive(Debug)]
 pub(crate) struct Source {
     root: PathBuf,

@@ -102,7 +102,7 @@ pub(crate) fn read_checkpoint(source: &Source) -> Result<Found, StoreError> {
 /// How a survey is made.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Options {
-    /// Whether starts may be known from elsewhere than FORMAT.md 2 says (see [`Journal::new`]).
+    /// Whether starts may be known from elsewhere than disk-format.md 2 says (see [`Journal::new`]).
     pub(crate) lenient: bool,
     /// Whether to go on behind what is missing, and take what may have been decided there for committed.
     pub(crate) salvage: bool,

@@ -1,4 +1,4 @@
-//! The journal behind a checkpoint, by the rules of FORMAT.md 6, but going on behind damage: what a reader would stop
+//! The journal behind a checkpoint, by the rules of disk-format.md 6, but going on behind damage: what a reader would stop
 //! at is a [`Hole`]. Without holes the groups are just those that a reader takes.
 
 use std::collections::{BTreeMap, HashSet};
@@ -54,7 +54,7 @@ pub(crate) enum Step {
 }
 
 impl Journal {
-    /// The starts that are known are those of FORMAT.md 2. If the beginning of a segment is damaged, `lenient` takes
+    /// The starts that are known are those of disk-format.md 2. If the beginning of a segment is damaged, `lenient` takes
     /// it from the headers behind, where nothing is known of a start with that number.
     pub(crate) fn new(
         segments: BTreeMap<u32, Segment>,

@@ -122,7 +122,7 @@ pub(super) const TMC_ID: [u8; 4] = *b"TMC ";
 /// And of MQRFH.
 const RFH_ID: [u8; 4] = *b"RFH ";
 
-/// The trigger message in character form (mq-objects.md 1.10), of either version. Nobody else reads one: it is what a
+/// The trigger message in character form, of either version. Nobody else reads one: it is what a
 /// trigger monitor writes.
 pub(super) fn tmc2(reader: &mut Reader<'_>) -> Result<Vec<Shown>, DecodeError> {
     const TITLE: &str = "MQTMC2";
@@ -157,7 +157,7 @@ pub(super) fn tmc2(reader: &mut Reader<'_>) -> Result<Vec<Shown>, DecodeError> {
     Ok(fields)
 }
 
-/// MQRFH (mq-objects.md 1.11): the fields, and what follows.
+/// MQRFH: the fields, and what follows.
 pub(super) fn rfh(reader: &mut Reader<'_>) -> Result<(Vec<Shown>, Described), DecodeError> {
     const TITLE: &str = "MQRFH";
     const LEAST: usize = 32;

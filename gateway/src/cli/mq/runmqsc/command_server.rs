@@ -1,5 +1,5 @@
 //! Commands through the command server of a queue manager, of ours or IBM's: each is an ESCAPE message with its text, and the text
-//! that comes back is printed (mq-objects.md 4.4, 11.5).
+//! that comes back is printed.
 
 use std::io::Write;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use mq_wire::{
 use mqsc::{Amq, Kinds, Pattern, pcf};
 use tokio::runtime::Runtime;
 
-/// The model of the queues for answers (mq-objects.md 3.10), and how their names begin.
+/// The model of the queues for answers, and how their names begin.
 const MODEL_QUEUE: &str = "SYSTEM.MQSC.REPLY.QUEUE";
 const REPLY_QUEUES: &str = "AMQ.MQSC.*";
 const COMMAND_QUEUE: &str = "SYSTEM.ADMIN.COMMAND.QUEUE";

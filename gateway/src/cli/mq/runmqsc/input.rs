@@ -8,7 +8,7 @@ use anyhow::Context;
 use rustyline::error::ReadlineError;
 use rustyline::{Config, DefaultEditor};
 
-/// Bytes of a line: more than a command can have (mq-objects.md 4.1), so that a mistake is told and not a lack of memory.
+/// Bytes of a line: more than a command can have, so that a mistake is told and not a lack of memory.
 const LINE_BYTES_MAX: u64 = 1 << 20;
 
 /// Where lines come from.

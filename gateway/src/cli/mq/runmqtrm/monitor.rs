@@ -106,7 +106,7 @@ impl Monitor {
         let triggered = trigger_message(got).map(|message| message.q_name).unwrap_or_default();
         let discarded = match dead_letter_queue(&mut self.connection).await? {
             None => "the queue manager has no dead-letter queue".to_owned(),
-            // Each letter there could trigger the next one (mq-objects.md 6.6).
+            // Each letter there could trigger the next one.
             Some(queue) if self.unserved == Some(queue) && triggered == queue => {
                 format!("{queue} has such a letter already, and would be triggered by each further one")
             }

@@ -56,7 +56,7 @@ fn of_channels(kind: ApplType) -> &'static str {
 }
 
 impl NotStarted {
-    /// What the dead letter says (mq-objects.md 2.4).
+    /// What the dead letter says.
     pub(super) fn feedback(&self) -> Feedback {
         match self {
             Self::Format(_) | Self::Damaged(_) | Self::Length(_) => Feedback::TM_ERROR,

@@ -1,5 +1,5 @@
 //! What the other queue manager can never take, not even on its dead-letter queue: a message that is longer than the channel, or
-//! any where there is no such queue. It must not hold what is behind it, so it ends here (mqe.md 4.6, ONCE.md 3):
+//! any where there is no such queue. It must not hold what is behind it, so it ends here (exactly-once.md#device-to-mq):
 //!
 //! ```text
 //!  its device waits for the answer ──> refused, and told why

@@ -173,7 +173,7 @@ fn od_like(od: Mqod, asked: &Mqod) -> Mqod {
 }
 
 fn open_reply(body: OpenBody, od: Mqod, defaults: OpenDefaults) -> Call {
-    // Same length, never echoed: what the client's numbers mean in a reply is another thing (mq-wire-observed.md 2).
+    // Same length, never echoed: what the client's numbers mean in a reply is another thing.
     let fopa = body.fopa.map(|asked| Fopa {
         def_persistence: defaults.persistence.0,
         def_put_response: defaults.put_response,
@@ -201,7 +201,7 @@ fn spi_open_reply(header: SpiHeader, asked: SpiOpen, od: Mqod, defaults: OpenDef
         def_put_response: defaults.put_response,
         def_read_ahead: defaults.read_ahead,
         property_control: defaults.property_control,
-        // No policy block follows (mq-wire-observed.md 2).
+        // No policy block follows.
         policy_offset: 0,
         policy_length: 0,
         protection_error_queue: Default::default(),
@@ -212,7 +212,7 @@ fn spi_open_reply(header: SpiHeader, asked: SpiOpen, od: Mqod, defaults: OpenDef
 }
 
 /// The table of a 9.1.2 queue manager, which IBM's clients were tried with: entries left out change nothing, they ask
-/// all the same (mq-wire.md 4.12.2, mq-wire-observed-base.md 3.5). Positions 9 and 10 are empty.
+/// all the same. Positions 9 and 10 are empty.
 fn spi_query(header: SpiHeader, asked: &SpiQuery) -> Call {
     const VERSIONS: [(u32, u32, u32, u32); 10] = [
         (1, 2, 2, 2),
@@ -262,8 +262,7 @@ fn gmo_out(mut gmo: Mqgmo, version: i32, out: Coding) -> Mqgmo {
     gmo
 }
 
-/// As many integers and characters as the request says, even if fewer were asked by selectors
-/// (mq-wire-observed-base.md 4.1).
+/// As many integers and characters as the request says, even if fewer were asked by selectors.
 fn inquire_reply(asked: InquireBody, mut ints: Vec<i32>, mut chars: Vec<u8>, out: Coding) -> Call {
     ints.resize(asked.int_attr_count as usize, 0);
     chars.resize(asked.char_attr_length as usize, b' ');
@@ -275,7 +274,7 @@ fn inquire_reply(asked: InquireBody, mut ints: Vec<i32>, mut chars: Vec<u8>, out
 /// They are a signed count to some.
 const RESERVED_IDS: u32 = 0x7FFF;
 
-/// Where the client counts, the first byte being 1: its lower byte is the last but one (mq-wire-observed-jms.md 5.1).
+/// Where the client counts, the first byte being 1: its lower byte is the last but one.
 const RESERVED_COUNTER: u32 = 23;
 
 fn reserved(header: SpiHeader, wanted: u32, base: MsgId) -> Call {

@@ -73,7 +73,7 @@ pub(crate) fn ask(
             SegmentType::MQDISC => Read::of(Request::Disconnect, FormBody::Disconnect),
             _ => return Err(PeerError::Unknown(segment_type)),
         },
-        // MQSUB and MQSUBRQ (mq-wire.md 4.11); a type without a name has no reply that anybody would know.
+        // MQSUB and MQSUBRQ; a type without a name has no reply that anybody would know.
         Call::Opaque(_) if segment_type.name().is_some() => return Ok(Asked::Answered(not_served())),
         _ => return Err(PeerError::Unknown(segment_type)),
     };

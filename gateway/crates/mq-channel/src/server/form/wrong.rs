@@ -32,8 +32,7 @@ pub(crate) fn reason_of(error: &DecodeError) -> Option<Reason> {
     })
 }
 
-/// The answer to an MQOPEN that could not be read: its own body, since a failed one must have one
-/// (mq-wire-observed-base.md 4.1).
+/// The answer to an MQOPEN that could not be read: its own body, since a failed one must have one.
 pub(crate) fn refused_open(arrived: &Arrived, reason: Reason, out: Coding) -> Message {
     let body = arrived.body.get(ApiHeader::LENGTH..).unwrap_or_default();
     super::answer::message(SegmentType::MQOPEN, reason, 0, body, out)

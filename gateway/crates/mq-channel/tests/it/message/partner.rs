@@ -1,8 +1,8 @@
-//! The other end as bytes: put together by hand as mq-wire.md 1.1, 3.1, 5.9 and 7.3 say, with nothing of the code under test.
+//! The other end as bytes: built byte by byte, with nothing of the code under test.
 
 use std::path::PathBuf;
 
-/// A segment of the conversation in mq-wire.md 7.3.
+/// A segment of the golden conversation.
 pub(super) fn transcript(number: usize) -> Vec<u8> {
     let path =
         PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../tests/golden/wire/message-channel.jsonl");

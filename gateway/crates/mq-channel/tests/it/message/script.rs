@@ -1,4 +1,4 @@
-//! Each end against the conversation of mq-wire.md 7.3, byte for byte.
+//! Each end against the golden conversation, byte for byte.
 
 use std::time::Instant;
 

@@ -1,4 +1,4 @@
-//! SPI OPEN, how clients open queues from command level 700 on (mq-wire.md 4.12.6, mq-wire-observed-base.md 3.5).
+//! SPI OPEN, how clients open queues from command level 700 on.
 
 use bytes::{Bytes, BytesMut};
 
@@ -64,7 +64,7 @@ impl SpiOpen {
     pub fn decode(reader: &mut Reader<'_>, body: &Bytes) -> Result<Self, DecodeError> {
         let Parts { in_out_version, version, reply, more } = Parts::decode(reader, LETTER)?;
         let start = reader.position();
-        // LPOO does not say its length; what follows it does (mq-wire.md 4.12.6 guesses by the length of the rest).
+        // LPOO does not say its length; what follows it does.
         let mut behind_short = reader.clone();
         let short = behind_short.take(Lpoo::TITLE, "open_options", Lpoo::LEAST).is_err()
             || behind_short.at_struc_id(Mqod::ID)

@@ -1,4 +1,4 @@
-//! SPI QUERY, which verbs the queue manager has (mq-wire.md 4.12.2).
+//! SPI QUERY, which verbs the queue manager has.
 
 use super::Parts;
 use crate::{DecodeError, DecodeErrorKind, Reader, SpiVerb, Writer};

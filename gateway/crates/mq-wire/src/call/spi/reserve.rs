@@ -1,4 +1,4 @@
-//! SPI RESERVE, with which a client gets message identifiers in advance (mq-wire-observed-base.md 3.5).
+//! SPI RESERVE, with which a client gets message identifiers in advance.
 
 use super::Parts;
 use crate::{DecodeError, MsgId, Reader, Writer};

@@ -24,7 +24,7 @@ fn bytes(queue: &SubQueue) -> usize {
     block(size_of::<Waiting>()) + slots + more + expiries
 }
 
-/// DESIGN.md 9: at most 40 bytes a stored message, with what malloc takes and a deque keeps in reserve.
+/// At most 40 bytes a stored message, with what malloc takes and a deque keeps in reserve.
 #[test]
 fn a_message_is_small() {
     assert_eq!((size_of::<Slot>(), size_of::<SubQueue>(), size_of::<Waiting>()), (24, 8, 56));

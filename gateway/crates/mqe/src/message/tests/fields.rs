@@ -1,4 +1,4 @@
-//! The table of mqe.md 4.5: each field of MQ's descriptor and the field of a device's message that it is, tried alone in both
+//! Each field of MQ's descriptor and the field of a device's message that it is, tried alone in both
 //! directions.
 
 use bytes::Bytes;
@@ -135,7 +135,7 @@ fn each_field_of_the_device_becomes_its_field_of_mq_and_no_other() {
     }
 }
 
-/// mqe.md 4.5: a priority may be a byte or an integer, ids are padded; what MQ's fields cannot hold is refused, never cut.
+/// A priority may be a byte or an integer, ids are padded; what MQ's fields cannot hold is refused, never cut.
 #[test]
 fn other_forms_of_a_devices_fields() {
     assert_eq!(from_device("priority", Value::Int(9)).unwrap().priority, 9);

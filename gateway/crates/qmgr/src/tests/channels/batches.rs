@@ -305,7 +305,6 @@ fn messages_are_put_with_the_rights_that_mcauser_and_putaut_say() {
     }
 }
 
-/// mq-objects.md 7.8, 1.8
 #[test]
 fn what_cannot_be_put_is_a_dead_letter_of_the_agent() {
     let mut qm = start();
@@ -350,7 +349,6 @@ fn without_a_dead_letter_queue_the_batch_is_refused_as_a_whole() {
     }
 }
 
-/// mq-objects.md 7.11
 #[test]
 fn a_message_for_another_queue_manager_goes_on() {
     let mut qm = start();

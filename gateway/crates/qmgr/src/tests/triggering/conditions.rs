@@ -1,4 +1,4 @@
-//! mq-objects.md 6.3: one condition a test, and the put that just fails it.
+//! One condition a test, and the put that just fails it.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! mq-objects.md 6.4: what else makes trigger messages, and what just does not.
+//! What else makes trigger messages, and what just does not.
 
 use mq_wire::*;
 use mqsc::Attribute;

@@ -1,4 +1,4 @@
-//! mq-objects.md 6.6 and 6.8: what a trigger message is, and what becomes of it.
+//! What a trigger message is, and what becomes of it.
 
 use super::*;
 

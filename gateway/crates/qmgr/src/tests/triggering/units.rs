@@ -1,4 +1,4 @@
-//! mq-objects.md 6.5: trigger messages and units of work.
+//! Trigger messages and units of work.
 
 use super::*;
 

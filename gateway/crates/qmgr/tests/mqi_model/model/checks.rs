@@ -5,7 +5,7 @@ use crate::calls::value::*;
 use crate::calls::{Conn, Hobj, Md};
 
 impl Model {
-    /// mq-objects.md 1.5: two of a kind.
+    /// Two of a kind.
     pub(crate) fn put_option_faults(options: i32) -> Vec<i32> {
         let syncpoints = options & (PMO_SYNCPOINT | PMO_NO_SYNCPOINT);
         if syncpoints.count_ones() > 1 || (options & PMO_CONTEXTS).count_ones() > 1 {
@@ -55,7 +55,6 @@ impl Model {
         (faults, passed)
     }
 
-    /// mq-objects.md 1.2.
     pub(crate) fn md_faults(md: &Md) -> Vec<i32> {
         let reports = RO_COA_FULL | RO_COD_FULL | RO_EXPIRATION_FULL | RO_EXCEPTION_FULL;
         let checks = [

@@ -1,4 +1,4 @@
-//! MQGET: mq-objects.md 1.6 and what IBM documents of its options.
+//! MQGET, by what IBM documents of its options.
 
 use super::{Context, Handle, Message, Model, Progress, State, Waiter};
 use crate::calls::value::*;
@@ -330,7 +330,7 @@ impl Model {
             return Outcome::failed(2255);
         }
         if synced {
-            // The report on delivery counts as well (mq-objects.md 3.2, MAXUMSGS).
+            // The report on delivery counts as well.
             let report = usize::from(first.md.report & RO_COD != 0);
             if self.uncommitted(conn) + found.len() + report > self.settings.max_uncommitted {
                 return Outcome::failed(2024);

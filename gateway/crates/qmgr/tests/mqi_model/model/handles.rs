@@ -1,4 +1,4 @@
-//! MQOPEN, MQCLOSE, and the deletion of dynamic queues: mq-objects.md 1.4, 3.3, 5.4 and IBM's table of close options.
+//! MQOPEN, MQCLOSE, and the deletion of dynamic queues, by IBM's table of close options.
 
 use super::{Handle, Kind, Model, Progress, State, TEMPORARY};
 use crate::calls::value::*;
@@ -157,7 +157,7 @@ impl Model {
             || self.handles.values().any(|handle| handle.resolved.path.contains(&index))
     }
 
-    /// CLEAR QLOCAL, mq-objects.md 4.3.
+    /// CLEAR QLOCAL.
     pub(crate) fn clear(&mut self, name: &str) -> Outcome {
         let Some(index) = self.find(name) else { return Outcome::failed(REFUSED_NOT_FOUND) };
         if self.is_in_use(index) {
@@ -167,7 +167,7 @@ impl Model {
         Outcome::ok(Seen::Nothing)
     }
 
-    /// DELETE QLOCAL, mq-objects.md 4.3.
+    /// DELETE QLOCAL.
     pub(crate) fn delete_local(&mut self, name: &str, purge: bool) -> Outcome {
         let Some(index) = self.find(name) else { return Outcome::failed(REFUSED_NOT_FOUND) };
         if self.is_in_use(index) {

@@ -1,4 +1,4 @@
-//! Definitions and name resolution: mq-objects.md 3.3, 3.4, 5.3.
+//! Definitions and name resolution.
 
 use super::{Model, PERMANENT, TEMPORARY};
 use crate::calls::value::*;
@@ -66,7 +66,6 @@ impl Model {
         self.objects.iter().position(|object| !object.deleted && object.def.name == name)
     }
 
-    /// mq-objects.md 5.3.
     pub(crate) fn resolve(&self, qm: &str, name: &str) -> Result<Resolved, i32> {
         if qm.contains(' ') {
             return Err(2086);
@@ -160,7 +159,7 @@ impl Model {
         }
     }
 
-    /// A dynamic queue's name, mq-objects.md 3.1: blank, bad or with the asterisk in the wrong place is 2011.
+    /// A dynamic queue's name: blank, bad or with the asterisk in the wrong place is 2011.
     pub(crate) fn dynamic_name(&mut self, given: &str) -> Result<String, i32> {
         let good = |text: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || "./_%".contains(c));
         if given.is_empty() {

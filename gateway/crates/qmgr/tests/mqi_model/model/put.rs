@@ -1,4 +1,4 @@
-//! MQPUT, MQPUT1 and the messages that the queue manager makes itself: mq-objects.md 1.2, 1.5, 1.7, 5.4, 5.6.
+//! MQPUT, MQPUT1 and the messages that the queue manager makes itself.
 
 use super::{Context, Kind, Message, Model, Progress, Resolved, State, program_of, user_of};
 use crate::calls::value::*;
@@ -129,7 +129,7 @@ impl Model {
         }
     }
 
-    /// mq-objects.md 5.6, 1.7: ReplyToQMgr is never left blank.
+    /// ReplyToQMgr is never left blank.
     fn resolve_reply(&self, md: &mut Md) {
         if !md.reply_qm.is_empty() {
             return;

@@ -1,4 +1,4 @@
-//! Units of work, expiry, waiting calls, crash and restart: mq-objects.md 1.2, 3.2, 3.3 (NPMCLASS, HARDENBO).
+//! Units of work, expiry, waiting calls, crash and restart (NPMCLASS, HARDENBO).
 
 use super::{Handle, Kind, Message, Model, State, TEMPORARY, Waiter};
 use crate::calls::value::*;

@@ -204,7 +204,7 @@ impl World {
         self.read_all()
     }
 
-    /// Whether the second reader, which knows FORMAT.md and not this code, has found the same.
+    /// Whether the second reader, which knows disk-format.md and not this code, has found the same.
     fn agrees(&self, recovered: &Recovered, held: &Held) -> Checked {
         let keyed = recovered.keyed.iter().map(|(key, value)| (key.clone(), value.to_vec()));
         if keyed.collect::<BTreeMap<_, _>>() != held.keyed {

@@ -140,7 +140,7 @@ fn files_that_are_missing_cut_or_doubled_are_refused_or_harmless() {
         let files = rig.files.fork(1);
         files.set_content(&path, [bytes.as_slice(), &bytes].concat());
         check(files, "doubled");
-        // What nothing behind it claims may be cut without a trace (FORMAT.md 6): the last segment up to its mark.
+        // What nothing behind it claims may be cut without a trace (disk-format.md 6): the last segment up to its mark.
         let last = rig.headers(2).iter().map(|h| h.end().offset as usize).max().unwrap_or(0);
         for length in (0..bytes.len()).step_by(487).chain([1, 4095, 4096, 4097]) {
             if length >= bytes.len() || (path.ends_with("00000002.seg") && length < last) {

@@ -1,4 +1,4 @@
-//! The derived index: it never changes an answer, whatever is done to its folder (STORE.md 7 and 8).
+//! The derived index: it never changes an answer, whatever is done to its folder (store.md#the-index-and-sled).
 
 use std::path::Path;
 

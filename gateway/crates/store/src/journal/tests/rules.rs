@@ -1,4 +1,4 @@
-//! Groups, claims, start groups, damage and tail, checkpoints, dropping: STORE.md 2 to 5.
+//! Groups, claims, start groups, damage and tail, checkpoints, dropping: store.md#records-units-and-groups to 5.
 
 use super::super::shared::Job;
 use super::*;

@@ -116,7 +116,7 @@ fn without_any_room_a_write_fails_clearly_and_loses_nothing_acknowledged() {
     }
 }
 
-/// STORE.md 6: intake pauses, what drains goes on out of the reserve, intake resumes by itself.
+/// store.md#a-full-or-failing-disk: intake pauses, what drains goes on out of the reserve, intake resumes by itself.
 #[test]
 fn a_full_disk_pauses_intake_and_gives_the_reserve_to_those_who_drain() {
     let mut rig = Rig::new();

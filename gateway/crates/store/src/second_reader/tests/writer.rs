@@ -1,4 +1,4 @@
-//! Makes stores by hand, from FORMAT.md as well: just enough for the tests of the second reader.
+//! Makes stores by hand, from disk-format.md as well: just enough for the tests of the second reader.
 
 use std::collections::BTreeMap;
 

@@ -71,7 +71,7 @@ fn a_flipped_byte_is_found_or_changes_nothing() {
                     let place = format!("{} at {at}: {report:?}", path.display());
                     match holds(&rig.data()) {
                         Ok(now) if now == expected => {}
-                        // The last group, which nothing claims yet: STORE.md 8.
+                        // The last group, which nothing claims yet: store.md#how-it-is-tested.
                         Ok(mut now) if killed && *path == newest && at as u32 >= last.place.offset - 80 => {
                             now.messages.insert(last.order, expected.messages[&last.order].clone());
                             now.ids.push(last.id);
