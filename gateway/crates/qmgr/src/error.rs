@@ -50,4 +50,6 @@ pub(crate) mod reason {
     pub(crate) const MSG_MARKED_BROWSE_CO_OP: Reason = Reason(2200);
     pub(crate) const INCONSISTENT_BROWSE: Reason = Reason(2259);
     pub(crate) const PROPERTIES_TOO_BIG: Reason = Reason(2478);
+    pub(crate) const SELECTOR_INVALID_FOR_TYPE: Reason = Reason(2516);
+    pub(crate) const ACTION_ERROR: Reason = Reason(2535);
 }

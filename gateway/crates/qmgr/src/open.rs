@@ -58,6 +58,7 @@ impl QueueManager {
             return Err(Reason::RECS_PRESENT_ERROR);
         }
         check_no_list(&od)?;
+        check_no_selector(&od, options)?;
         match od.object_type {
             ObjectType::Q => {}
             ObjectType::Q_MGR => return self.open_queue_manager(conn, od, options),
@@ -493,6 +494,15 @@ fn check_options(options: OpenOptions) -> Result<(), Reason> {
     let multicast = !options.contains(OpenOptions::NO_MULTICAST) || options.contains(OpenOptions::OUTPUT);
     let fits = known && exclusive && context && save && co_op && multicast;
     if fits { Ok(()) } else { Err(Reason::OPTIONS_ERROR) }
+}
+
+/// Refuses a selection string: selectors are not implemented (2551), and are valid only for reading a queue (2516).
+pub(crate) fn check_no_selector(od: &Mqod, options: OpenOptions) -> Result<(), Reason> {
+    if od.version < 4 || od.selection_string.length == 0 {
+        return Ok(());
+    }
+    let reads = od.object_type == ObjectType::Q && options.intersects(INPUT | OpenOptions::BROWSE);
+    Err(if reads { Reason::SELECTION_NOT_AVAILABLE } else { reason::SELECTOR_INVALID_FOR_TYPE })
 }
 
 /// What the definition that was named says about puts and gets.

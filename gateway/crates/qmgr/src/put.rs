@@ -14,6 +14,7 @@ pub(crate) use self::store::Message;
 use crate::connection::{Route, Target};
 use crate::context::{Sender, check_context, choose, given_back};
 use crate::manager::{Answer, QueueManager};
+use crate::open::check_no_selector;
 use crate::order::PutOrder;
 use crate::verb::{ConnId, Context, Effect, Now, Properties, Put1Request, PutDone, PutRequest, Reply};
 
@@ -81,6 +82,7 @@ impl QueueManager {
         }
         check_no_list(&od)?;
         let mut options = OpenOptions::OUTPUT;
+        check_no_selector(&od, options)?;
         for (put, open) in [
             (PutOptions::SET_ALL_CONTEXT, OpenOptions::SET_ALL_CONTEXT),
             (PutOptions::SET_IDENTITY_CONTEXT, OpenOptions::SET_IDENTITY_CONTEXT),

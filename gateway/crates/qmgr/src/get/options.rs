@@ -33,8 +33,10 @@ pub(super) fn which(gmo: &Mqgmo) -> Result<Which, Reason> {
     if gmo.version < 2 && options.intersects(GROUPS) {
         return Err(Reason::WRONG_GMO_VERSION);
     }
-    if options.contains(GetOptions::PROPERTIES_IN_HANDLE) {
-        // Nobody makes handles of messages here.
+    // Without a property option, a supplied handle is to receive the properties.
+    let uses_handle = gmo.version >= 4 && gmo.msg_handle != 0 && !options.intersects(PROPERTIES);
+    if uses_handle || options.contains(GetOptions::PROPERTIES_IN_HANDLE) {
+        // The queue manager creates no message handles, so none is valid.
         return Err(Reason::HMSG_ERROR);
     }
     Ok(match options {
@@ -101,6 +103,13 @@ mod tests {
     fn check(options: &[GetOptions], expected: bool) {
         let options = options.iter().fold(GetOptions::empty(), |all, option| all | *option);
         assert_eq!(go_together(options), expected, "{options:?}");
+    }
+
+    #[test]
+    fn a_message_handle_is_refused_unless_a_property_option_overrides_it() {
+        let get = |options| which(&Mqgmo { version: 4, options, msg_handle: 7, ..Mqgmo::default() });
+        assert_eq!(get(GetOptions::empty()), Err(Reason::HMSG_ERROR));
+        assert_eq!(get(GetOptions::PROPERTIES_FORCE_MQRFH2), Ok(Which::Take));
     }
 
     #[test]

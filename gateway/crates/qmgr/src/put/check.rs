@@ -5,6 +5,7 @@
 
 use mq_wire::{MessageFlags, Mqmd, Mqpmo, MsgType, PutOptions, Reason, ReportOptions};
 
+use crate::error::reason;
 use crate::order;
 
 /// Report options that ask for a report, which needs a reply-to queue.
@@ -23,6 +24,8 @@ const ACCEPTED_IF_XMIT: u32 = 0x0003_FF00;
 /// The range of feedback codes that applications have ends here.
 const FEEDBACK_MAX: i32 = 999_999_999;
 const MSG_TYPE_MAX: i32 = 999_999_999;
+/// MQACTP_REPORT, the last of the actions.
+const ACTION_MAX: i32 = 3;
 
 /// Which call it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,6 +61,10 @@ pub(crate) fn check_options(call: Call, pmo: &Mqpmo) -> Result<(), Reason> {
     }
     if pmo.version >= 2 && pmo.recs_present != 0 {
         return Err(Reason::RECS_PRESENT_ERROR);
+    }
+    // A valid action only composes a descriptor from message handles; a supplied descriptor is used unchanged.
+    if pmo.version >= 3 && !(0..=ACTION_MAX).contains(&pmo.action) {
+        return Err(reason::ACTION_ERROR);
     }
     let handles = pmo.version >= 3 && (pmo.original_msg_handle, pmo.new_msg_handle) != (0, 0);
     match (handles, options.contains(PutOptions::MD_FOR_OUTPUT_ONLY)) {
@@ -167,6 +174,14 @@ mod tests {
         assert_eq!(check_options(Call::Put, &lists), Err(Reason::RECS_PRESENT_ERROR));
         let handle = Mqpmo { version: 3, new_msg_handle: 7, ..Mqpmo::default() };
         assert_eq!(check_options(Call::Put, &handle), Err(Reason::HMSG_ERROR));
+    }
+
+    #[test]
+    fn an_undefined_action_is_refused() {
+        let check =
+            |version, action| check_options(Call::Put, &Mqpmo { version, action, ..Mqpmo::default() });
+        assert_eq!([check(3, 0), check(3, 3), check(2, 4)], [Ok(()); 3]);
+        assert_eq!([check(3, -1), check(3, 4)], [Err(Reason(2535)); 2]);
     }
 
     #[test]

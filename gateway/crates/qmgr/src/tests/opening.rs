@@ -180,3 +180,19 @@ fn a_delete_that_is_refused_changes_nothing() {
     let again = qm.open_all(conn, &name);
     assert_eq!(qm.next(conn, again).unwrap(), "x");
 }
+
+#[test]
+fn a_selection_string_is_refused() {
+    let (mut qm, conn) = start();
+    let mut open = |object: Mqod, length, options| {
+        let selection_string = Mqcharv { offset: 400, length, ..Mqcharv::default() };
+        let opened = qm.open_od(conn, Mqod { version: 4, selection_string, ..object }, options);
+        opened.map_or_else(|reason| reason.0, |_| 0)
+    };
+    assert_eq!(open(od("", "Q"), 0, OpenOptions::INPUT_SHARED), 0);
+    assert_eq!(open(od("", "Q"), 3, OpenOptions::INPUT_SHARED), 2551);
+    assert_eq!(open(od("", "Q"), 3, OpenOptions::BROWSE), 2551);
+    assert_eq!(open(od("", "Q"), 3, OpenOptions::OUTPUT), 2516);
+    let queue_manager = Mqod { object_type: ObjectType::Q_MGR, ..Mqod::default() };
+    assert_eq!(open(queue_manager, 3, OpenOptions::INQUIRE), 2516);
+}
