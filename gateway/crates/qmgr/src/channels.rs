@@ -157,7 +157,10 @@ pub(crate) struct Channels {
     pub(crate) served: BTreeMap<u64, ChannelRun>,
     /// Of those on which something has come.
     pub(crate) ready: BTreeSet<ChannelRun>,
-    undelivered: UndeliveredCounts,
+    /// [`UndeliveredCounts::retries`]
+    retries: u64,
+    /// [`UndeliveredCounts::backed_out`]
+    backed_out: u64,
 }
 
 /// A channel at work.

@@ -109,6 +109,7 @@ mod start;
 mod statistics;
 mod status;
 mod sweep;
+mod tally;
 mod traffic;
 mod trigger;
 mod unit;

@@ -353,6 +353,7 @@ impl QueueManager {
     /// The owner has added the commit record of the unit to the batch: what was put can be had, what was taken is
     /// gone.
     pub fn unit_is_real(&mut self, now: Now, unit: UnitId, batch: &mut Batch, out: &mut Vec<Effect>) {
+        self.tallies.commit(unit);
         let Some(OwnUnit { puts, taken }) = self.units.remove(&unit) else { return };
         let taken = taken.into_iter().map(|(_, id)| id).collect();
         let (puts, gets) = (self.held.take_all(puts), self.held.take_all(taken));
@@ -368,6 +369,7 @@ impl QueueManager {
     /// The unit shall never be: what was put never was, what was taken is locked as before. Writes the end of what
     /// was put under it here; what others wrote is theirs.
     pub fn unit_dropped(&mut self, unit: UnitId, batch: &mut Batch) {
+        self.tallies.back_out(unit);
         let Some(OwnUnit { puts, taken }) = self.units.remove(&unit) else { return };
         let puts = self.held.take_all(puts);
         self.forget_puts(&Ended { id: Some(unit), puts, gets: Vec::new() }, batch);

@@ -104,6 +104,7 @@ pub struct QueueManager {
     pub(crate) serves_commands: bool,
     /// Reports that no queue took.
     pub(crate) reports_dropped: u64,
+    pub(crate) tallies: crate::tally::Tallies,
     /// What was told and is not put yet.
     pub(crate) told: Vec<Told>,
     pub(crate) asked: Asked,

@@ -100,6 +100,7 @@ impl QueueManager {
             highest_id: Id::new(batch.start(), 0),
             orphans: 0,
             reports_dropped: 0,
+            tallies: crate::tally::Tallies::default(),
             told: Vec::new(),
             asked,
             statistics: Statistics::default(),

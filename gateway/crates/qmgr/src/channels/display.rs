@@ -10,6 +10,7 @@ use super::{ChannelState, End, Run, UndeliveredCounts, sends};
 use crate::clock::definition_date_time;
 use crate::connection::Connection;
 use crate::manager::QueueManager;
+use crate::tally::Tally;
 
 /// All channels at a glance.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -27,7 +28,10 @@ pub struct ChannelSummary {
 impl QueueManager {
     /// All channels at a glance.
     pub fn channel_summary(&self) -> ChannelSummary {
-        let (active, undelivered) = (self.channels.runs.len(), self.channels.undelivered);
+        let Tally { dead_letters, discarded, dropped } = self.tallies.committed;
+        let (active, retries, backed_out) =
+            (self.channels.runs.len(), self.channels.retries, self.channels.backed_out);
+        let undelivered = UndeliveredCounts { retries, dead_letters, discarded, dropped, backed_out };
         let mut summary = ChannelSummary { active, undelivered, ..ChannelSummary::default() };
         let waiting = |name| {
             let queue = self.transmission_queue(&self.others.get(&(Space::Channel, name))?.attributes)?;

@@ -76,7 +76,7 @@ impl QueueManager {
 
     /// The owner waits before it tries a message again: the channel is PAUSED until then.
     pub fn channel_pauses(&mut self, run: ChannelRun) {
-        self.channels.undelivered.retries += 1;
+        self.channels.retries += 1;
         self.count_for_channel(run, Counted::PutRetry);
         if let Some(work) =
             self.channels.runs.get_mut(&run).filter(|work| work.state == ChannelState::Running)

@@ -71,7 +71,8 @@ pub enum NowhereToGo {
     DeadLetterQueue(Reason),
 }
 
-/// What channels did about undelivered messages since the start. A message that comes again counts again.
+/// What channels did about undelivered messages since the start. Disposals count when their batch is committed;
+/// retries and back-outs count each time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct UndeliveredCounts {
     /// Waits before another try.
@@ -120,12 +121,11 @@ impl QueueManager {
         };
         self.hold_for_owner(unit, held, commit);
         let outcome = outcome.or_else(|why| if in_batch { Err(why) } else { Ok(Disposal::Dropped(why)) });
-        let counts = &mut self.channels.undelivered;
         match outcome {
-            Ok(Disposal::DeadLetter) => counts.dead_letters += 1,
-            Ok(Disposal::Discarded) => counts.discarded += 1,
-            Ok(Disposal::Dropped(_)) => counts.dropped += 1,
-            Err(_) => counts.backed_out += 1,
+            Ok(Disposal::DeadLetter) => self.tallies.of(unit).dead_letters += 1,
+            Ok(Disposal::Discarded) => self.tallies.of(unit).discarded += 1,
+            Ok(Disposal::Dropped(_)) => self.tallies.of(unit).dropped += 1,
+            Err(_) => self.channels.backed_out += 1,
         }
         outcome
     }

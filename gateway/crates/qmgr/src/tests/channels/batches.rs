@@ -448,3 +448,26 @@ fn statistics_of_a_channel_come_where_statchl_asks_for_them() {
         }
     }
 }
+
+#[test]
+fn disposals_count_only_when_their_batch_is_committed() {
+    let mut qm = start();
+    let counts = |qm: &Qm| {
+        let UndeliveredCounts { dead_letters, discarded, .. } = qm.qm.channel_summary().undelivered;
+        (dead_letters, discarded)
+    };
+    let receive = |qm: &mut Qm| {
+        let run = qm.called("FROM.QM2", false).unwrap();
+        let mut discardable = message("NOT.THERE", true);
+        discardable.header.msg_desc.report = ReportOptions::DISCARD_MSG;
+        put(qm, run, discardable);
+        put(qm, run, message("NOT.THERE", true));
+        run
+    };
+    let run = receive(&mut qm);
+    qm.end(run, ChannelEnding::Failed { in_doubt: false });
+    let run = receive(&mut qm);
+    assert_eq!(counts(&qm), (0, 0));
+    confirm(&mut qm, run).unwrap();
+    assert_eq!((counts(&qm), qm.depth("DEV.DEAD.LETTER.QUEUE")), ((1, 1), 1));
+}

@@ -1,0 +1,41 @@
+//! Counts that belong to a unit of work: they reach the totals when it commits, and are forgotten when it is backed out.
+
+use std::collections::BTreeMap;
+
+use store::UnitId;
+
+/// What became of messages that could not be delivered.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Tally {
+    /// Dead letters that channels made.
+    pub(crate) dead_letters: u64,
+    /// Messages that channels discarded as their report options asked.
+    pub(crate) discarded: u64,
+    /// Non-persistent messages that fast channels dropped.
+    pub(crate) dropped: u64,
+}
+
+/// The totals since the start, and the counts of open units.
+#[derive(Debug, Default)]
+pub(crate) struct Tallies {
+    pub(crate) committed: Tally,
+    open: BTreeMap<UnitId, Tally>,
+}
+
+impl Tallies {
+    /// The counts of an open unit.
+    pub(crate) fn of(&mut self, unit: UnitId) -> &mut Tally {
+        self.open.entry(unit).or_default()
+    }
+
+    pub(crate) fn commit(&mut self, unit: UnitId) {
+        let Some(Tally { dead_letters, discarded, dropped }) = self.open.remove(&unit) else { return };
+        self.committed.dead_letters += dead_letters;
+        self.committed.discarded += discarded;
+        self.committed.dropped += dropped;
+    }
+
+    pub(crate) fn back_out(&mut self, unit: UnitId) {
+        self.open.remove(&unit);
+    }
+}
