@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
-use mq_client::{Connection, Got};
+use mq_client::{ClientError, Connection, Got};
 use mq_wire::{CloseOptions, GetOptions, MatchOptions, Mqgmo, Mqmd, Mqod, ObjectName, OpenOptions, QMgrName};
 
 use super::block_on;
@@ -63,6 +63,7 @@ async fn get_all(args: &GetArgs) -> anyhow::Result<()> {
         let got = connection
             .get(opened.handle, Mqmd::default(), get_options(wait), connection.max_msg_length())
             .await
+            .map_err(|error| with_uncommitted(error, uncommitted))
             .with_context(|| format!("cannot get from {}", args.queue))?;
         match got {
             Some(message) => {
@@ -78,11 +79,21 @@ async fn get_all(args: &GetArgs) -> anyhow::Result<()> {
         }
         // Written first: if the line cannot be written, its message is backed out.
         out.flush()?;
-        connection.commit().await?;
+        connection.commit().await.map_err(|error| with_uncommitted(error, uncommitted))?;
         uncommitted = 0;
     }
     connection.close(opened.handle, CloseOptions::empty()).await?;
     Ok(connection.disconnect().await?)
+}
+
+/// Adds to an error how many of the printed messages were not committed.
+fn with_uncommitted(error: ClientError, uncommitted: u64) -> anyhow::Error {
+    if uncommitted == 0 {
+        return error.into();
+    }
+    let are = if matches!(error, ClientError::OutcomeUnknown { .. }) { "may be" } else { "are" };
+    anyhow::Error::new(error)
+        .context(format!("the last {uncommitted} of the printed messages {are} still on the queue"))
 }
 
 fn get_options(wait_seconds: u32) -> Mqgmo {

@@ -76,7 +76,10 @@ async fn put_all(args: &PutArgs) -> anyhow::Result<()> {
         Some(data) => putter.put(data).await?,
         None => {
             let mut input = BufReader::new(tokio::io::stdin());
-            while let Some(line) = next_line(&mut input).await? {
+            while let Some(line) = next_line(&mut input)
+                .await
+                .with_context(|| format!("{}, then the input failed", putter.total()))?
+            {
                 putter.put(line.into()).await?;
             }
         }
@@ -140,12 +143,19 @@ impl Putter<'_> {
         Ok(())
     }
 
+    /// The puts that the queue manager has confirmed.
+    fn total(&self) -> String {
+        let messages = if self.done == 1 { "message" } else { "messages" };
+        format!("put {} {messages} to {}", self.done, self.args.target())
+    }
+
     async fn end(mut self) -> anyhow::Result<()> {
-        self.connection.close(self.handle, CloseOptions::empty()).await?;
-        self.connection.disconnect().await?;
+        let total = self.total();
+        let failed = || format!("{total}, then the connection failed");
+        self.connection.close(self.handle, CloseOptions::empty()).await.with_context(failed)?;
+        self.connection.disconnect().await.with_context(failed)?;
         if !self.args.json {
-            let messages = if self.done == 1 { "message" } else { "messages" };
-            writeln!(io::stdout(), "put {} {messages} to {}", self.done, self.args.target())?;
+            writeln!(io::stdout(), "{total}")?;
         }
         Ok(())
     }

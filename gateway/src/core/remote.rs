@@ -11,10 +11,10 @@ use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use mq_wire::{MsgId, Reason};
-use mqe::area::Area;
+use mqe::area::{Area, DeferredRefusals};
 use store::{Commit, Position, Prepare, Recovered, UnitId};
 
-use super::command::{Delivery, HandOver, HandedOver, RefusedBy};
+use super::command::{Delivery, HandOver, HandedOver, RefusedBy, TakenKey};
 use super::hand_over::{Refusal, Went};
 use super::turn::{Core, Turn};
 use crate::source;
@@ -36,6 +36,8 @@ pub(crate) struct RemoteState {
     pub(crate) prepared: Option<PreparedBatch>,
     /// When this is on disk, all of it is.
     pub(crate) needs: Option<Position>,
+    /// What devices refused of the batch under way, by message. It is counted when the batch is committed, and not stored.
+    refusals: BTreeMap<u64, DeferredRefusals>,
 }
 
 /// A batch that is durable and invisible.
@@ -105,7 +107,7 @@ fn read_state(mut value: &[u8]) -> Option<RemoteState> {
     }
     let (committed, used) = (value.try_get_u64().ok()?, value.try_get_u64().ok()?);
     let q_mgr_id = std::str::from_utf8(value).ok()?.to_owned();
-    Some(RemoteState { q_mgr_id, committed, used, prepared: None, needs: None })
+    Some(RemoteState { q_mgr_id, committed, used, ..RemoteState::default() })
 }
 
 fn note(source: &str, number: u64, expired: &[u32], msg_ids: &[MsgId]) -> Bytes {
@@ -155,15 +157,23 @@ impl Core {
     /// Writes a batch, invisible. If anything is refused nothing is written.
     pub(super) fn remote_prepare(&mut self, batch: RemoteBatch, turn: &mut Turn) -> PreparedOutcome {
         let RemoteBatch { source, deliveries, msg_ids } = batch;
-        let number = self.remote_state(&source).used + 1;
+        let RemoteState { used, refusals: mut earlier, .. } = self.remote_state(&source);
+        let (number, mut refusals) = (used + 1, BTreeMap::new());
         let mut handed_over = HandedOver { needs: turn.batch.position(), ..HandedOver::default() };
         let unit = turn.batch.new_unit();
         for handed in &deliveries {
-            match self.deliver_remote(handed, unit, turn) {
+            self.area.defer_refusals();
+            let went = self.deliver_remote(handed, unit, turn);
+            // A refused batch is offered again with the same keys; one that was backed out has new keys.
+            let (TakenKey(key), now) = (handed.key, self.area.take_refusals());
+            let refused = Some(now).filter(|now| *now != DeferredRefusals::default());
+            refusals.extend(earlier.remove(&key).or(refused).map(|refused| (key, refused)));
+            match went {
                 Ok(went) => handed_over.count(went),
                 Err(refusal) => handed_over.refused.push(refusal.of_message(handed.key)),
             }
         }
+        self.remotes.0.entry(source.clone()).or_default().refusals = refusals;
         if !handed_over.refused.is_empty() {
             self.drop_unit(unit, turn);
             let HandedOver { refused, needs, .. } = handed_over;
@@ -234,11 +244,13 @@ impl Core {
             return;
         };
         state.needs = Some(turn.batch.position());
+        let refusals = std::mem::take(&mut state.refusals);
         if committed {
             state.committed = number;
             let mut commit = Commit { unit: Some(unit), ..Commit::default() };
             self.remotes.set(source, &mut commit);
             self.make_real(commit, turn);
+            refusals.into_values().for_each(|refused| self.area.count_refusals(refused, &mut turn.batch));
         } else {
             let written = self.area.unit_dropped(unit);
             turn.batch.back_out(unit, written);
@@ -261,13 +273,8 @@ mod tests {
         assert_eq!(read_note(&written), Some(("hq".to_owned(), 7, vec![3, 4], ids.to_vec())));
         assert_eq!(read_note(&written[..written.len() - 1]), None);
         assert_eq!(read_note(b"another kind of note"), None);
-        let state = RemoteState {
-            q_mgr_id: "HQ_2026".to_owned(),
-            committed: 5,
-            used: 9,
-            prepared: None,
-            needs: None,
-        };
+        let state =
+            RemoteState { q_mgr_id: "HQ_2026".to_owned(), committed: 5, used: 9, ..RemoteState::default() };
         let mut remotes = Remotes::default();
         remotes.0.insert("hq".to_owned(), state.clone());
         let mut commit = Commit::default();

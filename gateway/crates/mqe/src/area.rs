@@ -58,7 +58,7 @@ use crate::{ConnId, DeviceName, RequestId, StoreIdentity, Uid};
 pub use classes::{Class, Classes, Policy, WhenFull, matches};
 pub use clear::Cleared;
 pub use cold::{ColdError, ColdWork, cold_entries};
-pub use counters::{Counter, Counters};
+pub use counters::{Counter, Counters, DeferredRefusals};
 pub use device::owner as owner_of;
 pub use history::{Happened, Sought, Traced};
 pub use intake::{Accepted, Undelivered};
@@ -274,6 +274,8 @@ pub struct Area {
     /// Devices that are not known, and for which messages are parked.
     parked_numbers: BTreeSet<u32>,
     forgotten: counters::Forgotten,
+    /// Where refusals go while their counting is deferred.
+    deferred_refusals: Option<DeferredRefusals>,
 }
 
 impl Area {

@@ -111,6 +111,11 @@ impl Counters {
     }
 }
 
+/// Refusals that are not counted yet: see [`Area::defer_refusals`](super::Area::defer_refusals).
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct DeferredRefusals(pub(super) Vec<(Option<u32>, Counter)>);
+
 /// The counters in memory: few of them are ever used.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Counts {

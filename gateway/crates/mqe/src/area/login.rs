@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use store::{Batch, Commit};
 
+use super::DeferredRefusals;
 use super::classes::matches;
 use super::counters::Counter;
 use super::device::Device;
@@ -218,8 +219,29 @@ impl Area {
         }
     }
 
+    /// Stops counting refusals until [`Area::take_refusals`], for a caller whose unit of work may be backed out and repeated.
+    pub fn defer_refusals(&mut self) {
+        self.deferred_refusals = Some(DeferredRefusals::default());
+    }
+
+    /// The refusals since [`Area::defer_refusals`]. Later ones are counted at once again.
+    pub fn take_refusals(&mut self) -> DeferredRefusals {
+        self.deferred_refusals.take().unwrap_or_default()
+    }
+
+    /// Counts refusals that were deferred.
+    pub fn count_refusals(&mut self, refusals: DeferredRefusals, batch: &mut Batch) {
+        for (number, counter) in refusals.0 {
+            self.count_refusal(number, counter, batch);
+        }
+    }
+
     /// Counts something that changes nothing else, for a device or among those that are not known.
     pub(super) fn count_refusal(&mut self, number: Option<u32>, counter: Counter, batch: &mut Batch) {
+        if let Some(deferred) = &mut self.deferred_refusals {
+            deferred.0.push((number, counter));
+            return;
+        }
         let mut commit = Commit::default();
         if let Some(device) = number.and_then(|number| self.devices.get_mut(number)) {
             device.count(counter, 1);

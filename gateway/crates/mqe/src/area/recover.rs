@@ -111,6 +111,7 @@ impl Area {
             parked: Parked::new(now),
             parked_numbers: BTreeSet::new(),
             forgotten: Forgotten::default(),
+            deferred_refusals: None,
         };
         let ours = || recovered.keyed.iter().filter(|(key, _)| key.first() == Some(&keys::AREA));
         for (key, value) in ours().filter(|(key, _)| key.starts_with(keys::DEVICE)) {

@@ -1,0 +1,68 @@
+//! Counters and totals when a unit of work is backed out or a connection breaks.
+
+use std::process::Command;
+use std::time::Duration;
+
+use integration_tests::cuts::{Cuts, Fault};
+use integration_tests::mq::Mq;
+use integration_tests::process::Process;
+use integration_tests::service::Service;
+use integration_tests::{remote, wait};
+use pretty_assertions::assert_eq;
+
+use crate::GATEWAY;
+
+const TIME: Duration = Duration::from_secs(30);
+
+/// A remote source takes three messages for a device with room for one, and the commit of that batch meets the fault.
+fn check_remote_batch(fault: Fault) {
+    let mut hq = remote::queue_manager(GATEWAY);
+    hq.restart();
+    let cuts = Cuts::start(hq.mq()).unwrap();
+    let mut gateway = remote::gateway_at(GATEWAY, cuts.address(), "", "[devices]\nmessages_max = 1\n");
+    gateway.restart();
+    gateway.wait_until_source("remote", "RUNNING");
+    cuts.arm(fault, None);
+    let mut app = Mq::connect(&hq.connect_options("DEV.APP.SVRCONN")).unwrap();
+    let queue = app.open("ORDERS%DEV1", "GATE1", mq_wire::OpenOptions::OUTPUT).unwrap();
+    for _ in 0..3 {
+        app.put(queue, integration_tests::mq::persistent(), mq_wire::PutOptions::SYNCPOINT, "order").unwrap();
+    }
+    app.commit().unwrap();
+    let counted = || Some(gateway.source("remote")).filter(|source| source["moved"] != 0);
+    let source = wait::until("the batch is counted", TIME, counted);
+    assert!(cuts.done());
+    let refused = &gateway.device("DEV1").unwrap()["counters"]["refused_full"];
+    assert_eq!(
+        [&source["moved"], &source["dead_lettered"], refused].map(|count| count.as_u64()),
+        [1, 2, 2].map(Some)
+    );
+    assert_eq!(hq.depth("DEV.DEAD.LETTER.QUEUE"), 2);
+}
+
+#[test]
+fn a_remote_batch_that_is_backed_out_and_repeated_counts_once() {
+    check_remote_batch(Fault::BackOut(1));
+}
+
+#[test]
+fn amqsget_reports_printed_messages_that_were_backed_out() {
+    let service = Service::start(GATEWAY);
+    let mut app = Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
+    for text in ["one", "two"] {
+        app.put_one("DEV.QUEUE.1", "", text).unwrap();
+    }
+    let cuts = Cuts::start(service.mq()).unwrap();
+    cuts.arm(Fault::BackOut(1), None);
+    let mut command = Command::new(GATEWAY);
+    command.args(["amqsget", "DEV.QUEUE.1", "--wait", "0"]);
+    command.arg("--connect").arg(format!("DEV.APP.SVRCONN/TCP/127.0.0.1({})", cuts.address().port()));
+    let ended = Process::run("amqsget", command, service.folder(), TIME);
+    assert_eq!((ended.status.code(), ended.stdout.as_str()), (Some(1), "one\ntwo\n"));
+    assert!(
+        ended.stderr.contains("the last 2 of the printed messages are still on the queue"),
+        "{}",
+        ended.stderr
+    );
+    assert_eq!(service.depth("DEV.QUEUE.1"), 2);
+}
