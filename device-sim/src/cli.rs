@@ -4,6 +4,7 @@ mod fleet;
 mod json;
 mod pull;
 mod push;
+mod stderr;
 mod token;
 
 use std::io::IsTerminal;
@@ -16,6 +17,7 @@ use clap::{Args, Parser, Subcommand};
 use mqe::DeviceName;
 use tracing_subscriber::EnvFilter;
 
+use self::stderr::note;
 use crate::device::{DeviceOptions, MemoryDisk, Place};
 
 const WITHOUT_STATE: &str = "\
@@ -98,19 +100,25 @@ pub(crate) fn main() -> ExitCode {
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("warn"));
     let log = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(std::io::stderr)
+        .with_writer(|| stderr::Log)
         .with_ansi(std::io::stderr().is_terminal());
     // A program that this is called from may have one already.
     let _ = log.try_init();
+    let status = run(cli.command);
+    stderr::flush();
+    status
+}
+
+fn run(command: Command) -> ExitCode {
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
-            eprintln!("device-sim: cannot start: {error}");
+            note!("device-sim: cannot start: {error}");
             return ExitCode::FAILURE;
         }
     };
     let outcome = runtime.block_on(async {
-        match cli.command {
+        match command {
             Command::Pull(args) => pull::run(args).await,
             Command::Push(args) => push::run(args).await,
             Command::Fleet(args) => fleet::run(args).await,
@@ -121,7 +129,7 @@ pub(crate) fn main() -> ExitCode {
     match outcome {
         Ok(status) => status,
         Err(error) => {
-            eprintln!("device-sim: {}", explain(&error));
+            note!("device-sim: {}", explain(&error));
             ExitCode::FAILURE
         }
     }

@@ -95,6 +95,12 @@ impl Fleet {
         Ok(report::make(&self.shared, gave_up))
     }
 
+    /// How long devices took to get a session, from switching on or from losing the last one; failed attempts included. Covers
+    /// the connections of this process only.
+    pub fn connect_latency(&self) -> Latency {
+        report::latency(&self.shared.connect_times())
+    }
+
     /// Removes the state of the run, when its report is safe. One that gave up stays, to be taken up again.
     pub fn close(self, report: &Report) {
         if report.gave_up.is_none() {

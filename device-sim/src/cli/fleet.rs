@@ -1,11 +1,11 @@
 //! `device-sim fleet`: plays a fleet, shows how far it is, and prints its report.
 
-use std::io::IsTerminal;
+use std::io::{IsTerminal, Write};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, SystemTime};
 
 use anyhow::Context;
@@ -13,9 +13,11 @@ use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use mq_client::ConnectOptions;
 use mq_wire::{QMgrName, QName};
+use serde::Serialize;
 
+use super::stderr::{self, note};
 use super::{address, seconds};
-use crate::fleet::{Direction, Faults, Fleet, FleetOptions, Pattern, Progress, Report, Tokens, Way};
+use crate::fleet::{Direction, Faults, Fleet, FleetOptions, Latency, Pattern, Progress, Report, Tokens, Way};
 
 /// How often the bar moves.
 const SHOW_EVERY: Duration = Duration::from_millis(100);
@@ -126,20 +128,25 @@ pub(super) struct FleetArgs {
     json: bool,
 }
 
+/// The report as JSON.
+#[derive(Serialize)]
+struct JsonReport<'a> {
+    #[serde(flatten)]
+    report: &'a Report,
+    connect_latency: &'a Latency,
+}
+
 pub(super) async fn run(args: Box<FleetArgs>) -> anyhow::Result<ExitCode> {
     let (file, chart, is_json) = (args.report.clone(), args.chart.clone(), args.json);
     let fleet = Fleet::open(options(*args)).await?;
     let seed = fleet.options().seed;
     // First of all: a run that never ends can be played again too.
     match fleet.restarts() {
-        0 => eprintln!("seed={seed}"),
-        _ => eprintln!(
-            "seed={seed}, going on with the unfinished run: {}",
-            describe(&fleet.options().progress)
-        ),
+        0 => note!("seed={seed}"),
+        _ => note!("seed={seed}, going on with the unfinished run: {}", describe(&fleet.options().progress)),
     }
     if let Some(descriptors) = &fleet.descriptors {
-        eprintln!("{descriptors}");
+        note!("{descriptors}");
     }
     let shown = std::io::stderr().is_terminal().then(|| show(fleet.options()));
     let outcome = tokio::select! {
@@ -148,18 +155,21 @@ pub(super) async fn run(args: Box<FleetArgs>) -> anyhow::Result<ExitCode> {
             Err(error).context("cannot start the simulator again")
         }
     };
-    if let Some(shown) = shown {
-        shown.abort();
-        let _ = shown.await;
+    if let Some((playing, shown)) = shown {
+        drop(playing);
+        let _ = tokio::time::timeout(stderr::FLUSH_TIME_MAX, shown).await;
     }
     let report =
         outcome.with_context(|| format!("the fleet could not be played to its end (seed={seed})"))?;
-    let text = serde_json::to_string_pretty(&report)?;
-    if is_json {
-        println!("{text}");
-    } else {
-        println!("{report}");
-    }
+    let connect_latency = &fleet.connect_latency();
+    let text = serde_json::to_string_pretty(&JsonReport { report: &report, connect_latency })?;
+    let Latency { count, p50_ms, p99_ms, max_ms, .. } = connect_latency;
+    let connects = format!("{count} connects: p50 {p50_ms:.1} ms, p99 {p99_ms:.1} ms, max {max_ms:.1} ms");
+    // The files are written even if standard output is closed.
+    let printed = match is_json {
+        true => writeln!(std::io::stdout(), "{text}"),
+        false => writeln!(std::io::stdout(), "{connects}\n{report}"),
+    };
     let write = |file: PathBuf, text: String| {
         std::fs::write(&file, text).with_context(|| format!("cannot write {}", file.display()))
     };
@@ -169,6 +179,7 @@ pub(super) async fn run(args: Box<FleetArgs>) -> anyhow::Result<ExitCode> {
     if let Some(file) = chart {
         write(file, report.chart()?)?;
     }
+    printed.context("cannot print the report")?;
     fleet.close(&report);
     Ok(status(&report))
 }
@@ -181,6 +192,7 @@ async fn kill(fleet: &Fleet) -> std::io::Error {
     while options.progress.total() < at {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
+    stderr::flush();
     match std::env::current_exe() {
         Ok(program) => Command::new(program).args(std::env::args_os().skip(1)).exec(),
         Err(error) => error,
@@ -196,7 +208,7 @@ fn status(report: &Report) -> ExitCode {
     if report.exact {
         return ExitCode::SUCCESS;
     }
-    eprintln!("device-sim: the fleet is not exact; seed={}", report.seed);
+    note!("device-sim: the fleet is not exact; seed={}", report.seed);
     ExitCode::FAILURE
 }
 
@@ -231,30 +243,22 @@ fn options(args: FleetArgs) -> FleetOptions {
     }
 }
 
-/// A bar on a terminal until it is aborted.
-fn show(options: &FleetOptions) -> tokio::task::JoinHandle<()> {
-    let progress = Arc::clone(&options.progress);
-    let all = steps(options);
-    let bar = Bar(ProgressBar::new(all));
-    if let Ok(style) = ProgressStyle::with_template("{elapsed} [{bar:20}] {percent:>3} % {wide_msg}") {
-        bar.0.set_style(style);
-    }
-    tokio::spawn(async move {
-        loop {
-            bar.0.set_position(progress.total().min(all));
-            bar.0.set_message(describe(&progress));
-            tokio::time::sleep(SHOW_EVERY).await;
+/// Shows a bar on a terminal until the sender is dropped. It has a thread of its own, because a terminal can block.
+fn show(options: &FleetOptions) -> (mpsc::Sender<()>, tokio::task::JoinHandle<()>) {
+    let (progress, all) = (Arc::clone(&options.progress), steps(options));
+    let (playing, ended) = mpsc::channel();
+    let shown = tokio::task::spawn_blocking(move || {
+        let bar = ProgressBar::new(all);
+        if let Ok(style) = ProgressStyle::with_template("{elapsed} [{bar:20}] {percent:>3} % {wide_msg}") {
+            bar.set_style(style);
         }
-    })
-}
-
-/// Leaves nothing on the terminal behind.
-struct Bar(ProgressBar);
-
-impl Drop for Bar {
-    fn drop(&mut self) {
-        self.0.finish_and_clear();
-    }
+        while ended.recv_timeout(SHOW_EVERY) == Err(mpsc::RecvTimeoutError::Timeout) {
+            bar.set_position(progress.total().min(all));
+            bar.set_message(describe(&progress));
+        }
+        bar.finish_and_clear();
+    });
+    (playing, shown)
 }
 
 fn describe(progress: &Progress) -> String {

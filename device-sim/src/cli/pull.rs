@@ -6,10 +6,12 @@ use std::time::Duration;
 
 use clap::Args;
 use mq_wire::{QName, Reason};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::DeviceArgs;
-use crate::device::{Device, DeviceError, DeviceOptions, Intake, Received};
+use super::stderr::note;
+use crate::device::{Device, DeviceError, DeviceOptions, Intake, Received, Status};
 
 /// Messages that are marked as used together.
 const BATCH: usize = 64;
@@ -69,6 +71,7 @@ pub(super) async fn run(args: PullArgs) -> anyhow::Result<ExitCode> {
         ..options
     };
     let mut device = Device::open(options).await?;
+    let reconnects = tokio::spawn(report_reconnects(device.watch()));
     let mut printed = 0;
     let mut until = Instant::now() + args.device.wait;
     while args.max.is_none_or(|max| printed < max) {
@@ -83,6 +86,7 @@ pub(super) async fn run(args: PullArgs) -> anyhow::Result<ExitCode> {
         printed += take(&args, fate, &device, batch).await?;
         until = Instant::now() + args.device.wait;
     }
+    reconnects.abort();
     let status = device.status();
     end(device, fate, fate != Fate::Stored && args.queue.is_some(), printed).await?;
     let has_enough = args.max.is_some_and(|max| printed >= max);
@@ -90,6 +94,24 @@ pub(super) async fn run(args: PullArgs) -> anyhow::Result<ExitCode> {
         anyhow::bail!("{printed} messages were printed; then the gateway was not reached any more: {why}");
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Reports on standard error when an established connection is lost, and when it is back.
+async fn report_reconnects(mut status: watch::Receiver<Status>) {
+    let (mut was_ready, mut sessions) = (false, 0);
+    loop {
+        let now = status.borrow_and_update().clone();
+        if let Some(why) = now.trouble.filter(|_| was_ready && !now.ready && now.error.is_none()) {
+            note!("device-sim: lost the connection to the gateway, reconnecting: {why}");
+        }
+        if now.sessions > sessions.max(1) {
+            note!("device-sim: reconnected to the gateway");
+        }
+        (was_ready, sessions) = (now.ready, now.sessions);
+        if status.changed().await.is_err() {
+            return;
+        }
+    }
 }
 
 /// Prints what is to be printed. How many that were.

@@ -1,5 +1,6 @@
 //! `device-sim push`: puts lines as a device.
 
+use std::io::Write;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use mqe::frame::PutOutcome;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
 
 use super::DeviceArgs;
+use super::stderr::note;
 use crate::device::{Device, DeviceOptions, Flushed, Intake, NewPut, text_message};
 
 /// The longest line.
@@ -58,7 +60,7 @@ pub(super) async fn run(args: PushArgs) -> anyhow::Result<ExitCode> {
     let mut device = Device::open(options).await?;
     let older = device.status().open_puts;
     if older > 0 {
-        eprintln!("device-sim: {older} messages of an earlier call are in the outbox and go first");
+        note!("device-sim: {older} messages of an earlier call are in the outbox and go first");
     }
     let mut told = Told::default();
     let mut input = BufReader::new(tokio::io::stdin());
@@ -72,7 +74,7 @@ pub(super) async fn run(args: PushArgs) -> anyhow::Result<ExitCode> {
         if device.status().open_puts >= OPEN_MAX {
             let waited = device.until(args.device.wait, |status| status.open_puts < OPEN_MAX / 2).await?;
             if !waited {
-                eprintln!(
+                note!(
                     "device-sim: the lines behind the first {lines} are not read: the outbox does not empty"
                 );
                 break;
@@ -82,10 +84,15 @@ pub(super) async fn run(args: PushArgs) -> anyhow::Result<ExitCode> {
     told.add(device.flush(args.device.wait).await?);
     let status = device.status();
     device.close(Duration::ZERO).await?;
-    println!(
+    writeln!(
+        std::io::stdout(),
         "{} put by {}: {} confirmed, {} refused, {} not confirmed",
-        told.put, args.device.device, told.taken, told.refused, told.open
-    );
+        told.put,
+        args.device.device,
+        told.taken,
+        told.refused,
+        told.open
+    )?;
     if told.open > 0 {
         let why = status.trouble.unwrap_or_else(|| "no answer came".to_owned());
         let what = match args.device.state {
@@ -105,7 +112,7 @@ impl Told {
                 PutOutcome::Refused(reason) => {
                     self.refused += 1;
                     let meaning = reason.meaning().unwrap_or_default();
-                    eprintln!("device-sim: put {sequence} was refused: {reason}: {meaning}");
+                    note!("device-sim: put {sequence} was refused: {reason}: {meaning}");
                 }
                 PutOutcome::Busy(_) => {}
             }

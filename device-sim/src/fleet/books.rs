@@ -182,6 +182,6 @@ impl Books {
 
 /// Microseconds, up to an hour, three digits.
 #[expect(clippy::expect_used, reason = "1 < 3,600,000,000 and 3 digits are within what a histogram takes")]
-fn histogram() -> Histogram<u64> {
+pub(super) fn histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1, 3_600_000_000, 3).expect("the bounds are fixed")
 }

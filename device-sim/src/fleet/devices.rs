@@ -79,6 +79,8 @@ struct Player {
     random: StdRng,
     application: Application,
     is_connected: bool,
+    /// When it began to connect.
+    connecting_since: Instant,
     /// It loses its store when it has got and put so many.
     wipe_at: Option<u64>,
     /// When its next puts are due.
@@ -116,7 +118,17 @@ impl Player {
         let mut application = Application::new(Arc::clone(&shared), number);
         application.ids = wipe_at.map(|_| HashMap::new());
         let disk = shared.disk(name, was_wiped);
-        Ok(Self { shared, name, disk, random, application, is_connected: false, wipe_at, put_at: None })
+        Ok(Self {
+            shared,
+            name,
+            disk,
+            random,
+            application,
+            is_connected: false,
+            connecting_since: Instant::now(),
+            wipe_at,
+            put_at: None,
+        })
     }
 
     /// Waits for the time at which it first connects.
@@ -158,6 +170,7 @@ impl Player {
         let so_far = self.application.got() + self.application.put;
         store.dies_after = self.wipe_at.filter(|_| aim == Aim::All).map(|at| at.saturating_sub(so_far));
         let kept = store.content().unused().len();
+        self.connecting_since = Instant::now();
         let mut device = Device::open_on(self.options(aim), store);
         let turn = self.work(&mut device, kept, aim).await;
         device.crash().await;
@@ -275,6 +288,11 @@ impl Player {
             (true, false) => connected.fetch_sub(1, Ordering::Relaxed),
             _ => return,
         };
+        if is_connected {
+            self.shared.connect_times().saturating_record(self.connecting_since.elapsed().as_micros() as u64);
+        } else {
+            self.connecting_since = Instant::now();
+        }
     }
 }
 

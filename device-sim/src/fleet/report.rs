@@ -158,7 +158,7 @@ fn describe(options: &FleetOptions) -> Value {
     all
 }
 
-fn latency(times: &Histogram<u64>) -> Latency {
+pub(super) fn latency(times: &Histogram<u64>) -> Latency {
     if times.is_empty() {
         return Latency::default();
     }

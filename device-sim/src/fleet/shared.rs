@@ -7,12 +7,13 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::Context;
 use bytes::Bytes;
+use hdrhistogram::Histogram;
 use mq_wire::CorrelId;
 use mqe::DeviceName;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::books::{Books, Event};
+use super::books::{Books, Event, histogram};
 use super::disk::Disk;
 use super::journal::{Head, Journal};
 use super::options::FleetOptions;
@@ -77,6 +78,7 @@ pub(super) struct Shared {
     /// By way.
     arrivals: [Mutex<Pace>; 2],
     connects: Mutex<Pace>,
+    connect_times: Mutex<Histogram<u64>>,
     trouble: Mutex<Option<String>>,
     pub(super) progress: Arc<Progress>,
     pub(super) hardships: Hardships,
@@ -116,6 +118,7 @@ impl Shared {
             journal: Mutex::new(journal),
             arrivals: [options.arrivals; 2].map(|pattern| Mutex::new(Pace::new(pattern))),
             connects: Mutex::new(Pace::new(options.connect)),
+            connect_times: Mutex::new(histogram()),
             trouble: Mutex::default(),
             progress: Arc::clone(&options.progress),
             hardships: Hardships::default(),
@@ -128,6 +131,11 @@ impl Shared {
     /// To look at: they are changed by [`Shared::record`].
     pub(super) fn books(&self) -> MutexGuard<'_, Books> {
         lock(&self.books)
+    }
+
+    /// Microseconds that devices took to get a session.
+    pub(super) fn connect_times(&self) -> MutexGuard<'_, Histogram<u64>> {
+        lock(&self.connect_times)
     }
 
     /// When this returns the event outlives the process, if the fleet has a state directory.
