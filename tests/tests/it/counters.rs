@@ -14,14 +14,22 @@ use crate::GATEWAY;
 
 const TIME: Duration = Duration::from_secs(30);
 
-/// A remote source takes three messages for a device with room for one, and the commit of that batch meets the fault.
-fn check_remote_batch(fault: Fault) {
+/// A queue manager, a relay that injects faults, and a gateway whose devices have room for one message.
+fn behind_cuts() -> (Service, Cuts, Service) {
     let mut hq = remote::queue_manager(GATEWAY);
     hq.restart();
     let cuts = Cuts::start(hq.mq()).unwrap();
     let mut gateway = remote::gateway_at(GATEWAY, cuts.address(), "", "[devices]\nmessages_max = 1\n");
     gateway.restart();
     gateway.wait_until_source("remote", "RUNNING");
+    // The outbox commits a sync message when it first connects, which must not meet a fault.
+    gateway.wait_until_source("outbox", "RUNNING");
+    (hq, cuts, gateway)
+}
+
+/// A remote source takes three messages for one device, and the commit of that batch meets the fault.
+fn check_remote_batch(fault: Fault) {
+    let (hq, cuts, gateway) = behind_cuts();
     cuts.arm(fault, None);
     let mut app = Mq::connect(&hq.connect_options("DEV.APP.SVRCONN")).unwrap();
     let queue = app.open("ORDERS%DEV1", "GATE1", mq_wire::OpenOptions::OUTPUT).unwrap();
@@ -34,7 +42,7 @@ fn check_remote_batch(fault: Fault) {
     assert!(cuts.done());
     let refused = &gateway.device("DEV1").unwrap()["counters"]["refused_full"];
     assert_eq!(
-        [&source["moved"], &source["dead_lettered"], refused].map(|count| count.as_u64()),
+        [&source["moved"], &source["dead_lettered"], refused].map(serde_json::Value::as_u64),
         [1, 2, 2].map(Some)
     );
     assert_eq!(hq.depth("DEV.DEAD.LETTER.QUEUE"), 2);
