@@ -212,7 +212,7 @@ impl<W: Write> Handler<W> {
     async fn look(&mut self, first: bool, wait: Duration) -> Result<Option<Got>, ClientError> {
         let place = if first { GetOptions::BROWSE_FIRST } else { GetOptions::BROWSE_NEXT };
         let waits = if wait.is_zero() { GetOptions::empty() } else { GetOptions::WAIT };
-        let options = place | waits | GetOptions::FAIL_IF_QUIESCING | GetOptions::ACCEPT_TRUNCATED_MSG;
+        let options = place | waits | GetOptions::FAIL_IF_QUIESCING | GetOptions::ACCEPT_TRUNCATED_MSG | self.properties();
         let wait_interval = i32::try_from(wait.as_millis()).unwrap_or(i32::MAX);
         let gmo = Mqgmo { version: 3, options, wait_interval, ..Mqgmo::default() };
         self.connection.get(self.handle, any_letter(), gmo, Mqdlh::length(1) as u32).await
@@ -348,7 +348,7 @@ impl<W: Write> Handler<W> {
 
     /// Takes the letter that was looked at, all of it; none: somebody else has it.
     async fn take(&mut self) -> Result<Option<Got>, ClientError> {
-        let options = GetOptions::MSG_UNDER_CURSOR | GetOptions::SYNCPOINT | GetOptions::FAIL_IF_QUIESCING;
+        let options = GetOptions::MSG_UNDER_CURSOR | GetOptions::SYNCPOINT | GetOptions::FAIL_IF_QUIESCING | self.properties();
         let gmo = Mqgmo { options, ..Mqgmo::default() };
         match self.connection.get_whole(self.handle, any_letter(), gmo).await {
             Err(ClientError::Call { reason: Reason::NO_MSG_UNDER_CURSOR, .. }) => Ok(None),
