@@ -27,12 +27,13 @@ fn every_package_is_seen() {
 
 /// Its table of what proves which rule is believed: a test that is gone or has another name now must not stand there.
 #[test]
-fn every_test_that_the_architecture_names_is_there() {
+fn every_test_that_the_exactly_once_page_names_exists() {
     let files = workspace().unwrap();
     let document =
-        PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../gateway/docs/internals/architecture.md");
+        PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../gateway/docs/internals/exactly-once.md");
     let text = std::fs::read_to_string(document).unwrap();
-    let table = text.split("\n## ").find(|chapter| chapter.starts_with("What proves")).expect("the chapter");
+    let table =
+        text.split("\n## ").find(|chapter| chapter.starts_with("Tests of the rules")).expect("the chapter");
     let names: Vec<&str> = table.lines().filter(|line| line.starts_with('|')).flat_map(quoted).collect();
     assert!(names.len() > 20, "{names:?}");
     for name in names {

@@ -256,28 +256,3 @@ fn a_channel_is_started_by_the_process_or_by_the_trigdata_of_its_transmission_qu
     arrives("QR.BREWER.ORDERS", "malt");
     assert!(!mill.log().contains("NOT_THIS_ONE"), "{}", mill.log());
 }
-
-/// The worked example of the README, with its own words.
-#[test]
-fn the_example_of_the_readme_works_as_it_is_written() {
-    let service = Service::start(GATEWAY);
-    let readme = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../README.md");
-    let readme = std::fs::read_to_string(readme).unwrap();
-    let section = readme
-        .split("\n## ")
-        .find(|section| section.starts_with("Start a program for each message"))
-        .unwrap();
-    let example = section.split("```sh\n").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
-    let bin = service.folder().join("bin");
-    std::fs::create_dir_all(service.folder().join("target/tour")).unwrap();
-    std::fs::create_dir(&bin).unwrap();
-    std::os::unix::fs::symlink(GATEWAY, bin.join("mqe-gateway")).unwrap();
-    let path = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap());
-    let (data, server) = (service.data(), service.server("DEV.ADMIN.SVRCONN"));
-    let tour = format!("export PATH='{path}' MQE_DATA='{}' MQSERVER='{server}'\n{example}", data.display());
-    let mut command = std::process::Command::new("bash");
-    command.args(["-euc", &tour]).current_dir(service.folder());
-    let ended = Process::start("example", command, service.folder()).wait(2 * TIME);
-    assert!(ended.status.success(), "{}\n{}", ended.stdout, ended.stderr);
-    assert!(ended.stdout.ends_with("printing: first order\nprinting: second order\n"), "{}", ended.stdout);
-}

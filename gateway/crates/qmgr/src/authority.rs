@@ -50,8 +50,8 @@ pub(crate) use self::records::{Authorities, PREFIX as RECORDS};
 pub use self::refused::{Refused, RefusedCall};
 pub(crate) use self::set::recover as recover_rule;
 
-use crate::events::{Event, Qualifier};
 use crate::manager::QueueManager;
+use crate::monitoring::events::{Event, Qualifier};
 
 /// Who acts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -137,7 +137,7 @@ impl QueueManager {
 
     /// The records of a new queue manager, or of one that an older version has made.
     pub(crate) fn add_default_rules(&mut self, now_ms: u64, has: u8, commit: &mut Commit) {
-        for command in crate::defaults::rules(self.settings.dev_objects, has) {
+        for command in crate::object::defaults::rules(self.settings.dev_objects, has) {
             // They are ours: a test runs all of them.
             if let Ok(command) = mqsc::read_command(command) {
                 let _ = match command {

@@ -38,9 +38,9 @@ use mq_wire::{ChannelName, Luwid, QMgrName, Reason};
 use mqsc::{Attribute, Attributes, Keyword, Name, ObjectKind};
 use store::{Commit, Id};
 
-use crate::events::Event;
 use crate::local::Holder;
-use crate::verb::ConnId;
+use crate::monitoring::events::Event;
+use crate::mqi::verb::ConnId;
 
 pub use auto_definition::AutoDefinition;
 pub use called::{CallOutcome, CallRefusal, CalledChannel, PartnerCall};

@@ -9,8 +9,8 @@ use mqsc::{Name, Pattern};
 
 use crate::local::{Holder, Locked};
 use crate::manager::QueueManager;
+use crate::mqi::verb::Now;
 use crate::queue::Object;
-use crate::verb::Now;
 
 /// What is drained.
 #[derive(Debug, Default)]

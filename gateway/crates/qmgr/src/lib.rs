@@ -57,68 +57,28 @@
 //! | `define`, `run`, `display` | DEFINE, ALTER, DELETE, DISPLAY, typed and as MQSC |
 //! | `running`, `initiator` | listeners, services, channel initiators: what the owner is to start and stop |
 
-mod ages;
-mod asked;
+mod admin;
 mod authority;
-mod browse;
 mod channels;
-mod clearing;
 mod clock;
-mod command_server;
-mod connection;
-mod context;
-mod defaults;
-mod define;
-mod display;
 mod drain;
-mod envelope;
 mod error;
-mod events;
-mod figures;
-mod get;
-mod hand_out;
-mod hash;
-mod headers;
-mod held;
-mod index;
-mod initiator;
-mod inquire;
 mod local;
 mod manager;
-mod marks;
-mod mismatch;
-mod moved;
+mod message;
+mod monitoring;
+mod mqi;
 mod object;
-mod offer;
-mod open;
-mod order;
-mod own;
-mod put;
 mod queue;
-mod read_first;
-mod report;
-mod resolve;
-mod route;
-mod run;
-mod running;
-mod segment;
-mod set;
 mod settings;
-mod special;
 mod start;
-mod statistics;
-mod status;
-mod sweep;
-mod tally;
-mod traffic;
 mod trigger;
-mod unit;
-mod verb;
-mod waiting;
 
 #[cfg(test)]
 mod tests;
 
+pub use admin::display::DisplayCursor;
+pub use admin::running::{RunRequest, RunState};
 pub use authority::{Accounts, Arrival, Login, NoAccounts, Refused, RefusedCall, Rights};
 pub use channels::{
     AutoDefinition, CallOutcome, CallRefusal, CalledChannel, ChannelBatch, ChannelBound, ChannelEnding,
@@ -127,23 +87,21 @@ pub use channels::{
     StartedBy, Traffic, UndeliveredCounts,
 };
 pub use clock::put_date_time;
-pub use defaults::DEVICES;
-pub use display::DisplayCursor;
 pub use error::{RecordError, StartError};
-pub use events::{Event, Qualifier};
-pub use initiator::NotTriggered;
 pub use local::{ChannelView, Holder, Locked, PutContext, PutOutcome, Putter, QueueView, UnitPut};
 pub use manager::QueueManager;
-pub use mismatch::Mismatch;
-pub use report::{ReportKind, ReportMessage, Undelivered, report_message};
-pub use route::{RouteExplanation, RouteOutcome};
-pub use running::{RunRequest, RunState};
-pub use settings::{Limits, Settings};
-pub use trigger::{
-    Condition, ConditionFound, TriggerCause, TriggerEvent, TriggerExplanation, TriggerOutcome, TriggerRecord,
-};
-pub use verb::{
+pub use message::report::{ReportKind, ReportMessage, Undelivered, report_message};
+pub use monitoring::events::{Event, Qualifier};
+pub use mqi::mismatch::Mismatch;
+pub use mqi::verb::{
     CallId, ConnId, Connect, Connected, Context, Effect, Entrance, GetRequest, Got, IdCheck, Inquired,
     NotGot, Now, OpenRequest, Opened, Part, Properties, Put1Request, PutDone, PutRequest, QueueDefaults,
     ReadFirst, Reply, SetRequest, Verb,
+};
+pub use object::defaults::DEVICES;
+pub use object::route::{RouteExplanation, RouteOutcome};
+pub use settings::{Limits, Settings};
+pub use trigger::initiator::NotTriggered;
+pub use trigger::{
+    Condition, ConditionFound, TriggerCause, TriggerEvent, TriggerExplanation, TriggerOutcome, TriggerRecord,
 };

@@ -9,13 +9,13 @@ use mq_wire::{
 };
 use store::{Batch, BodyFile, Commit, Id, Place, UnitId};
 
-use crate::context::{Chosen, Sender};
-use crate::held::{Ended, Held};
-use crate::index::Want;
 use crate::manager::QueueManager;
-use crate::put::Message;
+use crate::message::context::{Chosen, Sender};
+use crate::mqi::put::Message;
+use crate::mqi::verb::{Effect, Now, Properties, Rights};
+use crate::queue::held::{Ended, Held};
+use crate::queue::index::Want;
 use crate::queue::{Object, bury};
-use crate::verb::{Effect, Now, Properties, Rights};
 
 /// Who holds locks. The owner gives the numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

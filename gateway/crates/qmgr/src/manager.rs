@@ -7,29 +7,29 @@ use mq_wire::{Ccsid, ChannelName, CompCode, GetOptions, MsgId, QMgrName, QName, 
 use mqsc::{Attribute, Name, ObjectKind, Space};
 use store::{Batch, Commit, Id, Position, Room, UnitId};
 
-use crate::ages::Ages;
-use crate::asked::Asked;
+use crate::admin::running::Running;
 use crate::authority::{Refused, Rules};
 use crate::channels::Channels;
-use crate::clearing::Clearing;
-use crate::connection::Connection;
 use crate::drain::Drained;
-use crate::events::{Event, Qualifier, Subject, Told};
-use crate::hash::hash;
-use crate::held::Table;
 use crate::local::{ChannelView, Holder, OwnUnit, QueueView};
+use crate::monitoring::asked::Asked;
+use crate::monitoring::events::{Event, Qualifier, Subject, Told};
+use crate::monitoring::statistics::{Ending, Statistics};
+use crate::mqi::connection::Connection;
+use crate::mqi::read_first::Reading;
+use crate::mqi::verb::{CallId, ConnId, Connect, Connected, Effect, Entrance, Now, Reply, Verb};
+use crate::mqi::waiting::{Turn, Waiter};
+use crate::object::resolve::Resolver;
 use crate::object::{Definition, key};
+use crate::queue::ages::Ages;
+use crate::queue::clearing::Clearing;
+use crate::queue::hash::hash;
+use crate::queue::held::Table;
+use crate::queue::special::Specials;
+use crate::queue::sweep::Sweep;
 use crate::queue::{Directory, Expired, Local, needs};
-use crate::read_first::Reading;
-use crate::resolve::Resolver;
-use crate::running::Running;
 use crate::settings::Settings;
-use crate::special::Specials;
-use crate::statistics::{Ending, Statistics};
-use crate::sweep::Sweep;
 use crate::trigger::Triggers;
-use crate::verb::{CallId, ConnId, Connect, Connected, Effect, Entrance, Now, Reply, Verb};
-use crate::waiting::{Turn, Waiter};
 
 /// The queue manager. See the crate's text.
 #[derive(Debug)]
@@ -104,7 +104,7 @@ pub struct QueueManager {
     pub(crate) serves_commands: bool,
     /// Reports that no queue took.
     pub(crate) reports_dropped: u64,
-    pub(crate) tallies: crate::tally::Tallies,
+    pub(crate) tallies: crate::monitoring::tally::Tallies,
     /// What was told and is not put yet.
     pub(crate) told: Vec<Told>,
     pub(crate) asked: Asked,

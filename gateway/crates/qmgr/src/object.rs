@@ -28,14 +28,18 @@
 //! little-endian. Bytes behind the last attribute are left for later versions, which may append without a new number.
 //! A temporary dynamic queue has no record. The object number is the owner of the queue's messages in the store.
 
+pub(super) mod defaults;
+pub(super) mod resolve;
+pub(super) mod route;
+
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use mq_wire::{Chars, ObjectName, QName};
 use mqsc::{Attribute, Attributes, Keyword, Name, ObjectKind, Space, Value};
 
-use crate::asked::own;
 use crate::error::RecordError;
+use crate::monitoring::asked::own;
 use crate::trigger::TriggerFacts;
 
 /// How a queue came to be.

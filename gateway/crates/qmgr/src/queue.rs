@@ -1,5 +1,14 @@
 //! The queues of all types by name and number, and what a local queue has beside its definition.
 
+pub(super) mod ages;
+pub(super) mod clearing;
+pub(super) mod hash;
+pub(super) mod held;
+pub(super) mod index;
+pub(super) mod moved;
+pub(super) mod special;
+pub(super) mod sweep;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Instant;
@@ -8,15 +17,15 @@ use mq_wire::QName;
 use mqsc::ObjectKind;
 use store::{Batch, Commit, Id, OwnerId, Place, Position};
 
-use crate::figures::Figures;
-use crate::index::{Entry, Flags, Index, Key, Want};
-use crate::marks::{Marks, Owner};
+use crate::monitoring::figures::Figures;
+use crate::monitoring::statistics::QueueStatistics;
+use crate::mqi::marks::{Marks, Owner};
+use crate::mqi::verb::Now;
+use crate::mqi::waiting::Waiting;
 use crate::object::{Definition, Facts, key};
-use crate::special::Specials;
-use crate::statistics::QueueStatistics;
+use crate::queue::index::{Entry, Flags, Index, Key, Want};
+use crate::queue::special::Specials;
 use crate::trigger::Past;
-use crate::verb::Now;
-use crate::waiting::Waiting;
 
 /// A queue of any type.
 #[derive(Debug)]

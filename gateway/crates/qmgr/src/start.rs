@@ -7,28 +7,29 @@ use mq_wire::QMgrName;
 use mqsc::{Attribute, Attributes, Name, ObjectKind};
 use store::{Batch, Commit, Id, Position, Recovered, RecoveredMessage, Room};
 
-use crate::ages::Ages;
-use crate::asked::Asked;
+use crate::admin::command_server;
+use crate::admin::running::Running;
 use crate::authority::{self, Rules};
 use crate::channels::{self, Channels};
-use crate::clearing::{self, Clearing};
-use crate::command_server;
-use crate::defaults;
 use crate::drain::Drained;
 use crate::error::{RecordError, StartError};
-use crate::held::{Held, Table};
-use crate::index::{Entry, Flags};
 use crate::local::Holder;
 use crate::manager::QueueManager;
+use crate::monitoring::asked::Asked;
+use crate::monitoring::statistics::Statistics;
+use crate::mqi::verb::Now;
+use crate::object::defaults;
 use crate::object::{Definition, Dynamic, LastDecoded, is_other, key};
+use crate::queue::ages::Ages;
+use crate::queue::clearing;
+use crate::queue::clearing::Clearing;
+use crate::queue::held::{Held, Table};
+use crate::queue::index::{Entry, Flags};
+use crate::queue::special::{Special, Specials};
+use crate::queue::sweep::Sweep;
 use crate::queue::{Directory, Expired, Object};
-use crate::running::Running;
 use crate::settings::Settings;
-use crate::special::{Special, Specials};
-use crate::statistics::Statistics;
-use crate::sweep::Sweep;
 use crate::trigger::Triggers;
-use crate::verb::Now;
 
 impl QueueManager {
     /// The queue manager with what the store recovered: keys that begin with `q`, messages whose owner has the top
@@ -100,7 +101,7 @@ impl QueueManager {
             highest_id: Id::new(batch.start(), 0),
             orphans: 0,
             reports_dropped: 0,
-            tallies: crate::tally::Tallies::default(),
+            tallies: crate::monitoring::tally::Tallies::default(),
             told: Vec::new(),
             asked,
             statistics: Statistics::default(),

@@ -12,6 +12,7 @@
 
 mod condition;
 mod explain;
+pub(super) mod initiator;
 mod message;
 mod past;
 
@@ -29,11 +30,11 @@ pub use self::explain::{ConditionFound, TriggerExplanation};
 pub(crate) use self::message::is_dead_trigger_of;
 pub(crate) use self::past::Past;
 pub use self::past::{TriggerCause, TriggerOutcome, TriggerRecord};
-use crate::held::Held;
 use crate::manager::QueueManager;
+use crate::mqi::verb::{Effect, Now, Rights};
 use crate::object::Dynamic;
 use crate::queue::Object;
-use crate::verb::{Effect, Now, Rights};
+use crate::queue::held::Held;
 
 /// Queues that are looked at with one event: an initiation queue may be that of very many.
 const LOOKS_MAX: usize = 1_000;

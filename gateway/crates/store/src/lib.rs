@@ -10,8 +10,6 @@
 
 mod batch;
 mod bodies;
-#[cfg(test)]
-mod conformance;
 mod files;
 mod format;
 mod head;
@@ -22,9 +20,9 @@ mod layout;
 mod ledger;
 pub mod mem;
 mod planted;
-#[cfg(test)]
-mod second_reader;
 mod stat;
+#[cfg(test)]
+mod tests;
 pub mod tools;
 
 use std::fmt::Debug;

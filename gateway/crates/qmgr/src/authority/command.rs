@@ -9,7 +9,7 @@ use super::connect::self_name;
 use super::granted::{Granted, ObjectType};
 use super::{Refused, RefusedCall};
 use crate::manager::QueueManager;
-use crate::verb::{Effect, Now};
+use crate::mqi::verb::{Effect, Now};
 
 impl QueueManager {
     /// As [`Self::run`], for somebody whose command came in a message: what the user has no authority for is refused (AMQ8135,

@@ -22,9 +22,9 @@ use super::channels::{ChannelRule, ChannelRules, Shown};
 use super::granted::{Granted, ObjectType};
 use super::records::SELF;
 use super::{Refused, RefusedCall, Rights};
-use crate::defaults;
 use crate::manager::QueueManager;
-use crate::verb::Connect;
+use crate::mqi::verb::Connect;
+use crate::object::defaults;
 
 /// What came of user and password.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -8,9 +8,9 @@ use mq_wire::{ChannelName, Chars, QName, Reason};
 use mqsc::{Attribute, Attributes, Keyword, Name, ObjectKind, Space, Value};
 use store::{Batch, Commit};
 
-use crate::events::Event;
 use crate::manager::QueueManager;
-use crate::verb::{Effect, Now};
+use crate::monitoring::events::Event;
+use crate::mqi::verb::{Effect, Now};
 
 /// A channel that may be defined for a caller.
 #[derive(Debug, Clone, PartialEq, Eq)]

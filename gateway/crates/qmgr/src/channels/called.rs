@@ -7,7 +7,7 @@ use store::Batch;
 use super::record::Rest;
 use super::{AutoDefinition, ChannelEnding, ChannelRequest, ChannelRun, Run, StartedBy, sends};
 use crate::manager::QueueManager;
-use crate::verb::{Effect, Now};
+use crate::mqi::verb::{Effect, Now};
 
 /// What SEQWRAP may be.
 const SEQWRAP: std::ops::RangeInclusive<i32> = 100..=999_999_999;

@@ -8,9 +8,9 @@ use mqsc::{Attribute, Attributes, Display, DisplayedObject, Keyword, Name, Objec
 use super::record::{Rest, Sync};
 use super::{ChannelState, End, Run, UndeliveredCounts, sends};
 use crate::clock::definition_date_time;
-use crate::connection::Connection;
 use crate::manager::QueueManager;
-use crate::tally::Tally;
+use crate::monitoring::tally::Tally;
+use crate::mqi::connection::Connection;
 
 /// All channels at a glance.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use store::{Batch, Commit};
 
 use super::{End, sends};
 use crate::manager::QueueManager;
-use crate::verb::{Effect, Now};
+use crate::mqi::verb::{Effect, Now};
 
 /// A batch that is in doubt, for whoever has to decide about it.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -8,7 +8,7 @@ use mqsc::{Keyword, Name, ObjectKind, Space};
 use super::record::Rest;
 use super::{ChannelState, Run, sends};
 use crate::manager::QueueManager;
-use crate::verb::Now;
+use crate::mqi::verb::Now;
 
 /// The state of one defined message channel.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -12,7 +12,7 @@ use super::{AGENT, ChannelLetter, ChannelRun, ChannelState, Disposal, NowhereToG
 use crate::authority::{Asked, ObjectType};
 use crate::local::{PutContext, Putter, UnitPut};
 use crate::manager::QueueManager;
-use crate::verb::{Effect, Now, Rights};
+use crate::mqi::verb::{Effect, Now, Rights};
 
 /// A message that has come.
 #[derive(Debug, Clone)]

@@ -6,9 +6,9 @@ use store::{Batch, Commit};
 
 use super::record::{Remembered, Rest, encode_rest, rest_key};
 use super::{ChannelRequest, ChannelRun, ChannelState, End, Figures, Flight, Run, may_call, sends};
-use crate::connection::Connection;
 use crate::manager::QueueManager;
-use crate::verb::{ConnId, Connect, Effect, Entrance, Now, OpenRequest, Rights};
+use crate::mqi::connection::Connection;
+use crate::mqi::verb::{ConnId, Connect, Effect, Entrance, Now, OpenRequest, Rights};
 
 /// Who wants a channel to start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -12,7 +12,7 @@ use super::statistics::Counted;
 use super::{ChannelLetter, ChannelRun, Disposal, Flight, NowhereToGo};
 use crate::local::Locked;
 use crate::manager::QueueManager;
-use crate::verb::{Effect, Now};
+use crate::mqi::verb::{Effect, Now};
 
 /// Bytes that are taken at once: more come with the next step of the same batch.
 const STEP_BYTES_MAX: usize = 1024 * 1024;

@@ -1,12 +1,12 @@
 //! What STATCHL has counted of a channel with one partner, over all its connections of an interval. When that is told is said in
-//! `crate::statistics`.
+//! `crate::monitoring::statistics`.
 
 use mq_wire::pcf::{Parameter, ParameterId, ParameterValue};
 use mqsc::Attribute;
 
 use super::{ChannelRun, End};
-use crate::asked::own;
 use crate::manager::QueueManager;
+use crate::monitoring::asked::own;
 
 /// See the module's text.
 #[derive(Debug, Default)]

@@ -12,9 +12,9 @@ use store::{Batch, Commit};
 
 use super::record::{Remembered, Rest, encode_rest, rest_key};
 use super::{ChannelEnding, ChannelRequest, ChannelRun, ChannelState, Flight, Run};
-use crate::events::Qualifier;
 use crate::manager::QueueManager;
-use crate::verb::{Effect, Now};
+use crate::monitoring::events::Qualifier;
+use crate::mqi::verb::{Effect, Now};
 
 /// With SHORTTMR(0) or LONGTMR(0) the next try comes as soon as this: a partner that is away costs next to nothing.
 const RETRY_AFTER_MIN: Duration = Duration::from_millis(50);

@@ -10,8 +10,8 @@ use store::{Batch, Commit};
 
 use super::{AGENT, ChannelRun};
 use crate::manager::QueueManager;
-use crate::report::ReportKind;
-use crate::verb::Now;
+use crate::message::report::ReportKind;
+use crate::mqi::verb::Now;
 
 /// A message that cannot be sent, or put.
 #[derive(Debug, Clone, PartialEq, Eq)]

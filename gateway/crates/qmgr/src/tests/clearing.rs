@@ -223,7 +223,7 @@ fn an_empty_queue_is_cleared() {
 
 #[test]
 fn the_record_reads_back() {
-    use crate::clearing::{decode, encode};
+    use crate::queue::clearing::{decode, encode};
     let id = store::Id::new(7, 9);
     let record = encode(id);
     assert_eq!(decode(b"qc", &record), Ok(id));

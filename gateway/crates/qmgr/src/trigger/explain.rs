@@ -9,7 +9,7 @@ use mqsc::{Attribute, Name, Space};
 use super::condition::{Condition, InitiationQueue, Process, Situation, TriggerEvent, TriggerType};
 use super::past::TriggerRecord;
 use crate::manager::QueueManager;
-use crate::verb::Now;
+use crate::mqi::verb::Now;
 
 /// The triggering of a queue, for people.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -9,9 +9,9 @@ use mqsc::{Attribute, ObjectKind};
 
 use super::condition::{Process, Situation};
 use crate::clock::put_date_time;
-use crate::headers::Headers;
+use crate::message::headers::Headers;
+use crate::mqi::verb::Now;
 use crate::object::Definition;
-use crate::verb::Now;
 
 /// Its data: the MQTM, of the attributes as they are now.
 pub(super) fn body(of: &Situation<'_>, ccsid: Ccsid) -> Bytes {

@@ -10,7 +10,8 @@ use super::Told;
 use crate::bodies::BodyFile;
 use crate::files::Files;
 use crate::files::sim::{Random, SimFiles};
-use crate::second_reader::{self, Held, Source};
+use crate::tests::second_reader;
+use crate::tests::second_reader::{Held, Source};
 use crate::{
     Batch, Commit, Id, KeyedChange, Kill, NewMessage, OwnerId, Place, Position, Prepare, Recovered, Room,
     Store, StoreError, UnitId, Watch,

@@ -1,0 +1,227 @@
+//! `gateway/docs/reference/attributes.md`: every attribute with its number, default and verbs, and the test in which it changes what happens, or
+//! why it does not. The tables say the first, `attributes.txt` beside this file the second.
+//!
+//! Regenerate the page with `MQE_UPDATE=1 cargo test -p mqsc references`.
+
+// Helpers of tests fail as loudly as the tests.
+#![allow(clippy::unwrap_used, reason = "a test fails loudly")]
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use mqsc::{Attribute, Effect, ObjectKind, Row, Value, Verb, rows};
+
+/// What the page has a chapter for: objects that share a table.
+const FAMILIES: &[(&str, &[ObjectKind])] = {
+    use ObjectKind::*;
+    &[
+        ("Queue manager", &[QueueManager]),
+        ("Queues", &[LocalQueue, ModelQueue, AliasQueue, RemoteQueue]),
+        (
+            "Channels",
+            &[
+                Sender,
+                Server,
+                Receiver,
+                Requester,
+                ServerConnection,
+                ClientConnection,
+                ClusterReceiver,
+                ClusterSender,
+                TelemetryChannel,
+                AmqpChannel,
+            ],
+        ),
+        ("Processes", &[Process]),
+        ("Namelists", &[Namelist]),
+        ("Listeners", &[Listener]),
+        ("Services", &[Service]),
+        ("Authentication information", &[CrlLdap, Ocsp, IdpwOs, IdpwLdap]),
+        (
+            "Channel authentication records",
+            &[BlockAddress, BlockUser, SslPeerMap, AddressMap, UserMap, QueueManagerMap],
+        ),
+        ("Authority records", &[AuthorityRecord]),
+        ("Topics", &[Topic]),
+        ("Subscriptions", &[Subscription]),
+        ("Communication information", &[CommInfo]),
+        ("Status of queues", &[QueueStatus]),
+        ("Statistics of queues", &[QueueStatistics]),
+        ("Handles of queues", &[QueueHandle]),
+        ("Connections", &[Connection, ConnectionHandle]),
+        ("Status of channels", &[ChannelStatus]),
+        ("Status of listeners", &[ListenerStatus]),
+        ("Status of services", &[ServiceStatus]),
+        ("Status of the queue manager", &[QueueManagerStatus]),
+    ]
+};
+
+/// What `attributes.txt` says of an attribute.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Evidence {
+    /// The name of a test.
+    Test(String),
+    /// Why it has no effect.
+    None(String),
+}
+
+fn root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..")
+}
+
+/// By family and word. A line has words, a colon, and `test NAME` or the reason.
+fn evidence() -> BTreeMap<(String, String), Vec<Evidence>> {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/attributes.txt");
+    let (mut family, mut found) = (String::new(), BTreeMap::new());
+    for line in fs::read_to_string(path).unwrap().lines() {
+        if let Some(title) = line.strip_prefix("# ") {
+            title.clone_into(&mut family);
+        } else if let Some((words, said)) = line.split_once(": ") {
+            let said = said
+                .strip_prefix("test ")
+                .map_or_else(|| Evidence::None(said.to_owned()), |test| Evidence::Test(test.to_owned()));
+            for word in words.split_whitespace() {
+                let all: &mut Vec<Evidence> = found.entry((family.clone(), word.to_owned())).or_default();
+                let like = |other: &Evidence| std::mem::discriminant(other) == std::mem::discriminant(&said);
+                assert!(!all.iter().any(like), "{family}: {word} stands twice");
+                all.push(said.clone());
+            }
+        }
+    }
+    found
+}
+
+/// The names of all functions of the workspace that a test could be.
+fn functions(folder: &Path, names: &mut BTreeSet<String>) {
+    for entry in fs::read_dir(folder).unwrap() {
+        let path = entry.unwrap().path();
+        let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        if path.is_dir() && name != "target" && !name.starts_with('.') {
+            functions(&path, names);
+        } else if name.ends_with(".rs") {
+            let text = fs::read_to_string(&path).unwrap();
+            // Behind the attribute that makes it one, whatever stands between.
+            for test in text.split("test]").skip(1) {
+                let name = test.split("fn ").nth(1).and_then(|rest| rest.split('(').next());
+                names.extend(name.map(str::to_owned));
+            }
+        }
+    }
+}
+
+fn default(row: &Row) -> String {
+    let plain = |value: &Value| match value {
+        Value::Int(number) => {
+            row.word_of(*number).map_or_else(|| number.to_string(), |word| word.to_string())
+        }
+        Value::Text(text) => text.clone(),
+        Value::Name(name) => name.to_string(),
+        Value::Keyword(word) => word.to_string(),
+        Value::Flag(true) => row.attribute().to_string(),
+        Value::Flag(false) => format!("NO{}", row.attribute()),
+        Value::List(_) => String::new(),
+    };
+    match row.default_value() {
+        None => "supplied".to_owned(),
+        Some(Value::List(items)) => items.iter().map(plain).collect::<Vec<_>>().join(","),
+        Some(value) => plain(&value),
+    }
+}
+
+fn verbs(kind: ObjectKind, row: &Row) -> String {
+    let of_kind: &[Verb] = match kind {
+        ObjectKind::QueueManager => &[Verb::Alter, Verb::Display],
+        kind if kind.is_defined() => &[Verb::Define, Verb::Alter, Verb::Display],
+        _ => &[Verb::Set, Verb::Display],
+    };
+    let allowed = of_kind.iter().filter(|verb| row.allows(**verb));
+    allowed.map(|verb| verb.word()).collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn references_list_every_attribute_with_a_test_or_a_reason() {
+    let evidence = evidence();
+    let mut tests = BTreeSet::new();
+    functions(&root(), &mut tests);
+    let mut wrong = Vec::new();
+    let mut used = BTreeSet::new();
+    let mut page = HEAD.to_owned();
+    for (family, kinds) in FAMILIES {
+        _ = write!(
+            page,
+            "\n## {family}\n\n| attribute | of | PCF | default | verbs | |\n|---|---|---|---|---|---|\n"
+        );
+        let mut attributes: Vec<Attribute> = Vec::new();
+        for row in kinds.iter().flat_map(|kind| rows(*kind)) {
+            if !attributes.contains(&row.attribute()) {
+                attributes.push(row.attribute());
+            }
+        }
+        attributes.sort_by_key(|attribute| attribute.word());
+        for attribute in attributes {
+            let key = ((*family).to_owned(), attribute.to_string());
+            let said = evidence.get(&key).cloned().unwrap_or_default();
+            used.insert(key);
+            for evidence in &said {
+                if let Evidence::Test(test) = evidence
+                    && !tests.contains(test)
+                {
+                    wrong.push(format!("{family}: {attribute} names the test {test}, which does not exist"));
+                }
+            }
+            // Kinds that differ in what is shown have a line each.
+            let mut lines: Vec<(Vec<&str>, String)> = Vec::new();
+            for kind in *kinds {
+                let Some(row) = rows(*kind).find(|row| row.attribute() == attribute) else { continue };
+                let has_effect = matches!(row.effect(), Effect::Now | Effect::IfAllowed);
+                // What is only shown can be blank for ever.
+                let only_shown = row.default_value().is_none();
+                let fits = |said: &&Evidence| only_shown || matches!(said, Evidence::Test(_)) == has_effect;
+                let said = match said.iter().find(fits) {
+                    Some(Evidence::Test(test)) => format!("`{test}`"),
+                    Some(Evidence::None(reason)) => format!("no effect: {reason}"),
+                    None => {
+                        let needs = if has_effect { "a test" } else { "a reason" };
+                        wrong.push(format!("{family}: {attribute} of a {kind} has not {needs}"));
+                        continue;
+                    }
+                };
+                let selector = row.selector().map_or_else(String::new, |selector| selector.to_string());
+                let cells = format!("{selector} | {} | {} | {said}", default(row), verbs(*kind, row));
+                let name = kind.type_words().map_or(kind.noun(), |(_, word)| word);
+                match lines.iter_mut().find(|(_, other)| *other == cells) {
+                    Some((names, _)) => names.push(name),
+                    None => lines.push((vec![name], cells)),
+                }
+            }
+            for (names, cells) in lines {
+                let of = if names.len() == kinds.len() { "all".to_owned() } else { names.join(" ") };
+                _ = writeln!(page, "| {attribute} | {of} | {cells} |");
+            }
+        }
+    }
+    for (family, word) in evidence.keys().filter(|key| !used.contains(*key)) {
+        wrong.push(format!("{family}: there is no {word}"));
+    }
+    assert!(wrong.is_empty(), "{} wrong:\n{}", wrong.len(), wrong.join("\n"));
+    let path = root().join("gateway/docs/reference/attributes.md");
+    if std::env::var_os("MQE_UPDATE").is_some() {
+        fs::write(&path, &page).unwrap();
+    }
+    let written = fs::read_to_string(&path).unwrap_or_default();
+    assert!(
+        written == page,
+        "gateway/docs/reference/attributes.md is not what the tables say: see the text of this file"
+    );
+}
+
+const HEAD: &str = "# Attributes
+
+Written by a test from the tables of `mqsc` (`gateway/crates/mqsc/tests/it/attributes.rs`); what is changed here by hand is lost.
+
+Each attribute that MQSC and PCF know, with the number that it has in PCF and MQINQ, what a new object has, and the verbs that name
+it. The last column has the test in which it changes what happens, or why it changes nothing. What has no effect is checked, kept and
+shown all the same.
+";

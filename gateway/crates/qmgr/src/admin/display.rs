@@ -1,0 +1,153 @@
+//! DISPLAY: the objects that are asked for, in the order of their names, so many a step.
+
+use std::fmt;
+use std::ops::Bound;
+use std::str::FromStr;
+
+use mq_wire::QName;
+use mqsc::{Display, DisplayedObject, Name, ObjectKind, Pattern, Space};
+
+use crate::manager::QueueManager;
+use crate::mqi::verb::Now;
+use crate::object::Definition;
+use crate::queue::Local;
+
+/// Objects that one step looks at.
+const STEP_OBJECTS_MAX: usize = 1_000;
+/// Objects that one step shows. With all attributes each costs more than a put, and applications wait meanwhile.
+const STEP_SHOWN_MAX: usize = 4;
+
+/// Where a DISPLAY goes on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DisplayCursor(Behind);
+
+/// The last object that was looked at. One that was deleted meanwhile does as well.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Behind {
+    Queue(QName),
+    Other(Space, Name),
+}
+
+/// For whoever asks for the steps from outside.
+impl fmt::Display for DisplayCursor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0 {
+            Behind::Queue(name) => write!(f, "{:?} {name}", Space::Queue),
+            Behind::Other(space, name) => write!(f, "{space:?} {name}"),
+        }
+    }
+}
+
+impl FromStr for DisplayCursor {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let wrong = || format!("{text:?} is no place in a DISPLAY");
+        let (word, name) = text.split_once(' ').ok_or_else(wrong)?;
+        let name = QName::new(name).map_err(|_| wrong())?;
+        let spaces = ObjectKind::ALL.iter().map(|kind| kind.space());
+        let space = spaces.into_iter().find(|space| format!("{space:?}") == word).ok_or_else(wrong)?;
+        Ok(Self(if space == Space::Queue {
+            Behind::Queue(name)
+        } else {
+            Behind::Other(space, Name::from(name))
+        }))
+    }
+}
+
+impl QueueManager {
+    /// One step of a DISPLAY: from the beginning, or behind what the step before has looked at. Ends with where to go
+    /// on, if there may be more. What is defined or deleted between the steps may be shown or not.
+    pub fn display(
+        &self,
+        now: Now,
+        display: &Display,
+        from: Option<DisplayCursor>,
+    ) -> (Vec<DisplayedObject>, Option<DisplayCursor>) {
+        let kinds = display.kinds;
+        let (mut objects, mut looked) = (Vec::new(), 0);
+        if from.is_none() {
+            objects.extend(self.display_rules(display));
+            objects.extend(self.display_running(display));
+            objects.extend(self.display_status(now, display));
+            objects.extend(self.display_channels(display));
+        }
+        if from.is_none() && kinds.contains(ObjectKind::QueueManager) {
+            objects.extend(self.displayed(display, &self.this, None));
+        }
+        let mut behind = from.map(|cursor| cursor.0);
+        let named = |name: Name| display.pattern.matches(name);
+        // Those that the pattern matches stand together, and it is the first name that could be among them.
+        let (Pattern::Specific(first) | Pattern::Generic(first)) = display.pattern;
+        let of_status = kinds.contains(ObjectKind::QueueStatus);
+        if !matches!(behind, Some(Behind::Other(..))) && (of_status || kinds.iter().any(ObjectKind::is_queue))
+        {
+            let start = match behind {
+                Some(Behind::Queue(name)) => Bound::Excluded(name),
+                _ => Bound::Included(first.queue()),
+            };
+            for object in self.directory.from(start).take_while(|object| named(object.definition.name)) {
+                if looked == STEP_OBJECTS_MAX || (looked > 0 && objects.len() >= STEP_SHOWN_MAX) {
+                    return (objects, behind.map(DisplayCursor));
+                }
+                looked += 1;
+                behind = Some(Behind::Queue(object.definition.queue_name()));
+                if let Some(local) = object.local.as_deref().filter(|_| of_status) {
+                    let value = |attribute| self.queue_status(now, object, local, attribute);
+                    objects.extend(display.object(ObjectKind::QueueStatus, object.definition.name, value));
+                }
+                if kinds.contains(object.definition.kind) {
+                    objects.extend(self.displayed(display, &object.definition, object.local.as_deref()));
+                }
+            }
+        }
+        let mut spaces: Vec<Space> = kinds
+            .iter()
+            .filter(|kind| kind.is_defined() && !kind.is_queue())
+            .map(ObjectKind::space)
+            .collect();
+        spaces.sort_unstable();
+        spaces.dedup();
+        for space in spaces {
+            let start = match behind {
+                Some(Behind::Other(last, _)) if last > space => continue,
+                Some(Behind::Other(last, name)) if last == space => Bound::Excluded((space, name)),
+                _ => Bound::Included((space, first)),
+            };
+            let others = self.others.range((start, Bound::Unbounded));
+            for ((of, name), definition) in others.take_while(|((of, name), _)| *of == space && named(*name))
+            {
+                if looked == STEP_OBJECTS_MAX || (looked > 0 && objects.len() >= STEP_SHOWN_MAX) {
+                    return (objects, behind.map(DisplayCursor));
+                }
+                looked += 1;
+                behind = Some(Behind::Other(*of, *name));
+                if kinds.contains(definition.kind) {
+                    objects.extend(self.displayed(display, definition, None));
+                }
+            }
+        }
+        (objects, None)
+    }
+
+    /// All steps.
+    pub(crate) fn display_all(&self, now: Now, display: &Display) -> Vec<DisplayedObject> {
+        let (mut objects, mut next) = self.display(now, display, None);
+        while next.is_some() {
+            let (more, after) = self.display(now, display, next);
+            objects.extend(more);
+            next = after;
+        }
+        objects
+    }
+
+    /// An object as it is shown, if the filter lets it.
+    fn displayed(
+        &self,
+        display: &Display,
+        definition: &Definition,
+        local: Option<&Local>,
+    ) -> Option<DisplayedObject> {
+        display.object(definition.kind, definition.name, |attribute| self.value(definition, local, attribute))
+    }
+}

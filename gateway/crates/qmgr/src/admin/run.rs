@@ -1,0 +1,338 @@
+//! Commands of MQSC, done.
+
+use mq_wire::{ObjectName, QName, Reason};
+use mqsc::{
+    Alter, Amq, Attribute, Attributes, Command, Define, Delete, Kinds, Name, ObjectKind, Outcome, Refusal,
+    Runs, Space, Start, Stop, Value,
+};
+use store::{Batch, Commit};
+
+use crate::admin::status::conn_name;
+use crate::authority::ObjectType;
+use crate::channels::StartedBy;
+use crate::manager::QueueManager;
+use crate::mqi::verb::{ConnId, Effect, Now};
+
+impl QueueManager {
+    /// Does a command. What it changed is durable with the position of the batch, and not to be told before. (A batch
+    /// that is empty afterwards has nothing to wait for.)
+    pub fn run(&mut self, now: Now, command: &Command, batch: &mut Batch, out: &mut Vec<Effect>) -> Outcome {
+        let before = self.before(command);
+        let outcome = self.run_one(now, command, batch, out);
+        self.tell_command(command, before, &outcome);
+        self.put_told(now, batch, out);
+        outcome
+    }
+
+    fn run_one(&mut self, now: Now, command: &Command, batch: &mut Batch, out: &mut Vec<Effect>) -> Outcome {
+        let done = match command {
+            Command::Define(define) => self.run_define(now, define, batch, out),
+            Command::Alter(alter) => self.run_alter(now, alter, batch, out),
+            Command::Delete(delete) => self.run_delete(now, delete, batch, out),
+            Command::Display(display) => {
+                return Outcome::displayed(self.display_all(now, display), display.kinds, display.pattern);
+            }
+            Command::Clear { queue } => self.clear(now, &queue.queue(), batch, out),
+            Command::ResetStatistics => {
+                self.tell_statistics(now);
+                Ok(())
+            }
+            Command::Move { from, to, add } => self.may_move(*from, *to, *add),
+            Command::ResetQueueStatistics { pattern } => {
+                let counted = self.reset_figures(now, pattern);
+                self.finish(now, batch, out);
+                return Outcome::displayed(counted, Kinds::of(&[ObjectKind::QueueStatistics]), *pattern);
+            }
+            Command::Start(start) => self.run_start(now, start, batch, out),
+            Command::Stop(stop) => self.run_stop(now, stop, batch, out),
+            Command::PingChannel { channel, .. } => self.check_ping(*channel),
+            Command::ResolveChannel { channel, commit } => {
+                self.resolve_channel(now, *channel, *commit, batch, out)
+            }
+            Command::ResetChannel { channel, sequence } => self.reset_channel(*channel, *sequence, batch),
+            Command::SetChannelAuth(set) => self.run_set(set.profile, batch, |manager, commit| {
+                manager.set_channel_auth(now.wall_ms, set, commit)
+            }),
+            Command::SetAuthority(set) => {
+                self.run_set(set.profile, batch, |manager, commit| manager.set_authority(set, commit))
+            }
+            Command::PingQueueManager
+            | Command::RefreshSecurity
+            | Command::NoEffect { .. }
+            | Command::End => Ok(()),
+        };
+        self.finish(now, batch, out);
+        done.map_or_else(Outcome::Failed, |()| Outcome::done(command))
+    }
+
+    /// Changes records of authority: in one commit, and only if there is room for it.
+    fn run_set(
+        &mut self,
+        name: Name,
+        batch: &mut Batch,
+        set: impl FnOnce(&mut Self, &mut Commit) -> Result<(), Refusal>,
+    ) -> Result<(), Refusal> {
+        self.has_room_for(name)?;
+        let mut commit = Commit::default();
+        set(self, &mut commit)?;
+        batch.commit(commit);
+        Ok(())
+    }
+
+    fn run_define(
+        &mut self,
+        now: Now,
+        define: &Define,
+        batch: &mut Batch,
+        out: &mut Vec<Effect>,
+    ) -> Result<(), Refusal> {
+        let (kind, name) = (define.kind, define.name);
+        let kind_of = |name: Name| match kind.is_queue() {
+            true => self.kind_of(name.queue()),
+            false => self.others.get(&(kind.space(), name)).map(|definition| definition.kind),
+        };
+        let mut attributes = match define.like {
+            Some(like) if kind_of(like).is_some_and(|other| other != kind) => {
+                return Err(Refusal::Unlike { kind, name: like });
+            }
+            Some(like) => {
+                let lender = self.definition(kind, like).ok_or(Refusal::NotFound { kind, name: like })?;
+                lender.attributes.clone()
+            }
+            None => self.lent(kind),
+        };
+        attributes.merge(&define.attributes);
+        let existing = kind_of(name);
+        if existing.is_some_and(|other| !define.replace || other != kind) {
+            return Err(Refusal::Exists { kind, name });
+        }
+        is_whole(kind, name, &attributes)?;
+        self.settings.exits.check_definition(name, &attributes)?;
+        match existing {
+            None => {
+                self.has_room_for(name)?;
+                let mut commit = Commit::default();
+                self.add_definition(now, kind, name, attributes, batch.position(), &mut commit);
+                batch.commit(commit);
+                Ok(())
+            }
+            Some(_) => self.change(now, kind, name, false, &attributes, batch, out),
+        }
+    }
+
+    fn run_alter(
+        &mut self,
+        now: Now,
+        alter: &Alter,
+        batch: &mut Batch,
+        out: &mut Vec<Effect>,
+    ) -> Result<(), Refusal> {
+        let Alter { kind, name, force, ref attributes } = *alter;
+        if kind == ObjectKind::QueueManager {
+            let name = Name::from(QName(self.settings.name.0));
+            self.settings.exits.check_definition(name, attributes)?;
+            self.has_room_for(name)?;
+            self.alter_queue_manager(now, attributes, batch);
+            return Ok(());
+        }
+        let definition = self.definition(kind, name).ok_or(Refusal::NotFound { kind, name })?;
+        let mut altered = definition.attributes.clone();
+        altered.merge(attributes);
+        is_whole(kind, name, &altered)?;
+        self.settings.exits.check_definition(name, attributes)?;
+        self.change(now, kind, name, force, attributes, batch, out)
+    }
+
+    /// Changes an object that exists. Where its messages go changes under nobody's hands unless it is forced.
+    #[expect(clippy::too_many_arguments, reason = "what DEFINE with REPLACE and ALTER have in common")]
+    fn change(
+        &mut self,
+        now: Now,
+        kind: ObjectKind,
+        name: Name,
+        force: bool,
+        attributes: &Attributes,
+        batch: &mut Batch,
+        out: &mut Vec<Effect>,
+    ) -> Result<(), Refusal> {
+        self.has_room_for(name)?;
+        if !kind.is_queue() {
+            self.alter_other(now, (kind.space(), name), attributes, batch);
+            return Ok(());
+        }
+        let number = self.directory.number(name.queue()).ok_or(Refusal::NotFound { kind, name })?;
+        if !force && self.changes_way(number, attributes) && self.is_in_use(number) {
+            return Err(Refusal::InUse { name });
+        }
+        self.alter_queue(now, number, attributes, batch, out);
+        Ok(())
+    }
+
+    fn has_room_for(&self, name: Name) -> Result<(), Refusal> {
+        self.may_define().map_err(|reason| Refusal::Reason { name, reason })
+    }
+
+    fn run_delete(
+        &mut self,
+        now: Now,
+        delete: &Delete,
+        batch: &mut Batch,
+        out: &mut Vec<Effect>,
+    ) -> Result<(), Refusal> {
+        let name = delete.name;
+        let Some(definition) = delete.kinds.iter().find_map(|kind| self.definition(kind, name)) else {
+            let kind = delete.kinds.iter().next().unwrap_or(ObjectKind::LocalQueue);
+            return if delete.ignore_state { Ok(()) } else { Err(Refusal::NotFound { kind, name }) };
+        };
+        let kind = definition.kind;
+        if !kind.is_queue() {
+            let is_channel = kind.space() == Space::Channel;
+            if self.running.contains_key(&(kind.space(), name)) || is_channel && self.uses_channel(name) {
+                return Err(Refusal::InUse { name });
+            }
+            let mut commit = Commit::default();
+            commit.remove(definition.key());
+            self.forget_authority(delete, kind, &mut commit);
+            if is_channel {
+                self.forget_channel(name, &mut commit);
+            }
+            batch.commit(commit);
+            self.others.remove(&(kind.space(), name));
+            return Ok(());
+        }
+        let number = definition.number;
+        if self.is_in_use(number) {
+            return Err(Refusal::InUse { name });
+        }
+        if !delete.purge && self.directory.local(number).is_some_and(|local| local.depth() > 0) {
+            return Err(Refusal::NotEmpty { name });
+        }
+        let mut commit = Commit::default();
+        self.forget_authority(delete, kind, &mut commit);
+        self.delete_queue_with(now, number, commit, batch, out);
+        Ok(())
+    }
+
+    fn forget_authority(&mut self, delete: &Delete, kind: ObjectKind, commit: &mut Commit) {
+        // What has no type of its own is protected by the records of the queue manager.
+        let of = ObjectType::of(kind);
+        if !delete.keep_authority && of != ObjectType::QMGR {
+            self.forget_owners(of, delete.name, commit);
+        }
+    }
+
+    /// MOVE QLOCAL is the owner's to do, who can read messages: here it is only said whether it may be.
+    fn may_move(&self, from: Name, to: Name, add: bool) -> Result<(), Refusal> {
+        for name in [from, to] {
+            let kind = ObjectKind::LocalQueue;
+            let found = self.definition(kind, name).ok_or(Refusal::NotFound { kind, name })?;
+            let local = self.directory.local(found.number);
+            if local.is_some_and(|local| local.exclusive || local.uncommitted() > 0) || from == to {
+                return Err(Refusal::InUse { name });
+            }
+            if name == to && !add && local.is_some_and(|local| local.depth() > 0) {
+                return Err(Refusal::NotEmpty { name });
+            }
+        }
+        Ok(())
+    }
+
+    fn run_start(
+        &mut self,
+        now: Now,
+        start: &Start,
+        batch: &mut Batch,
+        out: &mut Vec<Effect>,
+    ) -> Result<(), Refusal> {
+        match start.what {
+            Runs::Channel => {
+                let by = if start.ignore_state { StartedBy::Partner } else { StartedBy::Operator };
+                self.start_channel(now, start.name, by, batch, out)
+            }
+            Runs::ChannelInitiator => self.start_initiator(now, start, out),
+            Runs::CommandServer => {
+                self.run_command_server(true, out);
+                Ok(())
+            }
+            Runs::Listener | Runs::Service => self.start_other(now, start, out),
+        }
+    }
+
+    /// STOP CONN: its unit of work is backed out and its handles are closed, as if its socket had gone. Whatever it still
+    /// calls fails with 2009.
+    fn stop_connection(
+        &mut self,
+        now: Now,
+        connection: &str,
+        batch: &mut Batch,
+        out: &mut Vec<Effect>,
+    ) -> Result<(), Refusal> {
+        let named = |conn: &&ConnId| conn_name(**conn).to_string().eq_ignore_ascii_case(connection);
+        let Some(conn) = self.connections.keys().find(named).copied() else {
+            let name = Name::from(self.settings.name);
+            let why = format!("there is no connection {connection}: DISPLAY CONN(*) shows those there are");
+            return Err(Refusal::State { name, message: Amq::NOT_FOUND, why });
+        };
+        self.end_waits_of(|waiter, _| waiter.conn == conn, Reason::CONNECTION_BROKEN, out);
+        self.break_connection(now, conn, batch, out);
+        Ok(())
+    }
+
+    /// Ends a connection whose socket is still there.
+    pub(crate) fn break_connection(
+        &mut self,
+        now: Now,
+        conn: ConnId,
+        batch: &mut Batch,
+        out: &mut Vec<Effect>,
+    ) {
+        self.closed(now, conn, batch, out);
+        self.stopped.insert(conn);
+    }
+
+    fn run_stop(
+        &mut self,
+        now: Now,
+        stop: &Stop,
+        batch: &mut Batch,
+        out: &mut Vec<Effect>,
+    ) -> Result<(), Refusal> {
+        match stop {
+            Stop::Connection { connection } => self.stop_connection(now, connection, batch, out),
+            Stop::Channel(stop) => self.stop_channel(now, stop, batch, out),
+            Stop::Other { what: Runs::ChannelInitiator, name, ignore_state } => {
+                self.stop_initiator(*name, *ignore_state, out)
+            }
+            Stop::Other { what: Runs::CommandServer, .. } => {
+                self.run_command_server(false, out);
+                Ok(())
+            }
+            Stop::Other { what, name, ignore_state } => self.stop_other(*what, *name, *ignore_state, out),
+        }
+    }
+}
+
+/// What an object must have that its default does not give.
+fn is_whole(kind: ObjectKind, name: Name, attributes: &Attributes) -> Result<(), Refusal> {
+    let needs: &[Attribute] = match kind {
+        ObjectKind::Sender => &[Attribute::CONNAME, Attribute::XMITQ],
+        ObjectKind::Server => &[Attribute::XMITQ],
+        ObjectKind::Requester | ObjectKind::ClientConnection | ObjectKind::ClusterSender => {
+            &[Attribute::CONNAME]
+        }
+        _ => &[],
+    };
+    // That which lends its attributes has none of its own to give.
+    if kind.default_object().is_some_and(|default| name.to_string() == default) {
+        return Ok(());
+    }
+    let is_blank = |attribute: &Attribute| match attributes.get(*attribute) {
+        Some(Value::Text(text)) => text.is_empty(),
+        Some(Value::Name(name)) => *name == ObjectName::BLANK,
+        _ => true,
+    };
+    match needs.iter().copied().find(is_blank) {
+        Some(attribute) => Err(Refusal::Missing { kind, name, attribute }),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,245 @@
+//! Listeners, services and channel initiators at work: what the owner is asked to start and stop, and what it says became of that.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+use mq_wire::Reason;
+use mqsc::{
+    Amq, Attribute, Attributes, Display, DisplayedObject, Keyword, Name, ObjectKind, Refusal, Runs, Space,
+    Start, Value,
+};
+
+use crate::clock::definition_date_time;
+use crate::manager::QueueManager;
+use crate::monitoring::events::Event;
+use crate::mqi::verb::{Effect, Now};
+
+/// What IBM MQ calls a listener that was started without an object.
+const OWN_LISTENER: &str = "SYSTEM.LISTENER.TCP.1";
+
+/// How far a listener or a service is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RunState {
+    /// It was asked to start.
+    Starting,
+    /// It runs.
+    Running,
+    /// It was asked to stop.
+    Stopping,
+}
+
+/// What the owner is asked to start: the object as it is defined now.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RunRequest {
+    /// A listener or a service; a local queue stands for the channel initiator that reads it.
+    pub kind: ObjectKind,
+    /// Its name.
+    pub name: Name,
+    /// Its attributes; none: it is to stop.
+    pub start: Option<Box<Attributes>>,
+}
+
+/// What runs.
+#[derive(Debug)]
+pub(crate) struct Run {
+    state: RunState,
+    since_ms: u64,
+    process: u32,
+    /// As it was defined when it was started.
+    attributes: Attributes,
+}
+
+/// All that run, by name.
+pub(crate) type Running = BTreeMap<(Space, Name), Run>;
+
+impl QueueManager {
+    /// Whether SERVICE objects start their programs.
+    pub fn starts_services(&self) -> bool {
+        self.settings.services
+    }
+
+    /// Whether other machines can reach the owner's listener, or a LISTENER object that runs.
+    pub fn is_reachable(&self) -> bool {
+        let is_loopback = |run: &Run| {
+            let address = run.attributes.text(Attribute::IPADDR).unwrap_or_default();
+            address.parse::<std::net::IpAddr>().is_ok_and(|address| address.is_loopback())
+        };
+        self.settings.exposed
+            || self.running.iter().any(|((space, _), run)| *space == Space::Listener && !is_loopback(run))
+    }
+
+    pub(crate) fn start_other(
+        &mut self,
+        now: Now,
+        start: &Start,
+        out: &mut Vec<Effect>,
+    ) -> Result<(), Refusal> {
+        let (kind, active) = match start.what {
+            Runs::Listener => (ObjectKind::Listener, Amq::LISTENER_ACTIVE),
+            _ => (ObjectKind::Service, Amq::SERVICE_ACTIVE),
+        };
+        let name = start.name;
+        let definition = self.definition(kind, name).ok_or(Refusal::NotFound { kind, name })?;
+        let attributes = definition.attributes.clone();
+        if !attributes.is(Attribute::TRPTYPE, Keyword::TCP) && kind == ObjectKind::Listener {
+            let why = "listeners are for TCP only".to_owned();
+            return Err(Refusal::Attribute { name, attribute: Attribute::TRPTYPE, why });
+        }
+        if kind == ObjectKind::Service && !self.settings.services {
+            return Ok(());
+        }
+        // Nobody keeps account of programs that do a thing and end.
+        if kind == ObjectKind::Service && !attributes.is(Attribute::SERVTYPE, Keyword::SERVER) {
+            let request = RunRequest { kind, name, start: Some(Box::new(attributes)) };
+            out.push(Effect::Run(Box::new(request)));
+            return Ok(());
+        }
+        if self.running.contains_key(&(kind.space(), name)) {
+            if start.ignore_state {
+                return Ok(());
+            }
+            let why = format!("the {kind} runs already");
+            return Err(Refusal::State { name, message: active, why });
+        }
+        self.starts(now, (kind, name), attributes, out);
+        Ok(())
+    }
+
+    /// Asks the owner to start it.
+    pub(crate) fn starts(
+        &mut self,
+        now: Now,
+        (kind, name): (ObjectKind, Name),
+        attributes: Attributes,
+        out: &mut Vec<Effect>,
+    ) {
+        let (state, since_ms) = (RunState::Starting, now.wall_ms);
+        let run = Run { state, since_ms, process: 0, attributes: attributes.clone() };
+        self.running.insert((kind.space(), name), run);
+        out.push(Effect::Run(Box::new(RunRequest { kind, name, start: Some(Box::new(attributes)) })));
+    }
+
+    pub(crate) fn stop_other(
+        &mut self,
+        what: Runs,
+        name: Name,
+        ignore_state: bool,
+        out: &mut Vec<Effect>,
+    ) -> Result<(), Refusal> {
+        let (kind, not_active) = match what {
+            Runs::Listener => (ObjectKind::Listener, Amq::LISTENER_NOT_ACTIVE),
+            _ => (ObjectKind::Service, Amq::SERVICE_NOT_ACTIVE),
+        };
+        let is_defined = self.definition(kind, name).is_some();
+        match self.running.get_mut(&(kind.space(), name)) {
+            Some(run) => {
+                run.state = RunState::Stopping;
+                out.push(Effect::Run(Box::new(RunRequest { kind, name, start: None })));
+                Ok(())
+            }
+            None if !is_defined => Err(Refusal::NotFound { kind, name }),
+            None if ignore_state => Ok(()),
+            None => {
+                let why = format!("the {kind} does not run");
+                Err(Refusal::State { name, message: not_active, why })
+            }
+        }
+    }
+
+    /// The owner says that a listener, a service or a channel initiator runs now, in this process, or that it has ended.
+    pub fn runs(&mut self, now: Now, kind: ObjectKind, name: Name, process: Option<u32>) {
+        let key = (kind.space(), name);
+        let Some(process) = process else {
+            self.running.remove(&key);
+            return;
+        };
+        let since_ms = now.wall_ms;
+        match self.running.entry(key) {
+            Entry::Occupied(mut run) => {
+                let run = run.get_mut();
+                if run.state == RunState::Starting {
+                    run.state = RunState::Running;
+                }
+                (run.process, run.since_ms) = (process, since_ms);
+            }
+            // It ran before this queue manager was recovered.
+            Entry::Vacant(free) => {
+                let found = self.others.get(&key).map(|definition| definition.attributes.clone());
+                let attributes = found.unwrap_or_default();
+                free.insert(Run { state: RunState::Running, since_ms, process, attributes });
+            }
+        }
+    }
+
+    /// The queue manager serves from now on, and what starts with it: listeners and services with CONTROL(QMGR) or
+    /// CONTROL(STARTONLY), and the channel initiator.
+    pub fn start_with_queue_manager(&mut self, now: Now, out: &mut Vec<Effect>) {
+        self.tell(Event::new(Attribute::STRSTPEV, Reason::Q_MGR_ACTIVE));
+        self.start_default_initiator(now, out);
+        let controlled = |attributes: &Attributes| {
+            attributes.is(Attribute::CONTROL, Keyword::QMGR)
+                || attributes.is(Attribute::CONTROL, Keyword::STARTONLY)
+        };
+        let found: Vec<_> = self
+            .others
+            .iter()
+            .filter(|((space, _), definition)| {
+                matches!(space, Space::Listener | Space::Service) && controlled(&definition.attributes)
+            })
+            .map(|((space, name), _)| {
+                (if *space == Space::Listener { Runs::Listener } else { Runs::Service }, *name)
+            })
+            .collect();
+        for (what, name) in found {
+            // One that cannot be is shown as not running, and the owner has logged why.
+            let _ = self.start_other(now, &Start { what, name, ignore_state: true }, out);
+        }
+    }
+
+    /// DISPLAY LSSTATUS and SVSTATUS: of those that run.
+    pub(crate) fn display_running(&self, display: &Display) -> Vec<DisplayedObject> {
+        let mut objects = Vec::new();
+        for (kind, space) in
+            [(ObjectKind::ListenerStatus, Space::Listener), (ObjectKind::ServiceStatus, Space::Service)]
+        {
+            if !display.kinds.contains(kind) {
+                continue;
+            }
+            let named =
+                self.running.iter().filter(|((of, name), _)| *of == space && display.pattern.matches(*name));
+            objects.extend(named.filter_map(|((_, name), run)| {
+                display.object(kind, *name, |attribute| run.value(attribute))
+            }));
+        }
+        let (kind, name) =
+            (ObjectKind::ListenerStatus, Name::from(mq_wire::QName(mq_wire::Chars::cut(OWN_LISTENER))));
+        if let Some(address) =
+            self.settings.listener.filter(|_| display.kinds.contains(kind) && display.pattern.matches(name))
+        {
+            let mut attributes = Attributes::defaults(ObjectKind::Listener);
+            attributes.set(Attribute::CONTROL, Value::Keyword(Keyword::QMGR));
+            attributes.set(Attribute::IPADDR, Value::Text(address.ip().to_string()));
+            attributes.set(Attribute::PORT, Value::Int(address.port().into()));
+            let run = Run { state: RunState::Running, since_ms: self.started_ms, process: 0, attributes };
+            objects.extend(display.object(kind, name, |attribute| run.value(attribute)));
+        }
+        objects
+    }
+}
+
+impl Run {
+    fn value(&self, attribute: Attribute) -> Option<Value> {
+        let (date, time) = definition_date_time(self.since_ms);
+        Some(match attribute {
+            Attribute::STATUS => Value::Keyword(match self.state {
+                RunState::Starting => Keyword::STARTING,
+                RunState::Running => Keyword::RUNNING,
+                RunState::Stopping => Keyword::STOPPING,
+            }),
+            Attribute::PID => Value::Int(i32::try_from(self.process).unwrap_or(i32::MAX)),
+            Attribute::STARTDA => Value::Text(date),
+            Attribute::STARTTI => Value::Text(time),
+            other => return self.attributes.get(other).cloned(),
+        })
+    }
+}

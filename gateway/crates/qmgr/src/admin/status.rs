@@ -1,0 +1,273 @@
+//! DISPLAY of what is at work: QSTATUS, CONN, QMSTATUS. What is only measured with
+//! MONQ is blank without it, as in MQ.
+
+use mq_wire::{ApplType, ObjectName, OpenOptions};
+use mqsc::{Attribute, Display, DisplayedObject, Keyword, Name, ObjectKind, Value};
+
+use crate::clock::definition_date_time;
+use crate::manager::QueueManager;
+use crate::mqi::connection::{Connection, Handle, Target};
+use crate::mqi::verb::{ConnId, Now};
+use crate::queue::{Local, Object};
+
+/// Options of MQOPEN by their names, for OPENOPTS.
+const OPEN_OPTIONS: &[(OpenOptions, &str)] = &[
+    (OpenOptions::INPUT_AS_Q_DEF, "MQOO_INPUT_AS_Q_DEF"),
+    (OpenOptions::INPUT_SHARED, "MQOO_INPUT_SHARED"),
+    (OpenOptions::INPUT_EXCLUSIVE, "MQOO_INPUT_EXCLUSIVE"),
+    (OpenOptions::BROWSE, "MQOO_BROWSE"),
+    (OpenOptions::OUTPUT, "MQOO_OUTPUT"),
+    (OpenOptions::INQUIRE, "MQOO_INQUIRE"),
+    (OpenOptions::SET, "MQOO_SET"),
+    (OpenOptions::FAIL_IF_QUIESCING, "MQOO_FAIL_IF_QUIESCING"),
+];
+
+impl QueueManager {
+    /// The statuses that are asked for; those of queues go in steps (`display`).
+    pub(crate) fn display_status(&self, now: Now, display: &Display) -> Vec<DisplayedObject> {
+        let mut objects = Vec::new();
+        let named = |name: Name| display.pattern.matches(name);
+        let all = || {
+            self.connections.iter().flat_map(|(id, connection)| {
+                connection.handles.iter().map(move |(number, handle)| (*id, connection, (*number, handle)))
+            })
+        };
+        if display.kinds.contains(ObjectKind::QueueHandle) {
+            for (_, connection, (number, handle)) in all() {
+                let Target::Queue(route) = &handle.target else { continue };
+                let Some(object) =
+                    self.directory.get(route.used).filter(|object| named(object.definition.name))
+                else {
+                    continue;
+                };
+                let value = |attribute| self.handle_status(connection, (number, handle), attribute);
+                objects.extend(display.object(ObjectKind::QueueHandle, object.definition.name, value));
+            }
+        }
+        if display.kinds.contains(ObjectKind::Connection) {
+            objects.extend(self.connections.iter().filter(|(id, _)| named(conn_name(**id))).filter_map(
+                |(id, connection)| {
+                    display.object(ObjectKind::Connection, conn_name(*id), |attribute| {
+                        self.connection_status(connection, attribute)
+                    })
+                },
+            ));
+        }
+        if display.kinds.contains(ObjectKind::ConnectionHandle) {
+            objects.extend(all().filter(|(id, ..)| named(conn_name(*id))).filter_map(
+                |(id, connection, handle)| {
+                    let value = |attribute| self.object_status(connection, handle, attribute);
+                    display.object(ObjectKind::ConnectionHandle, conn_name(id), value)
+                },
+            ));
+        }
+        if display.kinds.contains(ObjectKind::QueueManagerStatus) {
+            let name = Name::from(self.settings.name);
+            let value = |attribute| self.queue_manager_status(now, attribute);
+            objects.extend(display.object(ObjectKind::QueueManagerStatus, name, value));
+        }
+        objects
+    }
+
+    pub(crate) fn queue_status(
+        &self,
+        now: Now,
+        object: &Object,
+        local: &Local,
+        attribute: Attribute,
+    ) -> Option<Value> {
+        let is_monitored = self.asked.monitoring.is_on(object.facts.monitoring);
+        let figures = &local.figures;
+        let count = |number: u64| Value::Int(i32::try_from(number).unwrap_or(i32::MAX));
+        Some(match attribute {
+            Attribute::CURDEPTH => count(local.depth()),
+            Attribute::IPPROCS => count(local.open_input.into()),
+            Attribute::OPPROCS => count(local.open_output.into()),
+            Attribute::UNCOM => yes_no(local.uncommitted() > 0),
+            Attribute::MONQ => Value::Keyword(self.monitoring(object)),
+            _ if !is_monitored => blank(),
+            Attribute::LPUTDATE => date(figures.last_put_ms),
+            Attribute::LPUTTIME => time(figures.last_put_ms),
+            Attribute::LGETDATE => date(figures.last_get_ms),
+            Attribute::LGETTIME => time(figures.last_get_ms),
+            Attribute::MSGAGE => match local.index.oldest() {
+                Some(oldest) => match self.ages.age(now, oldest) {
+                    Some(us) => count(us / 1_000_000),
+                    None => blank(),
+                },
+                None => Value::Int(0),
+            },
+            Attribute::QTIME => match figures.stay {
+                Some((short, long)) => Value::List(vec![count(short), count(long)]),
+                None => blank(),
+            },
+            _ => blank(),
+        })
+    }
+
+    fn connection_status(&self, connection: &Connection, attribute: Attribute) -> Option<Value> {
+        let unit = &connection.unit;
+        // What is only got is nowhere in the journal before it is committed.
+        let (since_ms, logged_ms) = (unit.since_ms, unit.id.and(unit.since_ms));
+        Some(match attribute {
+            Attribute::EXTCONN => Value::Text(self.external_name()),
+            Attribute::APPLTAG => Value::Text(connection.appl_name.to_string()),
+            Attribute::APPLTYPE => application(connection),
+            Attribute::USERID => Value::Text(connection.user.to_string()),
+            Attribute::CHANNEL | Attribute::CONNAME => came_from(connection, attribute),
+            Attribute::UOWSTATE => {
+                let state = if since_ms.is_some() { Keyword::ACTIVE } else { Keyword::NONE };
+                Value::Keyword(state)
+            }
+            Attribute::UOWSTDA => date(since_ms),
+            Attribute::UOWSTTI => time(since_ms),
+            // The journal has it when the first put does.
+            Attribute::UOWLOGDA => date(logged_ms),
+            Attribute::UOWLOGTI => time(logged_ms),
+            Attribute::URTYPE => Value::Keyword(Keyword::QMGR),
+            // Every client's connection is one that its threads share.
+            Attribute::CONNOPTS => Value::List(vec![Value::Text("MQCNO_SHARED_BINDING".to_owned())]),
+            Attribute::PID | Attribute::TID => Value::Int(0),
+            _ => blank(),
+        })
+    }
+
+    fn object_status(
+        &self,
+        connection: &Connection,
+        (number, handle): (i32, &Handle),
+        attribute: Attribute,
+    ) -> Option<Value> {
+        let (kind, name) = match &handle.target {
+            Target::QueueManager => (Keyword::QMGR, ObjectName(self.settings.name.0)),
+            Target::Other(space, name) if *space == mqsc::Space::Process => (Keyword::PROCESS, name.object()),
+            Target::Other(_, name) => (Keyword::NAMELIST, name.object()),
+            Target::Queue(route) => {
+                let object = self.directory.get(route.first)?;
+                (Keyword::QUEUE, object.definition.name.object())
+            }
+        };
+        Some(match attribute {
+            Attribute::EXTCONN => Value::Text(self.external_name()),
+            Attribute::OBJNAME => Value::Name(name),
+            Attribute::OBJTYPE => Value::Keyword(kind),
+            Attribute::OPENOPTS => {
+                let set = OPEN_OPTIONS.iter().filter(|(option, _)| handle.options.contains(*option));
+                Value::List(set.map(|(_, name)| Value::Text((*name).to_owned())).collect())
+            }
+            Attribute::ASTATE => Value::Keyword(Keyword::NONE),
+            Attribute::HSTATE => self.handle_state(connection, number),
+            Attribute::READA => Value::Keyword(Keyword::NO),
+            _ => return None,
+        })
+    }
+
+    fn queue_manager_status(&self, now: Now, attribute: Attribute) -> Option<Value> {
+        Some(match attribute {
+            Attribute::STATUS if self.quiescing => Value::Keyword(Keyword::QUIESCING),
+            Attribute::STATUS => Value::Keyword(Keyword::RUNNING),
+            Attribute::CONNS => Value::Int(i32::try_from(self.connections.len()).unwrap_or(i32::MAX)),
+            Attribute::CHINIT if self.has_initiator() => Value::Keyword(Keyword::RUNNING),
+            Attribute::CMDSERV if self.serves_commands => Value::Keyword(Keyword::RUNNING),
+            Attribute::CHINIT | Attribute::CMDSERV => Value::Keyword(Keyword::STOPPED),
+            Attribute::STANDBY => Value::Keyword(Keyword::NOPERMIT),
+            Attribute::PERMSTBY => yes_no(false),
+            Attribute::STARTDA => date(Some(self.started_ms)),
+            Attribute::STARTTI => time(Some(self.started_ms)),
+            Attribute::UPTIME => {
+                let seconds = now.wall_ms.saturating_sub(self.started_ms) / 1_000;
+                Value::Int(seconds.try_into().unwrap_or(i32::MAX))
+            }
+            _ => blank(),
+        })
+    }
+
+    fn handle_status(
+        &self,
+        connection: &Connection,
+        (number, handle): (i32, &Handle),
+        attribute: Attribute,
+    ) -> Option<Value> {
+        let opened = |option| yes_no(handle.options.contains(option));
+        Some(match attribute {
+            Attribute::APPLTAG => Value::Text(connection.appl_name.to_string()),
+            Attribute::APPLTYPE => application(connection),
+            Attribute::USERID => Value::Text(connection.user.to_string()),
+            Attribute::CHANNEL | Attribute::CONNAME => came_from(connection, attribute),
+            Attribute::BROWSE => opened(OpenOptions::BROWSE),
+            Attribute::INQUIRE => opened(OpenOptions::INQUIRE),
+            Attribute::OUTPUT => opened(OpenOptions::OUTPUT),
+            Attribute::SET => opened(OpenOptions::SET),
+            Attribute::INPUT => Value::Keyword(match handle.input {
+                None => Keyword::NO,
+                Some(true) => Keyword::EXCL,
+                Some(false) => Keyword::SHARED,
+            }),
+            Attribute::ASTATE => Value::Keyword(Keyword::NONE),
+            Attribute::HSTATE => self.handle_state(connection, number),
+            Attribute::URTYPE => Value::Keyword(Keyword::QMGR),
+            Attribute::PID | Attribute::TID => Value::Int(0),
+            _ => blank(),
+        })
+    }
+
+    /// ACTIVE while a call on the handle waits.
+    fn handle_state(&self, connection: &Connection, number: i32) -> Value {
+        let waits = connection.waits.iter().any(|(queue, turn)| {
+            let waiter = self.directory.local(*queue).and_then(|local| local.waiting.get(*turn));
+            waiter.is_some_and(|waiter| waiter.plan.handle == number)
+        });
+        Value::Keyword(if waits { Keyword::ACTIVE } else { Keyword::INACTIVE })
+    }
+
+    /// The identifier of a connection as programs have it: 24 bytes.
+    pub(crate) fn connection_id(&self, id: ConnId) -> [u8; 24] {
+        let mut bytes = [b' '; 24];
+        bytes[..4].copy_from_slice(b"AMQC");
+        bytes[4..16].copy_from_slice(&self.settings.name.0.as_bytes()[..12]);
+        bytes[16..].copy_from_slice(&id.0.to_be_bytes());
+        bytes
+    }
+
+    /// The part of connections' identifiers that is the queue manager's: AMQC and the beginning of its name.
+    fn external_name(&self) -> String {
+        self.connection_id(ConnId(0))[..16].iter().map(|byte| format!("{byte:02X}")).collect()
+    }
+}
+
+/// The identifier of a connection as it is shown, and named in STOP CONN.
+pub(crate) fn conn_name(id: ConnId) -> Name {
+    Name::from(mq_wire::QName(mq_wire::Chars::cut(&format!("{:016X}", id.0))))
+}
+
+/// The channel or the address of a client; nothing of what is at work in the program itself.
+fn came_from(connection: &Connection, attribute: Attribute) -> Value {
+    let text = connection.from.map(|(channel, address)| match attribute {
+        Attribute::CHANNEL => channel.to_string(),
+        _ => address.to_string(),
+    });
+    Value::Text(text.unwrap_or_default())
+}
+
+fn application(connection: &Connection) -> Value {
+    Value::Keyword(match connection.appl_type {
+        ApplType::QMGR => Keyword::QMGR,
+        _ => Keyword::USER,
+    })
+}
+
+fn date(wall_ms: Option<u64>) -> Value {
+    Value::Text(wall_ms.map(|wall_ms| definition_date_time(wall_ms).0).unwrap_or_default())
+}
+
+fn time(wall_ms: Option<u64>) -> Value {
+    Value::Text(wall_ms.map(|wall_ms| definition_date_time(wall_ms).1).unwrap_or_default())
+}
+
+fn yes_no(yes: bool) -> Value {
+    Value::Keyword(if yes { Keyword::YES } else { Keyword::NO })
+}
+
+fn blank() -> Value {
+    Value::Text(String::new())
+}

@@ -1,0 +1,9 @@
+//! Message contents: descriptors, headers, context, groups, segments and reports.
+
+pub(super) mod context;
+pub(super) mod envelope;
+pub(super) mod headers;
+pub(super) mod order;
+pub(super) mod own;
+pub(super) mod report;
+pub(super) mod segment;

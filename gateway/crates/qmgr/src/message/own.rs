@@ -1,0 +1,126 @@
+//! Messages that the queue manager itself puts: reports, trigger messages, event messages, and dead letters of them.
+//! They go by name resolution like anybody's, and keep the descriptor that they are given.
+
+use bytes::{Bytes, BytesMut};
+use mq_wire::{
+    ApplName, ApplType, Chars, Coding, Encoding, FormatName, Mqdlh, Mqmd, Mqmde, Mqod, OpenOptions,
+    PutOptions, QMgrName, QName, Reason, Writer,
+};
+use store::{Batch, UnitId};
+
+use crate::clock::put_date_time;
+use crate::manager::QueueManager;
+use crate::message::context::{Chosen, Sender};
+use crate::message::envelope::{is_extended, without_extension};
+use crate::mqi::put::Message;
+use crate::mqi::verb::{Now, Properties, Rights};
+use crate::queue::held::Held;
+
+/// Headers that may come on top of MAXMSGL of the queue manager.
+const HEADERS_MAX: u32 = 4_000;
+
+impl QueueManager {
+    /// Puts a message of the queue manager's own, with its descriptor as it is, by name resolution. It is written in the
+    /// unit if there is one, and added to `held`: nobody sees it before whoever calls makes it visible or holds it for
+    /// a unit.
+    #[expect(clippy::too_many_arguments, reason = "a message, where it goes, and where it is written")]
+    pub(crate) fn put_own(
+        &mut self,
+        now: Now,
+        (queue, q_mgr): (QName, QMgrName),
+        rights: Rights,
+        (md, body): (Mqmd, Bytes),
+        unit: Option<UnitId>,
+        batch: &mut Batch,
+        held: &mut Vec<Held>,
+    ) -> Result<(), Reason> {
+        let od = Mqod { object_name: queue.into(), object_q_mgr_name: q_mgr, ..Mqod::default() };
+        let route = self.route(&od, OpenOptions::OUTPUT, rights)?;
+        self.check_not_model(&route)?;
+        let sender = Sender {
+            user: md.user_identifier,
+            appl_name: md.put_appl_name,
+            appl_type: md.put_appl_type,
+            context: Chosen::SetAll,
+        };
+        let message = Message {
+            md,
+            body,
+            file: None,
+            options: PutOptions::empty(),
+            kept: None,
+            headers: HEADERS_MAX,
+            any_descriptor: true,
+            check_headers: false,
+            properties: Properties::default(),
+        };
+        let prepared = self.prepare(now, &sender, &route, message, batch.start())?;
+        held.extend(self.write(now, &route, prepared, unit, batch)?);
+        Ok(())
+    }
+
+    /// Puts what cannot go where it should onto the dead-letter queue, behind an MQDLH.
+    #[expect(
+        clippy::too_many_arguments,
+        reason = "a message, where it should have gone, and where it is written"
+    )]
+    pub(crate) fn dead_letter(
+        &mut self,
+        now: Now,
+        (queue, q_mgr): (QName, QMgrName),
+        reason: Reason,
+        (md, body): (Mqmd, Bytes),
+        unit: Option<UnitId>,
+        batch: &mut Batch,
+        held: &mut Vec<Held>,
+    ) -> Result<(), Reason> {
+        let by = (ApplType::QMGR, Chars::cut(&self.settings.name.0.text()));
+        self.dead_letter_by(now, by, (queue, q_mgr), reason, (md, body), unit, batch, held)
+    }
+
+    /// The same, by an agent of the queue manager's.
+    #[expect(clippy::too_many_arguments, reason = "the same, and who does it")]
+    pub(crate) fn dead_letter_by(
+        &mut self,
+        now: Now,
+        (put_appl_type, put_appl_name): (ApplType, ApplName),
+        (queue, q_mgr): (QName, QMgrName),
+        reason: Reason,
+        (md, body): (Mqmd, Bytes),
+        unit: Option<UnitId>,
+        batch: &mut Batch,
+        held: &mut Vec<Held>,
+    ) -> Result<(), Reason> {
+        let dead_letter_queue = self.dead_letter_queue().ok_or(Reason::UNKNOWN_OBJECT_NAME)?;
+        let (put_date, put_time) = put_date_time(now.wall_ms);
+        let extended = is_extended(&md);
+        let header = Mqdlh {
+            reason,
+            dest_q_name: queue,
+            dest_q_mgr_name: q_mgr,
+            encoding: if extended { Encoding::NATIVE } else { md.encoding },
+            ccsid: if extended { self.ccsid() } else { md.ccsid },
+            format: if extended { FormatName::MD_EXTENSION } else { md.format },
+            put_appl_type,
+            put_appl_name,
+            put_date,
+            put_time,
+            ..Mqdlh::default()
+        };
+        let mut out = BytesMut::with_capacity(Mqdlh::length(1) + body.len());
+        let mut writer = Writer::new(&mut out, Coding::of(Encoding::NATIVE, self.ccsid()));
+        header.encode(&mut writer);
+        if extended {
+            Mqmde::of(&md).encode(&mut writer);
+        }
+        writer.raw(&body);
+        let md = Mqmd {
+            format: FormatName::DEAD_LETTER_HEADER,
+            encoding: Encoding::NATIVE,
+            ccsid: self.ccsid(),
+            ..without_extension(md)
+        };
+        let to = (dead_letter_queue, QMgrName::BLANK);
+        self.put_own(now, to, Rights::Admin, (md, out.freeze()), unit, batch, held)
+    }
+}

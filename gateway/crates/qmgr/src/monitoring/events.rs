@@ -1,0 +1,182 @@
+//! Events: what administrators ask to hear of, as messages in PCF on the queues SYSTEM.ADMIN.*.EVENT
+//! (the IBM MQ reference, "Event message descriptions").
+//!
+//! Whoever knows of something says so with [`QueueManager::tell`]. It is kept until the step ends, and put in the same
+//! batch as all else that the step writes. An event that its queue does not take is lost, as in MQ.
+
+mod calls;
+mod commands;
+
+use mq_wire::pcf::{CommandId, Header, Message, Parameter, ParameterId};
+use mq_wire::{ApplType, ChannelName, Chars, Coding, Encoding, FormatName, Mqmd, QMgrName, QName, Reason};
+use mqsc::{Attribute, Keyword};
+use store::Batch;
+
+pub(crate) use self::calls::Subject;
+use crate::clock::put_date_time;
+use crate::manager::QueueManager;
+use crate::mqi::verb::{Effect, Now, Rights};
+
+/// A message that is to be put when the step ends.
+#[derive(Debug)]
+pub(crate) struct Told {
+    /// Its queue.
+    pub(crate) queue: &'static str,
+    pub(crate) format: FormatName,
+    pub(crate) message: Message,
+}
+
+/// Something that happened.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Event {
+    /// The attribute of the queue manager that asks for it.
+    switch: Attribute,
+    reason: Reason,
+    /// What follows the name of the queue manager.
+    parameters: Vec<Parameter>,
+}
+
+/// What an event's reason means where it does not say enough (MQRQ).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[allow(missing_docs, reason = "the names say it")]
+pub enum Qualifier {
+    ConnectNotAuthorized = 1,
+    OpenNotAuthorized = 2,
+    CloseNotAuthorized = 3,
+    CommandNotAuthorized = 4,
+    QueueManagerStopping = 5,
+    QueueManagerQuiescing = 6,
+    ChannelStoppedOk = 7,
+    ChannelStoppedError = 8,
+    ChannelStoppedRetry = 9,
+    ChannelStoppedDisabled = 10,
+}
+
+impl Event {
+    /// One that this attribute of the queue manager asks for.
+    pub(crate) fn new(switch: Attribute, reason: Reason) -> Self {
+        Self { switch, reason, parameters: Vec::new() }
+    }
+
+    /// About a channel: [`Reason::CHANNEL_STARTED`] and others that CHLEV asks for, or the two of CHADEV.
+    pub fn of_channel(reason: Reason, channel: ChannelName) -> Self {
+        let switch = match reason {
+            Reason::CHANNEL_AUTO_DEF_OK | Reason::CHANNEL_AUTO_DEF_ERROR => Attribute::CHADEV,
+            _ => Attribute::CHLEV,
+        };
+        Self::new(switch, reason).chars(ParameterId::CACH_CHANNEL_NAME, channel.0)
+    }
+
+    /// Says what the reason means.
+    #[must_use]
+    pub fn qualified(mut self, qualifier: Qualifier) -> Self {
+        self.parameters.insert(0, Parameter::int(ParameterId::IACF_REASON_QUALIFIER, qualifier as i32));
+        self
+    }
+
+    /// With a number.
+    #[must_use]
+    pub fn int(mut self, id: ParameterId, value: i32) -> Self {
+        self.parameters.push(Parameter::int(id, value));
+        self
+    }
+
+    /// With text.
+    #[must_use]
+    pub fn text(mut self, id: ParameterId, text: &str) -> Self {
+        self.parameters.push(Parameter::text(id, text));
+        self
+    }
+
+    /// With all of these.
+    #[must_use]
+    pub(crate) fn all(mut self, parameters: Vec<Parameter>) -> Self {
+        self.parameters.extend(parameters);
+        self
+    }
+
+    /// With a name or another field of fixed length, with the blanks at its end: monitors read them so from MQ.
+    #[must_use]
+    pub fn chars<const N: usize>(self, id: ParameterId, value: Chars<N>) -> Self {
+        self.text(id, &format!("{value:N$}"))
+    }
+
+    /// Of what CHLEV can ask for, that which is no everyday matter: CHLEV(EXCEPTION).
+    fn is_exception(&self) -> bool {
+        let ended_well =
+            Parameter::int(ParameterId::IACF_REASON_QUALIFIER, Qualifier::ChannelStoppedOk as i32);
+        match self.reason {
+            Reason::CHANNEL_STARTED => false,
+            Reason::CHANNEL_STOPPED => !self.parameters.contains(&ended_well),
+            _ => true,
+        }
+    }
+
+    /// The queue it goes to, and what is reported.
+    fn class(&self) -> (&'static str, CommandId) {
+        match self.switch {
+            Attribute::PERFMEV => ("SYSTEM.ADMIN.PERFM.EVENT", CommandId::PERFM_EVENT),
+            Attribute::CHLEV | Attribute::CHADEV => ("SYSTEM.ADMIN.CHANNEL.EVENT", CommandId::CHANNEL_EVENT),
+            Attribute::CMDEV => ("SYSTEM.ADMIN.COMMAND.EVENT", CommandId::COMMAND_EVENT),
+            Attribute::CONFIGEV => ("SYSTEM.ADMIN.CONFIG.EVENT", CommandId::CONFIG_EVENT),
+            _ => ("SYSTEM.ADMIN.QMGR.EVENT", CommandId::Q_MGR_EVENT),
+        }
+    }
+}
+
+impl QueueManager {
+    /// Tells of something that happened, if an attribute of the queue manager asks for it.
+    pub fn tell(&mut self, event: Event) {
+        let wanted = match self.this.attributes.keyword(event.switch) {
+            None | Some(Keyword::DISABLED) => false,
+            Some(Keyword::EXCEPTION) => event.is_exception(),
+            Some(_) => true,
+        };
+        if wanted {
+            let (queue, command) = event.class();
+            let this =
+                Parameter::text(ParameterId::CA_Q_MGR_NAME, format!("{:48}", self.settings.name.to_string()));
+            let parameters = std::iter::once(this).chain(event.parameters).collect();
+            let message = Message { header: Header::event(command, event.reason), parameters };
+            self.told.push(Told { queue, format: FormatName::EVENT, message });
+        }
+    }
+
+    /// Whether anybody hears of such events: asked before one is made that costs something.
+    pub(crate) fn hears(&self, switch: Attribute) -> bool {
+        !matches!(self.this.attributes.keyword(switch), None | Some(Keyword::DISABLED))
+    }
+
+    /// Puts what was told. The messages may cause further events, such as the depth of an event queue: each is told once
+    /// until the opposite happens, so this ends.
+    pub(crate) fn put_told(&mut self, now: Now, batch: &mut Batch, out: &mut Vec<Effect>) {
+        while !self.told.is_empty() {
+            for told in std::mem::take(&mut self.told) {
+                self.put_one_told(now, &told, batch, out);
+            }
+        }
+    }
+
+    fn put_one_told(&mut self, now: Now, told: &Told, batch: &mut Batch, out: &mut Vec<Effect>) {
+        let (this, ccsid) = (self.settings.name, self.ccsid());
+        let body = told.message.encode(Coding::of(Encoding::NATIVE, ccsid));
+        let (put_date, put_time) = put_date_time(now.wall_ms);
+        let md = Mqmd {
+            version: 2,
+            format: told.format,
+            ccsid,
+            reply_to_q_mgr: this,
+            put_appl_type: ApplType::QMGR,
+            put_appl_name: Chars::cut(&this.to_string()),
+            put_date,
+            put_time,
+            ..Mqmd::default()
+        };
+        let (to, mut held) = ((QName(Chars::cut(told.queue)), QMgrName::BLANK), Vec::new());
+        if self.put_own(now, to, Rights::Admin, (md, body), None, batch, &mut held).is_ok() {
+            let persistent = held.iter().any(|held| held.entry.persistent());
+            let position = persistent.then(|| batch.position());
+            self.make_visible(now, held, position, batch, out);
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! Events of calls that failed: what is inhibited (INHIBTEV) or not allowed (AUTHOREV), and names that lead nowhere (LOCALEV,
+//! REMOTEEV).
+
+use mq_wire::pcf::ParameterId;
+use mq_wire::{ObjectName, ObjectType, OpenOptions, QMgrName, QName, Reason};
+use mqsc::{Attribute, ObjectKind};
+
+use super::{Event, Qualifier};
+use crate::manager::QueueManager;
+use crate::mqi::connection::Target;
+use crate::mqi::verb::{ConnId, Verb};
+
+/// What a call is about, kept while the call is done.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Subject {
+    Nothing,
+    Handle(i32),
+    /// A handle that is to be closed.
+    Closing(i32),
+    Object {
+        of: ObjectType,
+        name: ObjectName,
+        q_mgr: QMgrName,
+        options: OpenOptions,
+    },
+}
+
+impl Subject {
+    pub(crate) fn of(verb: &Verb) -> Self {
+        let (od, options) = match verb {
+            Verb::Close { handle, .. } => return Self::Closing(*handle),
+            Verb::Put(put) | Verb::PutFile(put, _) => return Self::Handle(put.handle),
+            Verb::Get(get) => return Self::Handle(get.handle),
+            Verb::Open(open) => (&open.od, open.options),
+            Verb::Put1(put) | Verb::Put1File(put, _) => (&put.od, OpenOptions::OUTPUT),
+            _ => return Self::Nothing,
+        };
+        Self::Object { of: od.object_type, name: od.object_name, q_mgr: od.object_q_mgr_name, options }
+    }
+}
+
+/// The switch that asks for calls that fail for this reason.
+fn switch(reason: Reason) -> Option<Attribute> {
+    Some(match reason {
+        Reason::NOT_AUTHORIZED => Attribute::AUTHOREV,
+        Reason::GET_INHIBITED | Reason::PUT_INHIBITED => Attribute::INHIBTEV,
+        Reason::ALIAS_BASE_Q_TYPE_ERROR | Reason::UNKNOWN_ALIAS_BASE_Q | Reason::UNKNOWN_OBJECT_NAME => {
+            Attribute::LOCALEV
+        }
+        Reason::DEF_XMIT_Q_TYPE_ERROR
+        | Reason::DEF_XMIT_Q_USAGE_ERROR
+        | Reason::Q_TYPE_ERROR
+        | Reason::REMOTE_Q_NAME_ERROR
+        | Reason::UNKNOWN_DEF_XMIT_Q
+        | Reason::UNKNOWN_REMOTE_Q_MGR
+        | Reason::UNKNOWN_XMIT_Q
+        | Reason::XMIT_Q_TYPE_ERROR
+        | Reason::XMIT_Q_USAGE_ERROR => Attribute::REMOTEEV,
+        _ => return None,
+    })
+}
+
+impl QueueManager {
+    /// Tells that a call has failed, if that is an event.
+    pub(crate) fn tell_failed(&mut self, conn: ConnId, subject: Subject, reason: Reason) {
+        let Some(switch) = switch(reason).filter(|switch| self.hears(*switch)) else { return };
+        let Some(connection) = self.connections.get(&conn) else { return };
+        let (of, name, q_mgr, options) = match subject {
+            Subject::Nothing => return,
+            Subject::Object { of, name, q_mgr, options } => (of, name, q_mgr, Some(options)),
+            Subject::Handle(handle) | Subject::Closing(handle) => {
+                let Some(Target::Queue(route)) = connection.handles.get(&handle).map(|handle| &handle.target)
+                else {
+                    return;
+                };
+                let Some(object) = self.directory.get(route.first) else { return };
+                (ObjectType::Q, object.definition.name.object(), QMgrName::BLANK, None)
+            }
+        };
+        let id = match of {
+            ObjectType::PROCESS => ParameterId::CA_PROCESS_NAME,
+            ObjectType::NAMELIST => ParameterId::CA_NAMELIST_NAME,
+            _ => ParameterId::CA_Q_NAME,
+        };
+        let mut event = Event::new(switch, reason);
+        if reason == Reason::NOT_AUTHORIZED {
+            let closes = matches!(subject, Subject::Closing(_));
+            let what = if closes { Qualifier::CloseNotAuthorized } else { Qualifier::OpenNotAuthorized };
+            event = event.qualified(what).chars(ParameterId::CACF_USER_IDENTIFIER, connection.user);
+            if let Some(options) = options {
+                let options = i32::try_from(options.bits()).unwrap_or(i32::MAX);
+                event = event.int(ParameterId::IACF_OPEN_OPTIONS, options);
+            }
+        }
+        event = event.chars(id, name.0);
+        if let Some((id, further)) = self.behind(name.into(), reason) {
+            event = event.chars(id, further.0);
+            if let Some(kind) = self.kind_of(further).filter(|_| is_about_type(reason)) {
+                event = event.int(ParameterId::IA_Q_TYPE, kind.type_number().unwrap_or_default());
+            }
+        }
+        event = event
+            .int(ParameterId::IA_APPL_TYPE, connection.appl_type.0)
+            .chars(ParameterId::CACF_APPL_NAME, connection.appl_name);
+        if reason != Reason::GET_INHIBITED {
+            event = event.chars(ParameterId::CACF_OBJECT_Q_MGR_NAME, q_mgr.0);
+        }
+        self.tell(event);
+    }
+
+    /// The name at fault, where it is not the one that was asked for: the target of an alias, a transmission queue.
+    fn behind(&self, name: QName, reason: Reason) -> Option<(ParameterId, QName)> {
+        let object = self.directory.by_name(name);
+        match reason {
+            Reason::ALIAS_BASE_Q_TYPE_ERROR | Reason::UNKNOWN_ALIAS_BASE_Q => {
+                let object = object.filter(|object| object.definition.kind == ObjectKind::AliasQueue)?;
+                Some((ParameterId::CA_BASE_OBJECT_NAME, object.facts.target))
+            }
+            Reason::DEF_XMIT_Q_TYPE_ERROR | Reason::DEF_XMIT_Q_USAGE_ERROR | Reason::UNKNOWN_DEF_XMIT_Q => {
+                Some((ParameterId::CA_XMIT_Q_NAME, self.resolver().default_xmitq))
+            }
+            Reason::XMIT_Q_TYPE_ERROR | Reason::XMIT_Q_USAGE_ERROR | Reason::UNKNOWN_XMIT_Q => {
+                let facts = &object?.facts;
+                let named = if facts.xmitq.is_blank() { facts.rqmname } else { facts.xmitq };
+                Some((ParameterId::CA_XMIT_Q_NAME, named))
+            }
+            _ => None,
+        }
+    }
+}
+
+fn is_about_type(reason: Reason) -> bool {
+    matches!(
+        reason,
+        Reason::ALIAS_BASE_Q_TYPE_ERROR | Reason::DEF_XMIT_Q_TYPE_ERROR | Reason::XMIT_Q_TYPE_ERROR
+    )
+}

@@ -1,0 +1,247 @@
+//! What is counted of a local queue, for RESET QSTATS, DISPLAY QSTATUS and performance events
+//! (IBM MQ, "Queue depth events" and "Queue service interval events").
+//!
+//! Each performance event is told once: it arms the opposite one, whatever the attributes of the queue say, and that arms it
+//! again. So somebody who asks to hear of a queue that fills up hears as well when it is empty again.
+
+use std::ops::Bound;
+use std::time::{Duration, Instant};
+
+use mq_wire::Reason;
+use mq_wire::pcf::ParameterId;
+use mqsc::{Attribute, Attributes, DisplayedObject, Keyword, ObjectKind, Pattern, Value};
+use store::Id;
+
+use crate::manager::QueueManager;
+use crate::monitoring::events::Event;
+use crate::mqi::verb::Now;
+use crate::queue::Object;
+
+/// What is counted of a local queue.
+#[derive(Debug, Default)]
+pub(crate) struct Figures {
+    /// Messages put, got, and the most there were, since the reset.
+    pub(crate) put: u32,
+    pub(crate) got: u32,
+    pub(crate) highest: u64,
+    reset_ms: u64,
+    /// Wall clock milliseconds.
+    pub(crate) last_put_ms: Option<u64>,
+    pub(crate) last_get_ms: Option<u64>,
+    /// Microseconds that messages stayed: the average of the last few, and of many.
+    pub(crate) stay: Option<(u64, u64)>,
+    /// None: as the attributes say.
+    armed: Option<Armed>,
+    /// Since when the queue waits to be served: it has had a message since, and nobody got one.
+    waits_since: Option<Instant>,
+}
+
+/// Of what the queue tells next.
+#[derive(Debug, Clone, Copy)]
+struct Armed {
+    high: bool,
+    low: bool,
+    full: bool,
+    /// Of the service interval: HIGH, OK or NONE.
+    service: Keyword,
+}
+
+impl Armed {
+    fn of(attributes: &Attributes) -> Self {
+        let on = |attribute| attributes.is(attribute, Keyword::ENABLED);
+        Self {
+            high: on(Attribute::QDPHIEV),
+            low: on(Attribute::QDPLOEV),
+            full: on(Attribute::QDPMAXEV),
+            service: attributes.keyword(Attribute::QSVCIEV).unwrap_or(Keyword::NONE),
+        }
+    }
+}
+
+/// What decides of which events a queue tells: an ALTER of one of them begins anew.
+const ARMING: &[Attribute] = &[
+    Attribute::QDEPTHHI,
+    Attribute::QDEPTHLO,
+    Attribute::QDPHIEV,
+    Attribute::QDPLOEV,
+    Attribute::QDPMAXEV,
+    Attribute::QSVCIEV,
+    Attribute::QSVCINT,
+];
+
+/// What has happened to a queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Change {
+    Put,
+    Got,
+    Full,
+}
+
+impl Figures {
+    /// The queue was altered.
+    pub(crate) fn altered(&mut self, attributes: &Attributes) {
+        if ARMING.iter().any(|attribute| attributes.contains(*attribute)) {
+            self.armed = None;
+        }
+    }
+
+    fn reset(&mut self, now: Now, depth: u64) {
+        (self.put, self.got, self.highest, self.reset_ms) = (0, 0, depth, now.wall_ms);
+    }
+
+    /// A message came.
+    pub(crate) fn came(&mut self, now: Now, depth: u64) {
+        self.put = self.put.saturating_add(1);
+        self.highest = self.highest.max(depth);
+        self.last_put_ms = Some(now.wall_ms);
+    }
+}
+
+/// The averages after a message that stayed so long.
+fn stayed(before: Option<(u64, u64)>, us: u64) -> (u64, u64) {
+    let near = |average: u64, weight: u64| (average * (weight - 1) + us) / weight;
+    before.map_or((us, us), |(short, long)| (near(short, 8), near(long, 256)))
+}
+
+impl QueueManager {
+    /// A message was put on a queue, perhaps in a unit of work. [`Figures::came`] has counted it.
+    pub(crate) fn came(&mut self, now: Now, number: u64, id: Id) {
+        self.ages.came(now, id);
+        self.watch_depth(now, number, Change::Put);
+    }
+
+    /// Messages were got from a queue, perhaps in a unit of work.
+    pub(crate) fn went(&mut self, now: Now, number: u64, ids: impl Iterator<Item = Id>) {
+        let Some(object) = self.directory.get_mut(number) else { return };
+        let is_monitored = self.asked.monitoring.is_on(object.facts.monitoring);
+        let Some(Figures { got, last_get_ms, stay, .. }) =
+            object.local.as_deref_mut().map(|local| &mut local.figures)
+        else {
+            return;
+        };
+        for id in ids {
+            *got = got.saturating_add(1);
+            if is_monitored && let Some(us) = self.ages.age(now, id) {
+                *stay = Some(stayed(*stay, us));
+            }
+        }
+        *last_get_ms = Some(now.wall_ms);
+        self.watch_depth(now, number, Change::Got);
+    }
+
+    /// A message found no room on a queue.
+    pub(crate) fn found_full(&mut self, now: Now, number: u64) {
+        self.watch_depth(now, number, Change::Full);
+    }
+
+    /// The level of MONQ in force.
+    pub(crate) fn monitoring(&self, object: &Object) -> Keyword {
+        let of_all = self.this.attributes.keyword(Attribute::MONQ).unwrap_or(Keyword::OFF);
+        match object.definition.attributes.keyword(Attribute::MONQ) {
+            _ if of_all == Keyword::NONE => Keyword::NONE,
+            Some(Keyword::QMGR) | None => of_all,
+            Some(own) => own,
+        }
+    }
+
+    /// Tells what has to be told of a queue after a change.
+    fn watch_depth(&mut self, now: Now, number: u64, change: Change) {
+        if !self.asked.performance {
+            return;
+        }
+        let Some(object) = self.directory.get_mut(number) else { return };
+        let since_ms = self.started_ms.max(object.definition.created_ms);
+        let (attributes, depth_max) = (&object.definition.attributes, object.facts.max_depth);
+        let Some(local) = object.local.as_deref_mut() else { return };
+        let (depth, figures) = (local.depth(), &mut local.figures);
+        let mut armed = figures.armed.unwrap_or_else(|| Armed::of(attributes));
+        let percent = |attribute| {
+            let percent = u64::try_from(attributes.int(attribute).unwrap_or_default()).unwrap_or_default();
+            percent * depth_max
+        };
+        let mut reasons = Vec::new();
+        match change {
+            Change::Put if armed.high && depth * 100 >= percent(Attribute::QDEPTHHI) => {
+                (armed.high, armed.low, armed.full) = (false, true, true);
+                reasons.push(Reason::Q_DEPTH_HIGH);
+            }
+            Change::Got if armed.low && depth * 100 <= percent(Attribute::QDEPTHLO) => {
+                (armed.high, armed.low, armed.full) = (true, false, true);
+                reasons.push(Reason::Q_DEPTH_LOW);
+            }
+            Change::Full if armed.full => {
+                (armed.low, armed.full) = (true, false);
+                reasons.push(Reason::Q_FULL);
+            }
+            _ => {}
+        }
+        let interval = attributes.int(Attribute::QSVCINT).unwrap_or_default().try_into().unwrap_or_default();
+        let waited = figures.waits_since.map(|since| now.instant.saturating_duration_since(since));
+        let is_late = waited.map(|waited| waited > Duration::from_millis(interval));
+        match (change, armed.service, is_late) {
+            (Change::Put, ..) if depth <= 1 => figures.waits_since = Some(now.instant),
+            (Change::Put | Change::Got, Keyword::HIGH, Some(true)) => {
+                armed.service = Keyword::OK;
+                reasons.push(Reason::Q_SERVICE_INTERVAL_HIGH);
+            }
+            (Change::Got, Keyword::OK, Some(false)) => {
+                armed.service = Keyword::HIGH;
+                reasons.push(Reason::Q_SERVICE_INTERVAL_OK);
+            }
+            _ => {}
+        }
+        if change == Change::Got {
+            figures.waits_since = (depth > 0).then_some(now.instant);
+        }
+        figures.armed = Some(armed);
+        let name = object.definition.queue_name();
+        let mut events = Vec::new();
+        for reason in reasons {
+            let event =
+                Event::new(Attribute::PERFMEV, reason).chars(ParameterId::CA_BASE_OBJECT_NAME, name.0);
+            let counted = figures.counted(now, since_ms);
+            events.push(counted.into_iter().fold(event, |event, (id, value)| event.int(id, value)));
+            figures.reset(now, depth);
+        }
+        for event in events {
+            self.tell(event);
+        }
+    }
+
+    /// RESET QSTATS: what was counted of local queues, which begins anew.
+    pub(crate) fn reset_figures(&mut self, now: Now, pattern: &Pattern) -> Vec<DisplayedObject> {
+        let (Pattern::Specific(first) | Pattern::Generic(first)) = pattern;
+        let named = self.directory.from(Bound::Included(first.queue()));
+        let named = named.take_while(|object| pattern.matches(object.definition.name));
+        let named = named.filter(|object| self.may_reset(object.definition.name));
+        let numbers: Vec<u64> = named.map(Object::number).collect();
+        let (kind, mut counted) = (ObjectKind::QueueStatistics, Vec::new());
+        for number in numbers {
+            let Some(object) = self.directory.get_mut(number) else { continue };
+            let since_ms = self.started_ms.max(object.definition.created_ms);
+            let Some(local) = object.local.as_deref_mut() else { continue };
+            let attribute = |(id, value): (ParameterId, i32)| {
+                Some((mqsc::row_by_selector(kind, id.0)?.attribute(), Value::Int(value)))
+            };
+            let attributes = local.figures.counted(now, since_ms).into_iter().filter_map(attribute).collect();
+            counted.push(DisplayedObject { kind, name: object.definition.name, attributes });
+            let depth = local.depth();
+            local.figures.reset(now, depth);
+        }
+        counted
+    }
+}
+
+impl Figures {
+    /// As events say it.
+    fn counted(&self, now: Now, since_ms: u64) -> [(ParameterId, i32); 4] {
+        let seconds = now.wall_ms.saturating_sub(self.reset_ms.max(since_ms)) / 1_000;
+        let number = |value: u64| i32::try_from(value).unwrap_or(i32::MAX);
+        [
+            (ParameterId::IA_TIME_SINCE_RESET, number(seconds)),
+            (ParameterId::IA_HIGH_Q_DEPTH, number(self.highest)),
+            (ParameterId::IA_MSG_ENQ_COUNT, number(self.put.into())),
+            (ParameterId::IA_MSG_DEQ_COUNT, number(self.got.into())),
+        ]
+    }
+}

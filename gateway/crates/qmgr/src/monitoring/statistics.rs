@@ -1,0 +1,387 @@
+//! Statistics and accounting: what is counted while calls are done, and the messages that say it, on
+//! SYSTEM.ADMIN.STATISTICS.QUEUE and SYSTEM.ADMIN.ACCOUNTING.QUEUE (the IBM MQ reference, "Accounting and statistics message
+//! reference").
+//!
+//! | attributes | what | when |
+//! |---|---|---|
+//! | STATMQI, STATQ, STATCHL | calls of all; each queue; each message channel | every STATINT seconds, and at RESET QMGR TYPE(STATISTICS) |
+//! | ACCTMQI, ACCTQ | calls of a connection; and of each queue that it used | when it ends, and every ACCTINT seconds |
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use mq_wire::pcf::{CommandId, Header, Message, Parameter, ParameterId, Type};
+use mq_wire::{FormatName, Reason};
+use mqsc::Attribute;
+
+use crate::channels::{ChannelStatistics, End};
+use crate::clock::definition_date_time;
+use crate::manager::QueueManager;
+use crate::monitoring::events::Told;
+use crate::monitoring::traffic::{Objects, Traffic};
+use crate::mqi::connection::{Connection, Target};
+use crate::mqi::verb::{ConnId, Now, Reply, Verb};
+use crate::object::Dynamic;
+use crate::queue::Object;
+
+/// Queues or channels that one message tells of.
+const OBJECTS_MAX: usize = 100;
+
+/// What is counted of all.
+#[derive(Debug, Default)]
+pub(crate) struct Statistics {
+    calls: Traffic,
+    pub(crate) channels: BTreeMap<End, ChannelStatistics>,
+    connects: i32,
+    connects_failed: i32,
+    connections_max: usize,
+    disconnects: [i32; 2],
+    /// Wall clock milliseconds; 0: since the start.
+    since_ms: u64,
+    /// When they are told.
+    pub(crate) due: Option<Instant>,
+    /// When the accounts of those that stay connected are told.
+    pub(crate) accounts_due: Option<Instant>,
+}
+
+/// What is counted of a queue.
+#[derive(Debug, Default)]
+pub(crate) struct QueueStatistics {
+    traffic: Traffic,
+    expired_before: u64,
+}
+
+/// What is counted of a connection.
+#[derive(Debug, Default)]
+pub(crate) struct Account {
+    calls: Traffic,
+    queues: BTreeMap<u64, Traffic>,
+    /// Wall clock milliseconds of the connect, and of the last message.
+    connected_ms: u64,
+    since_ms: u64,
+    messages: i32,
+}
+
+impl Account {
+    pub(crate) fn new(connected_ms: u64) -> Self {
+        Self { connected_ms, ..Self::default() }
+    }
+}
+
+/// A call, as far as it counts by its object.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Counted {
+    No,
+    Connect,
+    Open(usize),
+    Close(usize),
+    Inquire(usize),
+    Set(usize),
+    Put,
+    Put1,
+    Get,
+    Commit,
+    Back,
+}
+
+impl QueueManager {
+    /// What kind of call it is, before it is done.
+    pub(crate) fn counted(&self, conn: ConnId, verb: &Verb) -> Counted {
+        if !self.asked.calls() {
+            return Counted::No;
+        }
+        let of = |handle: &i32| {
+            let handle = self.connections.get(&conn).and_then(|connection| connection.handles.get(handle));
+            // MQOT
+            handle.map_or(0, |handle| match &handle.target {
+                Target::Queue(_) => 1,
+                Target::Other(mqsc::Space::Process, _) => 3,
+                Target::Other(..) => 2,
+                Target::QueueManager => 5,
+            })
+        };
+        match verb {
+            Verb::Connect(_) => Counted::Connect,
+            Verb::Open(open) => Counted::Open(open.od.object_type.0.try_into().unwrap_or_default()),
+            Verb::Close { handle, .. } => Counted::Close(of(handle)),
+            Verb::Inquire { handle, .. } => Counted::Inquire(of(handle)),
+            Verb::Set(set) => Counted::Set(of(&set.handle)),
+            Verb::Put(_) | Verb::PutFile(..) => Counted::Put,
+            Verb::Put1(_) | Verb::Put1File(..) => Counted::Put1,
+            Verb::Get(_) => Counted::Get,
+            Verb::Commit => Counted::Commit,
+            Verb::Back => Counted::Back,
+            Verb::Reserve | Verb::Disconnect => Counted::No,
+        }
+    }
+
+    /// A call was done, or failed. Puts and gets that were done are counted where more is known of them.
+    pub(crate) fn count_call(&mut self, conn: ConnId, call: Counted, reply: Result<&Reply, Reason>) {
+        let done = !matches!(reply, Err(_) | Ok(Reply::NotGot(_)));
+        let queue = match reply {
+            Ok(Reply::Opened(opened)) => self.queue_of(conn, opened.handle),
+            _ => None,
+        };
+        let by_type = |pick: fn(&mut Traffic) -> &mut Objects, of: usize| {
+            move |traffic: &mut Traffic| pick(traffic).count(of, done)
+        };
+        match call {
+            Counted::No => {}
+            Counted::Connect if done => {
+                self.statistics.connects = self.statistics.connects.saturating_add(1);
+                self.statistics.connections_max = self.statistics.connections_max.max(self.connections.len());
+            }
+            Counted::Connect => {
+                self.statistics.connects_failed = self.statistics.connects_failed.saturating_add(1);
+            }
+            Counted::Open(of) => self.count(conn, queue, by_type(|traffic| &mut traffic.opens, of)),
+            Counted::Close(of) => self.count(conn, None, by_type(|traffic| &mut traffic.closes, of)),
+            Counted::Inquire(of) => self.count(conn, None, by_type(|traffic| &mut traffic.inquires, of)),
+            Counted::Set(of) => self.count(conn, None, by_type(|traffic| &mut traffic.sets, of)),
+            Counted::Put if !done => self.count(conn, None, |traffic| traffic.puts.fail()),
+            Counted::Put1 if !done => self.count(conn, None, |traffic| traffic.put1s.fail()),
+            Counted::Get if !done => self.count(conn, None, |traffic| traffic.gets.fail()),
+            Counted::Put | Counted::Put1 | Counted::Get => {}
+            Counted::Commit => self.count(conn, None, |traffic| traffic.commits += 1),
+            Counted::Back => self.count(conn, None, |traffic| traffic.back_outs += 1),
+        }
+    }
+
+    fn queue_of(&self, conn: ConnId, handle: i32) -> Option<u64> {
+        match &self.connections.get(&conn)?.handles.get(&handle)?.target {
+            Target::Queue(route) => Some(route.used),
+            _ => None,
+        }
+    }
+
+    /// Counts something wherever it is to be counted.
+    pub(crate) fn count(&mut self, conn: ConnId, queue: Option<u64>, add: impl Fn(&mut Traffic)) {
+        let asked = self.asked;
+        if asked.call_statistics {
+            add(&mut self.statistics.calls);
+            self.statistics_due();
+        }
+        let object = queue.and_then(|number| self.directory.get_mut(number));
+        let accounts_queue =
+            object.as_ref().is_some_and(|object| asked.queue_accounting.is_on(object.facts.accounting));
+        if let Some(object) = object.filter(|object| asked.queue_statistics.is_on(object.facts.statistics))
+            && let Some(local) = object.local.as_deref_mut()
+        {
+            let expired_before = local.expired;
+            let counted = local.statistics.get_or_insert_with(|| {
+                Box::new(QueueStatistics { expired_before, ..QueueStatistics::default() })
+            });
+            add(&mut counted.traffic);
+            self.statistics_due();
+        }
+        if !accounts_queue && !asked.call_accounting {
+            return;
+        }
+        let Some(connection) = self.connections.get_mut(&conn) else { return };
+        if asked.call_accounting {
+            add(&mut connection.account.calls);
+        }
+        if let Some(number) = queue.filter(|_| accounts_queue) {
+            add(connection.account.queues.entry(number).or_default());
+        }
+        let seconds = self.number(Attribute::ACCTINT).try_into().unwrap_or_default();
+        if seconds > 0 {
+            self.statistics.accounts_due.get_or_insert(self.seen + Duration::from_secs(seconds));
+        }
+    }
+
+    pub(crate) fn statistics_due(&mut self) {
+        if self.statistics.due.is_none() {
+            let seconds = self.number(Attribute::STATINT).try_into().unwrap_or_default();
+            // 0: only when they are asked for.
+            self.statistics.due = (seconds > 0).then(|| self.seen + Duration::from_secs(seconds));
+        }
+    }
+
+    /// Tells what is due.
+    pub(crate) fn tell_counted(&mut self, now: Now) {
+        let is_due = |due: Option<Instant>| due.is_some_and(|due| due <= now.instant);
+        if is_due(self.statistics.due) {
+            self.tell_statistics(now);
+        }
+        if is_due(self.statistics.accounts_due) {
+            self.statistics.accounts_due = None;
+            for conn in self.connections.keys().copied().collect::<Vec<_>>() {
+                self.tell_account(now, conn, None);
+            }
+        }
+    }
+
+    /// Tells the statistics, which begin anew.
+    pub(crate) fn tell_statistics(&mut self, now: Now) {
+        self.seen = now.instant;
+        let counted = std::mem::take(&mut self.statistics);
+        self.statistics.since_ms = now.wall_ms;
+        self.statistics.accounts_due = counted.accounts_due;
+        let since_ms = counted.since_ms.max(self.started_ms);
+        let number = |count: usize| i32::try_from(count).unwrap_or(i32::MAX);
+        if self.asked.call_statistics {
+            // A queue manager at rest says so as well.
+            self.statistics_due();
+            let mut parameters = self.interval(since_ms, now);
+            parameters.extend([
+                Parameter::int(ParameterId::IAMO_CONNS, counted.connects),
+                Parameter::int(ParameterId::IAMO_CONNS_FAILED, counted.connects_failed),
+                Parameter::int(
+                    ParameterId::IAMO_CONNS_MAX,
+                    number(counted.connections_max.max(self.connections.len())),
+                ),
+                // Those that asked for it, those that did not, and those that the queue manager ended.
+                Parameter::ints(ParameterId::IAMO_DISCS, [counted.disconnects[0], counted.disconnects[1], 0]),
+            ]);
+            parameters.extend(counted.calls.of_calls());
+            self.tell_record(CommandId::STATISTICS_MQI, parameters);
+        }
+        let mut queues = Vec::new();
+        let asked: Vec<u64> =
+            self.directory.iter().filter(|object| has_statistics(object)).map(Object::number).collect();
+        for object in asked {
+            let Some(object) = self.directory.get_mut(object) else { continue };
+            let mut members = identity(object);
+            let Some(local) = object.local.as_deref_mut() else { continue };
+            let Some(counted) = local.statistics.take() else { continue };
+            let expired = local.expired.saturating_sub(counted.expired_before);
+            members.extend(counted.traffic.of_queue());
+            members.push(Parameter::int(ParameterId::IAMO_MSGS_EXPIRED, number(expired as usize)));
+            queues.push(Parameter::group(ParameterId::GACF_Q_STATISTICS_DATA, members));
+        }
+        self.tell_objects(CommandId::STATISTICS_Q, self.interval(since_ms, now), queues);
+        let channels = counted.channels.iter().map(|(end, sums)| sums.group(end)).collect();
+        self.tell_objects(CommandId::STATISTICS_CHANNEL, self.interval(since_ms, now), channels);
+    }
+
+    /// Tells the account of a connection, if anything was counted; with how it ended, if it has.
+    pub(crate) fn tell_account(&mut self, now: Now, conn: ConnId, ended: Option<Ending>) {
+        if let Some(ending) = ended.filter(|_| self.asked.call_statistics) {
+            let count = &mut self.statistics.disconnects[ending as usize];
+            *count = count.saturating_add(1);
+        }
+        let Some(connection) = self.connections.get_mut(&conn) else { return };
+        let connected_ms = connection.account.connected_ms;
+        let counted = std::mem::take(&mut connection.account);
+        let number = counted.messages.saturating_add(1);
+        connection.account =
+            Account { connected_ms, since_ms: now.wall_ms, messages: number, ..Account::default() };
+        let of_calls = self.asked.call_accounting;
+        if !of_calls && counted.queues.is_empty() {
+            return;
+        }
+        let mut parameters = self.interval(counted.since_ms.max(connected_ms), now);
+        parameters.push(Parameter::bytes(ParameterId::BACF_CONNECTION_ID, self.connection_id(conn).to_vec()));
+        parameters.push(Parameter::int(ParameterId::IACF_SEQUENCE_NUMBER, number - 1));
+        if let Some(connection) = self.connections.get(&conn) {
+            parameters.extend(who(connection, now, ended));
+        }
+        if of_calls {
+            let calls = parameters.iter().cloned().chain(counted.calls.of_calls()).collect();
+            self.tell_record(CommandId::ACCOUNTING_MQI, calls);
+        }
+        let queues = counted.queues.iter().filter_map(|(number, traffic)| {
+            let mut members = identity(self.directory.get(*number)?);
+            members.extend(traffic.of_queue());
+            Some(Parameter::group(ParameterId::GACF_Q_ACCOUNTING_DATA, members))
+        });
+        let queues = queues.collect();
+        self.tell_objects(CommandId::ACCOUNTING_Q, parameters, queues);
+    }
+
+    fn tell_objects(&mut self, command: CommandId, parameters: Vec<Parameter>, objects: Vec<Parameter>) {
+        for some in objects.chunks(OBJECTS_MAX) {
+            let count = i32::try_from(some.len()).unwrap_or(i32::MAX);
+            let count = Parameter::int(ParameterId::IAMO_OBJECT_COUNT, count);
+            let all = parameters.iter().cloned().chain([count]).chain(some.iter().cloned());
+            self.tell_record(command, all.collect());
+        }
+    }
+
+    fn tell_record(&mut self, command: CommandId, parameters: Vec<Parameter>) {
+        let is_statistics =
+            [CommandId::STATISTICS_MQI, CommandId::STATISTICS_Q, CommandId::STATISTICS_CHANNEL]
+                .contains(&command);
+        let (message_type, queue) = match is_statistics {
+            true => (Type::STATISTICS, "SYSTEM.ADMIN.STATISTICS.QUEUE"),
+            false => (Type::ACCOUNTING, "SYSTEM.ADMIN.ACCOUNTING.QUEUE"),
+        };
+        let header = Header { message_type, version: Header::VERSION_MAX, ..Header::command(command) };
+        self.told.push(Told { queue, format: FormatName::ADMIN, message: Message { header, parameters } });
+    }
+
+    /// What each of these messages begins with.
+    fn interval(&self, since_ms: u64, now: Now) -> Vec<Parameter> {
+        let ((start_date, start_time), (end_date, end_time)) =
+            (definition_date_time(since_ms), definition_date_time(now.wall_ms));
+        vec![
+            Parameter::text(ParameterId::CA_Q_MGR_NAME, format!("{:48}", self.settings.name.to_string())),
+            Parameter::text(ParameterId::CAMO_START_DATE, start_date),
+            Parameter::text(ParameterId::CAMO_START_TIME, start_time),
+            Parameter::text(ParameterId::CAMO_END_DATE, end_date),
+            Parameter::text(ParameterId::CAMO_END_TIME, end_time),
+            Parameter::int(ParameterId::IA_COMMAND_LEVEL, self.settings.command_level),
+        ]
+    }
+}
+
+/// How a connection ended (MQDISCONNECT).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Ending {
+    /// By MQDISC.
+    Normal = 0,
+    /// Its program or its socket went.
+    Implicit = 1,
+}
+
+fn has_statistics(object: &Object) -> bool {
+    object.local.as_ref().is_some_and(|local| local.statistics.is_some())
+}
+
+/// Which queue it is.
+fn identity(object: &Object) -> Vec<Parameter> {
+    let (date, time) = definition_date_time(object.definition.created_ms);
+    // MQQDT
+    let definition = match object.definition.dynamic {
+        Dynamic::Predefined => 1,
+        Dynamic::Permanent => 2,
+        Dynamic::Temporary => 3,
+    };
+    vec![
+        Parameter::text(ParameterId::CA_Q_NAME, format!("{:48}", object.definition.name.to_string())),
+        Parameter::text(CREATION_DATE, date),
+        Parameter::text(CREATION_TIME, time),
+        Parameter::int(ParameterId::IA_Q_TYPE, object.definition.kind.type_number().unwrap_or_default()),
+        Parameter::int(ParameterId::IA_DEFINITION_TYPE, definition),
+    ]
+}
+
+/// MQCA_CREATION_DATE and _TIME
+const CREATION_DATE: ParameterId = ParameterId(2004);
+const CREATION_TIME: ParameterId = ParameterId(2005);
+
+/// Which application it is.
+fn who(connection: &Connection, now: Now, ended: Option<Ending>) -> Vec<Parameter> {
+    let (date, time) = definition_date_time(connection.account.connected_ms);
+    let mut parameters = vec![
+        Parameter::text(ParameterId::CACF_APPL_NAME, format!("{:28}", connection.appl_name)),
+        Parameter::text(ParameterId::CACF_USER_IDENTIFIER, format!("{:12}", connection.user)),
+        Parameter::text(ParameterId::CAMO_CONN_DATE, date),
+        Parameter::text(ParameterId::CAMO_CONN_TIME, time),
+    ];
+    if let Some((channel, address)) = connection.from {
+        parameters.push(Parameter::text(ParameterId::CACH_CONNECTION_NAME, address.to_string()));
+        parameters
+            .push(Parameter::text(ParameterId::CACH_CHANNEL_NAME, format!("{:20}", channel.to_string())));
+    }
+    if let Some(ending) = ended {
+        let (date, time) = definition_date_time(now.wall_ms);
+        parameters.extend([
+            Parameter::text(ParameterId::CAMO_DISC_DATE, date),
+            Parameter::text(ParameterId::CAMO_DISC_TIME, time),
+            Parameter::int(ParameterId::IAMO_DISC_TYPE, ending as i32),
+        ]);
+    }
+    parameters
+}

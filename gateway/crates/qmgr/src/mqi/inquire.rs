@@ -1,0 +1,202 @@
+//! MQINQ, and the values that an attribute has: as it was defined, or as the queue manager supplies it. MQSET is in `set`.
+
+use bytes::{BufMut, BytesMut};
+use mq_wire::{CompCode, ObjectName, OpenOptions, QName, Reason, Selector};
+use mqsc::{Attribute, Attributes, Keyword, ObjectKind, Value, row, row_by_selector};
+
+use crate::clock::definition_date_time;
+use crate::manager::{Answer, QueueManager};
+use crate::mqi::connection::Target;
+use crate::mqi::verb::{ConnId, Inquired, Reply};
+use crate::object::{Definition, Dynamic};
+use crate::queue::{Local, needs};
+
+/// Selectors of characters begin here (MQCA_FIRST), those of integers below.
+pub(crate) const FIRST_CHARACTERS: i32 = 2001;
+/// The most selectors in a call (2066).
+pub(crate) const SELECTORS_MAX: usize = 256;
+/// What stands for an integer that the type of queue does not have (MQIAV_NOT_APPLICABLE).
+const NOT_APPLICABLE: i32 = -1;
+/// Platform: UNIX.
+const PLATFORM_UNIX: i32 = 3;
+
+impl QueueManager {
+    pub(crate) fn inquire(
+        &self,
+        conn: ConnId,
+        handle: i32,
+        selectors: &[i32],
+        int_count: u32,
+        char_length: u32,
+    ) -> Result<Answer, Reason> {
+        let connection = self.connections.get(&conn).ok_or(Reason::HCONN_ERROR)?;
+        let handle = connection.handle(handle)?;
+        if selectors.len() > SELECTORS_MAX {
+            return Err(Reason::SELECTOR_LIMIT_EXCEEDED);
+        }
+        if !handle.options.contains(OpenOptions::INQUIRE) {
+            return Err(Reason::NOT_OPEN_FOR_INQUIRE);
+        }
+        let ((definition, local), position) = match &handle.target {
+            Target::QueueManager => ((&self.this, None), needs(self.this_position)),
+            Target::Other(space, name) => {
+                let definition = self.others.get(&(*space, *name)).ok_or(Reason::OBJECT_CHANGED)?;
+                ((definition, None), needs(self.this_position))
+            }
+            Target::Queue(route) => {
+                route.check(&self.directory)?;
+                // An alias is asked about itself, not about what it leads to.
+                let object = self.directory.get(route.first).ok_or(Reason::OBJECT_CHANGED)?;
+                ((&object.definition, object.local.as_deref()), self.position_of(route.first))
+            }
+        };
+        let (mut integers, mut characters) = (Vec::new(), BytesMut::new());
+        // Of several warnings the first of these is given.
+        let (mut for_other_type, mut too_few, mut too_short) = (false, false, false);
+        for selector in selectors {
+            let value = match self.selected(definition, local, *selector)? {
+                Selected::NotForType(length) => {
+                    for_other_type = true;
+                    match length {
+                        None => Selected::Integer(NOT_APPLICABLE),
+                        Some(length) => Selected::Characters(vec![b'*'; length]),
+                    }
+                }
+                value => value,
+            };
+            match value {
+                Selected::Integer(value) if integers.len() < int_count as usize => integers.push(value),
+                // What there is no room for is left out; of characters that is a whole attribute, and all behind it.
+                Selected::Characters(value)
+                    if !too_short && characters.len() + value.len() <= char_length as usize =>
+                {
+                    characters.put_slice(&value);
+                }
+                Selected::Integer(_) => too_few = true,
+                Selected::Characters(_) | Selected::NotForType(_) => too_short = true,
+            }
+        }
+        let (cc, reason) = match (for_other_type, too_few, too_short) {
+            (true, _, _) => (CompCode::WARNING, Reason::SELECTOR_NOT_FOR_TYPE),
+            (_, true, _) => (CompCode::WARNING, Reason::INT_ATTR_COUNT_TOO_SMALL),
+            (_, _, true) => (CompCode::WARNING, Reason::CHAR_ATTRS_TOO_SHORT),
+            _ => (CompCode::OK, Reason::NONE),
+        };
+        let inquired = Inquired { cc, reason, integers, characters: characters.freeze() };
+        Ok(Answer::at(position, Reply::Inquired(Box::new(inquired))))
+    }
+
+    fn selected(
+        &self,
+        definition: &Definition,
+        local: Option<&Local>,
+        selector: i32,
+    ) -> Result<Selected, Reason> {
+        let kind = definition.kind;
+        let name = || Selected::Characters(definition.name.object().0.as_bytes().to_vec());
+        match (Selector(selector), kind) {
+            (Selector::CA_Q_MGR_NAME, ObjectKind::QueueManager) => {
+                return Ok(Selected::Characters(self.settings.name.0.as_bytes().to_vec()));
+            }
+            // Not licensed.
+            (Selector::IA_ADVANCED_CAPABILITY, ObjectKind::QueueManager) => return Ok(Selected::Integer(0)),
+            (Selector::CA_Q_NAME, kind) if kind.is_queue() => return Ok(name()),
+            (Selector::CA_PROCESS_NAME, ObjectKind::Process)
+            | (Selector::CA_NAMELIST_NAME, ObjectKind::Namelist) => return Ok(name()),
+            (Selector::IA_Q_TYPE, kind) if kind.is_queue() => {
+                return Ok(Selected::Integer(kind.type_number().unwrap_or_default()));
+            }
+            _ => {}
+        }
+        if let Some(row) = row_by_selector(kind, selector) {
+            let value = self.value(definition, local, row.attribute()).ok_or(Reason::SELECTOR_ERROR)?;
+            // All names, each with 48 characters; NAMCOUNT says how many there are.
+            if let Value::List(names) = &value {
+                let names = names.iter().filter_map(|name| {
+                    if let Value::Name(name) = name { Some(name.0.as_bytes()) } else { None }
+                });
+                return Ok(Selected::Characters(names.flatten().copied().collect()));
+            }
+            if let Some(mut characters) = row.characters(&value) {
+                // The queue manager's character set may have characters that ISO 8859-1 lacks.
+                if let Value::Text(text) = &value
+                    && text.chars().any(|character| u8::try_from(character).is_err())
+                {
+                    characters = mq_wire::text_field(text, characters.len(), self.ccsid());
+                }
+                return Ok(Selected::Characters(characters));
+            }
+            return row.number(&value).map(Selected::Integer).ok_or(Reason::SELECTOR_ERROR);
+        }
+        // Some other type of queue may have it: then it is a warning (2068).
+        let others = ObjectKind::ALL.iter().filter(|other| kind.is_queue() && other.is_queue());
+        let row =
+            others.filter_map(|other| row_by_selector(*other, selector).map(|row| (*other, row))).next();
+        let (other, row) = row.ok_or(Reason::SELECTOR_ERROR)?;
+        if selector < FIRST_CHARACTERS {
+            return Ok(Selected::NotForType(None));
+        }
+        let value = Attributes::defaults(other).get(row.attribute()).cloned();
+        let length = value
+            .and_then(|value| row.characters(&value))
+            .map_or(ObjectName::BLANK.0.as_bytes().len(), |c| c.len());
+        Ok(Selected::NotForType(Some(length)))
+    }
+
+    /// The value of an attribute, for MQINQ and DISPLAY.
+    pub(crate) fn value(
+        &self,
+        definition: &Definition,
+        local: Option<&Local>,
+        attribute: Attribute,
+    ) -> Option<Value> {
+        // As it is in force.
+        if attribute == Attribute::CHCKCLNT && self.are_credentials_required(self.settings.exposed) {
+            return definition.attributes.get(attribute).map(|_| Value::Keyword(Keyword::REQUIRED));
+        }
+        if let Some(value) = definition.attributes.get(attribute) {
+            return Some(value.clone());
+        }
+        let count = |number: u64| Value::Int(i32::try_from(number).unwrap_or(i32::MAX));
+        let level = self.settings.command_level;
+        Some(match attribute {
+            Attribute::CRDATE => Value::Text(definition_date_time(definition.created_ms).0),
+            Attribute::CRTIME => Value::Text(definition_date_time(definition.created_ms).1),
+            Attribute::ALTDATE => Value::Text(definition_date_time(definition.altered_ms).0),
+            Attribute::ALTTIME => Value::Text(definition_date_time(definition.altered_ms).1),
+            Attribute::CURDEPTH => count(local?.depth()),
+            Attribute::IPPROCS => count(local?.open_input.into()),
+            Attribute::OPPROCS => count(local?.open_output.into()),
+            Attribute::DEFTYPE => Value::Keyword(match definition.dynamic {
+                Dynamic::Predefined => Keyword::PREDEFINED,
+                Dynamic::Permanent => Keyword::PERMDYN,
+                Dynamic::Temporary => Keyword::TEMPDYN,
+            }),
+            Attribute::NAMCOUNT => {
+                count(definition.attributes.list(Attribute::NAMES).unwrap_or_default().len() as u64)
+            }
+            Attribute::RESETSEQ => count(self.pending_reset(definition.name, definition.kind).into()),
+            Attribute::CMDLEVEL => Value::Int(level),
+            Attribute::VERSION => {
+                Value::Text(format!("{:02}{:02}{:02}00", level / 100, level / 10 % 10, level % 10))
+            }
+            Attribute::PLATFORM => Value::Int(PLATFORM_UNIX),
+            Attribute::MAXPRTY => Value::Int(9),
+            Attribute::SYNCPT => Value::Flag(true),
+            Attribute::DISTL => Value::Keyword(Keyword::NO),
+            Attribute::QMID => Value::Text(self.settings.id.text()),
+            Attribute::COMMANDQ => Value::Name(QName::new(COMMAND_QUEUE).ok()?.into()),
+            _ => return row(definition.kind, attribute)?.default_value(),
+        })
+    }
+}
+
+/// The command queue, which the queue manager names.
+pub(crate) const COMMAND_QUEUE: &str = "SYSTEM.ADMIN.COMMAND.QUEUE";
+
+enum Selected {
+    Integer(i32),
+    Characters(Vec<u8>),
+    /// With the length, if it is characters.
+    NotForType(Option<usize>),
+}

@@ -1,0 +1,160 @@
+//! When messages came. An entry of the index has no time of its own, but ids are given in the order of time: so marks along
+//! the way say when any message came, within a sixty-fourth of its age. There are a few thousand of them at most, however
+//! many messages there are.
+//!
+//! Coarser marks are kept in the store once a minute, so that a message is as old after a restart as it was before.
+
+use std::time::Instant;
+
+use bytes::Bytes;
+use store::Id;
+
+use crate::error::RecordError;
+use crate::mqi::verb::Now;
+
+/// A mark is dropped when those beside it are nearer to each other than this part of their age.
+const PRECISION: u64 = 64;
+const PRECISION_KEPT: u64 = 8;
+/// Marks at which they are thinned out for the first time.
+const MARKS: usize = 1_024;
+/// Microseconds between two records in the store.
+const KEEP_EVERY: u64 = 60_000_000;
+/// The version of the record.
+const VERSION: u8 = 1;
+
+/// The message with this id, and those behind it, came at this time or later.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Mark {
+    id: u64,
+    at: u64,
+}
+
+/// See the module's text. Times are microseconds since 1970, by the clock that never jumps.
+#[derive(Debug)]
+pub(crate) struct Ages {
+    marks: Vec<Mark>,
+    thin_at: usize,
+    /// The start, by both clocks.
+    wall: u64,
+    instant: Instant,
+    kept: u64,
+}
+
+impl Ages {
+    pub(crate) fn new(now: Now) -> Self {
+        let wall = now.wall_ms.saturating_mul(1_000);
+        Self { marks: Vec::new(), thin_at: MARKS, wall, instant: now.instant, kept: wall }
+    }
+
+    fn time(&self, instant: Instant) -> u64 {
+        let passed = instant.saturating_duration_since(self.instant);
+        self.wall.saturating_add(u64::try_from(passed.as_micros()).unwrap_or(u64::MAX))
+    }
+
+    /// A message came.
+    pub(crate) fn came(&mut self, now: Now, id: Id) {
+        let at = self.time(now.instant);
+        if self.marks.last().is_some_and(|last| last.at >= at) {
+            return;
+        }
+        self.marks.push(Mark { id: id.as_u64(), at });
+        if self.marks.len() >= self.thin_at {
+            self.marks = thinned(&self.marks, at, PRECISION);
+            self.thin_at = MARKS.max(2 * self.marks.len());
+        }
+    }
+
+    /// Microseconds since a message came; none if that was before the first mark.
+    pub(crate) fn age(&self, now: Now, id: Id) -> Option<u64> {
+        let behind = self.marks.partition_point(|mark| mark.id <= id.as_u64());
+        let mark = self.marks.get(behind.checked_sub(1)?)?;
+        Some(self.time(now.instant).saturating_sub(mark.at))
+    }
+
+    /// The record for the store, if it is time for one: version, then id and time of each mark.
+    pub(crate) fn record(&mut self, now: Now) -> Option<Vec<u8>> {
+        let at = self.time(now.instant);
+        let newest = self.marks.last().map_or(0, |mark| mark.at);
+        if at < self.kept.saturating_add(KEEP_EVERY) || newest < self.kept {
+            return None;
+        }
+        self.kept = at;
+        let marks = thinned(&self.marks, at, PRECISION_KEPT);
+        let numbers = marks.iter().flat_map(|mark| [mark.id, mark.at]);
+        Some(std::iter::once(VERSION).chain(numbers.flat_map(u64::to_le_bytes)).collect())
+    }
+
+    /// Takes over what an earlier start has kept. Marks that a clock has set behind now are of no use.
+    pub(crate) fn recover(&mut self, key: &[u8], value: &Bytes) -> Result<(), RecordError> {
+        let key = || String::from_utf8_lossy(key).into_owned();
+        match value.split_first() {
+            Some((&VERSION, marks)) => {
+                let (numbers, rest) = marks.as_chunks::<8>();
+                if !rest.is_empty() || numbers.len() % 2 != 0 {
+                    return Err(RecordError::Damaged { key: key(), what: "pairs of numbers belong here" });
+                }
+                let number = |bytes: &[u8; 8]| u64::from_le_bytes(*bytes);
+                let marks =
+                    numbers.chunks_exact(2).map(|pair| Mark { id: number(&pair[0]), at: number(&pair[1]) });
+                self.marks = marks.take_while(|mark| mark.at < self.wall).collect();
+                Ok(())
+            }
+            Some((&version, _)) => Err(RecordError::Version { key: key(), version }),
+            None => Err(RecordError::Damaged { key: key(), what: "a version belongs here" }),
+        }
+    }
+}
+
+/// The marks without those whose neighbours are near to each other.
+fn thinned(marks: &[Mark], now: u64, precision: u64) -> Vec<Mark> {
+    let mut kept: Vec<Mark> = Vec::new();
+    for (at, mark) in marks.iter().enumerate().rev() {
+        let near = now.saturating_sub(mark.at) / precision;
+        let older = at.checked_sub(1).and_then(|older| marks.get(older));
+        let is_needed = match (kept.last(), older) {
+            (Some(newer), Some(older)) => newer.at - older.at > near,
+            _ => true,
+        };
+        if is_needed {
+            kept.push(*mark);
+        }
+    }
+    kept.reverse();
+    kept
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn an_age_is_right_within_a_part_of_it_and_marks_stay_few() {
+        let start = Now { wall_ms: 1_735_689_600_000, instant: Instant::now() };
+        let later = |us: u64| Now { instant: start.instant + Duration::from_micros(us), ..start };
+        let mut ages = Ages::new(start);
+        // One each 700 microseconds, for a minute and a half.
+        let at = |number: u64| number * 700;
+        for number in 1..=130_000 {
+            ages.came(later(at(number)), Id::new(1, number));
+        }
+        assert!(ages.marks.len() < 4_096, "{}", ages.marks.len());
+        let now = later(at(130_000) + 5);
+        for number in [1, 2, 500, 77_777, 129_000, 129_990, 130_000] {
+            let real = at(130_000) + 5 - at(number);
+            let age = ages.age(now, Id::new(1, number)).unwrap();
+            assert!(age >= real && age - real <= real / 32 + 700, "{number}: {age} for {real}");
+        }
+        assert_eq!(ages.age(now, Id::new(0, 9)), None);
+
+        let record = ages.record(now).unwrap();
+        assert!(record.len() < 5_000, "{}", record.len());
+        assert_eq!(ages.record(now), None, "once a minute");
+        let restart = Now { wall_ms: start.wall_ms + 600_000, instant: start.instant };
+        let mut again = Ages::new(restart);
+        again.recover(b"qt", &record.into()).unwrap();
+        let age = again.age(restart, Id::new(1, 1)).unwrap();
+        assert!((600_000_000 - 700..=690_000_000).contains(&age), "{age}");
+    }
+}

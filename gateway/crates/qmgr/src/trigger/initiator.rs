@@ -1,0 +1,136 @@
+//! Channel initiators: START CHINIT and STOP CHINIT, and which channel a trigger message is for. The owner
+//! reads the initiation queues; here is what it needs to know.
+
+use mq_wire::{ChannelName, Chars, Mqtm, QName};
+use mqsc::{Amq, Attribute, Attributes, Keyword, Name, ObjectKind, Refusal, Runs, Space, Start};
+use store::Batch;
+
+use crate::admin::running::RunRequest;
+use crate::channels::StartedBy;
+use crate::manager::QueueManager;
+use crate::mqi::verb::{Effect, Now};
+
+/// MaxInitiators.
+const INITIATORS_MAX: usize = 3;
+/// The one that SCHINIT is about.
+const DEFAULT_QUEUE: &str = "SYSTEM.CHANNEL.INITQ";
+
+/// Why no channel is started for a trigger message.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum NotTriggered {
+    /// No name, and none was found.
+    #[error(
+        "no channel is named by TRIGDATA or by the USERDATA of a process, and no sender or server channel has XMITQ({queue})"
+    )]
+    NoChannel {
+        /// The transmission queue.
+        queue: QName,
+    },
+    /// START CHANNEL would say so, too.
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+}
+
+impl QueueManager {
+    /// Starts the channel that a trigger message is for. One that runs, retries or is stopped is left as it is.
+    pub fn start_triggered(
+        &mut self,
+        now: Now,
+        message: &Mqtm,
+        batch: &mut Batch,
+        out: &mut Vec<Effect>,
+    ) -> Result<Name, NotTriggered> {
+        let name = self.triggered_channel(message, out)?;
+        self.start_channel(now, name, StartedBy::Initiator, batch, out)?;
+        Ok(name)
+    }
+
+    /// TRIGDATA, else USERDATA, else the first by name of those that send from the queue.
+    fn triggered_channel(&self, message: &Mqtm, out: &mut Vec<Effect>) -> Result<Name, NotTriggered> {
+        let named = [message.trigger_data.text(), message.user_data.text()];
+        if let Some(name) = named.iter().find(|text| !text.trim_end().is_empty()) {
+            return Ok(Name::from(ChannelName(Chars::cut(name))));
+        }
+        let queue = message.q_name;
+        let senders = self.others.iter().filter(|((space, _), definition)| {
+            *space == Space::Channel
+                && matches!(definition.kind, ObjectKind::Sender | ObjectKind::Server)
+                && definition.attributes.name(Attribute::XMITQ) == Some(queue.into())
+        });
+        let mut names = senders.map(|((_, name), _)| *name);
+        let first = names.next().ok_or(NotTriggered::NoChannel { queue })?;
+        let others: Vec<String> = names.map(|name| name.to_string()).collect();
+        if !others.is_empty() {
+            out.push(Effect::Warn(format!(
+                "transmission queue {queue} triggers channel {first}, but is also the XMITQ of {}; name the channel in TRIGDATA",
+                others.join(", ")
+            )));
+        }
+        Ok(first)
+    }
+
+    /// Whether a channel initiator runs: without one, no channel is tried again.
+    pub fn has_initiator(&self) -> bool {
+        self.initiators().next().is_some()
+    }
+
+    fn initiators(&self) -> impl Iterator<Item = Name> {
+        self.running.keys().filter(|(space, _)| *space == Space::Queue).map(|(_, name)| *name)
+    }
+
+    /// START CHINIT
+    pub(crate) fn start_initiator(
+        &mut self,
+        now: Now,
+        start: &Start,
+        out: &mut Vec<Effect>,
+    ) -> Result<(), Refusal> {
+        let (kind, name) = (ObjectKind::LocalQueue, start.name);
+        if self.kind_of(name.queue()) != Some(kind) {
+            return Err(Refusal::NotFound { kind, name });
+        }
+        if self.initiators().any(|other| other == name) {
+            if start.ignore_state {
+                return Ok(());
+            }
+            let why = "a channel initiator reads it already".to_owned();
+            return Err(Refusal::State { name, message: Amq::IN_USE, why });
+        }
+        if self.initiators().count() >= INITIATORS_MAX {
+            let why = format!("{INITIATORS_MAX} channel initiators run, and there can be no more");
+            return Err(Refusal::State { name, message: Amq::UNEXPECTED, why });
+        }
+        self.starts(now, (kind, name), Attributes::new(), out);
+        Ok(())
+    }
+
+    /// STOP CHINIT
+    pub(crate) fn stop_initiator(
+        &mut self,
+        name: Name,
+        ignore_state: bool,
+        out: &mut Vec<Effect>,
+    ) -> Result<(), Refusal> {
+        let kind = ObjectKind::LocalQueue;
+        if self.initiators().any(|other| other == name) {
+            out.push(Effect::Run(Box::new(RunRequest { kind, name, start: None })));
+        } else if !ignore_state {
+            let why = "no channel initiator reads it".to_owned();
+            return Err(Refusal::State { name, message: Amq::NOT_FOUND, why });
+        }
+        Ok(())
+    }
+
+    /// SCHINIT(QMGR): one starts with the queue manager.
+    pub(crate) fn start_default_initiator(&mut self, now: Now, out: &mut Vec<Effect>) {
+        if self.this.attributes.is(Attribute::SCHINIT, Keyword::QMGR) {
+            let name = Name::from(QName(Chars::cut(DEFAULT_QUEUE)));
+            // Without its queue there is none, and QMSTATUS says so.
+            let _ = self.start_initiator(
+                now,
+                &Start { what: Runs::ChannelInitiator, name, ignore_state: true },
+                out,
+            );
+        }
+    }
+}
