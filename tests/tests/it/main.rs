@@ -28,6 +28,7 @@ mod escalation;
 mod graceful_stop;
 mod ibm_mq;
 mod interop;
+mod jms;
 mod listeners;
 mod moving;
 mod mqi;

@@ -4,6 +4,7 @@
 
 mod answer;
 mod ask;
+mod options;
 mod wrong;
 
 use mq_wire::{

@@ -161,13 +161,18 @@ fn encode(call: &Call, out: Coding) -> Bytes {
     body.freeze()
 }
 
-/// The owner's descriptor in the version that was asked; the strings' places are the client's business.
+/// A string of a request as the reply describes it. Replies carry no strings, and a client that finds a length reads past the end.
+fn without_text(string: mq_wire::Mqcharv) -> mq_wire::Mqcharv {
+    mq_wire::Mqcharv { offset: if string.length == 0 { string.offset } else { 0 }, length: 0, ..string }
+}
+
+/// The owner's descriptor in the version that was asked.
 fn od_like(od: Mqod, asked: &Mqod) -> Mqod {
     Mqod {
         version: asked.version,
-        object_string: asked.object_string,
-        selection_string: asked.selection_string,
-        res_object_string: asked.res_object_string,
+        object_string: without_text(asked.object_string),
+        selection_string: without_text(asked.selection_string),
+        res_object_string: without_text(asked.res_object_string),
         ..od
     }
 }
@@ -296,6 +301,8 @@ fn stat_reply(body: StatBody, puts: &AsyncPuts) -> Call {
             object_q_mgr_name: puts.object.q_mgr_name,
             resolved_object_name: puts.object.resolved_name,
             resolved_q_mgr_name: puts.object.resolved_q_mgr_name,
+            object_string: without_text(body.sts.object_string),
+            sub_name: without_text(body.sts.sub_name),
             ..body.sts
         },
         ..body

@@ -5,7 +5,7 @@ use mq_wire::{
     OpenBody, Put1Body, PutBody, Reason, SegmentType, SpiBody, SpiCall, SpiReserve, StatBody,
 };
 
-use super::{Asked, Form, FormBody, Silent, refused};
+use super::{Asked, Form, FormBody, Silent, options, refused};
 use crate::characters;
 use crate::error::PeerError;
 use crate::link::Arrived;
@@ -86,6 +86,7 @@ pub(crate) fn ask(
 }
 
 fn connect(body: Box<ConnectBody>) -> Read {
+    let refusal = body.options.as_ref().and_then(|part| options::connect_refusal(part.connect_options));
     let connect = Connect {
         qmgr_name: body.q_mgr_name,
         appl_name: body.appl_name,
@@ -93,7 +94,7 @@ fn connect(body: Box<ConnectBody>) -> Read {
         accounting_token: body.accounting_token,
         ..Connect::default()
     };
-    Read::of(Request::Connect(Box::new(connect)), FormBody::Connect(body))
+    Read::of(Request::Connect(Box::new(connect)), FormBody::Connect(body)).refused(refusal)
 }
 
 fn open(body: Box<OpenBody>) -> Read {
@@ -184,7 +185,8 @@ fn spi(body: SpiBody) -> Spi {
     match body.call {
         SpiCall::Open(open) => {
             let refusal = no_list(&open.od);
-            let request = Request::Open { od: Box::new(open.od.clone()), options: open.lpoo.open_options };
+            let request =
+                Request::Open { od: Box::new(open.od.clone()), options: options::of_spi_open(&open.lpoo) };
             let form = FormBody::SpiOpen(body.header, open);
             Spi::Owner(Box::new(Read::of(request, form).refused(refusal)))
         }

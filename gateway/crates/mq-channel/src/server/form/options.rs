@@ -1,0 +1,49 @@
+//! Options that only the channel sees: those of MQCONNX and of the SPI.
+
+use mq_wire::{ConnectOptions, Lpoo, OpenOptions, Reason};
+
+/// Connection tags serialize applications on z/OS only.
+const TAGS: ConnectOptions = ConnectOptions::SERIALIZE_CONN_TAG_Q_MGR
+    .union(ConnectOptions::SERIALIZE_CONN_TAG_QSG)
+    .union(ConnectOptions::RESTRICT_CONN_TAG_Q_MGR)
+    .union(ConnectOptions::RESTRICT_CONN_TAG_QSG);
+/// MQCNO_CD_FOR_OUTPUT_ONLY and MQCNO_USE_CD_SELECTION, which the client handles, and the two MQCNO_ACTIVITY_TRACE options.
+const VALID_WITHOUT_NAME: u32 = 0x8_0000 | 0x10_0000 | 0x800_0000 | 0x1000_0000;
+/// The bits of [`Lpoo::lpi_options`] that ask to save the identity, origin and user context.
+const SAVE_CONTEXT: u32 = 0x1 | 0x2 | 0x4;
+
+/// Refuses connect options that are undefined, contradictory or not available here.
+pub(super) fn connect_refusal(options: ConnectOptions) -> Option<Reason> {
+    let contradictory = options
+        .contains(ConnectOptions::ACCOUNTING_MQI_ENABLED | ConnectOptions::ACCOUNTING_MQI_DISABLED)
+        || options.contains(ConnectOptions::ACCOUNTING_Q_ENABLED | ConnectOptions::ACCOUNTING_Q_DISABLED);
+    let undefined = options.unknown() & !VALID_WITHOUT_NAME != 0;
+    (undefined || contradictory || options.intersects(TAGS)).then_some(Reason::OPTIONS_ERROR)
+}
+
+/// The MQOPEN options that an SPI OPEN stands for. JMS consumers ask in the SPI's own options to save the context, which they
+/// pass on when they move a message to its backout queue.
+pub(super) fn of_spi_open(lpoo: &Lpoo) -> OpenOptions {
+    let input = OpenOptions::INPUT_AS_Q_DEF | OpenOptions::INPUT_SHARED | OpenOptions::INPUT_EXCLUSIVE;
+    let mut options = lpoo.open_options;
+    if lpoo.lpi_options & SAVE_CONTEXT != 0 && options.intersects(input) {
+        options.insert(OpenOptions::SAVE_ALL_CONTEXT);
+    }
+    options
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn connect_options_that_cannot_be_honoured_are_refused() {
+        let refusal = |bits| connect_refusal(ConnectOptions::from_bits_retain(bits));
+        for bits in [0, 0x40, 0x1000, 0x8_0000, 0x20_0000, 0x100_0000, 0x800_0000] {
+            assert_eq!(refusal(bits), None, "{bits:#x}");
+        }
+        for bits in [0x2, 0x4, 0x8, 0x10, 0x3000, 0xC000, 0x4000_0000] {
+            assert_eq!(refusal(bits), Some(Reason::OPTIONS_ERROR), "{bits:#x}");
+        }
+    }
+}
