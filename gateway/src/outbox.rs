@@ -49,6 +49,8 @@ pub(crate) struct OutboxTask {
     open: Option<Open>,
     /// Why the puts of a device wait, while others go on.
     held: Option<String>,
+    /// Number and counts of a batch whose MQCMIT has no known outcome.
+    in_doubt: Option<(u64, Counts)>,
 }
 
 /// What there is while it is connected.
@@ -96,6 +98,7 @@ impl OutboxTask {
             unit_limit: UnitLimit::default(),
             open: None,
             held: None,
+            in_doubt: None,
         }
     }
 
@@ -281,18 +284,26 @@ impl OutboxTask {
         match open.link.connection.commit().await.map_err(Failed::from) {
             Ok(()) => open.sync.committed(),
             // Whatever the reason is, the sync message says on a new connection what became of it.
-            Err(failed) => return Ok(Err(failed)),
+            Err(failed) => {
+                self.in_doubt = Some((batch.number, counts));
+                return Ok(Err(failed));
+            }
         }
         self.backoff.reset();
         self.unit_limit.committed();
         let number = batch.number;
         self.control.add_remote_dead_letters(counts.dead_lettered);
         end(core, source, number, done).await?;
+        self.count(number, &counts);
+        Ok(Ok(()))
+    }
+
+    /// Counts a batch that is committed.
+    fn count(&self, number: u64, counts: &Counts) {
         self.control.edit(|report| {
             counts.tell(report);
             report.batch = number;
         });
-        Ok(Ok(()))
     }
 
     /// Connects, and decides about the last batch.
@@ -326,7 +337,12 @@ impl OutboxTask {
         Ok(())
     }
 
-    async fn recover(&self, core: &CoreHandle, link: &mut Link, sync: &mut SyncQueue) -> Result<(), Pause> {
+    async fn recover(
+        &mut self,
+        core: &CoreHandle,
+        link: &mut Link,
+        sync: &mut SyncQueue,
+    ) -> Result<(), Pause> {
         let source = self.settings.name.clone();
         let state = |answer| Command::Outbox { command: OutboxCommand::State { source, answer } };
         let TargetState { q_mgr_id, committed, in_flight } = core.ask(Lane::Control, state).await?;
@@ -342,7 +358,11 @@ impl OutboxTask {
         match sync.find(link).await.map_err(retry)? {
             Found::Message { number, entries } if number == committed + 1 => {
                 tracing::info!(source = name, batch = number, "the queue manager had committed the batch");
-                end(core, name, number, entries).await
+                end(core, name, number, entries).await?;
+                if let Some((_, counts)) = self.in_doubt.take().filter(|(batch, _)| *batch == number) {
+                    self.count(number, &counts);
+                }
+                Ok(())
             }
             Found::Message { number, .. } if number == committed => {
                 if q_mgr_id.is_empty() {

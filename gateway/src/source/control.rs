@@ -116,6 +116,19 @@ impl SourceControl {
         (is_working && idle >= wait + STALLED_AFTER).then_some(idle)
     }
 
+    /// Counts a batch that is committed.
+    pub(crate) fn count(&self, done: &crate::core::HandedOver) {
+        if self.kind() == SourceKind::Remote {
+            self.add_remote_dead_letters(done.dead_lettered);
+        }
+        self.edit(|report| {
+            report.moved += done.moved;
+            report.parked += done.parked;
+            report.dead_lettered += done.dead_lettered;
+            report.discarded += done.discarded;
+        });
+    }
+
     /// Counts dead letters that were committed in the other queue manager.
     pub(crate) fn add_remote_dead_letters(&self, count: u64) {
         self.remote_dead_letters.fetch_add(count, Ordering::Relaxed);

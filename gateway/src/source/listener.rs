@@ -24,7 +24,7 @@ use store::{BodyFile, Position, Room};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::control::{SourceControl, SourceKind, State, Wanted, rest, something_else};
+use super::control::{SourceControl, State, Wanted, rest, something_else};
 use super::exits::{Addressed, Exits};
 use super::undelivered::{Decision, Undelivered};
 use crate::clock;
@@ -434,15 +434,7 @@ impl Uncounted {
     /// Counts what is on disk.
     fn settle(&mut self, core: &CoreHandle, control: &SourceControl) {
         while let Some(done) = self.batches.pop_front_if(|batch| core.is_durable(batch.needs)) {
-            if control.kind() == SourceKind::Remote {
-                control.add_remote_dead_letters(done.dead_lettered);
-            }
-            control.edit(|report| {
-                report.moved += done.moved;
-                report.parked += done.parked;
-                report.dead_lettered += done.dead_lettered;
-                report.discarded += done.discarded;
-            });
+            control.count(&done);
         }
     }
 

@@ -52,6 +52,8 @@ pub(crate) struct RemoteQueue {
     core: Option<Arc<CoreHandle>>,
     open: Option<Open>,
     keys: u64,
+    /// Number and counts of a batch whose MQCMIT has no known outcome.
+    in_doubt: Option<(u64, HandedOver)>,
 }
 
 /// What there is while it is connected.
@@ -81,6 +83,7 @@ impl RemoteQueue {
             core: None,
             open: None,
             keys: 0,
+            in_doubt: None,
         }
     }
 
@@ -274,7 +277,10 @@ impl TransmissionQueue for RemoteQueue {
                 Err(Pause::Retry { why, after: self.backoff.next() })
             }
             // Any other reason does not prove that it was backed out: recovery looks at the sync message.
-            Err(failed) => Err(self.lost(failed)),
+            Err(failed) => {
+                self.in_doubt = Some((number, prepared.handed_over));
+                Err(self.lost(failed))
+            }
         }
     }
 
@@ -330,10 +336,14 @@ impl RemoteQueue {
         }
     }
 
-    async fn decide(&self, core: &CoreHandle, number: u64, committed: bool) -> Result<(), Pause> {
+    async fn decide(&mut self, core: &CoreHandle, number: u64, committed: bool) -> Result<(), Pause> {
         let source = self.settings.name.clone();
         let decide = |answer| Command::RemoteDecide { source, number, committed, answer };
         core.ask(Lane::Complete, decide).await?;
+        if let Some((_, counts)) = self.in_doubt.take().filter(|(batch, _)| committed && *batch == number) {
+            self.control.count(&counts);
+            self.control.edit(|report| report.batch = number);
+        }
         Ok(())
     }
 

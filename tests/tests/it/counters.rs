@@ -4,13 +4,14 @@ use std::process::Command;
 use std::time::Duration;
 
 use integration_tests::cuts::{Cuts, Fault};
+use integration_tests::device::Device;
 use integration_tests::mq::Mq;
 use integration_tests::process::Process;
 use integration_tests::service::Service;
 use integration_tests::{remote, wait};
 use pretty_assertions::assert_eq;
 
-use crate::GATEWAY;
+use crate::{DEVICE_SIM, GATEWAY};
 
 const TIME: Duration = Duration::from_secs(30);
 
@@ -73,4 +74,19 @@ fn amqsget_reports_printed_messages_that_were_backed_out() {
         ended.stderr
     );
     assert_eq!(service.depth("DEV.QUEUE.1"), 2);
+}
+
+#[test]
+fn a_remote_batch_that_recovery_finds_committed_is_counted() {
+    check_remote_batch(Fault::Deny(1));
+}
+
+#[test]
+fn an_outbox_batch_that_recovery_finds_committed_is_counted() {
+    let (hq, cuts, gateway) = behind_cuts();
+    let device = Device::new(DEVICE_SIM, gateway.devices(), "DEV1", gateway.folder());
+    cuts.arm(Fault::Deny(1), None);
+    device.push("DEV.QUEUE.1", &["reply".to_owned()]).succeeded();
+    wait::until("the batch is counted", TIME, || (gateway.source("outbox")["moved"] == 1).then_some(()));
+    assert_eq!((cuts.done(), hq.depth("DEV.QUEUE.1")), (true, 1));
 }

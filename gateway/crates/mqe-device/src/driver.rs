@@ -51,6 +51,8 @@ struct Turn {
     entries: Vec<Entry>,
     tokens: Vec<PersistToken>,
     stored: Vec<Uid>,
+    /// How many of them the gateway had sent before.
+    resent: usize,
     handed: Vec<Received>,
     decided: Vec<(Sequence, PutOutcome)>,
     changes: Vec<(oneshot::Sender<Vec<Sequence>>, Vec<Sequence>)>,
@@ -237,7 +239,6 @@ impl<S: DeviceStore> Driver<S> {
         if !used.is_empty() {
             self.turn.entries.push(Entry::Used(used));
         }
-        count(&self.options.counts.put, puts.len());
         let put = |NewPut { queue, queue_manager, message }| {
             self.machine.put(now(), queue, queue_manager, &message)
         };
@@ -263,9 +264,7 @@ impl<S: DeviceStore> Driver<S> {
     /// The message and the note that it is here, in one write.
     fn note(&mut self, head: MessageHead, envelope: Bytes, payload: Bytes) {
         let MessageHead { uid, deliveries, resent, .. } = head;
-        let counts = &self.options.counts;
-        count(&counts.stored, 1);
-        count(&counts.resent, usize::from(resent));
+        self.turn.resent += usize::from(resent);
         self.turn.entries.push(Entry::Record(DeviceRecord::Noted { uid, envelope, payload }));
         self.turn.entries.push(Entry::Deliveries(uid, deliveries));
         self.turn.stored.push(uid);
@@ -290,6 +289,10 @@ impl<S: DeviceStore> Driver<S> {
             if !is_idle {
                 self.store.write(turn.entries).await?;
             }
+            let counts = &self.options.counts;
+            count(&counts.stored, turn.stored.len());
+            count(&counts.resent, turn.resent);
+            count(&counts.put, turn.changes.iter().map(|(_, sequences)| sequences.len()).sum());
             let now = now();
             turn.tokens.into_iter().for_each(|token| self.machine.persisted(now, token));
             turn.stored.into_iter().for_each(|uid| self.machine.stored(now, uid));

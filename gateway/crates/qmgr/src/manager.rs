@@ -102,8 +102,6 @@ pub struct QueueManager {
     pub(crate) orphans: u64,
     /// Whether the command server runs.
     pub(crate) serves_commands: bool,
-    /// Reports that no queue took.
-    pub(crate) reports_dropped: u64,
     pub(crate) tallies: crate::monitoring::tally::Tallies,
     /// What was told and is not put yet.
     pub(crate) told: Vec<Told>,

@@ -100,7 +100,6 @@ impl QueueManager {
             clear_at: None,
             highest_id: Id::new(batch.start(), 0),
             orphans: 0,
-            reports_dropped: 0,
             tallies: crate::monitoring::tally::Tallies::default(),
             told: Vec::new(),
             asked,

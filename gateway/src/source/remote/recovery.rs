@@ -93,7 +93,7 @@ impl RemoteQueue {
     }
 
     async fn compare(
-        &self,
+        &mut self,
         core: &CoreHandle,
         link: &Link,
         state: &RemoteState,

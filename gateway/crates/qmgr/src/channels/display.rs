@@ -28,7 +28,7 @@ pub struct ChannelSummary {
 impl QueueManager {
     /// All channels at a glance.
     pub fn channel_summary(&self) -> ChannelSummary {
-        let Tally { dead_letters, discarded, dropped } = self.tallies.committed;
+        let Tally { dead_letters, discarded, dropped, .. } = self.tallies.committed;
         let (active, retries, backed_out) =
             (self.channels.runs.len(), self.channels.retries, self.channels.backed_out);
         let undelivered = UndeliveredCounts { retries, dead_letters, discarded, dropped, backed_out };

@@ -177,7 +177,7 @@ impl QueueManager {
 
     /// Reports that ended nowhere: neither their queue nor the dead-letter queue took them.
     pub fn reports_dropped(&self) -> u64 {
-        self.reports_dropped
+        self.tallies.committed.reports_dropped
     }
 
     /// Reports that a message was delivered, in the unit of work of the connection that got it; or at once, with what
@@ -206,7 +206,7 @@ impl QueueManager {
         let unit = connection.unit.id.unwrap_or_else(|| batch.new_unit());
         let mut held = Vec::new();
         self.report(now, ReportKind::Delivery, (&md, &body), expiry, Some(unit), batch, &mut held);
-        if let Some(connection) = self.connections.get_mut(&conn).filter(|_| !held.is_empty()) {
+        if let Some(connection) = self.connections.get_mut(&conn) {
             connection.unit.id = Some(unit);
             connection.unit.triggers += self.triggers.made_by(&held);
             connection.unit.puts.extend(held.into_iter().map(|held| self.held.add(held)));
@@ -242,6 +242,7 @@ impl QueueManager {
         if let Some((md, body)) = asking(kind, record) {
             let unit = batch.new_unit();
             self.report(now, kind, (&md, &body), expiry, Some(unit), batch, &mut held);
+            self.tallies.commit(unit);
             end.unit = (!held.is_empty()).then_some(unit);
         }
         for held in &held {
@@ -283,7 +284,10 @@ impl QueueManager {
         let dead = !dispensable
             && self.dead_letter(now, to, reason, (report, report_data), unit, batch, held).is_ok();
         if !dead {
-            self.reports_dropped += 1;
+            match unit {
+                Some(unit) => self.tallies.of(unit).reports_dropped += 1,
+                None => self.tallies.committed.reports_dropped += 1,
+            }
         }
         dead || dispensable
     }

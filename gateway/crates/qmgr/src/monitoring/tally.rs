@@ -13,6 +13,8 @@ pub(crate) struct Tally {
     pub(crate) discarded: u64,
     /// Non-persistent messages that fast channels dropped.
     pub(crate) dropped: u64,
+    /// Reports that no queue took.
+    pub(crate) reports_dropped: u64,
 }
 
 /// The totals since the start, and the counts of open units.
@@ -29,10 +31,14 @@ impl Tallies {
     }
 
     pub(crate) fn commit(&mut self, unit: UnitId) {
-        let Some(Tally { dead_letters, discarded, dropped }) = self.open.remove(&unit) else { return };
+        let Some(Tally { dead_letters, discarded, dropped, reports_dropped }) = self.open.remove(&unit)
+        else {
+            return;
+        };
         self.committed.dead_letters += dead_letters;
         self.committed.discarded += discarded;
         self.committed.dropped += dropped;
+        self.committed.reports_dropped += reports_dropped;
     }
 
     pub(crate) fn back_out(&mut self, unit: UnitId) {

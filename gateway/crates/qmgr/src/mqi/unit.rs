@@ -21,6 +21,9 @@ impl QueueManager {
     ) -> Answer {
         let Some(connection) = self.connections.get_mut(&conn) else { return Answer::now(done()) };
         let unit = std::mem::take(&mut connection.unit);
+        if let Some(id) = unit.id {
+            self.tallies.commit(id);
+        }
         if unit.messages() == 0 {
             return Answer::now(done());
         }
@@ -51,6 +54,9 @@ impl QueueManager {
         let Some(connection) = self.connections.get_mut(&conn) else { return };
         let mut unit = std::mem::take(&mut connection.unit);
         connection.restore_orders(std::mem::take(&mut unit.orders));
+        if let Some(id) = unit.id {
+            self.tallies.back_out(id);
+        }
         let unit = self.held.end(unit);
         self.forget_puts(&unit, batch);
         self.put_back(now, unit.gets, batch, out);

@@ -346,7 +346,10 @@ fn what_no_queue_takes_is_counted_and_harms_nobody() {
     qm.script("ALTER QLOCAL(DEV.DEAD.LETTER.QUEUE) PUT(DISABLED)");
     put(&mut qm, conn, handle, nowhere.clone(), PutOptions::empty(), "x");
     qm.script("ALTER QMGR DEADQ(' ')");
+    put(&mut qm, conn, handle, nowhere.clone(), PutOptions::SYNCPOINT, "x");
+    qm.back(conn);
     put(&mut qm, conn, handle, nowhere, PutOptions::SYNCPOINT, "x");
+    assert_eq!(qm.qm.reports_dropped(), 2, "a unit of work counts when it is committed");
     qm.commit(conn);
     assert_eq!((qm.qm.reports_dropped(), qm.depth("Q")), (3, 3));
 }

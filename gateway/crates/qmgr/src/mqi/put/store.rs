@@ -216,7 +216,8 @@ impl QueueManager {
         if let (Some(before), Some(first)) = (counted, held.first()) {
             self.trigger_by_put(now, first, before, messages, batch);
         }
-        if own.is_some() {
+        if let Some(unit) = own {
+            self.tallies.commit(unit);
             let mut commit = Commit { unit: own, ..Commit::default() };
             held.iter().for_each(|held| self.specials.write(&held.entry, &mut commit));
             batch.commit(commit);
