@@ -1,23 +1,27 @@
-//! A question to the admin listener of a running service: address, token, one GET, or an operator's wish.
+//! The client of the admin API: finds the address and token of a running service and sends requests to it.
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use ureq::Agent;
+use ureq::unversioned::resolver::DefaultResolver;
+use ureq::unversioned::transport::{ConnectionDetails, Connector, TcpConnector};
 
 use super::place::Place;
 use crate::admin::{API, MQ_UPGRADE, OPERATOR_HEADER, Problem, TOKEN_FILE, read_endpoints, read_token};
 use crate::audit::login_name;
 use crate::report::{MqscAnswer, MqscRequest, Operation, OperationReport};
 
-/// Until somebody accepts.
+/// Timeout for connecting to one address.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
-/// Between two pieces of an answer: more than the service takes for a request at most by default.
+/// Timeout for each read and write. It exceeds the service's default limit for a request.
 const READ_TIME_MAX: Duration = Duration::from_secs(60);
-/// Bytes of an answer: a hundred thousand devices are about 40 MB.
+/// Maximum size of a response body. A hundred thousand devices are about 40 MB.
 const ANSWER_BYTES_MAX: u64 = 512 << 20;
 
 /// Bytes of the head of a response to an upgrade.
@@ -33,7 +37,7 @@ pub(super) struct ServiceArgs {
     pub(super) place: Place,
 }
 
-/// An answer that is not one of those that were expected.
+/// The status and body of a response. For an error, the body is the problem's detail text.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Answer {
     pub(super) status: u16,
@@ -73,7 +77,7 @@ impl ServiceArgs {
         self.ask("GET", path, "")
     }
 
-    /// Has something done, and prints what was.
+    /// Posts `operation` and prints the report.
     pub(super) fn operate(&self, operation: &Operation, json: bool) -> anyhow::Result<()> {
         let report = self.operated(operation)?;
         let mut out = std::io::stdout().lock();
@@ -86,28 +90,32 @@ impl ServiceArgs {
         Ok(())
     }
 
-    /// Has something done, and gives what was.
+    /// Posts `operation` and returns the report. Fails on any status other than 200.
     pub(super) fn operated(&self, operation: &Operation) -> anyhow::Result<OperationReport> {
         let answer = self.ask("POST", "/operate", &serde_json::to_string(operation)?)?;
         anyhow::ensure!(answer.status == 200, "not done: {} (status {})", answer.body.trim(), answer.status);
-        serde_json::from_str(&answer.body).context("the answer is no report")
+        serde_json::from_str(&answer.body).context("the response is not a valid report")
     }
 
-    /// Has a command of MQSC done. What is wrong with its words is an answer too.
+    /// Runs an MQSC command. A syntax error is returned as a failed response, not as an error.
     pub(super) fn mqsc(&self, request: &MqscRequest) -> anyhow::Result<MqscAnswer> {
         let answer = self.ask("POST", "/mqsc", &serde_json::to_string(request)?)?;
         match answer.status {
-            200 => serde_json::from_str(&answer.body).context("the answer is none to a command"),
+            200 => serde_json::from_str(&answer.body).context("the response is not a valid MQSC result"),
             409 => Ok(MqscAnswer { text: answer.body, failed: true, after: None }),
             status => anyhow::bail!("not done: {} (status {status})", answer.body.trim()),
         }
     }
 
     /// Opens a connection to the admin listener and upgrades it to MQ's client protocol. The socket is non-blocking.
+    ///
+    /// ureq cannot return the socket of an upgraded connection, so this request is written directly.
     pub(super) fn upgrade_to_mq(&self) -> anyhow::Result<TcpStream> {
         let (address, token, (path, protocol)) = (self.address()?, self.token()?, MQ_UPGRADE);
         let upgrade = || -> anyhow::Result<TcpStream> {
-            let mut stream = connect(&address)?;
+            let mut stream = first_reachable(&address, |address| {
+                Ok(TcpStream::connect_timeout(&address, CONNECT_TIME_MAX)?)
+            })?;
             stream.set_read_timeout(Some(READ_TIME_MAX))?;
             let request = format!(
                 "GET {API}{path} HTTP/1.1\r\nHost: {address}\r\nAuthorization: Bearer {token}\r\n{OPERATOR_HEADER}: {}\r\n\
@@ -148,29 +156,8 @@ impl ServiceArgs {
     ) -> anyhow::Result<Answer> {
         let address = self.address()?;
         let token = self.token()?;
-        let exchange = || -> anyhow::Result<Answer> {
-            let mut stream = connect(&address)?;
-            stream.set_read_timeout(time)?;
-            stream.set_write_timeout(Some(READ_TIME_MAX))?;
-            // HTTP/1.0: the answer ends with the connection and is never in chunks.
-            let head = format!(
-                "{method} {API}{path} HTTP/1.0\r\nHost: {address}\r\nAuthorization: Bearer {token}\r\n{OPERATOR_HEADER}: {}",
-                login_name()
-            );
-            let request = match body {
-                "" => format!("{head}\r\n\r\n"),
-                body => format!(
-                    "{head}\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
-                    body.len()
-                ),
-            };
-            stream.write_all(request.as_bytes())?;
-            let mut bytes = Vec::new();
-            stream.take(ANSWER_BYTES_MAX + 1).read_to_end(&mut bytes)?;
-            parse(&bytes)
-        };
-        exchange().with_context(|| {
-            format!("no answer from the service at {address} (is it running? --admin, --data)")
+        exchange((&address, &address), &token, time, method, path, body).with_context(|| {
+            format!("no response from the service at {address} (is it running? --admin, --data)")
         })
     }
 
@@ -202,7 +189,7 @@ impl ServiceArgs {
                 read_token(&data).with_context(|| {
                     let file = data.join(TOKEN_FILE);
                     format!(
-                        "no admin token in {} (give --config or --data of the service, or MQE_ADMIN_TOKEN)",
+                        "no admin token in {} (pass the service's --config or --data, or set MQE_ADMIN_TOKEN)",
                         file.display()
                     )
                 })?
@@ -211,71 +198,166 @@ impl ServiceArgs {
         // It becomes a header line.
         anyhow::ensure!(
             token.bytes().all(|b| b.is_ascii_graphic()),
-            "MQE_ADMIN_TOKEN has characters that no token has"
+            "MQE_ADMIN_TOKEN must contain only visible ASCII characters"
         );
         Ok(token)
     }
 }
 
-/// A name as a part of a path.
+/// Percent-encodes a name for use in a path or query.
 pub(super) fn path_part(name: &str) -> String {
-    name.bytes()
-        .map(|b| if b.is_ascii_alphanumeric() { char::from(b).to_string() } else { format!("%{b:02X}") })
-        .collect()
+    utf8_percent_encode(name, NON_ALPHANUMERIC).to_string()
 }
 
-fn connect(address: &str) -> anyhow::Result<TcpStream> {
-    let addresses: Vec<SocketAddr> = address.to_socket_addrs().context("not an address HOST:PORT")?.collect();
-    let mut last = None;
-    for address in addresses {
-        match TcpStream::connect_timeout(&address, CONNECT_TIME_MAX) {
-            Ok(stream) => return Ok(stream),
-            Err(error) => last = Some(error),
+/// Calls `attempt` with each address of `HOST:PORT` until it succeeds. Returns the last error if it never does.
+fn first_reachable<T>(
+    address: impl ToSocketAddrs,
+    mut attempt: impl FnMut(SocketAddr) -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    let mut last = anyhow::anyhow!("the host name has no address");
+    for address in address.to_socket_addrs().context("invalid address; expected HOST:PORT")? {
+        match attempt(address) {
+            Ok(reached) => return Ok(reached),
+            Err(error) => last = error,
         }
     }
-    Err(last.map_or_else(|| anyhow::anyhow!("the name has no address"), anyhow::Error::from))
+    Err(last)
 }
 
-fn parse(bytes: &[u8]) -> anyhow::Result<Answer> {
-    anyhow::ensure!(bytes.len() as u64 <= ANSWER_BYTES_MAX, "the answer is too long");
-    let text = std::str::from_utf8(bytes).context("the answer is not text")?;
-    let (head, body) = text.split_once("\r\n\r\n").context("the answer is not HTTP, or was cut off")?;
-    let mut lines = head.lines();
-    let status = lines
-        .next()
-        .and_then(|line| line.strip_prefix("HTTP/1."))
-        .and_then(|rest| rest.split(' ').nth(1))
-        .and_then(|status| status.parse().ok())
-        .context("the answer is not HTTP")?;
-    for line in lines {
-        let Some((name, value)) = line.split_once(':') else { continue };
-        if name.eq_ignore_ascii_case("content-length") && value.trim().parse() != Ok(body.len()) {
-            anyhow::bail!("the answer was cut off");
-        }
+/// Reports every failure to connect as [`ureq::Error::Other`], to distinguish it from a failure after the request was sent.
+#[derive(Debug)]
+struct MarkConnectErrors;
+
+impl Connector for MarkConnectErrors {
+    type Out = <TcpConnector as Connector>::Out;
+
+    fn connect(
+        &self,
+        details: &ConnectionDetails<'_>,
+        chained: Option<()>,
+    ) -> Result<Option<Self::Out>, ureq::Error> {
+        TcpConnector::default()
+            .connect(details, chained)
+            .map_err(|error| ureq::Error::Other(error.into_io().into()))
     }
-    let problem = (status != 200).then(|| serde_json::from_str::<Problem>(body).ok()).flatten();
-    Ok(Answer { status, body: problem.map_or_else(|| body.to_owned(), |problem| problem.detail + "\n") })
+}
+
+/// Sends one request to the first of `addresses` that accepts a connection. A request is never sent twice.
+fn exchange(
+    (host, addresses): (&str, impl ToSocketAddrs),
+    token: &str,
+    read_time: Option<Duration>,
+    method: &str,
+    path: &str,
+    body: &str,
+) -> anyhow::Result<Answer> {
+    let config = Agent::config_builder()
+        .proxy(None)
+        .max_redirects(0)
+        .http_status_as_error(false)
+        .timeout_connect(Some(CONNECT_TIME_MAX))
+        .timeout_per_read(read_time)
+        .timeout_per_write(Some(READ_TIME_MAX))
+        .build();
+    let agent = Agent::with_parts(config, MarkConnectErrors, DefaultResolver::default());
+    let response = first_reachable(addresses, |address| {
+        let request = ureq::http::Request::builder()
+            .method(method)
+            .uri(format!("http://{address}{API}{path}"))
+            .header("Host", host)
+            .header("Connection", "close")
+            .header("Authorization", format!("Bearer {token}"))
+            .header(OPERATOR_HEADER, login_name());
+        let result = match body {
+            "" => agent.run(request.body(())?),
+            body => agent.run(request.header("Content-Type", "application/json").body(body)?),
+        };
+        match result {
+            Err(ureq::Error::Other(not_connected)) => Err(anyhow::anyhow!(not_connected)),
+            sent => Ok(sent),
+        }
+    })?;
+    let mut response = response.map_err(explain)?;
+    let status = response.status().as_u16();
+    // ureq's limit is exclusive.
+    let body =
+        response.body_mut().with_config().limit(ANSWER_BYTES_MAX + 1).read_to_vec().map_err(explain)?;
+    let body = String::from_utf8(body).context("the response is not UTF-8")?;
+    let problem = (status != 200).then(|| serde_json::from_str::<Problem>(&body).ok()).flatten();
+    Ok(Answer { status, body: problem.map_or(body, |problem| problem.detail + "\n") })
+}
+
+fn explain(error: ureq::Error) -> anyhow::Error {
+    match error {
+        ureq::Error::Io(error) if error.kind() != ErrorKind::UnexpectedEof => error.into(),
+        ureq::Error::Io(_) | ureq::Error::Protocol(_) => {
+            anyhow::Error::new(error).context("the response is not HTTP, or was cut off")
+        }
+        other => other.into(),
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::net::TcpListener;
+    use std::thread;
+
     use super::*;
+
+    fn listener() -> (TcpListener, SocketAddr) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        (listener, address)
+    }
+
+    /// Starts a server that reads one request with the body `{}`, sends `response` and closes the connection.
+    fn serve(response: &str) -> SocketAddr {
+        let ((listener, address), response) = (listener(), response.to_owned());
+        thread::spawn(move || {
+            let (mut stream, _) = listener.accept().unwrap();
+            BufReader::new(&stream).skip_until(b'}').unwrap();
+            stream.write_all(response.as_bytes()).unwrap();
+        });
+        address
+    }
+
+    fn post(addresses: &[SocketAddr]) -> anyhow::Result<Answer> {
+        exchange(("gateway", addresses), "token", Some(Duration::from_secs(10)), "POST", "/operate", "{}")
+    }
 
     #[test]
     fn answers() {
         let check = |text: &str, status, body: &str| {
-            assert_eq!(parse(text.as_bytes()).unwrap(), Answer { status, body: body.to_owned() });
+            assert_eq!(post(&[serve(text)]).unwrap(), Answer { status, body: body.to_owned() });
         };
         check("HTTP/1.0 200 OK\r\ncontent-length: 2\r\n\r\n{}", 200, "{}");
         check("HTTP/1.1 401 Unauthorized\r\n\r\nno", 401, "no");
+        check("HTTP/1.1 302 Found\r\nlocation: /other\r\ncontent-length: 0\r\n\r\n", 302, "");
         let refuse = |text: &str, part: &str| {
-            let message = parse(text.as_bytes()).unwrap_err().to_string();
+            let message = post(&[serve(text)]).unwrap_err().to_string();
             assert!(message.contains(part), "{text:?}: {message}");
         };
         refuse("HTTP/1.0 200 OK\r\nContent-Length: 3\r\n\r\n{}", "cut off");
         refuse("HTTP/1.0 200 OK\r\n", "cut off");
         refuse("", "not HTTP");
         refuse("TSH \0\0\r\n\r\n", "not HTTP");
+    }
+
+    #[test]
+    fn the_next_address_is_tried_if_the_connection_fails() {
+        // Bound but not listening: it refuses connections, and no other test can take its port.
+        let closed = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
+        closed.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();
+        let refusing = closed.local_addr().unwrap().as_socket().unwrap();
+        assert_eq!(post(&[refusing, serve("HTTP/1.0 200 OK\r\n\r\n")]).unwrap().status, 200);
+    }
+
+    #[test]
+    fn a_request_that_was_sent_is_not_sent_again() {
+        let (second, address) = listener();
+        post(&[serve(""), address]).unwrap_err();
+        second.set_nonblocking(true).unwrap();
+        assert_eq!(second.accept().unwrap_err().kind(), ErrorKind::WouldBlock);
     }
 
     #[test]

@@ -104,7 +104,7 @@ fn who_has_messages_how_many_how_old_and_when_last_seen() {
     has(tool(&service, &["status"]), "backlog        4 devices");
     has(
         refused(&service, &["status", "--admin", "127.0.0.1:1"]),
-        "no answer from the service at 127.0.0.1:1",
+        "no response from the service at 127.0.0.1:1",
     );
     let metrics = service.get("/metrics").1;
     assert!(!metrics.contains("DEV") && !metrics.contains("mqe_core_apply_seconds_count 0\n"), "{metrics}");
