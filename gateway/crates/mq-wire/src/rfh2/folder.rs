@@ -1,7 +1,11 @@
-//! A folder: one element of XML with elements in it, of which those without further ones are properties.
+//! MQRFH2 folders. A folder is one XML element, and its leaf elements are properties.
 //!
-//! What is read is the part of XML that folders use: elements, attributes, character and entity references. Declarations,
-//! comments and CDATA are refused, as they never stand there.
+//! Folders use only elements, attributes, and character and entity references. Declarations, processing instructions, comments
+//! and CDATA are rejected.
+
+use quick_xml::Reader;
+use quick_xml::escape::{EscapeError, ParseCharRefError, resolve_xml_entity};
+use quick_xml::events::{BytesRef, BytesStart, Event};
 
 use super::PropertyValue;
 
@@ -54,11 +58,11 @@ impl Property {
     }
 }
 
-/// Text that is no folder.
+/// The text is not a valid folder.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("no folder: {problem} at offset {offset}")]
+#[error("invalid MQRFH2 folder: {problem} at offset {offset}")]
 pub struct FolderError {
-    /// Where in the text.
+    /// The byte offset of the tag, reference or text that is invalid.
     pub offset: usize,
     /// What is wrong.
     pub problem: &'static str,
@@ -121,48 +125,63 @@ fn walk<'a>(
     text: &'a str,
     each: &mut dyn FnMut(&[Element<'a>], PropertyValue),
 ) -> Result<Head<'a>, FolderError> {
-    let mut scanner = Scanner { text, at: 0 };
-    scanner.blanks();
-    let root = scanner.open_tag()?;
-    let is_properties = root.content == "properties" || KNOWN.contains(&root.name);
-    let mut head = Head { name: root.name, is_properties, has_any: false };
-    let (mut open, mut names_left) = (vec![root], NAMES_PER_TEXT_MAX * text.len());
-    while let Some(element) = open.last_mut() {
-        let mut ends = element.is_empty;
-        if !ends {
-            scanner.characters(&mut element.text)?;
-            if scanner.take("</") {
-                if scanner.name()? != element.name {
-                    return scanner.error("the name of another element at its end");
-                }
-                scanner.blanks();
-                scanner.expect(">", "an end without >")?;
-                ends = true;
-            }
-        }
-        if ends {
-            if let Some(value) = value_of(&open, &mut names_left).or_else(|problem| scanner.error(problem))? {
-                head.has_any = true;
-                each(&open, value);
-            }
-            open.pop();
-            continue;
-        }
-        element.has_elements = true;
-        if open.len() == DEPTH_MAX {
-            return scanner.error("elements too deep in each other");
-        }
-        open.push(scanner.open_tag()?);
+    let is_padding = |character: char| character.is_ascii_whitespace() || character == '\0';
+    let xml = text.trim_start_matches(is_padding);
+    let start = text.len() - xml.len();
+    if !xml.starts_with('<') {
+        return Err(FolderError { offset: start, problem: "expected an element" });
     }
-    scanner.blanks();
-    if scanner.at == text.len() { Ok(head) } else { scanner.error("something after its end") }
+    let mut reader = Reader::from_str(xml);
+    reader.config_mut().expand_empty_elements = true;
+    let (mut open, mut names_left) = (Vec::<Element<'a>>::new(), NAMES_PER_TEXT_MAX * text.len());
+    let mut has_any = false;
+    loop {
+        let offset = start + reader.buffer_position() as usize;
+        let error = |problem| FolderError { offset, problem };
+        let rest = text.get(offset..).unwrap_or_default();
+        match (reader.read_event().map_err(|_| error("malformed XML"))?, open.last_mut()) {
+            (Event::Start(tag), parent) => {
+                if let Some(parent) = parent {
+                    parent.has_elements = true;
+                }
+                if open.len() == DEPTH_MAX {
+                    return Err(error("elements nested too deeply"));
+                }
+                open.push(Element::new(&tag, rest).ok_or(error("invalid name or attribute"))?);
+            }
+            (Event::Text(characters), Some(element)) => element.text.push_str(&characters),
+            (Event::GeneralRef(reference), Some(element)) => {
+                element.text.push(resolve(&reference).ok_or(error("unknown reference"))?);
+            }
+            (Event::End(_), Some(&mut Element { name, has_properties, .. })) => {
+                if let Some(value) = value_of(&open, &mut names_left).map_err(error)? {
+                    has_any = true;
+                    each(&open, value);
+                }
+                open.pop();
+                if open.is_empty() {
+                    let offset = start + reader.buffer_position() as usize;
+                    if !text.get(offset..).unwrap_or_default().chars().all(is_padding) {
+                        return Err(FolderError { offset, problem: "data after the folder" });
+                    }
+                    return Ok(Head {
+                        name,
+                        is_properties: has_properties || KNOWN.contains(&name),
+                        has_any,
+                    });
+                }
+            }
+            (Event::Eof, _) => return Err(error("missing end tag")),
+            _ => return Err(error("unsupported XML construct")),
+        }
+    }
 }
 
 /// The value of the innermost of these elements, if it has one: the folder itself and groups have none.
 fn value_of(open: &[Element<'_>], names_left: &mut usize) -> Result<Option<PropertyValue>, &'static str> {
     let Some((element, around)) = open.split_last() else { return Ok(None) };
     if element.has_elements && !element.text.trim().is_empty() {
-        return Err("text beside elements");
+        return Err("text mixed with elements");
     }
     if element.has_elements || around.is_empty() {
         return Ok(None);
@@ -174,9 +193,9 @@ fn value_of(open: &[Element<'_>], names_left: &mut usize) -> Result<Option<Prope
         .ok_or("names too long")?;
     let value = match element.nil {
         true => Some(PropertyValue::Null),
-        false => PropertyValue::parse(element.dt, element.text.clone()),
+        false => PropertyValue::parse(&element.dt, element.text.clone()),
     };
-    value.map(Some).ok_or("a value that is not of its type")
+    value.map(Some).ok_or("value does not match its type")
 }
 
 fn escape(text: &str, out: &mut String) {
@@ -192,127 +211,51 @@ fn escape(text: &str, out: &mut String) {
     }
 }
 
-/// An element that has been opened.
+/// An element whose end tag has not been read yet.
 #[derive(Default)]
 struct Element<'a> {
     name: &'a str,
-    dt: &'a str,
-    content: &'a str,
+    dt: String,
+    /// Whether it has the attribute `content='properties'`.
+    has_properties: bool,
     nil: bool,
-    /// Whether it ends with its start.
-    is_empty: bool,
     has_elements: bool,
     text: String,
 }
 
-struct Scanner<'a> {
-    text: &'a str,
-    at: usize,
-}
-
-impl<'a> Scanner<'a> {
-    fn rest(&self) -> &'a str {
-        self.text.get(self.at..).unwrap_or_default()
-    }
-
-    fn error<T>(&self, problem: &'static str) -> Result<T, FolderError> {
-        Err(FolderError { offset: self.at, problem })
-    }
-
-    fn take(&mut self, token: &str) -> bool {
-        let there = self.rest().starts_with(token);
-        self.at += if there { token.len() } else { 0 };
-        there
-    }
-
-    fn expect(&mut self, token: &str, problem: &'static str) -> Result<(), FolderError> {
-        if self.take(token) { Ok(()) } else { self.error(problem) }
-    }
-
-    /// The text up to the first character that is one of these.
-    fn until(&mut self, end: impl Fn(char) -> bool) -> &'a str {
-        let rest = self.rest();
-        let length = rest.find(end).unwrap_or(rest.len());
-        self.at += length;
-        &rest[..length]
-    }
-
-    fn blanks(&mut self) {
-        self.until(|character| !character.is_ascii_whitespace() && character != '\0');
-    }
-
-    fn name(&mut self) -> Result<&'a str, FolderError> {
-        let name = self.until(|c| c.is_whitespace() || c.is_control() || "<>/='\"&!?.;,()[]{}".contains(c));
-        let starts_well = name.chars().next().is_some_and(|c| !c.is_ascii_digit() && c != '-');
-        if starts_well { Ok(name) } else { self.error("no name") }
-    }
-
-    fn open_tag(&mut self) -> Result<Element<'a>, FolderError> {
-        self.expect("<", "no element")?;
-        let mut element = Element { name: self.name()?, ..Element::default() };
-        loop {
-            self.blanks();
-            if self.take("/>") {
-                element.is_empty = true;
-                return Ok(element);
-            }
-            if self.take(">") {
-                return Ok(element);
-            }
-            let attribute = self.name()?;
-            self.blanks();
-            self.expect("=", "an attribute without value")?;
-            self.blanks();
-            let Some(quote @ ('\'' | '"')) = self.rest().chars().next() else {
-                return self.error("an attribute without quotes");
-            };
-            self.at += 1;
-            let value = self.until(|character| character == quote || character == '<');
-            self.expect(quote.encode_utf8(&mut [0; 4]), "an attribute without end")?;
-            match attribute {
-                "dt" => element.dt = value,
-                "content" => element.content = value,
-                "xsi:nil" => element.nil = matches!(value, "true" | "1"),
+impl<'a> Element<'a> {
+    /// Reads a start tag. `source` starts at the tag, so that the name can be borrowed from the folder's text.
+    fn new(tag: &BytesStart<'_>, source: &'a str) -> Option<Self> {
+        let name = source.get(1..=tag.name().0.len()).filter(|name| is_name(name))?;
+        let mut element = Self { name, ..Self::default() };
+        for attribute in tag.attributes().with_checks(false) {
+            let attribute = attribute.ok().filter(|it| is_name(it.key.0) && !it.value.contains('<'))?;
+            match attribute.key.0 {
+                "dt" => element.dt = attribute.value.into_owned(),
+                "content" => element.has_properties = attribute.value == "properties",
+                "xsi:nil" => element.nil = matches!(&*attribute.value, "true" | "1"),
                 _ => {}
             }
         }
-    }
-
-    /// The characters up to the next tag.
-    fn characters(&mut self, out: &mut String) -> Result<(), FolderError> {
-        loop {
-            out.push_str(self.until(|character| character == '<' || character == '&'));
-            if self.rest().is_empty() {
-                return self.error("no end");
-            }
-            if !self.take("&") {
-                return Ok(());
-            }
-            let reference = self.until(|character| character == ';' || character == '<');
-            self.expect(";", "a reference without end")?;
-            match reference_to(reference) {
-                Some(character) => out.push(character),
-                None => return self.error("a reference to nothing"),
-            }
-        }
+        Some(element)
     }
 }
 
-fn reference_to(reference: &str) -> Option<char> {
-    match reference {
-        "amp" => Some('&'),
-        "lt" => Some('<'),
-        "gt" => Some('>'),
-        "quot" => Some('"'),
-        "apos" => Some('\''),
-        _ => {
-            let number = reference.strip_prefix('#')?;
-            let code = match number.strip_prefix('x') {
-                Some(digits) => u32::from_str_radix(digits, 16),
-                None => number.parse(),
-            };
-            char::from_u32(code.ok()?)
-        }
+/// Checks a name, which quick-xml does not. A dot is invalid because it separates the parts of a property name.
+fn is_name(name: &str) -> bool {
+    name.starts_with(|c: char| !c.is_ascii_digit() && c != '-')
+        && !name.contains(|c: char| c.is_whitespace() || c.is_control() || "<>/='\"&!?.;,()[]{}".contains(c))
+}
+
+fn resolve(reference: &BytesRef<'_>) -> Option<char> {
+    match reference.resolve_char_ref() {
+        Ok(None) => resolve_xml_entity(reference)?.chars().next(),
+        Ok(character) => character,
+        // A property may contain characters that XML forbids, such as NUL.
+        Err(quick_xml::Error::Escape(EscapeError::InvalidCharRef(ParseCharRefError::IllegalCharacter(
+            code,
+        )))) => char::from_u32(code),
+        Err(_) => None,
     }
 }
 
@@ -358,6 +301,7 @@ mod tests {
             &[("a.b", string("x")), ("a.c", string(""))],
         );
         check("<usr/>", "usr", true, &[]);
+        check(" <usr><a>\r\n\0&#0;&#1;]]></a></usr>", "usr", true, &[("a", string("\r\n\0\0\u{1}]]>"))]);
         check("<usr>text</usr>", "usr", true, &[]);
         check(
             "<usr ><a  dt = 'string' >&lt;&amp;&gt;&quot;&apos;&#65;&#x20AC; \u{e4}</a ></usr >",
@@ -372,22 +316,27 @@ mod tests {
         for (text, offset) in [
             ("", 0),
             ("text", 0),
-            ("<", 1),
-            ("<usr", 4),
+            ("<", 0),
+            ("<usr", 0),
             ("<usr>", 5),
             ("<usr><a>1</a>", 13),
-            ("<usr></mcd>", 10),
+            ("<usr></mcd>", 5),
             ("<usr/><usr/>", 6),
-            ("<usr><a b></a></usr>", 9),
-            ("<usr><a b=1></a></usr>", 10),
-            ("<usr><a b='1></a></usr>", 13),
-            ("<usr>&no;</usr>", 9),
-            ("<usr>&#xD800;</usr>", 13),
-            ("<usr>&amp</usr>", 9),
-            ("<usr><a dt='i4'>x</a></usr>", 21),
-            ("<usr>text<a/></usr>", 19),
-            ("<!-- --><usr/>", 1),
-            ("<1/>", 2),
+            ("<usr><a b></a></usr>", 5),
+            ("<usr><a b=1></a></usr>", 5),
+            ("<usr><a b='1></a></usr>", 5),
+            ("<usr>&no;</usr>", 5),
+            ("<usr>&#xD800;</usr>", 5),
+            ("<usr>&amp</usr>", 5),
+            ("<usr><a dt='i4'>x</a></usr>", 17),
+            ("<usr>text<a/></usr>", 13),
+            ("<!-- --><usr/>", 0),
+            ("<1/>", 0),
+            ("<?xml version='1.0'?><usr/>", 0),
+            ("<!DOCTYPE usr [<!ENTITY a 'b'>]><usr/>", 0),
+            ("<usr><a><![CDATA[x]]></a></usr>", 8),
+            ("<usr><a.b/></usr>", 5),
+            ("\u{feff}<usr/>", 0),
         ] {
             assert_eq!(Folder::parse(text).map_err(|error| error.offset), Err(offset), "{text}");
         }
