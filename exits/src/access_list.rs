@@ -65,15 +65,9 @@ impl Lists {
 
 /// Whether a name fits a pattern in which `*` stands for any characters.
 pub(crate) fn matches(pattern: &str, name: &str) -> bool {
-    let mut parts = pattern.split('*');
-    let Some(mut rest) = parts.next().and_then(|head| name.strip_prefix(head)) else { return false };
-    let mut parts: Vec<&str> = parts.collect();
-    let Some(tail) = parts.pop() else { return rest.is_empty() };
-    for part in parts {
-        let Some(at) = rest.find(part) else { return false };
-        rest = &rest[at + part.len()..];
-    }
-    rest.ends_with(tail)
+    let pattern =
+        wildcard::WildcardBuilder::new(pattern.as_bytes()).without_escape().without_one_metasymbol().build();
+    pattern.is_ok_and(|pattern| pattern.is_match(name.as_bytes()))
 }
 
 #[async_trait]

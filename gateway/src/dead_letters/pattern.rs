@@ -128,28 +128,8 @@ pub(super) fn text_allowed(value: &Value, more: &str) -> Result<(), String> {
 
 /// `?` is one character, `*` any number of them. In time that grows with the product of both lengths at most.
 fn matches(pattern: &[char], text: &[char]) -> bool {
-    let (mut at, mut read) = (0, 0);
-    // The last `*`, and the characters that it stands for so far.
-    let mut star: Option<(usize, usize)> = None;
-    while read < text.len() {
-        match pattern.get(at) {
-            Some('*') => {
-                star = Some((at, read));
-                at += 1;
-            }
-            Some(c) if *c == '?' || *c == text[read] => {
-                at += 1;
-                read += 1;
-            }
-            _ => {
-                let Some((before, from)) = star else { return false };
-                star = Some((before, from + 1));
-                at = before + 1;
-                read = from + 1;
-            }
-        }
-    }
-    pattern[at..].iter().all(|c| *c == '*')
+    let pattern = wildcard::WildcardBuilder::new(pattern).without_escape().build();
+    pattern.is_ok_and(|pattern| pattern.is_match(text))
 }
 
 #[cfg(test)]

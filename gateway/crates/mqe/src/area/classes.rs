@@ -109,15 +109,8 @@ impl Classes {
 
 /// Whether the name fits a pattern in which `*` stands for any characters.
 pub fn matches(pattern: &[u8], name: &[u8]) -> bool {
-    let mut parts = pattern.split(|b| *b == b'*');
-    let Some(mut rest) = parts.next().and_then(|head| name.strip_prefix(head)) else { return false };
-    let Some(tail) = parts.next_back() else { return rest.is_empty() };
-    for part in parts {
-        let found = (0..=rest.len()).find(|at| rest[*at..].starts_with(part));
-        let Some(at) = found else { return false };
-        rest = &rest[at + part.len()..];
-    }
-    rest.ends_with(tail)
+    let pattern = wildcard::WildcardBuilder::new(pattern).without_escape().without_one_metasymbol().build();
+    pattern.is_ok_and(|pattern| pattern.is_match(name))
 }
 
 #[cfg(test)]
@@ -136,5 +129,7 @@ mod tests {
         assert!(check("EXACT", "EXACT"));
         assert!(!check("EXACT", "EXACTLY"));
         assert!(!check("AB*BA", "ABA"));
+        assert!(!check("A?", "AB"));
+        assert!(check("A\\*", "A\\B"));
     }
 }

@@ -32,26 +32,8 @@ pub(crate) fn matches(profile: &[u8], name: &[u8]) -> bool {
 /// Whether `*` for any characters and `?` for one make the text of the pattern. Takes no longer than the product of both
 /// lengths, whatever the pattern.
 pub(crate) fn matches_text(pattern: &[u8], text: &[u8]) -> bool {
-    let (mut at, mut from) = (0, 0);
-    let mut star: Option<(usize, usize)> = None;
-    while from < text.len() {
-        match pattern.get(at) {
-            Some(b'*') => {
-                star = Some((at, from));
-                at += 1;
-            }
-            Some(byte) if *byte == b'?' || *byte == text[from] => (at, from) = (at + 1, from + 1),
-            _ => match star {
-                // The last star takes one character more.
-                Some((of, taken)) => {
-                    star = Some((of, taken + 1));
-                    (at, from) = (of + 1, taken + 1);
-                }
-                None => return false,
-            },
-        }
-    }
-    pattern[at..].iter().all(|byte| *byte == b'*')
+    let pattern = wildcard::WildcardBuilder::new(pattern).without_escape().build();
+    pattern.is_ok_and(|pattern| pattern.is_match(text))
 }
 
 /// Which of two profiles is more specific; that one is less. From the left, where they differ: a character, then `?`, `*`, `**`.
