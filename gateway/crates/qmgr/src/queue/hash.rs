@@ -1,50 +1,10 @@
-//! SipHash-2-4, keyed: the 64-bit hashes of ids that stand in the index and in the store. The standard library's
-//! hasher is no promise across versions, and these are kept on disk. From the public description by Aumasson and
-//! Bernstein.
+//! Keyed 64-bit hashes of ids, for the index. They are stored on disk, so the algorithm must remain SipHash-2-4.
 
-/// The hash of some bytes under a key.
+use siphasher::sip::SipHasher24;
+
+/// Hashes `bytes` with `key`.
 pub(crate) fn hash(key: [u64; 2], bytes: &[u8]) -> u64 {
-    let mut state = [
-        key[0] ^ 0x736f_6d65_7073_6575,
-        key[1] ^ 0x646f_7261_6e64_6f6d,
-        key[0] ^ 0x6c79_6765_6e65_7261,
-        key[1] ^ 0x7465_6462_7974_6573,
-    ];
-    let mut chunks = bytes.chunks_exact(8);
-    for chunk in &mut chunks {
-        absorb(&mut state, word(chunk));
-    }
-    absorb(&mut state, word(chunks.remainder()) | (bytes.len() as u64) << 56);
-    state[2] ^= 0xff;
-    for _ in 0..4 {
-        round(&mut state);
-    }
-    state[0] ^ state[1] ^ state[2] ^ state[3]
-}
-
-fn absorb(state: &mut [u64; 4], word: u64) {
-    state[3] ^= word;
-    round(state);
-    round(state);
-    state[0] ^= word;
-}
-
-/// Up to eight bytes, little-endian.
-fn word(bytes: &[u8]) -> u64 {
-    bytes.iter().rev().fold(0, |word, byte| word << 8 | u64::from(*byte))
-}
-
-fn round([a, b, c, d]: &mut [u64; 4]) {
-    *a = a.wrapping_add(*b);
-    *b = b.rotate_left(13) ^ *a;
-    *a = a.rotate_left(32);
-    *c = c.wrapping_add(*d);
-    *d = d.rotate_left(16) ^ *c;
-    *a = a.wrapping_add(*d);
-    *d = d.rotate_left(21) ^ *a;
-    *c = c.wrapping_add(*b);
-    *b = b.rotate_left(17) ^ *c;
-    *c = c.rotate_left(32);
+    SipHasher24::new_with_keys(key[0], key[1]).hash(bytes)
 }
 
 #[cfg(test)]
