@@ -112,7 +112,6 @@ impl ReceiveExit for Audit {
         let header = message.xqh().ok();
         let md = header.as_ref().map(|header| &header.msg_desc);
         let time = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let hex = |id: &[u8; 24]| id.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
         let line = json!({
             "time_ms": u64::try_from(time.as_millis()).unwrap_or(u64::MAX),
             "direction": match cx.direction() {
@@ -122,8 +121,8 @@ impl ReceiveExit for Audit {
             "source": cx.source(),
             "queue": header.as_ref().map(|header| header.remote_q_name.to_string()),
             "queue_manager": header.as_ref().map(|header| header.remote_q_mgr_name.to_string()),
-            "message_id": md.map(|md| hex(&md.msg_id.0)),
-            "correlation_id": md.map(|md| hex(&md.correl_id.0)),
+            "message_id": md.map(|md| hex::encode(md.msg_id.0)),
+            "correlation_id": md.map(|md| hex::encode(md.correl_id.0)),
             "user": md.map(|md| md.user_identifier.text()),
             "put_time": md.map(|md| format!("{}{}", md.put_date.text(), md.put_time.text())),
             "persistent": md.map(|md| md.persistence == Persistence::PERSISTENT),

@@ -67,7 +67,7 @@ pub(crate) fn line(device: DeviceName, received: &Received) -> Line {
 /// None for an id of zeros.
 fn hex(id: &[u8]) -> Option<String> {
     let is_none = id.iter().all(|byte| *byte == 0);
-    (!is_none).then(|| id.iter().map(|byte| format!("{byte:02x}")).collect())
+    (!is_none).then(|| hex::encode(id))
 }
 
 fn fields(fields: &Fields) -> Value {

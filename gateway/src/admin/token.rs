@@ -53,7 +53,7 @@ pub fn read_token(data: &Path) -> io::Result<String> {
 fn make_token(data: &Path) -> io::Result<String> {
     let mut bytes = [0; TOKEN_BYTES];
     crate::system::random(&mut bytes)?;
-    let token: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    let token = hex::encode(bytes);
     // Written aside, so that a kill never leaves an empty token behind.
     let unfinished = data.join("admin.token.new");
     match fs::remove_file(&unfinished) {

@@ -23,15 +23,8 @@ macro_rules! ids {
 
             /// The id that a text of hexadecimal digits says; shorter ones are padded with zeros.
             pub fn from_hex(text: &str) -> Option<Self> {
-                let digits = text.bytes().all(|digit| digit.is_ascii_hexdigit());
-                if text.len() % 2 != 0 || text.len() > 2 * $length || !digits {
-                    return None;
-                }
                 let mut bytes = [0; $length];
-                for (byte, pair) in bytes.iter_mut().zip(text.as_bytes().chunks(2)) {
-                    let pair = std::str::from_utf8(pair).ok()?;
-                    *byte = u8::from_str_radix(pair, 16).ok()?;
-                }
+                hex::decode_to_slice(text, bytes.get_mut(..text.len() / 2)?).ok()?;
                 Some(Self(bytes))
             }
         }

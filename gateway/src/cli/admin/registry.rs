@@ -241,7 +241,7 @@ impl Tokens {
 fn new_token() -> io::Result<String> {
     let mut bits = [0; 24];
     crate::system::random(&mut bits)?;
-    Ok(bits.iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(hex::encode(bits))
 }
 
 fn save(path: &Path, secrets: &[u8]) -> io::Result<()> {

@@ -60,8 +60,6 @@ pub(in crate::cli) fn run(args: &ReDriveArgs) -> anyhow::Result<()> {
 
 fn msg_id(text: &str) -> Result<MsgId, String> {
     let digits = text.trim_start_matches("X'").trim_end_matches('\'');
-    let byte = |at: usize| digits.get(at..at + 2).and_then(|digits| u8::from_str_radix(digits, 16).ok());
-    let bytes: Option<Vec<u8>> = (0..digits.len()).step_by(2).map(byte).collect();
-    let id = bytes.and_then(|bytes| <[u8; 24]>::try_from(bytes).ok());
+    let id = hex::FromHex::from_hex(digits).ok();
     id.map(MsgId).ok_or_else(|| "a MsgId has 48 hexadecimal digits, as amqsbcg shows it".to_owned())
 }

@@ -1,7 +1,5 @@
 //! The value of a property: its type is in the attribute `dt` of its element, its text between the tags.
 
-use std::fmt::Write as _;
-
 /// A value with its type.
 #[derive(Debug, Clone, PartialEq)]
 pub enum PropertyValue {
@@ -44,7 +42,7 @@ impl PropertyValue {
             "i8" => Self::Int64(trimmed.parse().ok()?),
             "r4" => Self::Float32(trimmed.parse().ok()?),
             "r8" => Self::Float64(trimmed.parse().ok()?),
-            "bin.hex" => Self::Bytes(bytes(trimmed)?),
+            "bin.hex" => Self::Bytes(hex::decode(trimmed).ok()?),
             _ => return None,
         })
     }
@@ -76,22 +74,10 @@ impl PropertyValue {
             Self::Int64(value) => value.to_string(),
             Self::Float32(value) => value.to_string(),
             Self::Float64(value) => value.to_string(),
-            Self::Bytes(value) => value.iter().fold(String::new(), |mut text, byte| {
-                // A string takes all that is written to it.
-                let _ = write!(text, "{byte:02X}");
-                text
-            }),
+            Self::Bytes(value) => hex::encode_upper(value),
             Self::String(value) => value.clone(),
         }
     }
-}
-
-fn bytes(text: &str) -> Option<Vec<u8>> {
-    let digits = text.bytes().map(|digit| char::from(digit).to_digit(16)).collect::<Option<Vec<_>>>()?;
-    if digits.len() % 2 == 1 {
-        return None;
-    }
-    digits.chunks_exact(2).map(|pair| u8::try_from(pair[0] << 4 | pair[1]).ok()).collect()
 }
 
 #[cfg(test)]

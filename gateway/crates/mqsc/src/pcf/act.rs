@@ -71,7 +71,7 @@ pub(super) fn command(id: CommandId, arguments: &mut Arguments<'_>) -> Result<Co
             };
             // What is before it is the queue manager's.
             let own = bytes.get(16..).unwrap_or_default();
-            Command::Stop(Stop::Connection { connection: value::hexadecimal(own) })
+            Command::Stop(Stop::Connection { connection: hex::encode_upper(own) })
         }
         CommandId::PING_CHANNEL => {
             let name = arguments.name(channel, CHANNEL)?;

@@ -137,7 +137,7 @@ fn connection(display: &mut Display, arguments: &mut Arguments<'_>) -> Result<()
     let ParameterValue::Bytes(bytes) = &parameter.value else { return Err(wrong_structure(parameter.id)) };
     let (external, own) = bytes.split_at(bytes.len().min(EXTERNAL));
     let wrong = || Wrong::parameter(Reason::CCF_CONNECTION_ID_ERROR, parameter.id);
-    let own = value::hexadecimal(own);
+    let own = hex::encode_upper(own);
     display.pattern = match (generic, own.as_str()) {
         (None, "") => return Err(wrong()),
         (Some(_), "") => Pattern::ALL,
@@ -145,9 +145,9 @@ fn connection(display: &mut Display, arguments: &mut Arguments<'_>) -> Result<()
         (Some(_), own) => Pattern::new(&format!("{own}*"), 48).map_err(|_| wrong())?,
     };
     if external.len() == EXTERNAL {
-        display.select.push((Attribute::EXTCONN, Value::Text(value::hexadecimal(external))));
+        display.select.push((Attribute::EXTCONN, Value::Text(hex::encode_upper(external))));
     } else if !external.is_empty() {
-        let operand = Operand::Text(format!("{}*", value::hexadecimal(external)));
+        let operand = Operand::Text(format!("{}*", hex::encode_upper(external)));
         let subject = Subject::Attribute(Attribute::EXTCONN);
         display.filter = Some(Filter { subject, operator: Operator::Like, operand });
     }

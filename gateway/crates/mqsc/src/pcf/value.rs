@@ -70,7 +70,7 @@ pub(super) fn read(row: &Row, value: &ParameterValue) -> Result<Value, ValueErro
         (ValueType::Text { .. }, ParameterValue::Bytes(bytes))
             if row.selector().is_some_and(|id| BYTES.contains(&id)) =>
         {
-            Value::Text(hexadecimal(bytes))
+            Value::Text(hex::encode_upper(bytes))
         }
         _ => return Err(ValueError::WrongType),
     };
@@ -144,11 +144,6 @@ fn texts(id: ParameterId, items: &[Value], length: usize) -> Parameter {
 pub(super) fn bytes_of(hexadecimal: &str) -> Bytes {
     let pairs = hexadecimal.as_bytes().chunks_exact(2);
     pairs.filter_map(|pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok()).collect()
-}
-
-/// An identifier as the table has it.
-pub(super) fn hexadecimal(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02X}")).collect()
 }
 
 /// What a number of a filter is called, where words stand for numbers.

@@ -231,7 +231,7 @@ impl QueueManager {
 
     /// The part of connections' identifiers that is the queue manager's: AMQC and the beginning of its name.
     fn external_name(&self) -> String {
-        self.connection_id(ConnId(0))[..16].iter().map(|byte| format!("{byte:02X}")).collect()
+        hex::encode_upper(&self.connection_id(ConnId(0))[..16])
     }
 }
 

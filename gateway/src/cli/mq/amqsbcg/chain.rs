@@ -6,7 +6,7 @@ use mq_wire::{
 };
 
 use super::pcf;
-use super::shown::{Shown, hex};
+use super::shown::Shown;
 use super::structures;
 
 /// Headers that are looked at; what is behind them is data.
@@ -214,7 +214,7 @@ impl PropertyShown {
             PropertyValue::Int64(value) => ("i8", value.into()),
             PropertyValue::Float32(value) => ("r4", value.into()),
             PropertyValue::Float64(value) => ("r8", value.into()),
-            PropertyValue::Bytes(value) => ("bin.hex", hex(&value).into()),
+            PropertyValue::Bytes(value) => ("bin.hex", hex::encode_upper(&value).into()),
             PropertyValue::String(value) => ("", value.into()),
         };
         Self { name, kind, value }

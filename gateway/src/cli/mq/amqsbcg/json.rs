@@ -9,7 +9,7 @@ use serde_json::{Map, Value as Json, json};
 use super::Message;
 use super::chain::{FolderShown, Header, PropertyShown};
 use super::dump::characters;
-use super::shown::{Shown, Value, hex};
+use super::shown::{Shown, Value};
 use crate::cli::mq::lines::base64;
 
 /// Bytes that are encoded at once: whole groups of three.
@@ -101,7 +101,7 @@ fn object(fields: &[Shown]) -> Json {
         let (value, called) = match value {
             Value::Number(number, called) => ((*number).into(), called.as_str()),
             Value::Text(text, called) => (text.as_str().into(), called.as_str()),
-            Value::Id(bytes) => (hex(bytes).into(), ""),
+            Value::Id(bytes) => (hex::encode_upper(bytes).into(), ""),
             Value::Numbers(numbers) => (numbers.as_slice().into(), ""),
             Value::Texts(texts) => (texts.as_slice().into(), ""),
             Value::Structure(inner) => (self::object(inner), ""),

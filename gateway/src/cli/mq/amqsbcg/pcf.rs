@@ -43,7 +43,7 @@ fn parameter(Parameter { id, value }: &Parameter) -> Shown {
             Value::Text(format!("{operator} {text}"), String::new())
         }
         ParameterValue::BytesFilter { operator, bytes } => {
-            Value::Text(format!("{operator} {}", super::shown::hex(bytes)), String::new())
+            Value::Text(format!("{operator} {}", hex::encode_upper(bytes)), String::new())
         }
     };
     Shown { name: name(*id), value }

@@ -183,15 +183,6 @@ fn or_none(prefix: &str, names: Vec<&'static str>, unknown: u32) -> String {
     text
 }
 
-/// Bytes as digits, without anything between.
-pub(super) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::with_capacity(2 * bytes.len()), |mut text, byte| {
-        // A string takes all that is written to it.
-        let _ = write!(text, "{byte:02X}");
-        text
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use super::Message;
 use super::chain::{FolderShown, Header, PropertyShown};
 use super::dump;
-use super::shown::{Shown, Value, hex};
+use super::shown::{Shown, Value};
 
 /// Where values begin.
 const NAMES_WIDTH: usize = 17;
@@ -64,7 +64,9 @@ fn fields(shown: &[Shown], indent: usize, out: &mut impl Write) -> io::Result<()
         match value {
             Value::Number(number, called) => write!(out, " {number}{}", in_parentheses(called))?,
             Value::Text(text, called) => write!(out, " {}{}", quoted(text), in_parentheses(called))?,
-            Value::Id(bytes) => write!(out, " X'{}'{}", hex(bytes), in_parentheses(&readable(bytes)))?,
+            Value::Id(bytes) => {
+                write!(out, " X'{}'{}", hex::encode_upper(bytes), in_parentheses(&readable(bytes)))?
+            }
             Value::Numbers(numbers) => {
                 let numbers: Vec<_> = numbers.iter().map(ToString::to_string).collect();
                 write!(out, " {}", numbers.join(", "))?;
