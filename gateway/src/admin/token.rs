@@ -69,8 +69,7 @@ fn make_token(data: &Path) -> io::Result<String> {
 
 /// Compares without telling by its time how much of the guess is right.
 pub(super) fn same_token(guess: &[u8], token: &[u8]) -> bool {
-    let difference = guess.iter().zip(token).fold(0, |sum, (a, b)| sum | (a ^ b));
-    std::hint::black_box(difference) == 0 && guess.len() == token.len()
+    subtle::ConstantTimeEq::ct_eq(guess, token).into()
 }
 
 #[cfg(test)]
