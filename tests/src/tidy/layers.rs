@@ -5,13 +5,14 @@ use crate::tidy::{File, Package, Path, Source};
 /// Which packages of ours the product of each may use.
 const MAY_USE: &[(&str, &[&str])] = &[
     ("mq-wire", &[]),
-    ("store", &[]),
+    ("store-types", &[]),
+    ("store", &["store-types"]),
     ("mq-channel", &["mq-wire"]),
     ("mqsc", &["mq-wire"]),
     ("mqe-exits", &["mq-wire"]),
     ("mq-client", &["mq-channel", "mq-wire"]),
     // Only the batch and key types of the store.
-    ("mqe", &["mq-wire", "store"]),
+    ("mqe", &["mq-wire", "store", "store-types"]),
     ("qmgr", &["mq-wire", "mqsc", "store"]),
     ("mqe-device", &["mq-wire", "mqe"]),
     ("device-sim", &["mq-client", "mq-wire", "mqe", "mqe-device"]),
@@ -255,5 +256,22 @@ mod tests {
         check("stamp", "exits/examples/stamp/", &["mqe-exits"], None);
         check("stamp", "exits/examples/stamp/", &["qmgr"], Some("qmgr"));
         check(TESTS, "tests/", &["qmgr", "mq-client"], None);
+    }
+
+    /// Asks cargo, because the result depends on features, which `MAY_USE` does not see.
+    #[test]
+    fn devices_and_exits_do_not_link_the_store() {
+        for package in ["mqe-device", "mqe-exits"] {
+            let output = std::process::Command::new(env!("CARGO"))
+                .args(["tree", "--frozen", "--edges", "normal", "--prefix", "none", "--package", package])
+                .env_remove("CARGO_RESOLVER_FEATURE_UNIFICATION")
+                .current_dir(env!("CARGO_MANIFEST_DIR"))
+                .output()
+                .unwrap();
+            assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+            let tree = String::from_utf8(output.stdout).unwrap();
+            let has = |name| tree.lines().any(|line| line.split(' ').next() == Some(name));
+            assert!(has("mq-wire") && !has("store") && !has("sled"), "{tree}");
+        }
     }
 }

@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use mq_wire::{Chars, NameError, QMgrName};
-use store::Id;
+use store_types::Id;
 
 use crate::wire::{Cursor, DecodeError};
 

@@ -1,16 +1,26 @@
-//! MQ Everyplace for this product: messages and fields, the device protocol, the store-and-forward area.
+//! Device messages, both ends of the device protocol, and the gateway's device message store.
 //!
-//! - [`fields`] and [`message`]: what a message is between gateway and device, and its bytes.
-//! - [`frame`]: the frames of the device protocol; `device-protocol.md` beside this crate describes them for a device in
-//!   another language.
-//! - [`gateway_end`] and [`device_end`]: the two ends of a connection as machines without sockets.
-//! - [`parts`]: long payloads in parts that go on after a cut.
-//! - [`peer`]: what gateways say to each other when a device moves.
-//! - [`area`]: a durable sub-queue for each device, and the rules of once and once only (exactly-once.md#general-rules).
+//! | Module | Contents |
+//! |---|---|
+//! | [`fields`], [`message`] | A device message and its encoding |
+//! | [`frame`] | The protocol's frames, as specified in `device-protocol.md` |
+//! | [`gateway_end`], [`device_end`] | The two ends of a connection, as state machines |
+//! | [`parts`] | Large payloads, split into parts so that a transfer resumes after a disconnect |
+//! | [`peer`] | The protocol between gateways when a device moves |
+//! | `area` | The device message store: a durable queue per device, delivered exactly once (exactly-once.md#general-rules) |
+//! | `outbox` | Messages that wait to be put to a remote queue manager |
 //!
-//! Nothing here opens a socket or a file, reads a clock or draws a random number: time, connection numbers and the
-//! store's batches come in as parameters, frames and effects go out as values.
+//! `area` and `outbox` require the default feature `gateway`. Without it, the crate does not depend on the store.
+//!
+//! The crate does no I/O, reads no clock and generates no random numbers. Time, connection numbers and store batches are
+//! parameters; frames and effects are return values.
 
+#![cfg_attr(
+    not(feature = "gateway"),
+    allow(dead_code, reason = "some helpers are used only by the gateway's modules")
+)]
+
+#[cfg(feature = "gateway")]
 pub mod area;
 pub mod convert;
 pub mod device_end;
@@ -19,6 +29,7 @@ pub mod frame;
 pub mod gateway_end;
 mod ids;
 pub mod message;
+#[cfg(feature = "gateway")]
 pub mod outbox;
 pub mod parts;
 pub mod peer;

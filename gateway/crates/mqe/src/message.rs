@@ -8,13 +8,19 @@ use mq_wire::{
     AccountingToken, ApplType, Ccsid, Chars, CorrelId, Encoding, Feedback, GroupId, MessageFlags, Mqmd,
     MsgId, MsgType, Persistence, QMgrName, QName, ReportOptions,
 };
-
+#[cfg(feature = "gateway")]
 use store::BodyFile;
 
 use crate::DeviceName;
 use crate::convert::RawHeaders;
 use crate::fields::{Fields, FieldsWriter, Value};
 use crate::wire::{DecodeError, DecodeErrorKind};
+
+/// Replaces the store's body file in builds without the store. It has no values, so [`DeviceMessage::file`] is always `None`.
+#[cfg(not(feature = "gateway"))]
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum BodyFile {}
 
 /// The longest envelope that is accepted, in bytes.
 pub const ENVELOPE_BYTES_MAX: usize = 60 * 1024;

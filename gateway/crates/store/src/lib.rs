@@ -13,7 +13,6 @@ mod bodies;
 mod files;
 mod format;
 mod head;
-mod ids;
 mod index;
 mod journal;
 mod layout;
@@ -31,10 +30,10 @@ use bytes::Bytes;
 
 pub use batch::{Batch, Commit, KeyedChange, Kill, NewMessage, Op, Prepare, Stored};
 pub use bodies::{BODY_FILE_BYTES, BodyFile, BodyFiles};
-pub use ids::{Id, IdError, OwnerId, Place, Position, UnitId};
 pub use index::ColdIndex;
 pub use journal::{EntriesTicket, Journal, OpenOptions, SnapshotTicket};
 pub use stat::{Histogram, SegmentStat, Stat};
+pub use store_types::{Id, IdError, OwnerId, Place, Position, UnitId};
 
 /// A durable store of messages, keyed state and units.
 pub trait Store: Send + Debug {

@@ -13,7 +13,7 @@ fn device() -> DeviceName {
 }
 
 fn uid(number: u64) -> Uid {
-    Uid { store: mqe::StoreIdentity([7; 16]), id: store::Id::from_u64(number) }
+    Uid { store: mqe::StoreIdentity([7; 16]), id: store_types::Id::from_u64(number) }
 }
 
 fn queue() -> QName {

@@ -1,4 +1,6 @@
-//! Ids, owners, places and positions: the numbers that the store gives out.
+//! The identifiers that the store assigns: message ids, owners, record locations and journal positions.
+//!
+//! `store` re-exports them. They have their own crate so that a device can use message ids without linking the journal or sled.
 
 use std::fmt;
 use std::num::ParseIntError;
