@@ -1,5 +1,14 @@
-//! For tests of exits, without a gateway: messages as they lie on a transmission queue, and an exit that is called as the chain
-//! calls it.
+//! Builds the arguments of every exit trait, so that exits can be unit-tested without a gateway.
+//!
+//! | Argument | Built with |
+//! |---|---|
+//! | [`ExitMessage`] | [`TestMessage::build`] |
+//! | [`ExitContext`], [`InitContext`] | [`Harness`], or their `new` functions |
+//! | [`UndeliveredMessage`] | [`TestMessage::undelivered`] |
+//! | [`FailedPut`] | [`TestMessage::failed_put`] |
+//! | [`ChannelContext`] | [`channel_context`] |
+//! | [`ChannelDefinition`] | [`channel_definition`] |
+//! | A transmission segment | [`segment`] |
 //!
 //! ```
 //! use mqe_exits::testing::{Harness, TestMessage};
@@ -12,10 +21,19 @@
 //! # });
 //! ```
 
-use bytes::BytesMut;
-use mq_wire::{Ccsid, Chars, Coding, Encoding, FormatName, Mqmd, Mqxqh, QMgrName, QName, Writer};
+use std::net::Ipv4Addr;
+use std::time::Duration;
 
-use crate::{Direction, ExitContext, ExitError, ExitMessage, ExitResponse, InitContext, Origin, ReceiveExit};
+use bytes::BytesMut;
+use mq_wire::{
+    Ccsid, ChannelName, Chars, Coding, Encoding, FormatName, Mqmd, Mqxqh, QMgrName, QName, Reason, Writer,
+};
+
+use crate::channel::{ChannelContext, ChannelDefinition, FailedPut};
+use crate::{
+    Direction, ExitContext, ExitError, ExitMessage, ExitResponse, InitContext, Origin, ReceiveExit,
+    UndeliveredMessage,
+};
 
 /// A message for a transmission queue, in the making. Names may be anything: exits get what applications write.
 #[derive(Debug, Clone)]
@@ -25,6 +43,7 @@ pub struct TestMessage {
     direction: Direction,
     source: String,
     coding: Coding,
+    dry_run: bool,
 }
 
 impl TestMessage {
@@ -38,7 +57,7 @@ impl TestMessage {
             ..Mqxqh::default()
         };
         let (payload, source) = (Vec::new(), "GATE1".to_owned());
-        Self { header, payload, direction: Direction::FromMq, source, coding: Coding::NATIVE }
+        Self { header, payload, direction: Direction::FromMq, source, coding: Coding::NATIVE, dry_run: false }
     }
 
     /// With this data.
@@ -66,7 +85,20 @@ impl TestMessage {
         Self { coding: Coding::of(encoding, ccsid), ..self }
     }
 
-    /// The message.
+    /// Marks the message as a dry run, as `mqe-gateway route` does.
+    ///
+    /// ```
+    /// use mqe_exits::{Direction, Origin, testing::TestMessage};
+    ///
+    /// let message = TestMessage::to("ORDERS", "GATE1").dry_run().build();
+    /// assert_eq!(*message.origin(), Origin::dry_run("GATE1", Direction::FromMq));
+    /// ```
+    #[must_use]
+    pub fn dry_run(self) -> Self {
+        Self { dry_run: true, ..self }
+    }
+
+    /// Builds the message.
     pub fn build(self) -> ExitMessage {
         let mut bytes = BytesMut::new();
         let mut writer = Writer::new(&mut bytes, self.coding);
@@ -83,8 +115,89 @@ impl TestMessage {
             format: ExitMessage::transmission_format(),
             ..self.header.msg_desc.clone()
         };
-        ExitMessage::new(Origin::new(&self.source, self.direction), descriptor, bytes.freeze())
+        let origin = if self.dry_run { Origin::dry_run } else { Origin::new };
+        ExitMessage::new(origin(&self.source, self.direction), descriptor, bytes.freeze())
     }
+
+    /// Builds the argument of an [`UndeliveredRule`](crate::UndeliveredRule): a permanent failure on the first attempt.
+    ///
+    /// ```
+    /// use mqe_exits::{UndeliveredMessage, mq_wire::Reason, testing::TestMessage};
+    ///
+    /// let first = TestMessage::to("ORDERS%DEV00042", "GATE1").undelivered(Reason::Q_FULL);
+    /// let third = UndeliveredMessage { temporary: true, attempt: 3, ..first };
+    /// assert_eq!(third.queue.to_string(), "ORDERS%DEV00042");
+    /// ```
+    pub fn undelivered(self, reason: Reason) -> UndeliveredMessage {
+        UndeliveredMessage {
+            reason,
+            why: reason.to_string(),
+            temporary: false,
+            source: self.source.clone(),
+            queue: self.header.remote_q_name,
+            q_mgr: self.header.remote_q_mgr_name,
+            attempt: 1,
+            waited: Duration::ZERO,
+            message: self.build(),
+        }
+    }
+
+    /// Builds the argument of a [`RetryExit`](crate::channel::RetryExit): the first failure, with MRRTY(10) and MRTMR(1000).
+    ///
+    /// ```
+    /// use mqe_exits::{mq_wire::Reason, testing::TestMessage};
+    ///
+    /// let put = TestMessage::to("ORDERS", "GATE1").payload("data").failed_put(Reason::Q_FULL);
+    /// assert_eq!((put.count, &put.data[..]), (1, &b"data"[..]));
+    /// ```
+    pub fn failed_put(self, reason: Reason) -> FailedPut {
+        let interval = Duration::from_secs(1);
+        FailedPut {
+            reason,
+            count: 1,
+            retries_max: 10,
+            interval,
+            header: self.header,
+            data: self.payload.into(),
+        }
+    }
+}
+
+/// Returns the context of a channel that `partner` opened from the loopback address. For a client, `partner` is empty.
+///
+/// ```
+/// use mqe_exits::{channel::ChannelContext, testing::channel_context};
+///
+/// let outbound = ChannelContext { calls: true, ..channel_context("GATE1.TO.HQ", "HQ") };
+/// assert_eq!(outbound.partner.to_string(), "HQ");
+/// ```
+pub fn channel_context(name: &str, partner: &str) -> ChannelContext {
+    let (name, partner) = (ChannelName(Chars::cut(name)), QMgrName(Chars::cut(partner)));
+    ChannelContext { name, partner, address: Ipv4Addr::LOCALHOST.into(), calls: false }
+}
+
+/// Returns a channel definition with the given MQSC attributes.
+///
+/// ```
+/// let definition = mqe_exits::testing::channel_definition(&[("CHLTYPE", "RCVR")]);
+/// assert_eq!(definition.value("CHLTYPE"), Some("RCVR"));
+/// ```
+pub fn channel_definition(attributes: &[(&str, &str)]) -> ChannelDefinition {
+    let mut definition = ChannelDefinition::default();
+    for (attribute, value) in attributes {
+        definition.set(attribute, value);
+    }
+    definition
+}
+
+/// Returns a segment for a [`SegmentExit`](crate::channel::SegmentExit): the 8 reserved bytes (eye-catcher and length), then `rest`.
+///
+/// ```
+/// assert_eq!(&mqe_exits::testing::segment(b"data")[..], b"TSH \0\0\0\x0cdata");
+/// ```
+pub fn segment(rest: &[u8]) -> BytesMut {
+    let length = u32::try_from(8 + rest.len()).unwrap_or(u32::MAX);
+    BytesMut::from(&[b"TSH ", &length.to_be_bytes(), rest].concat()[..])
 }
 
 /// Calls an exit as an instance of the chain does, with a context that it keeps between calls.
