@@ -20,13 +20,12 @@ use tracing_subscriber::EnvFilter;
 use self::stderr::note;
 use crate::device::{DeviceOptions, MemoryDisk, Place};
 
-const WITHOUT_STATE: &str = "\
-Without --state the device keeps nothing when the program ends: it is one that lost its store. The gateway then gives \
-it a new incarnation each time, what it had not confirmed comes again (\"possibly delivered to both\"), and what it \
-had not put yet is gone. With --state DIR every message is printed once, and every line put once, however often link \
-or gateway break.";
+const WITHOUT_STATE: &str = "Without --state the device keeps nothing after it exits, like a device that lost its store. The gateway \
+assigns a new incarnation on each run, unconfirmed messages are redelivered (\"possibly delivered to \
+both\"), and unsent puts are lost. With --state DIR, each message is printed once and each line is put \
+once, however often the link or the gateway fails.";
 
-/// Simulated devices for mqe-gateway: one by hand, or a fleet with a ledger.
+/// Simulate devices for mqe-gateway: a single device, or a fleet whose deliveries are verified.
 #[derive(Debug, Parser)]
 #[command(name = "device-sim", version, about, arg_required_else_help = true)]
 pub(crate) struct Cli {
@@ -36,42 +35,42 @@ pub(crate) struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Take a device's messages: one JSON object a line for each.
+    /// Receive a device's messages and print each as a line of JSON.
     #[command(
         after_long_help = WITHOUT_STATE,
         after_help = "Example: device-sim pull --gateway 127.0.0.1:7414 --device DEV00001 --state dev1 --wait 5"
     )]
     Pull(pull::PullArgs),
-    /// Put each line of standard input as a device, and say what was confirmed.
+    /// Put each line of standard input as a device, and report what was confirmed.
     #[command(
         after_long_help = WITHOUT_STATE,
         after_help = "Example: echo hello | device-sim push --device DEV00001 --state dev1 --to DEV.QUEUE.1"
     )]
     Push(push::PushArgs),
-    /// Play many devices and the MQ application at the other end, and prove that each message came once.
+    /// Simulate many devices and the MQ application, and verify that each message is delivered exactly once.
     #[command(
         after_help = "Example: device-sim fleet --devices 2000 --messages 20 --faults cut=0.1 --direction both --report fleet.json"
     )]
     Fleet(Box<fleet::FleetArgs>),
 }
 
-/// Which device, where.
+/// The device and its gateway.
 #[derive(Debug, Clone, Args)]
 struct DeviceArgs {
-    /// The gateway's device listener
+    /// Address of the gateway's device listener
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:7414", value_parser = address)]
     gateway: String,
     /// The device's name
     #[arg(long, value_name = "D")]
     device: DeviceName,
-    /// Where the device keeps its state; without it, it is a device that lost its store (see --help)
+    /// Directory for the device's state; without it, the device behaves as if it had lost its store (see --help)
     #[arg(long, value_name = "DIR")]
     state: Option<PathBuf>,
-    /// A file with the device's token, or with lines of NAME TOKEN as `mqe-gateway devices enrol` writes them; without
-    /// it the token is that of MQE_DEVICE_TOKEN. KEY:TOKEN enrols the device with the gateway's enrolment key
+    /// File with the device's token, or with NAME TOKEN lines as written by `mqe-gateway devices enrol`; without it, the token
+    /// is read from MQE_DEVICE_TOKEN. KEY:TOKEN enrols the device with the gateway's enrolment key
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
-    /// End when nothing happened for so long; meanwhile it connects again by itself
+    /// Exit after this long without activity; until then the device reconnects automatically
     #[arg(long, value_name = "SECS", default_value = "15", value_parser = seconds)]
     wait: Duration,
 }

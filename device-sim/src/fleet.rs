@@ -134,7 +134,7 @@ async fn play(shared: &Arc<Shared>) -> anyhow::Result<Option<String>> {
         tokio::select! {
             ended = parts.join_next() => match ended {
                 None => return Ok(None),
-                Some(ended) => ended.context("a part of the fleet failed")??,
+                Some(ended) => ended.context("a fleet task failed")??,
             },
             () = time::sleep(pause) => {
                 shared.sample()?;
@@ -143,9 +143,9 @@ async fn play(shared: &Arc<Shared>) -> anyhow::Result<Option<String>> {
                     (seen, since) = (total, Instant::now());
                 }
                 if since.elapsed() >= patience {
-                    let trouble = shared.trouble().unwrap_or_else(|| "nothing that was told".to_owned());
+                    let trouble = shared.trouble().unwrap_or_else(|| "none reported".to_owned());
                     let seconds = patience.as_secs();
-                    return Ok(Some(format!("nothing moved for {seconds} s; the last trouble: {trouble}")));
+                    return Ok(Some(format!("no progress for {seconds} s; last error: {trouble}")));
                 }
             }
         }
@@ -164,7 +164,7 @@ async fn applications(shared: Arc<Shared>) -> anyhow::Result<()> {
 
 async fn join(mut tasks: JoinSet<anyhow::Result<()>>) -> anyhow::Result<()> {
     while let Some(ended) = tasks.join_next().await {
-        ended.context("a task of the application failed")??;
+        ended.context("an application task failed")??;
     }
     Ok(())
 }

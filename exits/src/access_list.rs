@@ -1,21 +1,22 @@
-//! `access-list`: who may send to whom. Each option is a list of names with `|` between them; `*` in one stands for any
-//! characters.
-//!
-//! | option | what is looked at |
-//! |---|---|
-//! | `allow_queues`, `deny_queues` | RemoteQName, as it is behind the exits before this one |
-//! | `allow_devices`, `deny_devices` | RemoteQMgrName; of a put, the device that made it |
-//! | `allow_users`, `deny_users` | UserIdentifier of the message's own descriptor |
-//!
-//! What is denied is refused; where there is an `allow` list of a kind, what is not on it is refused too. Refused messages are
-//! undelivered with reason 2035 (MQRC_NOT_AUTHORIZED). The user is what the queue manager says of the sender.
+//! The `access-list` exit.
 
 use async_trait::async_trait;
 use mq_wire::Reason;
 
 use crate::{DataOptions, Direction, ExitContext, ExitError, ExitMessage, ExitResponse, ReceiveExit};
 
-/// The exit; see the head of its file.
+/// `access-list`: restricts who may send to whom.
+///
+/// Each option is a list of names separated by `|`. In a name, `*` matches any characters.
+///
+/// | Option | Checks |
+/// |---|---|
+/// | `allow_queues`, `deny_queues` | RemoteQName, after any changes by earlier exits |
+/// | `allow_devices`, `deny_devices` | RemoteQMgrName; for a device's put, the sending device |
+/// | `allow_users`, `deny_users` | UserIdentifier in the message's own descriptor |
+///
+/// A name is refused if it is on a `deny` list, or if an `allow` list exists and does not contain it. Refused messages are
+/// undelivered with reason 2035 (MQRC_NOT_AUTHORIZED). The user is the sender as reported by the queue manager.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AccessList {
     queues: Lists,
@@ -30,10 +31,10 @@ struct Lists {
 }
 
 impl AccessList {
-    /// Its kind in the configuration.
+    /// The exit's kind in the configuration.
     pub const KIND: &'static str = "access-list";
 
-    /// From the data string.
+    /// Creates the exit from its data string.
     pub fn from_data(data: &str) -> Result<Self, ExitError> {
         let mut options = DataOptions::parse(data)?;
         let mut lists = |kind: &str| {
@@ -87,7 +88,7 @@ impl ReceiveExit for AccessList {
             [("queue", &self.queues, queue), ("device", &self.devices, device), ("user", &self.users, user)];
         for (kind, lists, name) in looks {
             if !lists.lets_through(name.trim_end()) {
-                let why = format!("{kind} {name} is not let through");
+                let why = format!("{kind} {name} is not allowed");
                 return Ok(ExitResponse::SuppressFunction { reason: Reason::NOT_AUTHORIZED, why });
             }
         }

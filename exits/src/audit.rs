@@ -1,15 +1,4 @@
-//! `audit`: a line of JSON for each message that passes: who sent what to whom. It never changes a message, and never refuses
-//! one; where a line cannot be written the exit fails, and `on_failure` says what that means (`pass` keeps the flow).
-//!
-//! | option | values |
-//! |---|---|
-//! | `file` | where to; lines are appended. Without it they go to the log, at level `info`, target `audit` |
-//! | `max_bytes` | at this length the file is renamed to `FILE.1` (an older one goes) and begun anew, 4096 to 1099511627776; the default is 67108864 |
-//!
-//! A reload of the exits opens the file anew, for those who rename it themselves.
-//!
-//! A line has `time_ms`, `direction`, `source`, `queue`, `queue_manager`, `message_id`, `correlation_id`, `user`, `put_time`,
-//! `persistent`, `priority`, `format`, `bytes`. Data is never written. A message that is seen twice (after a crash) has two lines.
+//! The `audit` exit.
 
 use std::fs::{File, OpenOptions};
 use std::io::Write;
@@ -23,7 +12,21 @@ use serde_json::json;
 
 use crate::{DataOptions, Direction, ExitContext, ExitError, ExitMessage, ExitResponse, ReceiveExit};
 
-/// The exit; see the head of its file.
+/// `audit`: writes one line of JSON per message, recording who sent what to whom.
+///
+/// The exit never changes or refuses a message. If a line cannot be written, the exit fails and `on_failure` applies; `pass`
+/// keeps messages flowing.
+///
+/// | Option | Values |
+/// |---|---|
+/// | `file` | The file to append to. Without it, lines go to the log at level `info` with target `audit` |
+/// | `max_bytes` | The size at which the file is renamed to `FILE.1`, replacing an older one: 4096 to 1099511627776, default 67108864 |
+///
+/// Reloading the exits reopens the file, which supports external log rotation.
+///
+/// A line has `time_ms`, `direction`, `source`, `queue`, `queue_manager`, `message_id`, `correlation_id`, `user`, `put_time`,
+/// `persistent`, `priority`, `format` and `bytes`. Message data is never written. A message that is processed twice after a
+/// crash produces two lines.
 #[derive(Debug)]
 pub struct Audit {
     file: Option<PathBuf>,
@@ -38,10 +41,10 @@ struct Open {
 }
 
 impl Audit {
-    /// Its kind in the configuration.
+    /// The exit's kind in the configuration.
     pub const KIND: &'static str = "audit";
 
-    /// From the data string.
+    /// Creates the exit from its data string.
     pub fn from_data(data: &str) -> Result<Self, ExitError> {
         let mut options = DataOptions::parse(data)?;
         let file = options.take("file").map(PathBuf::from);
@@ -131,7 +134,7 @@ impl ReceiveExit for Audit {
             "bytes": message.payload().map_or(message.bytes().len(), <[u8]>::len),
         });
         self.write(&format!("{line}\n"))
-            .map_err(|error| ExitError::failed(format!("the audit file: {error}")))?;
+            .map_err(|error| ExitError::failed(format!("cannot write the audit file: {error}")))?;
         Ok(ExitResponse::Ok)
     }
 }

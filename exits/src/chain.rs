@@ -1,4 +1,4 @@
-//! The chain: runs the configured exits over batches of messages and says what became of each.
+//! The exit chain: runs the configured exits on batches of messages and returns a verdict for each.
 //!
 //! ```text
 //!  run(batch) --slices--> pool: queue --> instance (thread + runtime): exit 1, exit 2, ... for each message
@@ -6,8 +6,8 @@
 //!      '------ verdicts, put back in order <-'
 //! ```
 //!
-//! Parts: `guard` (panics and time limits of one call), `job` (a slice and what is known of it), `instance` (the
-//! thread), `pool` (queue, watch, replacement), `stats`. What becomes of undelivered messages is the gateway's.
+//! `guard` contains the panics and timeouts of one call, `job` tracks a slice of a batch, `instance` is a worker thread,
+//! `pool` queues work and replaces hung instances, and `stats` counts calls. The gateway handles undelivered messages.
 
 mod guard;
 mod instance;
@@ -33,34 +33,34 @@ use crate::{ExitConfig, ExitError, ExitMessage, Registry};
 use pool::Pool;
 use tokio::sync::RwLock;
 
-/// What became of a message.
+/// The chain's result for one message.
 #[derive(Debug, Clone)]
 pub enum Verdict {
-    /// It goes on, as the exits left it.
+    /// The message continues, with any changes that the exits made.
     Pass(ExitMessage),
-    /// It is not delivered: an exit refused it, or failed.
+    /// The message is not delivered, because an exit refused it or failed.
     Undelivered {
-        /// The message as it came.
+        /// The original message.
         message: ExitMessage,
-        /// What its dead-letter header says: a reason or a feedback code.
+        /// The reason or feedback code for the dead-letter header.
         reason: Reason,
-        /// The same for people, with the name of the exit.
+        /// A human-readable explanation that names the exit.
         why: String,
     },
-    /// It stays where it came from, like all that follow it: an exit closed the channel.
+    /// An exit closed the channel. This message and all later ones stay at their source.
     CloseChannel {
-        /// Which exit.
+        /// Names the exit.
         why: String,
     },
-    /// It stays where it came from, like all that follow it: exits can no longer be trusted to end, or one failed
-    /// whose configuration says `on_failure = "stop"`.
+    /// Exits are not returning, or an exit with `on_failure = "stop"` failed. This message and all later ones stay at their
+    /// source.
     Stopped {
         /// What happened.
         why: String,
     },
 }
 
-/// The running exits.
+/// A running chain of exits.
 #[derive(Debug)]
 pub struct Chain {
     /// Those in force.
@@ -69,7 +69,7 @@ pub struct Chain {
     gate: RwLock<()>,
 }
 
-/// What a chain is made of.
+/// Configures and starts a [`Chain`].
 #[derive(Debug)]
 pub struct ChainBuilder<'a> {
     registry: &'a Registry,
@@ -104,18 +104,18 @@ pub(crate) struct ExitPlan {
 }
 
 impl<'a> ChainBuilder<'a> {
-    /// The names under which the gateway is addressed; the first is its own.
+    /// Sets the names under which the gateway is addressed. The first is its own name.
     pub fn gateway_names(self, names: impl IntoIterator<Item = QMgrName>) -> Self {
         Self { gateway_names: names.into_iter().collect(), ..self }
     }
 
-    /// How many instances work in parallel. Default: as many as the machine has cores; one if an exit is serial.
+    /// Sets the number of parallel instances. The default is the number of cores, or one if an exit is serial.
     pub fn instances(self, instances: Option<NonZeroUsize>) -> Self {
         Self { instances, ..self }
     }
 
-    /// Runs the instances as tasks of the runtime that starts them, not on threads of their own: an exit that does not
-    /// await holds up all of that runtime. For simulations, whose every step can be had again.
+    /// Runs the instances as tasks on the current runtime instead of on their own threads. An exit that blocks then stalls
+    /// that runtime. Intended for deterministic simulations.
     pub fn as_tasks(self) -> Self {
         Self { place: Place::Tasks, ..self }
     }
@@ -141,12 +141,12 @@ impl<'a> ChainBuilder<'a> {
 }
 
 impl Chain {
-    /// The exits in their order. Without any, all messages pass.
+    /// Returns a builder for the given exits, in order. With no exits, all messages pass.
     pub fn builder(registry: &Registry, configs: Vec<ExitConfig>) -> ChainBuilder<'_> {
         ChainBuilder { registry, configs, gateway_names: Vec::new(), instances: None, place: Place::Threads }
     }
 
-    /// [`Chain::builder`] in one call.
+    /// Builds and starts a chain in one call. See [`Chain::builder`].
     pub async fn start(
         registry: &Registry,
         configs: Vec<ExitConfig>,
@@ -156,15 +156,15 @@ impl Chain {
         Self::builder(registry, configs).gateway_names(gateway_names).instances(instances).start().await
     }
 
-    /// Runs the exits over a batch: one verdict for each message, in the same order. After the first
-    /// [`Verdict::CloseChannel`] or [`Verdict::Stopped`] there are only such ones; exits may have seen these messages
-    /// all the same, and will see them again.
+    /// Runs the exits on a batch and returns one verdict per message, in the same order.
     ///
-    /// Several batches of different sources may run at once. A source gives the next batch when it has the verdicts
-    /// of the last one, so its order holds. If the call is dropped, exits end what they are
-    /// at and leave the rest.
+    /// After the first [`Verdict::CloseChannel`] or [`Verdict::Stopped`], all remaining verdicts are of these kinds. Exits may
+    /// already have seen those messages, and will see them again.
     ///
-    /// Needs a tokio runtime with time.
+    /// Batches from different sources may run concurrently. Each source preserves its order by waiting for the verdicts before
+    /// it submits its next batch. If the future is dropped, exits finish their current message and skip the rest.
+    ///
+    /// Requires a tokio runtime with the time driver enabled.
     pub async fn run(&self, batch: Vec<ExitMessage>) -> Vec<Verdict> {
         if batch.is_empty() {
             return Vec::new();
@@ -182,24 +182,24 @@ impl Chain {
         verdicts
     }
 
-    /// What the exits would make of a message, whose origin is one of [`crate::Origin::dry_run`]: instances of its own see it, which
-    /// end behind it. Statistics, user areas and numbers of the running ones stay as they are.
+    /// Returns the verdict for a message whose origin is a [`crate::Origin::dry_run`]. The message runs through temporary
+    /// instances, so the statistics, user areas and message numbers of the running ones do not change.
     pub async fn dry_run(&self, message: ExitMessage) -> Result<Verdict, ExitError> {
         let pool = Arc::new(self.pool().anew());
         let chain = Self { pool: Mutex::new(Arc::clone(&pool)), gate: RwLock::default() };
         pool.start(1).await?;
         let verdict = chain.run(vec![message]).await.pop();
         chain.term().await;
-        verdict.ok_or_else(|| ExitError::failed("the exits gave no answer"))
+        verdict.ok_or_else(|| ExitError::failed("the exit chain did not respond"))
     }
 
-    /// What the exits have done so far, since they were started or started anew.
+    /// Returns statistics since the chain was started or last reloaded.
     pub fn status(&self) -> ChainStatus {
         self.pool().status()
     }
 
-    /// Goes on with the exits of another chain, which has been started: batches that run end with the old ones, later ones
-    /// see the new. Then the old ones end, each within its limit. So a chain that has stopped for good runs again.
+    /// Switches to the exits of another started chain. Running batches finish with the old exits, and later batches use the
+    /// new ones. The old exits then shut down, each within its limit. This also revives a chain that has stopped.
     pub async fn reload(&self, other: Self) {
         let new = other.pool();
         let old = {
@@ -212,8 +212,8 @@ impl Chain {
         old.ended().await;
     }
 
-    /// Ends all exits and waits for them, each within its limit. Batches that still run end as
-    /// [`Verdict::Stopped`]. A chain that is dropped instead ends its exits in the background.
+    /// Shuts down all exits and waits for them, each within its limit. Running batches finish with [`Verdict::Stopped`].
+    /// Dropping a chain instead shuts its exits down in the background.
     pub async fn term(self) {
         let pool = self.pool();
         pool.close();

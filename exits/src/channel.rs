@@ -1,15 +1,15 @@
-//! Exits on MQ channels: those that a channel's definition names in MQSC.
+//! Exits that a channel definition names in MQSC.
 //!
-//! | attribute | trait | sees |
+//! | Attribute | Trait | Receives |
 //! |---|---|---|
-//! | SCYEXIT | [`SecurityExit`] | who the partner is, and what its security exit says |
+//! | SCYEXIT | [`SecurityExit`] | the partner's identity, and messages from its security exit |
 //! | SENDEXIT, RCVEXIT | [`SegmentExit`] | each transmission segment |
 //! | MSGEXIT | [`ReceiveExit`](crate::ReceiveExit) | each message, at either end |
 //! | MREXIT | [`RetryExit`] | a message that its queue has refused |
 //! | CHADEXIT | [`AutoDefinitionExit`] | a channel that is about to be defined for a caller |
 //!
-//! [`ExitHost`] starts them for one instance of a channel, and [`ChannelExits`] calls them. Sockets, and what becomes of a
-//! channel or a message after an exit's answer, are the gateway's.
+//! [`ExitHost`] starts the exits for one channel instance, and [`ChannelExits`] calls them. The gateway owns the sockets and
+//! acts on each exit's response.
 
 mod allow_partners;
 mod auto_definition;
@@ -41,39 +41,39 @@ pub use retry::{FailedPut, RetryExit, RetryResponse};
 pub use security::{SECURITY_BYTES_MAX, SecurityExit, SecurityResponse};
 pub use segment::{EXIT_SPACE_MAX, SegmentExit, SegmentResponse};
 
-/// Start and end of any exit of a channel. Most exits need neither: `impl ChannelExit for Mine {}`.
+/// The startup and shutdown hooks of every channel exit. Most exits need neither: `impl ChannelExit for Mine {}`.
 ///
-/// Each instance of a channel has its own object for each place in which the exit is named, so the object's fields are what MQ
-/// calls the ExitUserArea. The exits of an instance are called one at a time, on a thread with a tokio runtime of its own: they
-/// may await or block.
+/// Each channel instance has a separate object for each position in which the exit is named, so the object's fields serve as
+/// MQ's ExitUserArea. The exits of an instance are called one at a time, on a thread with its own tokio runtime, and may await
+/// or block.
 ///
-/// An error, a panic, and a call that outlasts `[queue_manager] channel_exit_limit_ms` end the channel. No persistent message is
-/// lost by that: a sender tries again.
+/// An error, a panic, or a call that exceeds `[queue_manager] channel_exit_limit_ms` ends the channel. No persistent message
+/// is lost, because the sender retries.
 #[async_trait]
 pub trait ChannelExit: Send + 'static {
-    /// Called before anything else (MQXR_INIT). An error keeps the channel from starting.
+    /// Called before any other method (MQXR_INIT). An error prevents the channel from starting.
     async fn init(&mut self, _channel: &ChannelContext) -> Result<(), ExitError> {
         Ok(())
     }
 
-    /// Called when the channel has ended, however it did (MQXR_TERM); also after an `init` that failed.
+    /// Called when the channel has ended for any reason (MQXR_TERM), even if `init` failed.
     async fn term(&mut self) {}
 }
 
-/// The instance of a channel that an exit works for.
+/// The channel instance that an exit is called for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChannelContext {
-    /// The channel.
+    /// The channel's name.
     pub name: ChannelName,
-    /// The name that the partner's queue manager gives itself. Blank for a client, and in `init` at the end that calls.
+    /// The queue manager name that the partner reports. Blank for a client, and during `init` at the calling end.
     pub partner: QMgrName,
     /// The partner's address.
     pub address: IpAddr,
-    /// Whether this end has called the other.
+    /// Whether this end opened the connection.
     pub calls: bool,
 }
 
-/// Where an exit is named.
+/// The channel attribute in which an exit is named.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ExitPoint {
     /// SCYEXIT
@@ -103,10 +103,10 @@ impl fmt::Display for ExitPoint {
     }
 }
 
-/// An exit as a definition names it.
+/// An exit as named in a channel definition.
 #[derive(Clone, PartialEq, Eq)]
 pub struct NamedExit {
-    /// In which attribute.
+    /// The attribute that names it.
     pub point: ExitPoint,
     /// The name under which it is registered.
     pub name: String,
@@ -130,30 +130,30 @@ impl fmt::Display for NamedExit {
     }
 }
 
-/// Why exits end their channel.
+/// The reason why an exit ended its channel.
 #[derive(Debug, thiserror::Error)]
 pub enum EndedByExit {
-    /// One has decided so.
+    /// An exit requested it.
     #[error("AMQ9536: {exit} ended the channel: {why}")]
     Closed {
-        /// Which.
+        /// The exit.
         exit: Arc<NamedExit>,
-        /// Its reason.
+        /// The reason that the exit gave.
         why: String,
     },
-    /// One could not be made, or failed.
-    #[error("AMQ9190: {exit}: {error}; mend the exit, or take it out of the definition")]
+    /// An exit could not be created, or failed.
+    #[error("AMQ9190: {exit}: {error}; fix the exit, or remove it from the definition")]
     Failed {
-        /// Which.
+        /// The exit.
         exit: Arc<NamedExit>,
-        /// How.
+        /// The failure.
         error: ExitError,
     },
 }
 
 type Make<E> = Arc<dyn Fn(&str) -> Result<Box<E>, ExitError> + Send + Sync>;
 
-/// Makes an exit of its data string, once for each instance of a channel; see
+/// Creates an exit from its data string, once per channel instance. See
 /// [`Registry::register_channel_exit`](crate::Registry::register_channel_exit).
 #[derive(Clone)]
 pub struct ChannelExitConstructor(Makes);
@@ -167,26 +167,26 @@ enum Makes {
 }
 
 impl ChannelExitConstructor {
-    /// For SCYEXIT.
+    /// Wraps the constructor of an exit for SCYEXIT.
     pub fn security<E: SecurityExit>(
         make: impl Fn(&str) -> Result<E, ExitError> + Send + Sync + 'static,
     ) -> Self {
         Self(Makes::Security(Arc::new(move |data| Ok(Box::new(make(data)?)))))
     }
 
-    /// For SENDEXIT and RCVEXIT.
+    /// Wraps the constructor of an exit for SENDEXIT and RCVEXIT.
     pub fn segment<E: SegmentExit>(
         make: impl Fn(&str) -> Result<E, ExitError> + Send + Sync + 'static,
     ) -> Self {
         Self(Makes::Segment(Arc::new(move |data| Ok(Box::new(make(data)?)))))
     }
 
-    /// For MREXIT.
+    /// Wraps the constructor of an exit for MREXIT.
     pub fn retry<E: RetryExit>(make: impl Fn(&str) -> Result<E, ExitError> + Send + Sync + 'static) -> Self {
         Self(Makes::Retry(Arc::new(move |data| Ok(Box::new(make(data)?)))))
     }
 
-    /// For CHADEXIT, whose data string is always empty.
+    /// Wraps the constructor of an exit for CHADEXIT, whose data string is always empty.
     pub fn auto_definition<E: AutoDefinitionExit>(
         make: impl Fn(&str) -> Result<E, ExitError> + Send + Sync + 'static,
     ) -> Self {

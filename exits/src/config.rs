@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, de};
 
-/// One exit of the chain; the order of the tables is the order of the chain.
+/// The configuration of one exit. Exits run in the order of their tables.
 ///
 /// ```toml
 /// [[exit]]
@@ -16,24 +16,24 @@ use serde::{Deserialize, Deserializer, de};
 #[derive(Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ExitConfig {
-    /// Which exit: a shipped one or one that the program registered.
+    /// The kind of exit: a shipped one, or one that the program registered.
     pub kind: String,
-    /// What it is called in status and messages. Default: its kind.
+    /// The exit's name in status output and messages. Default: its kind.
     #[serde(default)]
     pub name: String,
-    /// The user data string that the exit is given. Default: empty.
+    /// The user data string passed to the exit. Default: empty.
     #[serde(default)]
     pub data: String,
-    /// `time_limit_ms`: how long it may take for a message. Default: 1000.
+    /// `time_limit_ms`: the time limit per message. Default: 1000.
     #[serde(rename = "time_limit_ms", default = "default_time_limit", deserialize_with = "millis")]
     pub time_limit: Duration,
-    /// `start_limit_ms`: how long its start, and its end, may take. Default: 10000.
+    /// `start_limit_ms`: the time limit for startup, and for shutdown. Default: 10000.
     #[serde(rename = "start_limit_ms", default = "default_start_limit", deserialize_with = "millis")]
     pub start_limit: Duration,
-    /// The longest message it may return, in bytes with all headers. Default: 104857600, MQ's longest message.
+    /// The maximum size of a returned message in bytes, including headers. Default: 104857600, MQ's maximum.
     #[serde(default = "default_message_bytes_max")]
     pub message_bytes_max: usize,
-    /// What becomes of a message when the exit fails. Default: `dead-letter`.
+    /// What happens to a message when the exit fails. Default: `dead-letter`.
     #[serde(default)]
     pub on_failure: OnFailure,
 }
@@ -52,21 +52,21 @@ impl std::fmt::Debug for ExitConfig {
     }
 }
 
-/// What becomes of a message when an exit panics, is late, returns an error or too much.
+/// What happens to a message when an exit panics, times out, or returns an error or an oversized message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum OnFailure {
-    /// The message, as it came, is undelivered: by default it goes to the dead-letter queue.
+    /// The original message is undelivered. By default it goes to the dead-letter queue.
     #[default]
     DeadLetter,
-    /// The message goes on to the next exit as if this one had not been called.
+    /// The message continues to the next exit as if this one had not been called.
     Pass,
-    /// The message stays where it came from and its source is stopped.
+    /// The message stays at its source, and the source is stopped.
     Stop,
 }
 
 impl ExitConfig {
-    /// An exit of that kind with everything else by default.
+    /// Returns the default configuration for an exit of this kind.
     pub fn new(kind: &str) -> Self {
         Self {
             kind: kind.to_owned(),
@@ -79,12 +79,12 @@ impl ExitConfig {
         }
     }
 
-    /// The same with a user data string.
+    /// Sets the user data string.
     pub fn with_data(self, data: &str) -> Self {
         Self { data: data.to_owned(), ..self }
     }
 
-    /// Its name, or its kind where it was given none.
+    /// Returns the exit's name, or its kind if it has no name.
     pub fn display_name(&self) -> &str {
         if self.name.is_empty() { &self.kind } else { &self.name }
     }

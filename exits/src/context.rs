@@ -6,16 +6,16 @@ use std::sync::Arc;
 
 use mq_wire::QMgrName;
 
-/// Which way a message goes.
+/// The direction in which a message travels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Direction {
     /// From a transmission queue: to a device, or over a message channel.
     FromMq,
-    /// From a device to a queue of MQ or to another device; its transmission header was built for the exits.
+    /// From a device to an MQ queue or another device. The gateway builds a transmission header for the exits.
     FromDevice,
 }
 
-/// Where a message came from. Cheap to clone: one is made for a source or a connection, and given to each message.
+/// Where a message came from. One value per source or connection is cheaply cloned for each message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Origin {
     source: Arc<str>,
@@ -24,28 +24,28 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// The name of the source or channel, and the direction.
+    /// Creates an origin from the name of a source or channel, and a direction.
     pub fn new(source: &str, direction: Direction) -> Self {
         Self { source: source.into(), direction, dry_run: false }
     }
 
-    /// Of a message that does not exist: somebody asks what would become of it ([`crate::Chain::dry_run`]).
+    /// Creates the origin of a hypothetical message for [`crate::Chain::dry_run`].
     pub fn dry_run(source: &str, direction: Direction) -> Self {
         Self { dry_run: true, ..Self::new(source, direction) }
     }
 
-    /// Name of the source, channel or device.
+    /// Returns the name of the source, channel or device.
     pub fn source(&self) -> &str {
         &self.source
     }
 
-    /// Which way it goes.
+    /// Returns the direction of the message.
     pub fn direction(&self) -> Direction {
         self.direction
     }
 }
 
-/// What an exit is told when it is started.
+/// The context that an exit receives at startup.
 #[derive(Clone)]
 pub struct InitContext {
     pub(crate) exit_name: Arc<str>,
@@ -68,7 +68,7 @@ impl fmt::Debug for InitContext {
 }
 
 impl InitContext {
-    /// For tests of an exit: its data string, and the gateway's names.
+    /// Creates a context for testing an exit, from its data string and the gateway's names.
     pub fn new(exit_data: &str, gateway_names: &[QMgrName]) -> Self {
         Self {
             exit_name: "test".into(),
@@ -79,33 +79,33 @@ impl InitContext {
         }
     }
 
-    /// The name under which it is configured.
+    /// Returns the exit's configured name.
     pub fn exit_name(&self) -> &str {
         &self.exit_name
     }
 
-    /// Its user data string (MQCXP.ExitData).
+    /// Returns the user data string (MQCXP.ExitData).
     pub fn exit_data(&self) -> &str {
         &self.exit_data
     }
 
-    /// Its place in the chain, from 1 (MQCXP.ExitNumber).
+    /// Returns the exit's position in the chain, from 1 (MQCXP.ExitNumber).
     pub fn exit_number(&self) -> usize {
         self.exit_number
     }
 
-    /// The instance of the chain. One that replaces another has a number of its own.
+    /// Returns the number of the chain instance. A replacement instance gets a new number.
     pub fn instance(&self) -> usize {
         self.instance
     }
 
-    /// The names under which the gateway is addressed; the first is its own.
+    /// Returns the names under which the gateway is addressed. The first is its own name.
     pub fn gateway_names(&self) -> &[QMgrName] {
         &self.gateway_names
     }
 }
 
-/// What an exit is told with each message, and its memory between them.
+/// The context that an exit receives with each message, including its state between calls.
 #[derive(Debug)]
 pub struct ExitContext {
     init: InitContext,
@@ -115,7 +115,7 @@ pub struct ExitContext {
 }
 
 impl ExitContext {
-    /// A context as the chain makes one: also for tests of an exit.
+    /// Creates a context as the chain does. Also useful for testing an exit.
     pub fn new(init: InitContext, origin: Origin) -> Self {
         Self { init, origin, message_number: 0, user_area: ExitUserArea::default() }
     }
@@ -128,67 +128,67 @@ impl ExitContext {
         self.message_number = message_number;
     }
 
-    /// The name under which the exit is configured.
+    /// Returns the exit's configured name.
     pub fn exit_name(&self) -> &str {
         self.init.exit_name()
     }
 
-    /// Its user data string (MQCXP.ExitData).
+    /// Returns the user data string (MQCXP.ExitData).
     pub fn exit_data(&self) -> &str {
         self.init.exit_data()
     }
 
-    /// Its place in the chain, from 1 (MQCXP.ExitNumber).
+    /// Returns the exit's position in the chain, from 1 (MQCXP.ExitNumber).
     pub fn exit_number(&self) -> usize {
         self.init.exit_number()
     }
 
-    /// The instance of the chain.
+    /// Returns the number of the chain instance.
     pub fn instance(&self) -> usize {
         self.init.instance()
     }
 
-    /// The names under which the gateway is addressed; the first is its own.
+    /// Returns the names under which the gateway is addressed. The first is its own name.
     pub fn gateway_names(&self) -> &[QMgrName] {
         self.init.gateway_names()
     }
 
-    /// Name of the source, channel or device that the message came from.
+    /// Returns the name of the source, channel or device that the message came from.
     pub fn source(&self) -> &str {
         self.origin.source()
     }
 
-    /// Which way the message goes.
+    /// Returns the direction of the message.
     pub fn direction(&self) -> Direction {
         self.origin.direction()
     }
 
-    /// Whether somebody only asks what would become of such a message (`route`): nothing outside of the message is to change.
+    /// Returns whether this is a dry run (`route`). If so, the exit must change nothing except the message.
     pub fn is_dry_run(&self) -> bool {
         self.origin.dry_run
     }
 
-    /// Number of the message since the chain was started, from 1, in order of arrival.
+    /// Returns the message's number since the chain was started, from 1, in order of arrival.
     pub fn message_number(&self) -> u64 {
         self.message_number
     }
 
-    /// The exit's memory between calls, one for each instance and place in the chain.
+    /// Returns the exit's state between calls. Each instance and position in the chain has its own.
     pub fn user_area(&mut self) -> &mut ExitUserArea {
         &mut self.user_area
     }
 }
 
-/// Memory of an exit between its calls (MQCXP.ExitUserArea): 16 bytes as in MQ, or a value of any type.
+/// An exit's state between calls (MQCXP.ExitUserArea): 16 bytes as in MQ, or a value of any type.
 #[derive(Default)]
 pub struct ExitUserArea {
-    /// MQ's 16 bytes, zeros at first.
+    /// MQ's 16 bytes, initially zero.
     pub bytes: [u8; 16],
     state: Option<Box<dyn Any + Send>>,
 }
 
 impl ExitUserArea {
-    /// The value that was kept, or the one that `make` makes if there is none of that type yet.
+    /// Returns the stored value. If there is none of type `T`, stores the result of `make` first.
     pub fn state<T: Send + 'static>(&mut self, make: impl FnOnce() -> T) -> &mut T {
         let kept = self.state.take().and_then(|state| state.downcast::<T>().ok());
         let state: Box<T> = kept.unwrap_or_else(|| Box::new(make()));

@@ -1,13 +1,4 @@
-//! `decompress`: unpacks the data of messages that an application has packed, so that small devices need not.
-//!
-//! | option | values |
-//! |---|---|
-//! | `format` | `gzip` (RFC 1952; the default), `zlib` (RFC 1950), `deflate` (RFC 1951) |
-//! | `max` | bytes of the unpacked data at most, 1 to 104857600; the default is 4194304, what a device takes |
-//! | `other` | `pass` (what is not packed like that goes on as it is; the default), `fail` (it is undelivered with 2110) |
-//!
-//! The data behind an MQRFH2 with properties is unpacked, the properties stay. More than `max` is undelivered with 2030; nothing
-//! longer than that is ever made.
+//! The `decompress` exit.
 
 use std::io::Read;
 
@@ -17,7 +8,16 @@ use mq_wire::{Described, Reason, properties_length};
 
 use crate::{DataOptions, ExitContext, ExitError, ExitMessage, ExitResponse, ReceiveExit};
 
-/// The exit; see the head of its file.
+/// `decompress`: decompresses message data, so that small devices do not have to.
+///
+/// | Option | Values |
+/// |---|---|
+/// | `format` | `gzip` (RFC 1952; the default), `zlib` (RFC 1950), `deflate` (RFC 1951) |
+/// | `max` | The maximum decompressed size in bytes: 1 to 104857600, default 4194304 (the limit for a device) |
+/// | `other` | For data that is not in this format: `pass` (unchanged; the default) or `fail` (undelivered with 2110) |
+///
+/// If the message has an MQRFH2 with properties, the data after it is decompressed and the properties are kept. A message that
+/// exceeds `max` is undelivered with 2030; decompression stops at that limit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Decompress {
     format: Format,
@@ -33,10 +33,10 @@ enum Format {
 }
 
 impl Decompress {
-    /// Its kind in the configuration.
+    /// The exit's kind in the configuration.
     pub const KIND: &'static str = "decompress";
 
-    /// From the data string.
+    /// Creates the exit from its data string.
     pub fn from_data(data: &str) -> Result<Self, ExitError> {
         let mut options = DataOptions::parse(data)?;
         let formats = [("gzip", Format::Gzip), ("zlib", Format::Zlib), ("deflate", Format::Deflate)];
@@ -75,13 +75,13 @@ impl ReceiveExit for Decompress {
         let (head, data) = payload.split_at_checked(properties).unwrap_or((&[], payload));
         let unpacked = match self.unpack(data) {
             Ok(unpacked) if unpacked.len() as u64 > self.max => {
-                let why = format!("unpacked it has more than {} bytes", self.max);
+                let why = format!("the decompressed data exceeds {} bytes", self.max);
                 return Ok(ExitResponse::SuppressFunction { reason: Reason::MSG_TOO_BIG_FOR_Q, why });
             }
             Ok(unpacked) => unpacked,
             Err(_) if !self.fail => return Ok(ExitResponse::Ok),
             Err(error) => {
-                let why = format!("its data cannot be unpacked: {error}");
+                let why = format!("cannot decompress the data: {error}");
                 return Ok(ExitResponse::SuppressFunction { reason: Reason::FORMAT_ERROR, why });
             }
         };

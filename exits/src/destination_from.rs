@@ -1,14 +1,4 @@
-//! `destination-from`: takes the device, and if it likes the queue, from the message instead of from the queue's name: from a
-//! message property, from a fixed place of the data, or from a member of a JSON object.
-//!
-//! | option | values |
-//! |---|---|
-//! | `device`, `queue` | `property:NAME`, `bytes:OFFSET+LENGTH`, `json:/POINTER` (RFC 6901) |
-//! | `prefix`, `suffix` | what the device's name has before and after what was found |
-//! | `on_missing` | `fail` (undelivered with 2087; the default), `pass` (goes on as it is addressed) |
-//!
-//! `device` must be given; without `queue` the queue stays. Only messages from MQ for the gateway's own names are looked at.
-//! Characters are those of the data's code page; blanks around a value are left out.
+//! The `destination-from` exit.
 
 use async_trait::async_trait;
 use mq_wire::{
@@ -17,7 +7,18 @@ use mq_wire::{
 
 use crate::{DataOptions, Direction, ExitContext, ExitError, ExitMessage, ExitResponse, ReceiveExit};
 
-/// The exit; see the head of its file.
+/// `destination-from`: takes the device, and optionally the queue, from the message instead of the queue name.
+///
+/// The value can come from a message property, a fixed range of the data, or a member of a JSON object.
+///
+/// | Option | Values |
+/// |---|---|
+/// | `device`, `queue` | `property:NAME`, `bytes:OFFSET+LENGTH`, `json:/POINTER` (RFC 6901) |
+/// | `prefix`, `suffix` | Text added before and after the value to form the device name |
+/// | `on_missing` | `fail` (undelivered with 2087; the default), `pass` (the address is unchanged) |
+///
+/// `device` is required. Without `queue`, the queue is unchanged. The exit handles only messages from MQ that are addressed to
+/// one of the gateway's names. Values are read in the data's code page, and surrounding blanks are trimmed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DestinationFrom {
     device: Place,
@@ -49,7 +50,9 @@ impl Place {
                     Some((offset, length)) if (1..=48).contains(&length) => {
                         Ok(Self::Bytes { offset, length })
                     }
-                    _ => Err(wrong("bytes:OFFSET+LENGTH takes two numbers, the length from 1 to 48")),
+                    _ => Err(wrong(
+                        "bytes:OFFSET+LENGTH takes two numbers, and the length must be from 1 to 48",
+                    )),
                 }
             }
             _ => Err(wrong("must be property:NAME, bytes:OFFSET+LENGTH or json:/POINTER")),
@@ -95,16 +98,18 @@ fn data_of(described: Described, payload: &[u8]) -> Option<(Described, &[u8])> {
 }
 
 impl DestinationFrom {
-    /// Its kind in the configuration.
+    /// The exit's kind in the configuration.
     pub const KIND: &'static str = "destination-from";
 
-    /// From the data string.
+    /// Creates the exit from its data string.
     pub fn from_data(data: &str) -> Result<Self, ExitError> {
         let mut options = DataOptions::parse(data)?;
         let mut place =
             |option: &str| options.take(option).map(|text| Place::parse(option, &text)).transpose();
         let (device, queue) = (place("device")?, place("queue")?);
-        let device = device.ok_or_else(|| ExitError::option("device", "is missing: say where it stands"))?;
+        let device = device.ok_or_else(|| {
+            ExitError::option("device", "is required: specify where in the message the device name is")
+        })?;
         let affix = |options: &mut DataOptions, option: &str| options.take(option).unwrap_or_default();
         let exit = Self {
             device,
@@ -158,7 +163,7 @@ impl ReceiveExit for DestinationFrom {
                 Ok(ExitResponse::Ok)
             }
             Ok(None) if self.pass => Ok(ExitResponse::Ok),
-            Ok(None) => undelivered("the message names no device where it should".to_owned()),
+            Ok(None) => undelivered("the message has no device name at the configured location".to_owned()),
             Err(why) => undelivered(why),
         }
     }

@@ -1,27 +1,4 @@
-//! `destination-rewrite`: lets an application write a device into the name of a queue.
-//!
-//! A message for `ORDERS%DEV00042` at the gateway's queue manager name goes to queue `ORDERS` of device `DEV00042`,
-//! so MQ needs one definition for any number of devices. The rule is [`rewrite`], a function of
-//! bytes; here are its options and the exit around it. Length limit: queue, separator and device take 48 characters
-//! together.
-//!
-//! Options of the data string, each with its default first:
-//!
-//! | option | values | meaning |
-//! |---|---|---|
-//! | `sep` | `%` or another name character | what stands between the parts; the first one counts. `/` is that of the published exit; `.` and `_` are poor choices |
-//! | `order` | `queue-qmgr`, `qmgr-queue` | which part comes first |
-//! | `prefix`, `suffix` | empty | what the device's name has before and after its part, so that applications write less |
-//! | `prefix_if_missing` | `no`, `yes` | leave out a prefix that is there already |
-//! | `only_if_qmgr` | `gateway`, `none`, `NAME` or `NAME\|NAME` | for which queue manager names: the gateway's own, all, these |
-//! | `strict` | `yes`, `no` | refuse parts that are no MQ names |
-//! | `blank_fill` | `yes`, `no` | pad the names with blanks, or with zero bytes |
-//! | `on_error` | `fail`, `pass` | what becomes of a malformed name: undelivered (2085 for the queue's part, 2086 for the device's), or delivered as it is |
-//!
-//! `ORDERS%/pumps` and `ORDERS%@pumps` are for a whole class: both become queue `ORDERS` at `/pumps`.
-//!
-//! A device's put is looked at too, so that devices reach each other as applications reach them: only where it names the
-//! gateway, or no queue manager, whatever `only_if_qmgr` says. What is for another queue manager may have any name there.
+//! The `destination-rewrite` exit.
 
 mod rewrite;
 #[cfg(test)]
@@ -34,24 +11,24 @@ pub use rewrite::{Destination, Outcome, Part, rewrite, split};
 
 use crate::{DataOptions, Direction, ExitContext, ExitError, ExitMessage, ExitResponse, ReceiveExit};
 
-/// How names are rewritten.
+/// Options for rewriting names.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RewriteOptions {
-    /// What stands between the parts: a name character, in ASCII.
+    /// The separator between the parts: an ASCII character that is valid in MQ names.
     pub separator: u8,
     /// Which part comes first.
     pub order: Order,
-    /// What is put before the device's part.
+    /// Text added before the device part.
     pub prefix: String,
-    /// What is put behind the device's part.
+    /// Text added after the device part.
     pub suffix: String,
-    /// Whether a part that starts with the prefix is left without a second one.
+    /// Whether to omit the prefix if the device part already starts with it.
     pub prefix_if_missing: bool,
-    /// For which queue manager names.
+    /// The queue manager names to rewrite for.
     pub only_if_qmgr: OnlyIfQMgr,
-    /// Whether parts that are no MQ names are refused.
+    /// Whether to refuse parts that are not valid MQ names.
     pub strict: bool,
-    /// Whether names are padded with blanks; else with zero bytes, which MQ also reads as the end of a name.
+    /// Whether to pad names with blanks. Otherwise they are padded with zero bytes, which also end a name in MQ.
     pub blank_fill: bool,
     /// What the exit does with malformed names.
     pub on_error: OnError,
@@ -66,12 +43,12 @@ pub enum Order {
     QMgrThenQueue,
 }
 
-/// For which queue manager names a queue name is looked at.
+/// The queue manager names for which queue names are rewritten.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OnlyIfQMgr {
     /// The gateway's own names.
     Gateway,
-    /// Whatever the name.
+    /// Any name.
     Any,
     /// These names.
     Names(Vec<QMgrName>),
@@ -82,7 +59,7 @@ pub enum OnlyIfQMgr {
 pub enum OnError {
     /// The message is undelivered.
     Fail,
-    /// The message goes on as it is.
+    /// The message continues unchanged.
     Pass,
 }
 
@@ -103,7 +80,7 @@ impl Default for RewriteOptions {
 }
 
 impl RewriteOptions {
-    /// From the data string.
+    /// Parses the options from a data string.
     pub fn from_data(data: &str) -> Result<Self, ExitError> {
         const NO_YES: [(&str, bool); 2] = [("no", false), ("yes", true)];
         const YES_NO: [(&str, bool); 2] = [("yes", true), ("no", false)];
@@ -137,7 +114,29 @@ impl RewriteOptions {
     }
 }
 
-/// The exit; see the head of its file.
+/// `destination-rewrite`: lets an application address a device in the queue name.
+///
+/// A message for `ORDERS%DEV00042` at the gateway's queue manager name is delivered to queue `ORDERS` of device `DEV00042`, so
+/// MQ needs only one definition for any number of devices. [`rewrite`] implements the rule on raw bytes. The queue, separator
+/// and device together are limited to 48 characters.
+///
+/// The options of the data string, with the default value first:
+///
+/// | Option | Values | Meaning |
+/// |---|---|---|
+/// | `sep` | `%` or another name character | The separator; the name is split at its first occurrence. The published exit uses `/`; `.` and `_` are poor choices |
+/// | `order` | `queue-qmgr`, `qmgr-queue` | Which part comes first |
+/// | `prefix`, `suffix` | empty | Text added before and after the device part, so that applications can use shorter names |
+/// | `prefix_if_missing` | `no`, `yes` | Do not add a prefix that is already present |
+/// | `only_if_qmgr` | `gateway`, `none`, `NAME` or `NAME\|NAME` | The queue manager names to rewrite for: the gateway's, any, or those listed |
+/// | `strict` | `yes`, `no` | Refuse parts that are not valid MQ names |
+/// | `blank_fill` | `yes`, `no` | Pad names with blanks, or with zero bytes |
+/// | `on_error` | `fail`, `pass` | For a malformed name: undelivered (2085 for the queue part, 2086 for the device part), or passed unchanged |
+///
+/// `ORDERS%/pumps` and `ORDERS%@pumps` address a whole class: both become queue `ORDERS` at `/pumps`.
+///
+/// A device's put is also rewritten, so that devices can address each other in the same way. This applies only if the put
+/// names the gateway or no queue manager, regardless of `only_if_qmgr`. Queue names at other queue managers are left alone.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct DestinationRewrite {
     options: RewriteOptions,
@@ -146,16 +145,16 @@ pub struct DestinationRewrite {
 }
 
 impl DestinationRewrite {
-    /// Its kind in the configuration.
+    /// The exit's kind in the configuration.
     pub const KIND: &'static str = "destination-rewrite";
 
-    /// With these options.
+    /// Creates the exit with these options.
     pub fn new(options: RewriteOptions) -> Self {
         let of_devices = RewriteOptions { only_if_qmgr: OnlyIfQMgr::Gateway, ..options.clone() };
         Self { options, of_devices }
     }
 
-    /// From the data string.
+    /// Creates the exit from its data string.
     pub fn from_data(data: &str) -> Result<Self, ExitError> {
         RewriteOptions::from_data(data).map(Self::new)
     }
@@ -210,7 +209,10 @@ fn reason(outcome: Outcome) -> Option<Reason> {
 fn separator(text: &str) -> Result<u8, ExitError> {
     match text.as_bytes() {
         [byte] if is_name_byte(*byte) => Ok(*byte),
-        _ => Err(ExitError::option("sep", "must be one character of MQ names: A-Z a-z 0-9 . / _ %")),
+        _ => Err(ExitError::option(
+            "sep",
+            "must be one character that is valid in MQ names: A-Z a-z 0-9 . / _ %",
+        )),
     }
 }
 

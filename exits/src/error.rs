@@ -7,100 +7,100 @@ use std::time::Duration;
 
 use mq_wire::{DecodeError, Reason};
 
-/// MQFB_STOPPED_BY_MSG_EXIT, in the field of MQDLH that takes reasons and feedback codes alike.
+/// MQFB_STOPPED_BY_MSG_EXIT as a reason code. The MQDLH field holds both reason and feedback codes.
 pub const STOPPED_BY_MSG_EXIT: Reason = Reason(268);
 
-/// An exit, or the chain around it, that failed.
+/// A failure of an exit or of the chain.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ExitError {
-    /// What an exit says when it cannot do its work; see [`ExitError::failed`].
+    /// The exit could not process the message. See [`ExitError::failed`].
     #[error("{why}")]
     Failed {
-        /// What the dead-letter header will say.
+        /// The reason code for the dead-letter header.
         reason: Reason,
         /// What happened.
         why: String,
     },
-    /// The message is not what it should be.
+    /// The message is malformed.
     #[error("the message cannot be read: {0}")]
     Message(#[from] DecodeError),
-    /// The exit's data string has an option that cannot be used.
+    /// An option in the exit's data string is invalid.
     #[error("option {option} of the exit's data: {why}")]
     Option {
-        /// Its name.
+        /// The option's name.
         option: String,
-        /// What is wrong with it, and what would be right.
+        /// What is wrong, and what is expected.
         why: String,
     },
     /// The exit's code panicked.
     #[error("panicked in {call}: {why}")]
     Panicked {
-        /// What was being called.
+        /// The method that was called.
         call: &'static str,
         /// The panic's message.
         why: String,
     },
-    /// A call took too long.
-    #[error("{call} was not done after {limit:?}")]
+    /// A call timed out.
+    #[error("{call} timed out after {limit:?}")]
     Late {
-        /// What was being called.
+        /// The method that was called.
         call: &'static str,
         /// The limit.
         limit: Duration,
     },
-    /// The exit made the message too long.
+    /// The exit returned an oversized message.
     #[error("returned a message of {bytes} bytes, message_bytes_max is {bytes_max}")]
     TooLarge {
-        /// Its length.
+        /// The message's size.
         bytes: usize,
-        /// The most that is allowed.
+        /// The limit.
         bytes_max: usize,
     },
-    /// The exit returned a message whose transmission queue header is gone.
+    /// The exit returned a message without its transmission queue header.
     #[error("returned a message without its transmission queue header")]
     HeaderLost,
-    /// Nobody registered that kind of exit.
-    #[error("no exit is of kind {kind:?}; known kinds are {known}")]
+    /// No exit of this kind is registered.
+    #[error("unknown exit kind {kind:?}; known kinds are {known}")]
     UnknownKind {
-        /// As configured.
+        /// The configured kind.
         kind: String,
-        /// What there is.
+        /// The registered kinds.
         known: String,
     },
-    /// Nobody registered that kind of undelivered rule.
-    #[error("no undelivered rule is of kind {kind:?}; known kinds are {known}")]
+    /// No undelivered rule of this kind is registered.
+    #[error("unknown undelivered rule {kind:?}; known kinds are {known}")]
     UnknownRule {
-        /// As configured.
+        /// The configured kind.
         kind: String,
-        /// What there is.
+        /// The registered kinds.
         known: String,
     },
     /// An exit could not be started.
     #[error("exit {exit} could not be started: {source}")]
     Start {
-        /// Its name.
+        /// The exit's name.
         exit: String,
-        /// Why.
+        /// The cause.
         source: Box<Self>,
     },
-    /// The operating system gives no thread.
-    #[error("no thread for an instance of the exits: {0}")]
+    /// A thread could not be created.
+    #[error("cannot start a thread for an exit instance: {0}")]
     Thread(#[source] io::Error),
 }
 
 impl ExitError {
-    /// The exit's work failed; the dead-letter header will say MQFB_STOPPED_BY_MSG_EXIT.
+    /// Creates a processing error. The dead-letter header gets MQFB_STOPPED_BY_MSG_EXIT.
     pub fn failed(why: impl Display) -> Self {
         Self::Failed { reason: STOPPED_BY_MSG_EXIT, why: why.to_string() }
     }
 
-    /// An option of the data string is wrong.
+    /// Creates an error for an invalid option in the data string.
     pub fn option(option: impl Into<String>, why: impl Into<String>) -> Self {
         Self::Option { option: option.into(), why: why.into() }
     }
 
-    /// What the dead-letter header of the message says.
+    /// Returns the reason code for the message's dead-letter header.
     pub fn reason(&self) -> Reason {
         match self {
             Self::Failed { reason, .. } => *reason,

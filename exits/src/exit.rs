@@ -5,8 +5,7 @@ use mq_wire::Reason;
 
 use crate::{ExitContext, ExitError, ExitMessage, InitContext, STOPPED_BY_MSG_EXIT};
 
-/// An exit that works on whole messages: on those that arrive from MQ for devices, and on those of devices for MQ
-/// (see [`ExitContext::direction`]).
+/// An exit that processes whole messages, from MQ to devices and from devices to MQ (see [`ExitContext::direction`]).
 ///
 /// ```
 /// use mqe_exits::{ExitContext, ExitError, ExitMessage, ExitResponse, ReceiveExit, async_trait};
@@ -29,32 +28,32 @@ use crate::{ExitContext, ExitError, ExitMessage, InitContext, STOPPED_BY_MSG_EXI
 /// }
 /// ```
 ///
-/// # What an exit can rely on
+/// # Guarantees
 ///
-/// The chain makes one object for each of its instances (as many as the machine has cores, one if the exit is
-/// [`serial`](Self::serial)). An object is called for one message at a time, on a thread that runs a single-threaded
-/// tokio runtime of its own: an exit may await timers and sockets, and tasks that it spawns in `init` go on between
-/// calls. What it must remember between calls it keeps in [`ExitContext::user_area`], without locks.
+/// The chain creates one object per instance. There is one instance per core, or a single one if an exit is
+/// [`serial`](Self::serial). An object is called for one message at a time, on a thread with its own single-threaded tokio
+/// runtime. An exit may await timers and sockets, and tasks that it spawns in `init` keep running between calls. State can be
+/// kept between calls in [`ExitContext::user_area`], without locks.
 ///
-/// A panic, an error, a message that grew too long and a call that takes too long are failures of the exit; its
-/// configuration says what then becomes of the message, which the chain has kept as it came.
+/// A panic, an error, an oversized message and a timeout are all failures of the exit. The chain keeps the original message,
+/// and the exit's configuration decides what happens to it.
 ///
-/// # What an exit must bear
+/// # Requirements
 ///
-/// - **It may run twice for one message**: after a crash, after a cut connection, and when an earlier message of the
-///   same batch stopped the channel. An effect outside of the message must be harmless when repeated.
-/// - It may be cancelled at any `.await` when its time is over. If it does not get to an `.await` (it computes or
-///   blocks), its thread is given up and another instance with a fresh object takes its place.
-/// - Instances work in parallel: a later message may be seen before an earlier one, though they leave in order. An
-///   exit that needs to see them in order is [`serial`](Self::serial).
+/// - **An exit may run twice for one message**: after a crash, after a broken connection, or when an earlier message
+///   of the same batch stopped the channel. Side effects must be idempotent.
+/// - A call may be cancelled at any `.await` once its time limit has passed. If it computes or blocks instead, its
+///   thread is abandoned and a new instance with a new object replaces it.
+/// - Instances run in parallel, so an exit may see a later message before an earlier one, although messages leave the
+///   chain in order. An exit that must see them in order should be [`serial`](Self::serial).
 ///
-/// # What cannot be contained
+/// # Limits of isolation
 ///
-/// An exit shares the process. Memory that it allocates is not limited, a stack overflow or an abort ends the
-/// process, and a thread that has been given up still uses its core until it returns.
+/// An exit runs in the gateway's process. Its memory use is not limited, a stack overflow or an abort terminates the process,
+/// and an abandoned thread occupies a core until it returns.
 #[async_trait]
 pub trait ReceiveExit: Send + Sync + 'static {
-    /// Called once before the first message (MQXR_INIT). An error keeps the chain from starting.
+    /// Called once before the first message (MQXR_INIT). An error prevents the chain from starting.
     async fn init(&self, cx: &InitContext) -> Result<(), ExitError> {
         let _ = cx;
         Ok(())
@@ -67,38 +66,38 @@ pub trait ReceiveExit: Send + Sync + 'static {
         message: &mut ExitMessage,
     ) -> Result<ExitResponse, ExitError>;
 
-    /// Called once at the end (MQXR_TERM), also after an `init` that failed.
+    /// Called once at shutdown (MQXR_TERM), even if `init` failed.
     async fn term(&self) {}
 
-    /// Whether there may be one instance only, which then sees all messages in order. All exits of the chain then
-    /// run one message at a time.
+    /// Returns whether the exit needs a single instance that sees all messages in order. If so, the whole chain processes one
+    /// message at a time.
     fn serial(&self) -> bool {
         false
     }
 }
 
-/// What an exit decides about a message.
+/// An exit's decision about a message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ExitResponse {
-    /// MQXCC_OK: the message goes on as it now is.
+    /// MQXCC_OK: the message continues, with any changes.
     Ok,
     /// MQXCC_SUPPRESS_FUNCTION: the message is not delivered; the gateway's undelivered rule decides where it goes.
     SuppressFunction {
-        /// What the dead-letter header will say: a reason or a feedback code.
+        /// The reason or feedback code for the dead-letter header.
         reason: Reason,
-        /// The same for people.
+        /// A human-readable explanation.
         why: String,
     },
-    /// MQXCC_CLOSE_CHANNEL: the message stays where it came from and its source is stopped.
+    /// MQXCC_CLOSE_CHANNEL: the message stays at its source, and the source is stopped.
     CloseChannel,
-    /// MQXCC_SUPPRESS_EXIT: the message goes on as it now is; this exit is not called again until the chain is
-    /// started anew, except for [`ReceiveExit::term`].
+    /// MQXCC_SUPPRESS_EXIT: the message continues, with any changes. Except for [`ReceiveExit::term`], this exit is not called
+    /// again until the chain is restarted.
     SuppressExit,
 }
 
 impl ExitResponse {
-    /// [`Self::SuppressFunction`] with the feedback that MQ presets, MQFB_STOPPED_BY_MSG_EXIT.
+    /// Returns [`Self::SuppressFunction`] with MQ's default feedback code, MQFB_STOPPED_BY_MSG_EXIT.
     pub fn suppress(why: impl Into<String>) -> Self {
         Self::SuppressFunction { reason: STOPPED_BY_MSG_EXIT, why: why.into() }
     }

@@ -1,16 +1,16 @@
-//! `header-stamp`: marks messages that passed this gateway in their own descriptor, the one inside of the MQXQH.
-//!
-//! MQ people look at a message's context to see whose it is; its two free fields are for applications:
-//! ApplIdentityData (32 characters) and ApplOriginData (4). The data string says what to write there:
-//! `identity="VIA GATE1" origin=GW1`. Without either, ApplIdentityData is set to the gateway's own name. What an
-//! application has written stays, unless `overwrite=yes`. A message without a whole MQXQH passes unchanged.
+//! The `header-stamp` exit.
 
 use async_trait::async_trait;
 use mq_wire::{Chars, Mqxqh};
 
 use crate::{DataOptions, ExitContext, ExitError, ExitMessage, ExitResponse, ReceiveExit};
 
-/// The exit; see the head of its file.
+/// `header-stamp`: marks each message as having passed this gateway.
+///
+/// The exit sets the two application-defined context fields of the descriptor inside the MQXQH: ApplIdentityData (32
+/// characters) and ApplOriginData (4). The data string gives the values: `identity="VIA GATE1" origin=GW1`. If it gives
+/// neither, ApplIdentityData is set to the gateway's own name. Values that an application has set are kept unless
+/// `overwrite=yes`. A message without a complete MQXQH passes unchanged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HeaderStamp {
     identity: Option<Chars<32>>,
@@ -19,10 +19,10 @@ pub struct HeaderStamp {
 }
 
 impl HeaderStamp {
-    /// Its kind in the configuration.
+    /// The exit's kind in the configuration.
     pub const KIND: &'static str = "header-stamp";
 
-    /// From the data string.
+    /// Creates the exit from its data string.
     pub fn from_data(data: &str) -> Result<Self, ExitError> {
         let mut options = DataOptions::parse(data)?;
         let stamp = Self {

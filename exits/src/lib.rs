@@ -1,12 +1,12 @@
-//! Channel exits: code that sees each message on its way and may change, refuse or stop it.
+//! Exits: plug-ins that inspect each message in transit and can change it, refuse it or stop its source.
 //!
-//! An exit is a [`ReceiveExit`]; a [`Registry`] knows how to make one of each kind; a [`Chain`] runs the configured
-//! ones on threads of their own and gives one [`Verdict`] for each message, in order of arrival. Shipped exits stand
-//! in files of their own. What becomes of a message that is not delivered is for the gateway to say: an exit sees
-//! message and context and cannot reach the queue manager.
+//! An exit implements [`ReceiveExit`]. A [`Registry`] holds a constructor for each kind of exit. A [`Chain`] runs the
+//! configured exits on dedicated threads and returns one [`Verdict`] per message, in order of arrival. An exit sees only a
+//! message and a context, and cannot access the queue manager. The gateway decides what happens to undelivered messages, using
+//! an [`UndeliveredRule`].
 //!
-//! Exits that see transmission segments (MQ's send and receive exits in the narrow sense), security, retry and
-//! auto-definition exits are in [`channel`].
+//! [`channel`] has the exits for transmission segments (MQ's send and receive exits), security, retries and auto-definition.
+//! [`testing`] has helpers for unit tests.
 
 mod access_list;
 mod audit;
@@ -49,6 +49,6 @@ pub use registry::Registry;
 pub use size_limit::SizeLimit;
 pub use undelivered::{Compat, Dlq, Fleet, Rule, UndeliveredAction, UndeliveredMessage, UndeliveredRule};
 
-/// For the crates of custom exits: the macro for `impl ReceiveExit`, and the crates whose types stand in the trait.
+/// Re-exported for custom exits, along with the crates whose types appear in the traits.
 pub use async_trait::async_trait;
 pub use {bytes, mq_wire};

@@ -8,8 +8,8 @@ use mq_wire::{Chars, Coding, DecodeError, FieldInfo, FormatName, Mqmd, Mqxqh, Re
 
 use crate::Origin;
 
-/// A message as the channel delivered it: the descriptor of the transmission queue, and bytes that start with the
-/// MQXQH. Cheap to clone until it is changed.
+/// A message as the channel delivered it: its transmission queue descriptor, and bytes that start with the MQXQH. Cloning is
+/// cheap until the message is modified.
 #[derive(Debug, Clone)]
 pub struct ExitMessage {
     origin: Origin,
@@ -21,12 +21,12 @@ pub struct ExitMessage {
 }
 
 impl ExitMessage {
-    /// A message from a transmission queue.
+    /// Creates a message as read from a transmission queue.
     pub fn new(origin: Origin, descriptor: Mqmd, bytes: impl Into<Bytes>) -> Self {
         Self { origin, descriptor: Arc::new(descriptor), shared: bytes.into(), own: None }
     }
 
-    /// A message with a transmission header made for it, in our own coding: those of devices, and those of tests.
+    /// Creates a message by prepending a transmission header in the native encoding. Used for device puts and in tests.
     pub fn wrap(origin: Origin, header: &Mqxqh, payload: &[u8]) -> Self {
         let coding = Coding::NATIVE;
         let mut bytes = BytesMut::with_capacity(Mqxqh::LENGTH + payload.len());
@@ -50,18 +50,17 @@ impl ExitMessage {
         Chars::cut("MQXMIT")
     }
 
-    /// Where it came from.
+    /// Returns where the message came from.
     pub fn origin(&self) -> &Origin {
         &self.origin
     }
 
-    /// The descriptor with which the message lay on the transmission queue; the message's own is
-    /// [`Mqxqh::msg_desc`].
+    /// Returns the message's descriptor on the transmission queue. The application's descriptor is [`Mqxqh::msg_desc`].
     pub fn descriptor(&self) -> &Mqmd {
         &self.descriptor
     }
 
-    /// The same, to be changed. Its `encoding` and `ccsid` say how the views read the header.
+    /// Returns the descriptor for modification. Its `encoding` and `ccsid` determine how the header is read.
     pub fn descriptor_mut(&mut self) -> &mut Mqmd {
         Arc::make_mut(&mut self.descriptor)
     }
@@ -72,24 +71,24 @@ impl ExitMessage {
         Coding::of_header(self.descriptor.encoding, self.descriptor.ccsid, self.bytes())
     }
 
-    /// All bytes, from the MQXQH on.
+    /// Returns all bytes, starting with the MQXQH.
     pub fn bytes(&self) -> &[u8] {
         self.own.as_deref().unwrap_or(&self.shared)
     }
 
-    /// All bytes, to be changed. The first change copies them, so that the chain keeps the message as it came.
+    /// Returns all bytes for modification. The first change copies them, so that the chain keeps the original message.
     pub fn bytes_mut(&mut self) -> &mut BytesMut {
         let shared = &mut self.shared;
         self.own.get_or_insert_with(|| std::mem::take(shared).into())
     }
 
-    /// Whether the bytes start with the identifier of an MQXQH and are long enough for one.
+    /// Returns whether the bytes start with the MQXQH identifier and are long enough for the header.
     pub fn has_xqh(&self) -> bool {
         let reader = Reader::new(self.bytes(), self.coding());
         self.bytes().len() >= Mqxqh::LENGTH && reader.at_struc_id(Mqxqh::ID)
     }
 
-    /// The transmission queue header.
+    /// Decodes the transmission queue header.
     pub fn xqh(&self) -> Result<Mqxqh, DecodeError> {
         let mut reader = Reader::new(self.bytes(), self.coding());
         let header = Mqxqh::decode(&mut reader)?;
@@ -99,14 +98,14 @@ impl ExitMessage {
         Ok(header)
     }
 
-    /// The transmission queue header, to be changed: what was changed is written back when the view is dropped, and
-    /// bytes of other fields stay exactly as they are.
+    /// Returns a mutable view of the transmission queue header. Changed fields are written back when the view is dropped, and
+    /// the bytes of other fields are preserved exactly.
     pub fn xqh_mut(&mut self) -> Result<XqhMut<'_>, DecodeError> {
         let before = self.xqh()?;
         Ok(XqhMut { header: before.clone(), before, message: self })
     }
 
-    /// What follows the MQXQH: an MQMDE, if there is one, and the application's data.
+    /// Returns the bytes after the MQXQH: an MQMDE, if present, and the application's data.
     pub fn payload(&self) -> Result<&[u8], DecodeError> {
         let mut reader = Reader::new(self.bytes(), self.coding());
         if !self.has_xqh() {
@@ -115,18 +114,18 @@ impl ExitMessage {
         Ok(&self.bytes()[Mqxqh::LENGTH..])
     }
 
-    /// The same, to be changed.
+    /// Returns a mutable view of the bytes after the MQXQH.
     pub fn payload_mut(&mut self) -> Result<PayloadMut<'_>, DecodeError> {
         self.payload()?;
         Ok(PayloadMut { bytes: self.bytes_mut() })
     }
 
-    /// How the payload is coded: byte order and code page that the message's own descriptor announces.
+    /// Returns the payload's byte order and code page, as declared by the application's descriptor.
     pub fn payload_coding(&self) -> Result<Coding, DecodeError> {
         self.xqh().map(|header| Coding::of(header.msg_desc.encoding, header.msg_desc.ccsid))
     }
 
-    /// Descriptor and bytes.
+    /// Splits the message into its descriptor and bytes.
     pub fn into_parts(mut self) -> (Mqmd, Bytes) {
         self.share();
         (Arc::unwrap_or_clone(self.descriptor), self.shared)
@@ -140,7 +139,7 @@ impl ExitMessage {
     }
 }
 
-/// The transmission queue header of a message, to be changed. Structure identifiers and versions are not.
+/// A mutable view of a message's transmission queue header. Structure identifiers and versions cannot be changed.
 #[derive(Debug)]
 pub struct XqhMut<'a> {
     message: &'a mut ExitMessage,
@@ -149,10 +148,10 @@ pub struct XqhMut<'a> {
 }
 
 impl XqhMut<'_> {
-    /// Writes back what was changed, as dropping the view does.
+    /// Writes the changes back, as dropping the view does.
     pub fn write_back(self) {}
 
-    /// Forgets what was changed.
+    /// Discards the changes.
     pub fn discard(mut self) {
         self.header.clone_from(&self.before);
     }
@@ -203,25 +202,25 @@ fn changeable_fields() -> impl Iterator<Item = std::ops::Range<usize>> {
     names.map(place(0)).chain(descriptor.map(place(Mqxqh::MSG_DESC_OFFSET)))
 }
 
-/// What follows the MQXQH, to be changed in place, replaced, shortened or made longer.
+/// A mutable view of the bytes after the MQXQH, which can be edited in place, replaced, truncated or extended.
 #[derive(Debug)]
 pub struct PayloadMut<'a> {
     bytes: &'a mut BytesMut,
 }
 
 impl PayloadMut<'_> {
-    /// Puts other bytes in its place.
+    /// Replaces the payload.
     pub fn replace(&mut self, payload: &[u8]) {
         self.bytes.truncate(Mqxqh::LENGTH);
         self.bytes.extend_from_slice(payload);
     }
 
-    /// Shortens it.
+    /// Truncates the payload to `length` bytes.
     pub fn truncate(&mut self, length: usize) {
         self.bytes.truncate(Mqxqh::LENGTH.saturating_add(length));
     }
 
-    /// Makes it longer.
+    /// Appends bytes to the payload.
     pub fn append(&mut self, more: &[u8]) {
         self.bytes.extend_from_slice(more);
     }

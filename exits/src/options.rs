@@ -5,14 +5,14 @@
 
 use crate::ExitError;
 
-/// Options that have not been taken yet.
+/// The options of a data string that have not been consumed yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DataOptions {
     pairs: Vec<(String, String)>,
 }
 
 impl DataOptions {
-    /// Reads a data string.
+    /// Parses a data string.
     pub fn parse(data: &str) -> Result<Self, ExitError> {
         let mut pairs: Vec<(String, String)> = Vec::new();
         let mut rest = data.trim_start_matches(is_separator);
@@ -26,7 +26,9 @@ impl DataOptions {
                 Some(quoted) => quoted
                     .split_once('"')
                     .filter(|(_, after)| after.is_empty() || after.starts_with(is_separator))
-                    .ok_or_else(|| ExitError::option(option, "the quotes do not end with the value"))?,
+                    .ok_or_else(|| {
+                        ExitError::option(option, "has text after the closing quote, or no closing quote")
+                    })?,
                 None => after.split_at(after.find(is_separator).unwrap_or(after.len())),
             };
             if pairs.iter().any(|(known, _)| known == option) {
@@ -38,13 +40,13 @@ impl DataOptions {
         Ok(Self { pairs })
     }
 
-    /// The value of an option, if it is there; it is taken away.
+    /// Removes an option and returns its value, if present.
     pub fn take(&mut self, option: &str) -> Option<String> {
         let at = self.pairs.iter().position(|(known, _)| known == option)?;
         Some(self.pairs.remove(at).1)
     }
 
-    /// The number that an option gives, if it is there.
+    /// Removes an option and parses its value as a number, if present.
     pub fn take_number(&mut self, option: &str, min: u64, max: u64) -> Result<Option<u64>, ExitError> {
         let Some(value) = self.take(option) else { return Ok(None) };
         let number = value.parse().ok().filter(|number| (min..=max).contains(number));
@@ -53,7 +55,7 @@ impl DataOptions {
             .ok_or_else(|| ExitError::option(option, format!("must be a number from {min} to {max}")))
     }
 
-    /// The choice that an option makes among words, or the first one.
+    /// Removes an option and returns the choice that it names. The default is the first choice.
     pub fn take_choice<T: Copy>(&mut self, option: &str, choices: &[(&str, T)]) -> Result<T, ExitError> {
         let words = || choices.iter().map(|(word, _)| *word).collect::<Vec<_>>().join(", ");
         let chosen = match self.take(option) {
@@ -65,12 +67,12 @@ impl DataOptions {
             .ok_or_else(|| ExitError::option(option, format!("must be one of {}", words())))
     }
 
-    /// To be called when all known options are taken: what is left is not known.
+    /// Fails if any option is left. Call this after taking all known options.
     pub fn finish(self, known: &[&str]) -> Result<(), ExitError> {
         match self.pairs.into_iter().next() {
             None => Ok(()),
             Some((option, _)) => {
-                Err(ExitError::option(option, format!("is not known; known are {}", known.join(", "))))
+                Err(ExitError::option(option, format!("is unknown; valid options are {}", known.join(", "))))
             }
         }
     }
@@ -104,8 +106,14 @@ mod tests {
         assert_eq!(wrong("sep"), "option sep of the exit's data: is not followed by = and a value");
         assert_eq!(wrong("fast sep=%"), "option fast of the exit's data: is not followed by = and a value");
         assert_eq!(wrong("a=1 a=2"), "option a of the exit's data: is given twice");
-        assert_eq!(wrong("a=\"1"), "option a of the exit's data: the quotes do not end with the value");
-        assert_eq!(wrong("a=\"1\"2"), "option a of the exit's data: the quotes do not end with the value");
+        assert_eq!(
+            wrong("a=\"1"),
+            "option a of the exit's data: has text after the closing quote, or no closing quote"
+        );
+        assert_eq!(
+            wrong("a=\"1\"2"),
+            "option a of the exit's data: has text after the closing quote, or no closing quote"
+        );
     }
 
     #[test]

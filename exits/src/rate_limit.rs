@@ -1,15 +1,4 @@
-//! `rate-limit`: so many messages a second, for each device or for all together, by token buckets.
-//!
-//! | option | values |
-//! |---|---|
-//! | `per_second` | messages, 1 to 1000000; must be given |
-//! | `burst` | messages that may come at once after a rest, 1 to 1000000; the default is `per_second` |
-//! | `per` | `device` (the default), `total` |
-//! | `action` | `wait` (the message, and what is behind it on its source, waits; the default), `refuse` (undelivered with 2071) |
-//!
-//! A wait counts for the exit's time limit: give it one that is longer than the longest wait. All instances share the buckets;
-//! a device that has been quiet long enough to have a full bucket is forgotten. At most 100,000 devices are remembered: while
-//! there are so many that are not quiet, those that are new share one bucket.
+//! The `rate-limit` exit.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -27,7 +16,18 @@ const LOOK_AGAIN: Duration = Duration::from_secs(1);
 /// The bucket of all that find no place of their own, and of everything with `per=total`.
 const SHARED: &str = "";
 
-/// The exit; see the head of its file.
+/// `rate-limit`: limits messages per second, per device or in total, with token buckets.
+///
+/// | Option | Values |
+/// |---|---|
+/// | `per_second` | Messages per second: 1 to 1000000; required |
+/// | `burst` | Messages allowed at once after an idle period: 1 to 1000000, default `per_second` |
+/// | `per` | `device` (the default), `total` |
+/// | `action` | `wait` (delays the message and later ones from its source; the default), `refuse` (undelivered with 2071) |
+///
+/// Waiting counts towards the exit's time limit, so set a limit above the longest wait. All instances share the buckets. A
+/// device whose bucket has refilled is forgotten. At most 100,000 devices are tracked; while that many are active, new devices
+/// share one bucket.
 #[derive(Debug)]
 pub struct RateLimit {
     per_second: f64,
@@ -51,10 +51,10 @@ struct Bucket {
 }
 
 impl RateLimit {
-    /// Its kind in the configuration.
+    /// The exit's kind in the configuration.
     pub const KIND: &'static str = "rate-limit";
 
-    /// From the data string.
+    /// Creates the exit from its data string.
     pub fn from_data(data: &str) -> Result<Self, ExitError> {
         let mut options = DataOptions::parse(data)?;
         let per_second = options.take_number("per_second", 1, 1_000_000)?;
@@ -119,7 +119,7 @@ impl ReceiveExit for RateLimit {
             return Ok(ExitResponse::Ok);
         }
         if self.refuses {
-            let why = format!("more than {} messages a second", self.per_second);
+            let why = format!("more than {} messages per second", self.per_second);
             return Ok(ExitResponse::SuppressFunction { reason: Reason::STORAGE_NOT_AVAILABLE, why });
         }
         tokio::time::sleep(wait).await;

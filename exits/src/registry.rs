@@ -31,12 +31,12 @@ pub struct Registry {
 }
 
 impl Registry {
-    /// One that knows nothing.
+    /// Creates an empty registry.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// One that knows the shipped exits.
+    /// Creates a registry with the shipped exits.
     pub fn with_shipped() -> Self {
         let mut registry = Self::new();
         registry.register(DestinationRewrite::KIND, |config| {
@@ -77,7 +77,7 @@ impl Registry {
         registry
     }
 
-    /// Adds a kind. One that exists is replaced, so that a program can have its own of a shipped kind.
+    /// Registers a kind of exit. An existing kind is replaced, so a program can override a shipped exit.
     pub fn register(
         &mut self,
         kind: &str,
@@ -87,15 +87,15 @@ impl Registry {
         self
     }
 
-    /// Adds an exit for SCYEXIT, SENDEXIT and RCVEXIT, MREXIT or CHADEXIT; MSGEXIT names those of [`Self::register`]. One that
-    /// exists is replaced.
+    /// Registers an exit for SCYEXIT, SENDEXIT and RCVEXIT, MREXIT or CHADEXIT, replacing any of the same name. For MSGEXIT,
+    /// use [`Self::register`].
     pub fn register_channel_exit(&mut self, kind: &str, constructor: ChannelExitConstructor) -> &mut Self {
         self.channel_exits.insert(kind.to_owned(), constructor);
         self
     }
 
-    /// Adds a kind of undelivered rule; `undelivered = "..."` of the configuration names it, and its data string is given
-    /// to the constructor. One that exists is replaced.
+    /// Registers a kind of undelivered rule, replacing any of the same name. The configuration selects it with `undelivered =
+    /// "..."`, and the constructor receives its data string.
     pub fn register_rule(
         &mut self,
         kind: &str,
@@ -114,7 +114,7 @@ impl Registry {
         self
     }
 
-    /// Makes a rule; each of its answers may take as long as `limit`.
+    /// Creates a rule. Each decision may take up to `limit`.
     pub fn rule(&self, kind: &str, data: &str, limit: Duration) -> Result<Rule, ExitError> {
         let (constructor, shipped) = self.rules.get(kind).ok_or_else(|| ExitError::UnknownRule {
             kind: kind.to_owned(),
@@ -128,19 +128,18 @@ impl Registry {
         ))
     }
 
-    /// Whether an exit can be made of its configuration: its kind is known, and it takes its data string. It is made, and not
-    /// started.
+    /// Checks that an exit's kind is known and its data string is valid. The exit is created, but not started.
     pub fn check(&self, config: &ExitConfig) -> Result<(), ExitError> {
         let constructor = self.constructor(&config.kind)?;
         caught("its constructor", || constructor(config)).flatten().map(drop)
     }
 
-    /// The kinds of exits, sorted.
+    /// Returns the kinds of exits, sorted.
     pub fn kinds(&self) -> impl Iterator<Item = &str> {
         self.constructors.keys().map(String::as_str)
     }
 
-    /// The kinds that a channel can name at a point, sorted.
+    /// Returns the kinds that a channel can name at `point`, sorted.
     pub fn kinds_at(&self, point: ExitPoint) -> Vec<&str> {
         if point == ExitPoint::Message {
             return self.kinds().collect();

@@ -1,29 +1,30 @@
-//! `size-limit`: refuses messages that are longer than devices can take.
-//!
-//! Data string: `max=BYTES` of the data behind the MQXQH, 0 to 104857600. A longer message is undelivered with reason 2030
-//! (MQRC_MSG_TOO_BIG_FOR_Q).
+//! The `size-limit` exit.
 
 use async_trait::async_trait;
 use mq_wire::Reason;
 
 use crate::{DataOptions, ExitContext, ExitError, ExitMessage, ExitResponse, ReceiveExit};
 
-/// The exit; see the head of its file.
+/// `size-limit`: refuses messages that are too large for devices.
+///
+/// The data string is `max=BYTES`, from 0 to 104857600, and applies to the data after the MQXQH. A larger message is
+/// undelivered with reason 2030 (MQRC_MSG_TOO_BIG_FOR_Q).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SizeLimit {
     max: usize,
 }
 
 impl SizeLimit {
-    /// Its kind in the configuration.
+    /// The exit's kind in the configuration.
     pub const KIND: &'static str = "size-limit";
 
-    /// From the data string.
+    /// Creates the exit from its data string.
     pub fn from_data(data: &str) -> Result<Self, ExitError> {
         let mut options = DataOptions::parse(data)?;
         let max = options.take_number("max", 0, 104_857_600)?;
         options.finish(&["max"])?;
-        let max = max.ok_or_else(|| ExitError::option("max", "is missing: the most bytes of a message"))?;
+        let max =
+            max.ok_or_else(|| ExitError::option("max", "is required: the maximum message size in bytes"))?;
         Ok(Self { max: max as usize })
     }
 }
@@ -39,7 +40,7 @@ impl ReceiveExit for SizeLimit {
         if bytes <= self.max {
             return Ok(ExitResponse::Ok);
         }
-        let why = format!("{bytes} bytes, and {} are allowed", self.max);
+        let why = format!("the message has {bytes} bytes, but the limit is {}", self.max);
         Ok(ExitResponse::SuppressFunction { reason: Reason::MSG_TOO_BIG_FOR_Q, why })
     }
 }

@@ -35,7 +35,7 @@ use crate::{
     UndeliveredMessage,
 };
 
-/// A message for a transmission queue, in the making. Names may be anything: exits get what applications write.
+/// A builder for a message on a transmission queue. Names are not validated, because exits receive whatever applications send.
 #[derive(Debug, Clone)]
 pub struct TestMessage {
     header: Mqxqh,
@@ -47,7 +47,7 @@ pub struct TestMessage {
 }
 
 impl TestMessage {
-    /// To a queue at a queue manager; a string in our own coding, empty.
+    /// Starts an empty string message in the native encoding, addressed to `queue` at `q_mgr`.
     pub fn to(queue: &str, q_mgr: &str) -> Self {
         let msg_desc = Mqmd { format: FormatName::STRING, ccsid: Ccsid::UTF_8, ..Mqmd::default() };
         let header = Mqxqh {
@@ -60,26 +60,26 @@ impl TestMessage {
         Self { header, payload, direction: Direction::FromMq, source, coding: Coding::NATIVE, dry_run: false }
     }
 
-    /// With this data.
+    /// Sets the message data.
     #[must_use]
     pub fn payload(self, payload: impl Into<Vec<u8>>) -> Self {
         Self { payload: payload.into(), ..self }
     }
 
-    /// With changes of its own descriptor, the one inside of the MQXQH.
+    /// Changes the application's descriptor, which is inside the MQXQH.
     #[must_use]
     pub fn descriptor(mut self, change: impl FnOnce(&mut Mqmd)) -> Self {
         change(&mut self.header.msg_desc);
         self
     }
 
-    /// Put by a device.
+    /// Marks the message as put by `device`.
     #[must_use]
     pub fn from_device(self, device: &str) -> Self {
         Self { direction: Direction::FromDevice, source: device.to_owned(), ..self }
     }
 
-    /// Its header in another byte order and code page, such as those of a mainframe (big-endian, 500).
+    /// Sets the header's byte order and code page, for example to a mainframe's (big-endian, 500).
     #[must_use]
     pub fn coded(self, encoding: Encoding, ccsid: Ccsid) -> Self {
         Self { coding: Coding::of(encoding, ccsid), ..self }
@@ -210,31 +210,31 @@ pub struct Harness<E> {
 }
 
 impl<E: ReceiveExit> Harness<E> {
-    /// An exit of a gateway named GATE1.
+    /// Wraps an exit, for a gateway named GATE1.
     pub fn new(exit: E) -> Self {
         Self::of_gateway(exit, "", &[QMgrName(Chars::cut("GATE1"))])
     }
 
-    /// An exit with this data string, of a gateway with these names.
+    /// Wraps an exit, with the given data string and gateway names.
     pub fn of_gateway(exit: E, data: &str, names: &[QMgrName]) -> Self {
         let init = InitContext::new(data, names);
         let context = ExitContext::new(init.clone(), Origin::new("GATE1", Direction::FromMq));
         Self { exit, init, context, calls: 0 }
     }
 
-    /// [`ReceiveExit::init`].
+    /// Calls [`ReceiveExit::init`].
     pub async fn init(&self) -> Result<(), ExitError> {
         self.exit.init(&self.init).await
     }
 
-    /// [`ReceiveExit::receive`]. The chain's time limit, panic guard and limit of size are not here.
+    /// Calls [`ReceiveExit::receive`], without the chain's time limit, panic guard and size limit.
     pub async fn run(&mut self, message: &mut ExitMessage) -> Result<ExitResponse, ExitError> {
         self.calls += 1;
         self.context.begin(message.origin(), self.calls);
         self.exit.receive(&mut self.context, message).await
     }
 
-    /// [`ReceiveExit::term`].
+    /// Calls [`ReceiveExit::term`].
     pub async fn term(&self) {
         self.exit.term().await;
     }

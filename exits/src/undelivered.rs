@@ -18,14 +18,14 @@ use crate::{ExitError, ExitMessage};
 
 pub use shipped::{Compat, Dlq, Fleet};
 
-/// A message that was not delivered: a device or a queue refused it, or an exit did.
+/// A message that a device, a queue or an exit refused.
 #[derive(Debug, Clone)]
 pub struct UndeliveredMessage {
-    /// What its dead-letter header would say.
+    /// The reason code for the dead-letter header.
     pub reason: Reason,
-    /// The same for people.
+    /// A human-readable explanation.
     pub why: String,
-    /// It may be taken later without anybody doing anything.
+    /// Whether a later attempt may succeed without intervention.
     pub temporary: bool,
     /// The source or device that it came from.
     pub source: String,
@@ -33,38 +33,38 @@ pub struct UndeliveredMessage {
     pub queue: QName,
     /// The queue manager that it was sent to.
     pub q_mgr: QMgrName,
-    /// The number of the try that failed, from 1. The count is that of the message at the head of its source.
+    /// The number of the failed attempt, from 1. Attempts are counted for the message at the head of the source.
     pub attempt: u32,
-    /// How long ago the first try was.
+    /// The time since the first attempt.
     pub waited: Duration,
-    /// The message as it came.
+    /// The original message.
     pub message: ExitMessage,
 }
 
-/// What is to be done with it.
+/// What to do with an undelivered message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum UndeliveredAction {
-    /// Hold it in the park area until its device is known, or its time is over. Where that is full: dead letter.
+    /// Hold it in the park area until its device is known or its time runs out. If the park area is full, dead-letter it.
     Park,
-    /// To the dead-letter queue, unless the message says that it is to be discarded (MQRO_DISCARD_MSG); its exception
-    /// report is sent first. Where the dead-letter queue does not take it: park.
+    /// Send its exception report, then dead-letter it, or discard it if it has MQRO_DISCARD_MSG. If the dead-letter queue does
+    /// not accept it, park it.
     ReportOptions,
-    /// Throw it away; its exception report is sent first.
+    /// Send its exception report, then discard it.
     Discard,
-    /// Try it again after a while, and hold back all that is behind it.
+    /// Retry after this delay, and hold back all later messages.
     Retry(Duration),
-    /// Leave it where it is and stop the source: an operator must start it again.
+    /// Leave it at its source and stop the source until an operator restarts it.
     StopSource,
 }
 
-/// The rule for messages that are not delivered.
+/// Decides what happens to undelivered messages.
 ///
-/// It is asked in order, one message at a time for each source, and may be asked again about the same message: after a
-/// crash, and when what it chose did not work out.
+/// The rule is called in order, for one message at a time per source. It may be called again for the same message after a
+/// crash, or if the chosen action failed.
 #[async_trait]
 pub trait UndeliveredRule: Send + Sync + 'static {
-    /// What is to be done. An error, a panic and an answer that comes too late mean [`UndeliveredAction::ReportOptions`].
+    /// Chooses an action. An error, a panic or a timeout results in [`UndeliveredAction::ReportOptions`].
     async fn decide(&self, undelivered: &UndeliveredMessage) -> Result<UndeliveredAction, ExitError>;
 }
 
@@ -75,7 +75,7 @@ const GRACE: Duration = Duration::from_millis(200);
 
 type Answer = oneshot::Receiver<Result<UndeliveredAction, ExitError>>;
 
-/// A rule with a guard around it.
+/// An [`UndeliveredRule`] that is guarded against panics and timeouts.
 pub struct Rule {
     kind: String,
     rule: Arc<dyn UndeliveredRule>,
@@ -93,25 +93,25 @@ impl Rule {
         Self { kind: kind.to_owned(), rule, shipped, limit, failures, abandoned }
     }
 
-    /// Its kind.
+    /// Returns the rule's kind.
     pub fn kind(&self) -> &str {
         &self.kind
     }
 
-    /// How often it failed.
+    /// Returns the number of failed calls.
     pub fn failures(&self) -> u64 {
         self.failures.load(Relaxed)
     }
 
-    /// What the rule says. One that fails is logged and counted, and the message's report options decide.
+    /// Calls the rule. A failure is logged and counted, and the message's report options apply.
     ///
-    /// Needs a tokio runtime with time.
+    /// Requires a tokio runtime with the time driver enabled.
     pub async fn decide(&self, undelivered: UndeliveredMessage) -> UndeliveredAction {
         let decided =
             if self.shipped { self.rule.decide(&undelivered).await } else { self.ask(undelivered).await };
         decided.unwrap_or_else(|error| {
             self.failures.fetch_add(1, Relaxed);
-            tracing::error!(rule = self.kind, %error, "the undelivered rule failed: report options decide");
+            tracing::error!(rule = self.kind, %error, "the undelivered rule failed; applying the message's report options");
             UndeliveredAction::ReportOptions
         })
     }
@@ -121,7 +121,7 @@ impl Rule {
     async fn ask(&self, undelivered: UndeliveredMessage) -> Result<UndeliveredAction, ExitError> {
         if self.abandoned() >= ABANDONED_MAX {
             return Err(ExitError::failed(format!(
-                "{ABANDONED_MAX} calls of it have not come back: it is not asked until one does"
+                "{ABANDONED_MAX} calls have not returned; the rule is skipped until one does"
             )));
         }
         let (rule, limit) = (Arc::clone(&self.rule), self.limit);
@@ -133,14 +133,16 @@ impl Rule {
         };
         thread::Builder::new().name("undelivered".to_owned()).spawn(call).map_err(ExitError::Thread)?;
         let mut asked = Asked { rule: self, answer: Some(answer) };
-        let Some(answer) = &mut asked.answer else { return Err(ExitError::failed("nobody was asked")) };
+        let Some(answer) = &mut asked.answer else {
+            return Err(ExitError::failed("the rule was not called"));
+        };
         let decided = tokio::time::timeout(limit + GRACE, answer).await;
         if decided.is_ok() {
             asked.answer = None;
         }
         match decided {
             Ok(Ok(decided)) => decided,
-            Ok(Err(_)) => Err(ExitError::failed("its thread ended without an answer")),
+            Ok(Err(_)) => Err(ExitError::failed("the rule's thread exited without a result")),
             Err(_) => Err(ExitError::Late { call: "decide", limit }),
         }
     }

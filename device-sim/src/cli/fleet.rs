@@ -24,106 +24,108 @@ const SHOW_EVERY: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Args)]
 pub(super) struct FleetArgs {
-    /// The gateway's device listener
+    /// Address of the gateway's device listener
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:7414", value_parser = address)]
     gateway: String,
     /// The queue manager, as CHANNEL/TCP/host(port)
     #[arg(long, value_name = "WHERE", default_value = "DEV.APP.SVRCONN/TCP/127.0.0.1(1414)", value_parser = connect)]
     mq: ConnectOptions,
-    /// The gateway's name, by which MQ addresses devices
+    /// The gateway's queue manager name, through which MQ addresses devices
     #[arg(long, value_name = "GATE", default_value = "GATE1")]
     via: QMgrName,
-    /// How many devices
+    /// Number of devices
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     devices: u32,
-    /// Queues of each device
+    /// Queues per device
     #[arg(long, value_name = "Q", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     queues: u32,
-    /// Messages of each queue and way
+    /// Messages per queue and direction
     #[arg(long, value_name = "M", default_value_t = 10)]
     messages: u32,
-    /// Bytes of a message, at least; its label takes about 90
+    /// Minimum message size in bytes; the label takes about 90
     #[arg(long, value_name = "BYTES", default_value_t = 256)]
     size: usize,
-    /// The fraction of devices that is there from the begin; the others come when all is put
+    /// Fraction of devices that are online from the start; the rest connect after all messages are put
     #[arg(long, value_name = "FRACTION", default_value_t = 0.5)]
     online: f64,
-    /// Devices connected at a time; without it all, as far as the limit of open files allows
+    /// Maximum number of devices connected at a time; by default all, up to the open file limit
     #[arg(long, value_name = "MAX")]
     connections: Option<usize>,
-    /// When devices connect: storm (all at once), steady=PER_SECOND, or duty=ON/OFF (each for so many seconds, in turns)
+    /// When devices connect: storm (all at once), steady=PER_SECOND, or duty=ON/OFF (seconds online and offline, alternating)
     #[arg(long, value_name = "PATTERN", default_value = "storm")]
     connect: Pattern,
-    /// No device connects before so many messages were put
+    /// Connect no device until this many messages have been put
     #[arg(long, value_name = "N", default_value_t = 0)]
     connect_after: u64,
-    /// When messages are put, each way: storm (as fast as it goes), steady=PER_SECOND, or duty=ON/OFF (bursts, in seconds)
+    /// When messages are put, in each direction: storm (as fast as possible), steady=PER_SECOND, or duty=ON/OFF (bursts, in
+    /// seconds)
     #[arg(long, value_name = "PATTERN", default_value = "storm")]
     arrivals: Pattern,
-    /// Short for --arrivals steady=R; 0 is as fast as it goes
+    /// Short for --arrivals steady=R; 0 means as fast as possible
     #[arg(long, value_name = "R", conflicts_with = "arrivals", value_parser = rate)]
     rate: Option<Pattern>,
-    /// From which all that is random follows; without it, it is drawn and printed
+    /// Seed for all random choices; by default one is generated and printed
     #[arg(long, value_name = "S")]
     seed: Option<u64>,
-    /// Faults, such as cut=0.1,crash=0.01 or all=0.05 (--help lists them)
+    /// Faults to inject, such as cut=0.1,crash=0.01 or all=0.05 (--help lists them)
     ///
-    ///   cut=F        this fraction of connections is cut at some byte
-    ///   stall=F      ... stands still at some byte, for up to 3 s
+    ///   cut=F        this fraction of connections is closed at a random byte
+    ///   stall=F      ... stalls at a random byte, for up to 3 s
     ///   slow=F       ... is read at 10 KiB/s
-    ///   reconfirm=F  ... carries every confirm again, at once and later
+    ///   reconfirm=F  ... repeats every confirm, immediately and later
     ///   crash=F      a device crashes after this fraction of its messages
     ///   wipe=F       this fraction of devices loses its store, once
     ///   all=F        each of the above
-    ///   kill=N       the simulator ends N times without warning, and goes on from --state
+    ///   kill=N       the simulator is killed N times, and resumes from --state
     #[arg(long, value_name = "SPEC", default_value = "", hide_default_value = true, verbatim_doc_comment)]
     faults: Faults,
-    /// Which way messages go
+    /// Direction of the messages
     #[arg(long, value_enum, default_value_t = Direction::Down)]
     direction: Direction,
     /// MQ puts requests, and devices reply to each; round trips are timed
     #[arg(long, conflicts_with = "direction")]
     request_reply: bool,
-    /// What the devices log in with: lines of NAME TOKEN, as `mqe-gateway devices enrol` writes them
+    /// File with the devices' tokens: NAME TOKEN lines, as written by `mqe-gateway devices enrol`
     #[arg(long, value_name = "FILE", value_parser = tokens)]
     token_file: Option<Tokens>,
-    /// Where a chart goes: stored, delivered, connected and latency over time
+    /// Write a chart of stored and delivered messages, connections and latency over time to this file
     #[arg(long, value_name = "FILE.svg", value_parser = output)]
     chart: Option<PathBuf>,
-    /// Where the report goes, as JSON
+    /// Write the report to this file as JSON
     #[arg(long, value_name = "FILE", value_parser = output)]
     report: Option<PathBuf>,
-    /// MQ connections that put, and as many that get
+    /// Number of MQ connections that put, and of those that get
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     mq_connections: u32,
-    /// Messages in a unit of work
+    /// Messages per unit of work
     #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=5_000))]
     unit: u32,
-    /// For the state messages of the applications that put
+    /// Queue for the state messages of the putting applications
     #[arg(long, value_name = "Q", default_value = "DEV.QUEUE.2")]
     state_queue: QName,
-    /// For the state message of the application that gets
+    /// Queue for the state message of the getting application
     #[arg(long, value_name = "Q", default_value = "DEV.QUEUE.3")]
     get_state_queue: QName,
-    /// Where devices put to
+    /// Queue that devices put to
     #[arg(long, value_name = "Q", default_value = "DEV.QUEUE.1")]
     reply_queue: QName,
-    /// Before the number in the names of devices
+    /// Prefix of the numbered device names
     #[arg(long, value_name = "TEXT", default_value = "DEV")]
     device_prefix: String,
-    /// Before the number in the names of queues
+    /// Prefix of the numbered queue names
     #[arg(long, value_name = "TEXT", default_value = "FLEET.Q")]
     queue_prefix: String,
-    /// Where each device has its store and the run its journal: after a kill the same command goes on. Without it in memory
+    /// Directory for the devices' stores and the run's journal, so that the same command resumes after a kill; by default
+    /// state is kept in memory
     #[arg(long, value_name = "DIR")]
     state: Option<PathBuf>,
-    /// End when nothing moved for so long
+    /// Exit after this long without progress
     #[arg(long, value_name = "SECS", default_value = "60", value_parser = seconds)]
     give_up: Duration,
-    /// Lose, double and swap a message behind the devices' backs: passes if the ledger finds just these
+    /// Secretly lose, duplicate and swap one message each; passes if the ledger reports exactly these
     #[arg(long)]
     self_test: bool,
-    /// Print the report as JSON in place of the table
+    /// Print the report as JSON instead of a table
     #[arg(long)]
     json: bool,
 }
@@ -143,7 +145,7 @@ pub(super) async fn run(args: Box<FleetArgs>) -> anyhow::Result<ExitCode> {
     // First of all: a run that never ends can be played again too.
     match fleet.restarts() {
         0 => note!("seed={seed}"),
-        _ => note!("seed={seed}, going on with the unfinished run: {}", describe(&fleet.options().progress)),
+        _ => note!("seed={seed}, resuming the unfinished run: {}", describe(&fleet.options().progress)),
     }
     if let Some(descriptors) = &fleet.descriptors {
         note!("{descriptors}");
@@ -152,15 +154,14 @@ pub(super) async fn run(args: Box<FleetArgs>) -> anyhow::Result<ExitCode> {
     let outcome = tokio::select! {
         outcome = fleet.play() => outcome,
         error = kill(&fleet), if fleet.restarts() < fleet.options().faults.kill => {
-            Err(error).context("cannot start the simulator again")
+            Err(error).context("cannot restart the simulator")
         }
     };
     if let Some((playing, shown)) = shown {
         drop(playing);
         let _ = tokio::time::timeout(stderr::FLUSH_TIME_MAX, shown).await;
     }
-    let report =
-        outcome.with_context(|| format!("the fleet could not be played to its end (seed={seed})"))?;
+    let report = outcome.with_context(|| format!("the fleet run did not finish (seed={seed})"))?;
     let connect_latency = &fleet.connect_latency();
     let text = serde_json::to_string_pretty(&JsonReport { report: &report, connect_latency })?;
     let Latency { count, p50_ms, p99_ms, max_ms, .. } = connect_latency;
@@ -208,7 +209,7 @@ fn status(report: &Report) -> ExitCode {
     if report.exact {
         return ExitCode::SUCCESS;
     }
-    note!("device-sim: the fleet is not exact; seed={}", report.seed);
+    note!("device-sim: delivery was not exactly once and in order; seed={}", report.seed);
     ExitCode::FAILURE
 }
 
@@ -284,7 +285,7 @@ fn rate(text: &str) -> Result<Pattern, &'static str> {
     if text.parse() == Ok(0.0) {
         return Ok(Pattern::Storm);
     }
-    format!("steady={text}").parse().map_err(|_| "it is a number of messages in a second")
+    format!("steady={text}").parse().map_err(|_| "expected a number of messages per second")
 }
 
 fn tokens(file: &str) -> Result<Tokens, String> {
@@ -294,7 +295,7 @@ fn tokens(file: &str) -> Result<Tokens, String> {
 /// A file to be written at the end: a mistake in its name should not cost a whole run.
 fn output(file: &str) -> Result<PathBuf, String> {
     match Path::new(file).parent().filter(|folder| !folder.as_os_str().is_empty() && !folder.is_dir()) {
-        Some(folder) => Err(format!("there is no directory {}", folder.display())),
+        Some(folder) => Err(format!("directory {} does not exist", folder.display())),
         None => Ok(file.into()),
     }
 }

@@ -26,17 +26,17 @@ const SETTLE_OTHERS: Duration = Duration::from_millis(250);
 pub(super) struct PullArgs {
     #[command(flatten)]
     device: DeviceArgs,
-    /// Print only messages for this queue. Others are kept in --state for a later call; without it they are looked at,
-    /// not confirmed, and come again (and only what stands among the first 256 is found)
+    /// Print only messages for this queue. Others are kept in --state for a later run. Without --state they are left
+    /// unconfirmed and redelivered, and only the first 256 messages are searched
     #[arg(long, value_name = "Q")]
     queue: Option<QName>,
-    /// End after so many messages
+    /// Exit after this many messages
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     max: Option<u64>,
-    /// Print each message and refuse it for good, with this MQ reason code or name: it goes to the dead-letter queue
+    /// Print each message and reject it with this MQ reason code or name; it goes to the dead-letter queue
     #[arg(long, value_name = "REASON", value_parser = reason, conflicts_with = "no_confirm")]
     reject: Option<Reason>,
-    /// Print the first messages and neither store nor confirm them: they come again
+    /// Print the first messages without storing or confirming them; they will be redelivered
     #[arg(long)]
     no_confirm: bool,
 }
@@ -91,7 +91,7 @@ pub(super) async fn run(args: PullArgs) -> anyhow::Result<ExitCode> {
     end(device, fate, fate != Fate::Stored && args.queue.is_some(), printed).await?;
     let has_enough = args.max.is_some_and(|max| printed >= max);
     if let Some(why) = status.trouble.filter(|_| !status.ready && !has_enough) {
-        anyhow::bail!("{printed} messages were printed; then the gateway was not reached any more: {why}");
+        anyhow::bail!("{printed} messages were printed before the gateway became unreachable: {why}");
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -170,12 +170,12 @@ async fn end(device: Device, fate: Fate, has_others: bool, printed: u64) -> anyh
         if has_others || fate == Fate::Undecided || status.sessions == 0 { SETTLE_OTHERS } else { SETTLE };
     let is_settled = device.close(wait).await? || wait == SETTLE_OTHERS;
     if status.sessions == 0 {
-        let why = status.trouble.unwrap_or_else(|| "no answer came".to_owned());
-        anyhow::bail!("the gateway was not reached: {why}");
+        let why = status.trouble.unwrap_or_else(|| "no response".to_owned());
+        anyhow::bail!("cannot reach the gateway: {why}");
     }
     if !is_settled {
-        let why = status.trouble.unwrap_or_else(|| "no answer came".to_owned());
-        anyhow::bail!("{printed} messages were printed, not all are confirmed to the gateway: {why}");
+        let why = status.trouble.unwrap_or_else(|| "no response".to_owned());
+        anyhow::bail!("{printed} messages were printed, but not all were confirmed to the gateway: {why}");
     }
     Ok(())
 }
@@ -191,5 +191,5 @@ fn reason(text: &str) -> Result<Reason, String> {
     let number = text.parse().ok().filter(|number| (1..=9_999).contains(number)).map(Reason);
     number
         .or_else(named)
-        .ok_or_else(|| format!("{text:?} is no MQ reason code, such as 2110 or MQRC_FORMAT_ERROR"))
+        .ok_or_else(|| format!("{text:?} is not an MQ reason code; examples are 2110 and MQRC_FORMAT_ERROR"))
 }

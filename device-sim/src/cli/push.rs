@@ -24,13 +24,13 @@ const OPEN_MAX: usize = 256;
 pub(super) struct PushArgs {
     #[command(flatten)]
     device: DeviceArgs,
-    /// Where to: an MQ queue, or a device's queue as QUEUE%DEVICE@GATEWAY
+    /// Destination: an MQ queue, or a device's queue as QUEUE%DEVICE@GATEWAY
     #[arg(long, value_name = "QUEUE[@QMGR]", value_parser = target)]
     to: Target,
-    /// Where answers should go, as QUEUE[@QMGR]: the messages are requests
+    /// Send the messages as requests with this reply-to queue, as QUEUE[@QMGR]
     #[arg(long, value_name = "Q", value_parser = target)]
     reply_to: Option<Target>,
-    /// Put each line so many times
+    /// Put each line this many times
     #[arg(long, value_name = "N", default_value_t = 1)]
     count: u32,
     /// Put messages that do not survive a restart of the queue manager
@@ -60,7 +60,7 @@ pub(super) async fn run(args: PushArgs) -> anyhow::Result<ExitCode> {
     let mut device = Device::open(options).await?;
     let older = device.status().open_puts;
     if older > 0 {
-        note!("device-sim: {older} messages of an earlier call are in the outbox and go first");
+        note!("device-sim: {older} messages from an earlier run are in the outbox and will be sent first");
     }
     let mut told = Told::default();
     let mut input = BufReader::new(tokio::io::stdin());
@@ -74,9 +74,7 @@ pub(super) async fn run(args: PushArgs) -> anyhow::Result<ExitCode> {
         if device.status().open_puts >= OPEN_MAX {
             let waited = device.until(args.device.wait, |status| status.open_puts < OPEN_MAX / 2).await?;
             if !waited {
-                note!(
-                    "device-sim: the lines behind the first {lines} are not read: the outbox does not empty"
-                );
+                note!("device-sim: stopped reading after {lines} lines because the outbox is not draining");
                 break;
             }
         }
@@ -94,10 +92,10 @@ pub(super) async fn run(args: PushArgs) -> anyhow::Result<ExitCode> {
         told.open
     )?;
     if told.open > 0 {
-        let why = status.trouble.unwrap_or_else(|| "no answer came".to_owned());
+        let why = status.trouble.unwrap_or_else(|| "no response".to_owned());
         let what = match args.device.state {
-            Some(_) => "they are in the outbox and go with the next call",
-            None => "they are gone, since there is no --state",
+            Some(_) => "they remain in the outbox and will be sent by the next run",
+            None => "they are lost because --state was not given",
         };
         anyhow::bail!("{} messages are not confirmed, {what}: {why}", told.open);
     }

@@ -13,7 +13,7 @@ pub(super) fn read(device: DeviceName, file: Option<&Path>) -> anyhow::Result<By
     };
     let text = std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
     let token = find(&device.to_string(), &text).with_context(|| {
-        format!("{} is neither one token, nor has it a line `{device} TOKEN`", file.display())
+        format!("{} contains neither a single token nor a line `{device} TOKEN`", file.display())
     })?;
     Ok(token.to_owned().into())
 }

@@ -149,7 +149,7 @@ impl Player {
 
     async fn play(mut self, turns: &Semaphore, aim: Aim) -> anyhow::Result<Self> {
         loop {
-            let turn_of = turns.acquire().await.context("the fleet ended")?;
+            let turn_of = turns.acquire().await.context("the fleet has stopped")?;
             // Boxed: most of a large fleet waits for its turn, and should be small meanwhile.
             let turn = Box::pin(self.live(aim)).await;
             drop(turn_of);

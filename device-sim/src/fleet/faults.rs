@@ -35,7 +35,7 @@ pub struct Faults {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FaultsError {
     /// No fault of that name.
-    #[error("there is no fault {0:?}: cut, stall, slow, reconfirm, crash, wipe, all and kill are known")]
+    #[error("unknown fault {0:?}; expected cut, stall, slow, reconfirm, crash, wipe, all or kill")]
     Name(String),
     /// No fraction.
     #[error("{0} is not a fraction from 0 to 1")]
@@ -44,7 +44,9 @@ pub enum FaultsError {
     #[error("{0} is not a whole number of kills")]
     Count(String),
     /// More faulty connections than connections.
-    #[error("cut, stall, slow and reconfirm add up to more than 1: a connection has one of them at most")]
+    #[error(
+        "cut, stall, slow and reconfirm must add up to at most 1, because a connection has at most one of these faults"
+    )]
     Sum,
 }
 

@@ -33,7 +33,7 @@ pub(super) async fn run(shared: Arc<Shared>, worker: u32) -> anyhow::Result<()> 
             Ok(_) => {}
             Err(Failed::For(error)) => return Err(error),
             Err(Failed::InDoubt) => {
-                shared.note_trouble("a unit of work of the application that gets was in doubt");
+                shared.note_trouble("a unit of work of the getting application was in doubt");
                 if !units.was_committed().await? {
                     time::sleep(PAUSE).await;
                 }

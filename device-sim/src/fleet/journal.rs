@@ -39,7 +39,7 @@ impl Journal {
         let file = OpenOptions::new().create(true).read(true).append(true).open(&path)?;
         match file.try_lock() {
             Err(TryLockError::WouldBlock) => {
-                anyhow::bail!("another fleet uses it: give each its own --state")
+                anyhow::bail!("it is in use by another fleet; give each fleet its own --state")
             }
             locked => locked.map_err(io::Error::from)?,
         }
@@ -48,7 +48,7 @@ impl Journal {
         let (head, mut books) = found.unwrap_or_else(|| (new.clone(), Books::new(new.run)));
         anyhow::ensure!(
             head.shape == new.shape,
-            "it holds an unfinished run with other options, {}: give those to go on with it, or another --state",
+            "it holds an unfinished run with different options, {}; pass those options to resume it, or use another --state",
             head.shape
         );
         let mut journal = Self { file, path, stores: directory.join(format!("devices-{:016x}", head.run)) };
@@ -81,7 +81,7 @@ fn read(file: &File) -> anyhow::Result<Option<(Head, Books)>> {
     let (mut reader, mut line) = (BufReader::new(file), Vec::new());
     let (mut found, mut length): (Option<(Head, Books)>, u64) = (None, 0);
     while reader.read_until(b'\n', &mut line)? > 0 && line.ends_with(b"\n") {
-        let damaged = || format!("fleet.jsonl is damaged at byte {length}: remove it to begin a new run");
+        let damaged = || format!("fleet.jsonl is damaged at byte {length}; remove it to start a new run");
         if let Some((_, books)) = &mut found {
             books.apply(serde_json::from_slice(&line).with_context(damaged)?);
         } else {
@@ -113,7 +113,7 @@ mod tests {
         journal.file.write_all(b"{\"torn").unwrap();
         assert!(open(2, 7).unwrap_err().to_string().contains("another fleet"));
         drop(journal);
-        assert!(open(2, 8).unwrap_err().to_string().contains("other options"));
+        assert!(open(2, 8).unwrap_err().to_string().contains("different options"));
         drop(open(2, 7).unwrap());
         let (journal, head, books) = open(2, 7).unwrap();
         assert_eq!((head.run, books.ledger.put(Way::Up), books.restarts), (1, 3, 2));

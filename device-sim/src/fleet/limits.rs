@@ -23,7 +23,7 @@ pub(super) fn fit(options: &mut FleetOptions) -> Option<String> {
     if now < wanted {
         options.connections = ((now.saturating_sub(others) as f64 / each) as usize).max(1);
         return Some(format!(
-            "only {} devices connect at a time: this process may open {now} files, and all would need {wanted}; \
+            "only {} devices will connect at a time: the open file limit is {now}, and the whole fleet needs {wanted}; \
              raise the hard limit (ulimit -Hn)",
             options.connections
         ));

@@ -23,7 +23,7 @@ pub enum Direction {
     Down,
     /// From devices to MQ.
     Up,
-    /// Both, each as many.
+    /// Both directions, with the same number of messages in each.
     Both,
 }
 
@@ -203,27 +203,30 @@ impl FleetOptions {
 
     /// Whether it can be played at all.
     pub(super) fn check(&self) -> anyhow::Result<()> {
-        anyhow::ensure!(self.devices > 0 && self.queues > 0, "a fleet has at least one device and one queue");
-        anyhow::ensure!(self.connections > 0, "a fleet has at least one connection");
-        anyhow::ensure!(self.mq_connections > 0, "the application has at least one connection");
-        anyhow::ensure!(self.unit_messages > 0, "a unit of work has at least one message");
-        anyhow::ensure!((0.0..=1.0).contains(&self.online), "--online is a fraction from 0 to 1");
+        anyhow::ensure!(
+            self.devices > 0 && self.queues > 0,
+            "a fleet needs at least one device and one queue"
+        );
+        anyhow::ensure!(self.connections > 0, "a fleet needs at least one connection");
+        anyhow::ensure!(self.mq_connections > 0, "the application needs at least one connection");
+        anyhow::ensure!(self.unit_messages > 0, "a unit of work needs at least one message");
+        anyhow::ensure!((0.0..=1.0).contains(&self.online), "--online must be a fraction from 0 to 1");
         anyhow::ensure!(
             !self.request_reply || self.direction == Direction::Both,
-            "requests and replies go in both directions"
+            "requests and replies need both directions"
         );
         anyhow::ensure!(
             self.devices_after <= self.expected(Way::Down),
-            "--connect-after is more than the {} messages that are put to devices",
+            "--connect-after exceeds the {} messages that are put to devices",
             self.expected(Way::Down)
         );
         anyhow::ensure!(
             self.faults.kill == 0 || self.state.is_some(),
-            "the fault kill needs --state: else nothing outlives it"
+            "the fault kill needs --state, because no state would survive it otherwise"
         );
         anyhow::ensure!(
             !self.self_test || self.faults.kill == 0 && self.faults.wipe == 0.0,
-            "the self-test does not go with the faults kill and wipe"
+            "the self-test cannot be combined with the faults kill and wipe"
         );
         for number in (1..=self.devices).take_while(|_| !self.tokens.is_empty()) {
             let name = self.device_name(number)?;

@@ -53,7 +53,8 @@ impl FromStr for Pattern {
             _ => None,
         };
         read().ok_or_else(|| {
-            "write storm, steady=PER_SECOND or duty=SECONDS_ON/SECONDS_OFF, with numbers above 0".to_owned()
+            "expected storm, steady=PER_SECOND or duty=SECONDS_ON/SECONDS_OFF, with numbers above 0"
+                .to_owned()
         })
     }
 }

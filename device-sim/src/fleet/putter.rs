@@ -54,7 +54,7 @@ async fn put(shared: &Shared, units: &mut Units, items: &[Id]) -> anyhow::Result
             Ok(()) => break,
             Err(Failed::For(error)) => return Err(error),
             Err(Failed::InDoubt) => {
-                shared.note_trouble("a unit of work of the application that puts was in doubt");
+                shared.note_trouble("a unit of work of the putting application was in doubt");
                 if units.was_committed().await? {
                     break;
                 }

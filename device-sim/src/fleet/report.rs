@@ -192,7 +192,7 @@ impl fmt::Display for Report {
             "put",
             "delivered",
             "lost",
-            "doubled",
+            "duplicated",
             "out of order",
             "phantom",
             "per second",
@@ -226,7 +226,7 @@ impl fmt::Display for Report {
             let account = &way.account;
             for (what, found) in [
                 ("lost", &account.lost),
-                ("doubled", &account.duplicated),
+                ("duplicated", &account.duplicated),
                 ("out of order", &account.reordered),
                 ("phantom", &account.phantom),
             ] {
@@ -239,12 +239,12 @@ impl fmt::Display for Report {
             }
         }
         if self.damaged > 0 || self.astray.count > 0 {
-            writeln!(f, "damaged: {}; where they do not belong: {}", self.damaged, self.astray.count)?;
+            writeln!(f, "damaged: {}; misrouted: {}", self.damaged, self.astray.count)?;
         }
         if self.foreign > 0 {
             writeln!(
                 f,
-                "{} messages were not of this run: purge the devices, or give another --device-prefix",
+                "{} messages were from another run; purge the devices, or use another --device-prefix",
                 self.foreign
             )?;
         }
@@ -252,7 +252,7 @@ impl fmt::Display for Report {
         writeln!(f, "{:.1} s, up to {most} devices seen connected", self.seconds)?;
         let excused = [
             (
-                "messages that came to a lost store and again to the new one",
+                "messages delivered to a lost store and again to its replacement",
                 self.down.account.delivered_to_both.count,
             ),
             ("puts that were lost with their device's store", self.up.account.gone_with_store.count),
@@ -265,11 +265,13 @@ impl fmt::Display for Report {
             writeln!(f, "gave up: {why}")?;
         }
         match (self.exact, self.self_test) {
-            (true, false) => write!(f, "exact: nothing lost, nothing doubled, order kept"),
+            (true, false) => write!(f, "exact: nothing lost, nothing duplicated, order kept"),
             (true, true) => {
-                write!(f, "self-test: the ledger found the lost, the doubled and the swapped message")
+                write!(f, "self-test: the ledger found the lost, the duplicated and the swapped message")
             }
-            (false, true) => write!(f, "self-test FAILED: the ledger did not find just what was done"),
+            (false, true) => {
+                write!(f, "self-test FAILED: the ledger did not report exactly the injected faults")
+            }
             (false, false) => write!(f, "NOT EXACT; seed={}", self.seed),
         }
     }

@@ -106,7 +106,7 @@ impl Shared {
         let mut proxy = None;
         if faults.of_links() > 0.0 {
             let started = Proxy::start(options.gateway.clone(), move |link| faults.of_link(seed, link)).await;
-            proxy = Some(started.context("cannot start the proxy that makes connections faulty")?);
+            proxy = Some(started.context("cannot start the fault-injection proxy")?);
         }
         Ok(Self {
             run: head.run,
@@ -182,7 +182,7 @@ impl Shared {
     /// The run is over: its state is not needed any more.
     pub(super) fn finish(&self) {
         if let Some(Err(error)) = lock(&self.journal).take().map(Journal::finish) {
-            tracing::warn!(%error, "the state of the run cannot be removed");
+            tracing::warn!(%error, "cannot remove the state of the run");
         }
     }
 

@@ -31,7 +31,7 @@ impl FromStr for Tokens {
             if line.is_empty() || line.starts_with('#') {
                 continue;
             }
-            let wrong = || format!("line {number} is not a device's name and its token");
+            let wrong = || format!("line {number} is not of the form NAME TOKEN");
             let words = line.split([' ', '\t', ',']).filter(|word| !word.is_empty());
             let [name, token] = words.collect::<Vec<_>>()[..] else { return Err(wrong()) };
             tokens.insert(name.parse().map_err(|_| wrong())?, Bytes::from(token.to_owned()));

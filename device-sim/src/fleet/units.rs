@@ -36,7 +36,7 @@ pub enum UnitsError {
     },
     /// The state message says what cannot be.
     #[error(
-        "the state message on {queue} says unit of work {found} after {last}: does another program use it?"
+        "the state message on {queue} has unit of work {found} after {last}; is another program using the queue?"
     )]
     State {
         /// The queue.
@@ -195,7 +195,7 @@ impl Units {
         {
             // This commits. If it does not work, a state message that nobody needs stays.
             if let Err(error) = connection.disconnect().await {
-                tracing::debug!(%error, "a state message stays");
+                tracing::debug!(%error, "cannot remove a state message");
             }
         }
     }

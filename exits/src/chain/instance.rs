@@ -189,7 +189,7 @@ async fn serve(pool: &Arc<Pool>, desk: &Desk, ready: oneshot::Sender<Result<bool
         })
         .await
         {
-            info!(exit = plan.config.display_name(), %error, "an exit did not end well");
+            info!(exit = plan.config.display_name(), %error, "an exit failed during shutdown");
         }
     }
     // Their destructors are code of exits too.
@@ -287,7 +287,7 @@ async fn pass(pool: &Pool, desk: &Desk, seats: &mut [Seat], turn: Turn) -> Optio
             Ok(ExitResponse::Ok) => {}
             Ok(ExitResponse::SuppressExit) => {
                 if stats.suppress() {
-                    info!(exit = name, "the exit asked not to be called any more");
+                    info!(exit = name, "the exit asked not to be called again");
                 }
             }
             Ok(ExitResponse::SuppressFunction { reason, why }) => {

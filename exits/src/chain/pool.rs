@@ -120,8 +120,8 @@ impl Pool {
         match tokio::time::timeout(limit, ready).await {
             Ok(Ok(result)) => result,
             // The sender is gone without a word: the thread is.
-            Ok(Err(_)) => Err(ExitError::failed("an instance of the exits ended in its start")),
-            Err(_) => Err(ExitError::Late { call: "the start of the exits", limit }),
+            Ok(Err(_)) => Err(ExitError::failed("an exit chain instance stopped during startup")),
+            Err(_) => Err(ExitError::Late { call: "exit chain startup", limit }),
         }
     }
 
@@ -248,7 +248,7 @@ impl Pool {
                     exit = config.display_name(),
                     abandoned = state.abandoned_now,
                     abandoned_max = self.abandoned_max,
-                    "an exit does not return; its thread is given up and replaced"
+                    "an exit did not return; its thread is abandoned and replaced"
                 );
                 match instance::failure(config.on_failure, config.display_name(), &error) {
                     Some(ending) => job.settle(ending),
@@ -258,7 +258,7 @@ impl Pool {
             }
             _ => {
                 let limit = self.start_limit();
-                let late = ExitError::Late { call: "the start of an instance that replaces another", limit };
+                let late = ExitError::Late { call: "startup of a replacement instance", limit };
                 self.stop(state, &late.to_string());
                 None
             }
@@ -266,10 +266,7 @@ impl Pool {
         if state.why_stopped().is_none() {
             if state.abandoned_now > self.abandoned_max {
                 let number = state.abandoned_now;
-                self.stop(
-                    state,
-                    &format!("exits do not return: {number} threads of them had to be given up"),
-                );
+                self.stop(state, &format!("exits do not return: {number} threads were abandoned"));
             } else if let Err(error) = self.spawn(state) {
                 self.stop(state, &error.to_string());
             }
@@ -322,7 +319,7 @@ impl Pool {
     /// No job is run any more; those in the queue stay where they came from.
     fn stop(&self, state: &mut State, why: &str) {
         if state.stopped.is_none() {
-            error!(why, "the exits have stopped; start them anew when the cause is mended");
+            error!(why, "the exit chain has stopped; fix the cause, then reload the exits");
             state.stopped = Some(why.to_owned());
         }
         for mut job in state.jobs.drain(..) {
@@ -353,7 +350,7 @@ impl Pool {
             }
         };
         if tokio::time::timeout(limit, all).await.is_err() {
-            warn!(?limit, "exits did not end in time; their threads are left behind");
+            warn!(?limit, "exits did not shut down in time; their threads are abandoned");
         }
     }
 
@@ -383,7 +380,7 @@ impl Pool {
     }
 }
 
-const ENDED: &str = "the exits have been ended";
+const ENDED: &str = "the exit chain has been shut down";
 
 impl State {
     fn why_stopped(&self) -> Option<&str> {

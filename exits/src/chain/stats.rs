@@ -74,51 +74,51 @@ impl ExitStats {
     }
 }
 
-/// What a chain has done since it was started.
+/// A chain's statistics since it was started.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct ChainStatus {
-    /// The exits in their order.
+    /// The exits, in order.
     pub exits: Vec<ExitStatus>,
-    /// The exit that took most of the time.
+    /// The exit with the largest total time.
     pub slowest: Option<String>,
-    /// Instances that work.
+    /// The number of working instances.
     pub instances: usize,
-    /// Instances that were late and given up, since the start.
+    /// The number of instances that were abandoned after a timeout.
     pub abandoned: u64,
-    /// Those of them that still have not returned; each may use a core.
+    /// The number of abandoned instances that have not returned yet. Each may occupy a core.
     pub abandoned_now: usize,
-    /// How many of these there may be before the chain stops.
+    /// The limit for `abandoned_now`, above which the chain stops.
     pub abandoned_max: usize,
-    /// Why the chain has stopped for good, if it has: it must be started anew.
+    /// Why the chain has stopped, if it has. A stopped chain must be reloaded.
     pub stopped: Option<String>,
 }
 
-/// What one exit has done since the chain was started.
+/// One exit's statistics since the chain was started.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct ExitStatus {
-    /// Its name.
+    /// The exit's name.
     pub name: String,
-    /// Its kind.
+    /// The exit's kind.
     pub kind: String,
-    /// Calls for messages.
+    /// The number of calls for messages.
     pub calls: u64,
-    /// Messages that it refused on purpose (MQXCC_SUPPRESS_FUNCTION).
+    /// Messages that the exit refused (MQXCC_SUPPRESS_FUNCTION).
     pub refused: u64,
-    /// Calls that failed with an error, or returned what they may not.
+    /// Calls that returned an error or an invalid result.
     pub errors: u64,
     /// Calls that panicked.
     pub panics: u64,
-    /// Calls that were late.
+    /// Calls that timed out.
     pub timeouts: u64,
-    /// Time in it; `total_us` where it is serialized.
+    /// Total time in the exit. Serialized as `total_us`.
     #[serde(rename = "total_us", serialize_with = "micros")]
     pub total: Duration,
-    /// The longest call; `max_us` where it is serialized.
+    /// The longest call. Serialized as `max_us`.
     #[serde(rename = "max_us", serialize_with = "micros")]
     pub max: Duration,
-    /// Its part of the time in all exits, from 0 to 1.
+    /// The exit's share of the time in all exits, from 0 to 1.
     pub share: f64,
-    /// It asked not to be called any more (MQXCC_SUPPRESS_EXIT).
+    /// Whether the exit asked not to be called again (MQXCC_SUPPRESS_EXIT).
     pub suppressed: bool,
 }
 

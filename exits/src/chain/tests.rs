@@ -247,7 +247,7 @@ async fn as_tasks_the_same_exits_do_the_same_by_the_clock_of_their_runtime() {
     let builder = Chain::builder(&registry, vec![limited, exit("two")]);
     let chain = builder.instances(NonZeroUsize::new(3)).as_tasks().start().await.unwrap();
     let said = run(&chain, &["a", "one: fail", "one: await", "b"]).await;
-    let late = "undelivered 268: exit one: receive was not done after 10ms";
+    let late = "undelivered 268: exit one: receive timed out after 10ms";
     assert_eq!(said, ["a!!", "undelivered 2053: exit one: no room", late, "b!!"]);
     chain.term().await;
     assert_eq!(seen.terms.load(SeqCst), 6);
@@ -391,7 +391,7 @@ async fn an_exit_that_awaits_too_long_is_cancelled_in_place() {
     let chain = chain(&seen, vec![quick], 1).await;
     assert_eq!(
         run(&chain, &["a", "await", "b"]).await,
-        ["a!", "undelivered 268: exit one: receive was not done after 20ms", "b!"]
+        ["a!", "undelivered 268: exit one: receive timed out after 20ms", "b!"]
     );
     let status = chain.status();
     assert_eq!((status.exits[0].timeouts, status.abandoned, status.instances), (1, 0, 1));
@@ -406,7 +406,7 @@ async fn an_exit_that_never_returns_is_given_up_and_replaced() {
     let chain = chain(&seen, vec![quick, exit("two")], 1).await;
     assert_eq!(
         run(&chain, &["a", "one: spin", "b"]).await,
-        ["a!!", "undelivered 268: exit one: receive was not done after 20ms", "b!!"]
+        ["a!!", "undelivered 268: exit one: receive timed out after 20ms", "b!!"]
     );
     let status = chain.status();
     assert_eq!((status.exits[0].timeouts, status.exits[1].timeouts, status.instances), (1, 0, 1));
@@ -445,11 +445,11 @@ async fn too_many_that_never_return_stop_the_chain() {
     let quick = ExitConfig { time_limit: Duration::from_millis(20), ..exit("one") };
     let chain = chain(&seen, vec![quick], 1).await;
     let max = chain.status().abandoned_max;
-    let late = "undelivered 268: exit one: receive was not done after 20ms";
+    let late = "undelivered 268: exit one: receive timed out after 20ms";
     for _ in 0..max {
         assert_eq!(run(&chain, &["spin"]).await, [late]);
     }
-    let stopped = format!("stopped: exits do not return: {} threads of them had to be given up", max + 1);
+    let stopped = format!("stopped: exits do not return: {} threads were abandoned", max + 1);
     assert_eq!(run(&chain, &["spin", "a"]).await, [late, &stopped]);
     assert_eq!(run(&chain, &["b", "c"]).await, [stopped.clone(), stopped.clone()]);
     assert!(chain.status().stopped.is_some_and(|why| stopped.ends_with(&why)));
@@ -515,7 +515,7 @@ async fn exits_that_cannot_start_are_named() {
     let failed = |why: &str| format!("exit two could not be started: {why}");
     assert_eq!(start_error("scripted", "init panics").await, failed("panicked in init: no start"));
     assert_eq!(start_error("scripted", "init fails").await, failed("no table"));
-    assert_eq!(start_error("scripted", "init awaits").await, failed("init was not done after 50ms"));
+    assert_eq!(start_error("scripted", "init awaits").await, failed("init timed out after 50ms"));
     assert_eq!(
         start_error("scripted", "constructor panics").await,
         failed("panicked in its constructor: no object")
@@ -527,7 +527,7 @@ async fn exits_that_cannot_start_are_named() {
     assert_eq!(
         start_error("rewrite", "").await,
         failed(
-            "no exit is of kind \"rewrite\"; known kinds are access-list, audit, decompress, destination-from, destination-rewrite, header-stamp, rate-limit, scripted, serial, size-limit"
+            "unknown exit kind \"rewrite\"; known kinds are access-list, audit, decompress, destination-from, destination-rewrite, header-stamp, rate-limit, scripted, serial, size-limit"
         )
     );
 }

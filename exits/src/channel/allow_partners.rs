@@ -1,11 +1,4 @@
-//! `allow-partners`, a security exit: only those on a list may use the channel.
-//!
-//! ```text
-//! ALTER CHANNEL(SHOPS.IN) CHLTYPE(RCVR) SCYEXIT('allow-partners') SCYDATA('qmgr=SHOP*|HQ from=10.1.*')
-//! ```
-//!
-//! `qmgr` and `from` (the address) are lists with `|` between the entries, in which `*` stands for any characters. The partner must
-//! be on each list that is given. The name of its queue manager is the partner's own word, and a client has none.
+//! The `allow-partners` exit.
 
 use async_trait::async_trait;
 
@@ -13,7 +6,14 @@ use super::{ChannelContext, ChannelExit, SecurityExit, SecurityResponse};
 use crate::access_list::matches;
 use crate::{DataOptions, ExitError};
 
-/// The exit; see the head of its file.
+/// `allow-partners`: a security exit that admits only listed partners.
+///
+/// ```text
+/// ALTER CHANNEL(SHOPS.IN) CHLTYPE(RCVR) SCYEXIT('allow-partners') SCYDATA('qmgr=SHOP*|HQ from=10.1.*')
+/// ```
+///
+/// `qmgr` and `from` (the address) are lists separated by `|`, in which `*` matches any characters. The partner must be on
+/// every list that is given. The queue manager name is reported by the partner and not verified, and a client has none.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AllowPartners {
     q_mgrs: Option<String>,
@@ -21,16 +21,19 @@ pub struct AllowPartners {
 }
 
 impl AllowPartners {
-    /// Its name in SCYEXIT.
+    /// The exit's name in SCYEXIT.
     pub const KIND: &'static str = "allow-partners";
 
-    /// From SCYDATA.
+    /// Creates the exit from SCYDATA.
     pub fn from_data(data: &str) -> Result<Self, ExitError> {
         let mut options = DataOptions::parse(data)?;
         let (q_mgrs, addresses) = (options.take("qmgr"), options.take("from"));
         options.finish(&["qmgr", "from"])?;
         if q_mgrs.is_none() && addresses.is_none() {
-            return Err(ExitError::option("qmgr", "without it and without from, anybody would be let in"));
+            return Err(ExitError::option(
+                "qmgr",
+                "is required unless from is set, because any partner would be accepted",
+            ));
         }
         Ok(Self { q_mgrs, addresses })
     }
@@ -50,7 +53,9 @@ impl SecurityExit for AllowPartners {
             if let Some(list) = list
                 && !list.split('|').any(|pattern| matches(pattern, &name))
             {
-                return Ok(SecurityResponse::CloseChannel(format!("{name:?} is none of {list} in SCYDATA")));
+                return Ok(SecurityResponse::CloseChannel(format!(
+                    "{name:?} does not match {list} in SCYDATA"
+                )));
             }
         }
         Ok(SecurityResponse::Ok)

@@ -7,11 +7,11 @@ use async_trait::async_trait;
 use super::{ChannelContext, ChannelExit, ChannelExits, EndedByExit};
 use crate::ExitError;
 
-/// Decides about a channel that somebody calls and nobody has defined, where the queue manager has CHAD(ENABLED).
+/// Decides whether to define a channel that a partner requests but that does not exist. Requires CHAD(ENABLED).
 #[async_trait]
 pub trait AutoDefinitionExit: ChannelExit {
-    /// A receiver (MQXR_AUTO_RECEIVER) or server-connection channel (MQXR_AUTO_SVRCONN) is about to be defined. Name and CHLTYPE
-    /// cannot be changed. A value that does not fit its attribute, like any failure of the exit, leaves the channel undefined.
+    /// Called before a receiver (MQXR_AUTO_RECEIVER) or server-connection channel (MQXR_AUTO_SVRCONN) is defined. The name and
+    /// CHLTYPE cannot be changed. If a value is invalid for its attribute, or the exit fails, the channel is not defined.
     async fn define(
         &mut self,
         channel: &ChannelContext,
@@ -19,27 +19,27 @@ pub trait AutoDefinitionExit: ChannelExit {
     ) -> Result<AutoDefinitionResponse, ExitError>;
 }
 
-/// What an auto-definition exit answers.
+/// The response of an auto-definition exit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum AutoDefinitionResponse {
-    /// MQXCC_OK: the channel is defined as it now is.
+    /// MQXCC_OK: define the channel, with any changes made to the definition.
     Define,
     /// MQXCC_SUPPRESS_FUNCTION, with a reason for the log.
     Refuse(String),
 }
 
-/// The attributes of a channel by their MQSC words, with values as DISPLAY shows them: nothing is quoted or folded.
+/// A channel's attributes, keyed by MQSC keyword. Values are as DISPLAY shows them, without quoting or case folding.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ChannelDefinition(BTreeMap<String, Vec<String>>);
 
 impl ChannelDefinition {
-    /// A value, such as `RCVR` for `CHLTYPE`; of a list the first.
+    /// Returns a value, such as `RCVR` for `CHLTYPE`. For a list, returns the first value.
     pub fn value(&self, attribute: &str) -> Option<&str> {
         self.list(attribute).first().map(String::as_str)
     }
 
-    /// The values of a list, such as `MSGEXIT`.
+    /// Returns the values of a list, such as `MSGEXIT`.
     pub fn list(&self, attribute: &str) -> &[String] {
         self.0.get(attribute).map_or(&[], Vec::as_slice)
     }
@@ -54,14 +54,14 @@ impl ChannelDefinition {
         self.0.insert(attribute.to_ascii_uppercase(), values);
     }
 
-    /// All attributes.
+    /// Iterates over all attributes.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &[String])> {
         self.0.iter().map(|(attribute, values)| (attribute.as_str(), values.as_slice()))
     }
 }
 
 impl ChannelExits {
-    /// The definition as the auto-definition exit wants it.
+    /// Runs the auto-definition exit and returns the resulting definition.
     pub async fn define(&self, mut definition: ChannelDefinition) -> Result<ChannelDefinition, EndedByExit> {
         if self.is_empty() {
             return Ok(definition);

@@ -1,12 +1,4 @@
-//! `deflate`, a pair of send and receive exit: segments travel compressed. Both ends of the channel say
-//!
-//! ```text
-//! SENDEXIT('deflate') RCVEXIT('deflate')
-//! ```
-//!
-//! and SENDDATA may say `level=1` (fastest, the default) to `level=9`. The headers of a segment stay readable. What is behind them
-//! is one raw deflate stream (RFC 1951) for each direction, flushed with each segment, so that short messages gain from those
-//! before them.
+//! The `deflate` exit.
 
 use async_trait::async_trait;
 use bytes::BytesMut;
@@ -20,7 +12,17 @@ const HEADERS: usize = SegmentKind::Tsh.header_length() + Msh::WHOLE;
 /// More than any segment: what does not fit is refused for its length.
 const ROOM: usize = 64 * 1024;
 
-/// The exit; see the head of its file.
+/// `deflate`: a send and receive exit that compresses segments.
+///
+/// Both ends of the channel specify:
+///
+/// ```text
+/// SENDEXIT('deflate') RCVEXIT('deflate')
+/// ```
+///
+/// SENDDATA may specify `level=1` (fastest, the default) to `level=9`. Segment headers stay uncompressed. The data after them
+/// forms one raw deflate stream (RFC 1951) per direction, flushed after each segment, so short messages benefit from earlier
+/// ones.
 #[derive(Debug)]
 pub struct Deflate {
     level: Compression,
@@ -31,10 +33,10 @@ pub struct Deflate {
 }
 
 impl Deflate {
-    /// Its name in SENDEXIT and RCVEXIT.
+    /// The exit's name in SENDEXIT and RCVEXIT.
     pub const KIND: &'static str = "deflate";
 
-    /// From SENDDATA or RCVDATA.
+    /// Creates the exit from SENDDATA or RCVDATA.
     pub fn from_data(data: &str) -> Result<Self, ExitError> {
         let mut options = DataOptions::parse(data)?;
         let level = Compression::new(options.take_number("level", 1, 9)?.unwrap_or(1) as u32);

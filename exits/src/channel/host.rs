@@ -31,12 +31,12 @@ pub struct ExitHost {
 }
 
 impl ExitHost {
-    /// Each call of an exit may take as long as `limit`.
+    /// Creates a host. Each call of an exit may take up to `limit`.
     pub fn new(registry: Arc<Registry>, gateway_names: Arc<[QMgrName]>, limit: Duration) -> Self {
         Self { registry, gateway_names, limit, watches: Mutex::default() }
     }
 
-    /// Makes and starts the exits of one instance of a channel, in this order. Without any, that costs nothing.
+    /// Creates and starts the exits of one channel instance, in the given order. Has no cost if there are none.
     pub async fn start(
         &self,
         channel: ChannelContext,
@@ -63,9 +63,7 @@ impl ExitHost {
         let hung: Vec<_> = watches.iter().filter_map(|watch| watch.upgrade()?.hung()).collect();
         for exit in named {
             if hung.iter().filter(|(other, _)| other.name == exit.name).count() >= HUNG_MAX {
-                let why = format!(
-                    "{HUNG_MAX} calls of it have not come back, and it is not started until one does"
-                );
+                let why = format!("{HUNG_MAX} calls have not returned; the exit cannot start until one does");
                 return Err(EndedByExit::Failed { exit: Arc::clone(exit), error: ExitError::failed(why) });
             }
         }
@@ -75,8 +73,8 @@ impl ExitHost {
     }
 }
 
-/// The exits of one instance of a channel; by default none. After an error the channel is to end. Dropped, they end in the
-/// background.
+/// The exits of one channel instance; the default has none. The caller must end the channel after an error. Dropping this
+/// value shuts the exits down in the background.
 #[derive(Debug, Default)]
 pub struct ChannelExits {
     running: Option<Running>,
@@ -92,22 +90,22 @@ struct Running {
 }
 
 impl ChannelExits {
-    /// Whether there are none.
+    /// Returns whether there are no exits.
     pub fn is_empty(&self) -> bool {
         self.named.is_empty()
     }
 
-    /// Whether there is one at this point.
+    /// Returns whether there is an exit at `point`.
     pub fn has(&self, point: ExitPoint) -> bool {
         self.named.iter().any(|exit| exit.point == point)
     }
 
-    /// Bytes that each segment must leave free for the send exits (MQCXP.ExitSpace).
+    /// Returns the bytes that each segment must leave free for the send exits (MQCXP.ExitSpace).
     pub fn space(&self) -> u32 {
         self.space
     }
 
-    /// The partner has said its name.
+    /// Records the partner's queue manager name once it is known.
     pub async fn partner_is(&self, partner: QMgrName) -> Result<(), EndedByExit> {
         self.run(move |seats| {
             seats.channel.partner = partner;
@@ -116,7 +114,7 @@ impl ChannelExits {
         .await
     }
 
-    /// Ends the exits, and waits for that unless one hangs.
+    /// Shuts down the exits and waits for them, unless one hangs.
     pub async fn term(self) {
         // One that hangs has been told of by the call that it hangs in.
         let _ = self
@@ -145,7 +143,7 @@ impl ChannelExits {
                 return Err(EndedByExit::Failed { exit, error });
             }
             if let Ok(answered) = tokio::time::timeout(LOOK_EVERY, &mut answer).await {
-                let gone = || ExitError::failed("its thread has ended");
+                let gone = || ExitError::failed("the exit's thread has stopped");
                 return answered
                     .map_err(|_| EndedByExit::Failed { exit: Arc::clone(first), error: gone() })?;
             }
@@ -166,7 +164,7 @@ fn spawn(mut seats: Seats) -> std::io::Result<mpsc::UnboundedSender<Job>> {
         let _entered = span.enter();
         match tokio::runtime::Builder::new_current_thread().enable_all().build() {
             Ok(runtime) => runtime.block_on(serve),
-            Err(error) => tracing::error!(%error, "no runtime for the exits of a channel"),
+            Err(error) => tracing::error!(%error, "cannot create a runtime for channel exits"),
         }
     })?;
     Ok(jobs)

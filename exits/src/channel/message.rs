@@ -12,17 +12,17 @@ use crate::{
     ReceiveExit, Registry,
 };
 
-/// A message exit does not let a message through.
+/// A message exit's refusal of a message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Suppressed {
-    /// What its report and its dead-letter header say.
+    /// The reason code for the report and the dead-letter header.
     pub reason: Reason,
-    /// The same for people, with the name of the exit.
+    /// A human-readable explanation that names the exit.
     pub why: String,
 }
 
 impl ChannelExits {
-    /// Takes messages through the message exits: one outcome for each, in their order. Those that pass have a transmission header.
+    /// Runs the message exits and returns one outcome per message, in order. Messages that pass have a transmission header.
     pub async fn messages(
         &self,
         messages: Vec<ExitMessage>,

@@ -12,27 +12,27 @@ use crate::ExitError;
 /// The highest MRTMR.
 const INTERVAL_MAX: Duration = Duration::from_millis(999_999_999);
 
-/// Decides whether a message that its queue has refused is tried again. It is asked for every reason, whatever MRRTY says.
+/// Decides whether to retry a message that its queue has refused. It is called for every reason code, regardless of MRRTY.
 #[async_trait]
 pub trait RetryExit: ChannelExit {
-    /// A put has failed (MQXR_RETRY). The whole channel waits as long as the message is tried.
+    /// Called after a put has failed (MQXR_RETRY). The whole channel waits while the message is retried.
     async fn retry(&mut self, channel: &ChannelContext, put: &FailedPut) -> Result<RetryResponse, ExitError>;
 }
 
-/// A put at the receiving end that has failed.
+/// A failed put at the receiving end.
 #[derive(Debug, Clone)]
 pub struct FailedPut {
-    /// Why (MQCXP.MsgRetryReason).
+    /// The reason for the failure (MQCXP.MsgRetryReason).
     pub reason: Reason,
-    /// How often it has failed, from 1 (MQCXP.MsgRetryCount).
+    /// The number of failures so far, from 1 (MQCXP.MsgRetryCount).
     pub count: u32,
     /// MRRTY of the channel.
     pub retries_max: u32,
     /// MRTMR of the channel.
     pub interval: Duration,
-    /// Where the message should go, and its descriptor.
+    /// The message's destination and descriptor.
     pub header: Mqxqh,
-    /// Its data.
+    /// The message's data.
     pub data: Bytes,
 }
 
@@ -45,22 +45,22 @@ impl FailedPut {
     }
 }
 
-/// What a retry exit answers.
+/// The response of a retry exit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RetryResponse {
-    /// MQXCC_OK: once more, after so long.
+    /// MQXCC_OK: retry after this delay.
     After(Duration),
     /// MQXCC_SUPPRESS_FUNCTION: the message is undelivered; its report options and the dead-letter queue decide.
     GiveUp,
-    /// MQXCC_SUPPRESS_EXIT: MRRTY and MRTMR decide from now on. The tries so far count.
+    /// MQXCC_SUPPRESS_EXIT: use MRRTY and MRTMR from now on. Earlier attempts count towards the limit.
     SuppressExit,
-    /// MQXCC_CLOSE_CHANNEL, with a reason for the log. The batch goes back to its sender.
+    /// MQXCC_CLOSE_CHANNEL, with a reason for the log. The batch is backed out and stays with the sender.
     CloseChannel(String),
 }
 
 impl ChannelExits {
-    /// How long to wait before the next try; none if there is to be none.
+    /// Returns the delay before the next attempt, or `None` to stop retrying.
     pub async fn retry(&self, put: FailedPut) -> Result<Option<Duration>, EndedByExit> {
         if !self.has(ExitPoint::Retry) {
             return Ok(put.wait_by_attributes());
@@ -72,7 +72,7 @@ impl ChannelExits {
                     match seat.call("retry", |exit| exit.retry(channel, &put)).await? {
                         RetryResponse::After(wait) if wait <= INTERVAL_MAX => return Ok(Some(wait)),
                         RetryResponse::After(wait) => {
-                            return Err(seat.fails(format!("{wait:?} is longer than any MRTMR")));
+                            return Err(seat.fails(format!("{wait:?} exceeds the maximum MRTMR")));
                         }
                         RetryResponse::GiveUp => return Ok(None),
                         RetryResponse::CloseChannel(why) => return Err(seat.closes(why)),

@@ -132,7 +132,7 @@ impl Seats {
             }
             if space > EXIT_SPACE_MAX {
                 return Err(seat.fails(format!(
-                    "send exits want {space} bytes of each segment, and may have {EXIT_SPACE_MAX}"
+                    "send exits reserve {space} bytes of each segment, but the limit is {EXIT_SPACE_MAX}"
                 )));
             }
         }

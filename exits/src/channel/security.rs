@@ -8,24 +8,24 @@ use super::seats::Seats;
 use super::{ChannelContext, ChannelExit, ChannelExits, EndedByExit};
 use crate::ExitError;
 
-/// The longest security message: what fits into a segment of the usual size.
+/// The maximum size of a security message, which fits into a segment of the usual size.
 pub const SECURITY_BYTES_MAX: usize = 32_000;
 /// Calls after which two exits will not agree any more.
 const CALLS_MAX: u32 = 64;
 
-/// Decides whether a partner may use the channel, if need be by talking to the partner's security exit.
+/// Decides whether a partner may use the channel, optionally by exchanging messages with the partner's security exit.
 ///
-/// `begin` is called once, then `message` at least once: with nothing, if the partner says nothing or has no exit. So whatever
-/// the partner does, the channel opens only after `message` has said [`SecurityResponse::Ok`]. If both ends send from `begin`,
-/// the end that was called has the first word, and the caller's is dropped.
+/// `begin` is called once, then `message` at least once. The message is empty if the partner sends nothing or has no exit. The
+/// channel therefore opens only after `message` has returned [`SecurityResponse::Ok`], whatever the partner does. If both ends
+/// send from `begin`, the called end's message is delivered and the caller's is dropped.
 #[async_trait]
 pub trait SecurityExit: ChannelExit {
-    /// The partner is known (MQXR_INIT_SEC).
+    /// Called once the partner is known (MQXR_INIT_SEC).
     async fn begin(&mut self, _channel: &ChannelContext) -> Result<SecurityResponse, ExitError> {
         Ok(SecurityResponse::Ok)
     }
 
-    /// What the partner's exit says (MQXR_SEC_MSG).
+    /// Called with a message from the partner's exit (MQXR_SEC_MSG).
     async fn message(
         &mut self,
         channel: &ChannelContext,
@@ -33,19 +33,19 @@ pub trait SecurityExit: ChannelExit {
     ) -> Result<SecurityResponse, ExitError>;
 }
 
-/// What a security exit answers.
+/// The response of a security exit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SecurityResponse {
-    /// MQXCC_OK: it has nothing more to say, and nothing against the partner.
+    /// MQXCC_OK: accept the partner and send nothing more.
     Ok,
-    /// The same, and at the end that was called the channel acts as this user, whatever MCAUSER and CHLAUTH map it to.
+    /// Like `Ok`. At the called end, the channel also runs as this user, overriding MCAUSER and CHLAUTH mappings.
     OkAs(UserId),
-    /// MQXCC_SEND_SEC_MSG: this is for the partner's exit; [`SECURITY_BYTES_MAX`] at most.
+    /// MQXCC_SEND_SEC_MSG: send this message, of at most [`SECURITY_BYTES_MAX`] bytes, to the partner's exit.
     Send(Bytes),
-    /// MQXCC_SEND_AND_REQUEST_SEC_MSG: the same, and without an answer the channel ends.
+    /// MQXCC_SEND_AND_REQUEST_SEC_MSG: like `Send`, but the channel ends if the partner does not respond.
     SendAndRequest(Bytes),
-    /// MQXCC_CLOSE_CHANNEL, MQXCC_SUPPRESS_FUNCTION: the partner is refused. The reason is for our log only.
+    /// MQXCC_CLOSE_CHANNEL, MQXCC_SUPPRESS_FUNCTION: refuse the partner. The reason is logged, but not sent.
     CloseChannel(String),
 }
 
@@ -60,17 +60,17 @@ pub(super) struct Exchange {
 }
 
 impl ChannelExits {
-    /// What the exit of the end that calls says first.
+    /// Returns the first message of the calling end's exit, if any.
     pub async fn security_begin(&self) -> Result<Option<Bytes>, EndedByExit> {
         self.run(|seats| Box::pin(seats.secure(None))).await
     }
 
-    /// What the exit answers to a security message.
+    /// Passes a security message to the exit and returns its response, if any.
     pub async fn security_message(&self, message: Bytes) -> Result<Option<Bytes>, EndedByExit> {
         self.run(|seats| Box::pin(async move { seats.hear(&message).await })).await
     }
 
-    /// The partner says nothing more: the exit has the last word. Gives the user that it has named.
+    /// Completes the exchange after the partner's last message. Returns the user that the exit set, if any.
     pub async fn security_end(&self) -> Result<Option<UserId>, EndedByExit> {
         self.run(|seats| {
             Box::pin(async {
@@ -108,7 +108,7 @@ impl Seats {
             }
             Some([]) if exchange.needs_answer => {
                 return Err(
-                    seat.closes("it needs an answer, and the partner has no security exit that gives one")
+                    seat.closes("the exit requires a response, but no security exit at the partner sent one")
                 );
             }
             Some(message) => seat.call("message", |exit| exit.message(channel, message)).await?,
@@ -118,14 +118,15 @@ impl Seats {
         match response {
             SecurityResponse::Ok => {}
             SecurityResponse::OkAs(user) if user.is_blank() => {
-                return Err(seat.fails("it named a blank user"));
+                return Err(seat.fails("the exit returned a blank user"));
             }
             SecurityResponse::OkAs(user) => exchange.user = Some(user),
             SecurityResponse::Send(data) | SecurityResponse::SendAndRequest(data) => {
                 return match data.len() {
                     ..=SECURITY_BYTES_MAX => Ok(Some(data)),
-                    bytes => Err(seat
-                        .fails(format!("its message has {bytes} bytes, and may have {SECURITY_BYTES_MAX}"))),
+                    bytes => Err(seat.fails(format!(
+                        "the security message has {bytes} bytes, but the limit is {SECURITY_BYTES_MAX}"
+                    ))),
                 };
             }
             SecurityResponse::CloseChannel(why) => return Err(seat.closes(why)),

@@ -8,26 +8,27 @@ use super::seats::Seats;
 use super::{ChannelContext, ChannelExit, ChannelExits, EndedByExit, ExitPoint};
 use crate::ExitError;
 
-/// Bytes of a segment that all send exits of a channel may reserve together: half of the shortest one that is ever agreed on.
+/// The total bytes per segment that a channel's send exits may reserve: half of the smallest negotiable segment size.
 pub const EXIT_SPACE_MAX: u32 = 1_024;
 /// Eye-catcher and length: the partner needs them to find the end of a segment.
 const RESERVED: usize = 8;
 
-/// Sees each transmission segment of an open channel: `send` where it is named in SENDEXIT, `receive` in RCVEXIT.
+/// Processes each transmission segment of an open channel. `send` is called for SENDEXIT, and `receive` for RCVEXIT.
 ///
-/// The first 8 bytes must stay as they are; the length in them is set afterwards. Exits run in the order of their list at both
-/// ends, so RCVEXIT names them in the reverse order of the partner's SENDEXIT. Segments go both ways on every channel.
+/// The first 8 bytes must not be changed; the length in them is updated afterwards. Exits run in list order at both ends, so
+/// RCVEXIT must list them in the reverse order of the partner's SENDEXIT. Every channel carries segments in both directions.
 ///
-/// Negotiation and security messages come before these exits. From MQ clients `receive` sees the calls only, because that is
-/// what IBM's clients give to their send exits.
+/// Negotiation and security messages do not pass through these exits. For MQ clients, `receive` sees only MQI calls, because
+/// IBM's clients pass only those to their send exits.
 #[async_trait]
 pub trait SegmentExit: ChannelExit {
-    /// Bytes by which `send` may make a segment longer (MQCXP.ExitSpace); see [`EXIT_SPACE_MAX`]. Asked once, after `init`.
+    /// Returns the bytes by which `send` may grow a segment (MQCXP.ExitSpace); see [`EXIT_SPACE_MAX`]. Called once, after
+    /// `init`.
     fn space(&self) -> u32 {
         0
     }
 
-    /// A segment is about to be sent (MQXR_XMIT).
+    /// Called before a segment is sent (MQXR_XMIT).
     async fn send(
         &mut self,
         _channel: &ChannelContext,
@@ -36,7 +37,7 @@ pub trait SegmentExit: ChannelExit {
         Ok(SegmentResponse::Ok)
     }
 
-    /// A segment has come (MQXR_XMIT).
+    /// Called after a segment is received (MQXR_XMIT).
     async fn receive(
         &mut self,
         _channel: &ChannelContext,
@@ -46,21 +47,21 @@ pub trait SegmentExit: ChannelExit {
     }
 }
 
-/// What a send or receive exit answers.
+/// The response of a send or receive exit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SegmentResponse {
-    /// MQXCC_OK: the segment goes on as it now is.
+    /// MQXCC_OK: continue with the segment, including any changes.
     Ok,
-    /// MQXCC_SUPPRESS_EXIT: the same, and this instance of the channel does not call the exit again.
+    /// MQXCC_SUPPRESS_EXIT: like `Ok`, but this channel instance does not call the exit again.
     SuppressExit,
     /// MQXCC_CLOSE_CHANNEL, with a reason for the log.
     CloseChannel(String),
 }
 
 impl ChannelExits {
-    /// Takes whole segments through the exits at [`ExitPoint::Send`] or [`ExitPoint::Receive`], and gives them in one piece. None
-    /// may grow beyond `segment_bytes_max`.
+    /// Runs the exits at [`ExitPoint::Send`] or [`ExitPoint::Receive`] on whole segments and returns them concatenated. No
+    /// segment may grow beyond `segment_bytes_max`.
     pub async fn segments(
         &self,
         point: ExitPoint,
@@ -108,13 +109,13 @@ impl Seats {
                 SegmentResponse::CloseChannel(why) => return Err(seat.closes(why)),
             }
             if !head.is_some_and(|head| segment.starts_with(&head)) {
-                return Err(seat.fails(format!("it changed the first {RESERVED} bytes of a segment")));
+                return Err(seat.fails(format!("the exit changed the first {RESERVED} bytes of a segment")));
             }
             let length = u32::try_from(segment.len()).unwrap_or(u32::MAX);
             if length > bytes_max {
-                return Err(
-                    seat.fails(format!("it made a segment of {length} bytes, and {bytes_max} are agreed"))
-                );
+                return Err(seat.fails(format!(
+                    "the exit returned a segment of {length} bytes, but the negotiated limit is {bytes_max}"
+                )));
             }
             segment[4..RESERVED].copy_from_slice(&length.to_be_bytes());
         }

@@ -237,7 +237,7 @@ async fn an_exit_that_hangs_ends_its_channel_and_takes_two_threads_at_most() {
                 exits.term().await;
             }
             let refused = actors(&host, point, &["block"]).await.unwrap_err();
-            assert!(refused.to_string().contains("have not come back"), "{refused}");
+            assert!(refused.to_string().contains("have not returned"), "{refused}");
         }
     };
     POINTS.into_iter().map(hang).collect::<tokio::task::JoinSet<()>>().join_all().await;

@@ -1,5 +1,5 @@
-//! The rule itself, on the bytes of an MQXQH. It computes everything before it writes anything:
-//! on every outcome but "rewritten" no byte changes. Outside of the two names no byte ever changes.
+//! The rewrite rule, applied to the bytes of an MQXQH. Both names are computed before either is written, so the header changes
+//! only if the outcome is `Rewritten`. Bytes outside the two names never change.
 
 use std::fmt;
 use std::ops::Range;
@@ -17,7 +17,7 @@ const NAMES_END: usize = 104;
 const WHOLE: usize = 428;
 const NAME_LENGTH: usize = 48;
 
-/// What came of it.
+/// The result of rewriting a header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
     /// Both names were written.
@@ -25,21 +25,21 @@ pub enum Outcome {
         /// The header ends before its descriptor does.
         truncated: bool,
     },
-    /// An ordinary name of a queue.
+    /// The queue name has no separator, so it is an ordinary name.
     NoSeparator,
     /// Not an MQXQH of version 1.
     NotXqh,
-    /// Not for one of the queue manager names that are looked at.
+    /// The queue manager name is not one to rewrite for.
     NotAddressed,
-    /// The bytes end before the names do.
+    /// The header is truncated before the end of the names.
     TooShort,
-    /// Nothing stands where the queue's name should.
+    /// The queue part is empty.
     EmptyQueue,
-    /// Nothing stands where the device's name should.
+    /// The device part is empty.
     EmptyQMgr,
     /// The device's name has more than 48 characters with prefix and suffix.
     NameTooLong,
-    /// A part that is no MQ name.
+    /// A part is not a valid MQ name.
     BadName(Part),
 }
 
@@ -58,22 +58,18 @@ impl fmt::Display for Outcome {
             Self::Rewritten { .. } => "rewritten",
             Self::NoSeparator => "RemoteQName has no separator",
             Self::NotXqh => "not a transmission queue header of version 1",
-            Self::NotAddressed => "RemoteQMgrName is not a name that is rewritten",
-            Self::TooShort => "the transmission queue header ends before its names do",
-            Self::EmptyQueue => "RemoteQName names no queue beside the separator",
-            Self::EmptyQMgr => "RemoteQName names no device beside the separator",
-            Self::NameTooLong => "the name of the device has more than 48 characters with prefix and suffix",
-            Self::BadName(Part::Queue) => {
-                "the queue's part of RemoteQName has characters that names do not have"
-            }
-            Self::BadName(Part::QMgr) => {
-                "the device's part of RemoteQName has characters that names do not have"
-            }
+            Self::NotAddressed => "RemoteQMgrName is not one of the names to rewrite",
+            Self::TooShort => "the transmission queue header is truncated",
+            Self::EmptyQueue => "the queue part of RemoteQName is empty",
+            Self::EmptyQMgr => "the device part of RemoteQName is empty",
+            Self::NameTooLong => "the device name exceeds 48 characters with its prefix and suffix",
+            Self::BadName(Part::Queue) => "the queue part of RemoteQName contains invalid characters",
+            Self::BadName(Part::QMgr) => "the device part of RemoteQName contains invalid characters",
         })
     }
 }
 
-/// The two names that a header is to get, in its own character set.
+/// The two names to write into a header, in the header's character set.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Destination {
     queue: [u8; NAME_LENGTH],
@@ -82,7 +78,7 @@ pub struct Destination {
 }
 
 impl Destination {
-    /// Writes the names into the header from which they were split; elsewhere into any that is long enough.
+    /// Writes the names into the header that they were split from, or into any other that is long enough.
     pub fn write(&self, header: &mut [u8]) {
         if let Some(field) = header.get_mut(REMOTE_Q_NAME) {
             field.copy_from_slice(&self.queue);
@@ -104,7 +100,7 @@ pub fn rewrite(header: &mut [u8], options: &RewriteOptions, gateway_names: &[QMg
     }
 }
 
-/// The names that [`rewrite`] would write, or why it would not.
+/// Returns the names that [`rewrite`] would write, or the reason why it would write none.
 pub fn split(
     header: &[u8],
     options: &RewriteOptions,

@@ -16,13 +16,13 @@ fn doubled(first: Duration, attempt: u32, max: Duration) -> Duration {
     first.saturating_mul(1 << attempt.saturating_sub(1).min(20)).min(max)
 }
 
-/// For a fleet: one message never holds up the others for long. An unknown device's messages are parked, what may pass is
-/// tried again for ever, and the rest goes by its report options.
+/// The rule for fleets, where one message must not delay the others for long. It parks messages for unknown devices, retries
+/// temporary failures indefinitely, and applies the report options otherwise.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Fleet;
 
 impl Fleet {
-    /// Its name in configurations.
+    /// The rule's name in the configuration.
     pub const KIND: &'static str = "fleet";
 }
 
@@ -40,9 +40,10 @@ impl UndeliveredRule for Fleet {
     }
 }
 
-/// As MQ Everyplace: growing waits, then the listener stops, and the message is still on the transmission queue.
+/// The behaviour of MQ Everyplace: retries with growing delays, then stops the listener and leaves the message on the
+/// transmission queue.
 ///
-/// Data: `first=1 max=300 tries=10`: seconds of the first and of the longest wait, and tries before the stop.
+/// The data string is `first=1 max=300 tries=10`: the first and the longest delay in seconds, and the number of attempts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Compat {
     first: Duration,
@@ -51,10 +52,10 @@ pub struct Compat {
 }
 
 impl Compat {
-    /// Its name in configurations.
+    /// The rule's name in the configuration.
     pub const KIND: &'static str = "compat";
 
-    /// From its data string.
+    /// Creates the rule from its data string.
     pub fn from_data(data: &str) -> Result<Self, ExitError> {
         let mut options = DataOptions::parse(data)?;
         let first = options.take_number("first", 1, 3600)?.unwrap_or(1);
@@ -77,12 +78,12 @@ impl UndeliveredRule for Compat {
     }
 }
 
-/// Whatever cannot be delivered now goes by its report options: to the dead-letter queue, or nowhere.
+/// Applies the report options to every message that cannot be delivered immediately: it is dead-lettered or discarded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Dlq;
 
 impl Dlq {
-    /// Its name in configurations.
+    /// The rule's name in the configuration.
     pub const KIND: &'static str = "dlq";
 }
 

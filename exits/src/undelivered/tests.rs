@@ -61,16 +61,13 @@ async fn compat_waits_longer_each_time_and_then_stops() {
 fn mistakes_in_kind_and_data_are_named() {
     let registry = Registry::with_shipped();
     let wrong = |kind: &str, data: &str| registry.rule(kind, data, LIMIT).unwrap_err().to_string();
-    assert_eq!(
-        wrong("flee", ""),
-        "no undelivered rule is of kind \"flee\"; known kinds are compat, dlq, fleet"
-    );
+    assert_eq!(wrong("flee", ""), "unknown undelivered rule \"flee\"; known kinds are compat, dlq, fleet");
     assert_eq!(
         wrong("compat", "tries=0"),
         "option tries of the exit's data: must be a number from 1 to 1000000"
     );
-    assert!(wrong("compat", "often=1").contains("is not known"));
-    assert!(wrong("fleet", "often=1").contains("is not known"));
+    assert!(wrong("compat", "often=1").contains("is unknown"));
+    assert!(wrong("fleet", "often=1").contains("is unknown"));
 }
 
 /// What a rule of somebody else's may do wrong.

@@ -1,4 +1,4 @@
-//! An exit and an undelivered rule to begin with. Replace what they do, keep how they are made.
+//! A template with an exit and an undelivered rule. Keep the structure and replace the logic.
 
 use std::time::Duration;
 
@@ -8,17 +8,17 @@ use mqe_exits::{
     UndeliveredMessage, UndeliveredRule, async_trait,
 };
 
-/// Refuses messages without a put date: something is wrong with the application that made them.
+/// Refuses messages without a put date, which indicates a faulty application.
 #[derive(Debug)]
 pub struct PutTimeLimit {
     refuse: bool,
 }
 
 impl PutTimeLimit {
-    /// What `[[exit]] kind = "..."` calls it.
+    /// The name to use in `[[exit]] kind = "..."`.
     pub const KIND: &'static str = "put-time-limit";
 
-    /// From `data = "refuse=yes"`. A mistake here keeps the gateway from starting, with a sentence that says why.
+    /// Parses `data = "refuse=yes"`. An error prevents the gateway from starting, and its text is shown.
     pub fn from_data(data: &str) -> Result<Self, ExitError> {
         let mut options = DataOptions::parse(data)?;
         let refuse = options.take_choice("refuse", &[("yes", true), ("no", false)])?;
@@ -34,27 +34,27 @@ impl ReceiveExit for PutTimeLimit {
         cx: &mut ExitContext,
         message: &mut ExitMessage,
     ) -> Result<ExitResponse, ExitError> {
-        // Memory between calls, for each instance; no lock is needed.
+        // Each instance keeps its own state between calls, so no lock is needed.
         *cx.user_area().state(|| 0_u64) += 1;
         let header = message.xqh()?;
         if self.refuse && header.msg_desc.put_date.is_blank() {
-            return Ok(ExitResponse::suppress("it has no put date"));
+            return Ok(ExitResponse::suppress("the message has no put date"));
         }
         Ok(ExitResponse::Ok)
     }
 }
 
-/// Waits a while for what may pass by itself, and leaves the rest to the messages' report options.
+/// Retries temporary failures for a limited time, and otherwise applies the message's report options.
 #[derive(Debug)]
 pub struct SmallHours {
     wait: Duration,
 }
 
 impl SmallHours {
-    /// What `[gateway] undelivered = "..."` calls it.
+    /// The name to use in `[gateway] undelivered = "..."`.
     pub const KIND: &'static str = "small-hours";
 
-    /// From `undelivered_data = "wait=30"`, in seconds.
+    /// Parses `undelivered_data = "wait=30"`, in seconds.
     pub fn from_data(data: &str) -> Result<Self, ExitError> {
         let mut options = DataOptions::parse(data)?;
         let wait = options.take_number("wait", 1, 3600)?.unwrap_or(10);

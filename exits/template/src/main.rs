@@ -1,4 +1,4 @@
-//! A gateway as it is shipped, with two additions that its configuration can name.
+//! The standard gateway, with one additional exit and one additional undelivered rule.
 
 use std::process::ExitCode;
 use std::sync::Arc;

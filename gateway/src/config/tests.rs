@@ -112,7 +112,7 @@ fn mistakes_and_what_is_said_about_them() {
 fn values_that_do_not_fit() {
     check(
         "[queue_manager]\nname = 'QM 1'",
-        "f.toml:2:8: [queue_manager] name: \"QM 1\" has the character ' ', names have only A-Z a-z 0-9 . / _ %",
+        "f.toml:2:8: [queue_manager] name: \"QM 1\" has the character ' ', but names may contain only A-Z a-z 0-9 . / _ %",
     );
     check("[queue_manager]\nname = ''", "f.toml:2:8: [queue_manager] name: the name is blank");
     check(

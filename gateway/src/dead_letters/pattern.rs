@@ -73,14 +73,14 @@ pub(super) enum Pattern {
 
 impl Pattern {
     pub(super) fn of(word: &Word, field: Field, length: usize) -> Result<Self, String> {
-        let Some(value) = &word.value else { return Err("it has no value".to_owned()) };
+        let Some(value) = &word.value else { return Err("a value is required".to_owned()) };
         if length == 0 {
             return number_pattern(&value.text, field);
         }
         text_allowed(value, "?*")?;
         let characters = value.text.chars().filter(|c| *c != '*').count();
         if characters > length {
-            return Err(format!("{characters} characters, and {length} fit"));
+            return Err(format!("the value has {characters} characters, but the limit is {length}"));
         }
         Ok(Self::Text(value.text.trim_end().chars().collect()))
     }
@@ -105,15 +105,16 @@ fn number_pattern(text: &str, field: Field) -> Result<Pattern, String> {
         return Ok(Pattern::Number(number));
     }
     if text.contains([':', '-']) {
-        return Err(format!("{text}: it is one number from 0 to {NUMBER_MAX}, and there are no ranges"));
+        return Err(format!("{text}: expected one number from 0 to {NUMBER_MAX}; ranges are not supported"));
     }
     if text.contains(['*', '?']) {
-        return Err(format!("{text}: only a whole number can be *"));
+        return Err(format!("{text}: * can replace only the whole number"));
     }
     if text.starts_with(|c: char| c.is_ascii_digit()) {
-        return Err(format!("{text}: it is a number from 0 to {NUMBER_MAX}"));
+        return Err(format!("{text}: expected a number from 0 to {NUMBER_MAX}"));
     }
-    let number = field.constant(text).ok_or_else(|| format!("{text} is no constant that it can have"))?;
+    let number =
+        field.constant(text).ok_or_else(|| format!("{text} is not a valid constant for this keyword"))?;
     Ok(Pattern::Number(number))
 }
 
@@ -121,7 +122,7 @@ fn number_pattern(text: &str, field: Field) -> Result<Pattern, String> {
 pub(super) fn text_allowed(value: &Value, more: &str) -> Result<(), String> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "./_%".contains(c) || more.contains(c);
     match value.text.chars().find(|c| !value.quoted && !is_allowed(*c)) {
-        Some(other) => Err(format!("a value with {other:?} stands in quotation marks")),
+        Some(other) => Err(format!("a value that contains {other:?} must be quoted")),
         None => Ok(()),
     }
 }

@@ -80,7 +80,7 @@ fn a_backup_of_a_running_service_is_restored_to_what_was_acknowledged_before_it(
     service.tool(&put, &lines(30, 40));
     let (status, text) = service.backup(&backup, false);
     assert_eq!(status, 500, "{text}");
-    assert!(text.contains("there is a backup already"), "{text}");
+    assert!(text.contains("a backup already exists"), "{text}");
     let (status, text) = service.backup(&backup, true);
     assert_eq!(status, 200, "{text}");
     let (status, text) = service.backup(Path::new("elsewhere"), false);

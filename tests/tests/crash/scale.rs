@@ -105,7 +105,7 @@ fn few_descriptors_are_raised_or_shared_and_it_says_so() {
     let service = Service::start(GATEWAY);
     for (limit, said) in [
         ("-Sn 100", "raised the limit of open files from 100"),
-        ("-n 170", "only 34 devices connect at a time"),
+        ("-n 170", "only 34 devices will connect at a time"),
     ] {
         let mut shell = Command::new("sh");
         shell.args(["-c", &format!("ulimit {limit} && exec \"$0\" \"$@\""), DEVICE_SIM]);
@@ -140,7 +140,7 @@ fn a_fleet_logs_in_with_the_tokens_of_its_enrolment() {
     Process::run("enrol", enrol, service.folder(), TIME).succeeded();
     exact(start(&service, "--devices 2 --token-file tokens"));
     for (line, said) in
-        [("--devices 3 --token-file tokens", "no line for DEV00003"), ("--devices 2", "refuses the device")]
+        [("--devices 3 --token-file tokens", "no line for DEV00003"), ("--devices 2", "refused the device")]
     {
         let ended = start(&service, line).wait(TIME);
         assert!(ended.status.code() == Some(1) && ended.stderr.contains(said), "{}", ended.stderr);

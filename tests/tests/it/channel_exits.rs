@@ -58,7 +58,7 @@ fn who_does_not_pass_the_security_exit_neither_sends_nor_disturbs_the_channel_th
         pair.two.mq().port()
     );
     for (exit, why) in [
-        ("", "the partner has no security exit"),
+        ("", "no security exit at the partner"),
         ("SCYEXIT('watchword') SCYDATA('barley')", "that is not the word"),
     ] {
         impostor.mqsc(&format!("{sender} {exit}"));

@@ -55,7 +55,7 @@ AMQ8409I: Display Queue details.
    MAXDEPTH(100)
        : 
      3 : def ql(SHOP.IN)
-AMQ8150E: SHOP.IN exists already; REPLACE replaces an object of the same type.
+AMQ8150E: SHOP.IN already exists; use REPLACE to replace an object of the same type.
      4 : dis ql(*) where(maxdepth eq 100)
 AMQ8409I: Display Queue details.
    QUEUE(SHOP.IN)                          TYPE(QLOCAL)
@@ -63,7 +63,7 @@ AMQ8409I: Display Queue details.
      5 : def ql(SHOP.OUT) maxdepth(-1) usage(transmit)
 AMQ8412E: Number out of range.
 def ql(SHOP.OUT) maxdepth(-1) usage(transmit)
-line 8, column 18: MAXDEPTH: -1 is not within 0 to 999999999
+line 8, column 18: MAXDEPTH: -1 is not in the range 0 to 999999999
 AMQ8405E: Syntax error.
 def ql(SHOP.OUT) maxdepth(-1) usage(transmit)
 line 8, column 31: USAGE: \"TRANSMIT\" is none of NORMAL, XMITQ

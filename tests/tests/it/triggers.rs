@@ -39,7 +39,7 @@ fn explain_trigger_says_what_is_missing_until_nothing_is() {
     assert!(text.starts_with("JOBS, 1 messages: the next one makes no trigger message.\n"), "{text}");
     assert!(text.contains("  C6: there is no process PRINT\n      To do: DEFINE PROCESS(PRINT)"), "{text}");
     assert!(
-        text.contains("  C8: nobody has INIT open for input\n      To do: start a trigger monitor"),
+        text.contains("  C8: no program has INIT open for input\n      To do: start a trigger monitor"),
         "{text}"
     );
     let warnings = service.log();

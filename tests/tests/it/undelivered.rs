@@ -139,7 +139,7 @@ fn p17_each_failure_of_a_put_makes_a_dead_letter_and_only_what_may_pass_is_tried
         expect_letter(&pair.two, reason, (queue, "QM.TWO"), &sent, "data");
     }
     assert_eq!((counted(&pair.two, "message_retries"), counted(&pair.two, "dead_letters")), (4, 6));
-    wait_for_log(&pair.two, "mend the cause, then see `mqe-gateway re-drive`");
+    wait_for_log(&pair.two, "fix the cause, then see `mqe-gateway re-drive`");
 }
 
 #[test]
@@ -189,7 +189,7 @@ fn a_report_without_a_way_back_is_a_dead_letter_and_without_that_its_message_sta
     pair.run_with("", "");
     let return_to_sender = ReportOptions::EXCEPTION_WITH_FULL_DATA | ReportOptions::DISCARD_MSG;
     let sent = send(&pair, "GONE", asking(return_to_sender, "NO.WAY"), "data");
-    wait_for_log(&pair.two, "takes the report that it asks for");
+    wait_for_log(&pair.two, "accepts the report that it requests");
     pair.two.mqsc(&format!("ALTER QLOCAL({DEAD}) PUT(ENABLED)"));
     let got = next(&pair.two, DEAD);
     assert_eq!(

@@ -1,8 +1,8 @@
-//! A worked example of a custom exit: messages for `orders` go to `ORDERS`.
+//! An example of a custom exit: messages for `orders` are delivered to `ORDERS`.
 //!
-//! Names in MQ are case sensitive, and applications that quote them in lower case are an old nuisance. The exit folds
-//! the queue's name in the transmission header to upper case; with the data string `devices=yes` the name of the
-//! queue manager too, which is the device's. It comes before or behind `destination-rewrite`:
+//! MQ names are case sensitive, and applications that pass them in lower case are a common problem. The exit converts the
+//! queue name in the transmission header to upper case. With the data string `devices=yes` it also converts the queue manager
+//! name, which identifies the device. It can run before or after `destination-rewrite`:
 //!
 //! ```toml
 //! [[exit]]
@@ -16,17 +16,17 @@
 use mqe_exits::mq_wire::Chars;
 use mqe_exits::{DataOptions, ExitContext, ExitError, ExitMessage, ExitResponse, ReceiveExit, async_trait};
 
-/// The exit.
+/// Converts destination names to upper case.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UppercaseQueue {
     devices: bool,
 }
 
 impl UppercaseQueue {
-    /// Its kind in the configuration.
+    /// The exit's kind in the configuration.
     pub const KIND: &'static str = "uppercase-queue";
 
-    /// From the data string.
+    /// Creates the exit from its data string.
     pub fn from_data(data: &str) -> Result<Self, ExitError> {
         let mut options = DataOptions::parse(data)?;
         let devices = options.take_choice("devices", &[("no", false), ("yes", true)])?;
@@ -42,7 +42,7 @@ impl ReceiveExit for UppercaseQueue {
         _cx: &mut ExitContext,
         message: &mut ExitMessage,
     ) -> Result<ExitResponse, ExitError> {
-        // A message without a transmission header is not ours to judge. The view writes back when it is dropped.
+        // Pass messages without a transmission header unchanged. The view writes changes back when dropped.
         if let Ok(mut header) = message.xqh_mut() {
             header.remote_q_name.0 = uppercase(header.remote_q_name.0);
             if self.devices {
@@ -104,7 +104,7 @@ mod tests {
     #[test]
     fn mistakes_name_the_option() {
         let error = UppercaseQueue::from_data("device=yes").unwrap_err().to_string();
-        assert_eq!(error, "option device of the exit's data: is not known; known are devices");
+        assert_eq!(error, "option device of the exit's data: is unknown; valid options are devices");
     }
 
     /// The exit as the gateway runs it, in front of a shipped one.

@@ -1,5 +1,4 @@
-//! A gateway with one more kind of exit: `kind = "uppercase-queue"` in its configuration. All else is as in the
-//! gateway that is shipped.
+//! A gateway with one additional exit, configured with `kind = "uppercase-queue"`. Otherwise it is the standard gateway.
 
 use std::process::ExitCode;
 use std::sync::Arc;

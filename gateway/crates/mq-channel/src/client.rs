@@ -214,10 +214,10 @@ impl ClientConnection {
     pub fn put(&mut self, request: Request) -> Result<(), OwnerError> {
         let agreed = self.idle()?;
         if !agreed.spi {
-            return Err(OwnerError::CallNotPossible("without an answer, which was not agreed"));
+            return Err(OwnerError::CallNotPossible("without a response, which was not negotiated"));
         }
         if !matches!(request, Request::Put { .. } | Request::Put1 { .. }) {
-            return Err(OwnerError::CallNotPossible("without an answer, which only puts can be"));
+            return Err(OwnerError::CallNotPossible("without a response, which is valid only for puts"));
         }
         let (_, message) = self.ask(request, agreed, PutAnswer::None)?;
         self.shared.outbound.call(Address::PLAIN, &message);
@@ -326,9 +326,9 @@ impl ClientConnection {
     fn idle(&self) -> Result<Agreed, OwnerError> {
         match &self.state {
             State::Connected { agreed } => Ok(*agreed),
-            State::Calling { .. } => Err(OwnerError::CallNotPossible("while another one is open")),
-            State::Closed => Err(OwnerError::CallNotPossible("after the end of the connection")),
-            _ => Err(OwnerError::CallNotPossible("before the connection stands")),
+            State::Calling { .. } => Err(OwnerError::CallNotPossible("while another call is in progress")),
+            State::Closed => Err(OwnerError::CallNotPossible("after the connection closed")),
+            _ => Err(OwnerError::CallNotPossible("before the connection is established")),
         }
     }
 

@@ -7,13 +7,13 @@ use mq_wire::{Ccsid, DecodeError, Reason, SegmentType, SocketActionType, StatusC
 #[non_exhaustive]
 pub enum ConnectionError {
     /// The peer did what the protocol does not allow.
-    #[error("the peer broke the protocol: {0}")]
+    #[error("protocol violation by the peer: {0}")]
     Peer(#[from] PeerError),
     /// The peer refused, or ended the channel, with a status.
     #[error("the peer ended the channel with status {0}")]
     Refused(StatusCode),
     /// The two ends cannot agree.
-    #[error("the two ends cannot agree on {what}: {ours} here, {theirs} there")]
+    #[error("cannot negotiate {what}: {ours} here, {theirs} at the peer")]
     Negotiation {
         /// The attribute.
         what: &'static str,
@@ -23,19 +23,19 @@ pub enum ConnectionError {
         theirs: i64,
     },
     /// The user id or password cannot be written in the queue manager's character set.
-    #[error("the user id or password has a character that the queue manager's CCSID {} lacks", .0.0)]
+    #[error("the user id or password has a character that the queue manager's CCSID {} cannot represent", .0.0)]
     Credentials(Ccsid),
     /// The peer closed the socket without ending the channel.
     #[error("the peer closed the socket {0}")]
     Closed(&'static str),
     /// The peer took too long.
-    #[error("nothing came from the peer in time {0}")]
+    #[error("timed out waiting for the peer {0}")]
     Silent(&'static str),
     /// Nothing was asked for as long as the channel's DISCINT allows.
-    #[error("no call came within the disconnect interval of the channel")]
+    #[error("no call arrived within the channel's disconnect interval")]
     Idle,
     /// The owner of the machine did what its documentation forbids.
-    #[error("the owner of the connection made a mistake: {0}")]
+    #[error("invalid use of the connection: {0}")]
     Owner(#[from] OwnerError),
 }
 
@@ -78,10 +78,10 @@ pub enum PeerError {
         error: DecodeError,
     },
     /// What should be a segment header is none.
-    #[error("no segment header: {0}")]
+    #[error("invalid segment header: {0}")]
     Header(DecodeError),
     /// A header of a kind that was not agreed.
-    #[error("a segment header that does not fit what was agreed about sharing")]
+    #[error("a segment header does not match the negotiated conversation sharing")]
     HeaderKind,
     /// A compressed segment; no compression is ever agreed.
     #[error("{0}: a compressed segment")]
@@ -90,7 +90,7 @@ pub enum PeerError {
     #[error("the partner is not an MQ client, and this is a server-connection channel")]
     NotAClient,
     /// Another channel the second time.
-    #[error("the second initial data name another channel")]
+    #[error("the second initial data segment names a different channel")]
     OtherChannel,
     /// A type that nobody knows.
     #[error("{0}: not known")]
@@ -112,7 +112,7 @@ pub enum PeerError {
         max: usize,
     },
     /// A conversation that was not started, or is started twice or beyond what was agreed.
-    #[error("there is no conversation {0}, or it cannot be started")]
+    #[error("conversation {0} does not exist or cannot be started")]
     Conversation(u32),
     /// Neither the start nor the end of a conversation.
     #[error("socket action {0}")]
@@ -121,7 +121,7 @@ pub enum PeerError {
     #[error("{0}: its segments are out of order")]
     Continuation(SegmentType),
     /// An answer that does not fit the question.
-    #[error("{0}: holds more than was asked for")]
+    #[error("{0}: contains more data than was requested")]
     Answer(SegmentType),
 }
 
@@ -151,10 +151,10 @@ pub enum OwnerError {
     #[error("a channel was accepted or refused that was not requested")]
     NoChannelRequested,
     /// No such call waits.
-    #[error("a reply to a call that does not wait for one")]
+    #[error("a reply to a call that does not expect one")]
     NoSuchCall,
     /// The reply is not one for the request.
-    #[error("a reply that does not fit the {0}")]
+    #[error("a reply that does not match the {0}")]
     WrongReply(&'static str),
     /// More data than the client's buffer holds.
     #[error("{length} bytes for a buffer of {buffer_length}")]

@@ -23,6 +23,6 @@ pub(crate) fn decode(arrived: &Arrived) -> Result<Bytes, PeerError> {
         arrived.body.split_first_chunk().and_then(|(length, rest)| rest.get(..number(*length) as usize));
     data.map(Bytes::copy_from_slice).ok_or(PeerError::Unexpected {
         segment: SegmentType::SECURITY,
-        state: "that is shorter than it says",
+        state: "that is shorter than its declared length",
     })
 }

@@ -10,7 +10,7 @@ const PREFIX: u32 = 8;
 
 /// A length that no segment has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a segment says that it has {0} bytes, and may have {PREFIX} to {SEGMENT_BYTES_MAX}")]
+#[error("a segment declares {0} bytes, but must have {PREFIX} to {SEGMENT_BYTES_MAX}")]
 pub struct SegmentLengthError(u32);
 
 /// Takes the whole segments from the front of a stream.

@@ -1,4 +1,4 @@
-//! The queue manager's end of an MQI channel, with and without sharing.
+//! The queue manager's end of an MQI channel, with or without conversation sharing.
 //!
 //! ```text
 //!           INITIAL_DATA             channel_accepted             INITIAL_DATA
@@ -8,13 +8,13 @@
 //!                           Closed <───────────────────────────────────────────────┘
 //! ```
 //!
-//! The second initial data fix the shape. What happens while the channel is open is in `open`, a conversation in
-//! `conversation`. Whatever does not fit a state ends the connection with a STATUS. Until MQCONN has come and after
-//! MQDISC a deadline runs, since clients never time out.
+//! The second initial data segment determines whether the socket is shared. `open` handles the open channel, and
+//! `conversation` a single conversation. Input that is invalid in the current state closes the connection with a STATUS.
+//! Clients never time out, so a deadline applies before MQCONN and after MQDISC.
 //!
-//! Memory of a connection: of each conversation at most one call of the agreed MAXMSGL and 8 KiB that is being joined,
-//! and what the owner holds of an open one, or of [`UNANSWERED_BYTES_MAX`] of puts; of all of them together
-//! [`HELD_BYTES_MAX`] of calls that wait behind puts that are not answered, and what the owner pushed at once; and one segment.
+//! A connection's memory is bounded. Each conversation holds at most one call being reassembled (the negotiated MAXMSGL plus 8
+//! KiB), and the caller holds one call in progress or [`UNANSWERED_BYTES_MAX`] of puts. All conversations together hold at
+//! most [`HELD_BYTES_MAX`] of calls that wait behind asynchronous puts, the input of one push, and one segment.
 
 mod conversation;
 mod form;

@@ -28,12 +28,13 @@ const KEEPALIVE: Duration = Duration::from_secs(60);
 
 /// A connection to a queue manager.
 ///
-/// Dropping it closes the socket: the queue manager then backs out the unit of work. To keep what was done, commit,
-/// or [`disconnect`](Self::disconnect), which commits.
+/// Dropping it closes the socket, and the queue manager backs out the unit of work. To keep the work, commit or call
+/// [`disconnect`](Self::disconnect), which commits.
 ///
-/// **Cancel safety**: a future of one of the methods that is dropped before it is ready may leave half a call on the
-/// socket. Nothing is known about that call, so the connection is unusable from then on (2009) and only good to be
-/// dropped.
+/// # Cancel safety
+///
+/// The methods are not cancel safe. Dropping a future before it completes may leave a partial call on the socket. The outcome
+/// of that call is unknown, so all later calls fail with 2009 and the connection must be dropped.
 #[derive(Debug)]
 pub struct Connection {
     stream: Stream,
@@ -100,8 +101,7 @@ impl Connection {
         Self::start(Stream::Tcp(stream), options, begun).await
     }
 
-    /// The same over a connection that has been made already, whatever it is: host and port of the options say nothing
-    /// then.
+    /// Connects over an existing transport. The host and port in the options are ignored.
     pub async fn over(transport: impl Transport, options: &ConnectOptions) -> Result<Self, ClientError> {
         Self::start(Stream::Other(Box::new(transport)), options, now()).await
     }
@@ -141,33 +141,33 @@ impl Connection {
         }
     }
 
-    /// Lets puts under syncpoint that are not answered gather, up to so many bytes or the next other call, and go in one write.
-    /// Nobody sees them before the commit anyway; a connection that has broken is noticed later.
+    /// Buffers asynchronous puts under syncpoint, and sends them in one write after `bytes_max` bytes or before any other
+    /// call. They are not visible before the commit anyway, but a broken connection is detected later.
     pub fn gather_puts(&mut self, bytes_max: usize) {
         self.gathered_bytes_max = bytes_max;
     }
 
-    /// The real name of the queue manager.
+    /// Returns the queue manager's actual name.
     pub fn qmgr_name(&self) -> QMgrName {
         self.qmgr_name
     }
 
-    /// The id of the connection, as the queue manager shows it; zeros from those that give none.
+    /// Returns the connection id as the queue manager displays it, or zeros if it provides none.
     pub fn connection_id(&self) -> [u8; 24] {
         self.connection_id
     }
 
-    /// The longest message that the channel takes, in bytes.
+    /// Returns the channel's maximum message length in bytes.
     pub fn max_msg_length(&self) -> u32 {
         self.terms.max_msg_length
     }
 
-    /// What was agreed with the queue manager when the channel started.
+    /// Returns the parameters that were negotiated when the channel started.
     pub fn terms(&self) -> ClientTerms {
         self.terms
     }
 
-    /// Whether calls can be made: not after a broken or abandoned one, nor when the end has come.
+    /// Returns whether calls can be made: `false` after a broken or cancelled call, or once the connection has closed.
     pub fn is_usable(&self) -> bool {
         self.usable && self.ended.is_none()
     }

@@ -7,23 +7,23 @@ use mq_wire::{ChannelName, QMgrName, Reason, StatusCode};
 
 use crate::results::Got;
 
-/// Why a call, or the connection, failed.
+/// The failure of a call or of the connection.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClientError {
-    /// Nobody listens there, or the host is not known or cannot be reached.
+    /// The host is unknown or unreachable, or nothing is listening on the port.
     #[error(
-        "cannot reach {host}({port}): {source}; check host and port, and that the queue manager and its listener run"
+        "cannot reach {host}({port}): {source}; check the host and port, and that the queue manager and its listener are running"
     )]
     Unreachable {
         /// The host.
         host: String,
         /// The port.
         port: u16,
-        /// What the operating system says.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// The queue manager refused the channel, or does not fit it.
+    /// The queue manager refused the channel, or is incompatible with it.
     #[error("channel {channel} cannot be started: {source}; reason {}", explain(*reason))]
     Channel {
         /// The channel.
@@ -36,12 +36,12 @@ pub enum ClientError {
     /// The queue manager refused the connection.
     #[error("the queue manager refused the connection{}: reason {}", wanted(*qmgr_name), explain(*reason))]
     Refused {
-        /// The queue manager wanted, or blank.
+        /// The requested queue manager, or blank.
         qmgr_name: QMgrName,
         /// The reason.
         reason: Reason,
     },
-    /// The queue manager did not do what was asked, and said why.
+    /// The call failed with a reason code.
     #[error("{call} failed with reason {}", explain(*reason))]
     Call {
         /// The call.
@@ -51,12 +51,12 @@ pub enum ClientError {
     },
     /// The message is longer than the buffer and stays on its queue.
     #[error(
-        "MQGET: the message has {total_length} bytes, more than the buffer; it stays on its queue: get it with a longer buffer"
+        "MQGET: the message has {total_length} bytes and does not fit the buffer; it stays on its queue, so retry with a larger buffer"
     )]
     TooLongForBuffer {
         /// The length of the whole message.
         total_length: u32,
-        /// Its descriptor, and as much of it as fits.
+        /// The message's descriptor, and the data that fits the buffer.
         start: Box<Got>,
     },
     /// The message is longer than the channel allows: it was not sent, or stays on its queue.
@@ -64,13 +64,13 @@ pub enum ClientError {
     TooLongForChannel {
         /// The length of the message.
         length: usize,
-        /// The most.
+        /// The channel's limit.
         max: u32,
     },
-    /// The connection broke while a unit of work was to be committed (MQCMIT, or MQDISC with one open). It was committed
-    /// or backed out as a whole, and only its traces tell which: a program that may not do its work twice has to look.
+    /// The connection broke during a commit (MQCMIT, or MQDISC with an open unit of work). The unit of work was either
+    /// committed or backed out as a whole. A program that must not repeat its work has to check its effects to find out which.
     #[error(
-        "{call}: {source}; whether the unit of work was committed is not known: connect again, and look before doing it again"
+        "{call}: {source}; the unit of work may or may not have been committed: reconnect, and check before repeating it"
     )]
     OutcomeUnknown {
         /// The call.
@@ -78,45 +78,44 @@ pub enum ClientError {
         /// What happened.
         source: BreakCause,
     },
-    /// The queue manager had ended the connection before the call: it was not made, and the open unit of work is backed
-    /// out.
-    #[error("{call} was not made, the connection had ended before: {source}; connect again")]
+    /// The queue manager had already closed the connection. The call was not sent, and the open unit of work is backed out.
+    #[error("{call} was not sent because the connection had already closed: {source}; reconnect")]
     Ended {
         /// The call.
         call: &'static str,
         /// What happened.
         source: BreakCause,
     },
-    /// The connection broke in a call. Nobody knows whether the call was done; the open unit of work is backed out.
-    #[error("{call}: {source}; connect again, and find out whether the call was done")]
+    /// The connection broke during a call. The call's outcome is unknown, and the open unit of work is backed out.
+    #[error("{call}: {source}; reconnect, and check whether the call took effect")]
     Broken {
         /// The call.
         call: &'static str,
         /// What happened.
         source: BreakCause,
     },
-    /// The connection broke earlier, or a call was abandoned.
-    #[error("the connection is not usable any more: an earlier call broke or was abandoned; connect again")]
+    /// The connection broke earlier, or a call was cancelled.
+    #[error("the connection is unusable because an earlier call failed or was cancelled; reconnect")]
     Unusable,
 }
 
-/// How a connection breaks.
+/// The cause of a broken connection.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BreakCause {
-    /// The socket.
-    #[error("the socket broke: {0}")]
+    /// A socket error.
+    #[error("socket error: {0}")]
     Socket(#[from] io::Error),
-    /// The protocol, or silence.
+    /// A protocol error or a timeout.
     #[error(transparent)]
     Protocol(#[from] ConnectionError),
-    /// A mistake in this crate.
-    #[error("the call could not be made: {0}")]
+    /// A bug in this crate.
+    #[error("cannot send the call: {0}")]
     Call(#[from] OwnerError),
 }
 
 impl ClientError {
-    /// The MQ reason code.
+    /// Returns the MQ reason code.
     pub fn reason(&self) -> Reason {
         match self {
             Self::Unreachable { .. } => Reason::HOST_NOT_AVAILABLE,
@@ -131,8 +130,8 @@ impl ClientError {
         }
     }
 
-    /// The status with which the queue manager refused or ended the channel, if it said one. Where a channel starts it
-    /// decides about the reason; later the reason is 2009 whatever it is, as with IBM's client.
+    /// Returns the status with which the queue manager refused or ended the channel, if it sent one. During channel startup
+    /// the status determines the reason code. Later the reason is always 2009, as with IBM's client.
     pub fn status(&self) -> Option<StatusCode> {
         let source = match self {
             Self::Channel { source, .. } => source,
@@ -150,12 +149,12 @@ impl ClientError {
         }
     }
 
-    /// Whether the call may have been done although it failed.
+    /// Returns whether the call may have taken effect although it failed.
     pub fn is_in_doubt(&self) -> bool {
         matches!(self, Self::OutcomeUnknown { .. } | Self::Broken { .. })
     }
 
-    /// Whether the connection can be used no more. Otherwise the failure was that of one call.
+    /// Returns whether the connection is unusable. If not, only the one call failed.
     pub fn is_broken(&self) -> bool {
         !matches!(self, Self::Call { .. } | Self::TooLongForBuffer { .. } | Self::TooLongForChannel { .. })
     }

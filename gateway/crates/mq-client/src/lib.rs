@@ -1,4 +1,4 @@
-//! Async MQ client on mq-channel's machines: one connection, one conversation, one call at a time.
+//! An async MQ client built on the state machines of mq-channel: one connection, one conversation, one call at a time.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -17,12 +17,12 @@
 //! # }
 //! ```
 //!
-//! Structures go out in the version that the caller gives them, as in MQ's own interfaces: a field of a later version is
-//! not sent. Byte order, code page and level are the queue manager's; names and character attributes are ISO 8859-1 here
-//! whatever they are there, message data is never touched.
+//! As in MQ's own interfaces, structures are sent in the version that the caller sets, and fields of later versions are
+//! omitted. The byte order, code page and protocol level are the queue manager's. Names and character attributes are always
+//! ISO 8859-1 in this API, and message data is never converted.
 //!
-//! What it never does: commit by itself, repeat a call, connect again. Where [`ClientError::is_in_doubt`] says so, nobody
-//! knows whether the last call was done; that is for the caller to find out (exactly-once.md#sources).
+//! The client never commits implicitly, retries a call or reconnects. If [`ClientError::is_in_doubt`] returns `true`, the
+//! caller must determine whether the last call took effect (exactly-once.md#sources).
 
 mod check;
 mod connection;

@@ -8,7 +8,7 @@ use mq_wire::{ApplName, ChannelName, Chars, NameError, QMgrName};
 /// The port that MQ has when none is given.
 const DEFAULT_PORT: u16 = 1414;
 
-/// Everything that a connection needs to know before it is made.
+/// The options for opening a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConnectOptions {
     /// The server-connection channel.
@@ -17,30 +17,30 @@ pub struct ConnectOptions {
     pub host: String,
     /// Port.
     pub port: u16,
-    /// The queue manager wanted; blank takes any.
+    /// The requested queue manager. Blank accepts any.
     pub qmgr_name: QMgrName,
-    /// User, when the queue manager is to be told one.
+    /// The user name to send, if any.
     pub user: String,
-    /// Password of `user`. It goes over the wire in clear: FAP 12 has no protection for it.
+    /// The password of `user`. It is sent in clear text, because FAP 12 cannot protect it.
     pub password: Option<Password>,
     /// The name under which the queue manager shows this application.
     pub appl_name: ApplName,
-    /// The longest message that this side takes, in bytes. The channel may allow less.
+    /// The maximum message length that this end accepts, in bytes. The channel may allow less.
     pub max_msg_length: u32,
-    /// Seconds between signs of life of the queue manager in a waiting get; 0 for none. The larger of both ends' values
-    /// counts. A queue manager silent for a good while longer is taken for dead.
+    /// Seconds between the queue manager's heartbeats during a waiting get, or 0 for none. The larger value of the two ends
+    /// applies. A queue manager that is silent for much longer is considered dead.
     pub heartbeat_s: u32,
-    /// Whether to ask for puts without answers. Where the queue manager agrees, a put with
-    /// `PutOptions::ASYNC_RESPONSE` is not waited for; where not, it is put all the same, and waited for.
+    /// Whether to request asynchronous puts. If the queue manager agrees, a put with `PutOptions::ASYNC_RESPONSE` does not
+    /// wait for a response. Otherwise it is a normal put.
     pub asynchronous_puts: bool,
-    /// The most time that connecting to one address may take, from the socket to the answer of MQCONN.
+    /// The time limit for connecting to one address, from opening the socket to the response to MQCONN.
     pub connect_timeout: Duration,
-    /// The most time that the queue manager may take for an answer, beyond the wait interval of a get.
+    /// The time limit for a response, in addition to the wait interval of a get.
     pub reply_timeout: Duration,
 }
 
 impl ConnectOptions {
-    /// Options for a channel at a host and port, with defaults for all else.
+    /// Returns default options for a channel at a host and port.
     pub fn new(channel: ChannelName, host: impl Into<String>, port: u16) -> Self {
         Self {
             channel,
@@ -58,7 +58,7 @@ impl ConnectOptions {
         }
     }
 
-    /// Reads `CHANNEL/TCP/host(port)`, the form of MQSERVER. Without `(port)` it is 1414.
+    /// Parses `CHANNEL/TCP/host(port)`, the format of MQSERVER. The default port is 1414.
     pub fn parse(text: &str) -> Result<Self, ParseError> {
         let form = || ParseError::Form { text: text.to_owned() };
         let mut parts = text.trim().splitn(3, '/');
@@ -88,28 +88,28 @@ impl ConnectOptions {
     }
 }
 
-/// A text that says no place to connect to.
+/// An invalid connection string.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ParseError {
-    /// Another form.
+    /// The string does not have the expected format.
     #[error("{text:?} is not of the form CHANNEL/TCP/host(port), for one host")]
     Form {
         /// The text.
         text: String,
     },
-    /// No channel name.
+    /// The channel name is invalid.
     #[error("the channel: {0}")]
     Channel(NameError),
-    /// Another transport.
-    #[error("the transport {transport:?}: only TCP can be used")]
+    /// The transport is not TCP.
+    #[error("unsupported transport {transport:?}: only TCP can be used")]
     Transport {
-        /// The word.
+        /// The transport that was given.
         transport: String,
     },
-    /// No port number.
-    #[error("the port {port:?}: write a number from 1 to 65535 between the parentheses")]
+    /// The port is not a valid number.
+    #[error("invalid port {port:?}: expected a number from 1 to 65535 between the parentheses")]
     Port {
-        /// What stands there.
+        /// The port that was given.
         port: String,
     },
 }

@@ -13,7 +13,7 @@ pub struct Opened {
     pub reason: Reason,
     /// The descriptor with the names that were resolved.
     pub od: Mqod,
-    /// What its definition says about puts and gets.
+    /// The put and get defaults from the object's definition.
     pub defaults: OpenDefaults,
 }
 
@@ -22,25 +22,25 @@ pub struct Opened {
 pub struct Put {
     /// Warning, or NONE.
     pub reason: Reason,
-    /// Whether the queue manager has answered. If not, the message is on its way, ids and nothing else are filled in,
-    /// and [`Connection::stat`](crate::Connection::stat) tells what became of it.
+    /// Whether the queue manager has responded. If not, the message is in transit, only its ids are filled in, and
+    /// [`Connection::stat`](crate::Connection::stat) reports the outcome.
     pub answered: bool,
-    /// Of MQPUT1: the descriptor with the names that were resolved.
+    /// For MQPUT1, the object descriptor with the resolved names.
     pub od: Option<Box<Mqod>>,
-    /// With ids and context filled in.
+    /// The message descriptor, with ids and context filled in.
     pub md: Mqmd,
-    /// With the resolved names.
+    /// The put options, with the resolved names.
     pub pmo: Mqpmo,
 }
 
-/// A message that was got.
+/// A message returned by MQGET.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Got {
-    /// Warning, or NONE: with `TRUNCATED_MSG_ACCEPTED` the rest of the message is gone.
+    /// The warning, or NONE. With `TRUNCATED_MSG_ACCEPTED`, the rest of the message is discarded.
     pub reason: Reason,
     /// Its descriptor.
     pub md: Mqmd,
-    /// With the resolved name and the status bytes.
+    /// The get options, with the resolved name and the status bytes.
     pub gmo: Mqgmo,
     /// The length of the whole message.
     pub total_length: u32,

@@ -157,7 +157,7 @@ pub enum NameError {
         max: usize,
     },
     /// A character that names do not have.
-    #[error("{name:?} has the character {found:?}, names have only A-Z a-z 0-9 . / _ %")]
+    #[error("{name:?} has the character {found:?}, but names may contain only A-Z a-z 0-9 . / _ %")]
     Character {
         /// The text.
         name: String,

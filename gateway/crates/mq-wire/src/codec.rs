@@ -117,7 +117,7 @@ pub struct DecodeError {
 #[non_exhaustive]
 pub enum DecodeErrorKind {
     /// There are fewer bytes than the field needs.
-    #[error("needs {needed} bytes, {left} are left")]
+    #[error("needs {needed} bytes, but only {left} are left")]
     Truncated {
         /// Bytes that the field takes.
         needed: usize,
@@ -131,13 +131,13 @@ pub enum DecodeErrorKind {
         found: [u8; 4],
     },
     /// A version that does not exist.
-    #[error("version {found} is not known")]
+    #[error("unknown version {found}")]
     Version {
         /// The version.
         found: i32,
     },
     /// A code that does not exist, or is not one for this place.
-    #[error("value {found} is not known here")]
+    #[error("unknown value {found}")]
     Value {
         /// The code.
         found: i32,
@@ -151,7 +151,7 @@ pub enum DecodeErrorKind {
         of: i32,
     },
     /// Text in a character set that is not known, or bytes that are no text of it.
-    #[error("no text of character set {}", .ccsid.0)]
+    #[error("invalid text for character set {}", .ccsid.0)]
     Text {
         /// The character set.
         ccsid: Ccsid,

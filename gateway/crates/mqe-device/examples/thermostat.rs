@@ -1,5 +1,5 @@
-//! A thermostat: it reports its temperature every minute, and takes its set point from the head office. It works on
-//! while there is no network, and may lose its power at any moment.
+//! A thermostat that reports its temperature every minute and receives its set point from the head office. It keeps working
+//! without a network, and may lose power at any time.
 //!
 //! ```sh
 //! cargo run -p mqe-device --example thermostat -- 127.0.0.1:7414 DEV00007 state /sys/class/thermal/thermal_zone0/temp
@@ -7,7 +7,7 @@
 //! mqe-gateway amqsget DEV.QUEUE.1
 //! ```
 //!
-//! The sensor is any file with a number in it. Where devices need a token, it is in `MQE_DEVICE_TOKEN`.
+//! The sensor is any file that contains a number. If the gateway requires a token, set `MQE_DEVICE_TOKEN`.
 
 use std::error::Error;
 use std::fs::{self, File};
@@ -20,7 +20,7 @@ use mqe_device::{Device, DeviceOptions, NewPut, Place, PutOutcome, QMgrName, Rec
 
 const READINGS: &str = "DEV.QUEUE.1";
 const MEASURE_EVERY: Duration = Duration::from_secs(60);
-/// A day of readings. The outbox has no bound of its own: what to leave out is the application's decision.
+/// One day of readings. The outbox itself is unbounded, so the application must decide what to skip.
 const OUTBOX_MAX: usize = 24 * 60;
 
 #[tokio::main(flavor = "current_thread")]
@@ -30,7 +30,7 @@ async fn main() -> ExitCode {
         eprintln!("usage: thermostat GATEWAY NAME DIRECTORY SENSOR");
         return ExitCode::from(2);
     };
-    // A network that is down is no error. What ends it needs a person: a broken disk, a gateway that refuses the device.
+    // A network outage is not an error. Errors need an operator: the disk failed, or the gateway refused the device.
     let Err(error) = run(gateway, name, Path::new(directory), Path::new(sensor)).await;
     eprintln!("thermostat: {error}");
     ExitCode::FAILURE
@@ -46,7 +46,7 @@ async fn run(
         place: Place::Directory(directory.to_owned()),
         token: std::env::var("MQE_DEVICE_TOKEN").unwrap_or_default().into(),
         product: "thermostat".to_owned(),
-        // Little memory, and a radio that should rest while the gateway is away.
+        // Limit memory use, and keep the radio idle while the gateway is unreachable.
         window_messages: 4,
         unused_max: 4,
         pause_max: Duration::from_secs(60),
@@ -72,13 +72,13 @@ async fn report(device: &mut Device, sensor: &Path) -> Result<(), Box<dyn Error>
         }
     }
     if earlier.open >= OUTBOX_MAX {
-        eprintln!("a reading is left out: {}", device.status().trouble.unwrap_or_default());
+        eprintln!("skipped a reading: {}", device.status().trouble.unwrap_or_default());
         return Ok(());
     }
     let reading = fs::read_to_string(sensor).map_err(|error| format!("{}: {error}", sensor.display()))?;
     let (queue, reading) = (READINGS.parse()?, reading.trim());
     let message = text_message(queue, reading.to_owned());
-    // Returns when it is on the device's disk, connected or not.
+    // Returns once the message is on the device's disk, even when offline.
     device.put(NewPut { queue, queue_manager: QMgrName::BLANK, message }).await?;
     println!("measured {reading}");
     Ok(())
@@ -87,11 +87,11 @@ async fn report(device: &mut Device, sensor: &Path) -> Result<(), Box<dyn Error>
 async fn obey(device: &Device, command: &Received, directory: &Path) -> Result<(), Box<dyn Error>> {
     let answer = match String::from_utf8_lossy(&command.message.payload).trim().parse::<f32>() {
         Ok(degrees) if (5.0..=30.0).contains(&degrees) => {
-            // After a power cut just behind this line the command is handed out again. To set a value twice does no harm.
+            // If power fails after this line, the command is delivered again. Setting the value twice is harmless.
             keep_set_point(directory, degrees)?;
             format!("set to {degrees}")
         }
-        _ => "refused: a set point is a number from 5 to 30".to_owned(),
+        _ => "refused: the set point must be a number from 5 to 30".to_owned(),
     };
     println!("{answer}");
     // One write marks the command as used and puts the reply: there is exactly one reply.
@@ -99,7 +99,7 @@ async fn obey(device: &Device, command: &Received, directory: &Path) -> Result<(
     Ok(())
 }
 
-/// Where the control loop finds it: the old value or the new one, whenever the power goes.
+/// Saves the set point for the control loop. After a power failure the file has either the old or the new value.
 fn keep_set_point(directory: &Path, degrees: f32) -> io::Result<()> {
     let new = directory.join("set-point.new");
     let mut file = File::create(&new)?;

@@ -27,7 +27,7 @@ const COMPACT_BYTES_MIN: usize = 1024 * 1024;
 /// A file is written anew when it has grown to so many times its length at the last time.
 const COMPACT_TIMES: usize = 4;
 
-/// The store. See the module's text.
+/// A [`DeviceStore`] that keeps a device's state in a directory.
 #[derive(Debug)]
 pub struct FileStore {
     content: Content,
@@ -48,7 +48,7 @@ struct Open {
 }
 
 impl FileStore {
-    /// Opens the store of a device, or makes it. Blocks on the disk for a moment.
+    /// Opens or creates a device's store. Blocks briefly on disk I/O.
     pub fn open(directory: &Path, device: DeviceName) -> Result<Self, StateError> {
         fs::create_dir_all(directory).map_err(io_error("create", directory))?;
         let lock = Arc::new(lock(directory)?);
@@ -80,7 +80,7 @@ impl FileStore {
         Ok(Self { content, open, device, length, compacted: length, failed: false })
     }
 
-    /// The length of the file.
+    /// Returns the length of the file.
     pub fn length(&self) -> usize {
         self.length
     }
@@ -210,7 +210,7 @@ fn read(bytes: &[u8], device: DeviceName, directory: &Path) -> Result<(Content, 
     Ok((content, at))
 }
 
-/// Appends the entries of one write as a group with length and checksum, for a [`DeviceStore`] on another medium.
+/// Appends the entries of one write as a group with a length and checksum. Useful for a [`DeviceStore`] on another medium.
 pub fn encode_group(entries: &[Entry], out: &mut BytesMut) {
     let start = out.len();
     out.put_bytes(0, GROUP_HEAD_BYTES);
@@ -242,7 +242,7 @@ fn group_length(bytes: &[u8]) -> Option<usize> {
     (length > 0).then_some(GROUP_HEAD_BYTES + length as usize)
 }
 
-/// The entries of the group with which the bytes begin, and its length; `None` if it is torn, or there is none.
+/// Decodes the group at the start of the bytes, and returns its entries and length. Returns `None` if it is torn or missing.
 pub fn decode_group(bytes: &[u8]) -> Option<(Vec<Entry>, usize)> {
     let length = group_length(bytes)?;
     let group = bytes.get(..length)?;

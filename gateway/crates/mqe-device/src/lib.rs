@@ -1,10 +1,9 @@
-//! A device: its durable store, its connection to the gateway, and what an application on it calls.
+//! The client library for devices: a durable inbox and outbox, and a connection to the gateway.
 //!
-//! A message is stored before it is confirmed, and handed to the application from the store; a put is stored before
-//! it is sent, and kept until the gateway has said what became of it. The device connects, and connects again, by
-//! itself, in a task of its own that ends with the [`Device`]. What frames mean and when they may be sent is
-//! [`mqe::device_end`]'s; here are socket, disk, time and the application's calls.
-//!
+//! A message is stored before it is confirmed, and the application receives it from the store. A put is stored before it is
+//! sent, and kept until the gateway reports its outcome. A background task connects and reconnects automatically for as long
+//! as the [`Device`] exists. [`mqe::device_end`] implements the protocol; this crate adds the socket, storage, timers and the
+//! application's API.
 #![doc = include_str!("../README.md")]
 
 mod driver;
@@ -36,22 +35,23 @@ pub use storage::{Content, DeviceStore, Entry, Kept, StateError};
 
 use driver::{Command, Decision, Driver};
 
-/// A message that came.
+/// A received message.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Received {
-    /// Its name.
+    /// The message's unique id.
     pub uid: Uid,
-    /// How often it was sent, this time included.
+    /// The number of times it was sent, including this one.
     pub deliveries: u8,
-    /// Whether it was in the store already when the device was opened: it may have been handed out before.
+    /// Whether it was already in the store when the device was opened. If so, the application may have received it before.
     pub again: bool,
     /// The message.
     pub message: DeviceMessage,
 }
 
 impl Received {
-    /// A reply as MQ applications expect it: to the reply-to queue, with the request's MsgId as its CorrelId, or with the
-    /// request's CorrelId where that is asked for. `None` if the message names no such queue. For [`Device::answer`].
+    /// Builds a reply for [`Device::answer`] by MQ's conventions. It is addressed to the reply-to queue, and its CorrelId is
+    /// the request's MsgId, or the request's CorrelId if the request asks for that. Returns `None` if there is no reply-to
+    /// queue.
     pub fn reply(&self, text: impl Into<Bytes>) -> Option<NewPut> {
         let request = &self.message.descriptor;
         let queue = Some(request.reply_to_q).filter(|queue| !queue.is_blank())?;
@@ -66,41 +66,41 @@ impl Received {
 /// A message to put.
 #[derive(Debug, Clone, PartialEq)]
 pub struct NewPut {
-    /// The queue that it is for.
+    /// The destination queue.
     pub queue: QName,
-    /// The queue manager of that queue; blank lets the gateway's own decide.
+    /// The destination queue manager. If blank, the gateway's own queue manager resolves the queue.
     pub queue_manager: QMgrName,
     /// The message.
     pub message: DeviceMessage,
 }
 
-/// What [`Device::flush`] found.
+/// The result of [`Device::flush`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Flushed {
-    /// Puts that were decided since the last time, and how.
+    /// The outcomes of the puts that completed since the previous flush.
     pub outcomes: Vec<(Sequence, PutOutcome)>,
-    /// Puts that are not decided.
+    /// The number of puts that have no outcome yet.
     pub open: usize,
 }
 
-/// Why a device cannot go on.
+/// A failure of a device.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DeviceError {
-    /// Its store.
+    /// The device's store failed.
     #[error(transparent)]
     State(#[from] StateError),
-    /// The gateway will not have it, however often it comes.
-    #[error("the gateway refuses the device: {code}: {text}{}", remedy(*code))]
+    /// The gateway refused the device, and retrying will not help.
+    #[error("the gateway refused the device: {code}: {text}{}", remedy(*code))]
     Refused {
-        /// What.
+        /// The error code.
         code: ErrorCode,
-        /// For people.
+        /// A human-readable explanation.
         text: String,
     },
-    /// The connection over which the message came is gone, and the message will come again.
-    #[error("the decision came too late: the connection broke, and the message will come again")]
+    /// The connection that delivered the message was lost. The message will be redelivered.
+    #[error("the connection was lost before the decision; the message will be redelivered")]
     TooLate,
-    /// The device's task is gone.
+    /// The device's background task has stopped.
     #[error("the device was closed")]
     Closed,
 }
@@ -115,7 +115,7 @@ fn remedy(code: ErrorCode) -> &'static str {
     }
 }
 
-/// A device. See the module's text.
+/// A device with its store and connection. See the [crate documentation](crate).
 #[derive(Debug)]
 pub struct Device {
     commands: mpsc::Sender<Command>,
@@ -142,7 +142,7 @@ impl Device {
         }
     }
 
-    /// The same with a store of the caller's, whatever `options.place` says.
+    /// Like [`Device::open`], but uses `store` and ignores `options.place`.
     pub fn open_on(options: DeviceOptions, store: impl DeviceStore) -> Self {
         let (commands, commanded) = mpsc::channel(COMMANDS_MAX);
         let (handed, inbox) = mpsc::unbounded_channel();
@@ -153,7 +153,7 @@ impl Device {
         Self { commands, inbox, outcomes, status, task }
     }
 
-    /// The next message, or `None` if none comes in that time. Can be cancelled without loss.
+    /// Returns the next message, or `None` if none arrives within `wait`. This method is cancel safe.
     pub async fn next(&mut self, wait: Duration) -> Result<Option<Received>, DeviceError> {
         if let Ok(received) = self.inbox.try_recv() {
             return Ok(Some(received));
@@ -165,51 +165,52 @@ impl Device {
         }
     }
 
-    /// A message that is there already.
+    /// Returns the next message if one is available, without waiting.
     pub fn try_next(&mut self) -> Option<Received> {
         self.inbox.try_recv().ok()
     }
 
-    /// The application has used these messages. When this returns it is durable.
+    /// Marks messages as processed by the application. The change is durable when this returns.
     pub async fn used(&self, uids: &[Uid]) -> Result<(), DeviceError> {
         self.answer(uids, Vec::new()).await.map(drop)
     }
 
-    /// Puts a message. When this returns it is durable in the outbox, not yet at the gateway: see
+    /// Puts a message. When this returns, the message is durable in the outbox but may not have reached the gateway. See
     /// [`Device::flush`].
     pub async fn put(&self, put: NewPut) -> Result<Sequence, DeviceError> {
         let sequences = self.answer(&[], vec![put]).await?;
         sequences.first().copied().ok_or(DeviceError::Closed)
     }
 
-    /// These messages are used, and these are put, both or neither: an answer that is put once for each request.
+    /// Atomically marks messages as processed and puts others, so that each request gets exactly one reply.
     pub async fn answer(&self, used: &[Uid], puts: Vec<NewPut>) -> Result<Vec<Sequence>, DeviceError> {
         let (reply, answer) = oneshot::channel();
         self.command(Command::Change { used: used.to_vec(), puts, reply }).await?;
         answer.await.map_err(|_| self.gone())
     }
 
-    /// With [`Intake::Ask`]: stores a message; it is confirmed, and still to be marked as used.
+    /// With [`Intake::Ask`]: stores and confirms a message. It must still be marked as used.
     pub async fn accept(&self, uid: Uid) -> Result<(), DeviceError> {
         self.decide(uid, Decision::Accept).await
     }
 
-    /// With [`Intake::Ask`]: this message can never be taken. It goes to the dead-letter queue.
+    /// With [`Intake::Ask`]: rejects a message permanently. It goes to the dead-letter queue.
     pub async fn reject(&self, uid: Uid, reason: Reason) -> Result<(), DeviceError> {
         self.decide(uid, Decision::Reject(reason)).await
     }
 
-    /// With [`Intake::Ask`]: not now. It waits at the gateway again.
+    /// With [`Intake::Ask`]: returns a message to the gateway for later delivery.
     pub async fn release(&self, uid: Uid) -> Result<(), DeviceError> {
         self.decide(uid, Decision::Release).await
     }
 
-    /// With [`Intake::Ask`]: not now, and not before the delay is over. Messages behind it come meanwhile.
+    /// With [`Intake::Ask`]: returns a message to the gateway until the delay has passed. Later messages are delivered
+    /// meanwhile.
     pub async fn release_for(&self, uid: Uid, delay: Duration) -> Result<(), DeviceError> {
         self.decide(uid, Decision::Defer(delay)).await
     }
 
-    /// Waits until all puts are decided, or the time is over.
+    /// Waits until all puts have an outcome, or until the timeout.
     pub async fn flush(&mut self, wait: Duration) -> Result<Flushed, DeviceError> {
         self.until(wait, |status| status.open_puts == 0).await?;
         let mut outcomes = Vec::new();
@@ -220,13 +221,12 @@ impl Device {
         Ok(Flushed { outcomes, open })
     }
 
-    /// Waits until nothing of the device's own waits for an answer: all confirmed, refusals and puts answered.
-    /// `false` if the time was over before.
+    /// Waits until the gateway has acknowledged all confirms, rejections and puts. Returns `false` on timeout.
     pub async fn settle(&mut self, wait: Duration) -> Result<bool, DeviceError> {
         self.until(wait, |status| status.settled).await
     }
 
-    /// Waits until the status is as wanted. `false` if the time was over before.
+    /// Waits until the status meets a condition. Returns `false` on timeout.
     pub async fn until(
         &mut self,
         wait: Duration,
@@ -242,18 +242,18 @@ impl Device {
         }
     }
 
-    /// How it stands now.
+    /// Returns the current status.
     pub fn status(&self) -> Status {
         self.status.borrow().clone()
     }
 
-    /// Its status as it changes, to wait for beside [`Device::next`] or in another task.
+    /// Returns a receiver of status changes, for use concurrently with [`Device::next`] or in another task.
     pub fn watch(&self) -> watch::Receiver<Status> {
         self.status.clone()
     }
 
-    /// Ends it in order: waits as long as that until everything is answered. `false` if something is not: it is in
-    /// the store, and settled when the device is opened on it again.
+    /// Closes the device gracefully, waiting up to `wait` for outstanding acknowledgements. Returns `false` if some are
+    /// missing; that work stays in the store and completes when the device is reopened.
     pub async fn close(mut self, wait: Duration) -> Result<bool, DeviceError> {
         let settled = self.settle(wait).await;
         let Self { commands, task, .. } = self;
@@ -263,7 +263,7 @@ impl Device {
         settled
     }
 
-    /// Ends it at once, wherever it stands: what is not durable is lost, nobody is told.
+    /// Stops the device immediately, as a crash would. Anything that is not durable is lost, and the gateway is not notified.
     pub async fn crash(self) {
         self.task.abort();
         let _ = self.task.await;
@@ -288,12 +288,12 @@ impl Device {
     }
 }
 
-/// What a store holds of the protocol, for those who look at one from outside.
+/// Returns the protocol state in a store, for inspection.
 pub fn state_of(store: &impl DeviceStore) -> &DeviceState {
     &store.content().state
 }
 
-/// A message for a device or from one, with text as MQ programs send it.
+/// Creates a text message as MQ programs send it.
 pub fn text_message(queue: QName, text: impl Into<Bytes>) -> DeviceMessage {
     let mut message = DeviceMessage::new(queue, text.into());
     message.descriptor.format = mq_wire::Chars::cut("MQSTR");
@@ -302,7 +302,7 @@ pub fn text_message(queue: QName, text: impl Into<Bytes>) -> DeviceMessage {
     message
 }
 
-/// The name of a simulated device: a prefix and five digits.
+/// Returns the name of a simulated device: a prefix and five digits.
 pub fn device_name(prefix: &str, number: u32) -> Result<DeviceName, mq_wire::NameError> {
     DeviceName::new(&format!("{prefix}{number:05}"))
 }

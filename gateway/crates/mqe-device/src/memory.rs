@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::storage::{Content, DeviceStore, Entry, StateError};
 
-/// The "disk" of a simulated device. A device that is opened on it again finds what was synced.
+/// The in-memory disk of a simulated device. A device that is reopened on it finds whatever was synced.
 #[derive(Debug, Clone, Default)]
 pub struct MemoryDisk {
     synced: Arc<Mutex<Content>>,
@@ -14,23 +14,23 @@ pub struct MemoryDisk {
 }
 
 impl MemoryDisk {
-    /// A disk whose syncs take so long; a crash in that time loses what was written.
+    /// Creates a disk whose syncs take `sync_time`. A crash during a sync loses that write.
     pub fn new(sync_time: Duration) -> Self {
         Self { synced: Arc::default(), sync_time }
     }
 
-    /// Opens the store on it.
+    /// Opens the store on this disk.
     pub fn open(&self) -> MemoryStore {
         MemoryStore { content: self.content(), disk: self.clone() }
     }
 
-    /// What a device would find that is opened now.
+    /// Returns the content that a device would find if it were opened now.
     pub fn content(&self) -> Content {
         self.synced.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 
-/// The store of one life of a simulated device.
+/// The store of a simulated device, from opening until it closes or crashes.
 #[derive(Debug)]
 pub struct MemoryStore {
     content: Content,

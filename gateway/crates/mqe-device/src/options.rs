@@ -11,38 +11,39 @@ use mqe::DeviceName;
 use super::memory::MemoryDisk;
 use super::status::Counts;
 
-/// What a device is told once.
+/// The options for opening a device.
 #[derive(Clone)]
 pub struct DeviceOptions {
-    /// Where the gateway is.
+    /// The gateway's address.
     pub route: Route,
     /// The device's name.
     pub name: DeviceName,
-    /// What proves who it is.
+    /// The token that authenticates the device.
     pub token: Bytes,
-    /// What it is, for people.
+    /// A human-readable description of the device.
     pub product: String,
-    /// Where it keeps its state.
+    /// Where the device keeps its state.
     pub place: Place,
-    /// Whether it takes messages, and who decides about them.
+    /// Whether the device receives messages, and who accepts them.
     pub intake: Intake,
-    /// Messages asked for at once.
+    /// The number of messages requested at a time.
     pub window_messages: u32,
-    /// Bytes asked for at once.
+    /// The number of bytes requested at a time.
     pub window_bytes: u32,
-    /// How long a GET waits at the gateway. Zero: it asks until nothing comes, then no more on that connection.
+    /// How long a GET waits at the gateway. With zero, the device requests messages until none are left, and then stops
+    /// requesting on that connection.
     pub get_wait: Duration,
-    /// With [`Intake::Store`]: it takes so many messages in its life; what comes beyond is released.
+    /// With [`Intake::Store`]: the total number of messages to accept while the device is open. Further messages are released.
     pub take_max: Option<u64>,
-    /// With [`Intake::Store`]: it asks for nothing while the application has not used so many.
+    /// With [`Intake::Store`]: stop requesting messages while this many are not yet marked as used.
     pub unused_max: usize,
-    /// The most time that connecting and the handshake may take.
+    /// The time limit for connecting and the handshake.
     pub connect_timeout: Duration,
-    /// The pause before it connects again; it doubles with each failure.
+    /// The initial delay before reconnecting. It doubles after each failure.
     pub pause_first: Duration,
-    /// The longest pause.
+    /// The maximum delay before reconnecting.
     pub pause_max: Duration,
-    /// Where to count; a fleet counts all its devices in one place.
+    /// The counters to update. A fleet shares one set among its devices.
     pub counts: Arc<Counts>,
 }
 
@@ -60,7 +61,7 @@ impl fmt::Debug for DeviceOptions {
 }
 
 impl DeviceOptions {
-    /// Defaults: state in memory, stores and confirms what comes.
+    /// Returns the default options: state is kept in memory, and all messages are stored and confirmed.
     pub fn new(gateway: impl Into<String>, name: DeviceName) -> Self {
         Self {
             route: Route::To(gateway.into()),
@@ -85,9 +86,9 @@ impl DeviceOptions {
 /// Where to connect.
 #[derive(Clone)]
 pub enum Route {
-    /// Always there: `host:port`.
+    /// A fixed address, as `host:port`.
     To(String),
-    /// Asked before each connection, with its number from 0.
+    /// A function that returns the address for each connection, given its number from 0.
     Each(Arc<dyn Fn(u64) -> String + Send + Sync>),
 }
 
@@ -109,23 +110,23 @@ impl fmt::Debug for Route {
     }
 }
 
-/// Where the state is.
+/// Where a device keeps its state.
 #[derive(Debug, Clone)]
 pub enum Place {
-    /// In memory: gone with the last clone of the disk.
+    /// In memory. The state is lost when the last clone of the disk is dropped.
     Memory(MemoryDisk),
-    /// In a directory of its own.
+    /// In a dedicated directory.
     Directory(PathBuf),
 }
 
-/// Whether a device takes messages.
+/// How a device receives messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Intake {
-    /// It asks for messages, stores them and confirms them.
+    /// Request, store and confirm messages automatically.
     Store,
-    /// It asks for messages, and the application decides about each while the connection lasts. No more are asked
-    /// for before all of a window are decided. Those undecided when the connection breaks come again.
+    /// Request messages, and let the application accept, reject or release each one while the connection lasts. No more are
+    /// requested until the whole window is decided. Undecided messages are redelivered if the connection breaks.
     Ask,
-    /// It asks for none.
+    /// Do not request messages.
     Off,
 }

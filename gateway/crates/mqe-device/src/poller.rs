@@ -11,13 +11,13 @@ use crate::{Device, DeviceError, DeviceOptions};
 /// What a [`Poller`] does after a poll that did not reach the gateway.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AfterFailure {
-    /// It polls again after its interval.
+    /// Poll again after the interval.
     GoOn,
-    /// It polls no more until it is triggered, as MQe does.
+    /// Stop polling until triggered, as MQe does.
     Stop,
 }
 
-/// Opens the device at an interval, or when it is triggered. Between two polls nothing runs.
+/// Opens the device at an interval, or when triggered. Nothing runs between polls.
 #[derive(Debug)]
 pub struct Poller {
     options: DeviceOptions,
@@ -27,37 +27,38 @@ pub struct Poller {
     trigger: Trigger,
 }
 
-/// Makes a [`Poller`] poll now: MQe's `triggerTransmission`. For "the network is up", or a button.
+/// Makes a [`Poller`] poll immediately, like MQe's `triggerTransmission`: for example when the network comes up.
 #[derive(Debug, Clone, Default)]
 pub struct Trigger(Arc<Notify>);
 
 impl Trigger {
-    /// Several calls before the next poll make one poll.
+    /// Requests a poll. Several calls before the next poll result in one poll.
     pub fn fire(&self) {
         self.0.notify_one();
     }
 }
 
 impl Poller {
-    /// The first poll is due at once; with an interval of zero it polls only when it is triggered.
+    /// Creates a poller whose first poll is due immediately. With an interval of zero, it polls only when triggered.
     pub fn new(options: DeviceOptions, interval: Duration, after_failure: AfterFailure) -> Self {
         let options = DeviceOptions { get_wait: Duration::ZERO, ..options };
         let due = (!interval.is_zero()).then(Instant::now);
         Self { options, interval, after_failure, due, trigger: Trigger::default() }
     }
 
-    /// Its trigger, for any task or thread.
+    /// Returns a trigger that any task or thread can use.
     pub fn trigger(&self) -> Trigger {
         self.trigger.clone()
     }
 
-    /// When it polls next by itself: for how long the hardware may sleep.
+    /// Returns when the next scheduled poll is due, so that the hardware can sleep until then.
     pub fn due(&self) -> Option<Instant> {
         self.due
     }
 
-    /// Waits for the next poll, and gives the device when its first try to connect is decided: [`Status::ready`] says how,
-    /// and [`Status::empty`] when all has come. It takes puts either way. Close it before the next poll.
+    /// Waits for the next poll, and returns the device once its first connection attempt has succeeded or failed.
+    /// [`Status::ready`] tells which, and [`Status::empty`] tells when all messages have arrived. The device accepts puts
+    /// either way. Close it before the next poll.
     ///
     /// [`Status::ready`]: crate::Status::ready
     /// [`Status::empty`]: crate::Status::empty

@@ -4,24 +4,24 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::DeviceError;
 
-/// How a device stands.
+/// The status of a device.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Status {
-    /// Whether it may send and receive: the gateway has answered RESUME.
+    /// Whether the device can send and receive, which is after the gateway has responded to RESUME.
     pub ready: bool,
-    /// How often it became ready.
+    /// The number of times the device became ready.
     pub sessions: u64,
-    /// Whether nothing of its own waits for an answer.
+    /// Whether the gateway has acknowledged everything that the device sent.
     pub settled: bool,
-    /// Puts that are not decided.
+    /// The number of puts that have no outcome yet.
     pub open_puts: usize,
-    /// Puts that were made by this store, ever.
+    /// The total number of puts in the lifetime of this store.
     pub puts: u64,
-    /// GETs that brought nothing: what waited for the device had been given.
+    /// The number of GETs that returned nothing, meaning that all waiting messages had been delivered.
     pub empty: u64,
-    /// Why it is not ready, as far as known.
+    /// Why the device is not ready, if known.
     pub trouble: Option<String>,
-    /// Why it ended, if it did by itself.
+    /// The error that stopped the device, if any.
     pub error: Option<DeviceError>,
 }
 
@@ -33,12 +33,12 @@ impl Status {
 
 macro_rules! counts {
     ($($(#[$meta:meta])* $name:ident;)+) => {
-        /// What devices have done.
+        /// Counters of device activity.
         #[derive(Debug, Default)]
         pub struct Counts { $( $(#[$meta])* pub $name: AtomicU64, )+ }
 
         impl Counts {
-            /// Names and numbers.
+            /// Returns each counter's name and value.
             pub fn list(&self) -> Vec<(&'static str, u64)> {
                 vec![$( (stringify!($name), self.$name.load(Ordering::Relaxed)), )+]
             }
@@ -49,23 +49,23 @@ macro_rules! counts {
 counts! {
     /// Connections that were made.
     connections;
-    /// Connections that got through RESUME.
+    /// Connections that completed RESUME.
     sessions;
-    /// Connections that broke, whoever broke them.
+    /// Connections that broke, at either end.
     breaks;
     /// Messages that were stored durably.
     stored;
-    /// Messages among them that the gateway had sent before.
+    /// Stored messages that the gateway had sent before.
     resent;
-    /// Messages whose confirm was answered.
+    /// Messages whose confirm was acknowledged.
     confirmed;
-    /// Refusals that were answered.
+    /// Rejections that were acknowledged.
     refused;
-    /// Puts that went into outboxes durably.
+    /// Puts that were stored durably in an outbox.
     put;
-    /// Puts that the gateway took.
+    /// Puts that the gateway accepted.
     taken;
-    /// Puts that the gateway refused for good.
+    /// Puts that the gateway refused permanently.
     put_refused;
 }
 

@@ -7,31 +7,31 @@ use bytes::Bytes;
 use mqe::Uid;
 use mqe::device_end::{DeviceRecord, DeviceState};
 
-/// A change of what a device keeps.
+/// A change to a device's stored state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Entry {
     /// A change of the protocol's state. A [`DeviceRecord::Noted`] with an envelope carries a message.
     Record(DeviceRecord),
-    /// How often the message of that name was sent to this device, when it was noted.
+    /// The number of times the message had been sent to this device when it was recorded.
     Deliveries(Uid, u8),
-    /// The application has used these messages: they need not be kept.
+    /// The application has processed these messages, so they can be deleted.
     Used(Vec<Uid>),
 }
 
-/// A message that the application has not used.
+/// A stored message that the application has not marked as used.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Kept {
-    /// Its name.
+    /// The message's unique id.
     pub uid: Uid,
-    /// How often it was sent.
+    /// The number of times it was sent.
     pub deliveries: u8,
-    /// The message, all but the payload.
+    /// The encoded message without its payload.
     pub envelope: Bytes,
     /// The payload.
     pub payload: Bytes,
 }
 
-/// What entries, applied in order, make.
+/// The state that results from applying entries in order.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Content {
     /// The protocol's state.
@@ -43,7 +43,7 @@ pub struct Content {
 }
 
 impl Content {
-    /// What an entry changes.
+    /// Applies an entry.
     pub fn apply(&mut self, entry: &Entry) {
         match entry {
             Entry::Record(record) => {
@@ -74,12 +74,12 @@ impl Content {
         }
     }
 
-    /// Messages that the application has not used, in the order in which they came.
+    /// Returns the messages that are not marked as used, in order of arrival.
     pub fn unused(&self) -> impl ExactSizeIterator<Item = &Kept> {
         self.unused.values()
     }
 
-    /// Entries that make the same content, but for places that nobody sees.
+    /// Returns entries that rebuild the same content, apart from internal positions.
     pub fn snapshot(&self) -> Vec<Entry> {
         let carried = |record: &DeviceRecord| match record {
             DeviceRecord::Noted { uid, .. } => self.places.contains_key(uid),
@@ -104,58 +104,58 @@ impl Content {
     }
 }
 
-/// A device's durable store. One owner at a time.
+/// A device's durable store. It has one owner at a time.
 pub trait DeviceStore: Debug + Send + 'static {
-    /// What it holds: everything that was written.
+    /// Returns the content, including everything written so far.
     fn content(&self) -> &Content;
 
-    /// Writes entries: all of them or none. When the future is ready they are durable. One that is dropped leaves it
-    /// open whether they are: only a store that is opened again is good then.
+    /// Writes entries atomically. They are durable when the future completes. If the future is dropped, they may or may not be
+    /// durable, and the store must be reopened.
     fn write(&mut self, entries: Vec<Entry>) -> impl Future<Output = Result<(), StateError>> + Send;
 }
 
-/// Why a device's store cannot do what it was asked.
+/// A failure of a device's store.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StateError {
-    /// Another process, or another part of this one, has it.
-    #[error("the device's state {directory} is in use: end the other program first, or give another --state")]
+    /// The store is open in another process, or elsewhere in this one.
+    #[error("the device's state {directory} is in use; stop the other program, or use another --state")]
     InUse {
         /// The directory.
         directory: String,
     },
-    /// It belongs to another device.
+    /// The store belongs to another device.
     #[error(
         "the state {directory} belongs to the device {found}, not to {wanted}: give each device its own --state"
     )]
     OtherDevice {
         /// The directory.
         directory: String,
-        /// Whose it is.
+        /// The device that owns the store.
         found: String,
-        /// Who asked.
+        /// The device that tried to open it.
         wanted: String,
     },
     /// A file could not be read or written.
     #[error("cannot {action} {path}: {error}")]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         action: &'static str,
         /// The file.
         path: String,
-        /// What the system said.
+        /// The operating system's error.
         error: String,
     },
-    /// What had been durable does not verify.
+    /// Data that was durable fails verification.
     #[error(
         "the device's state {path} is damaged at byte {offset}: remove it, and have an operator reset the device at the gateway"
     )]
     Damaged {
         /// The file.
         path: String,
-        /// Where.
+        /// The byte offset of the damage.
         offset: usize,
     },
-    /// An earlier write failed: what is durable is not known.
-    #[error("the device's state failed earlier: open it again")]
+    /// An earlier write failed, so the durable state is unknown.
+    #[error("the device's storage failed earlier; reopen it")]
     Failed,
 }

@@ -1,12 +1,12 @@
-//! The store-and-forward area: a durable sub-queue for each device, and the rules of once and once only on the
-//! gateway's side (exactly-once.md#general-rules).
+//! The device message store: a durable queue per device, and the gateway's side of exactly-once delivery
+//! (exactly-once.md#general-rules).
 //!
-//! A pure state machine on the store's batches: what changes is added to the [`Batch`] of the turn, what must be said
-//! or done comes out as [`AreaEffect`]s, each with the position that must be durable first. Bodies are never here;
-//! an index entry is 24 bytes. Reading bodies, exits, rights and the queue manager are the owner's.
+//! This is a pure state machine. It adds changes to the current [`Batch`], and returns responses and actions as
+//! [`AreaEffect`]s, each with the position that must be durable first. It holds no message bodies, only a 24-byte index entry
+//! per message. The caller reads bodies, runs exits, checks permissions and calls the queue manager.
 //!
-//! *In the turn*: a method that takes a [`Commit`] changes memory at once, so the caller adds that commit to the
-//! batch before it asks the area for anything else.
+//! A method that takes a [`Commit`] changes memory immediately, so the caller must add that commit to the batch before it
+//! calls any other method.
 
 mod classes;
 mod clear;

@@ -1,4 +1,4 @@
-//! The device's end: the device's half of exactly-once.md#gateway-to-device as a machine without socket, file or clock.
+//! The device's end of the protocol (exactly-once.md#gateway-to-device), as a state machine without I/O or a clock.
 //!
 //! ```text
 //!  Off ──connected──> Settling ──HELLO──> Greeting ──WELCOME──> Persisting ──persisted, RESUME──> Resuming ──RESUMED──> Ready
@@ -6,9 +6,9 @@
 //!   └──────────────────────────────── disconnected, ERROR that ends, silence ───────────────────────────────────────────┘
 //! ```
 //!
-//! The owner has a socket and a durable store. It carries out [`Action`]s in their order and says when something is
-//! durable. A message is the owner's to decide ([`Device::stored`], [`Device::reject`], [`Device::release`]); it says
-//! `stored` only when the message *and* its [`DeviceRecord::Noted`] are on disk.
+//! The caller provides a socket and a durable store. It performs the [`Action`]s in order and reports when a write is durable.
+//! It also decides about each message with [`Device::stored`], [`Device::reject`] or [`Device::release`], and may call
+//! `stored` only when both the message and its [`DeviceRecord::Noted`] are on disk.
 
 mod puts;
 mod record;
@@ -129,7 +129,7 @@ pub enum Action {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EndWhy {
     /// The gateway said so.
-    #[error("the gateway says: {code}: {text}")]
+    #[error("error from the gateway: {code}: {text}")]
     Gateway {
         /// What.
         code: ErrorCode,
@@ -137,10 +137,10 @@ pub enum EndWhy {
         text: String,
     },
     /// The gateway sent what cannot be read or may not come.
-    #[error("the gateway sent what cannot be read: {0}")]
+    #[error("the gateway sent invalid data: {0}")]
     Protocol(String),
     /// Nothing came for too long.
-    #[error("the gateway is silent")]
+    #[error("timed out waiting for the gateway")]
     Silent,
 }
 
@@ -481,13 +481,13 @@ impl Device {
             }
             (Phase::Ready, Frame::Wake { .. }) => self.want |= self.settings.receive,
             (_, Frame::Pong) => {}
-            _ => self.end(EndWhy::Protocol("a frame that may not come here".to_owned()), None),
+            _ => self.end(EndWhy::Protocol("unexpected frame".to_owned()), None),
         }
     }
 
     fn handle_welcome(&mut self, welcome: &Welcome) {
         if !(VERSION_MIN..=VERSION).contains(&welcome.version) {
-            let text = format!("version {} is not spoken here", welcome.version);
+            let text = format!("version {} is not supported", welcome.version);
             return self.end(EndWhy::Protocol(text), None);
         }
         self.limits = welcome.limits;

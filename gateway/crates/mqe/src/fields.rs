@@ -85,7 +85,7 @@ pub enum FieldError {
         name: String,
     },
     /// Elements of an array that differ in type, or are arrays themselves.
-    #[error("the elements of {name} have not all the same simple type")]
+    #[error("the elements of {name} do not all have the same simple type")]
     Mixed {
         /// The field.
         name: String,

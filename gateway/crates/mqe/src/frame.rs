@@ -33,23 +33,23 @@ pub const HEAD_BYTES: usize = 5;
 mq_wire::constants! {
     /// Why an ERROR frame was sent.
     pub struct ErrorCode, "MQE_" {
-        PROTOCOL = 1, "a frame could not be read, or may not come here; the connection ends";
-        UNKNOWN_TYPE = 2, "the frame's type is not known here; the connection stays";
-        VERSION = 3, "the protocol version is not spoken here; the connection ends";
-        TOO_LONG = 4, "the frame is longer than the limit; the connection ends";
-        NOT_RESUMED = 5, "RESUME comes first; the connection stays";
-        FENCED = 6, "a newer connection of this device took over; the connection ends";
-        INCARNATION = 7, "the device's store is older than one that the gateway has seen; an operator must reset the device; the connection ends";
-        UNKNOWN_DEVICE = 8, "the device is not known here and may not enrol itself; the connection ends";
-        NOT_AUTHENTICATED = 9, "the credentials are not valid; the connection ends";
-        LATER = 10, "not now, come again after the time named; the connection ends";
-        CREDIT = 11, "more puts than the credit allows; the connection ends";
-        SEQUENCE = 12, "the put's sequence is older than what the gateway remembers; the connection ends";
-        TIMED_OUT = 13, "nothing came in time; the connection ends";
-        STOPPING = 14, "the gateway is stopping; the connection ends";
-        MOVED = 15, "the device was moved to another gateway; the connection ends";
-        PART = 16, "a part does not fit what the gateway has of the put; the connection ends";
-        DISABLED = 20, "an operator has disabled the device, or is removing it; the connection ends";
+        PROTOCOL = 1, "invalid or unexpected frame; the connection is closed";
+        UNKNOWN_TYPE = 2, "unknown frame type; the connection stays open";
+        VERSION = 3, "unsupported protocol version; the connection is closed";
+        TOO_LONG = 4, "the frame exceeds the size limit; the connection is closed";
+        NOT_RESUMED = 5, "RESUME must be sent first; the connection stays open";
+        FENCED = 6, "a newer connection of this device took over; the connection is closed";
+        INCARNATION = 7, "the device's store is older than one that the gateway has seen; an operator must reset the device; the connection is closed";
+        UNKNOWN_DEVICE = 8, "the device is unknown and may not enrol itself; the connection is closed";
+        NOT_AUTHENTICATED = 9, "the credentials are not valid; the connection is closed";
+        LATER = 10, "temporarily unavailable, retry after the given time; the connection is closed";
+        CREDIT = 11, "more puts than the credit allows; the connection is closed";
+        SEQUENCE = 12, "the put's sequence number is older than the gateway's put history; the connection is closed";
+        TIMED_OUT = 13, "timed out; the connection is closed";
+        STOPPING = 14, "the gateway is stopping; the connection is closed";
+        MOVED = 15, "the device was moved to another gateway; the connection is closed";
+        PART = 16, "a part does not continue the put that the gateway has received so far; the connection is closed";
+        DISABLED = 20, "an operator has disabled the device, or is removing it; the connection is closed";
     }
 }
 

@@ -1,13 +1,12 @@
-//! The gateway's end of a device's connection: bytes to typed requests, answers to bytes, time-outs. No socket.
+//! The gateway's end of a device connection, without I/O: decodes requests, encodes responses and tracks timeouts.
 //!
 //! ```text
 //!  Hello ──HELLO──> Greeting ──WELCOME sent──> Open ──error, time-out, close──> Ended
 //! ```
 //!
-//! What requests mean is the area's ([`crate::area`]); this end sees to it that nothing is kept that is longer than a
-//! limit, that HELLO comes first and in time, and that silence ends. PING it answers itself.
-//! The owner takes all events out before it reads more, and reads nothing while [`DeviceConnection::wants_input`] is
-//! false.
+//! `crate::area` acts on the requests. This module enforces size limits, requires HELLO first and in time, closes silent
+//! connections and responds to PING. The caller must drain all events before reading more input, and must not read while
+//! [`DeviceConnection::wants_input`] is false.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -52,13 +51,13 @@ pub enum EndReason {
     #[error("the device sent a frame that cannot be read: {0}")]
     Decode(#[from] DecodeError),
     /// Another frame than HELLO came first, or one that only gateways send.
-    #[error("the device sent a frame that may not come here")]
+    #[error("the device sent an unexpected frame")]
     Unexpected,
     /// No HELLO in time.
-    #[error("no HELLO came in time")]
+    #[error("timed out waiting for HELLO")]
     HandshakeTimeout,
     /// Nothing came for several heartbeats.
-    #[error("nothing came for {SILENT_HEARTBEATS} heartbeats")]
+    #[error("nothing received for {SILENT_HEARTBEATS} heartbeats")]
     Silent,
 }
 
@@ -121,7 +120,7 @@ impl DeviceConnection {
             State::Hello { .. } | State::Greeting { .. } => {
                 (EndReason::HandshakeTimeout, "the handshake took too long")
             }
-            State::Open | State::Ended => (EndReason::Silent, "nothing came for several heartbeats"),
+            State::Open | State::Ended => (EndReason::Silent, "nothing received for several heartbeats"),
         };
         self.fail(RequestId(0), ErrorCode::TIMED_OUT, text.to_owned(), reason);
     }
@@ -161,7 +160,7 @@ impl DeviceConnection {
                 }
                 Ok((request, Decoded::Unknown(_))) if self.state != State::Open => self.unexpected(request),
                 Ok((request, Decoded::Unknown(code))) => {
-                    let text = format!("frame type {code:#04x} is not known here");
+                    let text = format!("unknown frame type {code:#04x}");
                     self.send(request, &Frame::error(ErrorCode::UNKNOWN_TYPE, 0, text));
                 }
                 Err(error) => {
@@ -288,7 +287,7 @@ impl DeviceConnection {
     }
 
     fn unexpected(&mut self, request: RequestId) {
-        let text = "this frame may not come here".to_owned();
+        let text = "unexpected frame".to_owned();
         self.fail(request, ErrorCode::PROTOCOL, text, EndReason::Unexpected);
     }
 

@@ -8,7 +8,7 @@ use store_types::Id;
 
 use crate::wire::{Cursor, DecodeError};
 
-/// The name of a device: that of its queue manager, without `/`.
+/// A device name: an MQ queue manager name that contains no `/`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DeviceName([u8; 48]);
 
@@ -19,7 +19,7 @@ pub struct DeviceName([u8; 48]);
 pub struct InvalidDeviceName;
 
 impl DeviceName {
-    /// A device name from text.
+    /// Parses a device name.
     pub fn new(text: &str) -> Result<Self, NameError> {
         if text.contains('/') {
             return Err(NameError::Character { name: text.to_owned(), found: '/' });
@@ -33,13 +33,13 @@ impl DeviceName {
         Self::new(text).map_err(|_| InvalidDeviceName)
     }
 
-    /// The address of a whole class: its name behind a `/`, which MQ allows in names and no device has.
+    /// Returns the address of a whole class: `/` followed by its name. MQ names may contain `/`, but device names may not.
     pub fn of_class(class: &str) -> Result<Self, NameError> {
         Self::new(class)?;
         QMgrName::new(&format!("/{class}")).map(|name| Self(*name.0.as_bytes()))
     }
 
-    /// The name of a device, or the address of a class.
+    /// Parses a device name or a class address.
     pub fn or_class(text: &str) -> Result<Self, NameError> {
         text.strip_prefix('/').map_or_else(|| Self::new(text), Self::of_class)
     }
@@ -49,17 +49,17 @@ impl DeviceName {
         Self::or_class(std::str::from_utf8(bytes).ok()?).ok()
     }
 
-    /// Whether it is the address of a class.
+    /// Returns whether this is a class address.
     pub fn is_class(&self) -> bool {
         self.0[0] == b'/'
     }
 
-    /// The name as that of a queue manager.
+    /// Returns the name as a queue manager name.
     pub fn queue_manager(&self) -> QMgrName {
         QMgrName(Chars::from_bytes(self.0))
     }
 
-    /// The name without trailing blanks.
+    /// Returns the name without trailing blanks.
     pub fn trimmed(&self) -> &[u8] {
         self.0.trim_ascii_end()
     }
@@ -91,7 +91,7 @@ impl fmt::Debug for DeviceName {
     }
 }
 
-/// Names a store. A restored or copied store goes on under a new one (exactly-once.md#general-rules).
+/// Identifies a store. A restored or copied store gets a new identity (exactly-once.md#general-rules).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct StoreIdentity(pub [u8; 16]);
 
@@ -107,20 +107,20 @@ impl fmt::Debug for StoreIdentity {
     }
 }
 
-/// The name of a message on the wire: the store that took it in, and its id there (exactly-once.md#general-rules).
+/// A message's unique id in the device protocol: the store that accepted it, and its id there (exactly-once.md#general-rules).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Uid {
-    /// The store that took the message in.
+    /// The store that accepted the message.
     pub store: StoreIdentity,
-    /// The id that this store gave it.
+    /// The id that this store assigned.
     pub id: Id,
 }
 
 impl Uid {
-    /// Its length on the wire.
+    /// The encoded length in bytes.
     pub const LENGTH: usize = 24;
 
-    /// From the text that it is printed as.
+    /// Parses the format that `Display` prints.
     pub fn from_text(text: &str) -> Option<Self> {
         let (store, id) = text.split_once('-').filter(|(store, _)| store.len() == 32)?;
         Some(Self {
@@ -129,7 +129,7 @@ impl Uid {
         })
     }
 
-    /// Identity and id, big-endian.
+    /// Encodes the identity and id, big-endian.
     pub fn to_bytes(self) -> [u8; Self::LENGTH] {
         let mut bytes = [0; Self::LENGTH];
         bytes[..16].copy_from_slice(&self.store.0);
@@ -164,7 +164,7 @@ macro_rules! numbers {
     )+ };
 }
 
-/// FNV-1a, 64 bits: tells names and ids apart where a collision does no harm. Its values are in the store and on the wire.
+/// Computes a 64-bit FNV-1a hash, for uses where a collision is harmless. The values are stored and sent on the wire.
 pub fn digest(bytes: &[u8]) -> u64 {
     bytes
         .iter()

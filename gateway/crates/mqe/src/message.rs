@@ -30,25 +30,25 @@ pub const ENVELOPE_BYTES_MAX: usize = 60 * 1024;
 pub struct DeviceMessage {
     /// The queue at its destination.
     pub queue: QName,
-    /// The queue manager that first took it; blank where that is not known.
+    /// The queue manager that first accepted the message, or blank if unknown.
     pub origin_qmgr: QMgrName,
-    /// The queue that it was sent to, as the application named it: what a dead letter says of it. Blank where that is its
-    /// queue at the device.
+    /// The queue name that the application used, which a dead-letter header reports. Blank if it equals the queue at the
+    /// device.
     pub via_queue: QName,
-    /// And the queue manager.
+    /// The queue manager name that the application used.
     pub via_qmgr: QMgrName,
-    /// When it expires: wall clock milliseconds since 1970.
+    /// The expiry time, in milliseconds since 1970.
     pub expiry_ms: Option<u64>,
     /// The descriptor, version 2. Priority and persistence are resolved; `expiry` is not used (see `expiry_ms`).
     pub descriptor: Mqmd,
     /// Properties of the application.
     pub properties: Fields,
-    /// The headers in which MQ had them, for the way back ([`crate::convert`]). A device need not look at them.
+    /// The original MQ headers, kept for converting the message back ([`crate::convert`]). Devices can ignore them.
     pub headers: Option<RawHeaders>,
     /// The data, as it was put.
     pub payload: Bytes,
-    /// The file of the store that holds the end of just this payload, if one was written: whoever changes the payload
-    /// takes it away. It never leaves the gateway.
+    /// The store's file that holds the tail of exactly this payload, if one was written. Clear it when changing the payload.
+    /// It never leaves the gateway.
     pub file: Option<BodyFile>,
 }
 
@@ -59,7 +59,7 @@ const ENVELOPE_BYTES_USUAL: usize = 448;
 const EXPIRY_UNIT_MS: u64 = 100;
 
 impl DeviceMessage {
-    /// A datagram without anything special.
+    /// Creates a datagram with default settings.
     pub fn new(queue: QName, payload: Bytes) -> Self {
         Self {
             queue,
@@ -75,8 +75,8 @@ impl DeviceMessage {
         }
     }
 
-    /// From an MQ message: the descriptor's expiry counts from now; a priority or persistence that was not resolved
-    /// becomes 0 and not persistent.
+    /// Converts an MQ message. The descriptor's expiry counts from now. An unresolved priority becomes 0, and unresolved
+    /// persistence becomes not persistent.
     pub fn from_mq(
         queue: QName,
         origin_qmgr: QMgrName,
@@ -101,12 +101,12 @@ impl DeviceMessage {
         Self { origin_qmgr, expiry_ms, descriptor, ..Self::new(queue, payload) }
     }
 
-    /// The same; the application had sent it to this address.
+    /// Sets the address that the application used.
     pub fn with_via(self, via_queue: QName, via_qmgr: QMgrName) -> Self {
         Self { via_queue, via_qmgr, ..self }
     }
 
-    /// Where it was sent, as a dead-letter header says it, when it was for this device.
+    /// Returns the destination for a dead-letter header, given the device that the message was for.
     pub fn address(&self, device: &DeviceName) -> (QName, QMgrName) {
         if self.via_queue.is_blank() {
             (self.queue, device.queue_manager())
@@ -115,13 +115,13 @@ impl DeviceMessage {
         }
     }
 
-    /// The same; the end of its payload lies in this file already, as many bytes as the file has.
+    /// Sets the file that already holds the tail of the payload.
     pub fn with_file(self, file: Option<BodyFile>) -> Self {
         Self { file, ..self }
     }
 
-    /// The descriptor for MQ, with the expiry that is left (rounded up). None if nothing is left: an
-    /// expired message is not put.
+    /// Returns the MQ descriptor with the remaining expiry, rounded up. Returns `None` if the message has expired and must not
+    /// be put.
     pub fn to_mq(&self, wall_ms: u64) -> Option<Mqmd> {
         let expiry = match self.expiry_ms {
             None => -1,
@@ -133,17 +133,17 @@ impl DeviceMessage {
         Some(Mqmd { expiry, ..self.descriptor.clone() })
     }
 
-    /// 0 to 9.
+    /// Returns the priority, from 0 to 9.
     pub fn priority(&self) -> u8 {
         self.descriptor.priority.clamp(0, 9) as u8
     }
 
-    /// Whether it survives restarts.
+    /// Returns whether the message survives restarts.
     pub fn is_persistent(&self) -> bool {
         self.descriptor.persistence == Persistence::PERSISTENT
     }
 
-    /// Everything but the payload, as bytes.
+    /// Encodes everything except the payload.
     pub fn envelope(&self) -> Bytes {
         let md = &self.descriptor;
         let base = plain();
@@ -198,7 +198,7 @@ impl DeviceMessage {
         writer.finish()
     }
 
-    /// The message that an envelope and a payload make. Fields that are not in the list are left out.
+    /// Decodes a message from its envelope and payload. Unknown fields are ignored.
     pub fn from_envelope(envelope: &[u8], payload: Bytes) -> Result<Self, DecodeError> {
         let fields = Fields::from_bytes(envelope)?;
         let queue = QName(chars(&fields, QUEUE)?);

@@ -67,7 +67,7 @@ pub enum OutboxError {
         bytes: u64,
     },
     /// Nobody has configured it.
-    #[error("there is no source {target} to put into")]
+    #[error("there is no source {target} to put to")]
     NoTarget {
         /// The name.
         target: String,
@@ -76,7 +76,7 @@ pub enum OutboxError {
 
 /// What is kept under a key that cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("what the store says of the outbox for {target} cannot be read")]
+#[error("the stored state of the outbox for {target} cannot be read")]
 pub struct OutboxRecoverError {
     /// The target.
     pub target: String,

@@ -50,13 +50,13 @@ pub enum PartError {
     #[error("a payload of {0} bytes in parts, the limit is {FRAME_BYTES_MAX}")]
     TooLong(u32),
     /// It does not go on where the one before ended, or goes beyond the whole.
-    #[error("a part at byte {0} does not fit what came before")]
+    #[error("the part at byte {0} does not continue the previous parts")]
     OutOfPlace(u32),
     /// The whole is not what its sender had.
-    #[error("the parts together have another checksum than they say")]
+    #[error("the checksum of the reassembled parts does not match")]
     Checksum,
     /// Other puts have all the memory for this.
-    #[error("as many long puts are under way as the gateway has room for")]
+    #[error("the gateway has reached its limit of concurrent long puts")]
     NoRoom,
 }
 

@@ -17,7 +17,7 @@ pub struct DecodeError {
 #[non_exhaustive]
 pub enum DecodeErrorKind {
     /// There are fewer bytes than it needs.
-    #[error("needs {needed} bytes, {left} are left")]
+    #[error("needs {needed} bytes, but only {left} are left")]
     Truncated {
         /// Bytes needed.
         needed: usize,
@@ -39,7 +39,7 @@ pub enum DecodeErrorKind {
         max: u64,
     },
     /// A code that does not exist.
-    #[error("code {found:#04x} is not known")]
+    #[error("unknown code {found:#04x}")]
     Code {
         /// The code.
         found: u8,
@@ -57,7 +57,7 @@ pub enum DecodeErrorKind {
     #[error("missing, or of another type")]
     Missing,
     /// A checksum that does not fit.
-    #[error("checksum does not fit")]
+    #[error("checksum mismatch")]
     Checksum,
 }
 

@@ -35,21 +35,21 @@ pub enum Mistake {
     Verb { word: String },
     #[error("{verb} needs an object; {}", one_of("", &Noun::words_for(*verb)))]
     NounMissing { verb: Verb },
-    #[error("{verb} does not go with {word:?}; {}", one_of(word, &Noun::words_for(*verb)))]
+    #[error("{verb} cannot be used with {word:?}; {}", one_of(word, &Noun::words_for(*verb)))]
     Noun { verb: Verb, word: String },
     #[error("{noun} needs a name in parentheses before {word:?}")]
     NameMissing { noun: &'static str, word: String },
-    #[error("{name:?} is not a name: {source}")]
+    #[error("{name:?} is not a valid name: {source}")]
     Name { name: String, source: NameError },
-    #[error("a generic name has one * and it is the last character: {name:?}")]
+    #[error("a generic name must have exactly one *, as its last character: {name:?}")]
     Generic { name: String },
-    #[error("{type_word} must say the type, before {word:?}")]
+    #[error("{type_word} must specify the type before {word:?}")]
     TypeMissing { type_word: &'static str, word: String },
-    #[error("{word} must be given")]
+    #[error("{word} is required")]
     Missing { word: String },
     #[error("{word}: {why}")]
     Conflict { word: String, why: &'static str },
-    #[error("{word:?} is wrong in WHERE(attribute operator value); operators are {}", Operator::WORDS.join(" "))]
+    #[error("{word:?} is invalid in WHERE(attribute operator value); operators are {}", Operator::WORDS.join(" "))]
     Filter { word: String },
     #[error("{word:?} is not a parameter of {verb}; {expected}")]
     Unknown { verb: Verb, word: String, expected: String },
@@ -65,17 +65,17 @@ pub enum Mistake {
     Value { word: String, source: ValueError },
     #[error("{word} is given twice, or together with its opposite")]
     Duplicate { word: String },
-    #[error("{word:?} does not belong here")]
+    #[error("unexpected {word:?}")]
     Stray { word: String },
-    #[error("a blank must stand before {word:?}")]
+    #[error("expected a blank before {word:?}")]
     BlankMissing { word: String },
     #[error("the closing parenthesis of {word} is missing")]
     Unclosed { word: String },
-    #[error("the quotation marks in {word} are not in pairs; within a text, write two for one")]
+    #[error("unbalanced quotation marks in {word}; inside a string, double each quotation mark")]
     Quotes { word: String },
-    #[error("the script ends within this command")]
+    #[error("the script ends in the middle of this command")]
     EndOfInput,
-    #[error("the script is in UTF-16: write it in UTF-8")]
+    #[error("the script is in UTF-16; convert it to UTF-8")]
     Utf16,
     #[error("the command has more than {max} characters")]
     TooLong { max: usize },

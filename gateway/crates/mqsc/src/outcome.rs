@@ -68,7 +68,7 @@ pub enum Refusal {
         pattern: Pattern,
     },
     /// There is one of this name already.
-    #[error("{name} exists already; REPLACE replaces an object of the same type")]
+    #[error("{name} already exists; use REPLACE to replace an object of the same type")]
     Exists {
         /// The kind that was to be defined.
         kind: ObjectKind,
@@ -82,7 +82,7 @@ pub enum Refusal {
         name: Name,
     },
     /// A queue with messages.
-    #[error("the queue {name} holds messages; PURGE deletes them with it")]
+    #[error("the queue {name} holds messages; use PURGE to delete them with it")]
     NotEmpty {
         /// The name.
         name: Name,
@@ -126,7 +126,7 @@ pub enum Refusal {
         reason: Reason,
     },
     /// LIKE names an object of another type.
-    #[error("{name} is no {kind}; LIKE needs an object of the same type")]
+    #[error("{name} is not a {kind}; LIKE needs an object of the same type")]
     Unlike {
         /// What is being defined.
         kind: ObjectKind,

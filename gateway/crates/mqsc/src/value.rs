@@ -31,7 +31,7 @@ pub enum ValueError {
         value: String,
     },
     /// A number outside of the range.
-    #[error("{value} is not within {min} to {max}")]
+    #[error("{value} is not in the range {min} to {max}")]
     Range {
         /// The text.
         value: String,
@@ -41,7 +41,7 @@ pub enum ValueError {
         max: i32,
     },
     /// A word that the attribute does not know.
-    #[error("{value:?} is none of {allowed}")]
+    #[error("{value:?} is not one of {allowed}")]
     NotChoice {
         /// The text.
         value: String,
@@ -49,7 +49,7 @@ pub enum ValueError {
         allowed: String,
     },
     /// Text that is too long.
-    #[error("{length} characters, at most {max} fit")]
+    #[error("{length} characters, but the limit is {max}")]
     Length {
         /// The text.
         value: String,
@@ -59,7 +59,7 @@ pub enum ValueError {
         max: usize,
     },
     /// Text with a line end or a zero byte, which no script can hold.
-    #[error("the text has a line end or a zero byte")]
+    #[error("the text contains a line break or a zero byte")]
     Control {
         /// The text.
         value: String,
@@ -68,10 +68,10 @@ pub enum ValueError {
     #[error(transparent)]
     Name(#[from] NameError),
     /// Nothing between the parentheses.
-    #[error("nothing stands between the parentheses")]
+    #[error("the parentheses are empty")]
     Empty,
     /// More values than the attribute takes.
-    #[error("{found} values, at most {max} are allowed")]
+    #[error("{found} values, but at most {max} are allowed")]
     TooMany {
         /// The values, separated by commas.
         value: String,
@@ -81,7 +81,7 @@ pub enum ValueError {
         max: usize,
     },
     /// A value of another type.
-    #[error("a value of another type belongs here")]
+    #[error("the value has the wrong type")]
     WrongType,
 }
 

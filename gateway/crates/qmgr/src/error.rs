@@ -11,7 +11,7 @@ pub enum StartError {
     Record(#[from] RecordError),
     /// The store belongs to another queue manager.
     #[error(
-        "the data directory belongs to the queue manager {found}, not to {wanted}: give that name, or another --data"
+        "the data directory belongs to the queue manager {found}, not to {wanted}; use that name, or another --data"
     )]
     OtherName {
         /// Whose it is.

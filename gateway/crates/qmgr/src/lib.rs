@@ -1,13 +1,13 @@
-//! The queue manager as a pure state machine: objects, queues, units of work, name resolution, waiting gets.
+//! The queue manager as a pure state machine: objects, queues, units of work, name resolution and waiting gets.
 //!
-//! The owner calls one function for each event (a verb of a connection, a lost socket, a time-out, a command) and
-//! gets back what must be told to whom, with the journal position that each answer depends on. What must be durable
-//! is written into the owner's [`store::Batch`]. Time and the position come in as parameters: the crate reads no
-//! clock, opens no file, draws no random number. It knows nothing of sockets, devices or exits.
+//! The caller invokes one function per event: an MQI call, a lost socket, a timeout or a command. It gets back the responses
+//! to send, each with the journal position that it depends on. Durable changes are written to the caller's [`store::Batch`].
+//! Time and the position are parameters: the crate reads no clock, opens no file and generates no random numbers. It knows
+//! nothing about sockets, devices or exits.
 //!
-//! Bodies are not kept: an index entry says where a message lies, and the side of the connection reads it there.
+//! Message bodies are not kept in memory. An index entry holds the body's location, and the connection's task reads it.
 //!
-//! # The machine
+//! # Calls and effects
 //!
 //! ```text
 //! QueueManager::new(settings, &Recovered, now, &mut Batch) -> Result<Self, StartError>
@@ -31,31 +31,20 @@
 //!   .clear(now, &QName, &mut batch, &mut out)                 .display(now, &mqsc display, Option<DisplayCursor>)
 //! ```
 //!
-//! # Where things are
+//! # Modules
 //!
-//! | module | what |
+//! | Module | Contents |
 //! |---|---|
-//! | `verb`, `settings` | what crosses the seam |
-//! | `attributes`, `object`, `defaults` | definitions: the table of attributes, their record, the default objects |
-//! | `resolve`, `route` | name resolution, and its explanation |
-//! | `queue`, `index`, `waiting` | a local queue: its messages in order, who waits for which |
-//! | `open`, `put`, `context`, `get`, `offer`, `inquire`, `set`, `unit` | the verbs |
-//! | `order`, `segment`, `report`, `headers` | groups and segments at a put, reports |
-//! | `own` | messages that the queue manager itself puts |
-//! | `hand_out`, `browse`, `marks`, `read_first` | what a get leaves behind: units, locks, marks; records read before |
-//! | `sweep` | expiry |
-//! | `trigger` | trigger messages: under which conditions, and why not |
-//! | `special` | what few messages have beside their entry: reports wanted, groups, properties |
-//! | `clearing` | CLEAR, and the messages of deleted queues, in steps |
-//! | `held`, `moved` | messages off their queues; where compaction puts a message |
-//! | `channels` | message channels: states, batches, what is in doubt |
-//! | `local` | the gateway's own way to a queue: locks and puts in a unit of the owner |
-//! | `events` | what administrators ask to hear of |
-//! | `asked`, `figures`, `ages`, `statistics`, `traffic`, `status` | what is counted and shown of queues and connections |
-//! | `command_server` | whether commands in messages are done, and which come next |
-//! | `authority` | who may connect, open and command what |
-//! | `define`, `run`, `display` | DEFINE, ALTER, DELETE, DISPLAY, typed and as MQSC |
-//! | `running`, `initiator` | listeners, services, channel initiators: what the owner is to start and stop |
+//! | `mqi` | The MQI calls, units of work and waiting gets |
+//! | `queue` | A local queue: its index, expiry and clearing |
+//! | `message` | Envelopes, headers, context, groups, segments and reports |
+//! | `object` | Definitions, default objects and name resolution |
+//! | `admin` | MQSC and PCF commands, listeners and services |
+//! | `authority` | Authentication and permissions |
+//! | `channels` | Message channels: states, batches and in-doubt resolution |
+//! | `trigger` | Trigger conditions, trigger messages and channel initiators |
+//! | `monitoring` | Events and statistics |
+//! | `local` | The gateway's direct access to queues |
 
 mod admin;
 mod authority;

@@ -1,7 +1,7 @@
-//! The gateway's own way to the queues, without a connection: locks on a transmission queue, and puts in a unit of
-//! the owner that also holds what the owner writes (exactly-once.md#sources).
+//! The gateway's direct access to queues, without an MQ connection. It locks messages on a transmission queue, and puts
+//! messages in a store transaction that also holds the caller's own records (exactly-once.md#sources).
 //!
-//! A lock takes the message off the queue, like a get in a unit of work, until it is given back or taken for good.
+//! Like a get under syncpoint, a lock hides the message until it is released or deleted.
 
 use bytes::Bytes;
 use mq_wire::{

@@ -418,7 +418,7 @@ impl<'a> Record<'a> {
                 let count = u16::from_le_bytes(self.take()?);
                 Value::List((0..count).map(|_| self.value(1)).collect::<Result<_, _>>()?)
             }
-            _ => return Err(self.damaged("a value is of no known type")),
+            _ => return Err(self.damaged("a value has an unknown type")),
         })
     }
 }

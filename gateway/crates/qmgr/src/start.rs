@@ -304,11 +304,11 @@ impl Read {
                         ([one, two], []) => {
                             read.hash_key = Some([u64::from_le_bytes(*one), u64::from_le_bytes(*two)]);
                         }
-                        _ => return Err(damaged("two numbers belong here")),
+                        _ => return Err(damaged("expected two numbers")),
                     }
                 }
                 Some(key::DEFAULTS) => {
-                    read.defaults = *value.first().ok_or_else(|| damaged("a version belongs here"))?;
+                    read.defaults = *value.first().ok_or_else(|| damaged("expected a version"))?;
                 }
                 Some(key::AGES) => read.ages = Some(value.clone()),
                 Some(authority::RECORDS) => read.rules.authorities.recover(key, value)?,
@@ -318,12 +318,12 @@ impl Read {
                     read.rules.channels.0.insert(number, rule);
                 }
                 Some(key::NUMBER) => {
-                    read.numbers_reserved = number().map_err(|_| damaged("a number belongs here"))?;
+                    read.numbers_reserved = number().map_err(|_| damaged("expected a number"))?;
                 }
                 Some(b"qb") => {
                     let count = <[u8; 2]>::try_from(&value[..]).map(u16::from_le_bytes);
                     let id = key::number_of(key).ok_or_else(|| damaged("its key has no id"))?;
-                    read.backouts.insert(id, count.map_err(|_| damaged("a count belongs here"))?);
+                    read.backouts.insert(id, count.map_err(|_| damaged("expected a count"))?);
                 }
                 Some(b"qs") => {
                     let id = key::number_of(key).ok_or_else(|| damaged("its key has no id"))?;
@@ -336,7 +336,7 @@ impl Read {
                 }
                 Some(b"qx") => {
                     let queue = key::number_of(key).ok_or_else(|| damaged("its key has no number"))?;
-                    expired.insert(queue, number().map_err(|_| damaged("a number belongs here"))?);
+                    expired.insert(queue, number().map_err(|_| damaged("expected a number"))?);
                 }
                 Some(channels::SYNC | channels::REST) => read.channels.recover(key, value, now.instant)?,
                 // Of others, or of a later version that an older one may pass over.

@@ -59,7 +59,7 @@ impl BodyFile {
     pub(crate) fn remove(&self) {
         let (files, path) = (self.guard.files.as_ref(), path_of(self.name.number));
         if let Err(error) = files.remove(&path) {
-            tracing::warn!(%error, path = files.show(&path), "the file of a body that nobody needs stays");
+            tracing::warn!(%error, path = files.show(&path), "cannot remove an unused body file");
         }
     }
 
@@ -70,14 +70,14 @@ impl BodyFile {
         let damaged =
             |what: &str| StoreError::Damaged { path: files.show(&path), offset: 0, what: what.to_owned() };
         let file = files.open(&path).map_err(failed(files, "open", &path))?;
-        let file = file.ok_or_else(|| damaged("the file of a body is missing"))?;
+        let file = file.ok_or_else(|| damaged("a body file is missing"))?;
         if file.length().map_err(failed(files, "read", &path))? != length {
-            return Err(damaged("the file of a body has another length"));
+            return Err(damaged("a body file has the wrong length"));
         }
         let mut bytes = vec![0; usize::try_from(length).map_err(|_| damaged("it is too long"))?];
         let read = file.read_at(&mut bytes, 0).map_err(failed(files, "read", &path))?;
         if read != bytes.len() || crc32fast::hash(&bytes) != checksum {
-            return Err(damaged("the file of a body does not verify"));
+            return Err(damaged("a body file does not match its checksum"));
         }
         Ok(bytes)
     }
@@ -105,7 +105,7 @@ impl Drop for Guard {
             let (files, path) = (Arc::clone(&self.files), path_of(self.number));
             let remove = move || {
                 if let Err(error) = files.remove(&path) {
-                    tracing::warn!(%error, path = files.show(&path), "the file of a body that nobody needs stays");
+                    tracing::warn!(%error, path = files.show(&path), "cannot remove an unused body file");
                 }
             };
             // It may be long, and this may be the core's turn. A simulation does it in its order.
@@ -114,7 +114,7 @@ impl Drop for Guard {
             } else if let Err(error) =
                 std::thread::Builder::new().name("store-unlink".to_owned()).spawn(remove)
             {
-                tracing::warn!(%error, "the file of a body that nobody needs stays until the next start");
+                tracing::warn!(%error, "cannot remove an unused body file; the next start will remove it");
             }
         }
     }

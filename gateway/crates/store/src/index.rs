@@ -167,7 +167,7 @@ impl ColdIndex {
             !wanted || guarded(|| sled.packs.insert(number.to_be_bytes(), bytes)).is_some()
         });
         if !written {
-            tracing::warn!(path = %self.inner.directory.display(), "the index cannot be written; it is made anew");
+            tracing::warn!(path = %self.inner.directory.display(), "cannot write the index; it will be rebuilt");
             self.make_anew(state);
         } else if number.is_multiple_of(LOOK_AFTER_PACKS) {
             self.shrink(state);
@@ -234,7 +234,7 @@ impl State {
             && let Some(sled) = &self.sled
             && guarded(|| sled.packs.remove(place.pack.to_be_bytes())).is_none()
         {
-            tracing::debug!(pack = place.pack, "a pack of the index stays");
+            tracing::debug!(pack = place.pack, "cannot remove an index pack");
         }
     }
 }
@@ -262,7 +262,7 @@ fn guarded<T>(work: impl FnOnce() -> sled::Result<T>) -> Option<T> {
 fn remove(path: &Path) {
     match std::fs::remove_dir_all(path) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            tracing::warn!(%error, path = %path.display(), "the old index stays");
+            tracing::warn!(%error, path = %path.display(), "cannot remove the old index");
         }
         _ => {}
     }

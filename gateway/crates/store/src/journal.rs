@@ -1,8 +1,8 @@
-//! The store on disk: the core's half of the journal.
+//! The on-disk store: the part of the journal that runs in the core task.
 //!
-//! In its turn the core lays out batches, keeps the ledger of what lives, and takes checkpoints; the committer's thread
-//! makes them durable. The rules and their reasons are in store.md, the bytes in `disk-format.md`. Which segment is compacted,
-//! and when, is in `upkeep`.
+//! The core lays out batches, tracks live records in the ledger and takes checkpoints. The committer thread makes them
+//! durable. store.md explains the rules, and `disk-format.md` specifies the bytes. `upkeep` decides which segment to compact,
+//! and when.
 
 mod chain;
 mod checkpoints;
@@ -326,7 +326,7 @@ impl Journal {
             if let Err(error) =
                 self.files.remove(recover::RESTORED).and_then(|()| self.files.sync_directory(""))
             {
-                tracing::warn!(%error, "the file that tells of the restore stays: the next start will be another first one");
+                tracing::warn!(%error, "cannot remove the restore marker; the next start will again be treated as the first after a restore");
             }
         }
     }

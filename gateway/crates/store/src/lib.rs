@@ -1,12 +1,12 @@
-//! Durability behind one trait: the journal with its checkpoint is the truth, sled is a derived index.
+//! Durable storage behind one trait. The journal and its checkpoint are authoritative, and sled is a derived index.
 //!
-//! The crate knows nothing of MQ. It stores *messages* (an envelope and a body, with owner and order key), *keyed
-//! state* (small values under composite big-endian keys) and *units* that make several of these real at once.
-//! What an owner is, what an envelope holds and what a key means is for the callers to say.
+//! The crate knows nothing about MQ. It stores *messages* (an envelope and a body, with an owner and an order key), *keyed
+//! state* (small values under composite big-endian keys) and *units* (transactions that commit several of these atomically).
+//! Callers define the meaning of owners, envelopes and keys.
 //!
-//! The caller is one single-threaded core. In its turn it takes a [`Batch`] from [`Store::begin`], lets its state
-//! machines add records to it, and gives it back to [`Store::submit`]; a committer thread writes and syncs it while
-//! the core gathers the next one. Nobody may be told "done" before the position of the batch is durable.
+//! The caller is one single-threaded core. In each iteration of its loop it takes a [`Batch`] from [`Store::begin`], lets its
+//! state machines add records, and passes it to [`Store::submit`]. A committer thread writes and syncs the batch while the
+//! core fills the next one. Nothing may be acknowledged before the batch's position is durable.
 
 mod batch;
 mod bodies;
@@ -254,7 +254,7 @@ pub struct Record {
 pub enum StoreError {
     /// Another process has the directory.
     #[error(
-        "the data directory {directory} is in use by another process: stop that one, or give another --data"
+        "the data directory {directory} is in use by another process; stop that process, or use another --data"
     )]
     InUse {
         /// The directory.
@@ -262,8 +262,8 @@ pub enum StoreError {
     },
     /// The directory is no longer the one that was opened: what is acknowledged would be nowhere.
     #[error(
-        "the data directory {directory} was removed or replaced while it was in use: nothing more is written; put it \
-         back or restore a backup, and start again"
+        "the data directory {directory} was removed or replaced while it was in use, so writing has stopped; put \
+         it back or restore a backup, then restart"
     )]
     Replaced {
         /// The directory.
@@ -271,7 +271,7 @@ pub enum StoreError {
     },
     /// The directory was written by a newer version.
     #[error(
-        "the data directory {directory} has format {found}, this program knows up to {known}: use a newer program"
+        "the data directory {directory} has format {found}, but this program supports formats up to {known}; use a newer program"
     )]
     Format {
         /// The directory.
@@ -302,13 +302,13 @@ pub enum StoreError {
         what: String,
     },
     /// A record is larger than any place can hold.
-    #[error("a record of {bytes} bytes is larger than the store takes (1 GiB)")]
+    #[error("a record of {bytes} bytes exceeds the store's limit (1 GiB)")]
     TooLarge {
         /// Its length.
         bytes: u64,
     },
     /// The store was closed, or has failed before.
-    #[error("the store is not running any more")]
+    #[error("the store has stopped")]
     Stopped,
     /// A record asked for is not there.
     #[error("message {id} is not at {place}: {what}")]

@@ -272,7 +272,7 @@ impl Form {
             (SegmentType::MQINQ, Call::Attributes(body)) => {
                 let (ints, chars) = self.attributes;
                 if body.int_attrs.len() != ints as usize || body.char_attrs.len() != chars as usize {
-                    let state = "with other lengths of the attributes than were asked for";
+                    let state = "with attribute lengths that differ from those requested";
                     return Err(PeerError::Unexpected { segment: SegmentType::MQINQ_REPLY, state });
                 }
                 let chars =

@@ -62,8 +62,8 @@ impl State {
     pub(crate) fn name(&self) -> &'static str {
         match self {
             Self::Proposing { .. } => "while the channel starts",
-            Self::Authenticating { .. } => "in answer to user and password",
-            Self::Connecting { .. } => "in answer to MQCONN",
+            Self::Authenticating { .. } => "in response to user and password",
+            Self::Connecting { .. } => "in response to MQCONN",
             Self::Connected { .. } => "between two calls",
             Self::Calling { .. } => "during the call",
             Self::Closed => "after the end",
@@ -213,7 +213,7 @@ impl State {
     fn connected(agreed: Agreed, arrived: &Arrived, shared: &mut Shared) -> Result<Self, ConnectionError> {
         let header = connect_header(arrived);
         let Body::Call(api, call) = decode_as(&header, arrived)? else {
-            return Err(unexpected(SegmentType::MQCONN_REPLY, "in answer to MQCONN"));
+            return Err(unexpected(SegmentType::MQCONN_REPLY, "in response to MQCONN"));
         };
         shared.deadline = None;
         if api.comp_code == CompCode::FAILED {

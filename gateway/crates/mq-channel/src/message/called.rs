@@ -107,11 +107,11 @@ impl Called {
             }
             // The owner has decided by the first one: the caller may change neither its name nor its part.
             State::Agreeing { first, .. } if who(&first) != who(&proposal) => {
-                Err(unexpected(segment, "of another caller than before"))
+                Err(unexpected(segment, "from a different caller than before"))
             }
             State::Agreeing { terms, .. } => self.answer(now, &proposal, partner, *terms),
             State::Deciding { .. } | State::Securing { .. } | State::Agreed { .. } | State::Closed => {
-                Err(unexpected(segment, "behind the agreement"))
+                Err(unexpected(segment, "after negotiation"))
             }
         }
     }

@@ -89,7 +89,10 @@ impl Caller {
                     self.answered(now, &arrived, (proposal, rounds, by))
                 }
                 State::Securing { terms, turn: None, by } => securing(&arrived, terms, by),
-                _ => Err(unexpected(arrived.header.segment_type, "before the security exit had spoken")),
+                _ => Err(unexpected(
+                    arrived.header.segment_type,
+                    "before the security exit had sent its message",
+                )),
             };
             match next {
                 Ok(state) => self.state = state,
@@ -108,7 +111,7 @@ impl Caller {
         match arrived.header.segment_type {
             SegmentType::INITIAL_DATA => {
                 let Body::InitialData(answer) = wire::decode(arrived)? else {
-                    return Err(unexpected(SegmentType::INITIAL_DATA, "of no known form"));
+                    return Err(unexpected(SegmentType::INITIAL_DATA, "of an unknown form"));
                 };
                 let adopted = adopt(&proposal, &answer, &self.terms)?;
                 let refused = arrived.header.control_flags_1.contains(ControlFlags1::ERROR);

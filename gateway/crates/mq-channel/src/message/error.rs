@@ -9,7 +9,7 @@ use crate::error::PeerError;
 #[non_exhaustive]
 pub enum MessageError {
     /// The partner did what the protocol does not allow.
-    #[error("the partner broke the protocol: {0}")]
+    #[error("protocol violation by the partner: {0}")]
     Peer(#[from] PeerError),
     /// The partner refused, or ended the channel, with a status.
     #[error("the partner ended the channel with status {code}")]
@@ -20,7 +20,7 @@ pub enum MessageError {
         value: Option<u32>,
     },
     /// A message has another number than the one that is next.
-    #[error("the message has sequence number {found}, and {expected} is expected")]
+    #[error("the message has sequence number {found}, but {expected} was expected")]
     Sequence {
         /// Its number.
         found: u32,
@@ -28,7 +28,7 @@ pub enum MessageError {
         expected: u32,
     },
     /// A message is longer than was agreed.
-    #[error("a message of {length} bytes, where {max} were agreed")]
+    #[error("a message of {length} bytes exceeds the negotiated limit of {max}")]
     MessageLength {
         /// Its bytes.
         length: u32,
@@ -36,13 +36,13 @@ pub enum MessageError {
         max: u32,
     },
     /// A segment of a message is missing, or one too many is there.
-    #[error("the segments of message {sequence} do not follow each other")]
+    #[error("the segments of message {sequence} are not consecutive")]
     Segments {
         /// The message.
         sequence: u32,
     },
     /// The two ends cannot agree.
-    #[error("the two ends cannot agree on {what}: {ours} here, {theirs} there")]
+    #[error("cannot negotiate {what}: {ours} here, {theirs} at the peer")]
     Negotiation {
         /// The attribute.
         what: &'static str,
@@ -55,7 +55,7 @@ pub enum MessageError {
     #[error("the partner closed the socket {0}")]
     Closed(&'static str),
     /// The partner took too long.
-    #[error("nothing came from the partner in time {0}")]
+    #[error("timed out waiting for the partner {0}")]
     Silent(&'static str),
 }
 

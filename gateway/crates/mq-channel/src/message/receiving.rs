@@ -171,7 +171,7 @@ impl ReceivingEnd {
             }
             (SegmentType::RESET, State::Idle) => {
                 let Body::Reset(reset) = wire::decode(&arrived)? else {
-                    return Err(unexpected(SegmentType::RESET, "of no known form"));
+                    return Err(unexpected(SegmentType::RESET, "of an unknown form"));
                 };
                 (self.expected, self.expected_with_fast) = (reset.sequence, reset.sequence);
                 self.events.push_back(ReceivingEvent::Reset { sequence: reset.sequence });
@@ -228,7 +228,7 @@ impl ReceivingEnd {
             State::Joining(joining) if !first => joining.join(&arrived)?,
             State::Idle if first => {
                 let Body::Message(msh, part) = wire::decode(&arrived)? else {
-                    return Err(unexpected(SegmentType::MESSAGE, "of no known form"));
+                    return Err(unexpected(SegmentType::MESSAGE, "of an unknown form"));
                 };
                 let max = self.terms.max_msg_length;
                 if msh.msg_length.saturating_sub(HEADERS) > max {
@@ -276,7 +276,10 @@ impl ReceivingEnd {
                 return Err(MessageError::Sequence { found, expected });
             }
             if self.messages >= self.terms.batch_messages {
-                return Err(unexpected(SegmentType::MESSAGE, "in a batch that has as many as were agreed"));
+                return Err(unexpected(
+                    SegmentType::MESSAGE,
+                    "in a batch that has reached the negotiated size",
+                ));
             }
             self.messages += 1;
             (self.latest, self.expected) = (found, next_sequence(found, self.terms.wrap));
@@ -409,7 +412,7 @@ impl State {
             Self::Idle => "between messages",
             Self::Joining(_) => "in a message",
             Self::Committing(_) => "when a batch was being committed",
-            Self::Closed => "behind the end",
+            Self::Closed => "after the end",
         }
     }
 }

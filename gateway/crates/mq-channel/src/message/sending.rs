@@ -371,11 +371,11 @@ impl State {
         match self {
             Self::Idle => "between batches",
             Self::Batch { .. } => "in a batch",
-            Self::Checking { .. } => "when a sign of life was due",
+            Self::Checking { .. } => "when a heartbeat was due",
             Self::Confirming { .. } => "when the confirmation of a batch was due",
-            Self::Resolving { .. } => "when it was to say what became of a batch",
-            Self::Pinging { .. } => "when a ping was to come back",
-            Self::Closed => "behind the end",
+            Self::Resolving { .. } => "when the outcome of a batch was due",
+            Self::Pinging { .. } => "when a ping response was due",
+            Self::Closed => "after the end",
         }
     }
 }

@@ -235,7 +235,7 @@ fn check(theirs: &InitialData, terms: &MessageTerms) -> Result<(), MessageError>
         return refuse("the FAP level", FAP_LEVEL_MIN.into(), theirs.fap_level.into());
     }
     if theirs.max_transmission_size < SEGMENT_BYTES_MIN {
-        return refuse("the longest segment", SEGMENT_BYTES_MIN, theirs.max_transmission_size);
+        return refuse("the maximum segment size", SEGMENT_BYTES_MIN, theirs.max_transmission_size);
     }
     if theirs.seq_wrap_value != terms.wrap {
         return refuse(WRAP, terms.wrap, theirs.seq_wrap_value);

@@ -125,10 +125,10 @@ impl Conversation {
     pub(crate) fn name(&self) -> &'static str {
         match &self.state {
             State::Identifying(_) => "before MQCONN",
-            State::Calling(_) | State::Putting(_) => "while a call is open",
+            State::Calling(_) | State::Putting(_) => "while a call is in progress",
             State::Connected { .. } => "between two calls",
             State::Disconnected => "after MQDISC",
-            State::Dead(_) => "after it was given up",
+            State::Dead(_) => "after it was abandoned",
         }
     }
 

@@ -217,7 +217,7 @@ fn a_get_that_waits_holds_up_its_own_conversation_only() {
     // Its own is held to the protocol: there is one call at a time.
     socket.waiting_get(1);
     let error = socket.try_call(1, SegmentType::MQCMIT, Call::Empty).unwrap_err();
-    let (segment, state) = (SegmentType::MQCMIT, "while a call is open");
+    let (segment, state) = (SegmentType::MQCMIT, "while a call is in progress");
     assert_eq!(error, ConnectionError::Peer(PeerError::Unexpected { segment, state }));
 }
 

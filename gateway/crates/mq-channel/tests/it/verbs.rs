@@ -303,7 +303,7 @@ fn mistakes_of_the_owners_are_theirs() {
     let mut pair = Pair::connected();
     pair.client.call(pair.time, Request::Commit).unwrap();
     let twice = pair.client.call(pair.time, Request::Commit).unwrap_err();
-    assert_eq!(twice, OwnerError::CallNotPossible("while another one is open"));
+    assert_eq!(twice, OwnerError::CallNotPossible("while another call is in progress"));
     pair.drive();
     let (call, _) = pair.called();
     let wrong = Reply::Inquire { cc: OK.0, reason: OK.1, ints: vec![], chars: vec![] };

@@ -26,7 +26,7 @@ const OUTCOME_PENDING: Reason = Reason(2124);
 const FIRST_BUFFER_BYTES: u32 = 4096;
 
 impl Connection {
-    /// MQOPEN.
+    /// Opens an object (MQOPEN).
     pub async fn open(&mut self, od: Mqod, options: OpenOptions) -> Result<Opened, ClientError> {
         let od = self.checked("MQOPEN", check::od(od, self.terms.fap_level))?;
         match self.call(Request::Open { od: Box::new(od), options }).await? {
@@ -37,30 +37,29 @@ impl Connection {
         }
     }
 
-    /// MQCLOSE. A warning says what was left unfinished: the handle is closed all the same.
+    /// Closes a handle (MQCLOSE). A warning reports what was left unfinished, and the handle is closed regardless.
     pub async fn close(&mut self, handle: i32, options: CloseOptions) -> Result<Reason, ClientError> {
         self.call(Request::Close { handle, options }).await.map(|reply| reply.outcome().1)
     }
 
-    /// MQPUT. With a warning the message was put all the same.
+    /// Puts a message (MQPUT). The message is put even if there is a warning.
     ///
-    /// With `PutOptions::ASYNC_RESPONSE`, and a queue manager that agreed to it, nobody waits for the answer: see
-    /// [`Put::answered`]. Without that option the answer is awaited, whatever DEFPRESP of the queue says.
+    /// With `PutOptions::ASYNC_RESPONSE`, if the queue manager has agreed to it, the call does not wait for a response: see
+    /// [`Put::answered`]. Without that option it always waits, regardless of the queue's DEFPRESP.
     pub async fn put(&mut self, handle: i32, md: Mqmd, pmo: Mqpmo, data: Bytes) -> Result<Put, ClientError> {
         self.put_any(None, handle, md, pmo, data).await
     }
 
-    /// MQPUT1. Otherwise like [`put`](Self::put).
+    /// Opens a queue, puts a message and closes the queue (MQPUT1). Otherwise like [`put`](Self::put).
     pub async fn put1(&mut self, od: Mqod, md: Mqmd, pmo: Mqpmo, data: Bytes) -> Result<Put, ClientError> {
         let od = self.checked("MQPUT1", check::od(od, self.terms.fap_level))?;
         self.put_any(Some(Box::new(od)), 0, md, pmo, data).await
     }
 
-    /// MQGET; `None` if no message fits, or none came while it waited (2033). How long it waits is in `gmo`
-    /// (`GetOptions::WAIT` and `wait_interval`), and the answer is awaited at least as long.
+    /// Gets a message (MQGET). Returns `None` if no matching message is available within the wait (2033). `gmo` sets the wait
+    /// with `GetOptions::WAIT` and `wait_interval`, and the call waits at least that long for the response.
     ///
-    /// A message longer than `buffer_length` is an error and stays on its queue, unless `gmo` has
-    /// `ACCEPT_TRUNCATED_MSG`.
+    /// A message longer than `buffer_length` is an error and stays on its queue, unless `gmo` has `ACCEPT_TRUNCATED_MSG`.
     pub async fn get(
         &mut self,
         handle: i32,
@@ -89,9 +88,9 @@ impl Connection {
         }
     }
 
-    /// MQGET of a message whatever its length: it begins with a short buffer and comes back with a longer one after
-    /// 2080. The whole waits no longer than `gmo` says. In between others may take the message, and the next one comes;
-    /// a browse that ends in 2080 has not moved the cursor.
+    /// Gets a message of any length. Starts with a small buffer and retries with a larger one after 2080. The total wait does
+    /// not exceed that of `gmo`. If another application takes the message between attempts, the next one is returned. A browse
+    /// that fails with 2080 does not move the cursor.
     pub async fn get_whole(&mut self, handle: i32, md: Mqmd, gmo: Mqgmo) -> Result<Option<Got>, ClientError> {
         let interval =
             u64::try_from(gmo.wait_interval).ok().filter(|_| gmo.options.contains(GetOptions::WAIT));
@@ -112,7 +111,7 @@ impl Connection {
         }
     }
 
-    /// MQINQ. `char_length` is the sum of the lengths of the character attributes.
+    /// Queries attributes (MQINQ). `char_length` is the total length of the character attributes.
     pub async fn inquire(
         &mut self,
         handle: i32,
@@ -128,8 +127,8 @@ impl Connection {
         }
     }
 
-    /// MQSET: integers and characters (ISO 8859-1, each attribute with its fixed length) in the order of their
-    /// selectors. Gives the warning, or NONE.
+    /// Sets attributes (MQSET). Integers and characters are in selector order; characters are ISO 8859-1, with each attribute
+    /// at its fixed length. Returns the warning, or NONE.
     pub async fn set(
         &mut self,
         handle: i32,
@@ -141,7 +140,7 @@ impl Connection {
         self.call(request).await.map(|reply| reply.outcome().1)
     }
 
-    /// MQSTAT: what became of puts that were not answered since it was asked last.
+    /// Returns the outcome of asynchronous puts since the previous call (MQSTAT).
     pub async fn stat(&mut self) -> Result<AsyncPuts, ClientError> {
         match self.call(Request::Stat { kind: STAT_ASYNC_ERROR }).await? {
             Reply::Stat { puts, .. } => Ok(puts),
@@ -149,19 +148,19 @@ impl Connection {
         }
     }
 
-    /// MQCMIT. If the connection breaks meanwhile, nobody knows whether the unit of work was committed
-    /// ([`ClientError::OutcomeUnknown`]); if the queue manager backed it out instead, that is an error (2003).
+    /// Commits the unit of work (MQCMIT). If the connection breaks during the call, the outcome is unknown
+    /// ([`ClientError::OutcomeUnknown`]). If the queue manager backs it out instead, the call fails with 2003.
     pub async fn commit(&mut self) -> Result<(), ClientError> {
         self.decide(Request::Commit).await
     }
 
-    /// MQBACK.
+    /// Backs out the unit of work (MQBACK).
     pub async fn back(&mut self) -> Result<(), ClientError> {
         self.decide(Request::Back).await
     }
 
-    /// MQDISC, which **commits** an open unit of work, and the end of the socket. To back out, call
-    /// [`back`](Self::back) first, or drop the connection.
+    /// Disconnects (MQDISC), which **commits** an open unit of work, and closes the socket. To back out, call
+    /// [`back`](Self::back) first or drop the connection.
     pub async fn disconnect(mut self) -> Result<(), ClientError> {
         let outcome = self.decide(Request::Disconnect).await;
         if matches!(outcome, Ok(()) | Err(ClientError::Call { .. })) {

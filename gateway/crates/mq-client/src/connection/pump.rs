@@ -110,7 +110,7 @@ impl Connection {
             self.stream.shutdown().await
         };
         if let Ok(Err(error)) = time::timeout(LAST_WORDS_TIMEOUT, end).await {
-            tracing::trace!(%error, "the socket was gone before its end");
+            tracing::trace!(%error, "the socket closed before shutdown completed");
         }
     }
 

@@ -10,7 +10,7 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-/// Carries bytes both ways, in order, until it ends.
+/// An ordered, bidirectional byte stream.
 pub trait Transport: AsyncRead + AsyncWrite + Debug + Send + Sync + Unpin + 'static {}
 
 impl<T: AsyncRead + AsyncWrite + Debug + Send + Sync + Unpin + 'static> Transport for T {}

@@ -86,7 +86,7 @@ async fn nobody_answers() {
     options.connect_timeout = Duration::from_millis(50);
     let error = Connection::connect(&options).await.unwrap_err();
     assert_eq!(error.reason(), Reason::CONNECTION_BROKEN);
-    assert!(error.to_string().contains("in time"), "{error}");
+    assert!(error.to_string().contains("timed out"), "{error}");
 }
 
 #[tokio::test]

@@ -316,7 +316,7 @@ async fn a_wait_is_awaited_longer_than_other_calls() {
         assert_eq!(connection.get(2, Mqmd::default(), gmo, 10).await.unwrap(), None);
         let error = connection.commit().await.unwrap_err();
         assert!(matches!(error, ClientError::OutcomeUnknown { call: "MQCMIT", .. }), "{error}");
-        assert!(error.to_string().contains("in time"), "{error}");
+        assert!(error.to_string().contains("timed out"), "{error}");
     };
     tokio::join!(client, script);
 }

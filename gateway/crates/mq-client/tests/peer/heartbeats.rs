@@ -94,7 +94,7 @@ async fn a_queue_manager_that_never_answers_is_given_up() {
             };
             let error = error.unwrap();
             assert_eq!(error.reason(), Reason::CONNECTION_BROKEN);
-            assert!(error.to_string().contains(name) && error.to_string().contains("in time"), "{error}");
+            assert!(error.to_string().contains(name) && error.to_string().contains("timed out"), "{error}");
             assert_eq!(matches!(error, ClientError::OutcomeUnknown { .. }), kind == 0x8A);
             drop(connection);
         };

@@ -347,7 +347,7 @@ async fn the_queue_manager_falls_silent_at_every_step() {
         })
         .await;
         assert_eq!(error.reason(), Reason::CONNECTION_BROKEN, "{step:?}: {error}");
-        assert!(error.to_string().contains("in time"), "{step:?}: {error}");
+        assert!(error.to_string().contains("timed out"), "{step:?}: {error}");
     }
 }
 

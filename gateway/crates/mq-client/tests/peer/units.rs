@@ -89,7 +89,7 @@ async fn a_commit_that_is_lost_is_in_doubt() {
             assert_eq!(error.reason(), Reason::CONNECTION_BROKEN);
             let code = if let Loss::Status(code) = loss { Some(StatusCode(code)) } else { None };
             assert_eq!(error.status(), code, "{loss:?}");
-            assert!(error.to_string().contains("not known"), "{error}");
+            assert!(error.to_string().contains("may or may not"), "{error}");
         }
     }
 }
@@ -119,7 +119,7 @@ async fn a_commit_on_a_connection_that_has_ended_is_not_made() {
             if let ClientError::Ended { call: "MQCMIT", .. } = error {
                 assert!(!error.is_in_doubt());
                 assert_eq!(error.status(), status.map(StatusCode));
-                assert!(error.to_string().contains("was not made"), "{error}");
+                assert!(error.to_string().contains("was not sent"), "{error}");
                 break;
             }
             assert!(matches!(error, ClientError::OutcomeUnknown { .. }), "{error}");

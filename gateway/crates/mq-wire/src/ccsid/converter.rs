@@ -21,16 +21,16 @@ pub enum EbcdicNewline {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum UnknownCcsid {
     /// That of the bytes there are.
-    #[error("character set {} cannot be converted from", .0.0)]
+    #[error("cannot convert from character set {}", .0.0)]
     Source(Ccsid),
     /// The one asked for.
-    #[error("character set {} cannot be converted to", .0.0)]
+    #[error("cannot convert to character set {}", .0.0)]
     Target(Ccsid),
 }
 
 /// Bytes that are no text of their character set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("no text of its character set at offset {offset}")]
+#[error("invalid text for its character set at offset {offset}")]
 pub struct InvalidText {
     /// Where.
     pub offset: usize,

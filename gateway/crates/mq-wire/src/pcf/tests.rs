@@ -391,7 +391,7 @@ fn errors_read_as_sentences() {
     );
     assert_eq!(
         error(&one(&words([11, 16, 1, 1]))),
-        "parameter.Type at offset 36: value 11 is not known here, reason 3013 (MQRCCF_STRUCTURE_TYPE_ERROR)"
+        "parameter.Type at offset 36: unknown value 11, reason 3013 (MQRCCF_STRUCTURE_TYPE_ERROR)"
     );
 }
 

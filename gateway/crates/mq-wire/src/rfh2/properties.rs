@@ -84,7 +84,7 @@ pub enum PropertyNameError {
         found: char,
     },
     /// A word of selectors.
-    #[error("the name is a word of selectors")]
+    #[error("the name is a selector keyword")]
     Keyword,
     /// Names of JMS and of the queue manager.
     #[error("the name is reserved")]

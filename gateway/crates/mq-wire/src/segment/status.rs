@@ -7,44 +7,44 @@ use crate::{DecodeError, DecodeErrorKind, Reader, Writer};
 constants! {
     /// Why a channel is refused or ends.
     pub struct StatusCode(u32), "" {
-        NONE = 0x00, "nothing to say";
+        NONE = 0x00, "no error";
         NO_CHANNEL = 0x01, "there is no channel of that name: define it at this end";
-        CHANNEL_WRONG_TYPE = 0x02, "the channel exists with a type that does not fit the partner's";
+        CHANNEL_WRONG_TYPE = 0x02, "the channel's type is not compatible with the partner's";
         QM_UNAVAILABLE = 0x03, "the queue manager is not available";
         MSG_SEQUENCE_ERROR = 0x04, "the sequence numbers of the two ends differ: resolve, then RESET CHANNEL";
-        QM_TERMINATING = 0x05, "the queue manager ends";
+        QM_TERMINATING = 0x05, "the queue manager is ending";
         CAN_NOT_STORE = 0x06, "a message could be stored neither on its queue nor on the dead-letter queue";
         USER_CLOSED = 0x07, "an operator stopped the channel";
-        TIMEOUT_EXPIRED = 0x08, "the partner was silent for too long";
+        TIMEOUT_EXPIRED = 0x08, "timed out waiting for the partner";
         TARGET_Q_UNKNOWN = 0x09, "the queue of a message is not known";
-        PROTOCOL_SEGMENT_TYPE = 0x0A, "a segment of a type that was not expected";
-        PROTOCOL_LENGTH = 0x0B, "a segment with a wrong length";
-        PROTOCOL_INVALID_DATA = 0x0C, "a segment with wrong content";
-        PROTOCOL_SEGMENT = 0x0D, "a segment that does not fit here";
+        PROTOCOL_SEGMENT_TYPE = 0x0A, "unexpected segment type";
+        PROTOCOL_LENGTH = 0x0B, "invalid segment length";
+        PROTOCOL_INVALID_DATA = 0x0C, "invalid segment content";
+        PROTOCOL_SEGMENT = 0x0D, "unexpected segment";
         PROTOCOL_ID = 0x0E, "initial data that cannot be read";
         PROTOCOL_MSH = 0x0F, "a message segment header that cannot be read";
-        PROTOCOL_GENERAL = 0x10, "an error of the protocol";
+        PROTOCOL_GENERAL = 0x10, "protocol error";
         BATCH_FAILURE = 0x11, "the batch was backed out";
-        MESSAGE_LENGTH = 0x12, "a message with a wrong length";
+        MESSAGE_LENGTH = 0x12, "invalid message length";
         SEGMENT_NUMBER = 0x13, "a segment of a message is missing";
-        SECURITY_FAILURE = 0x14, "the partner may not do that";
-        WRAP_VALUE = 0x15, "SEQWRAP differs: set it alike at both ends";
+        SECURITY_FAILURE = 0x14, "the partner is not authorized";
+        WRAP_VALUE = 0x15, "SEQWRAP differs: set the same value at both ends";
         CHANNEL_UNAVAILABLE = 0x16, "the channel is stopped or busy";
         CLOSED_BY_EXIT = 0x17, "an exit closed the channel";
-        CIPHER_SPEC = 0x18, "the cipher does not fit: set SSLCIPH alike at both ends";
+        CIPHER_SPEC = 0x18, "the ciphers do not match: set the same SSLCIPH at both ends";
         PEER_NAME = 0x19, "the certificate's name is not the one expected";
         SSL_CLIENT_CERTIFICATE = 0x1A, "the partner has no certificate";
         RMT_RSRCS_IN_RECOVERY = 0x1B, "the partner is recovering";
         SSL_REFRESHING = 0x1C, "the TLS environment is being refreshed";
         INVALID_HOBJ = 0x1D, "there is no such handle";
         CONV_ID_ERROR = 0x1E, "there is no such conversation";
-        SOCKET_ACTION_TYPE = 0x1F, "a socket action that is not known";
+        SOCKET_ACTION_TYPE = 0x1F, "unknown socket action";
         STANDBY_Q_MGR = 0x20, "the queue manager is a standby instance";
-        CONNECTION_LIMIT = 0x25, "the channel has as many instances as it allows";
+        CONNECTION_LIMIT = 0x25, "the channel has reached its instance limit";
         CCSID_NOT_SUPPORTED = 0xF0, "the character set is not supported";
         ENCODING_INVALID = 0xF1, "the encoding is not supported";
-        FAP_LEVEL = 0xF2, "the level of the protocol is not supported";
-        NEGOTIATION_FAILED = 0xF3, "the two ends cannot agree";
+        FAP_LEVEL = 0xF2, "the protocol level is not supported";
+        NEGOTIATION_FAILED = 0xF3, "negotiation failed";
     }
 }
 

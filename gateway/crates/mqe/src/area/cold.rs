@@ -71,7 +71,9 @@ pub fn cold_entries(messages: &[RecoveredMessage], last: Id, ended: &[Id]) -> Ve
 
 /// What was brought is not what was to be kept.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the entries of device number {number} are not what was kept: the derived index must be made anew")]
+#[error(
+    "the index entries of device number {number} do not match what was stored; the derived index must be rebuilt"
+)]
 pub struct ColdError {
     /// The device's number.
     pub number: u32,

@@ -29,7 +29,7 @@ impl Area {
             let end =
                 device.end_owing(&entry, Counter::DeadLettered, owed, self.latest, &mut self.debts, commit);
             self.history.ended(end);
-            let text = format!("message {id} was released {count} times: it goes to the dead-letter queue");
+            let text = format!("message {id} was released {count} times; moving it to the dead-letter queue");
             self.notices.tell(device.name, NoticeKind::Poison, text);
             self.forget_release(number, id, commit);
         }
@@ -62,7 +62,8 @@ impl Area {
         let ids: Vec<Id> = overdue.map(|doubt| doubt.entry.id).collect();
         let Some(first) = ids.first() else { return 0 };
         let text = format!(
-            "{} messages from {first} on were in doubt for too long: they go to the dead-letter queue, and the device may have them too",
+            "{} messages starting at {first} were in doubt for too long; moving them to the dead-letter queue, \
+             although the device may also have them",
             ids.len()
         );
         self.notices.tell(device.name, NoticeKind::Forced, text);

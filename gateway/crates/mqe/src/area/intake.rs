@@ -33,7 +33,7 @@ pub enum Accepted {
 #[non_exhaustive]
 pub enum Undelivered {
     /// The device is not known and may not enrol itself.
-    #[error("device {device} is not known, and no onboarding pattern lets it in")]
+    #[error("device {device} is not known and matches no onboarding pattern")]
     UnknownDevice {
         /// The device.
         device: DeviceName,
@@ -67,13 +67,13 @@ pub enum Undelivered {
         bytes: u64,
     },
     /// It is for a class that is not configured.
-    #[error("{address} is the address of no class")]
+    #[error("{address} is not the address of a class")]
     UnknownClass {
         /// The address.
         address: DeviceName,
     },
     /// An operator has closed the device for new messages.
-    #[error("device {device} takes no messages: it is disabled, or being removed")]
+    #[error("device {device} does not accept messages: it is disabled or being removed")]
     Disabled {
         /// The device.
         device: DeviceName,
@@ -93,13 +93,15 @@ pub enum Undelivered {
         bytes: u64,
     },
     /// The disk is full.
-    #[error("the disk has no room for a message for device {device}: it waits until there is")]
+    #[error(
+        "not enough disk space for a message for device {device}; the message waits until space is available"
+    )]
     NoRoom {
         /// The device.
         device: DeviceName,
     },
     /// It has as many as it may, but some have expired: they end when its entries are in memory.
-    #[error("the entries of device {device} are not in memory yet")]
+    #[error("the index entries of device {device} are not loaded yet")]
     NotInMemory {
         /// The device.
         device: DeviceName,

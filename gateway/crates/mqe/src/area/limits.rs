@@ -180,10 +180,10 @@ impl Area {
         let (kind, text) = match (self.crowded.told.get(&number), full) {
             (None | Some(NoticeKind::QueueHigh), Some(full)) => (NoticeKind::QueueFull, full.to_string()),
             (None, None) if after >= HIGH_PERCENT => {
-                (NoticeKind::QueueHigh, format!("it holds {after} % of what it may"))
+                (NoticeKind::QueueHigh, format!("it has reached {after} % of its limit"))
             }
             (Some(_), None) if before <= LOW_PERCENT => {
-                (NoticeKind::QueueLow, "it has room again".to_owned())
+                (NoticeKind::QueueLow, "it has free capacity again".to_owned())
             }
             _ => return,
         };

@@ -142,7 +142,7 @@ impl Area {
             }
             (Proof::Enrols(token), _) => {
                 let Some(number) = known.or_else(|| self.enrol(&hello.device, batch).ok()) else {
-                    come_later(conn, request, "the gateway takes no new device now", out);
+                    come_later(conn, request, "the gateway is not accepting new devices at the moment", out);
                     return false;
                 };
                 let standing = Standing { credential: Credential::Token(token), ..standing };
@@ -169,8 +169,8 @@ impl Area {
         match (credential, caller.certified, key) {
             (Credential::Revoked, ..) => Err("its credentials are revoked"),
             (_, Some(name), _) if name == hello.device => Ok(Proof::Valid),
-            (_, Some(_), _) => Err("the certificate is another device's"),
-            (Credential::Token(_), ..) if token.is_empty() => Err("it gave no token"),
+            (_, Some(_), _) => Err("the certificate belongs to another device"),
+            (Credential::Token(_), ..) if token.is_empty() => Err("it sent no token"),
             (Credential::Token(newest), ..) => match TokenDigest::of(token) {
                 given if given == newest => Ok(Proof::Newest),
                 given if known.and_then(|number| self.former_tokens.get(&number)) == Some(&given) => {
@@ -180,19 +180,19 @@ impl Area {
             },
             (Credential::None, _, Some(key)) => {
                 if self.settings.classes.policy(&hello.device).enrolment_key != Some(TokenDigest::of(key)) {
-                    return Err("the enrolment key is not the one for this name");
+                    return Err("the enrolment key is not valid for this name");
                 }
                 if token.len() < TOKEN_BYTES_MIN || token.contains(&b':') {
                     return Err(
-                        "the token behind the enrolment key is shorter than 16 bytes, or has a colon",
+                        "the token after the enrolment key is shorter than 16 bytes or contains a colon",
                     );
                 }
                 let fits = |pattern: &String| matches(pattern.as_bytes(), hello.device.trimmed());
                 if known.is_none() && !self.settings.logins.registering.iter().any(fits) {
-                    return Err("the name is not listed, and fits no pattern under which devices enrol");
+                    return Err("the name is not listed and matches no enrolment pattern");
                 }
                 if known.is_none() && !self.has_place_for(&hello.device) {
-                    return Err("as many devices have enrolled as may, or the name is the gateway's");
+                    return Err("the enrolment limit is reached, or the name is the gateway's");
                 }
                 Ok(Proof::Enrols(TokenDigest::of(token)))
             }

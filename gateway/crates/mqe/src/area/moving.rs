@@ -56,11 +56,11 @@ pub enum MoveError {
     #[error("gateway {0} is not known: both gateways need a [[peer]] for the other in their configuration")]
     UnknownPeer(QMgrName),
     /// It would be gone before it could move.
-    #[error("device {0} is being removed: `devices enable` calls that off")]
+    #[error("device {0} is being removed; `devices enable` cancels the removal")]
     Retiring(DeviceName),
     /// There is nothing to abandon.
     #[error(
-        "device {0} is not being moved from here: a move is abandoned where it was ordered, and before it has ended"
+        "device {0} is not being moved from here; a move can be abandoned only at the gateway that started it, before it completes"
     )]
     NotLeaving(DeviceName),
 }

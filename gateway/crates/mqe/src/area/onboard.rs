@@ -24,14 +24,14 @@ pub enum OnboardError {
         device: DeviceName,
     },
     /// The disk is full.
-    #[error("the disk has no room for device {device}")]
+    #[error("not enough disk space for device {device}")]
     NoRoom {
         /// The device.
         device: DeviceName,
     },
     /// It may have messages that would be returned or purged.
     #[error(
-        "device {device} may have {messages} messages that it has not confirmed: wait until it connects, or force it"
+        "device {device} may have {messages} messages that it has not confirmed; wait until it connects, or force the operation"
     )]
     InDoubt {
         /// The device.
@@ -47,7 +47,7 @@ pub enum OnboardError {
     },
     /// It is between two gateways.
     #[error(
-        "device {device} is being moved between this gateway and {peer}: wait for the end of that, or abandon it"
+        "device {device} is being moved between this gateway and {peer}; wait for the move to finish, or abandon it"
     )]
     Moving {
         /// The device.
@@ -56,7 +56,7 @@ pub enum OnboardError {
         peer: QMgrName,
     },
     /// Another gateway decides about it.
-    #[error("device {device} was moved to gateway {peer}: say it there")]
+    #[error("device {device} was moved to gateway {peer}; run the command there")]
     Moved {
         /// The device.
         device: DeviceName,
@@ -65,7 +65,7 @@ pub enum OnboardError {
     },
     /// Its messages are on their way to another gateway.
     #[error(
-        "messages of device {device} are being forwarded, and gateway {peer} may have them: try again when that one has answered"
+        "messages of device {device} are being forwarded, and gateway {peer} may have them; try again after it has responded"
     )]
     Forwarding {
         /// The device.
@@ -161,7 +161,7 @@ impl Area {
         self.moves.forget((number, device), &mut commit);
         self.retiring.set(number, false);
         self.crowded.told.remove(&number);
-        self.notices.tell(*device, NoticeKind::Removed, "it has no messages any more, and is gone");
+        self.notices.tell(*device, NoticeKind::Removed, "it has no messages left and was removed");
         self.devices.remove(number);
         self.seen.forget(number);
         self.newest = batch.position();
@@ -209,7 +209,7 @@ impl Area {
             return Err(NoDevice::Unknown);
         }
         let number = self.enrol(device, batch)?;
-        self.notices.tell(*device, NoticeKind::Enrolled, "its name fits the onboarding pattern");
+        self.notices.tell(*device, NoticeKind::Enrolled, "its name matches the onboarding pattern");
         Ok(number)
     }
 

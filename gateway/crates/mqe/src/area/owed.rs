@@ -111,7 +111,7 @@ impl Debts {
 
     /// From a key that a start has found.
     pub(super) fn recover(&mut self, id: Id, value: &[u8], now: Instant) -> Result<(), DecodeError> {
-        const WHAT: &str = "what is owed";
+        const WHAT: &str = "pending report";
         let mut cursor = Cursor::new(value);
         let (what, reason) = (cursor.u8(WHAT)?, cursor.u32(WHAT)? as i32);
         let wrong = |kind| DecodeError { what: WHAT, offset: 0, kind };

@@ -44,10 +44,10 @@ pub enum PutCheck {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum PutGone {
     /// The session is not the newest any more; the device will repeat the put.
-    #[error("the session of the put is over")]
+    #[error("the put's session has ended")]
     Fenced,
     /// It was decided in the meantime: answer with this.
-    #[error("the put was decided already")]
+    #[error("the put already has an outcome")]
     Seen(PutOutcome),
 }
 
@@ -241,7 +241,7 @@ impl Area {
                 return PutCheck::Done;
             }
             Look::TooOld => {
-                let text = "a sequence below what is remembered";
+                let text = "a sequence number older than the put history";
                 self.end(conn, request, ErrorCode::SEQUENCE, text, out);
                 return PutCheck::Done;
             }

@@ -39,7 +39,7 @@ pub enum RecoverError {
         error: DecodeError,
     },
     /// A key that is none of ours, or speaks of a device that does not exist.
-    #[error("the key {key:02x?} is not one of the area's, or its device does not exist")]
+    #[error("the key {key:02x?} does not belong to the device message store, or its device does not exist")]
     Key {
         /// The key.
         key: Vec<u8>,

@@ -36,8 +36,9 @@ impl Area {
     ) {
         let Some(version) = hello.common_version() else {
             let (low, high) = (hello.version, hello.version_max);
-            let text =
-                format!("the device speaks versions {low} to {high}, the gateway {VERSION_MIN} to {VERSION}");
+            let text = format!(
+                "the device supports versions {low} to {high}, the gateway {VERSION_MIN} to {VERSION}"
+            );
             return refuse(conn, request, ErrorCode::VERSION, text, out);
         };
         if self.links.contains_key(&conn) || self.cold.awaits(conn) {
@@ -54,7 +55,7 @@ impl Area {
                 return come_later(conn, request, "too many new devices in one minute", out);
             }
             Err(NoDevice::NoRoom) => {
-                let text = "the disk of the gateway has no room for a new device";
+                let text = "the gateway has no disk space for a new device";
                 return come_later(conn, request, text, out);
             }
         };
@@ -80,14 +81,13 @@ impl Area {
         let known = hello.incarnation.0 != 0 && !device.flags.is(Flags::RESET) && !is_forgotten;
         if known {
             if !is_ours {
-                let text =
-                    "another gateway gave the incarnation of the device's store, and has not moved it here";
+                let text = "another gateway assigned the incarnation of the device's store and has not moved the device here";
                 return refuse_when(Some(self.newest), conn, request, ErrorCode::INCARNATION, text, out);
             }
             let (low, high) = (device.in_force, device.given);
             if hello.incarnation < low || hello.incarnation > high {
                 let text = format!(
-                    "incarnation {} of the device's store, known are {low} to {high}",
+                    "the device's store has incarnation {}, but the known range is {low} to {high}",
                     hello.incarnation
                 );
                 return refuse_when(Some(self.newest), conn, request, ErrorCode::INCARNATION, text, out);
@@ -171,7 +171,7 @@ impl Area {
         }
         let (incarnation, session) = (link.incarnation, link.session);
         if incarnation < device.in_force {
-            let text = "a newer incarnation of the device is in force";
+            let text = "a newer incarnation of the device is active";
             return self.end(conn, request, ErrorCode::INCARNATION, text, out);
         }
         if let Some(link) = device.link_mut() {
@@ -235,7 +235,7 @@ impl Area {
             device.count(Counter::PossiblyBoth, undecided.len() as u64);
             let ids: Vec<String> = undecided.iter().map(|(id, _)| id.to_string()).collect();
             let text = format!(
-                "it came with a new store; the one before may have these messages too: {}",
+                "it connected with a new store; the previous store may also have these messages: {}",
                 ids.join(" ")
             );
             self.notices.tell(device.name, NoticeKind::PossiblyBoth, text);
@@ -282,7 +282,7 @@ impl Area {
     ) -> Option<u32> {
         let number = self.links.get(&conn).copied();
         if number.is_none() {
-            fence(conn, request, "this connection has no session any more", out);
+            fence(conn, request, "this connection no longer has a session", out);
         }
         number
     }

@@ -126,7 +126,7 @@ pub struct Standing {
     pub paused: bool,
 }
 
-const WHAT: &str = "standing of a device";
+const WHAT: &str = "status of a device";
 
 impl Standing {
     /// Access, paused, kind of credential, and the digest of a token.

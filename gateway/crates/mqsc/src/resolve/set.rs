@@ -86,7 +86,8 @@ impl Resolver {
         match source {
             Keyword::MAP if maps && !has_user => self.missing(object, Attribute::MCAUSER.word()),
             Keyword::NOACCESS | Keyword::CHANNEL if maps && has_user => {
-                let (word, why) = (Attribute::MCAUSER.word().to_owned(), "it goes with USERSRC(MAP) only");
+                let (word, why) =
+                    (Attribute::MCAUSER.word().to_owned(), "it is valid only with USERSRC(MAP)");
                 self.hopeless(&object.keyword, Mistake::Conflict { word, why })
             }
             _ => Ok(()),

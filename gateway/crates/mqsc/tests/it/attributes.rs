@@ -219,9 +219,9 @@ fn references_list_every_attribute_with_a_test_or_a_reason() {
 
 const HEAD: &str = "# Attributes
 
-Written by a test from the tables of `mqsc` (`gateway/crates/mqsc/tests/it/attributes.rs`); what is changed here by hand is lost.
+Generated from the tables of `mqsc` by `gateway/crates/mqsc/tests/it/attributes.rs`. Do not edit this page.
 
-Each attribute that MQSC and PCF know, with the number that it has in PCF and MQINQ, what a new object has, and the verbs that name
-it. The last column has the test in which it changes what happens, or why it changes nothing. What has no effect is checked, kept and
-shown all the same.
+This page lists each MQSC and PCF attribute with its PCF and MQINQ selector, its default value, and the verbs that accept it. The last
+column names the test that shows the attribute's effect, or explains why it has none. An attribute without effect is still validated,
+stored and displayed.
 ";

@@ -42,7 +42,7 @@ impl FromStr for DisplayCursor {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || format!("{text:?} is no place in a DISPLAY");
+        let wrong = || format!("{text:?} is not a valid DISPLAY cursor");
         let (word, name) = text.split_once(' ').ok_or_else(wrong)?;
         let name = QName::new(name).map_err(|_| wrong())?;
         let spaces = ObjectKind::ALL.iter().map(|kind| kind.space());

@@ -270,7 +270,7 @@ impl QueueManager {
         let named = |conn: &&ConnId| conn_name(**conn).to_string().eq_ignore_ascii_case(connection);
         let Some(conn) = self.connections.keys().find(named).copied() else {
             let name = Name::from(self.settings.name);
-            let why = format!("there is no connection {connection}: DISPLAY CONN(*) shows those there are");
+            let why = format!("there is no connection {connection}; DISPLAY CONN(*) lists the connections");
             return Err(Refusal::State { name, message: Amq::NOT_FOUND, why });
         };
         self.end_waits_of(|waiter, _| waiter.conn == conn, Reason::CONNECTION_BROKEN, out);

@@ -82,7 +82,7 @@ impl QueueManager {
         let definition = self.definition(kind, name).ok_or(Refusal::NotFound { kind, name })?;
         let attributes = definition.attributes.clone();
         if !attributes.is(Attribute::TRPTYPE, Keyword::TCP) && kind == ObjectKind::Listener {
-            let why = "listeners are for TCP only".to_owned();
+            let why = "listeners support only TCP".to_owned();
             return Err(Refusal::Attribute { name, attribute: Attribute::TRPTYPE, why });
         }
         if kind == ObjectKind::Service && !self.settings.services {
@@ -98,7 +98,7 @@ impl QueueManager {
             if start.ignore_state {
                 return Ok(());
             }
-            let why = format!("the {kind} runs already");
+            let why = format!("the {kind} is already running");
             return Err(Refusal::State { name, message: active, why });
         }
         self.starts(now, (kind, name), attributes, out);
@@ -140,7 +140,7 @@ impl QueueManager {
             None if !is_defined => Err(Refusal::NotFound { kind, name }),
             None if ignore_state => Ok(()),
             None => {
-                let why = format!("the {kind} does not run");
+                let why = format!("the {kind} is not running");
                 Err(Refusal::State { name, message: not_active, why })
             }
         }

@@ -25,7 +25,7 @@ impl AddressPattern {
         let (separator, radix, count, highest) = if v6 { (':', 16, 8, 0xFFFF) } else { ('.', 10, 4, 255) };
         let wrong = || {
             format!(
-                "{text:?} is no address such as 192.0.2.1, 192.0.2.10-20, 192.0.2.* or 2001:db8:*; names of hosts are not looked up"
+                "{text:?} is not an address such as 192.0.2.1, 192.0.2.10-20, 192.0.2.* or 2001:db8:*; host names are not resolved"
             )
         };
         let number = |text: &str| {

@@ -150,8 +150,9 @@ impl QueueManager {
         }
         let wanted = self.wanted_of_clients(arrival.exposed);
         if arrival.login == Login::Wrong && wanted.check != Keyword::NONE {
-            let remedy =
-                format!("give the right one, or another one with `mqe-gateway users passwd {flowed}`");
+            let remedy = format!(
+                "use the correct password, or set a new one with `mqe-gateway users passwd {flowed}`"
+            );
             return Err(arrival.refused(flowed, "the password is wrong".to_owned(), remedy));
         }
         let logged_in = arrival.login == Login::Right && wanted.check != Keyword::NONE;
@@ -179,10 +180,10 @@ impl QueueManager {
             |check: Keyword| check == Keyword::REQUIRED || (check == Keyword::REQDADM && administrator);
         if let Some((check, of)) = checks.into_iter().find(|(check, _)| wants(*check) && !logged_in) {
             let rule = match self.are_credentials_required(arrival.exposed) {
-                true => "credentials are required where other machines can reach the listener".to_owned(),
+                true => "credentials are required because other machines can reach the listener".to_owned(),
                 false => format!("credentials are required: {of} is {check}"),
             };
-            let remedy = "connect with a user that `mqe-gateway users add` has made, and its password";
+            let remedy = "connect with the name and password of a user created by `mqe-gateway users add`";
             return Err(arrival.refused(user, rule, remedy.to_owned()));
         }
         let blocked = rules.and_then(|rules| rules.blocked_user(arrival.channel, user, administrator));

@@ -93,7 +93,7 @@ impl QueueManager {
     pub(crate) fn refuse_device(&mut self, rights: Rights, name: Name) -> Reason {
         // A report that finds no way is a dead letter, and no event.
         if let Rights::DeviceAs(user) = rights {
-            let rule = "SYSTEM, initiation and transmission queues are not for devices".to_owned();
+            let rule = "devices cannot use SYSTEM, initiation or transmission queues".to_owned();
             let asked = format!("put to {name}");
             self.refused(Refused::new(RefusedCall::Open, user, asked, rule, String::new()));
         }
@@ -109,7 +109,7 @@ impl QueueManager {
             Rights::User(user) | Rights::DeviceAs(user) => user,
             Rights::Device => UserId::BLANK,
         };
-        let rule = "names that begin with SYSTEM. are for administrators".to_owned();
+        let rule = "names that begin with SYSTEM. are reserved for administrators".to_owned();
         let asked = format!("make queue {name}");
         self.refused(Refused::new(RefusedCall::Open, user, asked, rule, String::new()));
         Err(Reason::NOT_AUTHORIZED)
@@ -169,7 +169,7 @@ impl QueueManager {
             Some((key, granted)) => {
                 format!("AUTHREC PROFILE({}) OBJTYPE({of}) {} gives {granted}", key.profile, key.entity)
             }
-            None => "no authority record gives it".to_owned(),
+            None => "no authority record grants it".to_owned(),
         };
         let profile = if of == ObjectType::QMGR { String::new() } else { format!("PROFILE('{name}') ") };
         let add = self.rules.authorities.granted_to_user(user, of, name) | needs;

@@ -78,7 +78,7 @@ impl QueueManager {
         decision.user = arrival.exit_user.or(mapping.and_then(ChannelRule::user)).unwrap_or(decision.user);
         let user = decision.user;
         if !self.is_expected(arrival, mapping) {
-            let rule = "other machines can reach the listener, and neither a CHLAUTH record in force nor SCYEXIT vouches for the partner";
+            let rule = "other machines can reach the listener, and neither an active CHLAUTH record nor SCYEXIT authenticates the partner";
             let remedy = format!(
                 "SET CHLAUTH('{channel}') TYPE(QMGRMAP) QMNAME('{partner}') ADDRESS('{address}') USERSRC(CHANNEL)"
             );

@@ -274,7 +274,7 @@ impl Authorities {
         }
         let bits = value.get(1..5).and_then(|bits| bits.try_into().ok()).map(u32::from_le_bytes);
         let (Some(found), Some(bits)) = (RecordKey::decode(key), bits) else {
-            return Err(RecordError::Damaged { key: shown(), what: "it is no authority record" });
+            return Err(RecordError::Damaged { key: shown(), what: "it is not an authority record" });
         };
         self.records.insert(found, Granted::from_bits(bits));
         Ok(())

@@ -48,8 +48,7 @@ impl Refused {
 impl fmt::Display for Refused {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { user, asked, rule, remedy, .. } = self;
-        let user =
-            if user.is_blank() { "somebody without a name".to_owned() } else { format!("user {user}") };
+        let user = if user.is_blank() { "an unnamed user".to_owned() } else { format!("user {user}") };
         match self.appl_name.text().trim() {
             "" => write!(f, "{user} may not {asked}: {rule}")?,
             application => write!(f, "{user} ({application}) may not {asked}: {rule}")?,

@@ -25,7 +25,7 @@ impl QueueManager {
         let list = |attribute| texts(attributes.list(attribute).unwrap_or_default());
         let principals = list(Attribute::PRINCIPAL);
         if let Some(long) = principals.iter().find(|name| name.len() > USER_LENGTH_MAX) {
-            let why = format!("{long} has more than {USER_LENGTH_MAX} characters, which no user has");
+            let why = format!("{long} exceeds the limit of {USER_LENGTH_MAX} characters for a user name");
             return Err(Refusal::Attribute { name: profile, attribute: Attribute::PRINCIPAL, why });
         }
         let principals = principals.into_iter().map(|name| Entity::Principal(name.to_owned()));
@@ -107,7 +107,7 @@ impl QueueManager {
                 attributes.set(list, Value::List(all));
             }
             (RecordAction::Add, Some(_), None) => {
-                let why = "there is such a record; ACTION(REPLACE) replaces it".to_owned();
+                let why = "the record already exists; use ACTION(REPLACE) to replace it".to_owned();
                 return Err(Refusal::State { name, message: Amq::CHANNEL_AUTH_EXISTS, why });
             }
             _ => attributes.merge(&set.attributes),

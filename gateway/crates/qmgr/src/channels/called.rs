@@ -67,13 +67,13 @@ pub enum CallRefusal {
     )]
     Unknown,
     /// What the partner calls itself is no name.
-    #[error("AMQ9503: what the partner gives as the name of its queue manager is no such name")]
+    #[error("AMQ9503: the partner sent an invalid queue manager name")]
     Nameless,
     /// A record refuses the partner.
-    #[error("AMQ9777: the channel is blocked: the line before this one says by which rule")]
+    #[error("AMQ9777: the channel is blocked: the previous log line names the rule")]
     Blocked,
     /// The two types do not go together.
-    #[error("AMQ9547: the channel is a {0} here, which does not go with the type at the other end")]
+    #[error("AMQ9547: the channel is a {0} here, which is not compatible with the type at the other end")]
     Type(ObjectKind),
     /// It is stopped.
     #[error("AMQ9534: the channel is stopped here: START CHANNEL enables it")]
@@ -85,7 +85,7 @@ pub enum CallRefusal {
     #[error("AMQ9509: the transmission queue cannot be opened: reason {0}")]
     Queue(Reason),
     /// There are as many connections as there may be.
-    #[error("AMQ9513: there are as many connections as there may be")]
+    #[error("AMQ9513: the maximum number of connections is reached")]
     Full,
 }
 

@@ -48,7 +48,7 @@ impl QueueManager {
         if self.channels.runs_of(name).next().is_none() {
             return Ok(());
         }
-        let why = "the channel runs: STOP it first".to_owned();
+        let why = "the channel is running; STOP it first".to_owned();
         Err(Refusal::State { name, message: Amq::CHANNEL_IN_USE, why })
     }
 
@@ -92,7 +92,7 @@ impl QueueManager {
         self.is_idle(name)?;
         if let Some(doubt) = self.channel_doubts(name).first() {
             let why = format!(
-                "a batch is in doubt with {}: START CHANNEL resolves it, or RESOLVE CHANNEL by hand",
+                "a batch is in doubt with {}; START CHANNEL resolves it, or use RESOLVE CHANNEL to resolve it manually",
                 doubt.partner
             );
             return Err(Refusal::State { name, message: Amq::CHANNEL_DOUBT, why });
@@ -156,7 +156,7 @@ impl QueueManager {
     ) -> Result<(), Refusal> {
         self.is_idle(name)?;
         if !self.channel_doubts(name).contains(doubt) {
-            let why = "that batch has been resolved meanwhile: nothing was done".to_owned();
+            let why = "that batch has already been resolved; nothing was changed".to_owned();
             return Err(Refusal::State { name, message: Amq::CHANNEL_DOUBT, why });
         }
         self.resolve_doubt(
@@ -174,7 +174,7 @@ impl QueueManager {
         let kind = self.sending_channel(name)?;
         self.is_idle(name)?;
         if !self.channels.served_by_owner {
-            let why = "the queue manager does not run: nobody is there to call".to_owned();
+            let why = "the queue manager is not running, so it cannot contact the partner".to_owned();
             return Err(Refusal::State { name, message: Amq::NO_ANSWER, why });
         }
         let attributes = self.others.get(&(Space::Channel, name)).map(|definition| &definition.attributes);

@@ -180,7 +180,7 @@ impl Channels {
             let name = Name::from(QName(Chars::cut(&String::from_utf8_lossy(&key[REST.len()..]))));
             decode_rest(value, now).map(|rest| drop(self.rests.insert(name, rest)))
         };
-        read.ok_or_else(|| RecordError::Damaged { key: shown(), what: "it is cut short" })
+        read.ok_or_else(|| RecordError::Damaged { key: shown(), what: "it is truncated" })
     }
 
     /// Messages that a partner may have, and who holds them.

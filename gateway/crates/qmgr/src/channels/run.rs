@@ -108,7 +108,7 @@ impl QueueManager {
         if calls && self.channels.runs_of(name).next().is_some() {
             return match by {
                 StartedBy::Operator => {
-                    let why = "the channel runs already".to_owned();
+                    let why = "the channel is already running".to_owned();
                     Err(Refusal::State { name, message: Amq::CHANNEL_IN_USE, why })
                 }
                 StartedBy::Initiator | StartedBy::Partner => Ok(()),

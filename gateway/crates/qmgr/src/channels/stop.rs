@@ -68,7 +68,7 @@ impl QueueManager {
         } else if !runs.is_empty() {
             self.forget_rest(name, batch);
         } else if !had_clients && !stop.ignore_state {
-            let why = "the channel does not run".to_owned();
+            let why = "the channel is not running".to_owned();
             return Err(Refusal::State { name, message: Amq::CHANNEL_NOT_ACTIVE, why });
         }
         Ok(())

@@ -43,9 +43,9 @@ impl fmt::Display for Disposal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::DeadLetter => f.write_str(
-                "it goes to the dead-letter queue; mend the cause, then see `mqe-gateway re-drive`",
+                "it is moved to the dead-letter queue; fix the cause, then see `mqe-gateway re-drive`",
             ),
-            Self::Discarded => f.write_str("it is discarded, as its report options ask"),
+            Self::Discarded => f.write_str("it is discarded, as its report options request"),
             Self::Dropped(why) => {
                 write!(f, "it is discarded, as it is not persistent and NPMSPEED is FAST: {why}")
             }
@@ -58,15 +58,15 @@ impl fmt::Display for Disposal {
 pub enum NowhereToGo {
     /// Without its report it must not go.
     #[error(
-        "neither its reply-to queue nor the dead-letter queue takes the report that it asks for; make room on one of them"
+        "neither its reply-to queue nor the dead-letter queue accepts the report that it requests; free space on one of them"
     )]
     Report,
     /// USEDLQ(NO).
-    #[error("the channel has USEDLQ(NO); mend the cause, or ALTER CHANNEL with USEDLQ(YES)")]
+    #[error("the channel has USEDLQ(NO); fix the cause, or ALTER CHANNEL with USEDLQ(YES)")]
     NotUsed,
     /// There is no dead-letter queue, or it refuses.
     #[error(
-        "the dead-letter queue does not take it ({0}); make room there, or name one with ALTER QMGR DEADQ()"
+        "the dead-letter queue does not accept it ({0}); free space on that queue, or set one with ALTER QMGR DEADQ()"
     )]
     DeadLetterQueue(Reason),
 }

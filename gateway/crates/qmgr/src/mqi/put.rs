@@ -1,5 +1,6 @@
-//! MQPUT, MQPUT1: who may put what where, the unit of work that a message goes into, and what the application gets back.
-//! What is refused of the call itself is in `check`, what becomes of the message in `store`.
+//! MQPUT and MQPUT1: authorizes the put, assigns the message to a unit of work and builds the response.
+//!
+//! `check` validates the call, and `store` stores the message.
 
 mod check;
 mod store;

@@ -67,23 +67,21 @@ impl Resolver<'_> {
         trace: &mut impl Trace,
     ) -> Result<Resolution, Reason> {
         if !q_mgr.is_valid() {
-            trace.note(|| format!("The queue manager name '{q_mgr}' breaks the rules for names."));
+            trace.note(|| format!("The queue manager name '{q_mgr}' is invalid."));
             return Err(Reason::UNKNOWN_OBJECT_Q_MGR);
         }
         if self.is_local(q_mgr) {
             trace.note(|| match q_mgr.is_blank() {
-                true => format!("No queue manager is named: {} looks the queue up itself.", self.this),
-                false => format!("{q_mgr} is this queue manager: it looks the queue up itself."),
+                true => format!("No queue manager is specified: {} resolves the queue locally.", self.this),
+                false => format!("{q_mgr} is this queue manager: it resolves the queue locally."),
             });
             return self.local(queue, Vec::new(), trace);
         }
         if queue.is_blank() {
-            trace.note(|| format!("{q_mgr} is another queue manager, and no queue there is named."));
+            trace.note(|| format!("{q_mgr} is another queue manager, and no queue is specified."));
             return Err(Reason::REMOTE_Q_NAME_ERROR);
         }
-        trace.note(|| {
-            format!("{q_mgr} is another queue manager: a queue of that name says how to get there.")
-        });
+        trace.note(|| format!("{q_mgr} is another queue manager: a queue of that name defines the route."));
         let Some(object) = self.find(QName(q_mgr.0)) else {
             trace.note(|| format!("There is no queue {q_mgr}."));
             let used = self.default_xmitq(trace)?;
@@ -111,9 +109,11 @@ impl Resolver<'_> {
             kind => {
                 trace.note(|| match kind {
                     ObjectKind::RemoteQueue => {
-                        format!("{q_mgr} is a remote queue with an RNAME: that is no queue manager alias.")
+                        format!(
+                            "{q_mgr} is a remote queue with an RNAME, so it is not a queue manager alias."
+                        )
                     }
-                    _ => format!("{q_mgr} is {}: that leads to no queue manager.", one(kind)),
+                    _ => format!("{q_mgr} is {}, which cannot resolve to a queue manager.", one(kind)),
                 });
                 Err(Reason::UNKNOWN_REMOTE_Q_MGR)
             }
@@ -142,7 +142,7 @@ impl Resolver<'_> {
             object = base;
             let kind = object.definition.kind;
             if matches!(kind, ObjectKind::AliasQueue | ObjectKind::ModelQueue) {
-                trace.note(|| format!("{target} is {}: an alias cannot lead there.", one(kind)));
+                trace.note(|| format!("{target} is {}, which cannot be the target of an alias.", one(kind)));
                 return Err(Reason::ALIAS_BASE_Q_TYPE_ERROR);
             }
             path.push(object.number());
@@ -151,12 +151,14 @@ impl Resolver<'_> {
         let how = match object.definition.kind {
             ObjectKind::RemoteQueue => return self.remote_definition(object, path, trace),
             ObjectKind::ModelQueue => {
-                trace.note(|| format!("{queue} is a model queue: MQOPEN makes a dynamic queue of it."));
+                trace.note(|| format!("{queue} is a model queue: MQOPEN creates a dynamic queue from it."));
                 How::Model
             }
             _ => {
                 trace.note(|| match object.facts.transmission {
-                    true => format!("{queue} is a transmission queue: whoever puts there brings the MQXQH."),
+                    true => {
+                        format!("{queue} is a transmission queue: the application must supply the MQXQH.")
+                    }
                     false => format!("{queue} is a local queue."),
                 });
                 How::Local
@@ -175,12 +177,14 @@ impl Resolver<'_> {
         let (facts, name) = (&object.facts, object.definition.queue_name());
         let q_mgr = QMgrName(facts.rqmname.0);
         if facts.rname.is_blank() {
-            trace.note(|| format!("{name} is a remote queue without an RNAME: it is no queue."));
+            trace.note(|| {
+                format!("{name} is a remote queue without an RNAME, so it cannot be opened as a queue.")
+            });
             return Err(Reason::REMOTE_Q_NAME_ERROR);
         }
         trace.note(|| format!("{name} is a remote queue: {} at '{q_mgr}'.", facts.rname));
         if self.is_local(q_mgr) {
-            trace.note(|| "Its RQMNAME is no other queue manager.".to_owned());
+            trace.note(|| "Its RQMNAME does not name another queue manager.".to_owned());
             return Err(Reason::UNKNOWN_REMOTE_Q_MGR);
         }
         let used = self.transmission_queue(facts.xmitq, q_mgr, trace)?;
@@ -196,7 +200,7 @@ impl Resolver<'_> {
     ) -> Result<u64, Reason> {
         const WRONG: [Reason; 2] = [Reason::XMIT_Q_TYPE_ERROR, Reason::XMIT_Q_USAGE_ERROR];
         if xmitq.is_blank() {
-            trace.note(|| format!("It has no XMITQ: a queue named {q_mgr} is looked for."));
+            trace.note(|| format!("It has no XMITQ: a queue named {q_mgr} is looked up."));
             return match self.find(QName(q_mgr.0)) {
                 Some(object) => usable(object, WRONG, trace),
                 None => {

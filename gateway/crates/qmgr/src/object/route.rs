@@ -50,7 +50,7 @@ impl fmt::Display for RouteOutcome {
             Self::Remote { queue, q_mgr, transmission_queue } => {
                 write!(f, "{queue} at {q_mgr} via {transmission_queue}")
             }
-            Self::Model { queue } => write!(f, "a dynamic queue made of {queue}"),
+            Self::Model { queue } => write!(f, "a dynamic queue created from {queue}"),
             Self::Refused(reason) => write!(f, "{reason}"),
         }
     }
@@ -81,7 +81,7 @@ impl QueueManager {
         for object in found.path.iter().filter_map(|number| self.directory.get(*number)) {
             if !object.facts.put {
                 let name = object.definition.queue_name();
-                steps.push(format!("{name} has PUT(DISABLED): until it is altered, a put ends with 2051."));
+                steps.push(format!("{name} has PUT(DISABLED): until it is altered, a put fails with 2051."));
             }
         }
         let used = self.directory.get(found.used).map(|object| object.definition.queue_name());

@@ -91,7 +91,7 @@ impl Ages {
             Some((&VERSION, marks)) => {
                 let (numbers, rest) = marks.as_chunks::<8>();
                 if !rest.is_empty() || numbers.len() % 2 != 0 {
-                    return Err(RecordError::Damaged { key: key(), what: "pairs of numbers belong here" });
+                    return Err(RecordError::Damaged { key: key(), what: "expected pairs of numbers" });
                 }
                 let number = |bytes: &[u8; 8]| u64::from_le_bytes(*bytes);
                 let marks =
@@ -100,7 +100,7 @@ impl Ages {
                 Ok(())
             }
             Some((&version, _)) => Err(RecordError::Version { key: key(), version }),
-            None => Err(RecordError::Damaged { key: key(), what: "a version belongs here" }),
+            None => Err(RecordError::Damaged { key: key(), what: "expected a version" }),
         }
     }
 }

@@ -116,7 +116,7 @@ pub(crate) fn decode(key: &[u8], value: &[u8]) -> Result<Id, RecordError> {
         return Err(RecordError::Version { key: key(), version });
     }
     let id = value.get(1..9).and_then(|id| id.try_into().ok()).map(u64::from_le_bytes);
-    let damaged = || RecordError::Damaged { key: key(), what: "an id belongs here" };
+    let damaged = || RecordError::Damaged { key: key(), what: "expected an id" };
     id.map(Id::from_u64).ok_or_else(damaged)
 }
 

@@ -101,7 +101,7 @@ impl Special {
             return Err(RecordError::Version { key: shown(), version });
         }
         let damaged =
-            || RecordError::Damaged { key: shown(), what: "it is too short, or holds what it cannot" };
+            || RecordError::Damaged { key: shown(), what: "it is too short or contains invalid data" };
         Self::fields(value).ok_or_else(damaged)
     }
 

@@ -43,14 +43,14 @@ fn one_starts_with_the_queue_manager_if_schinit_says_so_and_others_by_hand() {
         (vec![(default.clone(), true)], "Keyword(RUNNING)")
     );
 
-    assert!(why(qm.mqsc("START CHINIT")).contains("reads it already"));
+    assert!(why(qm.mqsc("START CHINIT")).contains("already reading it"));
     qm.script("START CHINIT IGNSTATE(YES)");
     for name in ["ONE", "TWO", "THREE"] {
         qm.script(&format!("DEFINE QLOCAL({name})"));
     }
     qm.script("DEFINE QALIAS(A) TARGET(ONE)\nSTART CHINIT INITQ(ONE)\nSTART CHINIT INITQ(TWO)");
     assert_eq!(asked(&mut qm), [("ONE".to_owned(), true), ("TWO".to_owned(), true)]);
-    assert!(why(qm.mqsc("START CHINIT INITQ(THREE)")).contains("there can be no more"));
+    assert!(why(qm.mqsc("START CHINIT INITQ(THREE)")).contains("which is the limit"));
     qm.script("STOP CHINIT");
     assert_eq!(asked(&mut qm), [(default, false)]);
     assert!(why(qm.mqsc("STOP CHINIT")).contains("no channel initiator"));

@@ -144,7 +144,7 @@ fn a_route_is_explained_step_by_step() {
     };
     let explained = explain(&qm, "", "QA2");
     let steps = [
-        "No queue manager is named: QM1 looks the queue up itself.",
+        "No queue manager is specified: QM1 resolves the queue locally.",
         "QA2 is an alias queue: its TARGET is 'QR2'.",
         "QR2 is a remote queue: R2 at 'QM2'.",
         "Its XMITQ is XQ2.",
@@ -154,7 +154,7 @@ fn a_route_is_explained_step_by_step() {
     assert_eq!(explained.outcome.to_string(), "R2 at QM2 via XQ2");
     let explained = explain(&qm, "QM7", "ANY");
     let steps = [
-        "QM7 is another queue manager: a queue of that name says how to get there.",
+        "QM7 is another queue manager: a queue of that name defines the route.",
         "There is no queue QM7.",
         "The queue manager has no DEFXMITQ, and belongs to no cluster.",
     ];
@@ -162,7 +162,7 @@ fn a_route_is_explained_step_by_step() {
     assert_eq!(explained.outcome, RouteOutcome::Refused(Reason::UNKNOWN_REMOTE_Q_MGR));
     qm.script("ALTER QLOCAL(QL1) PUT(DISABLED)");
     let last = explain(&qm, "", "QA1").steps.pop();
-    assert_eq!(last.unwrap(), "QL1 has PUT(DISABLED): until it is altered, a put ends with 2051.");
+    assert_eq!(last.unwrap(), "QL1 has PUT(DISABLED): until it is altered, a put fails with 2051.");
     let model = explain(&qm, "", "QMO").outcome;
     assert_eq!(model, RouteOutcome::Model { queue: QName::new("QMO").unwrap() });
 }

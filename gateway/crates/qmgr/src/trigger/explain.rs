@@ -42,14 +42,14 @@ pub struct ConditionFound {
 impl fmt::Display for Condition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::LocalQueue => "the queue is a local one",
-            Self::Priority => "the priority of the message counts",
-            Self::Count => "the number of messages is the one that triggers",
-            Self::NotOpen => "nobody has the queue open for input",
+            Self::LocalQueue => "the queue is a local queue",
+            Self::Priority => "the message has a qualifying priority",
+            Self::Count => "the message count meets the trigger type",
+            Self::NotOpen => "no program has the queue open for input",
             Self::GetEnabled => "gets are enabled",
             Self::Process => "the process exists",
             Self::InitiationQueue => "the initiation queue can be used",
-            Self::Monitor => "somebody reads the initiation queue",
+            Self::Monitor => "the initiation queue is open for input",
             Self::TriggerOn => "TRIGGER is on",
             Self::TriggerType => "TRIGTYPE is not NONE",
         })
@@ -92,18 +92,18 @@ impl Situation<'_> {
         match condition {
             Condition::LocalQueue => (
                 format!("{queue} is a {}", self.object.definition.kind),
-                "name a local queue: only those trigger".to_owned(),
+                "specify a local queue: only local queues trigger".to_owned(),
             ),
             Condition::Priority => {
                 let (least, default) = (trigger.priority, facts.def_priority);
                 let found = match self.event {
                     _ if facts.fifo => {
                         format!(
-                            "TRIGMPRI is {least}; with MSGDLVSQ(FIFO) each message counts as of DEFPRTY, {default}"
+                            "TRIGMPRI is {least}; with MSGDLVSQ(FIFO) each message counts as having DEFPRTY, {default}"
                         )
                     }
                     TriggerEvent::Put { priority, .. } => {
-                        format!("TRIGMPRI is {least}, the priority of the message {priority}")
+                        format!("TRIGMPRI is {least}, and the message's priority is {priority}")
                     }
                     _ => format!("TRIGMPRI is {least}"),
                 };
@@ -115,12 +115,12 @@ impl Situation<'_> {
                 let open = self.object.local.as_ref().map_or(0, |local| local.open_input);
                 let found = match (open, self.manager.is_read(self.object)) {
                     (0, true) => "the gateway reads the queue".to_owned(),
-                    (0, false) => "nobody has it open".to_owned(),
+                    (0, false) => "no program has it open".to_owned(),
                     (1, _) => "1 handle has it open".to_owned(),
                     (open, _) => format!("{open} handles have it open"),
                 };
                 let advice = format!(
-                    "nothing, if these programs get the messages; DISPLAY QSTATUS({queue}) TYPE(HANDLE) says who they are"
+                    "nothing, if these programs get the messages; DISPLAY QSTATUS({queue}) TYPE(HANDLE) lists them"
                 );
                 (found, advice)
             }
@@ -135,8 +135,8 @@ impl Situation<'_> {
                 let init_q = trigger.init_q;
                 let found = match (self.initiation_queue(), Condition::Monitor.holds(self)) {
                     (InitiationQueue::Ready(_), true) => format!("{init_q} is open for input"),
-                    (InitiationQueue::Ready(_), false) => format!("nobody has {init_q} open for input"),
-                    _ => "there is no initiation queue to be read".to_owned(),
+                    (InitiationQueue::Ready(_), false) => format!("no program has {init_q} open for input"),
+                    _ => "there is no initiation queue to read".to_owned(),
                 };
                 let advice =
                     format!("start a trigger monitor: runmqtrm -m {} -q {init_q}", self.manager.name());
@@ -145,9 +145,7 @@ impl Situation<'_> {
             Condition::TriggerOn => {
                 let found = if trigger.on { "TRIGGER" } else { "NOTRIGGER" };
                 let why = match trigger.kind {
-                    TriggerType::Depth => {
-                        "; after TRIGTYPE(DEPTH) has triggered, that is to be done each time"
-                    }
+                    TriggerType::Depth => "; this is needed each time TRIGTYPE(DEPTH) has triggered",
                     _ => "",
                 };
                 (found.to_owned(), format!("{}{why}", alter("TRIGGER")))
@@ -170,16 +168,17 @@ impl Situation<'_> {
         let again = format!("ALTER QLOCAL({queue}) NOTRIGGER, then ALTER QLOCAL({queue}) TRIGGER");
         match trigger.kind {
             TriggerType::Depth => {
-                let found = format!("{counted} messages count, TRIGDPTH is {}", trigger.depth);
+                let found = format!("{counted} messages qualify, and TRIGDPTH is {}", trigger.depth);
                 (found, "wait for more messages, or lower TRIGDPTH".to_owned())
             }
             TriggerType::First if counted > 0 => {
                 let interval = self.manager.trigger_interval();
                 let left = interval.saturating_sub(self.since_last());
-                let found =
-                    format!("{counted} messages are there already, and FIRST waits for the first one");
+                let found = format!(
+                    "{counted} messages are already on the queue, and FIRST triggers only on the first"
+                );
                 let advice = format!(
-                    "let a program empty the queue; or trigger now: {again}; or wait: TRIGINT is over in {} s",
+                    "let a program empty the queue; or trigger now: {again}; or wait: TRIGINT expires in {} s",
                     left.as_secs()
                 );
                 (found, advice)

@@ -93,11 +93,11 @@ impl QueueManager {
             if start.ignore_state {
                 return Ok(());
             }
-            let why = "a channel initiator reads it already".to_owned();
+            let why = "a channel initiator is already reading it".to_owned();
             return Err(Refusal::State { name, message: Amq::IN_USE, why });
         }
         if self.initiators().count() >= INITIATORS_MAX {
-            let why = format!("{INITIATORS_MAX} channel initiators run, and there can be no more");
+            let why = format!("{INITIATORS_MAX} channel initiators are running, which is the limit");
             return Err(Refusal::State { name, message: Amq::UNEXPECTED, why });
         }
         self.starts(now, (kind, name), Attributes::new(), out);
@@ -115,7 +115,7 @@ impl QueueManager {
         if self.initiators().any(|other| other == name) {
             out.push(Effect::Run(Box::new(RunRequest { kind, name, start: None })));
         } else if !ignore_state {
-            let why = "no channel initiator reads it".to_owned();
+            let why = "no channel initiator is reading it".to_owned();
             return Err(Refusal::State { name, message: Amq::NOT_FOUND, why });
         }
         Ok(())

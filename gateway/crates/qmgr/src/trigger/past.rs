@@ -84,7 +84,7 @@ impl fmt::Display for TriggerOutcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Triggered => f.write_str("trigger message"),
-            Self::Unmet(condition) => write!(f, "nothing: {condition} did not hold"),
+            Self::Unmet(condition) => write!(f, "nothing: the condition '{condition}' was not met"),
             Self::BackedOut => f.write_str("nothing: the put was backed out"),
             Self::DeadLetter(reason) => write!(f, "trigger message to the dead-letter queue: {reason}"),
             Self::Lost(reason) => write!(f, "trigger message lost: {reason}"),

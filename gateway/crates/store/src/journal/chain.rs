@@ -82,7 +82,8 @@ impl View {
             (Some(found), None) => Ok(found),
             (Some(found), Some(listed)) if found == listed => Ok(found),
             (Some(_), Some(_)) => {
-                let what = "the segment is not the one that the checkpoint lists: it is of another store";
+                let what =
+                    "the segment is not the one that the checkpoint lists: it belongs to another store";
                 Err(self.damaged(at, what.to_owned()))
             }
         }
@@ -157,7 +158,7 @@ impl View {
             let Some((number, from)) = found else { break };
             let begin = Spot { segment: number, offset: 0 };
             if from < p || from.segment >= number {
-                let what = format!("its start group goes on from {from}, and the checkpoint's place is {p}");
+                let what = format!("its start group continues from {from}, but the checkpoint is at {p}");
                 return Err(self.damaged(begin, what));
             }
             pieces.push(Piece { begin, limit });
@@ -204,7 +205,7 @@ impl View {
                     break;
                 }
                 if fresh && found.is_none() {
-                    let what = "its start group does not go on from the group before".to_owned();
+                    let what = "its start group does not continue from the previous group".to_owned();
                     return Err(self.damaged(end, what));
                 }
                 if let Some(found) = found {
@@ -216,7 +217,7 @@ impl View {
                 } else if let Some(next) = self.rolled(end, limit, last)? {
                     end = next;
                 } else if let Some(limit) = limit {
-                    let what = format!("the group does not verify, and the journal goes on from {limit}");
+                    let what = format!("the group does not verify, and the journal continues from {limit}");
                     return Err(self.damaged(end, what));
                 } else {
                     break;

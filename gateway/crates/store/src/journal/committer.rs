@@ -204,7 +204,7 @@ impl Committer {
             self.checkpoint = Some(taken);
         } else {
             let position = taken.checkpoint.position;
-            tracing::error!(%position, "a checkpoint was taken where no group ends (our fault)");
+            tracing::error!(%position, "internal error: a checkpoint was taken inside a group");
             self.unconfirmed.extend(taken.dead_bodies);
             self.shared.checkpointed(None);
         }
@@ -232,7 +232,7 @@ impl Committer {
                 Ok(())
             }
             Err(Failure::GivenUp(error)) => {
-                tracing::warn!(%error, "a checkpoint was given up; the next one will do");
+                tracing::warn!(%error, "a checkpoint was abandoned; the next one replaces it");
                 if let Some(request) = &taken.snapshot {
                     request.fill(Err(error));
                 }

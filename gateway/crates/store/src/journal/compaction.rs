@@ -208,7 +208,7 @@ pub(crate) fn visit_records(
         let mut cursor = Cursor::new(&lines);
         for record in (header.first_record..).take(header.records as usize) {
             let Some((offset, head)) = Head::read_line(&mut cursor) else {
-                return Err(segment.damaged(at.offset, "a group has fewer records than it says"));
+                return Err(segment.damaged(at.offset, "a group has fewer records than its header declares"));
             };
             visit(Place { segment: number, offset, record }, &head)?;
         }
@@ -223,7 +223,7 @@ fn read_group(segment: &SegmentFile, at: Spot) -> Result<(GroupHeader, Vec<u8>),
     let header = header.ok_or_else(|| segment.damaged(at.offset, "a group does not verify"))?;
     let begin = u64::from(at.offset) + group::HEADER;
     if begin + u64::from(header.payload_length) > segment.length()? {
-        return Err(segment.damaged(at.offset, "a group ends behind the end of the file"));
+        return Err(segment.damaged(at.offset, "a group extends past the end of the file"));
     }
     let payload = segment.read(begin, header.payload_length as usize)?;
     if crc32fast::hash(&payload) != header.payload_checksum {

@@ -51,7 +51,7 @@ impl SegmentFile {
         if length as usize > bytes.len() {
             let room = self.length()?.saturating_sub(u64::from(offset));
             if u64::from(length) > room {
-                return Err(self.damaged(offset, "a record ends behind the end of the file"));
+                return Err(self.damaged(offset, "a record extends past the end of the file"));
             }
             bytes = self.read(u64::from(offset), length as usize)?;
         }
@@ -114,7 +114,7 @@ impl SegmentFile {
             return Ok(Record { owner: entry.owner, envelope, body: inline, file: None });
         }
         let file = file.filter(|file| record::body_name(&bytes) == Some(file.name));
-        let file = file.ok_or_else(|| self.damaged(place.offset, "the file of its body is not known"))?;
+        let file = file.ok_or_else(|| self.damaged(place.offset, "its body file is unknown"))?;
         let body = Bytes::from([&inline, file.read()?.as_slice()].concat());
         Ok(Record { owner: entry.owner, envelope, body, file: Some(file.clone()) })
     }
@@ -149,7 +149,7 @@ impl Window {
         let (offset64, end) = (u64::from(offset), u64::from(offset) + u64::from(length));
         if offset64 < self.at || end > self.at + self.bytes.len() as u64 {
             if end > segment.length()? {
-                return Err(segment.damaged(offset, "a record ends behind the end of the file"));
+                return Err(segment.damaged(offset, "a record extends past the end of the file"));
             }
             self.bytes = segment.read(offset64, WINDOW_BYTES.max(length as usize))?;
             self.at = offset64;
@@ -158,7 +158,9 @@ impl Window {
         let record = self.bytes.get(begin..begin + length as usize).and_then(record::split);
         match record.filter(|record| record.len() == length as usize) {
             Some(record) => Ok(Bytes::copy_from_slice(record)),
-            None => Err(segment.damaged(offset, "the record does not verify, or is not the one of its line")),
+            None => {
+                Err(segment.damaged(offset, "the record does not verify, or does not match its footer entry"))
+            }
         }
     }
 }

@@ -126,7 +126,7 @@ pub(crate) fn recover(
     let view = View::new(&found, &checkpoint)?;
     let start = view.newest_start().max(checkpoint.start).saturating_add(1);
     if start >= STARTS_MAX {
-        return Err(damaged(&view, p, "it is of a start whose number cannot be"));
+        return Err(damaged(&view, p, "it has an invalid start number"));
     }
     let mut replay = Replay::new(BodyFiles::new(Arc::clone(files), start));
     let Chain { groups, claim } = view.chain(&checkpoint, begin.cut)?;
@@ -211,13 +211,13 @@ pub(crate) fn recover(
 fn remove_orphans(files: &dyn Files, ledger: &Ledger) {
     let names = match files.list(bodies::DIRECTORY) {
         Ok(names) => names,
-        Err(error) => return tracing::warn!(%error, "the files of bodies cannot be listed"),
+        Err(error) => return tracing::warn!(%error, "cannot list the body files"),
     };
     for number in names.iter().filter_map(|name| name.parse::<u64>().ok()) {
         if ledger.body_file(number).is_none() {
             let path = bodies::path_of(number);
             if let Err(error) = files.remove(&path) {
-                tracing::warn!(%error, path = files.show(&path), "the file of a body that nobody needs stays");
+                tracing::warn!(%error, path = files.show(&path), "cannot remove an unused body file");
             }
         }
     }
@@ -294,7 +294,7 @@ fn load(
             Some(Parsed::Message(message, _, name)) => {
                 replay.restore_message(message, unit, u64::from(head.length), name);
             }
-            _ => return Err(segment.damaged(place.offset, "a live record is not what its line says")),
+            _ => return Err(segment.damaged(place.offset, "a live record does not match its footer entry")),
         }
         Ok(())
     };
@@ -314,7 +314,9 @@ fn load(
         let mut cursor = crate::format::Cursor::new(&lines);
         for record in (header.first_record..).take(header.records as usize) {
             let Some((offset, head)) = Head::read_line(&mut cursor) else {
-                return Err(segment.damaged(header.spot.offset, "a group has fewer records than it says"));
+                return Err(
+                    segment.damaged(header.spot.offset, "a group has fewer records than its header declares")
+                );
             };
             live(Place { segment: entry.number, offset, record }, &head)?;
         }
@@ -345,7 +347,7 @@ fn apply_all(view: &View, payload: &[u8], mut place: Place, replay: &mut Replay)
     while !rest.is_empty() {
         let parsed = record::split(rest).and_then(|r| Some((r.len(), record::parse(r, place)?)));
         let Some((length, parsed)) = parsed else {
-            return Err(damaged(view, spot, "a record of a group that verifies makes no sense"));
+            return Err(damaged(view, spot, "a group that verifies contains an invalid record"));
         };
         let records = record::records_of(&parsed);
         replay.apply(parsed, place, length as u64);

@@ -127,7 +127,7 @@ impl Space {
             Err(error) if is_full(&error) => self.short = true,
             Err(error) => {
                 // Not for want of room: intake need not suffer for it.
-                tracing::warn!(%error, path = self.files.show(RESERVE), "the reserve cannot be made");
+                tracing::warn!(%error, path = self.files.show(RESERVE), "cannot create the disk reserve");
                 self.short = false;
             }
         }
@@ -159,7 +159,7 @@ impl Space {
         self.short = true;
         if let Some((path, _)) = self.spares.pop() {
             if let Err(error) = self.files.remove(&path) {
-                tracing::warn!(%error, path = self.files.show(&path), "an old segment stays");
+                tracing::warn!(%error, path = self.files.show(&path), "cannot remove an old segment");
             }
             return true;
         }
@@ -170,7 +170,7 @@ impl Space {
         // An eighth of a part at a time: the others shall find some too.
         let left = self.held.saturating_sub((self.part / 8).max(1)).max(self.floor);
         if let Err(error) = file.set_length(left) {
-            tracing::warn!(%error, path = self.files.show(RESERVE), "the reserve cannot be given back");
+            tracing::warn!(%error, path = self.files.show(RESERVE), "cannot release the disk reserve");
             return false;
         }
         self.held = left;
@@ -188,7 +188,7 @@ impl Space {
         let file = file.ok_or_else(|| StoreError::Damaged {
             path: files.show(&path),
             offset: 0,
-            what: "it is gone just after it was renamed".to_owned(),
+            what: "it disappeared immediately after it was renamed".to_owned(),
         })?;
         self.recycled += 1;
         Ok(Some(Spare { file, bytes }))
@@ -209,7 +209,7 @@ impl Space {
             }
         }
         if let Err(error) = self.files.remove(&path) {
-            tracing::warn!(%error, path = self.files.show(&path), "a segment that nobody needs stays");
+            tracing::warn!(%error, path = self.files.show(&path), "cannot remove an unused segment");
         }
     }
 
@@ -217,7 +217,7 @@ impl Space {
     pub(crate) fn drop_spares(&mut self) {
         for (path, _) in self.spares.drain(..) {
             if let Err(error) = self.files.remove(&path) {
-                tracing::warn!(%error, path = self.files.show(&path), "an old segment stays");
+                tracing::warn!(%error, path = self.files.show(&path), "cannot remove an old segment");
             }
         }
     }

@@ -331,7 +331,7 @@ impl Journal {
     }
 
     fn stuck(&mut self, number: u32, error: &StoreError) {
-        tracing::error!(%error, "a live record cannot be moved: its segment stays; see `store check`");
+        tracing::error!(%error, "cannot move a live record, so its segment is kept; run `store check`");
         self.upkeep.damaged.push(error.to_string());
         self.upkeep.stuck.insert(number);
     }
@@ -370,7 +370,7 @@ impl Journal {
                     MovedWhat::OfUnit(unit)
                 }
                 _ => {
-                    let what = "a live record is of a kind that does not live".to_owned();
+                    let what = "a live record is of a kind that cannot be live".to_owned();
                     let path = self.files.show(&super::reader::path_of(from.segment));
                     let error = StoreError::Damaged { path, offset: u64::from(from.offset), what };
                     return Err((from.segment, error));

@@ -159,7 +159,7 @@ impl Writer {
         if spot != self.written || first_record != self.records {
             return Err(self
                 .segment
-                .damaged(spot.offset, "a group was laid out at another place (our fault)"));
+                .damaged(spot.offset, "internal error: a group was laid out at the wrong offset"));
         }
         if self.buffer.is_empty() {
             self.buffer_at = spot.offset;
@@ -179,7 +179,7 @@ impl Writer {
         if place != self.next_place() {
             return Err(self
                 .segment
-                .damaged(place.offset, "a record was laid out at another place (our fault)"));
+                .damaged(place.offset, "internal error: a record was laid out at the wrong offset"));
         }
         let at = self.buffer.len();
         write(&mut self.buffer);

@@ -49,7 +49,7 @@ pub fn backup(
         return Err(StoreError::Io {
             action: "back up",
             path: directory.display().to_string(),
-            error: "it is a backup itself: copy the directory".to_owned(),
+            error: "it is already a backup; copy the directory instead".to_owned(),
         });
     }
     let survey = survey(&source, Options::default())?;

@@ -10,10 +10,10 @@ const PIECE_BYTES: usize = 1 << 20;
 /// What is wrong with the file, if anything is.
 pub(crate) fn fault(source: &Source, name: &BodyName) -> Result<Option<&'static str>, StoreError> {
     let Some(input) = source.open(&path_of(name.number))? else {
-        return Ok(Some("the file of a body is missing"));
+        return Ok(Some("a body file is missing"));
     };
     if input.length != name.length {
-        return Ok(Some("the file of a body has another length"));
+        return Ok(Some("a body file has the wrong length"));
     }
     let mut checksum = crc32fast::Hasher::new();
     let mut offset = 0;
@@ -25,7 +25,7 @@ pub(crate) fn fault(source: &Source, name: &BodyName) -> Result<Option<&'static 
         checksum.update(&bytes);
         offset += bytes.len() as u64;
     }
-    Ok((checksum.finalize() != name.checksum).then_some("the file of a body does not verify"))
+    Ok((checksum.finalize() != name.checksum).then_some("a body file does not match its checksum"))
 }
 
 /// The bytes of the file, if they verify.

@@ -17,8 +17,8 @@ use crate::{Id, OwnerId, StoreError};
 const LISTED_MAX: usize = 100;
 
 const RESTORE_OR_SALVAGE: &str =
-    "restore a backup (store restore), or see what can be saved from this (store salvage)";
-const REST_IS_WHOLE: &str = "nothing needs it: no message is affected";
+    "restore a backup (store restore), or recover what is readable (store salvage)";
+const REST_IS_WHOLE: &str = "it is not needed: no message is affected";
 
 /// What a check has found.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -155,12 +155,12 @@ impl Checker {
         let Some(bytes) = self.source.read("format")? else {
             let no_store = self.source.list(DIRECTORY)?.is_empty();
             let (what, to_do) = if no_store {
-                ("this is no data directory: there is no format file and no journal", "give the right --data")
+                ("not a data directory: there is no format file and no journal", "pass the correct --data")
             } else {
                 (
-                    "it is missing, but there is a journal: a start refuses; perhaps a restore was cut off, or this \
-                     is an unfinished backup",
-                    "do again what was cut off; or write the text 2 and a line feed into it if everything else is whole",
+                    "it is missing, but there is a journal, so the gateway will not start; this may be an interrupted restore \
+                     or an unfinished backup",
+                    "repeat the interrupted operation; or, if everything else is intact, write the text 2 and a line feed into the file",
                 )
             };
             self.find(Severity::Damage, "format", None, (what, to_do), all_or_nothing());
@@ -170,8 +170,8 @@ impl Checker {
         let begun = bytes.is_empty() && self.source.list(DIRECTORY)?.is_empty();
         if begun || unfinished::is(&bytes) {
             let said = (
-                "what restore or salvage was making here was cut off: this is no store",
-                "remove the directory, and do it again",
+                "a restore or salvage into this directory was interrupted: it is not a usable store",
+                "remove the directory and repeat the operation",
             );
             self.find(Severity::Damage, "format", None, said, all_or_nothing());
             return Ok(false);
@@ -179,7 +179,7 @@ impl Checker {
         let version = std::str::from_utf8(&bytes).ok().and_then(|text| text.trim().parse::<u32>().ok());
         match version {
             None => {
-                let to_do = "write the text 2 and a line feed into it if everything else is whole";
+                let to_do = "if everything else is intact, write the text 2 and a line feed into the file";
                 self.find(
                     Severity::Damage,
                     "format",
@@ -191,7 +191,7 @@ impl Checker {
             Some(version) if version > VERSION => return Err(self.too_new(version)),
             Some(version) if version < VERSION => {
                 let what = format!(
-                    "format {version}: the next start makes it {VERSION}, and older programs refuse it then"
+                    "format {version}: the next start upgrades it to {VERSION}, after which older programs reject it"
                 );
                 self.find(Severity::Note, "format", None, (what, "nothing"), Affected::default());
             }
@@ -211,16 +211,18 @@ impl Checker {
             let bytes = self.source.read(&file.path)?;
             self.report.bytes += file.length;
             let what = match bytes {
-                None => "the list of the backup names it, and it is missing",
+                None => "it is listed in the backup's manifest, but is missing",
                 Some(bytes) if bytes.len() as u64 != file.length => {
-                    "it has another length than when it was written"
+                    "its length has changed since it was written"
                 }
-                Some(bytes) if crc32fast::hash(&bytes) != file.checksum => "it is not as it was written",
+                Some(bytes) if crc32fast::hash(&bytes) != file.checksum => {
+                    "its content has changed since it was written"
+                }
                 Some(_) => continue,
             };
-            let to_do = "make another backup; to save what is in this one, store salvage";
+            let to_do = "make another backup; to recover data from this one, run store salvage";
             let affected =
-                Affected { meaning: "a restore refuses this backup".to_owned(), ..Affected::default() };
+                Affected { meaning: "this backup cannot be restored".to_owned(), ..Affected::default() };
             self.find(Severity::Damage, &file.path, None, (what, to_do), affected);
         }
         Ok(())
@@ -230,15 +232,14 @@ impl Checker {
         let what = match &survey.checkpoint {
             Found::Good(_, true) => return,
             Found::Good(_, false) => {
-                let said = ("one of its two copies is damaged", "nothing: the next checkpoint writes both");
+                let said = ("one of its two copies is damaged", "nothing: the next checkpoint rewrites both");
                 let none = Affected { meaning: "no message is affected".to_owned(), ..Affected::default() };
                 return self.find(Severity::Harmless, CHECKPOINT, None, said, none);
             }
             Found::Missing => "it is missing",
             Found::Broken => "it does not verify",
         };
-        let meaning =
-            "without it is not known which messages live: those that were taken since long could come back";
+        let meaning = "without it the set of live messages is unknown: messages that were deleted long ago could reappear";
         let affected = Affected { meaning: meaning.to_owned(), ..Affected::default() };
         self.find(Severity::Damage, CHECKPOINT, Some(0), (what, RESTORE_OR_SALVAGE), affected);
     }
@@ -250,20 +251,20 @@ impl Checker {
             let (severity, to_do) = match fault.kind {
                 FaultKind::Missing if fault.lost.is_empty() => (
                     Severity::Damage,
-                    "put it back, if it was moved away: a start needs it although nothing in it lives",
+                    "put it back if it was moved: startup needs it although it has no live records",
                 ),
                 FaultKind::Missing | FaultKind::Journal => (Severity::Damage, RESTORE_OR_SALVAGE),
                 FaultKind::Live if affected.records == 0 && !fault.lost.is_empty() => {
-                    (Severity::Harmless, "nothing: it goes with its segment")
+                    (Severity::Harmless, "nothing: it is removed with its segment")
                 }
                 FaultKind::Live => (Severity::Damage, RESTORE_OR_SALVAGE),
                 FaultKind::Dead if self.is_sealed(survey, fault.segment) => {
-                    (Severity::Harmless, "nothing: it goes with its segment")
+                    (Severity::Harmless, "nothing: it is removed with its segment")
                 }
                 // Without a footer the groups are what a start reads.
                 FaultKind::Dead => (Severity::Damage, RESTORE_OR_SALVAGE),
                 FaultKind::Footer | FaultKind::Unread => {
-                    (Severity::Harmless, "nothing: it goes with its segment")
+                    (Severity::Harmless, "nothing: it is removed with its segment")
                 }
             };
             self.find(severity, &path, Some(fault.offset), (fault.what.clone(), to_do), affected);
@@ -279,10 +280,8 @@ impl Checker {
         for (number, part) in &survey.parts {
             let path = path_of(*number);
             if part.leftover {
-                let said = (
-                    "the checkpoint does not need this segment any more",
-                    "nothing: the next start removes it",
-                );
+                let said =
+                    ("the checkpoint no longer needs this segment", "nothing: the next start removes it");
                 self.find(Severity::Note, &path, None, said, none());
             }
             self.permissions(&path)?;
@@ -293,7 +292,7 @@ impl Checker {
             if spare || name == "reserve" || name.starts_with("reserve-") {
                 continue;
             }
-            let said = ("this is no file of a store", "see who put it there");
+            let said = ("this file does not belong to the store", "find out who put it there");
             self.find(Severity::Note, &path, None, said, none());
         }
         Ok(())
@@ -305,7 +304,7 @@ impl Checker {
             return Ok(());
         }
         if self.source.open(path)?.is_some_and(|input| !input.writable) {
-            let said = ("nobody may write it, so a start stops here", "chmod u+w it");
+            let said = ("it is read-only, so startup fails here", "chmod u+w it");
             self.find(Severity::Damage, path, None, said, all_or_nothing());
         }
         Ok(())
@@ -319,7 +318,7 @@ impl Checker {
             self.report.bytes += name.length;
             if let Some(what) = bodies::fault(&self.source, name)? {
                 let affected = Affected {
-                    meaning: "the message is there, but its body cannot be read".to_owned(),
+                    meaning: "the message exists, but its body cannot be read".to_owned(),
                     records: 1,
                     ids: vec![message.entry.id],
                     owners: vec![message.entry.owner],
@@ -334,13 +333,13 @@ impl Checker {
         for (number, _) in present.files {
             let path = crate::bodies::path_of(number);
             if !named.contains(&number) {
-                let said = ("no message names this file", "nothing: a start removes it");
+                let said = ("no message refers to this file", "nothing: startup removes it");
                 self.find(Severity::Note, &path, None, said, none());
             }
         }
         for name in present.others {
             let path = format!("{}/{name}", crate::bodies::DIRECTORY);
-            let said = ("this is no file of a store", "see who put it there");
+            let said = ("this file does not belong to the store", "find out who put it there");
             self.find(Severity::Note, &path, None, said, none());
         }
         Ok(())
@@ -356,9 +355,10 @@ impl Checker {
         }
         for entry in self.source.list("")? {
             let (what, to_do) = match inventory::role(&entry.name) {
-                _ if entry.name == RESTORED => {
-                    ("no start was done since the restore: the next one takes a new identity", "nothing")
-                }
+                _ if entry.name == RESTORED => (
+                    "the store has not been started since the restore: the next start assigns a new identity",
+                    "nothing",
+                ),
                 Some(Role::Temporary) => ("it is left from an interrupted write", "nothing: it is not read"),
                 Some(_) => continue,
                 None => (
@@ -373,10 +373,7 @@ impl Checker {
 }
 
 fn all_or_nothing() -> Affected {
-    Affected {
-        meaning: "a start stops here; no message is lost by this itself".to_owned(),
-        ..Affected::default()
-    }
+    Affected { meaning: "startup fails here; this alone loses no message".to_owned(), ..Affected::default() }
 }
 
 /// What a fault in a segment means for the messages.
@@ -408,29 +405,29 @@ fn meaning(fault: &Fault, records: u64) -> String {
     let numbers = || Lost::numbers(&fault.lost);
     match fault.kind {
         FaultKind::Missing if records == 0 => "no message is affected".to_owned(),
-        FaultKind::Missing => format!("{records} records that live are gone with it"),
+        FaultKind::Missing => format!("{records} live records are lost with it"),
         FaultKind::Journal if records == 0 => {
-            "a start stops here; what stood there may have been new messages, or the end of older ones"
+            "startup fails here; the damaged range may have held new messages, or deletions of older ones"
                 .to_owned()
         }
-        FaultKind::Journal => format!("a start stops here; lost are records {} of the segment", numbers()),
+        FaultKind::Journal => format!("startup fails here; records {} of the segment are lost", numbers()),
         FaultKind::Live if fault.lost.is_empty() => {
-            "a start may take something else than what was written".to_owned()
+            "startup may read different data than was written".to_owned()
         }
         FaultKind::Live if records == 0 => {
-            "what stood there was ended since: no message is affected".to_owned()
+            "the records there have since been deleted: no message is affected".to_owned()
         }
         FaultKind::Live => {
             format!(
-                "records {} of the segment cannot be read; the start stops, or their reader is told",
+                "records {} of the segment cannot be read; startup fails, or reading them returns an error",
                 numbers()
             )
         }
         FaultKind::Dead if fault.lost.is_empty() => {
             "every record there can be read: no message is affected".to_owned()
         }
-        FaultKind::Dead => "only dead records stand there: no message is affected".to_owned(),
-        FaultKind::Footer => "no message is affected; a start takes longer".to_owned(),
+        FaultKind::Dead => "only deleted records are stored there: no message is affected".to_owned(),
+        FaultKind::Footer => "no message is affected; startup takes longer".to_owned(),
         FaultKind::Unread => "nothing reads these bytes: no message is affected".to_owned(),
     }
 }

@@ -43,7 +43,7 @@ const INVENTORY: &[(&str, Role)] = &[
     ("index", Role::Derived),
     ("endpoints.json", Role::Derived),
     (salvage::LIST, Role::Derived),
-    ("admin.token", Role::LeftOut("the first start makes a new token")),
+    ("admin.token", Role::LeftOut("the first start creates a new token")),
     ("audit.jsonl", AUDIT),
     ("audit-access.jsonl", AUDIT),
 ];

@@ -66,7 +66,7 @@ impl Manifest {
         }
         let bytes = std::fs::read(&path).map_err(failed)?;
         let manifest = std::str::from_utf8(&bytes).ok().and_then(Self::decode);
-        manifest.map(Some).ok_or_else(|| damaged("the list of the backup does not verify"))
+        manifest.map(Some).ok_or_else(|| damaged("the backup's manifest does not verify"))
     }
 
     pub(crate) fn encode(&self) -> String {

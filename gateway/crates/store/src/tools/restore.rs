@@ -47,7 +47,7 @@ pub fn restore(from: &Path, to: &Path) -> Result<RestoreReport, StoreError> {
         return Err(StoreError::Damaged {
             path: from.join(NAME).display().to_string(),
             offset: 0,
-            what: "it is missing: this is no backup, or one that was not finished".to_owned(),
+            what: "it is missing: this is not a backup, or the backup is unfinished".to_owned(),
         });
     };
     if manifest.format > VERSION {
@@ -79,9 +79,9 @@ pub(crate) fn must_be_empty(to: &Path, action: &'static str) -> Result<(), Store
     match std::fs::read_dir(to).map(|mut entries| entries.next().is_none()) {
         Ok(true) => Ok(()),
         Ok(false) if std::fs::read(to.join(unfinished::FORMAT)).is_ok_and(|text| unfinished::is(&text)) => {
-            refuse("what was begun there was cut off: remove the directory".to_owned())
+            refuse("an earlier operation there was interrupted; remove the directory".to_owned())
         }
-        Ok(false) => refuse("it is not empty: give a directory that is not there yet".to_owned()),
+        Ok(false) => refuse("it is not empty; specify a directory that does not exist yet".to_owned()),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
         Err(error) => refuse(error.to_string()),
     }
@@ -96,9 +96,9 @@ fn verify(
     let damaged =
         |what: &str| StoreError::Damaged { path: source.show(&file.path), offset: 0, what: what.to_owned() };
     let input = source.open(&file.path)?;
-    let input = input.ok_or_else(|| damaged("the list of the backup names it, and it is missing"))?;
+    let input = input.ok_or_else(|| damaged("it is listed in the backup's manifest, but is missing"))?;
     if input.length != file.length {
-        return Err(damaged("it has another length than when it was written"));
+        return Err(damaged("its length has changed since it was written"));
     }
     let mut checksum = crc32fast::Hasher::new();
     let mut offset = 0;
@@ -112,7 +112,7 @@ fn verify(
         offset += bytes.len() as u64;
     }
     if checksum.finalize() != file.checksum {
-        return Err(damaged("it is not as it was written"));
+        return Err(damaged("its content has changed since it was written"));
     }
     Ok(())
 }
@@ -155,8 +155,9 @@ const MEANING: &[&str] = &[
      ids are not used twice.",
     "Everything stored after the backup is lost, even if it was acknowledged: messages for devices, messages on local \
      queues, definitions, and batches that were taken from a transmission queue.",
-    "Credentials and rights are those of the backup. Tokens that were revoked or rotated since are valid again, and \
-     tokens that were issued since are refused. The same holds for users, passwords, CHLAUTH and AUTHREC records.",
+    "Credentials and permissions are those of the backup. Tokens that were revoked or rotated since are valid \
+     again, and tokens that were issued since are refused. The same holds for users, passwords, CHLAUTH and \
+     AUTHREC records.",
     "Devices may receive again the messages that they confirmed after the backup. Messages that were in doubt and that \
      their device still has noted are not delivered twice.",
     "Applications may get again the messages on local queues that they got after the backup.",

@@ -89,11 +89,10 @@ pub struct Doubt {
     pub why: &'static str,
 }
 
-const MAY_BE_ENDED: &str = "perhaps doubled: the record that ended it may be among what is lost; it may have been delivered, taken or expired";
-const MAY_BE_UNDECIDED: &str =
-    "perhaps never committed: the record that ended its unit of work is lost, and it was taken for a commit";
+const MAY_BE_ENDED: &str = "possibly duplicated: the record that deleted it may be lost; it may have been delivered, consumed or expired";
+const MAY_BE_UNDECIDED: &str = "possibly never committed: the record that ended its unit of work is lost, and was assumed to be a commit";
 const MAY_BE_DECIDED: &str =
-    "perhaps decided already: the record that ended its prepared unit of work may be among what is lost";
+    "possibly already resolved: the record that ended its prepared unit of work may be lost";
 
 /// Saves what can be read of the store in `from` into a new store in `to`, which is not there or empty.
 pub fn salvage(from: &Path, to: &Path) -> Result<SalvageReport, StoreError> {
@@ -126,12 +125,12 @@ fn building(to: &Path) -> Result<PathBuf, StoreError> {
         path: path.display().to_string(),
         error: error.to_owned(),
     };
-    let name = to.file_name().ok_or_else(|| refuse(to, "give the name of a directory"))?;
+    let name = to.file_name().ok_or_else(|| refuse(to, "specify a directory name"))?;
     let mut name = name.to_owned();
     name.push(".unfinished");
     let path = to.with_file_name(name);
     if path.exists() {
-        return Err(refuse(&path, "it is there already, from a salvage that was cut off: remove it"));
+        return Err(refuse(&path, "it is left over from an interrupted salvage; remove it"));
     }
     Ok(path)
 }
@@ -224,7 +223,7 @@ impl Reader<'_> {
         let bytes = segment.input.read(u64::from(place.offset), message.length as usize)?;
         let head = record::split(&bytes).and_then(|record| record::head(record)?.recovered(place));
         let Some(head) = head.filter(|head| head.id == message.entry.id) else {
-            return Ok(Err("the record does not verify any more"));
+            return Ok(Err("the record no longer verifies"));
         };
         let bytes = Bytes::from(bytes);
         let body_at = record::MESSAGE_HEAD as usize + head.envelope_length as usize;
@@ -234,7 +233,7 @@ impl Reader<'_> {
             None => None,
             Some(name) => match super::bodies::read(self.source, name)? {
                 Some(bytes) => Some(bytes),
-                None => return Ok(Err("the file of its body is missing or does not verify")),
+                None => return Ok(Err("its body file is missing or does not verify")),
             },
         };
         Ok(Ok(Content { envelope, inline, file }))
@@ -326,8 +325,8 @@ fn notes(source: &Source, survey: &Survey, report: &mut SalvageReport) {
     let notes = &mut report.notes;
     if !matches!(survey.checkpoint, Found::Good(..)) {
         notes.push(
-            "The checkpoint cannot be read, so what lives was found from the journal alone: what was ended in segments \
-             that are gone may have come back, keys that were removed there too."
+            "The checkpoint cannot be read, so the live records were determined from the journal alone. Messages and \
+             keys whose deletion was recorded in segments that no longer exist may have reappeared."
                 .to_owned(),
         );
         if !survey.missing.is_empty() {
@@ -337,8 +336,8 @@ fn notes(source: &Source, survey: &Survey, report: &mut SalvageReport) {
             };
             let numbers: Vec<String> = survey.missing.iter().map(one).collect();
             notes.push(format!(
-                "Segments that are not there: {}. Most likely nothing lived in them any more and they were dropped; if \
-                 they were lost, what they held is lost too.",
+                "Missing segments: {}. Most likely they had no live records and were removed normally; if they were lost, \
+                 their contents are lost too.",
                 numbers.join(", ")
             ));
         }
@@ -346,24 +345,24 @@ fn notes(source: &Source, survey: &Survey, report: &mut SalvageReport) {
     let version = source.read("format").ok().flatten();
     let version = version.as_deref().and_then(|bytes| std::str::from_utf8(bytes).ok());
     if source.manifest().is_none() && version.and_then(|v| v.trim().parse::<u32>().ok()) != Some(VERSION) {
-        notes.push(format!("The files were read as those of format {VERSION}."));
+        notes.push(format!("The files were read as format {VERSION}."));
     }
     if survey.faults.iter().any(|fault| matches!(fault.kind, FaultKind::Journal | FaultKind::Live)) {
         notes.push(
-            "Keys (definitions, devices, marks, counters) may have an older value than they had, where the newer one is \
-             among what is lost."
+            "Keys (definitions, devices, high-water marks, counters) may have an older value if the newer one was \
+             lost."
                 .to_owned(),
         );
     }
     notes.push(
-        "The messages have new ids; their order is kept. Keys were copied as they are, so ids in them still mean the old \
-         store: a mark of what a device has in doubt works by order and still holds, but a purge that was not finished \
-         hides nothing any more, and an entry of the outbox that names another message finds none."
+        "The messages have new ids, and their order is preserved. Keys were copied unchanged, so ids in them still \
+         refer to the old store. A device's in-doubt mark is based on order and remains valid, but an unfinished \
+         purge no longer hides messages, and an outbox entry that refers to another message will not find it."
             .to_owned(),
     );
     notes.push(
-        "At its first start the store takes a new identity. Devices may see again what they had confirmed, and an outbox that \
-         is not empty stays stopped until you decide: see mqe-gateway status."
+        "At its first start the store takes a new identity. Devices may receive confirmed messages again, and an \
+         outbox that is not empty stays stopped until you decide: see mqe-gateway status."
             .to_owned(),
     );
     notes

@@ -101,7 +101,7 @@ impl Snapshot {
         if segments.len() != ends.len() {
             return Err(refused(
                 directory.display().to_string(),
-                "a segment of the checkpoint is not open (our fault)",
+                "internal error: a segment of the checkpoint is not open",
             ));
         }
         let mut bodies: Vec<_> = parts.bodies.iter().map(|body| body.name).collect();
@@ -213,7 +213,7 @@ impl Snapshot {
             let wanted = (length - reader.at).min(PIECE_BYTES as u64) as usize;
             let bytes = reader.bytes(wanted)?;
             if bytes.len() < wanted {
-                return Err(reader.damaged("the file is shorter than what is needed of it"));
+                return Err(reader.damaged("the file is shorter than expected"));
             }
             file.write(&bytes)?;
         }
@@ -229,7 +229,7 @@ impl Snapshot {
         let damaged =
             |what: &str| StoreError::Damaged { path: files.show(&path), offset: 0, what: what.to_owned() };
         let source = files.open(&path).map_err(failed(files, "open", &path))?;
-        let source = source.ok_or_else(|| damaged("the file of a body is missing"))?;
+        let source = source.ok_or_else(|| damaged("a body file is missing"))?;
         let mut file = copy.begin(&path)?;
         let mut buffer = vec![0; PIECE_BYTES];
         while file.length < name.length {
@@ -237,13 +237,13 @@ impl Snapshot {
             let read = source.read_at(&mut buffer[..wanted], file.length);
             let read = read.map_err(failed(files, "read", &path))?;
             if read == 0 {
-                return Err(damaged("the file of a body has another length"));
+                return Err(damaged("a body file has the wrong length"));
             }
             progress::add_read(read);
             file.write(&buffer[..read])?;
         }
         if file.checksum.clone().finalize() != name.checksum {
-            return Err(damaged("the file of a body does not verify"));
+            return Err(damaged("a body file does not match its checksum"));
         }
         copy.end(&path, file)
     }
@@ -269,12 +269,12 @@ fn earlier(to: &Path, incremental: bool) -> Result<Option<Manifest>, StoreError>
     };
     match (earlier, incremental) {
         (Some(earlier), true) => Ok(Some(earlier)),
-        (Some(_), false) => Err(refuse(
-            "there is a backup already: give another directory, or --incremental to bring it up to date",
-        )),
+        (Some(_), false) => {
+            Err(refuse("a backup already exists; specify another directory, or --incremental to update it"))
+        }
         (None, _) if empty => Ok(None),
         (None, true) => Err(refuse(
-            "it is not empty, and there is no finished backup in it: remove it, or give another directory",
+            "it is not empty and holds no finished backup; remove it, or specify another directory",
         )),
         (None, false) => Err(refuse("it is not empty")),
     }
@@ -347,10 +347,11 @@ impl Reader<'_> {
         });
         let header = here.ok_or_else(|| self.damaged("the header of a group does not verify"))?;
         let end = u64::from(header.end().offset);
-        let length = self.part.file.length().map_err(|_| self.damaged("the file has no length"))?;
+        let length =
+            self.part.file.length().map_err(|_| self.damaged("cannot determine the file's length"))?;
         let payload_end = begin + HEADER + u64::from(header.payload_length);
         if payload_end > length {
-            return Err(self.damaged("a group ends behind the end of the file"));
+            return Err(self.damaged("a group extends past the end of the file"));
         }
         let mut bytes = self.bytes((end.min(length) - begin) as usize)?;
         self.at = begin;

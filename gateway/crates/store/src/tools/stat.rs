@@ -112,13 +112,14 @@ pub(crate) fn known_format(source: &Source, directory: &Path) -> Result<u32, Sto
             Err(StoreError::Io {
                 action: "find a store in",
                 path: directory.display().to_string(),
-                error: "there is no format file and no journal: give the right --data or --config".to_owned(),
+                error: "there is no format file and no journal; pass the correct --data or --config"
+                    .to_owned(),
             })
         }
         None => Err(StoreError::Damaged {
             path: source.show("format"),
             offset: 0,
-            what: "there is no version number, so this is no store, or a damaged one".to_owned(),
+            what: "there is no version number, so this is not a store, or it is damaged".to_owned(),
         }),
     }
 }

@@ -225,7 +225,7 @@ impl Surveyor<'_> {
             }
             self.parts.insert(*number, part);
             if matches!(footer, Footer::Broken) && needed {
-                let what = "the footer does not count: the groups are read instead".to_owned();
+                let what = "the footer is ignored, and the groups are read instead".to_owned();
                 self.fault(*number, segment.input.length, what, FaultKind::Footer, Vec::new());
             }
         }
@@ -274,14 +274,14 @@ impl Surveyor<'_> {
                     let what = "the group's payload does not verify".to_owned();
                     self.list_fault(entry, at, what, records.lost);
                 } else if !records.lost.is_empty() {
-                    let what = "a record of a group that verifies makes no sense".to_owned();
+                    let what = "a group that verifies contains an invalid record".to_owned();
                     self.list_fault(entry, at, what, records.lost);
                 } else if !agrees {
-                    let what = "the footer says something else than the records".to_owned();
+                    let what = "the footer does not match the records".to_owned();
                     self.fault(segment.number, u64::from(at), what, FaultKind::Live, Vec::new());
                 }
                 if !segment.is_padding_zero(&header)? {
-                    let what = "behind the group stand bytes that nobody wrote there".to_owned();
+                    let what = "unexpected bytes follow the group".to_owned();
                     self.fault(segment.number, u64::from(at), what, FaultKind::Unread, Vec::new());
                 }
                 number = header.first_record.saturating_add(header.records);
@@ -388,11 +388,11 @@ impl Surveyor<'_> {
             let what = "the group's payload does not verify".to_owned();
             self.fault(segment.number, offset, what, FaultKind::Journal, records.lost);
         } else if !records.lost.is_empty() {
-            let what = "a record of a group that verifies makes no sense".to_owned();
+            let what = "a group that verifies contains an invalid record".to_owned();
             self.fault(segment.number, offset, what, FaultKind::Journal, records.lost);
         }
         if !segment.is_padding_zero(header)? {
-            let what = "behind the group stand bytes that nobody wrote there".to_owned();
+            let what = "unexpected bytes follow the group".to_owned();
             self.fault(segment.number, offset, what, FaultKind::Unread, Vec::new());
         }
         let part = self.parts.entry(segment.number).or_default();
@@ -434,7 +434,7 @@ impl Surveyor<'_> {
             damaged.push((Spot { offset: 0, ..to }, to));
         }
         for (at, to) in damaged {
-            let what = format!("the group does not verify, and the segment goes on up to {to}");
+            let what = format!("the group does not verify, and the segment continues up to {to}");
             self.hole(&Hole { at, to, what, records: None })?;
         }
         Ok(())

@@ -142,7 +142,8 @@ impl Journal {
             }
             pieces.push((header.spot, limit));
             if from < position && previous.is_some() {
-                let what = format!("its start group goes on from {from}, before the checkpoint's {position}");
+                let what =
+                    format!("its start group continues from {from}, before the checkpoint's {position}");
                 let hole = Hole { at: header.spot, to: header.spot, what, records: None };
                 walk.steps.push(Step::Hole(hole));
             }
@@ -177,9 +178,9 @@ impl Journal {
         let mut rest = headers.iter().filter(|(header, _)| within(header.spot)).peekable();
         let (mut end, mut records) = (begin, (begin.offset == 0).then_some(0));
         let must = |end: Spot| match limit {
-            Some(limit) => Some(format!("the journal goes on from {limit}")),
+            Some(limit) => Some(format!("the journal continues from {limit}")),
             None if walk.claim > end => {
-                Some(format!("the journal was synced up to {}, a later group claims", walk.claim))
+                Some(format!("a later group claims that the journal was synced up to {}", walk.claim))
             }
             None => None,
         };
@@ -218,7 +219,7 @@ impl Journal {
                 Some(why) => why,
                 // Nobody need claim it: a segment goes when a later one was on disk.
                 None if previous_unknown && self.goes_on_behind_missing(end, next.map(|n| n.0))? => {
-                    "the journal goes on behind a segment that is not there".to_owned()
+                    "the journal continues after a missing segment".to_owned()
                 }
                 None => break,
             };

@@ -324,7 +324,7 @@ fn what_is_broken_or_unknown_is_said_and_shown_as_data() {
     check(FormatName::cut("MQHNEW"), b"NEW ", "the header MQHNEW is unknown");
     let mut behind_good = encoded(|writer| rfh2(FormatName::MD_EXTENSION, &[]).encode(writer));
     behind_good.extend_from_slice(b"MDE \x03\0\0\0");
-    check(FormatName::RF_HEADER_2, &behind_good, "MQMDE.Version at offset 4: version 3 is not known");
+    check(FormatName::RF_HEADER_2, &behind_good, "MQMDE.Version at offset 4: unknown version 3");
     assert!(!behind(&plain(FormatName::cut("MINE")), b"x").contains("rest is shown"));
 }
 

@@ -62,9 +62,9 @@ impl Area {
                 Request::Ask => Ok(Answer::Last(0, Vec::new())),
                 Request::Begin(id) => self.begin(now, from, device, id, batch),
                 Request::Abandon(_) => Ok(Answer::NeverBegun),
-                Request::End(..) => Err("the device is not known there any more".to_owned()),
+                Request::End(..) => Err("the device is no longer known there".to_owned()),
                 Request::Batch(..) => Err(
-                    "the device was removed there: `devices remove --mode return` here ends the forwarding"
+                    "the device was removed there; run `devices remove --mode return` here to stop forwarding"
                         .to_owned(),
                 ),
             };
@@ -80,7 +80,7 @@ impl Area {
             Request::Begin(id) if role.receives() && id == open => Ok(Answer::Begun),
             Request::Begin(id) => self.begin(now, from, device, id, batch),
             Request::Batch(..) if role == Role::Away => {
-                Err("it has given the device to this gateway".to_owned())
+                Err("it has already moved the device to this gateway".to_owned())
             }
             Request::Batch(next, messages) if next == receipt.batch.wrapping_add(1) => {
                 self.has_room(now, (number, device), role, &messages, batch)?;
@@ -91,7 +91,7 @@ impl Area {
                 self.arrive(now, number, handover, batch).map_err(|error| error.to_string())?;
                 Ok(Answer::Ended)
             }
-            Request::End(..) => Err("this move is not open there".to_owned()),
+            Request::End(..) => Err("this move is not in progress there".to_owned()),
             Request::Abandon(id) if role == Role::Arriving && id == open => {
                 self.moves.open(number, from, id.next());
                 self.set_role(now, number, Role::Returning, Commit::default(), batch);
@@ -120,23 +120,23 @@ impl Area {
         match self.moves.stays.get_mut(&number).filter(|stay| stay.role != Role::Home) {
             None if self.devices.get(number).is_some_and(|found| found.given.0 > 0) => {
                 return Err(
-                    "a device of that name has connected there: remove that one, or abandon the move"
+                    "a device of that name has connected there; remove that device, or abandon the move"
                         .to_owned(),
                 );
             }
             Some(stay) if stay.role != Role::Away => {
-                return Err("another move of the device is open there".to_owned());
+                return Err("another move of the device is in progress there".to_owned());
             }
             Some(stay) if id.number <= stay.id.number => {
                 return Err(format!(
-                    "it has moved another device of that name to {}: remove that one there, or abandon the move",
+                    "it has moved another device of that name to {}; remove that device there, or abandon the move",
                     stay.peer
                 ));
             }
             Some(stay) if stay.progress.is_unanswered => {
                 // Else steady forwarding might never leave a moment for it.
                 stay.progress.yields_until = Some(now.instant + 2 * RETRY_MAX);
-                return Err(format!("what it has forwarded to {} is not answered yet", stay.peer));
+                return Err(format!("the messages it forwarded to {} are not acknowledged yet", stay.peer));
             }
             _ => {}
         }
@@ -306,7 +306,11 @@ impl Area {
         // In the place of the record that the standing has brought.
         commit.changes.retain(|change| change.key != keys::device(&device.name));
         device.set_record(commit);
-        self.notices.tell(device.name, NoticeKind::Moved, format!("it has come from gateway {}", stay.peer));
+        self.notices.tell(
+            device.name,
+            NoticeKind::Moved,
+            format!("it was moved here from gateway {}", stay.peer),
+        );
         Ok(())
     }
 }

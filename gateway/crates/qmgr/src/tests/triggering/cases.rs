@@ -184,14 +184,14 @@ fn p39_case_09_each_queue_lacks_one_thing_and_the_explanation_names_it() {
     let unmet = [
         ("A", Condition::Process, "there is no process UNMET.NOT.DEFINED"),
         ("B", Condition::InitiationQueue, "there is no queue UNMET.NO.SUCH.QUEUE"),
-        ("C", Condition::Monitor, "nobody has UNMET.ALONE open for input"),
+        ("C", Condition::Monitor, "no program has UNMET.ALONE open for input"),
         (
             "D",
             Condition::InitiationQueue,
             "UNMET.FAR is a remote queue: trigger messages go to local queues only",
         ),
         ("E", Condition::TriggerOn, "NOTRIGGER"),
-        ("F", Condition::Priority, "TRIGMPRI is 5, the priority of the message 0"),
+        ("F", Condition::Priority, "TRIGMPRI is 5, and the message's priority is 0"),
     ];
     for (letter, condition, found) in unmet {
         let queue = format!("UNMET.{letter}");

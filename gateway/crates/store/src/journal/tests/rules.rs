@@ -229,7 +229,7 @@ fn a_flipped_byte_before_a_start_group_is_damage_by_its_word() {
     rig.files = files;
     let Err(StoreError::Damaged { path, what, .. }) = rig.open() else { panic!("no damage") };
     assert_eq!(path, "journal/00000001.seg");
-    assert!(what.contains("goes on from"), "{what}");
+    assert!(what.contains("continues from"), "{what}");
 }
 
 #[test]

@@ -173,7 +173,7 @@ fn the_first_one_that_is_cut_off_is_refused() {
         match restored(&rig, &target, &format!("again {operations}")) {
             Ok(found) => assert_eq!(found, expected),
             Err(error) => {
-                assert!(outcome.is_err() && error.to_string().contains("not finished"), "{error}");
+                assert!(outcome.is_err() && error.to_string().contains("unfinished"), "{error}");
                 // Nor does it pass for a store, or for an earlier backup.
                 if target.join("journal").read_dir().unwrap().next().is_some() {
                     assert!(open(&target).is_err());
@@ -219,9 +219,12 @@ fn a_restore_that_is_cut_off_is_no_store() {
                 Err(error) => {
                     assert!(outcome.is_err() && error.to_string().contains("version"), "{error}");
                     let found = check(&target).unwrap();
-                    assert!(found.is_damaged() && found.findings[0].what.contains("cut off"), "{found:?}");
+                    assert!(
+                        found.is_damaged() && found.findings[0].what.contains("interrupted"),
+                        "{found:?}"
+                    );
                     let error = restore(&from, &target).unwrap_err().to_string();
-                    assert!(error.contains("cut off") || error.contains("not empty"), "{error}");
+                    assert!(error.contains("interrupted") || error.contains("not empty"), "{error}");
                 }
             }
             if done {
@@ -294,6 +297,6 @@ fn targets_that_are_refused() {
     backup(&rig.data(), &to, false, 1).unwrap();
     refuse(&to, false, "--incremental");
     assert!(restore(&to, &full).unwrap_err().to_string().contains("not empty"));
-    assert!(restore(&rig.data(), &rig.path("new")).unwrap_err().to_string().contains("no backup"));
-    assert!(backup(&to, &rig.path("new"), false, 1).unwrap_err().to_string().contains("a backup itself"));
+    assert!(restore(&rig.data(), &rig.path("new")).unwrap_err().to_string().contains("not a backup"));
+    assert!(backup(&to, &rig.path("new"), false, 1).unwrap_err().to_string().contains("already a backup"));
 }

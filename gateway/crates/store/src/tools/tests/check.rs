@@ -135,7 +135,7 @@ fn stray_files_and_permissions() {
 fn what_is_no_store() {
     let folder = tempfile::tempdir().unwrap();
     let report = check(folder.path()).unwrap();
-    assert!(report.is_damaged() && report.findings[0].what.contains("no data directory"));
+    assert!(report.is_damaged() && report.findings[0].what.contains("not a data directory"));
     assert!(stat(folder.path()).is_err());
     assert!(check(&folder.path().join("nowhere")).is_err() || report.is_damaged());
     let mut rig = Rig::new();

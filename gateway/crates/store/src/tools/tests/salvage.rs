@@ -352,7 +352,7 @@ fn one_that_is_cut_off_is_no_store() {
     store.finish().unwrap();
     assert!(open(&part).unwrap_err().to_string().contains("version"));
     let found = check(&part).unwrap();
-    assert!(found.is_damaged() && found.findings[0].what.contains("cut off"), "{found:?}");
+    assert!(found.is_damaged() && found.findings[0].what.contains("interrupted"), "{found:?}");
 }
 
 #[test]
@@ -365,5 +365,5 @@ fn what_is_in_the_way_is_not_touched() {
     std::fs::write(full.join("x"), "x").unwrap();
     assert!(salvage(&rig.data(), &full).unwrap_err().to_string().contains("not empty"));
     std::fs::create_dir(rig.path("to.unfinished")).unwrap();
-    assert!(salvage(&rig.data(), &rig.path("to")).unwrap_err().to_string().contains("cut off"));
+    assert!(salvage(&rig.data(), &rig.path("to")).unwrap_err().to_string().contains("interrupted"));
 }
