@@ -11,9 +11,9 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::wire::{Cursor, DecodeError, DecodeErrorKind};
 
-/// The most values (fields and elements of arrays, nested ones included) of one object.
+/// The maximum number of values in one object, counting fields and array elements at all levels.
 pub const VALUES_MAX: usize = 8_192;
-/// The deepest nesting of objects.
+/// The maximum nesting depth of objects.
 pub const DEPTH_MAX: usize = 8;
 
 /// A value of a field. The numbers are the type codes of the C interface.
@@ -23,7 +23,7 @@ pub enum Value {
     Bytes(Bytes),
     /// 0xC1: ASCII text.
     Ascii(String),
-    /// 0xC2: text; UTF-16, big-endian, in the bytes.
+    /// 0xC2: text, encoded as big-endian UTF-16.
     Unicode(String),
     /// 0xC3.
     Boolean(bool),
@@ -33,13 +33,13 @@ pub enum Value {
     Short(i16),
     /// 0xC6.
     Int(i32),
-    /// 0xC7; 8 bytes (the table's 4 is a mistake of the manual).
+    /// 0xC7: 8 bytes. The manual's table gives 4 in error.
     Long(i64),
     /// 0xC8.
     Float(f32),
     /// 0xC9.
     Double(f64),
-    /// 0xCA: values of one type, which is not itself an array. An empty one is a null: its type is bytes.
+    /// 0xCA: values of one type other than array. An empty array represents null, and its element type is bytes.
     Array(Vec<Value>),
     /// 0xCB: a nested object.
     Fields(Fields),
@@ -70,7 +70,7 @@ impl Value {
 /// Why a field cannot be set.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FieldError {
-    /// The name may not be one.
+    /// The name is not a valid field name.
     #[error(
         "{name:?} is not a field name: 1 to 255 visible ASCII characters without {{ }} [ ] # ( ) : ; , ' \" ="
     )]
@@ -78,7 +78,7 @@ pub enum FieldError {
         /// The name.
         name: String,
     },
-    /// ASCII text with other characters.
+    /// An ASCII value contains other characters.
     #[error("the value of {name} is not ASCII text")]
     NotAscii {
         /// The field.
@@ -90,7 +90,7 @@ pub enum FieldError {
         /// The field.
         name: String,
     },
-    /// Too many values, or too deep.
+    /// The object has too many values, or is nested too deeply.
     #[error("{name} makes the object larger than {VALUES_MAX} values or deeper than {DEPTH_MAX} objects")]
     TooLarge {
         /// The field.
@@ -103,12 +103,12 @@ pub enum FieldError {
 pub struct Fields(BTreeMap<Cow<'static, str>, Value>);
 
 impl Fields {
-    /// An empty object.
+    /// Creates an empty object.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Sets a field, replacing what it was. What is in is always encodable.
+    /// Sets a field, replacing any previous value. Fails for a value that could not be encoded.
     pub fn set(&mut self, name: &str, value: Value) -> Result<(), FieldError> {
         if !is_name(name.as_bytes()) {
             return Err(FieldError::Name { name: name.to_owned() });
@@ -129,7 +129,7 @@ impl Fields {
         self.0.insert(name.into(), value);
     }
 
-    /// A field.
+    /// Returns a field's value.
     pub fn get(&self, name: &str) -> Option<&Value> {
         self.0.get(name)
     }
@@ -139,22 +139,22 @@ impl Fields {
         self.0.remove(name)
     }
 
-    /// All fields in the order of their names.
+    /// Iterates over the fields in name order.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Value)> {
         self.0.iter().map(|(name, value)| (&**name, value))
     }
 
-    /// How many fields there are.
+    /// Returns the number of fields.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there is none.
+    /// Returns whether there are no fields.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The canonical bytes.
+    /// Returns the canonical encoding.
     pub fn to_bytes(&self) -> Bytes {
         // About what a field takes: to grow is to copy.
         let mut out = BytesMut::with_capacity(2 + 32 * self.len());
@@ -162,7 +162,7 @@ impl Fields {
         out.freeze()
     }
 
-    /// Appends the canonical bytes.
+    /// Appends the canonical encoding.
     pub fn encode(&self, out: &mut BytesMut) {
         // `set` keeps the number of fields below VALUES_MAX, which fits.
         out.put_u16(self.0.len() as u16);
@@ -172,7 +172,7 @@ impl Fields {
         }
     }
 
-    /// Reads an object that is all of `bytes`.
+    /// Decodes an object that spans all of `bytes`.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut cursor = Cursor::new(bytes);
         let mut left = VALUES_MAX;
@@ -251,7 +251,7 @@ impl FieldsWriter {
     }
 }
 
-/// Whether the bytes may be a field name: visible ASCII without the punctuation that names forbid.
+/// Returns whether the bytes are a valid field name: visible ASCII without the reserved punctuation.
 pub fn is_name(name: &[u8]) -> bool {
     (1..=255).contains(&name.len())
         && name.iter().all(|b| b.is_ascii_graphic() && !b"{}[]#():;,'\"=".contains(b))

@@ -31,7 +31,7 @@ pub const LENGTH_BYTES: usize = 4;
 pub const HEAD_BYTES: usize = 5;
 
 mq_wire::constants! {
-    /// Why an ERROR frame was sent.
+    /// The reason for an ERROR frame.
     pub struct ErrorCode, "MQE_" {
         PROTOCOL = 1, "invalid or unexpected frame; the connection is closed";
         UNKNOWN_TYPE = 2, "unknown frame type; the connection stays open";
@@ -54,7 +54,7 @@ mq_wire::constants! {
 }
 
 impl ErrorCode {
-    /// Whether the connection ends behind the frame.
+    /// Returns whether the connection is closed after the frame.
     pub fn ends(self) -> bool {
         !matches!(self, Self::UNKNOWN_TYPE | Self::NOT_RESUMED)
     }
@@ -178,14 +178,14 @@ impl Default for Limits {
     }
 }
 
-/// A message that the device will not take, and how it said so.
+/// A device's refusal of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Refusal {
-    /// It can never take it: to the dead-letter queue, with this reason.
+    /// Refused permanently. The message goes to the dead-letter queue with this reason.
     Rejected(Reason),
-    /// Not now: it waits again.
+    /// Returned to the gateway for later delivery.
     Released,
-    /// The same, and not before so many milliseconds have passed.
+    /// Like `Released`, but not redelivered for this many milliseconds.
     Deferred(u32),
 }
 
@@ -222,14 +222,14 @@ pub struct MessageHead {
     pub remaining_ms: Option<u64>,
 }
 
-/// What became of a put. The outcome of a sequence never changes (but for `Busy`, which decides nothing).
+/// The outcome of a put. Except for `Busy`, the outcome of a sequence number never changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum PutOutcome {
-    /// Taken, durably.
+    /// Accepted and durable.
     Taken,
-    /// Refused for good.
+    /// Refused permanently.
     Refused(Reason),
-    /// Nothing was decided; repeat this sequence, and all behind it, after so many milliseconds.
+    /// No outcome yet. Resend this put and all later ones after this many milliseconds.
     Busy(u32),
 }
 

@@ -172,13 +172,13 @@ pub fn digest(bytes: &[u8]) -> u64 {
 }
 
 numbers! {
-    /// A session, given by the gateway at HELLO; the newest fences the older. 0 is none.
+    /// A session number, assigned by the gateway at HELLO. A newer session fences older ones. 0 means none.
     SessionId(u64);
-    /// Names a device's store. 0 is a device that has none yet, or lost it.
+    /// Identifies a device's store. 0 means that the device has no store yet, or has lost it.
     Incarnation(u32);
     /// The number of a put within its incarnation, from 1.
     Sequence(u64);
-    /// Ties an answer to its request; the device chooses it. 0 is for frames that nobody asked for.
+    /// Matches a response to its request, and is chosen by the device. Unsolicited frames have 0.
     RequestId(u32);
     /// A connection, numbered by its owner and never used again.
     ConnId(u64);

@@ -16,58 +16,59 @@ const HEAD_BYTES: usize = 8;
 /// A change of the device's durable state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DeviceRecord {
-    /// 1: RESUME will be sent under these.
+    /// 1: RESUME will be sent with this incarnation and session.
     Resuming {
         /// The incarnation that WELCOME gave.
         incarnation: Incarnation,
         /// The session that WELCOME gave.
         session: SessionId,
     },
-    /// 2: a message is stored, and not seen confirmed. Envelope and payload are empty where it is kept elsewhere.
+    /// 2: a message is stored, and its confirm is not acknowledged yet. The envelope and payload are empty if stored
+    /// elsewhere.
     Noted {
-        /// Its name.
+        /// The message's unique id.
         uid: Uid,
-        /// The message, all but the payload.
+        /// The encoded message without its payload.
         envelope: Bytes,
         /// The payload.
         payload: Bytes,
     },
-    /// 3: these were confirmed, and answered.
+    /// 3: the confirms of these messages were acknowledged.
     Forgotten(Vec<Uid>),
-    /// 4: a message is refused, and not seen answered.
+    /// 4: a message is refused, and the refusal is not acknowledged yet.
     Refused {
-        /// Its name.
+        /// The message's unique id.
         uid: Uid,
-        /// How.
+        /// The kind of refusal.
         refusal: Refusal,
     },
-    /// 5: a refusal was answered.
+    /// 5: a refusal was acknowledged.
     RefusalAnswered {
-        /// Of which message.
+        /// The message's unique id.
         uid: Uid,
     },
-    /// 6: a put goes into the outbox.
+    /// 6: a put is added to the outbox.
     Put {
-        /// Its number.
+        /// The put's sequence number.
         sequence: Sequence,
-        /// What is put where.
+        /// The message and its destination.
         put: OutboxPut,
     },
-    /// 7: a put was decided.
+    /// 7: a put has an outcome.
     PutDecided {
-        /// Which.
+        /// The put's sequence number.
         sequence: Sequence,
     },
-    /// 8: no put below this number will be made.
+    /// 8: later puts have at least this number.
     NextSequence(Sequence),
-    /// 9: who gave the incarnation.
+    /// 9: the store that assigned the incarnation.
     Giver(StoreIdentity),
-    /// 10: where a REDIRECT has sent the device; none if that holds no more.
+    /// 10: the address from a REDIRECT, or `None` if it no longer applies.
     Address(Option<String>),
 }
 
 impl DeviceRecord {
-    /// Appends its bytes.
+    /// Appends the encoded record.
     pub fn encode(&self, out: &mut BytesMut) {
         let start = out.len();
         out.put_bytes(0, HEAD_BYTES);
@@ -181,7 +182,7 @@ impl DeviceRecord {
     }
 }
 
-/// Reads the records of a file, up to the first that is not whole.
+/// Iterates over the records of a file, stopping at the first incomplete one.
 #[derive(Debug)]
 pub struct Records<'a> {
     bytes: &'a [u8],
@@ -189,12 +190,12 @@ pub struct Records<'a> {
 }
 
 impl<'a> Records<'a> {
-    /// The records in these bytes.
+    /// Creates an iterator over the records in these bytes.
     pub fn new(bytes: &'a [u8]) -> Self {
         Self { bytes, valid: 0 }
     }
 
-    /// Bytes of the records that were read so far: where the file is to be cut and gone on with.
+    /// Returns the length of the records read so far. Truncate the file there before appending.
     pub fn valid_bytes(&self) -> usize {
         self.valid
     }

@@ -10,35 +10,35 @@ use super::record::DeviceRecord;
 use crate::frame::Refusal;
 use crate::{Incarnation, Sequence, SessionId, StoreIdentity, Uid};
 
-/// A put that was not decided yet.
+/// A put that has no outcome yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OutboxPut {
-    /// The queue that it is for.
+    /// The destination queue.
     pub queue: QName,
-    /// The queue manager of that queue; blank lets the gateway's own decide.
+    /// The destination queue manager. If blank, the gateway's own queue manager resolves the queue.
     pub queue_manager: QMgrName,
-    /// The message, all but the payload.
+    /// The encoded message without its payload.
     pub envelope: Bytes,
     /// The payload.
     pub payload: Bytes,
 }
 
-/// The durable state: what its records, applied in order, make.
+/// A device's durable protocol state, which results from applying its records in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeviceState {
     /// 0 before the first WELCOME, and for a store that was lost.
     pub incarnation: Incarnation,
     /// The session under which it last sent RESUME.
     pub session: SessionId,
-    /// Stored, not seen confirmed.
+    /// Stored messages whose confirm has not been acknowledged.
     pub noted: BTreeSet<Uid>,
-    /// Refused, not seen answered.
+    /// Refusals that have not been acknowledged.
     pub refusals: BTreeMap<Uid, Refusal>,
     /// Puts without an outcome.
     pub outbox: BTreeMap<Sequence, OutboxPut>,
-    /// The next put's number; never used twice in an incarnation.
+    /// The next put's number. Numbers are never reused within an incarnation.
     pub next_sequence: Sequence,
-    /// Who gave the incarnation.
+    /// The store that assigned the incarnation.
     pub giver: Option<StoreIdentity>,
     /// The `host:port` to which a REDIRECT has sent the device.
     pub address: Option<String>,
@@ -60,7 +60,7 @@ impl Default for DeviceState {
 }
 
 impl DeviceState {
-    /// What a record changes.
+    /// Applies a record.
     pub fn apply(&mut self, record: &DeviceRecord) {
         match record {
             DeviceRecord::Resuming { incarnation, session } => {
@@ -93,8 +93,8 @@ impl DeviceState {
         }
     }
 
-    /// Records that make this state: for a new file in place of a long one. Stored messages themselves are not in it:
-    /// keep those whose [`DeviceRecord::Noted`] the application has not used.
+    /// Returns records that rebuild this state, for compacting a file. They do not include stored messages: also keep each
+    /// [`DeviceRecord::Noted`] that the application has not used.
     pub fn snapshot(&self) -> Vec<DeviceRecord> {
         let (incarnation, session) = (self.incarnation, self.session);
         let mut records = vec![
