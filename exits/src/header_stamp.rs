@@ -113,7 +113,7 @@ mod tests {
             "option origin of the exit's data: takes at most 4 ASCII characters"
         );
         assert!(wrong("overwrite=maybe").contains("overwrite"));
-        assert!(wrong("text=a").contains("known are identity, origin, overwrite"));
+        assert!(wrong("text=a").contains("valid options are identity, origin, overwrite"));
     }
 
     #[tokio::test]

@@ -350,7 +350,7 @@ impl Pool {
             }
         };
         if tokio::time::timeout(limit, all).await.is_err() {
-            warn!(?limit, "exits did not shut down in time; their threads are abandoned");
+            warn!(?limit, "exits did not end in time; their threads are abandoned");
         }
     }
 

@@ -349,7 +349,7 @@ async fn failures_are_contained_and_the_original_is_kept() {
             "undelivered 268: exit two: panicked in receive: later",
             "undelivered 2053: exit one: no room",
             "undelivered 2260: exit one: the message cannot be read: MQDLH.StrucId at offset 0: needs 4 bytes, \
-             0 are left",
+             but only 0 are left",
             "undelivered 2218: exit one: returned a message of 1438 bytes, message_bytes_max is 1000",
             "undelivered 268: exit one: returned a message without its transmission queue header",
             "b!!",

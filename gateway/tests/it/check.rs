@@ -36,7 +36,7 @@ fn all_mistakes_are_named_with_their_places() {
     for part in [
         "mqe-gateway: broken.toml:5:1: unknown key `pattren` in [devices], did you mean `pattern`?\n",
         "mqe-gateway: broken.toml:6:21: [devices] heartbeat_seconds: 0 does not fit: must be from 1 to 3600\n",
-        "unknown exit kind \"destination-rewrit\"",
+        "no exit is of kind \"destination-rewrit\"",
         "did you mean `destination-rewrite`?\n",
         "mqe-gateway: broken.mqsc:2:",
         "mqe-gateway: broken.mqsc:3:1: AMQ8405: ",

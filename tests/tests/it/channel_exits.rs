@@ -70,7 +70,10 @@ fn who_does_not_pass_the_security_exit_neither_sends_nor_disturbs_the_channel_th
     // The end that calls may be the one to refuse, and the other one may have no exit.
     pair.run_with("SCYEXIT('allow-partners') SCYDATA('qmgr=HQ') SHORTRTY(999999)", "SCYEXIT(' ')");
     Pair::CHANNEL.wait_until(&pair.one, "STOPPED");
-    wait_for_log(&pair.one, "AMQ9536: SCYEXIT('allow-partners') ended the channel: \"QM.TWO\" is none of HQ");
+    wait_for_log(
+        &pair.one,
+        "AMQ9536: SCYEXIT('allow-partners') ended the channel: \"QM.TWO\" does not match HQ",
+    );
 }
 
 #[test]

@@ -146,7 +146,7 @@ fn dead_letters_are_sent_again_by_their_id_and_by_patterns() {
     assert_eq!((service.depth(DEAD), service.depth("SHOP.OUT")), (2, 0));
     let (status, told) = ended(&tool(&service, &["re-drive", "--where", "REASON(NONSENSE)"]));
     assert_eq!(status, 1);
-    assert!(told.contains("NONSENSE is no constant"), "{told}");
+    assert!(told.contains("NONSENSE is not a valid constant"), "{told}");
 }
 
 #[test]

@@ -66,7 +66,7 @@ def ql(SHOP.OUT) maxdepth(-1) usage(transmit)
 line 8, column 18: MAXDEPTH: -1 is not in the range 0 to 999999999
 AMQ8405E: Syntax error.
 def ql(SHOP.OUT) maxdepth(-1) usage(transmit)
-line 8, column 31: USAGE: \"TRANSMIT\" is none of NORMAL, XMITQ
+line 8, column 31: USAGE: \"TRANSMIT\" is not one of NORMAL, XMITQ
      6 : def chl(TO.HQ) chltype(sdr) conname('hq(1414)') xmitq(HQ) userid(shop) password(******)
 AMQ8014I: IBM MQ channel created.
 Accepted, not enforced, as this part of MQ is not offered: PASSWORD, USERID.

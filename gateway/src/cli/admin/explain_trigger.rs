@@ -89,7 +89,7 @@ mod tests {
             triggers: false,
             depth: 2,
             conditions: vec![
-                condition(1, "the queue is a local queue", true, "Q is a local queue", ""),
+                condition(1, "the queue is a local one", true, "Q is a local queue", ""),
                 condition(6, "the process exists", false, "there is no process P", "DEFINE PROCESS(P)"),
             ],
             past: vec![TriggerPastReport {
@@ -97,7 +97,7 @@ mod tests {
                 last_ms: 1_700_000_000_000,
                 times: 2,
                 cause: "a message was put".to_owned(),
-                outcome: "nothing: the condition 'the process exists' was not met".to_owned(),
+                outcome: "nothing: the process exists did not hold".to_owned(),
             }],
         };
         let expected = "\
@@ -106,11 +106,11 @@ Q, 2 messages: the next one makes no trigger message.
       To do: DEFINE PROCESS(P)
 
     CONDITION                 HOLDS  FOUND
-C1  the queue is a local queue  yes    Q is a local queue
+C1  the queue is a local one  yes    Q is a local queue
 C6  the process exists        NO     there is no process P
 
 LAST (UTC)           TIMES  WHAT HAPPENED      WHAT CAME OF IT
-2023-11-14 22:13:20      2  a message was put  nothing: the condition 'the process exists' was not met
+2023-11-14 22:13:20      2  a message was put  nothing: the process exists did not hold
 ";
         assert_eq!(describe(&report), expected);
     }

@@ -180,7 +180,7 @@ fn all_mistakes_are_found_and_placed() {
         errors,
         [
             "site.mqsc:2:18: AMQ8405: MAXDEPTH: \"X\" is not a number",
-            "site.mqsc:3:4: AMQ8405: USAGE: \"Y\" is none of NORMAL, XMITQ",
+            "site.mqsc:3:4: AMQ8405: USAGE: \"Y\" is not one of NORMAL, XMITQ",
             "site.mqsc:5:1: AMQ8405: \"foo\" is not a command; commands begin with ALTER, CLEAR, DEFINE, DELETE, DISPLAY, END, MOVE, PING, REFRESH, RESET, RESOLVE, SET, START or STOP",
         ]
     );

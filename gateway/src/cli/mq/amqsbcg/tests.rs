@@ -230,7 +230,7 @@ fn a_dead_letter_with_properties() {
         color          : 'red.[m'
         count (i4)     : 7
         none (null)    : null
-      no folder: the name of another element at its end at offset 18: <usr><broken></usr>
+      invalid MQRFH2 folder: malformed XML at offset 13: <usr><broken></usr>
     Data: 4 bytes at offset 356, format MQSTR, character set 819
       00000000:  7465 7874                                'text            '
     ");
