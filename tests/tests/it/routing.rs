@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use integration_tests::device::Device;
 use integration_tests::frames::Frames;
-use integration_tests::mq::Mq;
+use integration_tests::mq::{Mq, persistent};
 use integration_tests::service::{Service, free_address};
 use integration_tests::{remote, wait};
-use mq_wire::{OpenOptions, QName};
+use mq_wire::{Feedback, Mqmd, OpenOptions, QName, ReportOptions};
 use mqe::frame::{Frame, Hello, Put, PutOutcome};
 use mqe::{DeviceMessage, Sequence};
 use pretty_assertions::assert_eq;
@@ -172,4 +172,17 @@ fn each_channel_has_its_state_in_the_metrics_and_a_trigger_names_its_rivals() {
         assert_eq!(service.metric(&format!("mqe_channel_state{{{labels}}}")), 1.0);
     }
     assert_eq!(service.metric("mqe_channel_messages_waiting{channel=\"A.TO.HQ\"}"), 1.0);
+}
+
+#[test]
+fn a_delivery_report_waits_while_its_queue_and_the_dead_letter_queue_refuse_it() {
+    let service = start("");
+    let queues = ["DEV.QUEUE.2", DEAD];
+    queues.iter().for_each(|queue| drop(service.mqsc(&format!("ALTER QLOCAL({queue}) PUT(DISABLED)"))));
+    let md = Mqmd { report: ReportOptions::COD, reply_to_q: queues[0].parse().unwrap(), ..persistent() };
+    app(&service).put_md("ORDERS%DEV1", "GATE1", md, "an order").unwrap();
+    assert_eq!(device(&service, "DEV1").pull(1).len(), 1);
+    service.wait_until_logged("MQRC_PUT_INHIBITED");
+    service.mqsc("ALTER QLOCAL(DEV.QUEUE.2) PUT(ENABLED)");
+    assert_eq!(crate::ibm_mq::receive(&mut app(&service), queues[0], 1)[0].md.feedback, Feedback::COD);
 }

@@ -135,8 +135,11 @@ impl Core {
             return self.enter(&source, Some(device), &entry, unit, turn).map(drop);
         }
         let (now, expiry) = (turn.qmgr_now(), md.expiry);
-        self.queue_manager.report_in_unit(now, kind, &md, &data, expiry, commit, &mut turn.batch);
-        Ok(())
+        match self.queue_manager.try_report_in_unit(now, kind, (&md, &data), expiry, commit, &mut turn.batch)
+        {
+            Some(reason) if is_temporary(reason) => Err(reason),
+            _ => Ok(()),
+        }
     }
 
     /// A message that was for no device goes again where it was first put: through the queue manager that it came from, or for

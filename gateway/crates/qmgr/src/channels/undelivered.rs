@@ -101,7 +101,7 @@ impl QueueManager {
         let unit = *commit.unit.get_or_insert_with(|| batch.new_unit());
         let (kind, mut held) = (ReportKind::Exception(Feedback(reason.0)), Vec::new());
         let outcome = if kind.is_wanted(&md)
-            && !self.report(now, kind, (&md, &body), md.expiry, Some(unit), batch, &mut held)
+            && self.report(now, kind, (&md, &body), md.expiry, Some(unit), batch, &mut held).is_some()
         {
             Err(NowhereToGo::Report)
         } else if md.report.contains(ReportOptions::DISCARD_MSG) {

@@ -147,10 +147,25 @@ impl QueueManager {
         commit: &mut Commit,
         batch: &mut Batch,
     ) {
-        let Some(unit) = commit.unit.filter(|_| kind.is_wanted(md)) else { return };
+        self.try_report_in_unit(now, kind, (md, body), expiry, commit, batch);
+    }
+
+    /// Works like [`Self::report_in_unit`]. If neither the reply-to queue nor the dead-letter queue accepts the report, returns the
+    /// reply-to queue's reason, so that the caller can drop the unit and try again later.
+    pub fn try_report_in_unit(
+        &mut self,
+        now: Now,
+        kind: ReportKind,
+        (md, body): (&Mqmd, &Bytes),
+        expiry: i32,
+        commit: &mut Commit,
+        batch: &mut Batch,
+    ) -> Option<Reason> {
+        let unit = commit.unit.filter(|_| kind.is_wanted(md))?;
         let mut held = Vec::new();
-        self.report(now, kind, (md, body), expiry, Some(unit), batch, &mut held);
+        let refused = self.report(now, kind, (md, body), expiry, Some(unit), batch, &mut held);
         self.hold_for_owner(unit, held, commit);
+        refused
     }
 
     /// Reports, in the unit of work of the owner's commit record, that a message could not be delivered, if it asks for
@@ -256,7 +271,7 @@ impl QueueManager {
     }
 
     /// Makes a report and writes it, in the unit if there is one. What was written is added to `held`.
-    /// Says whether it is somewhere, or asks for nothing better than to be discarded.
+    /// Returns the reply-to queue's reason if no queue accepted the report, unless the report allows being discarded.
     #[expect(clippy::too_many_arguments, reason = "the message, the report on it, and where it is written")]
     pub(crate) fn report(
         &mut self,
@@ -267,7 +282,7 @@ impl QueueManager {
         unit: Option<UnitId>,
         batch: &mut Batch,
         held: &mut Vec<Held>,
-    ) -> bool {
+    ) -> Option<Reason> {
         let report_data = kind.data(md, data);
         let msg_id = self.new_msg_id(batch.start());
         let report = describe(now, self.settings.name, kind, md, data.len(), expiry, msg_id);
@@ -275,11 +290,10 @@ impl QueueManager {
         // Without context and without data there is nobody to ask about, and nothing of theirs in it.
         let is_bare = md.user_identifier.is_blank() && report_data.is_empty();
         let allowed = if is_bare { Ok(()) } else { self.may_put_for(md.user_identifier, to.0, to.1) };
-        let Err(reason) = allowed.and_then(|()| {
+        let put = allowed.and_then(|()| {
             self.put_own(now, to, Rights::Device, (report.clone(), report_data.clone()), unit, batch, held)
-        }) else {
-            return true;
-        };
+        });
+        let reason = put.err()?;
         let dispensable = report.report.contains(ReportOptions::DISCARD_MSG);
         let dead = !dispensable
             && self.dead_letter(now, to, reason, (report, report_data), unit, batch, held).is_ok();
@@ -289,7 +303,7 @@ impl QueueManager {
                 None => self.tallies.committed.reports_dropped += 1,
             }
         }
-        dead || dispensable
+        (!dead && !dispensable).then_some(reason)
     }
 }
 

@@ -201,7 +201,7 @@ fn ids_of_segments_are_looked_at_before_they_are_taken() {
     assert!(matches!(qm.answer(call).reply, Reply::ReadFirst(_)));
     // As if another id had the same hash.
     let md = Mqmd { version: 2, msg_id: MsgId(id(8)), ..persistent() };
-    let record = (crate::message::envelope::envelope(&md), bytes::Bytes::from_static(b"firstfirst"));
+    let record = (message::envelope::envelope(&md), bytes::Bytes::from_static(b"firstfirst"));
     qm.turn(|qm, now, batch, out| qm.record_read(now, conn, call, Some(record), batch, out));
     let Reply::ReadFirst(behind) = qm.answer(call).reply else { panic!("it goes on behind it") };
     qm.reads_late = false;

@@ -44,7 +44,7 @@ fn header_of(taken: &Taken) -> Mqdlh {
 
 /// A message with this descriptor was got.
 fn delivered(qm: &mut Qm, conn: ConnId, in_unit: bool, md: &Mqmd, expiry: i32) {
-    let (envelope, body) = (crate::message::envelope::envelope(md), Bytes::from_static(b"data"));
+    let (envelope, body) = (message::envelope::envelope(md), Bytes::from_static(b"data"));
     qm.turn(|qm, now, batch, out| {
         qm.report_cod(now, conn, in_unit, Some((&envelope, &body)), expiry, Commit::default(), batch, out);
     });
@@ -240,7 +240,7 @@ fn expiration() {
     let (mut qm, conn, _, reports) = world();
     for (passed, expiry) in [(ReportOptions::empty(), -1), (ReportOptions::PASS_DISCARD_AND_EXPIRY, 600)] {
         let md = asking(ReportOptions::EXPIRATION_WITH_DATA | passed);
-        let envelope = crate::message::envelope::envelope(&md);
+        let envelope = message::envelope::envelope(&md);
         let body = Bytes::from(vec![7; 250]);
         qm.turn(|qm, now, batch, out| {
             qm.report_expiration(now, Some((&envelope, &body)), Commit::default(), batch, out);
