@@ -30,6 +30,8 @@ mod ibm_mq;
 mod interop;
 mod jms;
 mod listeners;
+mod main_job;
+mod manual;
 mod moving;
 mod mqi;
 mod mqsc_cases;

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use integration_tests::linked::{Channel, Kind, queue_manager};
 use integration_tests::mq::{Mq, dead_letter, persistent};
-use integration_tests::process::Process;
 use integration_tests::service::Service;
 use integration_tests::wait;
 use mq_wire::{ApplType, Coding, Feedback, FormatName, Mqmd, Mqtm, OpenOptions, Persistence, Reader, Reason};

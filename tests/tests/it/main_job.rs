@@ -1,0 +1,98 @@
+//! The main job from end to end, under the conditions of a careless deployment.
+
+use std::process::Command;
+use std::time::Duration;
+
+use integration_tests::service::Service;
+use integration_tests::{swarm, wait};
+use mqe_device::{Device, DeviceOptions, MemoryDisk, Place, PutOutcome};
+use pretty_assertions::assert_eq;
+
+use crate::ibm_mq::add_user;
+use crate::interop::java;
+use crate::{GATEWAY, mqsc};
+
+const DEVICES: usize = 1500;
+const PER_DEVICE: usize = 2;
+const MESSAGES: usize = DEVICES * PER_DEVICE;
+const TIME: Duration = Duration::from_secs(240);
+
+/// Pulls a device's messages, replies to each with its own text, and returns the numbers that they start with.
+async fn pull_and_reply(gateway: String, number: usize) -> Vec<usize> {
+    let options = DeviceOptions {
+        place: Place::Memory(MemoryDisk::default()),
+        ..DeviceOptions::new(&gateway, format!("DEV{number:05}").parse().unwrap())
+    };
+    let mut device = Device::open(options).await.unwrap();
+    let mut numbers = Vec::new();
+    for _ in 0..PER_DEVICE {
+        let request = device.next(TIME).await.unwrap().expect("a message arrives");
+        let text = String::from_utf8(request.message.payload.to_vec()).unwrap();
+        numbers.push(text.split(':').next().unwrap().parse().unwrap());
+        device.answer(&[request.uid], vec![request.reply(text).unwrap()]).await.unwrap();
+    }
+    let flushed = device.flush(TIME).await.unwrap();
+    assert_eq!(flushed.open, 0);
+    assert!(!flushed.outcomes.iter().any(|(_, outcome)| matches!(outcome, PutOutcome::Refused(_))));
+    assert!(device.try_next().is_none(), "device {number} received a surplus message");
+    assert!(device.close(TIME).await.unwrap());
+    numbers
+}
+
+/// IBM's client puts to a queue manager that has the same name as the gateway's embedded one. The gateway cannot write its log,
+/// and has fewer file descriptors than there are devices, all of which connect at the same time.
+#[test]
+fn fifteen_hundred_devices_pull_and_reply_exactly_once() {
+    let Some(java) = java() else { return };
+    let mut hq = Service::prepare(GATEWAY).named("QM1", "GATEHQ").with_config("[gateway]\nname = 'GATEHQ'\n");
+    add_user(&hq, "mqegate", "secret", &[]);
+    hq.restart();
+    let password = hq.folder().join("password");
+    std::fs::write(&password, "secret\n").unwrap();
+    let config = format!(
+        "[gateway]\nlocal = false\n[devices]\nmay_put = ['DEV.QUEUE.1']\n\
+         [[source]]\nconnect = '{}'\nuser = 'mqegate'\npassword_file = '{}'\n",
+        hq.server("MQE.GATEWAY"),
+        password.display()
+    );
+    let mut gateway = Service::prepare(GATEWAY)
+        .with_config(&config)
+        .after_shell("ulimit -n 1024; exec 2> >(true); wait $!");
+    let config = gateway.folder().join("under-test.toml");
+    let init = Command::new(GATEWAY).args(["init", "--ibm-mq", "--config"]).arg(config).output().unwrap();
+    mqsc(&hq, &String::from_utf8(init.stdout).unwrap());
+    // The application keeps one handle per device.
+    mqsc(&hq, "ALTER QMGR MAXHANDS(2000)");
+    gateway.restart();
+
+    let fleet = |args: String| {
+        let args: Vec<String> = args.split(' ').map(str::to_owned).collect();
+        java.run("Fleet", &args, hq.folder(), TIME).succeeded().stdout
+    };
+    let port = hq.mq().port();
+    fleet(format!("put {port} {DEVICES} {MESSAGES} 100 200"));
+
+    let address = gateway.devices().to_string();
+    let play = move |number| {
+        let address = address.clone();
+        async move {
+            let expected: Vec<usize> = (number..MESSAGES).step_by(DEVICES).collect();
+            assert_eq!(pull_and_reply(address, number).await, expected);
+        }
+    };
+    assert_eq!(swarm::runtime().block_on(swarm::each(0..DEVICES, DEVICES, play)).len(), DEVICES);
+
+    let replies = fleet(format!("answers {port} DEV.QUEUE.1 {MESSAGES} 60000"));
+    let mut numbers: Vec<usize> =
+        replies.lines().map(|reply| reply.split(':').next().unwrap().parse().unwrap()).collect();
+    numbers.sort_unstable();
+    assert_eq!(numbers, Vec::from_iter(0..MESSAGES));
+    wait::until("an empty device message store", TIME, || {
+        (gateway.status()["area"]["messages"] == 0).then_some(())
+    });
+    for queue in ["GATE1", "DEV.QUEUE.1", "DEV.DEAD.LETTER.QUEUE", "SYSTEM.DEAD.LETTER.QUEUE"] {
+        assert_eq!(hq.depth(queue), 0, "{queue}");
+    }
+    assert_eq!(gateway.depth("DEV.QUEUE.1"), 0, "a reply went to the embedded queue manager");
+    assert!(gateway.stop().status.success());
+}

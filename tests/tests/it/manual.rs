@@ -1,0 +1,84 @@
+//! Runs the `sh` examples of the README and the manual as they are written, except that the ports are free ones.
+
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use integration_tests::process::{self, Process};
+use integration_tests::service::free_address;
+
+use crate::{DEVICE_SIM, GATEWAY};
+
+/// Returns the `sh` blocks of a page, without the lines that call cargo.
+fn examples(page: &str) -> String {
+    let text = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(page)).unwrap();
+    let blocks = text.split("```sh\n").skip(1).flat_map(|rest| rest.split("```").next().unwrap().lines());
+    blocks.filter(|line| !line.starts_with("cargo ")).map(|line| format!("{line}\n")).collect()
+}
+
+fn install(path: &Path, script: &str) {
+    std::fs::write(path, format!("#!/bin/sh\n{script}\n")).unwrap();
+    std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755)).unwrap();
+}
+
+/// Runs a script that must succeed, and returns its output.
+fn run(script: &str) -> String {
+    let folder = process::folder();
+    let [mq, second_mq, devices] = [(); 3].map(|()| free_address());
+    let server = format!("DEV.APP.SVRCONN/TCP/127.0.0.1({})", mq.port());
+    let listen = format!("--listen-mq {mq} --listen-devices {devices} --listen-admin 127.0.0.1:0");
+    install(
+        &folder.path().join("mqe-gateway"),
+        &format!("[ \"$*\" = run ] && set -- run {listen}\nexec '{GATEWAY}' \"$@\""),
+    );
+    install(
+        &folder.path().join("device-sim"),
+        &format!(
+            "[ $1 = fleet ] && set -- \"$@\" --mq '{server}'\nexec '{DEVICE_SIM}' \"$@\" --gateway {devices}"
+        ),
+    );
+    let script = script
+        .replace("(1414)", &format!("({})", mq.port()))
+        .replace("(1424)", &format!("({})", second_mq.port()))
+        .replace(":1424", &format!(":{}", second_mq.port()));
+    let setup =
+        format!("export PATH=\"$PWD:$PATH\" MQSERVER='{server}'; trap 'kill $(jobs -p) || true' EXIT");
+    // `timeout` stops the whole process group, background services included.
+    let mut command = Command::new("timeout");
+    command.args(["120", "bash", "-euc", &format!("{setup}\n{script}")]).current_dir(folder.path());
+    Process::run("example", command, folder.path(), Duration::from_secs(150)).succeeded().stdout
+}
+
+#[track_caller]
+fn assert_in_order(output: &str, parts: &[&str]) {
+    parts.iter().fold(output, |rest, part| match rest.split_once(part) {
+        Some((_, after)) => after,
+        None => panic!("{part:?} is missing or out of order in:\n{output}"),
+    });
+}
+
+#[test]
+fn the_readme_delivers_a_message() {
+    assert_in_order(&run(&examples("README.md")), &["DEV00042", "first order"]);
+}
+
+#[test]
+fn the_quick_start_runs() {
+    let output = run(&examples("gateway/docs/guide/quick-start.md"));
+    assert_in_order(&output, &["first order", "second order", "\ndone\n", "third order"]);
+}
+
+#[test]
+fn the_channel_example_carries_messages_both_ways() {
+    let output = run(&examples("gateway/docs/guide/channels.md"));
+    assert_in_order(&output, &["an order from HQ", "\ndone\n", "STATUS(RUNNING)"]);
+}
+
+#[test]
+fn the_trigger_example_starts_its_program() {
+    // The trigger monitor needs the channel that it uses by default.
+    let start = "MQSERVER=${MQSERVER/APP/ADMIN}\nmqe-gateway run > /dev/null &\nuntil mqe-gateway status > /dev/null; do sleep 0.2; done\n";
+    let output = run(&format!("{start}{}", examples("gateway/docs/guide/triggering.md")));
+    assert!(output.ends_with("printing: first order\nprinting: second order\n"), "{output}");
+}
