@@ -3,6 +3,7 @@
 //! A failed task is not restarted in place. It may have left locks or a unit of work behind, and the store's recovery at the next
 //! start is the one tested way to clean those up. Connections are not supervised: a panic closes that connection only.
 
+use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 
 use tokio_util::sync::CancellationToken;
@@ -64,20 +65,21 @@ impl Supervisor {
         }
     }
 
-    fn watch<F: Future<Output = ()>, M: FnOnce() -> bool>(
+    /// The result is boxed so that tokio's task code is compiled once, not once per caller.
+    fn watch(
         &self,
         name: String,
-        may_return: M,
-        task: F,
-    ) -> impl Future<Output = ()> + use<F, M> {
+        may_return: impl FnOnce() -> bool + Send + 'static,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
         let supervisor = self.clone();
-        async move {
+        Box::pin(async move {
             let watch = Watch { supervisor, name };
             task.await;
             if !may_return() {
                 watch.fail("returned unexpectedly");
             }
-        }
+        })
     }
 }
 
