@@ -135,7 +135,7 @@ async fn an_abandoned_call_makes_the_connection_unusable() {
     assert!(!connection.is_usable());
     let error = connection.commit().await.unwrap_err();
     assert_eq!(error.reason(), Reason::CONNECTION_BROKEN);
-    assert!(error.to_string().contains("abandoned"), "{error}");
+    assert!(error.to_string().contains("cancelled"), "{error}");
     drop(connection);
     // The server of these tests looks at its socket only between calls; it need not be waited for.
     assert!(server.ended.try_recv().is_err());
