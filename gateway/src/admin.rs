@@ -1,5 +1,6 @@
-//! The listener for administration: health, metrics and reports over HTTP, bounded in every way. What the reports say
-//! is for the service, which stands behind [`AdminBackend`].
+//! The admin API: health checks, metrics, reports and operations over HTTP.
+//!
+//! The listener limits connections, request size and request time. It gets its data from an [`AdminBackend`].
 
 mod api;
 mod endpoints;
@@ -31,79 +32,80 @@ pub(crate) use serve::serve_with;
 pub use serve::{AdminBounds, serve, serve_bounded};
 pub use token::{TOKEN_FILE, ensure_token, read_token};
 
-/// What the paths of the JSON API begin with. A change that breaks a client needs the next number.
+/// The path prefix of the JSON API. A breaking change requires a new version number.
 pub const API: &str = "/v1";
 
-/// The path, below [`API`], and the `Upgrade` value that turn a connection into an MQ client connection.
+/// The path under [`API`] and the `Upgrade` header value that turn an admin connection into an MQ client
+/// connection.
 pub(crate) const MQ_UPGRADE: (&str, &str) = ("/mq", "mq-client");
 
-/// The header in which a client names the person who asks, for the audit trail.
+/// The request header that identifies the operator for the audit trail.
 pub const OPERATOR_HEADER: &str = "Mqe-Operator";
 
-/// What the listener asks the service.
+/// The service behind the admin API.
 #[async_trait]
 pub trait AdminBackend: std::any::Any + Send + Sync {
-    /// Whether all listeners accept and recovery is done.
+    /// Returns whether recovery has finished and all listeners are accepting connections.
     fn ready(&self) -> bool;
-    /// Where acts and refusals are written.
+    /// Returns the audit trail for operations and refused requests.
     fn audit(&self) -> Audit;
-    /// The state of everything.
+    /// Returns the service status.
     async fn status(&self) -> StatusReport;
-    /// The state of everything, and the measurements behind its problems.
+    /// Returns the service status and the measurements behind its problems.
     async fn status_and_health(&self) -> (StatusReport, HealthReport) {
         (self.status().await, HealthReport::default())
     }
     /// Serves an authenticated operator's connection as an MQ client with every permission. The default closes it.
     fn serve_mq(&self, _stream: tokio::net::TcpStream, _peer: std::net::SocketAddr) {}
-    /// The store's figures.
+    /// Returns store statistics.
     async fn store(&self) -> StoreReport;
-    /// Copies the store as it is now. One at a time, and as long as it takes.
+    /// Writes a consistent backup of the store. Only one backup runs at a time, and it has no timeout.
     async fn backup(&self, request: BackupRequest) -> Result<BackupReport, BackupError>;
-    /// A page of devices.
+    /// Returns a page of devices.
     async fn devices(&self, query: DeviceQuery) -> Result<Page<DeviceReport>, Problem>;
-    /// One device, and why it gets nothing.
+    /// Returns a device and the reasons why it is not receiving messages.
     async fn device(&self, name: &str) -> Result<DeviceDiagnosis, Problem>;
-    /// A page of a device's messages.
+    /// Returns a page of a device's messages.
     async fn messages(&self, device: &str, query: MessageQuery) -> Result<Page<MessageReport>, Problem>;
-    /// One of them with its content.
+    /// Returns one of a device's messages with its content.
     async fn message(&self, device: &str, id: &str) -> Result<MessageContent, Problem>;
-    /// What happened to a message.
+    /// Returns the delivery history of a message.
     async fn trace(&self, id: &str) -> Result<TraceReport, Problem>;
-    /// The sources and their outboxes.
+    /// Returns the sources and their outboxes.
     async fn sources(&self) -> Vec<SourceReport>;
-    /// What is parked.
+    /// Returns the parked messages by device.
     async fn parked(&self) -> Vec<ParkedReport>;
-    /// The exits, in the order of the chain.
+    /// Returns the exits in chain order.
     fn exits(&self) -> Vec<ExitReport>;
-    /// Where a message would go; an error if the names are none.
+    /// Returns how a message would be routed. Fails if a name is invalid.
     async fn route(&self, queue: &str, q_mgr: &str) -> Result<RouteReport, String>;
-    /// What the next message on a queue would trigger; an error if there is no such queue.
+    /// Returns whether the next message on a queue would fire its trigger. Fails if the queue does not exist.
     async fn trigger(&self, queue: &str) -> Result<TriggerReport, String>;
-    /// Does a command of MQSC; an error says what is wrong with its words.
+    /// Runs an MQSC command. Fails on a syntax error.
     async fn mqsc(&self, request: &MqscRequest, who: Who) -> Result<MqscAnswer, String>;
-    /// Definitions of objects of a type and a name, which may be generic, as MQSC that makes them again.
+    /// Exports the objects that match a type and a possibly generic name as MQSC.
     async fn definitions(&self, kind: &str, name: &str) -> Result<String, String>;
-    /// Does something; an error says what to do instead.
+    /// Performs an operation. The error explains why it was refused.
     async fn operate(&self, operation: Operation) -> Result<OperationReport, String>;
 }
 
-/// Why there is no backup.
+/// The reason a backup failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BackupError {
-    /// It is not where a backup can be.
-    #[error("{} is not an absolute path: the service may be in another directory than you are", to.display())]
+    /// The target path is not absolute.
+    #[error("{} is not an absolute path; the service may have a different working directory", to.display())]
     Relative {
-        /// What was asked for.
+        /// The requested path.
         to: std::path::PathBuf,
     },
-    /// There is one in the making.
-    #[error("a backup is being made already: wait until it is done")]
+    /// Another backup is in progress.
+    #[error("a backup is already in progress; wait for it to finish")]
     Busy,
-    /// The service ends, or the store failed.
-    #[error("the service is stopping, or its journal failed: ask again")]
+    /// The service is stopping, or the store failed.
+    #[error("the service is stopping or its journal failed; retry the request")]
     Stopped,
-    /// The target, or the store.
+    /// Reading the store or writing the target failed.
     #[error("{0}")]
     Store(#[from] store::StoreError),
 }
@@ -116,6 +118,6 @@ impl From<BackupError> for Problem {
             BackupError::Stopped => StatusCode::SERVICE_UNAVAILABLE,
             BackupError::Store(_) => StatusCode::INTERNAL_SERVER_ERROR,
         };
-        Self::new(status, format!("no backup was made: {error}"))
+        Self::new(status, format!("backup failed: {error}"))
     }
 }

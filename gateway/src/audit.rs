@@ -1,7 +1,8 @@
-//! The audit trail: JSON lines in the data directory. What is worth a line is for those who write it.
+//! The audit trail, stored as JSON lines in the data directory.
 //!
-//! There are two files, so that no stranger can push an operator's act out of the trail by being refused a million times. A file is
-//! opened for each write: several processes may append to it, and anybody may move it away.
+//! Operator actions and access events go to separate files, so that a flood of refused logins cannot rotate
+//! an operator's action out of the trail. Files are opened for each write, so several processes can append to
+//! them and they can be moved at any time.
 
 pub(crate) mod replay;
 
@@ -28,7 +29,7 @@ const WAITING_BYTES_MAX: usize = 4 << 20;
 /// Text under a key with one of these in its name is never written.
 const SECRET_WORDS: [&str; 4] = ["token", "password", "secret", "credential"];
 
-/// The trail; clones share it. The default one writes nothing.
+/// A handle to the audit trail. Clones share the trail, and the default value discards all events.
 #[derive(Debug, Clone, Default)]
 pub struct Audit(Option<Arc<Trail>>);
 
@@ -46,7 +47,7 @@ pub(crate) struct Entry {
     result: Value,
 }
 
-/// Who acts.
+/// The actor of an audited event.
 #[derive(Debug, Clone, Serialize)]
 pub struct Who {
     /// `admin-api`, `command-server`, `data-directory`, `mq` or `device`.
@@ -149,7 +150,7 @@ impl Entry {
 }
 
 impl Audit {
-    /// The trail of a data directory. A file that has reached the size is renamed, and a new one begins.
+    /// Creates the audit trail of a data directory. Each file is rotated when it reaches the given size.
     pub fn new(directory: &Path, file_bytes_max: u64) -> Self {
         let (state, writing) = Default::default();
         Self(Some(Arc::new(Trail { directory: directory.to_owned(), file_bytes_max, state, writing })))
@@ -193,7 +194,8 @@ impl Audit {
     pub(crate) fn problem(&self) -> Option<String> {
         let failure = locked(&self.0.as_ref()?.state).failure.clone()?;
         Some(format!(
-            "the audit trail cannot be written ({failure}): acts are in the log only; look at the disk"
+            "cannot write the audit trail ({failure}); operations are recorded only in the log; check \
+             the disk"
         ))
     }
 }
@@ -204,7 +206,9 @@ impl Trail {
         let line = entry.line();
         let written = self.append(ACTS_FILE, &line, sync);
         locked(&self.state).failure = written.as_ref().err().map(|error| format!("{ACTS_FILE}: {error}"));
-        written.inspect_err(|error| tracing::error!(%error, line = line.trim(), "not in the audit trail"))
+        written.inspect_err(
+            |error| tracing::error!(%error, line = line.trim(), "event not recorded in the audit trail"),
+        )
     }
 
     fn write_access(&self) {
@@ -216,7 +220,7 @@ impl Trail {
             lines += &Entry::new(Who::this_process(), "lines-left-out", json!({ "lines": left_out })).line();
         }
         if let Err(error) = self.append(ACCESS_FILE, &lines, false) {
-            tracing::warn!(%error, lines = lines.lines().count(), "{ACCESS_FILE} cannot be written");
+            tracing::warn!(%error, lines = lines.lines().count(), "cannot write {ACCESS_FILE}");
         }
     }
 

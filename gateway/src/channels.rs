@@ -190,7 +190,7 @@ impl Channel<'_> {
             .ok_or(ChannelError::Stopped { in_doubt: false })?
             .map_err(|_| ChannelError::Core { in_doubt: false })?;
         link.open(&mut opened);
-        tracing::info!(%partner, sends = opened.sends(), "the channel runs");
+        tracing::info!(%partner, sends = opened.sends(), "channel started");
         let outcome = if opened.sends() {
             sending::send(self, opened, standing, &mut link).await
         } else {
@@ -223,7 +223,7 @@ impl Channel<'_> {
             Err(_) => ChannelEnding::Failed { in_doubt },
         };
         match outcome {
-            Ok(()) => tracing::info!("AMQ9001: the channel has ended"),
+            Ok(()) => tracing::info!("AMQ9001: channel ended"),
             Err(error) if error.is_ordinary() => tracing::info!("{error}"),
             Err(error) => tracing::warn!("{error}"),
         }

@@ -1,8 +1,9 @@
-//! The command line: what can be said, and how a command ends. Each command has a file of its own in `cli/`.
+//! The command-line interface: argument parsing, dispatch and error reporting.
 
 mod admin;
 mod check;
 mod demo;
+mod groups;
 mod http;
 mod init;
 mod links;
@@ -33,7 +34,7 @@ use crate::telemetry;
 /// The program's name in its messages.
 const PROGRAM: &str = "mqe-gateway";
 
-/// What the command line says.
+/// The parsed command line.
 #[derive(Debug, Parser)]
 #[command(
     name = PROGRAM,
@@ -49,96 +50,97 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run the service: queue manager, gateway, device listener
+    /// Run the gateway and its embedded queue manager
     Run(run::RunArgs),
-    /// Run the main job in a temporary directory, with a kill in the middle, and prove that nothing was lost
+    /// Run a demo that kills the gateway mid-delivery and verifies that no message is lost
     Demo(demo::DemoArgs),
-    /// Write an annotated configuration and an example MQSC script
+    /// Write an annotated configuration file and an example MQSC script
     Init(init::InitArgs),
-    /// Say all that is wrong with the configuration and the scripts; change nothing
+    /// Validate the configuration and MQSC scripts without applying them
     Check(check::CheckArgs),
-    /// Apply the changed configuration file to the running service: devices, classes, limits, rights, exits
+    /// Apply configuration changes to the running service
     Reload(admin::reload::ReloadArgs),
-    /// Show queue manager, listeners, devices and store of the running service, and what is wrong
+    /// Show the state of the running service and any problems
     Status(admin::status::StatusArgs),
-    /// Print the JSON of any GET route of the admin API
+    /// Send a GET request to the admin API and print the JSON response
     Query(admin::query::QueryArgs),
-    /// Confirm that a jump of the system clock was a correction, so that expiry follows it now
+    /// Accept a system clock jump so that message expiry uses the new time
     AcceptClock(admin::accept_clock::AcceptClockArgs),
-    /// Enrol, watch, pause, move and remove the devices of the running service
+    /// List, enrol, pause, move and remove devices
     Devices(admin::devices::DevicesArgs),
-    /// Show the messages that wait for a device, print one, remove one
+    /// List, show or remove the messages waiting for a device
     Messages(admin::messages::MessagesArgs),
-    /// Say what happened to a message for a device
+    /// Show the delivery history of a message
     Trace(admin::trace::TraceArgs),
-    /// Show, start, stop and pause the listeners on transmission queues and their outboxes
+    /// List, start, stop and pause transmission queue sources and their outboxes
     Sources(admin::sources::SourcesArgs),
-    /// Resolve a batch of a message channel that is in doubt, when the channel cannot do it itself
+    /// Resolve an in-doubt batch on a message channel
     Channels(admin::channels::ChannelsArgs),
-    /// Show, release and purge messages that are parked for devices that are not known
+    /// List, release or purge messages parked for unknown devices
     Park(admin::park::ParkArgs),
-    /// Show the exits, and start them anew
+    /// List or reload the receive exits
     Exits(admin::exits::ExitsArgs),
-    /// Say where a message would go, and why
+    /// Show how a message would be routed, without sending it
     Route(admin::route::RouteArgs),
-    /// Say what the next message on a queue would start, and why it would not
+    /// Explain whether the next message on a queue would fire its trigger
     ExplainTrigger(admin::explain_trigger::ExplainTriggerArgs),
-    /// Show, make, change and remove the users of the queue manager
+    /// Manage queue manager users and their groups
     Users(users::UsersArgs),
-    /// Check, measure, back up, restore and salvage the store
+    /// Check, inspect, back up, restore or salvage the message store
     Store(store::StoreArgs),
-    /// Do commands of MQSC: define, alter, display and delete objects, and all that administrators do
+    /// Run MQSC commands to define, alter, display and delete objects
     Runmqsc(mq::runmqsc::RunmqscArgs),
-    /// Write the objects of a queue manager as MQSC that makes them again
+    /// Export a queue manager's object definitions as MQSC
     Dmpmqcfg(mq::dmpmqcfg::DmpmqcfgArgs),
     /// Put each line of standard input as a message
     Amqsput(mq::amqsput::PutArgs),
-    /// Get messages and print each as a line
+    /// Get messages from a queue and print one per line
     Amqsget(mq::amqsget::GetArgs),
-    /// Show messages and leave them: descriptor and headers field by field, data in hex and text
+    /// Browse messages and show their descriptors, headers and data
     Amqsbcg(mq::amqsbcg::BrowseArgs),
-    /// Start the programs that trigger messages name: the trigger monitor
+    /// Run a trigger monitor, which starts programs in response to trigger messages
     Runmqtrm(mq::runmqtrm::RunmqtrmArgs),
-    /// Try dead letters again, forward or discard them, as a rules table says: the dead-letter handler
+    /// Run a dead-letter handler, which retries, forwards or discards messages by rule
     Runmqdlq(mq::runmqdlq::RunmqdlqArgs),
-    /// Put dead letters once more where they should have gone
+    /// Retry dead letters at their original destinations
     ReDrive(mq::re_drive::ReDriveArgs),
-    /// Say what a reason code means and what to do
+    /// Explain an MQ reason code
     Mqrc(mq::mqrc::MqrcArgs),
-    /// Show the queue managers below the data directory, and whether they run
+    /// List the queue managers in the data directory and their status
     Dspmq(mq::dspmq::DspmqArgs),
-    /// Make links by which the commands that IBM MQ has too can be called as there
+    /// Create symbolic links so that the MQ tools run under their IBM MQ names
     InstallLinks(links::LinksArgs),
-    /// Print completions for a shell
+    /// Print a shell completion script
     Completions(manual::CompletionsArgs),
-    /// Write manual pages
+    /// Generate man pages
     Man(manual::ManArgs),
-    #[command(hide = true, about = "Not needed here: say what to do instead")]
+    #[command(hide = true, about = "Not needed with mqe-gateway; prints the equivalent")]
     Crtmqm(mq::instead::InsteadArgs),
-    #[command(hide = true, about = "Not needed here: say what to do instead")]
+    #[command(hide = true, about = "Not needed with mqe-gateway; prints the equivalent")]
     Strmqm(mq::instead::InsteadArgs),
-    #[command(hide = true, about = "Not needed here: say what to do instead")]
+    #[command(hide = true, about = "Not needed with mqe-gateway; prints the equivalent")]
     Endmqm(mq::instead::InsteadArgs),
-    #[command(hide = true, about = "Not needed here: say what to do instead")]
+    #[command(hide = true, about = "Not needed with mqe-gateway; prints the equivalent")]
     Runmqchi(mq::instead::InsteadArgs),
 }
 
 impl Cli {
     /// What was said, to the program or to the command that it was called by.
     fn parse_args(args: Vec<OsString>) -> Result<Self, clap::Error> {
-        let (mut command, args) = links::command_line(Self::command(), args);
+        let (mut command, args) = links::command_line(definition(), args);
         let matches = command.try_get_matches_from_mut(args)?;
         Self::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
     }
 }
 
-/// The definition of the command line, for the generated reference.
-#[cfg(test)]
+/// Returns the definition of the command line, with the commands grouped in its help.
 pub(crate) fn definition() -> clap::Command {
-    Cli::command()
+    groups::with_grouped_help(Cli::command())
 }
 
-/// Does what the command line says. `registry` holds the exits that a configuration can name.
+/// Parses the process arguments, runs the command and returns its exit status.
+///
+/// `registry` holds the exits that the configuration can refer to.
 pub fn main(registry: Registry) -> ExitCode {
     let status = dispatch(registry);
     telemetry::flush();

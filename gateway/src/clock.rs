@@ -108,7 +108,7 @@ pub(crate) fn now() -> Moment {
         ),
         Some(Change::Returned) => tracing::warn!("the system clock is back at the expected time"),
         Some(Change::Followed(by_ms)) => {
-            tracing::warn!(seconds = by_ms / 1_000, "the service now follows the jump of the system clock");
+            tracing::warn!(seconds = by_ms / 1_000, "the service now uses the new system time");
         }
     }
     Moment { wall_ms, instant }

@@ -1,5 +1,7 @@
-//! The configuration: defaults, over them the file, over it the environment, over that the flags. All that is wrong
-//! with a file is reported, each with its place. What the values mean is for those who use them.
+//! The service's configuration.
+//!
+//! In increasing order of precedence, values come from the defaults, the file, the environment and the flags.
+//! Parsing reports every problem in a file, each with its location.
 
 mod changes;
 mod class;
@@ -44,16 +46,16 @@ pub use values::{
 pub(crate) use secret_file::SecretFile;
 use section::read_section;
 
-/// The file that is read when none is named.
+/// The configuration file to read if none is specified.
 pub const DEFAULT_FILE: &str = "mqe-gateway.toml";
 
-/// The file with every key, its default and a sentence.
+/// The annotated configuration template, with every key, its default and a description.
 pub const ANNOTATED: &str = include_str!("../mqe-gateway.toml");
 
 /// Planned sections that this version does not have.
 const LATER: &[&str] = &["tls", "auth"];
 
-/// Everything that can be configured.
+/// The complete configuration.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Config {
     /// `[queue_manager]`
@@ -62,13 +64,13 @@ pub struct Config {
     pub gateway: GatewaySection,
     /// `[[source]]`
     pub sources: Vec<SourceSection>,
-    /// `[[exit]]`, in the order of the chain.
+    /// `[[exit]]`, in chain order.
     pub exits: Vec<ExitConfig>,
     /// `[park]`
     pub park: Park,
     /// `[devices]`
     pub devices: Devices,
-    /// `[[class]]`, in the order in which they are tried.
+    /// `[[class]]`, in matching order.
     pub classes: Vec<DeviceClass>,
     /// `[[peer]]`
     pub peers: Vec<PeerSection>,
@@ -80,7 +82,8 @@ pub struct Config {
     pub log: Log,
     /// `[limits]`
     pub limits: Limits,
-    /// Whether other machines are let in without credentials as long as no user is defined. Only a flag says so.
+    /// Whether other machines can connect without credentials while no user is defined. Set only by
+    /// `--insecure`.
     pub insecure: bool,
 }
 
@@ -104,37 +107,37 @@ impl Default for Config {
     }
 }
 
-/// What flags and environment say; what they do not say is `None`, empty or false.
+/// Settings from flags and the environment. Unset values are `None`, empty or false.
 #[derive(Debug, Clone, Default)]
 pub struct Overrides {
     /// The data directory.
     pub data: Option<PathBuf>,
-    /// Scripts after those of the file.
+    /// MQSC scripts to apply after those in the file.
     pub mqsc: Vec<PathBuf>,
-    /// Go on when a command of a script fails.
+    /// Whether startup continues when a script command fails.
     pub mqsc_continue: bool,
-    /// Leave the DEV objects out.
+    /// Whether to omit the DEV objects.
     pub no_dev_objects: bool,
-    /// Where MQ clients connect.
+    /// Listen address for MQ clients.
     pub listen_mq: Option<SocketAddr>,
-    /// Where devices connect.
+    /// Listen address for devices.
     pub listen_devices: Option<SocketAddr>,
-    /// Where administration listens.
+    /// Listen address for the admin API.
     pub listen_admin: Option<SocketAddr>,
-    /// How a line of the log looks.
+    /// The log format.
     pub log_format: Option<LogFormat>,
-    /// Let other machines in without credentials.
+    /// Whether other machines can connect without credentials.
     pub insecure: bool,
 }
 
 impl Config {
-    /// The configuration of a file, or of [`DEFAULT_FILE`] where none is named and there is one, with `overrides`.
+    /// Loads the given file, or [`DEFAULT_FILE`] if none is given and it exists, and applies `overrides`.
     pub fn load(file: Option<&Path>, overrides: &Overrides) -> Result<Self, Problems> {
         let (_, config, problems) = Self::examine(file, overrides);
         if problems.is_empty() { Ok(config) } else { Err(Problems(problems)) }
     }
 
-    /// Like [`Config::load`], for those who want the file that was read, what can be used of it, and all that is wrong.
+    /// Like [`Config::load`], but returns the file that was read, the usable configuration and all problems.
     pub fn examine(file: Option<&Path>, overrides: &Overrides) -> (Option<PathBuf>, Self, Vec<Problem>) {
         let file = file_to_read(file);
         let (mut config, mut problems) = file.as_deref().map(Self::read).unwrap_or_default();
@@ -143,7 +146,8 @@ impl Config {
         (file, config, problems)
     }
 
-    /// The configuration in a text that came from `file`, and what is wrong with it: those keys have their defaults.
+    /// Parses text read from `file` and returns the configuration and its problems. Invalid keys keep their
+    /// defaults.
     pub fn parse(file: &Path, text: &str) -> (Self, Vec<Problem>) {
         let mut source = Source::new(file, text);
         let (table, errors) = DeTable::parse_recoverable(text);
@@ -162,7 +166,7 @@ impl Config {
         (config, source.problems)
     }
 
-    /// The transmission queue that the gateway drains.
+    /// Returns the transmission queue that the gateway drains.
     pub fn transmission_queue(&self) -> QName {
         self.gateway.transmission_queue.unwrap_or(QName(self.gateway.name.0))
     }
@@ -172,7 +176,8 @@ impl Config {
         self.gateway.further_transmission_queues.iter().map(|pattern| pattern.0).collect()
     }
 
-    /// The source whose outbox takes puts of devices that name no queue manager; none is the embedded queue manager.
+    /// Returns the source whose outbox receives device puts with no queue manager name, or `None` for the
+    /// embedded queue manager.
     pub fn device_puts(&self) -> Option<String> {
         match self.gateway.device_puts.as_str() {
             "" => self.sources.first().map(|source| self.source_name(source)),
@@ -181,12 +186,13 @@ impl Config {
         }
     }
 
-    /// The names under which the gateway is addressed; the first is its own.
+    /// Returns the gateway's name followed by its aliases.
     pub fn gateway_names(&self) -> Arc<[QMgrName]> {
         std::iter::once(self.gateway.name).chain(self.gateway.aliases.iter().copied()).collect()
     }
 
-    /// The exits in force: `destination-rewrite` has the gateway's separator where its data does not name another.
+    /// Returns the effective exit chain. `destination-rewrite` uses the gateway's separator unless its data
+    /// sets one.
     pub fn chain(&self) -> Vec<ExitConfig> {
         let with_separator = |exit: &ExitConfig| {
             let named = DataOptions::parse(&exit.data).is_ok_and(|mut options| options.take("sep").is_some());
@@ -198,7 +204,7 @@ impl Config {
         self.exits.iter().map(with_separator).collect()
     }
 
-    /// The onboarding in force: never [`Onboarding::Auto`].
+    /// Returns the effective onboarding mode, which is never [`Onboarding::Auto`].
     pub fn onboarding(&self) -> Onboarding {
         match self.devices.onboarding {
             Onboarding::Auto if self.devices.listen.ip().is_loopback() && self.queue_manager.dev_objects => {
@@ -209,8 +215,8 @@ impl Config {
         }
     }
 
-    /// The listeners that can be reached from other machines, but for that of devices if it asks for tokens: name of the
-    /// section, address.
+    /// Returns the section name and address of each listener that other machines can reach. The device
+    /// listener is omitted if it requires tokens.
     pub fn exposed(&self) -> Vec<(&'static str, SocketAddr)> {
         let reachable = self.listeners().into_iter().filter(|(_, address)| !address.ip().is_loopback());
         reachable.filter(|(section, _)| !(*section == Devices::NAME && self.requires_tokens())).collect()
@@ -258,9 +264,10 @@ impl Config {
         if LATER.contains(&name) {
             let instead = match name {
                 "auth" => {
-                    "there is no [auth]: users are made with `mqe-gateway users`, and what they may do is said in MQSC"
+                    "[auth] is not supported: manage users with `mqe-gateway users` and permissions with \
+                     MQSC"
                 }
-                _ => "[tls] is not supported by this version: leave it out",
+                _ => "[tls] is not supported by this version; remove the section",
             };
             source.problem(key.span(), instead);
             return;
@@ -272,7 +279,7 @@ impl Config {
             .collect();
         if !known.contains(&name) {
             let near = suggestion(name, known.iter().copied());
-            let near = if near.is_empty() { format!(": there are {}", known.join(", ")) } else { near };
+            let near = if near.is_empty() { format!("; expected one of {}", known.join(", ")) } else { near };
             source.problem(key.span(), format!("unknown section `{name}`{near}"));
             return;
         }
@@ -317,7 +324,7 @@ impl Config {
             for (other, same) in &listeners[..index] {
                 if address == same && address.port() != 0 {
                     let message =
-                        format!("[{other}] and [{name}] both listen on {address}: give one another port");
+                        format!("[{other}] and [{name}] both listen on {address}; change one of the ports");
                     problems.push(Problem::of_values(message));
                 }
             }
@@ -325,7 +332,8 @@ impl Config {
         if self.queue_manager.name == self.gateway.name {
             let name = self.gateway.name;
             let message = format!(
-                "queue manager and gateway are both named {name}: messages for {name} would stay in the queue manager"
+                "the queue manager and the gateway are both named {name}: messages for {name} would stay \
+                 in the queue manager"
             );
             problems.push(Problem::of_values(message));
         }
@@ -335,8 +343,7 @@ impl Config {
         for (index, exit) in self.exits.iter().enumerate() {
             let name = exit.display_name();
             if self.exits[..index].iter().any(|before| before.display_name() == name) {
-                problems
-                    .push(Problem::of_values(format!("two exits are named {name:?}: give one another name")));
+                problems.push(Problem::of_values(format!("two exits are named {name:?}; rename one")));
             }
         }
         problems
@@ -350,27 +357,27 @@ impl Config {
             let name = self.source_name(source);
             let before = &self.sources[..index];
             if name == LOCAL_SOURCE || before.iter().any(|other| self.source_name(other) == name) {
-                problem(format!("two sources are named {name:?}: give one another name"));
+                problem(format!("two sources are named {name:?}; rename one"));
             }
             if source.connect.0.is_empty() {
-                problem(format!("source {name:?} has no address: connect = \"CHANNEL/TCP/host(1414)\""));
+                problem(format!("source {name:?} has no address; set connect = \"CHANNEL/TCP/host(1414)\""));
             }
             let queue = |source: &SourceSection| {
                 (source.queue_manager, source.connect.clone(), self.transmission_queue_of(source))
             };
             if before.iter().any(|other| queue(other) == queue(source)) {
                 let queue = self.transmission_queue_of(source);
-                problem(format!("two sources drain {queue} of one queue manager: only one can have it"));
+                problem(format!("two sources drain {queue} on the same queue manager; remove one"));
             }
         }
         let target = self.gateway.device_puts.as_str();
         let known = |target: &str| self.sources.iter().any(|source| self.source_name(source) == target);
         if !target.is_empty() && target != LOCAL_SOURCE && !known(target) {
-            problem(format!("[gateway] device_puts: there is no source {target:?}"));
+            problem(format!("[gateway] device_puts: unknown source {target:?}"));
         }
     }
 
-    /// What a source is called.
+    /// Returns the effective name of a source.
     pub fn source_name(&self, source: &SourceSection) -> String {
         if source.name.is_empty() {
             self.transmission_queue_of(source).to_string()
@@ -379,16 +386,16 @@ impl Config {
         }
     }
 
-    /// The transmission queue that a source drains.
+    /// Returns the transmission queue that a source drains.
     pub fn transmission_queue_of(&self, source: &SourceSection) -> QName {
         source.transmission_queue.unwrap_or(QName(self.gateway.name.0))
     }
 }
 
-/// What the listener on the embedded queue manager's transmission queue is called.
+/// The name of the source that drains the embedded queue manager's transmission queue.
 pub const LOCAL_SOURCE: &str = "local";
 
-/// The sections with their keys.
+/// Returns the sections and their keys.
 pub fn sections() -> [(&'static str, &'static [&'static str]); 8] {
     [
         (QueueManager::NAME, QueueManager::KEYS),
@@ -418,14 +425,15 @@ fn default_exit() -> ExitConfig {
 /// Reads the `[[source]]` tables.
 fn read_sources(value: &Spanned<DeValue<'_>>, source: &mut Source<'_>) -> Vec<SourceSection> {
     let DeValue::Array(tables) = value.get_ref() else {
-        source.problem(value.span(), "sources are a list: write [[source]] above the keys of each");
+        source
+            .problem(value.span(), "`source` must be an array of tables; start each source with [[source]]");
         return Vec::new();
     };
     let mut sources = Vec::new();
     for table in tables {
         match table.get_ref() {
             DeValue::Table(keys) => sources.push(read_section(keys, &sections(), source)),
-            _ => source.problem(table.span(), "a source is a table: write [[source]] above its keys"),
+            _ => source.problem(table.span(), "a source must be a table; start it with [[source]]"),
         }
     }
     sources
@@ -434,7 +442,7 @@ fn read_sources(value: &Spanned<DeValue<'_>>, source: &mut Source<'_>) -> Vec<So
 /// Reads the `[[exit]]` tables.
 fn read_exits(value: &Spanned<DeValue<'_>>, source: &mut Source<'_>) -> Vec<ExitConfig> {
     let DeValue::Array(tables) = value.get_ref() else {
-        source.problem(value.span(), "exits are a list: write [[exit]] above the keys of each");
+        source.problem(value.span(), "`exit` must be an array of tables; start each exit with [[exit]]");
         return Vec::new();
     };
     let mut exits = Vec::new();
@@ -452,7 +460,7 @@ fn read_exits(value: &Spanned<DeValue<'_>>, source: &mut Source<'_>) -> Vec<Exit
 
 /// serde's sentence about an unknown word, with the nearest known one.
 fn explain(message: &str) -> String {
-    let message = message.replace("unknown field", "unknown key").replace("unknown variant", "unknown word");
+    let message = message.replace("unknown field", "unknown key").replace("unknown variant", "unknown value");
     let mut words = message.split('`').skip(1).step_by(2);
     match (message.starts_with("unknown "), words.next()) {
         (true, Some(unknown)) => match nearest(unknown, words) {

@@ -1,12 +1,13 @@
-//! The heart: one task owns queue manager, area and store, and applies every command with a plain function.
+//! The core: a single task that owns the queue manager, the device messages and the store, and applies every
+//! command synchronously.
 //!
 //! ```text
 //!  lanes ──round──> apply ──> batch (gathering) ──submit──> committer ──> Announcer ──> whoever waits for a position
 //!                     └─────> effects ──────────────────────────────────> connections, in the order they were made
 //! ```
 //!
-//! The core hands its batch over when the committer has nothing in hand, or when the batch is large; so groups form
-//! by themselves, without a timer. It never waits for a socket, an exit or a body.
+//! The core submits its batch when the committer is idle or the batch is large, so group commits form without
+//! a timer. It never waits for a socket, an exit or a message body.
 
 mod application;
 mod channels;

@@ -1,5 +1,5 @@
-//! Devices: one thin task a connection, which moves bytes between socket and protocol machine, requests to the core,
-//! and puts through the exits.
+//! The device listener. Each connection has a task that moves bytes between the socket and the protocol state
+//! machine, sends requests to the core and runs puts through the exits.
 
 mod bucket;
 mod connection;
@@ -67,7 +67,7 @@ pub(crate) fn area(
             && area.device(&device).is_none()
             && let Err(error) = area.add_device(device, batch)
         {
-            tracing::warn!(%device, %error, "the listed device cannot be added");
+            tracing::warn!(%device, %error, "cannot add a listed device");
         }
     }
     Ok(area)

@@ -1,6 +1,7 @@
-//! MQ to MQ Everyplace gateway: wiring of tasks, sockets, clock, configuration, commands and administration.
+//! A store-and-forward gateway between IBM MQ applications and devices that are mostly offline.
 //!
-//! A program with exits of its own is a short `main.rs`:
+//! This crate is the `mqe-gateway` program as a library. To build a gateway with your own exits, register
+//! them with [`Gateway::builder`] in your `main.rs`:
 //!
 //! ```no_run
 //! # use std::sync::Arc;
@@ -20,7 +21,7 @@
 //! }
 //! ```
 //!
-//! `architecture.md` beside this crate is the map.
+//! See `docs/internals/architecture.md` for a map of the code.
 
 pub mod admin;
 pub mod audit;
@@ -53,25 +54,25 @@ use std::sync::Arc;
 use mqe_exits::channel::ChannelExitConstructor;
 use mqe_exits::{ExitConfig, ExitError, ReceiveExit, Registry, UndeliveredRule};
 
-/// The gateway as a library: for programs that bring exits of their own.
+/// The entry point for programs that run the gateway with their own exits.
 #[derive(Debug)]
 pub struct Gateway;
 
 impl Gateway {
-    /// A gateway with the shipped exits.
+    /// Returns a builder with the shipped exits already registered.
     pub fn builder() -> GatewayBuilder {
         GatewayBuilder { registry: Registry::with_shipped() }
     }
 }
 
-/// Collects what a program adds to the gateway.
+/// Registers custom exits and rules, then runs the gateway. Created by [`Gateway::builder`].
 #[derive(Debug)]
 pub struct GatewayBuilder {
     registry: Registry,
 }
 
 impl GatewayBuilder {
-    /// Adds a kind of exit; `[[exit]] kind = "..."` of the configuration names it.
+    /// Registers a receive exit, which the configuration selects with `[[exit]] kind = "..."`.
     #[must_use]
     pub fn exit(
         mut self,
@@ -82,15 +83,18 @@ impl GatewayBuilder {
         self
     }
 
-    /// Adds a security, send and receive, retry or auto-definition exit; channels name it in MQSC. Their MSGEXIT names those of
-    /// [`Self::exit`].
+    /// Registers a security, send and receive, retry or auto-definition exit, which channel definitions
+    /// select in MQSC.
+    ///
+    /// A channel's MSGEXIT refers to exits registered with [`Self::exit`] instead.
     #[must_use]
     pub fn channel_exit(mut self, kind: &str, constructor: ChannelExitConstructor) -> Self {
         self.registry.register_channel_exit(kind, constructor);
         self
     }
 
-    /// Adds a kind of undelivered rule; `[gateway] undelivered = "..."` names it.
+    /// Registers a rule for undelivered messages, which the configuration selects with `[gateway] undelivered
+    /// = "..."`.
     #[must_use]
     pub fn rule(
         mut self,
@@ -101,7 +105,7 @@ impl GatewayBuilder {
         self
     }
 
-    /// Does what the command line says, and gives the status to exit with.
+    /// Parses the process arguments, runs the command and returns its exit status.
     pub fn run_from_args(self) -> ExitCode {
         cli::main(self.registry)
     }

@@ -1,15 +1,15 @@
-//! MQ clients: one thin task a socket, which moves bytes between socket and protocol machine, and calls between machine
-//! and core. Each conversation of a socket is a connection of its own in the core.
+//! The MQ client listener. Each socket has a task that moves bytes between the socket and the protocol state
+//! machine, and MQI calls between the state machine and the core. The core treats each conversation on a
+//! socket as a separate connection.
 //!
-//! | module | what is in it |
+//! | Module | Purpose |
 //! |---|---|
-//! | `socket` | the task: what it waits for, and what it does then |
-//! | `conversation` | what it keeps of each conversation |
-//! | `convert` | requests of the machine as verbs of the queue manager, and replies back |
-//! | `deliver` | from the core's answer to the machine's reply: durability, reading, conversion |
-//! | `exits` | the exits of its channel |
-//! | `works` | what takes time, beside everything else |
-//! | `instances` | MAXINST and MAXINSTC |
+//! | `socket` | the task's event loop |
+//! | `conversation` | per-conversation state |
+//! | `convert` | converts protocol requests to queue manager calls, and results to replies |
+//! | `deliver` | completes a reply: waits for durability, reads and converts the message |
+//! | `exits` | the channel's exits |
+//! | `works` | slow operations that run concurrently with the event loop |
 
 mod conversation;
 mod convert;

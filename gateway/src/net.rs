@@ -1,5 +1,4 @@
-//! Sockets: listeners, the accept loop, and a connection's bytes with their bounds. What the bytes mean is for the
-//! protocol machines.
+//! Listeners, the accept loop and bounded socket I/O. The protocol state machines interpret the bytes.
 
 mod descriptors;
 
@@ -73,8 +72,8 @@ pub(crate) fn listen(what: &str, address: SocketAddr) -> anyhow::Result<TcpListe
     };
     bound().map_err(|error| match error.kind() {
         io::ErrorKind::AddrInUse => anyhow::anyhow!(
-            "the {what} listener cannot use {address}: another program has the port; stop that one, or give another \
-             address with --listen-{what} (port 0 takes any free one)"
+            "the {what} listener cannot use {address}: the port is already in use; stop the other \
+             program, or choose another address with --listen-{what} (port 0 selects a free port)"
         ),
         _ => anyhow::anyhow!("the {what} listener cannot use {address}: {error}"),
     })
@@ -155,7 +154,7 @@ pub(crate) async fn accept<F, Fut>(
                     permit.is_none().then_some(Limit::Configured)
                 };
                 if let Err(error) = stream.set_up() {
-                    tracing::debug!(%peer, %error, "gone before it was served");
+                    tracing::debug!(%peer, %error, "connection closed before it could be served");
                     continue;
                 }
                 let pipe = Pipe { _slot: slot, ..Pipe::new(stream) };
@@ -379,7 +378,7 @@ impl Pipe {
             let interest = if reads { Interest::READABLE | Interest::WRITABLE } else { Interest::WRITABLE };
             let Ok(ready) = tokio::time::timeout_at(deadline.into(), self.stream.ready(interest)).await
             else {
-                let text = format!("it took next to nothing for {} s", stall_max.as_secs());
+                let text = format!("the remote end read almost nothing for {} s", stall_max.as_secs());
                 return Err(io::Error::new(io::ErrorKind::TimedOut, text));
             };
             let ready = ready?;

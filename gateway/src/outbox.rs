@@ -1,12 +1,13 @@
-//! The task of an outbox: brings to a queue manager what waits for it, in units of work with a sync message that names just the
-//! entries which were put (exactly-once.md#device-to-mq).
+//! The outbox task, which forwards waiting messages to a remote queue manager. Each unit of work includes a
+//! sync message that lists exactly the entries it put (exactly-once.md#device-to-mq).
 //!
 //! ```text
-//!  next batch (noted, durable) ──> MQPUT1 each │ sync message (number, entries) │ MQCMIT ──> they end ──> next batch
+//!  record batch (durable) ──> MQPUT1 each │ sync message (number, entries) │ MQCMIT ──> delete entries ──> next batch
 //! ```
 //!
-//! After a cut: a sync message one further than the journal says which entries are drained; an equal one that they are not;
-//! none that an old unit of work is not finished. If it was cleared while something may be under way, an operator must say.
+//! After a disconnect, the sync message decides the outcome. If it is one batch ahead of the journal, the
+//! entries it lists were put. If it is equal, they were not. If it is not visible, an earlier unit of work is
+//! still open. If it was cleared while puts may have been in flight, an operator must decide.
 
 mod put;
 
@@ -234,9 +235,9 @@ impl OutboxTask {
                 Ok(entry) => entry,
                 Err(why) => {
                     let what = format!(
-                        "entry {id} of the outbox for {source} cannot be read, and the puts of its device wait: {why}; a \
-                         backup may have it (`mqe-gateway store restore`), or lose it: `mqe-gateway sources drop {source} \
-                         {id}`"
+                        "entry {id} of the outbox for {source} is unreadable and blocks its device's \
+                         puts: {why}; restore it from a backup (`mqe-gateway store restore`), or discard \
+                         it with `mqe-gateway sources drop {source} {id}`"
                     );
                     self.held = Some(what.clone());
                     core.send(Lane::Control, Command::Damaged { id, what }).await?;
@@ -252,19 +253,19 @@ impl OutboxTask {
                     done.push(id);
                     continue;
                 }
-                Ok(Put::Later(reason)) => format!("no room there now: {reason}"),
+                Ok(Put::Later(reason)) => format!("the destination cannot accept it now: {reason}"),
                 Ok(Put::Never(reason, why)) => match end_here(core, source, id, reason, entry).await? {
                     Ok(ended) => {
-                        tracing::warn!(source, %id, %queue, %reason, why, ?ended, "it can never be put there");
+                        tracing::warn!(source, %id, %queue, %reason, why, ?ended, "outbox message permanently refused by the queue manager");
                         self.control.edit(|report| put::tell_ended(ended, report));
                         continue;
                     }
-                    Err(kept) => format!("there {reason} ({why}), and here {kept}"),
+                    Err(kept) => format!("refused remotely with {reason} ({why}), and locally with {kept}"),
                 },
                 Err(failed) => return Ok(Err(failed)),
             };
-            tracing::info!(source, %id, %queue, why, "an entry waits");
-            self.held = Some(format!("the puts of a device to {queue} wait: {why}"));
+            tracing::info!(source, %id, %queue, why, "outbox entry deferred");
+            self.held = Some(format!("a device's puts to {queue} are blocked: {why}"));
             hold(core, source, id).await?;
             held.insert(lane);
         }
@@ -274,7 +275,9 @@ impl OutboxTask {
         match open.sync.replace(&mut open.link, batch.number, &done).await {
             Ok(true) => {}
             Ok(false) => {
-                return Ok(Err(Failed::Gone("the sync message is gone, its queue was cleared?".to_owned())));
+                return Ok(Err(Failed::Gone(
+                    "the sync message is missing; its queue may have been cleared".to_owned(),
+                )));
             }
             Err(failed) => return Ok(Err(failed)),
         }
@@ -314,7 +317,7 @@ impl OutboxTask {
         });
         core.source_connected(&self.settings.name, link.q_mgr, &link.q_mgr_id).await?.map_err(Pause::Stop)?;
         let Some(queue) = self.settings.sync_queue else {
-            return Err(Pause::Stop("without a sync queue nothing can be put once and once only".to_owned()));
+            return Err(Pause::Stop("exactly-once puts require a sync queue".to_owned()));
         };
         let source = self.settings.name.clone();
         let key = SyncKey { store: self.store, source, direction: SyncDirection::Outbox };
@@ -333,8 +336,8 @@ impl OutboxTask {
         let name = &self.settings.name;
         if !q_mgr_id.is_empty() && q_mgr_id != link.q_mgr_id {
             return Err(Pause::Stop(format!(
-                "the queue manager is {}, the last batch was with {q_mgr_id}: if it was replaced, say `sources start {name} \
-                 --new-queue-manager`",
+                "the queue manager is {}, but the last batch was with {q_mgr_id}; if it was replaced, \
+                 run `sources start {name} --new-queue-manager`",
                 link.q_mgr_id
             )));
         }
@@ -351,21 +354,24 @@ impl OutboxTask {
                 Ok(())
             }
             Found::Message { number, .. } => Err(Pause::Stop(format!(
-                "the sync message has batch {number}, the store has {committed}: the store is an older copy, or another \
-                 gateway uses its name; nothing can be decided"
+                "the sync message has batch {number}, but the store has {committed}; cannot recover: the \
+                 store is an older copy, or another gateway uses the same name"
             ))),
             Found::Foreign => Err(Pause::Stop(
-                "the sync message is not this store's: was the store copied, or does another gateway use its name?".to_owned(),
+                "the sync message belongs to a different store; check whether the store was copied or \
+                 another gateway uses the same name"
+                    .to_owned(),
             )),
             Found::Unsettled => {
-                let why = "an older unit of work is not finished: nothing is decided until it is";
+                let why = "recovery is waiting for an earlier unit of work to finish";
                 Err(Pause::Retry(why.to_owned()))
             }
             Found::None => {
                 if !q_mgr_id.is_empty() && !in_flight.is_empty() {
                     return Err(Pause::Stop(format!(
-                        "the sync message was cleared while {} puts were under way: look whether they are in {}, and say \
-                         `sources start {name} --outbox drained` or `--outbox again`",
+                        "the sync message was cleared while {} puts were in flight; check whether they \
+                         reached {}, then run `sources start {name} --outbox drained` if they did, or \
+                         `--outbox again` if not",
                         in_flight.len(),
                         link.q_mgr
                     )));

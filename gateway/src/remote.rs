@@ -1,5 +1,4 @@
-//! What the listener on a remote transmission queue and the outbox to its queue manager have in common: the connection, the
-//! waits between tries, and the sync message. When anything is done with them is theirs.
+//! Code shared by remote sources and outboxes: the connection, retry backoff and the sync message.
 
 mod backoff;
 mod letters;

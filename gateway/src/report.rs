@@ -1,4 +1,4 @@
-//! What the service tells about itself: the answers of the admin listener, and what the commands print.
+//! The request and response types of the admin API, which commands also print with `--json`.
 
 mod definitions;
 mod health;
@@ -25,7 +25,7 @@ pub use watch::{
     TraceReport,
 };
 
-/// The answer to `status`.
+/// The state of the service, as shown by `status`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct StatusReport {
     /// Name of the queue manager.
@@ -34,227 +34,230 @@ pub struct StatusReport {
     pub gateway: String,
     /// Version of the program.
     pub version: String,
-    /// Seconds since the start.
+    /// Seconds since the service started.
     pub uptime_s: u64,
-    /// Addresses that are listened on.
+    /// Listen addresses.
     pub listeners: Listeners,
-    /// Connections of MQ clients now, and since the start.
+    /// Open MQ client connections.
     pub mq_connections: u64,
-    /// MQ clients since the start.
+    /// MQ client connections since startup.
     pub mq_connections_total: u64,
-    /// Connections of devices now.
+    /// Open device connections.
     pub device_connections: u64,
-    /// Devices since the start.
+    /// Device connections since startup.
     pub device_connections_total: u64,
-    /// The queues that hold something or are open.
+    /// Queues that are open or not empty.
     pub queues: Vec<QueueReport>,
     /// Channels to other queue managers.
     pub channels: ChannelsReport,
-    /// The listeners on transmission queues.
+    /// Sources and outboxes.
     pub sources: Vec<SourceReport>,
-    /// The area as a whole.
+    /// Totals for the device message store.
     pub area: AreaReport,
-    /// The store.
+    /// Store statistics.
     pub store: StoreReport,
-    /// The exits, in the order of the chain.
+    /// Exits, in chain order.
     pub exits: Vec<ExitReport>,
-    /// Microseconds that each turn of the core took to apply its commands.
+    /// Time spent applying commands in each iteration of the core's event loop, in microseconds.
     pub apply_us: HistogramReport,
-    /// What is wrong, and what to do about it.
+    /// Current problems, each with a suggested fix.
     pub problems: Vec<String>,
 }
 
 /// The addresses of the listeners.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Listeners {
-    /// MQ clients.
+    /// Address for MQ clients.
     pub mq: String,
-    /// Devices.
+    /// Address for devices.
     pub devices: String,
-    /// Administration.
+    /// Address of the admin API.
     pub admin: String,
 }
 
-/// Channels as a whole; DISPLAY CHSTATUS has each. Counts are since the start, and a message that comes again counts again.
+/// Totals for all message channels since startup; use DISPLAY CHSTATUS for a single channel. A resent message
+/// is counted again.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ChannelsReport {
-    /// Instances of message channels at work.
+    /// Active message channel instances.
     pub active: u64,
-    /// Channels that are RETRYING.
+    /// Channels in RETRYING state.
     pub retrying: u64,
-    /// Channels that are STOPPED.
+    /// Channels in STOPPED state.
     pub stopped: u64,
-    /// Times at which a receiver waited to try a message again.
+    /// Message retry waits on receiving channels.
     pub message_retries: u64,
-    /// Messages that went to the dead-letter queue.
+    /// Messages put on the dead-letter queue.
     pub dead_letters: u64,
-    /// Undelivered messages that asked to be discarded.
+    /// Undeliverable messages discarded because of their report options.
     pub discarded: u64,
-    /// Fast non-persistent messages that had nowhere to go.
+    /// Undeliverable fast non-persistent messages that were dropped.
     pub dropped: u64,
-    /// Batches that went back because a message had nowhere to go.
+    /// Batches backed out because of an undeliverable message.
     pub backed_out: u64,
 }
 
-/// A queue.
+/// The state of a queue.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct QueueReport {
-    /// Its name.
+    /// Queue name.
     pub name: String,
-    /// Messages on it.
+    /// Messages on the queue.
     pub depth: u64,
-    /// Of these, messages that a unit of work has put or got.
+    /// Messages put or got by an uncommitted unit of work; included in `depth`.
     pub uncommitted: u64,
-    /// Handles open for getting.
+    /// Handles open for input.
     pub open_input: u32,
-    /// Handles open for putting.
+    /// Handles open for output.
     pub open_output: u32,
 }
 
-/// A listener on a transmission queue, or the outbox to a queue manager.
+/// The state of a source, which drains a transmission queue, or of the outbox to a queue manager.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct SourceReport {
-    /// Its name.
+    /// Source name.
     pub name: String,
-    /// local, remote or outbox.
+    /// `local`, `remote` or `outbox`.
     pub kind: String,
     /// The transmission queue.
     pub queue: String,
-    /// The queue manager it is connected to, or was; empty for the embedded one.
+    /// The queue manager most recently connected to; empty for the embedded one.
     pub queue_manager: String,
-    /// Where that is.
+    /// Address of that queue manager.
     pub address: String,
     /// STARTING, RUNNING, RETRYING, STOPPING, STOPPED or PAUSED.
     pub state: String,
-    /// Since when: milliseconds since 1970.
+    /// Time of the last state change, in Unix milliseconds.
     pub since_ms: u64,
-    /// Why it is not running.
+    /// Why the source is not running.
     pub reason: Option<String>,
-    /// When it tries again: milliseconds since 1970.
+    /// Time of the next retry, in Unix milliseconds.
     pub next_try_ms: Option<u64>,
-    /// Messages moved since the start: to devices, or into the queue manager.
+    /// Messages transferred to devices or to the queue manager since startup.
     pub moved: u64,
-    /// Messages parked since the start.
+    /// Messages parked since startup.
     pub parked: u64,
-    /// Messages sent to the dead-letter queue since the start.
+    /// Messages sent to the dead-letter queue since startup.
     pub dead_lettered: u64,
-    /// Messages discarded since the start, by their report options or by a rule.
+    /// Messages discarded since startup because of their report options or a rule.
     pub discarded: u64,
-    /// Messages of the outbox that had expired before they could be put, since the start.
+    /// Outbox messages that expired before they could be put, since startup.
     pub expired: u64,
-    /// The last batch that is committed in the other queue manager.
+    /// Number of the last batch committed in the remote queue manager.
     pub batch: u64,
-    /// Messages that wait in the outbox.
+    /// Messages waiting in the outbox.
     pub waiting: u64,
-    /// Their bytes.
+    /// Bytes waiting in the outbox.
     pub waiting_bytes: u64,
 }
 
-/// The store-and-forward area.
+/// Totals for the device message store.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct AreaReport {
-    /// The classes of devices.
+    /// Device classes.
     pub classes: Vec<ClassReport>,
-    /// Devices that are known.
+    /// Known devices.
     pub devices: u64,
-    /// Of these, devices that have messages.
+    /// Devices that have messages.
     pub devices_with_messages: u64,
-    /// Age of the oldest message in seconds, roughly.
+    /// Approximate age of the oldest message, in seconds.
     pub oldest_age_s: u64,
-    /// How many messages each device has.
+    /// Distribution of the number of messages per device.
     pub backlog: HistogramReport,
-    /// Messages that wait or are in doubt.
+    /// Messages that are waiting or in doubt.
     pub messages: u64,
-    /// Their bytes.
+    /// Bytes of messages that are waiting or in doubt.
     pub bytes: u64,
-    /// Of these, messages handed out and not confirmed.
+    /// Messages sent but not yet confirmed; included in `messages`.
     pub in_doubt: u64,
-    /// Ends since the data directory was made, by kind.
+    /// Message outcomes by kind since the data directory was created.
     pub ends: std::collections::BTreeMap<String, u64>,
-    /// Bytes of memory that the index of these messages takes, roughly.
+    /// Approximate memory used by the message index, in bytes.
     pub index_bytes: u64,
-    /// Above this idle devices leave memory (`index_bytes_max` of the section `store`).
+    /// Index size above which idle devices are evicted from memory (`index_bytes_max` in the `store`
+    /// section).
     pub index_bytes_max: u64,
-    /// Devices whose messages are not in memory, or not all.
+    /// Devices whose index is partly or fully evicted from memory.
     pub evicted_devices: u64,
-    /// Messages that are parked for devices that are not known.
+    /// Messages parked for unknown devices.
     pub parked: u64,
-    /// Their bytes.
+    /// Bytes of parked messages.
     pub parked_bytes: u64,
-    /// Messages that have ended, and for which a report or a dead letter is still owed.
+    /// Deleted messages with a pending report or dead letter.
     pub owed: u64,
-    /// Puts of devices that are answered when they are in their queue manager.
+    /// Device puts waiting to be committed in their queue manager before they are acknowledged.
     pub puts_waiting: u64,
-    /// Times at which the index of a device left memory, since the start.
+    /// Device index evictions since startup.
     pub evictions: u64,
-    /// Times at which it came back.
+    /// Device indexes loaded back into memory since startup.
     pub loads: u64,
-    /// Of these, times at which it was made anew from the journal.
+    /// Loads that rebuilt the index from the journal.
     pub rebuilds: u64,
 }
 
-/// A device.
+/// The state of a device.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct DeviceReport {
-    /// Its name.
+    /// Device name.
     pub name: String,
-    /// Its class.
+    /// The device's class.
     pub class: Option<String>,
     /// `enabled`, `disabled`, `disabled-refusing`, `draining` or `removing`.
     pub state: String,
-    /// Whether its messages are kept and not delivered.
+    /// Whether delivery is paused.
     pub paused: bool,
-    /// `none`, `token`, `rotating` (it has not used its new token yet) or `revoked`.
+    /// `none`, `token`, `rotating` (the new token has not been used yet) or `revoked`.
     pub credential: String,
-    /// Its move, if it is under way or was moved away.
+    /// Present if the device is moving or has moved to another gateway.
     pub moving: Option<MoveReport>,
-    /// Whether it is connected now.
+    /// Whether the device is connected.
     pub connected: bool,
-    /// When it was last connected: milliseconds since 1970.
+    /// Time the device was last connected, in Unix milliseconds.
     pub last_seen_ms: Option<u64>,
-    /// About when its oldest message came.
+    /// Approximate arrival time of the oldest message, in Unix milliseconds.
     pub oldest_ms: Option<u64>,
-    /// Messages that wait for it.
+    /// Messages waiting for delivery.
     pub waiting: u64,
-    /// Messages handed out and not confirmed.
+    /// Messages sent but not yet confirmed.
     pub in_doubt: u64,
-    /// Bytes of both.
+    /// Bytes of messages that are waiting or in doubt.
     pub bytes: u64,
-    /// The incarnation in force.
+    /// The current incarnation of the device's local store.
     pub incarnation: u32,
-    /// Ends and puts since the device was made, by kind.
+    /// Message outcomes and puts by kind since the device was created.
     pub counters: std::collections::BTreeMap<String, u64>,
 }
 
-/// A device that is between two gateways, or at another one.
+/// The state of a device's move between gateways.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct MoveReport {
-    /// At the old gateway `leaving`, `frozen`, `abandoning` or `moved`; at the new one `arriving` or `returning`.
+    /// `leaving`, `frozen`, `abandoning` or `moved` at the old gateway; `arriving` or `returning` at the new
+    /// one.
     pub state: String,
     /// The other gateway.
     pub gateway: String,
-    /// Why the move, or the forwarding, does not go on.
+    /// Why the move or message forwarding is blocked.
     pub trouble: Option<String>,
 }
 
-/// An exit of the chain.
+/// Statistics for one exit in the chain.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ExitReport {
-    /// Its name.
+    /// Exit name.
     pub name: String,
-    /// Messages it has seen.
+    /// Messages processed.
     pub calls: u64,
-    /// Messages it has refused.
+    /// Messages refused.
     pub refused: u64,
-    /// Failures, panics and time-outs.
+    /// Failures, including panics and timeouts.
     pub failures: u64,
-    /// Of these, calls that were not done in time.
+    /// Calls that timed out; included in `failures`.
     pub late: u64,
-    /// Mean time in microseconds.
+    /// Mean call duration, in microseconds.
     pub mean_us: u64,
-    /// The longest call in microseconds.
+    /// Maximum call duration, in microseconds.
     pub max_us: u64,
 }

@@ -1,4 +1,5 @@
-//! The service from start to stop: opens the store, recovers, applies scripts, listens, says `ready`, and ends in order.
+//! The service lifecycle: opens and recovers the store, applies scripts, starts the listeners, prints `ready`
+//! and shuts down cleanly.
 
 mod backend;
 mod command_server;
@@ -130,7 +131,7 @@ pub(crate) async fn run(config: Config, invocation: Invocation) -> anyhow::Resul
     tokio::select! {
         () = service.end(grace) => {}
         () = signals.end() => {
-            tracing::warn!("stopping at once");
+            tracing::warn!("stopping immediately");
             let ended = Endpoints { stage: Stage::EndedImmediately, ..endpoints };
             say_stage(&directory, Stage::Quiescing, &ended);
             crate::telemetry::flush();
@@ -162,16 +163,14 @@ fn budget_descriptors(config: &Config) {
 async fn start_chain(config: &Config, registry: &Registry) -> anyhow::Result<Chain> {
     let instances = NonZeroUsize::new(config.gateway.exit_instances as usize);
     let names: Vec<QMgrName> = config.gateway_names().to_vec();
-    Chain::start(registry, config.chain(), names, instances).await.context("the exits cannot be started")
+    Chain::start(registry, config.chain(), names, instances).await.context("cannot start the exits")
 }
 
 /// What decides about messages that cannot be delivered.
 pub(crate) fn undelivered_rule(config: &Config, registry: &Registry) -> anyhow::Result<Rule> {
     let gateway = &config.gateway;
     let limit = Duration::from_millis(gateway.undelivered_limit_ms.into());
-    registry
-        .rule(&gateway.undelivered, &gateway.undelivered_data, limit)
-        .context("the undelivered rule cannot be used")
+    registry.rule(&gateway.undelivered, &gateway.undelivered_data, limit).context("invalid undelivered rule")
 }
 
 /// How long the answers to calls that a stop ends may take to their clients.
@@ -205,7 +204,7 @@ async fn start_core(
         ..OpenOptions::new(config.store.directory.clone(), Arc::<Announcer>::clone(&announcer))
     };
     let (journal, recovered): (Journal, Recovered) =
-        tokio::task::spawn_blocking(move || open(options)).await.context("the store did not open")??;
+        tokio::task::spawn_blocking(move || open(options)).await.context("cannot open the store")??;
     core_on(config, exits, Box::new(journal), recovered, announcer, durable).await
 }
 
@@ -439,7 +438,7 @@ impl Service {
         }
         // Before the scripts: what they stop must have been started.
         let started = self.core.send(Lane::Control, Command::StartWithQueueManager).await;
-        started.map_err(|_| anyhow::anyhow!("the core ended"))?;
+        started.map_err(|_| anyhow::anyhow!("the core stopped"))?;
         scripts::apply(&self.core, &config.queue_manager.mqsc, config.queue_manager.mqsc_continue).await?;
         let directory = &config.store.directory;
         startup::before_serving(&self.core, directory).await?;
@@ -467,7 +466,7 @@ impl Service {
                 if let Err(error) =
                     admin::serve_with(listener, token, (backend, queries::routes), bounds, last).await
                 {
-                    tracing::error!(%error, "the admin listener ended");
+                    tracing::error!(%error, "the admin listener stopped");
                 }
             });
         }
@@ -553,7 +552,7 @@ impl Service {
             tracing::warn!(
                 mq = self.mq.count.now(),
                 devices = self.devices.count.now(),
-                "connections are cut: the grace period is over"
+                "grace period expired; closing the remaining connections"
             );
             // Those who still wait hear why (2162), as far as they listen.
             if let Ok(core) = self.core.newest().await {
@@ -564,7 +563,7 @@ impl Service {
         self.connections.cancel();
         self.last.cancel();
         if tokio::time::timeout(Duration::from_secs(5), self.tasks.tracker.wait()).await.is_err() {
-            tracing::warn!(tasks = self.tasks.tracker.len(), "tasks did not end in time");
+            tracing::warn!(tasks = self.tasks.tracker.len(), "tasks did not stop in time");
         }
         let Self { core, mq, devices, backend, source_tasks, chain, .. } = self;
         drop((mq, devices, backend, source_tasks));
@@ -584,21 +583,21 @@ fn say_stage(directory: &Path, before: Stage, endpoints: &Endpoints) {
     if admin::read_endpoints(directory).is_ok_and(|there| there == expected)
         && let Err(error) = admin::write_endpoints(directory, endpoints)
     {
-        tracing::warn!(%error, "dspmq will not know how this ended");
+        tracing::warn!(%error, "cannot record the shutdown state for dspmq");
     }
 }
 
 /// Waits for the core's last step, and closes the store.
 async fn close(core_task: JoinHandle<anyhow::Result<Core>>) -> anyhow::Result<()> {
-    let core = core_task.await.context("the core ended unexpectedly")??;
-    tokio::task::spawn_blocking(move || core.close()).await.context("the store did not close")?
+    let core = core_task.await.context("the core stopped unexpectedly")??;
+    tokio::task::spawn_blocking(move || core.close()).await.context("cannot close the store")?
 }
 
 fn core_ended(ended: Result<anyhow::Result<Core>, tokio::task::JoinError>) -> anyhow::Error {
     match ended {
         Ok(Err(error)) => error,
-        Ok(Ok(_)) => anyhow::anyhow!("the core ended unexpectedly"),
-        Err(panicked) => anyhow::anyhow!("the core ended unexpectedly: {panicked}"),
+        Ok(Ok(_)) => anyhow::anyhow!("the core stopped unexpectedly"),
+        Err(panicked) => anyhow::anyhow!("the core stopped unexpectedly: {panicked}"),
     }
 }
 

@@ -1,7 +1,8 @@
-//! The sources: listeners on transmission queues, of the embedded queue manager and of others, behind one trait.
+//! Sources, which drain transmission queues of the embedded or a remote queue manager through one trait.
 //!
-//! `listener` is what all have in common, with `exits` and `undelivered`; `local` is the embedded queue manager's; `address`
-//! makes a device's message of one for a transmission queue; `control` is the administration's part.
+//! `listener` is the shared loop, supported by `exits` and `undelivered`. `local` and `remote` implement the
+//! trait. `address` converts a transmission queue message to a device message, and `control` is the interface
+//! for administration.
 
 mod address;
 mod control;

@@ -10,8 +10,9 @@ pub(crate) fn random(bytes: &mut [u8]) -> io::Result<()> {
     if crate::tests::simulation::random(bytes) {
         return Ok(());
     }
-    getrandom::fill(bytes)
-        .map_err(|error| io::Error::other(format!("the system gives no random bits: {error}")))
+    getrandom::fill(bytes).map_err(|error| {
+        io::Error::other(format!("cannot get random bytes from the operating system: {error}"))
+    })
 }
 
 /// Does what may block, beside the runtime's threads.

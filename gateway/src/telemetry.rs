@@ -1,4 +1,4 @@
-//! The log: lines on standard error, as text or JSON.
+//! Logging to standard error, as text or JSON.
 
 mod output;
 mod rate_limit;
@@ -77,7 +77,7 @@ where
 {
     let filter = match std::env::var("RUST_LOG") {
         Ok(directives) if !directives.is_empty() => EnvFilter::try_new(&directives)
-            .map_err(|error| anyhow::anyhow!("RUST_LOG={directives:?} cannot be used: {error}"))?,
+            .map_err(|error| anyhow::anyhow!("invalid RUST_LOG={directives:?}: {error}"))?,
         _ => EnvFilter::try_new(log.level.as_str())?,
     };
     // Whoever turns on debugging needs every line.
@@ -88,7 +88,7 @@ where
         LogFormat::Json => lines.json().flatten_event(true).boxed(),
     };
     let installed = tracing_subscriber::registry().with(lines).with(limit).with(filter).try_init();
-    installed.map_err(|error| anyhow::anyhow!("the log is set up already: {error}"))
+    installed.map_err(|error| anyhow::anyhow!("logging is already initialised: {error}"))
 }
 
 /// The span of an MQ client's connection.

@@ -82,7 +82,7 @@ impl Users {
     /// Reads the file if it has changed. One that cannot be read leaves everything as it was.
     pub(crate) fn refresh(&self) {
         if let Err(error) = self.look() {
-            tracing::error!("the users stay as they were: {error:#}");
+            tracing::error!("keeping the previous users: {error:#}");
         }
     }
 

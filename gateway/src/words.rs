@@ -9,13 +9,13 @@ use std::os::unix::ffi::OsStringExt;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum NotWords {
     /// A sign that a shell acts upon.
-    #[error("{0:?} is for a shell: quote it if it is meant as it stands")]
+    #[error("{0:?} is a shell metacharacter; quote it to use it literally")]
     Shell(char),
     /// A quotation that does not end.
-    #[error("a quotation begins with {0:?} and does not end")]
+    #[error("unclosed quote {0:?}")]
     Open(char),
     /// Nothing follows the last backslash.
-    #[error("it ends with a backslash")]
+    #[error("trailing backslash")]
     Backslash,
 }
 

@@ -35,7 +35,8 @@ fn all_mistakes_are_named_with_their_places() {
     let errors = text(&output.stderr);
     for part in [
         "mqe-gateway: broken.toml:5:1: unknown key `pattren` in [devices], did you mean `pattern`?\n",
-        "mqe-gateway: broken.toml:6:21: [devices] heartbeat_seconds: 0 does not fit: must be from 1 to 3600\n",
+        "mqe-gateway: broken.toml:6:21: [devices] heartbeat_seconds: 0 is out of range: must be from 1 \
+         to 3600\n",
         "no exit is of kind \"destination-rewrit\"",
         "did you mean `destination-rewrite`?\n",
         "mqe-gateway: broken.mqsc:2:",
@@ -73,7 +74,7 @@ fn what_init_writes_is_right_and_never_overwritten() {
     assert_eq!((output.status.code(), text(&output.stderr)), (Some(0), String::new()));
     let out = text(&output.stdout);
     assert!(
-        out.contains("mqe-gateway.toml: nothing is wrong\nobjects.mqsc: 3 commands, nothing is wrong\n"),
+        out.contains("mqe-gateway.toml: no problems found\nobjects.mqsc: 3 commands, no problems found\n"),
         "{out}"
     );
 

@@ -113,7 +113,7 @@ fn a_message_for_a_device_is_seen_in_status() {
         report.is_some_and(|report| report["waiting"] == 1)
     });
     assert!(seen, "{}", service.print(folder, &["status"], ""));
-    assert!(service.print(folder, &["status"], "").contains("nothing is wrong"));
+    assert!(service.print(folder, &["status"], "").contains("no problems found"));
 }
 
 #[test]

@@ -101,13 +101,13 @@ fn a_journal_that_cannot_grow_is_recovered_in_the_process() {
     }
     let log = std::fs::read_to_string(folder.join("log")).unwrap();
     assert!(service.recoveries(folder) >= 2, "{log}");
-    assert!(log.contains("the store has recovered, the service goes on"), "{log}");
+    assert!(log.contains("the store has recovered; resuming service"), "{log}");
     let got = service.ids(folder, &["amqsget", "DEV.QUEUE.1", "--wait", "0", "--json"]);
     let unique: BTreeSet<String> = got.iter().cloned().collect();
     assert_eq!(unique.len(), got.len(), "nothing comes twice");
     assert!(acknowledged.is_subset(&unique), "nothing that was acknowledged is lost");
     let text = String::from_utf8_lossy(&service.tool(folder, &["status"]).stdout).into_owned();
-    assert!(text.contains("WRONG: the journal could not be written"), "{text}");
+    assert!(text.contains("PROBLEM: the store recovered from"), "{text}");
     assert!(
         service.tool(folder, &["dmpmqcfg", "-t", "qmgr"]).status.success(),
         "commands are done as before"

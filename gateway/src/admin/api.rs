@@ -115,14 +115,14 @@ impl Api {
     /// The router, and the OpenAPI document.
     pub(super) fn finish(mut self) -> (Router<Arc<Shared>>, Value) {
         let description = format!(
-            "Within {API} fields, routes and operations are only added: ignore what you do not know. The header {OPERATOR_HEADER} \
-             names a person for the audit trail."
+            "Within {API}, fields, routes and operations are only ever added; clients should ignore \
+             unknown ones. The {OPERATOR_HEADER} header identifies the operator in the audit trail."
         );
         let token =
             json!({ "type": "http", "scheme": "bearer", "description": "admin.token in the data directory" });
         let problem = json!({
-            "description": "400, 413, 415, 422: the request is malformed. 401: no valid token. 404: no such thing. 409: refused. \
-                            503: ask again; an act may have been done.",
+            "description": "400, 413, 415, 422: malformed request. 401: missing or invalid token. 404: not found. \
+                 409: refused. 503: retry the request; an operation may already have been applied.",
             "content": { problem::CONTENT_TYPE: { "schema": self.schemas.subschema_for::<problem::Body>() } },
         });
         let document = json!({
@@ -173,7 +173,7 @@ fn operation(id: &str, summary: &str, kind: &str, answer: Value) -> Value {
         "operationId": id,
         "summary": summary,
         "responses": {
-            "200": { "description": "The answer.", "content": { kind: { "schema": answer } } },
+            "200": { "description": "Successful response.", "content": { kind: { "schema": answer } } },
             "default": { "$ref": "#/components/responses/Problem" },
         },
     })

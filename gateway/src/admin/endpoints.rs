@@ -8,42 +8,44 @@ use serde::{Deserialize, Serialize};
 
 use crate::report::Listeners;
 
-/// What the file says.
+/// The contents of the endpoints file, which commands use to find the service.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Endpoints {
-    /// The queue manager; blank from versions that did not say it.
+    /// The queue manager name; blank if written by a version that did not record it.
     #[serde(default)]
     pub queue_manager: String,
-    /// The gateway.
+    /// The gateway name.
     #[serde(default)]
     pub gateway: String,
-    /// How far it is.
+    /// The last recorded lifecycle stage.
     #[serde(default)]
     pub stage: Stage,
-    /// Where it listens, or did.
+    /// The current or most recent listen addresses.
     #[serde(flatten)]
     pub listeners: Listeners,
 }
 
-/// How far a service is. One that was killed says nothing more: that its directory is not locked any more does.
+/// The lifecycle stage of a service.
+///
+/// A killed service cannot update its stage; it is recognised by its unlocked data directory.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Stage {
-    /// It was ready.
+    /// The service became ready.
     #[default]
     Running,
-    /// It was asked to end.
+    /// Shutdown was requested.
     Quiescing,
-    /// It ended in order.
+    /// The service shut down cleanly.
     Ended,
-    /// It was asked to end at once, and did.
+    /// The service stopped immediately on request.
     EndedImmediately,
 }
 
-/// The file in the data directory.
+/// The name of the endpoints file in the data directory.
 pub const ENDPOINTS_FILE: &str = "endpoints.json";
 
-/// Writes it, all or nothing. It is true for this start only, so nothing is synced.
+/// Writes the endpoints file atomically. The file is valid only for this run, so it is not synced.
 pub fn write_endpoints(data: &Path, endpoints: &Endpoints) -> io::Result<()> {
     let text = serde_json::to_string_pretty(endpoints)? + "\n";
     let path = data.join(ENDPOINTS_FILE);
@@ -66,7 +68,7 @@ pub fn write_endpoints(data: &Path, endpoints: &Endpoints) -> io::Result<()> {
     written.map_err(|error| io::Error::new(error.kind(), format!("cannot write {}: {error}", path.display())))
 }
 
-/// What the last start wrote.
+/// Reads the endpoints file written by the most recent run.
 pub fn read_endpoints(data: &Path) -> io::Result<Endpoints> {
     Ok(serde_json::from_str(&std::fs::read_to_string(data.join(ENDPOINTS_FILE))?)?)
 }

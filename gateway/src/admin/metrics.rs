@@ -20,42 +20,53 @@ pub(super) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0
 type Metric = (&'static str, Kind, &'static str, fn(&StatusReport) -> u64);
 
 const METRICS: &[Metric] = &[
-    ("mqe_uptime_seconds", Kind::Gauge, "Seconds since the start.", |r| r.uptime_s * 1_000_000),
-    ("mqe_problems", Kind::Gauge, "What status says is wrong.", |r| r.problems.len() as u64),
-    ("mqe_mq_connections", Kind::Gauge, "Connections of MQ clients.", |r| r.mq_connections),
-    ("mqe_mq_connections_accepted", Kind::Counter, "Connections of MQ clients since the start.", |r| {
+    ("mqe_uptime_seconds", Kind::Gauge, "Seconds since the service started.", |r| r.uptime_s * 1_000_000),
+    ("mqe_problems", Kind::Gauge, "Number of problems reported by the status command.", |r| {
+        r.problems.len() as u64
+    }),
+    ("mqe_mq_connections", Kind::Gauge, "Open MQ client connections.", |r| r.mq_connections),
+    ("mqe_mq_connections_accepted", Kind::Counter, "MQ client connections since startup.", |r| {
         r.mq_connections_total
     }),
-    ("mqe_device_connections", Kind::Gauge, "Connections of devices.", |r| r.device_connections),
-    ("mqe_device_connections_accepted", Kind::Counter, "Connections of devices since the start.", |r| {
+    ("mqe_device_connections", Kind::Gauge, "Open device connections.", |r| r.device_connections),
+    ("mqe_device_connections_accepted", Kind::Counter, "Device connections since startup.", |r| {
         r.device_connections_total
     }),
     ("mqe_queue_messages", Kind::Gauge, "Messages on queues.", |r| r.queues.iter().map(|q| q.depth).sum()),
     ("mqe_queue_uncommitted_messages", Kind::Gauge, "Messages in open units of work.", |r| {
         r.queues.iter().map(|q| q.uncommitted).sum()
     }),
-    ("mqe_channels_active", Kind::Gauge, "Instances of message channels at work.", |r| r.channels.active),
-    ("mqe_channels_retrying", Kind::Gauge, "Channels that are RETRYING.", |r| r.channels.retrying),
-    ("mqe_channels_stopped", Kind::Gauge, "Channels that are STOPPED.", |r| r.channels.stopped),
-    ("mqe_channel_message_retries", Kind::Counter, "Waits of receivers to try a message again.", |r| {
+    ("mqe_channels_active", Kind::Gauge, "Active message channel instances.", |r| r.channels.active),
+    ("mqe_channels_retrying", Kind::Gauge, "Channels in RETRYING state.", |r| r.channels.retrying),
+    ("mqe_channels_stopped", Kind::Gauge, "Channels in STOPPED state.", |r| r.channels.stopped),
+    ("mqe_channel_message_retries", Kind::Counter, "Message retry waits on receiving channels.", |r| {
         r.channels.message_retries
     }),
-    ("mqe_channel_dead_letters", Kind::Counter, "Dead letters that channels made.", |r| {
-        r.channels.dead_letters
-    }),
-    ("mqe_channel_messages_discarded", Kind::Counter, "Undelivered messages that asked for it.", |r| {
-        r.channels.discarded
-    }),
-    ("mqe_channel_messages_dropped", Kind::Counter, "Fast messages that had nowhere to go.", |r| {
-        r.channels.dropped
-    }),
+    (
+        "mqe_channel_dead_letters",
+        Kind::Counter,
+        "Messages that channels put on the dead-letter queue.",
+        |r| r.channels.dead_letters,
+    ),
+    (
+        "mqe_channel_messages_discarded",
+        Kind::Counter,
+        "Undeliverable messages that channels discarded because of their report options.",
+        |r| r.channels.discarded,
+    ),
+    (
+        "mqe_channel_messages_dropped",
+        Kind::Counter,
+        "Undeliverable fast non-persistent messages that channels dropped.",
+        |r| r.channels.dropped,
+    ),
     (
         "mqe_channel_batches_backed_out",
         Kind::Counter,
-        "Batches with a message that had nowhere to go.",
+        "Batches backed out because of an undeliverable message.",
         |r| r.channels.backed_out,
     ),
-    ("mqe_devices", Kind::Gauge, "Devices that are known.", |r| r.area.devices),
+    ("mqe_devices", Kind::Gauge, "Known devices.", |r| r.area.devices),
     ("mqe_devices_with_messages", Kind::Gauge, "Devices that have messages.", |r| {
         r.area.devices_with_messages
     }),
@@ -65,91 +76,87 @@ const METRICS: &[Metric] = &[
         "Age of the oldest message for any device.",
         |r| r.area.oldest_age_s * 1_000_000,
     ),
-    ("mqe_device_messages", Kind::Gauge, "Messages that wait for devices or are in doubt.", |r| {
+    ("mqe_device_messages", Kind::Gauge, "Device messages that are waiting or in doubt.", |r| {
         r.area.messages
     }),
     (
         "mqe_device_messages_bytes",
         Kind::Gauge,
-        "Bytes of messages that wait for devices or are in doubt.",
+        "Bytes of device messages that are waiting or in doubt.",
         |r| r.area.bytes,
     ),
-    ("mqe_device_messages_in_doubt", Kind::Gauge, "Messages handed out and not confirmed.", |r| {
+    ("mqe_device_messages_in_doubt", Kind::Gauge, "Messages sent to devices and not yet confirmed.", |r| {
         r.area.in_doubt
     }),
-    ("mqe_device_index_bytes", Kind::Gauge, "Memory that the index of these messages takes, roughly.", |r| {
+    ("mqe_device_index_bytes", Kind::Gauge, "Approximate memory used by the device message index.", |r| {
         r.area.index_bytes
     }),
-    ("mqe_device_index_limit_bytes", Kind::Gauge, "Above this idle devices leave memory.", |r| {
-        r.area.index_bytes_max
-    }),
-    ("mqe_devices_evicted", Kind::Gauge, "Devices whose messages are not in memory, or not all.", |r| {
-        r.area.evicted_devices
-    }),
-    ("mqe_device_index_evictions", Kind::Counter, "Times at which the index of a device left memory.", |r| {
-        r.area.evictions
-    }),
-    ("mqe_device_index_loads", Kind::Counter, "Times at which the index of a device came back.", |r| {
-        r.area.loads
-    }),
-    ("mqe_device_index_rebuilds", Kind::Counter, "Times at which it came back from the journal.", |r| {
+    (
+        "mqe_device_index_limit_bytes",
+        Kind::Gauge,
+        "Index size above which idle devices are evicted from memory.",
+        |r| r.area.index_bytes_max,
+    ),
+    (
+        "mqe_devices_evicted",
+        Kind::Gauge,
+        "Devices whose index is partly or fully evicted from memory.",
+        |r| r.area.evicted_devices,
+    ),
+    ("mqe_device_index_evictions", Kind::Counter, "Device index evictions.", |r| r.area.evictions),
+    ("mqe_device_index_loads", Kind::Counter, "Device indexes loaded back into memory.", |r| r.area.loads),
+    ("mqe_device_index_rebuilds", Kind::Counter, "Device indexes rebuilt from the journal.", |r| {
         r.area.rebuilds
     }),
-    ("mqe_park_messages", Kind::Gauge, "Messages that are parked for devices that are not known.", |r| {
-        r.area.parked
-    }),
+    ("mqe_park_messages", Kind::Gauge, "Messages parked for unknown devices.", |r| r.area.parked),
     ("mqe_park_messages_bytes", Kind::Gauge, "Bytes of parked messages.", |r| r.area.parked_bytes),
     (
         "mqe_device_messages_owed",
         Kind::Gauge,
-        "Ends for which a report or a dead letter is still owed.",
+        "Deleted messages with a pending report or dead letter.",
         |r| r.area.owed,
     ),
     (
         "mqe_device_puts_waiting",
         Kind::Gauge,
-        "Puts of devices that are answered when they are in their queue manager.",
+        "Device puts waiting to be committed in their queue manager before they are acknowledged.",
         |r| r.area.puts_waiting,
     ),
     ("mqe_store_messages", Kind::Gauge, "Live messages in the store.", |r| r.store.messages),
     ("mqe_store_live_bytes", Kind::Gauge, "Bytes of live records.", |r| r.store.live_bytes),
-    ("mqe_store_keys", Kind::Gauge, "Keys of keyed state in the store.", |r| r.store.keys),
+    ("mqe_store_keys", Kind::Gauge, "Entries in the store's key-value state.", |r| r.store.keys),
     (
         "mqe_store_disk_bytes",
         Kind::Gauge,
-        "Bytes on disk: segments, those kept for reuse, the reserve, bodies.",
+        "Bytes on disk, including spare segments, reserved space and body files.",
         |r| r.store.disk_bytes,
     ),
-    ("mqe_store_body_files", Kind::Gauge, "Files of long bodies.", |r| r.store.body_files),
-    ("mqe_store_body_bytes", Kind::Gauge, "Bytes in files of long bodies.", |r| r.store.body_bytes),
-    ("mqe_store_memory_bytes", Kind::Gauge, "Memory that the store's own maps take, roughly.", |r| {
+    ("mqe_store_body_files", Kind::Gauge, "Files holding large message bodies.", |r| r.store.body_files),
+    ("mqe_store_body_bytes", Kind::Gauge, "Bytes in large message body files.", |r| r.store.body_bytes),
+    ("mqe_store_memory_bytes", Kind::Gauge, "Approximate memory used by the store's internal maps.", |r| {
         r.store.memory_bytes
     }),
-    ("mqe_store_short_of_room", Kind::Gauge, "1 while the disk has no room for new messages.", |r| {
+    ("mqe_store_short_of_room", Kind::Gauge, "1 if the disk is too full to accept new messages.", |r| {
         u64::from(r.store.short_of_room)
     }),
-    ("mqe_store_damaged", Kind::Gauge, "Records that compaction found damaged.", |r| {
+    ("mqe_store_damaged", Kind::Gauge, "Damaged records found by compaction.", |r| {
         r.store.damaged.len() as u64
     }),
-    ("mqe_store_segments", Kind::Gauge, "Segments of the journal.", |r| r.store.segments),
-    ("mqe_store_groups", Kind::Counter, "Groups written since the start.", |r| r.store.groups),
-    ("mqe_store_syncs", Kind::Counter, "Syncs since the start.", |r| r.store.syncs),
-    ("mqe_store_records", Kind::Counter, "Records written since the start.", |r| r.store.records),
-    ("mqe_store_checkpoints", Kind::Counter, "Checkpoints since the start.", |r| r.store.checkpoints),
+    ("mqe_store_segments", Kind::Gauge, "Journal segments.", |r| r.store.segments),
+    ("mqe_store_groups", Kind::Counter, "Group commits since startup.", |r| r.store.groups),
+    ("mqe_store_syncs", Kind::Counter, "Disk syncs since startup.", |r| r.store.syncs),
+    ("mqe_store_records", Kind::Counter, "Records written since startup.", |r| r.store.records),
+    ("mqe_store_checkpoints", Kind::Counter, "Checkpoints since startup.", |r| r.store.checkpoints),
     ("mqe_store_written_bytes", Kind::Counter, "Bytes written to segments, padding included.", |r| {
         r.store.written_bytes
     }),
-    ("mqe_store_moved_bytes", Kind::Counter, "Bytes of records that compaction wrote again.", |r| {
+    ("mqe_store_moved_bytes", Kind::Counter, "Bytes of records rewritten by compaction.", |r| {
         r.store.moved_bytes
     }),
-    ("mqe_store_segments_compacted", Kind::Counter, "Segments that compaction has emptied.", |r| {
-        r.store.compacted
-    }),
-    ("mqe_store_segments_recycled", Kind::Counter, "Segments that were used again.", |r| r.store.recycled),
-    ("mqe_store_index_rebuilds", Kind::Counter, "Times at which the index was written anew.", |r| {
-        r.store.index_rebuilds
-    }),
-    ("mqe_store_recoveries", Kind::Counter, "Recoveries in the process, after the journal failed.", |r| {
+    ("mqe_store_segments_compacted", Kind::Counter, "Segments emptied by compaction.", |r| r.store.compacted),
+    ("mqe_store_segments_recycled", Kind::Counter, "Segments reused.", |r| r.store.recycled),
+    ("mqe_store_index_rebuilds", Kind::Counter, "Store index rebuilds.", |r| r.store.index_rebuilds),
+    ("mqe_store_recoveries", Kind::Counter, "In-process recoveries after a journal failure.", |r| {
         r.store.recoveries
     }),
 ];
@@ -192,19 +199,24 @@ const CHANNELS: &[Each<ChannelHealth>] = &[
     ("mqe_channel_messages_waiting", Kind::Gauge, "Messages on the channel's transmission queue.", |c| {
         c.waiting
     }),
-    ("mqe_channel_stalled", Kind::Gauge, "1 while it has messages and moves none.", |c| c.stalled.into()),
+    (
+        "mqe_channel_stalled",
+        Kind::Gauge,
+        "1 if the channel has messages but is not transferring them.",
+        |c| c.stalled.into(),
+    ),
 ];
 
 /// Of each source and each outbox, with labels `source` and `kind` (local, remote, outbox).
 const SOURCES: &[Each<SourceReport>] = &[
-    ("mqe_source_running", Kind::Gauge, "1 while it is running.", |s| u64::from(s.state == "RUNNING")),
-    ("mqe_source_retrying", Kind::Gauge, "1 while it waits for its next try.", |s| {
+    ("mqe_source_running", Kind::Gauge, "1 if the source is running.", |s| u64::from(s.state == "RUNNING")),
+    ("mqe_source_retrying", Kind::Gauge, "1 if the source is waiting to retry.", |s| {
         u64::from(s.state == "RETRYING")
     }),
     (
         "mqe_source_messages_moved",
         Kind::Counter,
-        "Messages moved: to devices, or into the queue manager.",
+        "Messages transferred to devices or to the queue manager.",
         |s| s.moved,
     ),
     ("mqe_source_messages_parked", Kind::Counter, "Messages parked.", |s| s.parked),
@@ -214,17 +226,17 @@ const SOURCES: &[Each<SourceReport>] = &[
     (
         "mqe_source_messages_discarded",
         Kind::Counter,
-        "Messages discarded, as their options or a rule say.",
+        "Messages discarded because of their report options or a rule.",
         |s| s.discarded,
     ),
     (
         "mqe_source_messages_expired",
         Kind::Counter,
-        "Messages of the outbox that had expired before they could be put.",
+        "Outbox messages that expired before they could be put.",
         |s| s.expired,
     ),
-    ("mqe_source_messages_waiting", Kind::Gauge, "Messages that wait in the outbox.", |s| s.waiting),
-    ("mqe_source_messages_waiting_bytes", Kind::Gauge, "Bytes that wait in the outbox.", |s| s.waiting_bytes),
+    ("mqe_source_messages_waiting", Kind::Gauge, "Messages waiting in the outbox.", |s| s.waiting),
+    ("mqe_source_messages_waiting_bytes", Kind::Gauge, "Bytes waiting in the outbox.", |s| s.waiting_bytes),
 ];
 
 /// Of each class of devices, with the label `class`.
@@ -236,25 +248,23 @@ const CLASSES: &[Each<ClassReport>] = &[
 
 /// Of each exit of the chain, with the label `exit`.
 const EXITS: &[Each<ExitReport>] = &[
-    ("mqe_exit_calls", Kind::Counter, "Messages that it has seen.", |e| e.calls),
-    ("mqe_exit_refused", Kind::Counter, "Messages that it has refused.", |e| e.refused),
-    ("mqe_exit_failures", Kind::Counter, "Failures, panics and time-outs.", |e| e.failures),
-    ("mqe_exit_late", Kind::Counter, "Calls that were not done in time.", |e| e.late),
-    ("mqe_exit_call_mean_seconds", Kind::Gauge, "Mean time of a call.", |e| e.mean_us),
-    ("mqe_exit_call_longest_seconds", Kind::Gauge, "The longest call.", |e| e.max_us),
+    ("mqe_exit_calls", Kind::Counter, "Messages processed by the exit.", |e| e.calls),
+    ("mqe_exit_refused", Kind::Counter, "Messages refused by the exit.", |e| e.refused),
+    ("mqe_exit_failures", Kind::Counter, "Exit failures, including panics and timeouts.", |e| e.failures),
+    ("mqe_exit_late", Kind::Counter, "Exit calls that timed out.", |e| e.late),
+    ("mqe_exit_call_mean_seconds", Kind::Gauge, "Mean duration of an exit call.", |e| e.mean_us),
+    ("mqe_exit_call_longest_seconds", Kind::Gauge, "Maximum duration of an exit call.", |e| e.max_us),
 ];
 
 /// Name, help, and its value in a report: shares, 0 to 1.
 type Share = (&'static str, &'static str, fn(&StatusReport) -> f64);
 
 const SHARES: &[Share] = &[
-    ("mqe_store_live_lowest_ratio", "Live records in the segment that has the fewest, as a share.", |r| {
+    ("mqe_store_live_lowest_ratio", "Lowest fraction of live records in any segment.", |r| {
         r.store.live_share_lowest
     }),
-    ("mqe_store_live_ratio", "Live records in all segments, as a share.", |r| r.store.live_share_average),
-    ("mqe_store_moved_ratio", "What compaction wrote, as a share of all that was written.", |r| {
-        r.store.moved_share
-    }),
+    ("mqe_store_live_ratio", "Fraction of live records across all segments.", |r| r.store.live_share_average),
+    ("mqe_store_moved_ratio", "Fraction of written bytes that compaction wrote.", |r| r.store.moved_share),
 ];
 
 /// Name, help, units of the values in one of the metric's, the exponents of two that have a bucket, and its value.
@@ -264,30 +274,26 @@ type Distribution =
 const DISTRIBUTIONS: &[Distribution] = &[
     (
         "mqe_core_apply_seconds",
-        "Time of each turn of the core: it applies the commands that wait.",
+        "Time spent applying commands in each iteration of the core's event loop.",
         1e6,
         2..=22,
         |r| &r.apply_us,
     ),
-    ("mqe_store_group_bytes", "Bytes of each write.", 1.0, 12..=26, |r| &r.store.group_bytes),
-    ("mqe_store_sync_seconds", "Time of each sync.", 1e6, 5..=24, |r| &r.store.sync_us),
-    (
-        "mqe_store_wait_seconds",
-        "Time of each batch from being handed over to being on disk.",
-        1e6,
-        5..=24,
-        |r| &r.store.wait_us,
-    ),
+    ("mqe_store_group_bytes", "Size of each journal write.", 1.0, 12..=26, |r| &r.store.group_bytes),
+    ("mqe_store_sync_seconds", "Duration of each disk sync.", 1e6, 5..=24, |r| &r.store.sync_us),
+    ("mqe_store_wait_seconds", "Time from submitting a batch until it is durable.", 1e6, 5..=24, |r| {
+        &r.store.wait_us
+    }),
 ];
 
 /// Name, help, and counts by the label `kind`.
 type ByKind = (&'static str, &'static str, fn(&StatusReport) -> &BTreeMap<String, u64>);
 
 const BY_KIND: &[ByKind] = &[
-    ("mqe_store_record_bytes", "Bytes of records written since the start.", |r| &r.store.bytes_by_kind),
+    ("mqe_store_record_bytes", "Bytes of records written since startup.", |r| &r.store.bytes_by_kind),
     (
         "mqe_device_messages_counted",
-        "What became of messages for devices and of theirs, since the data directory was made.",
+        "Outcomes of messages to and from devices since the data directory was created.",
         |r| &r.area.ends,
     ),
 ];
@@ -310,14 +316,18 @@ impl Collector for Figures {
     fn encode(&self, mut out: DescriptorEncoder) -> fmt::Result {
         let (report, out) = (&self.0, &mut out);
         let names = [("version", &report.version), ("gateway", &report.gateway)];
-        head("mqe_build", Kind::Info, "What runs here.", out)?.encode_info(&names)?;
+        head("mqe_build", Kind::Info, "Version and identity of the service.", out)?.encode_info(&names)?;
         for (name, kind, help, value) in METRICS {
             sample(name, *kind, value(report), head(name, *kind, help, out)?)?;
         }
         each(SOURCES, &report.sources, out, |s| vec![("source", &s.name), ("kind", &s.kind)])?;
         let health = &self.1;
-        let mut family =
-            head("mqe_source_stalled", Kind::Gauge, "1 while it is running but makes no progress.", out)?;
+        let mut family = head(
+            "mqe_source_stalled",
+            Kind::Gauge,
+            "1 if the source is running but making no progress.",
+            out,
+        )?;
         for SourceReport { name, kind, .. } in &report.sources {
             let stalled =
                 health.stalled_sources.iter().any(|stalled| (&stalled.name, &stalled.kind) == (name, kind));
@@ -336,7 +346,7 @@ impl Collector for Figures {
         let mut family = head(
             "mqe_devices_with_backlog",
             Kind::Gauge,
-            "Devices that have at least so many messages.",
+            "Devices with at least the given number of messages.",
             out,
         )?;
         for exponent in [4, 8, 12, 16] {

@@ -74,66 +74,79 @@ pub(crate) type MoreRoutes = fn(&mut Api);
 
 fn api(more: MoreRoutes) -> Api {
     let mut api = Api::new();
-    api.open("/healthz", "Whether the process answers", "text/plain", get(async || "alive\n"));
+    api.open("/healthz", "Check that the process is alive", "text/plain", get(async || "alive\n"));
     api.open(
         "/readyz",
-        "Whether it serves: 503 while it starts, recovers or stops",
+        "Check readiness; returns 503 during startup, recovery and shutdown",
         "text/plain",
         get(ready),
     );
-    api.open("/metrics", "Figures, as OpenMetrics", metrics::CONTENT_TYPE, get(metrics_text));
-    api.get("/status", "status", "The state of everything", |call, Nothing {}, Nothing {}| async move {
+    api.open("/metrics", "Get metrics in OpenMetrics format", metrics::CONTENT_TYPE, get(metrics_text));
+    api.get("/status", "status", "Get the service status", |call, Nothing {}, Nothing {}| async move {
         Ok(call.backend.status().await)
     });
-    api.get("/store", "store", "The store's figures", |call, Nothing {}, Nothing {}| async move {
+    api.get("/store", "store", "Get store statistics", |call, Nothing {}, Nothing {}| async move {
         Ok(call.backend.store().await)
     });
-    api.get("/devices", "devices", "A page of devices", |call, Nothing {}, query| async move {
+    api.get("/devices", "devices", "List devices", |call, Nothing {}, query| async move {
         call.backend.devices(query).await
     });
-    api.get("/devices/{device}", "device", "One device", |call, of: OfDevice, Nothing {}| async move {
+    api.get("/devices/{device}", "device", "Get a device", |call, of: OfDevice, Nothing {}| async move {
         call.backend.device(&of.device).await
     });
-    api.get("/devices/{device}/messages", "messages", "A page of a device's messages", messages);
-    api.get("/devices/{device}/messages/{id}", "message", "A message with its content", message);
+    api.get("/devices/{device}/messages", "messages", "List a device's messages", messages);
+    api.get("/devices/{device}/messages/{id}", "message", "Get a message and its content", message);
     api.get(
         "/trace/{id}",
         "trace",
-        "What happened to a message",
+        "Get the delivery history of a message",
         |call, of: Traced, Nothing {}| async move { call.backend.trace(&of.id).await },
     );
-    api.get("/sources", "sources", "Sources and outboxes", |call, Nothing {}, Nothing {}| async move {
+    api.get("/sources", "sources", "List sources and outboxes", |call, Nothing {}, Nothing {}| async move {
         Ok(call.backend.sources().await)
     });
-    api.get("/park", "park", "What is parked", |call, Nothing {}, Nothing {}| async move {
+    api.get("/park", "park", "List parked messages by device", |call, Nothing {}, Nothing {}| async move {
         Ok(call.backend.parked().await)
     });
-    api.get("/exits", "exits", "The chain of exits", |call, Nothing {}, Nothing {}| async move {
+    api.get("/exits", "exits", "List the exits", |call, Nothing {}, Nothing {}| async move {
         Ok(call.backend.exits())
     });
-    api.get("/route", "route", "Where a message would go", |call, Nothing {}, to: Address| async move {
-        Ok(call.backend.route(&to.queue, &to.q_mgr).await?)
-    });
-    api.get("/trigger", "trigger", "Whether a queue triggers", |call, Nothing {}, of: OfQueue| async move {
-        mq_wire::QName::new(&of.queue).map_err(|error| Problem::malformed(error.to_string()))?;
-        call.backend.trigger(&of.queue).await.map_err(Problem::of_lookup)
-    });
-    api.get("/definitions", "definitions", "Objects as MQSC", |call, Nothing {}, of: Objects| async move {
-        crate::report::definition_filter(&of.kind, &of.name).map_err(Problem::malformed)?;
-        Ok(call.backend.definitions(&of.kind, &of.name).await?)
-    });
-    api.post("/operate", "operate", "Do an operation", OPERATION_BYTES_MAX, operate);
+    api.get(
+        "/route",
+        "route",
+        "Show how a message would be routed",
+        |call, Nothing {}, to: Address| async move { Ok(call.backend.route(&to.queue, &to.q_mgr).await?) },
+    );
+    api.get(
+        "/trigger",
+        "trigger",
+        "Explain whether a queue would trigger",
+        |call, Nothing {}, of: OfQueue| async move {
+            mq_wire::QName::new(&of.queue).map_err(|error| Problem::malformed(error.to_string()))?;
+            call.backend.trigger(&of.queue).await.map_err(Problem::of_lookup)
+        },
+    );
+    api.get(
+        "/definitions",
+        "definitions",
+        "Export object definitions as MQSC",
+        |call, Nothing {}, of: Objects| async move {
+            crate::report::definition_filter(&of.kind, &of.name).map_err(Problem::malformed)?;
+            Ok(call.backend.definitions(&of.kind, &of.name).await?)
+        },
+    );
+    api.post("/operate", "operate", "Perform an administrative operation", OPERATION_BYTES_MAX, operate);
     api.post(
         "/mqsc",
         "mqsc",
-        "Do an MQSC command",
+        "Run an MQSC command",
         COMMAND_BYTES_MAX,
         |call, request: MqscRequest| async move { Ok(call.backend.mqsc(&request, call.who).await?) },
     );
     api.post(
         BACKUP,
         "backup",
-        "Back the store up",
+        "Back up the store",
         REQUEST_BYTES_MAX,
         |call, to: BackupRequest| async move {
             Ok(audited(&call, "backup", json!(to), call.backend.backup(to)).await?)
@@ -145,50 +158,50 @@ fn api(more: MoreRoutes) -> Api {
 
 #[derive(Deserialize, JsonSchema)]
 struct OfDevice {
-    /// The device's name.
+    /// Device name.
     device: String,
 }
 
 #[derive(Deserialize, JsonSchema)]
 struct OfMessage {
-    /// The device's name.
+    /// Device name.
     device: String,
-    /// The message's id or uid.
+    /// Message id or uid.
     id: String,
 }
 
 #[derive(Deserialize, JsonSchema)]
 struct Traced {
-    /// The message's id, its uid, or its MsgId in hexadecimal.
+    /// Message id, uid or hexadecimal MsgId.
     id: String,
 }
 
 #[derive(Deserialize, JsonSchema)]
 struct Address {
-    /// The queue, as an application names it.
+    /// Queue name, as an application would specify it.
     queue: String,
-    /// Its queue manager; without one the embedded queue manager.
+    /// Queue manager name. Defaults to the embedded queue manager.
     #[serde(default)]
     q_mgr: String,
 }
 
 #[derive(Deserialize, JsonSchema)]
 struct OfQueue {
-    /// The queue's name.
+    /// Queue name.
     queue: String,
 }
 
 #[derive(Deserialize, JsonSchema)]
 struct Objects {
-    /// `all`, or a type as dmpmqcfg names it.
+    /// Object type as in dmpmqcfg, or `all`.
     kind: String,
-    /// A name, which may end with `*`.
+    /// Object name. A trailing `*` is a wildcard.
     #[serde(default)]
     name: String,
 }
 
 async fn ready(State(shared): State<Arc<Shared>>) -> Result<&'static str, Problem> {
-    let not_ready = || Problem::unavailable("not ready: the service starts, recovers or stops");
+    let not_ready = || Problem::unavailable("not ready: the service is starting, recovering or stopping");
     shared.backend.ready().then_some("ready\n").ok_or_else(not_ready)
 }
 
@@ -235,7 +248,9 @@ async fn message(call: Call, of: OfMessage, _: Nothing) -> Result<MessageContent
     let recorded =
         call.backend.audit().record(Entry::new(call.who, "read-message", details).ended(&content)).await;
     recorded.map_err(|error| {
-        Problem::unavailable(format!("no message is shown while the audit trail cannot be written: {error}"))
+        Problem::unavailable(format!(
+            "messages cannot be shown while the audit trail is not writable: {error}"
+        ))
     })?;
     content
 }
@@ -262,7 +277,7 @@ pub(crate) async fn audited<T: serde::Serialize, E: std::fmt::Display>(
 
 async fn unknown(request: Request) -> Problem {
     let path = request.uri().path();
-    Problem::not_found(format!("there is nothing at {path}: the API is below {API}, see /openapi.json"))
+    Problem::not_found(format!("no route matches {path}; the API is under {API}, see /openapi.json"))
 }
 
 async fn check_token(State(shared): State<Arc<Shared>>, request: Request, next: Next) -> Response {
@@ -276,10 +291,11 @@ async fn check_token(State(shared): State<Arc<Shared>>, request: Request, next: 
     {
         return next.run(request).await;
     }
-    let why = if given.is_some() { "the token is wrong" } else { "a token is needed" };
+    let why = if given.is_some() { "invalid token" } else { "missing token" };
     shared.backend.audit().access(&Entry::new(who(&request), "authenticate", Value::Null).refused(why));
     let detail = format!(
-        "{why}: it is in admin.token in the data directory of the service (`Authorization: Bearer TOKEN`)"
+        "{why}; send the token from admin.token in the service's data directory as `Authorization: \
+         Bearer TOKEN`"
     );
     ([(header::WWW_AUTHENTICATE, "Bearer")], Problem::new(StatusCode::UNAUTHORIZED, detail)).into_response()
 }
@@ -294,6 +310,8 @@ async fn limit_time(
     }
     let answer = tokio::time::timeout(shared.request_time_max, next.run(request)).await;
     answer.map_err(|_| {
-        Problem::unavailable("no answer in time: the service is busy; an act that has begun goes on")
+        Problem::unavailable(
+            "request timed out because the service is busy; an operation that has started will continue",
+        )
     })
 }

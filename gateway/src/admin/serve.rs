@@ -29,12 +29,12 @@ const STOP_TIME_MAX: Duration = Duration::from_secs(2);
 /// Pause after an accept that failed, as it does when the process has no file handle left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// What can be configured of the bounds.
+/// The configurable limits of the admin listener.
 #[derive(Debug, Clone, Copy)]
 pub struct AdminBounds {
-    /// Connections at the same time; further ones wait to be accepted.
+    /// Maximum number of concurrent connections; further connections wait to be accepted.
     pub connections_max: usize,
-    /// Time of a request.
+    /// The request timeout.
     pub request_time_max: Duration,
 }
 
@@ -47,7 +47,7 @@ impl From<&Admin> for AdminBounds {
     }
 }
 
-/// Serves with the default bounds until `stop`.
+/// Serves the admin API with the default limits until `stop` is cancelled.
 pub async fn serve(
     listener: TcpListener,
     token: String,
@@ -57,7 +57,7 @@ pub async fn serve(
     serve_bounded(listener, token, backend, AdminBounds::from(&Admin::default()), stop).await
 }
 
-/// Serves until `stop`; requests that are being answered then are finished.
+/// Serves the admin API until `stop` is cancelled, then finishes the requests in progress.
 pub async fn serve_bounded(
     listener: TcpListener,
     token: String,
@@ -114,7 +114,7 @@ pub(crate) async fn serve_with(
     }
     tracker.close();
     if tokio::time::timeout(STOP_TIME_MAX, tracker.wait()).await.is_err() {
-        tracing::info!("admin requests were cut off by the stop");
+        tracing::info!("admin requests were interrupted by shutdown");
     }
     Ok(())
 }
@@ -145,6 +145,6 @@ async fn serve_connection(
         }
     };
     if let Err(error) = result {
-        tracing::trace!(%error, "an admin connection ended");
+        tracing::trace!(%error, "admin connection closed");
     }
 }

@@ -5,19 +5,19 @@ use std::io::{self, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
-/// The file in the data directory.
+/// The name of the admin token file in the data directory.
 pub const TOKEN_FILE: &str = "admin.token";
 
 /// Random bytes in a token.
 const TOKEN_BYTES: usize = 32;
 
-/// The token of the data directory; a new one is made when the file is missing or damaged.
+/// Returns the data directory's admin token, generating one if the file is missing or damaged.
 pub fn ensure_token(data: &Path) -> io::Result<String> {
     let file = data.join(TOKEN_FILE);
     match read_token(data) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-            tracing::warn!(file = %file.display(), "the admin token is empty or damaged: a new one replaces it");
+            tracing::warn!(file = %file.display(), "the admin token is empty or damaged; generating a new one");
         }
         found => return found,
     }
@@ -25,7 +25,7 @@ pub fn ensure_token(data: &Path) -> io::Result<String> {
         .map_err(|error| io::Error::new(error.kind(), format!("cannot write {}: {error}", file.display())))
 }
 
-/// The token of the data directory.
+/// Reads the data directory's admin token.
 pub fn read_token(data: &Path) -> io::Result<String> {
     let file = data.join(TOKEN_FILE);
     let (bytes, metadata) =
@@ -33,11 +33,12 @@ pub fn read_token(data: &Path) -> io::Result<String> {
             if error.kind() == io::ErrorKind::NotFound {
                 return error;
             }
-            let advice = "make it a file that this user can read, or remove it and restart the service";
+            let advice = "make the file readable by this user, or remove it and restart the service";
             io::Error::new(error.kind(), format!("cannot read {}: {error}; {advice}", file.display()))
         })?;
     if metadata.permissions().mode() & 0o077 != 0 {
-        tracing::warn!(file = %file.display(), "others can read the admin token: chmod 600 it, or remove it and start again");
+        tracing::warn!(file = %file.display(), "the admin token is readable by other users; chmod 600 it, or remove it and restart the \
+             service");
     }
     match String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').trim() {
         token if !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic()) => {
@@ -45,7 +46,7 @@ pub fn read_token(data: &Path) -> io::Result<String> {
         }
         _ => Err(io::Error::new(
             io::ErrorKind::InvalidData,
-            format!("{} is empty or damaged: restart the service, which makes a new token", file.display()),
+            format!("{} is empty or damaged; restart the service to generate a new token", file.display()),
         )),
     }
 }

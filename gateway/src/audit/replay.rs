@@ -96,7 +96,8 @@ impl History {
         }
         anyhow::ensure!(
             lines_read > 0,
-            "there is no audit trail in {}: give the old data directory, or a copy of its {ACTS_FILE} (JSON lines in UTF-8)",
+            "no audit trail found in {}; specify the old data directory or a copy of its {ACTS_FILE} \
+             (JSON lines in UTF-8)",
             path.display()
         );
         Ok(history)
@@ -139,8 +140,10 @@ impl History {
                 .push(format!("{count} lines of the audit trail cannot be read, the first at {first}"));
         }
         if let Some(first) = self.acts.first().filter(|first| self.is_rotated && first.time > since) {
-            plan.warnings
-                .push(format!("the audit trail begins at {}: earlier acts were rotated out", first.time));
+            plan.warnings.push(format!(
+                "the audit trail begins at {}; earlier operations were rotated out",
+                first.time
+            ));
         }
         plan
     }

@@ -46,9 +46,9 @@ impl ChannelServer {
         let definition = Box::new(definition);
         let outcome = ask(core, |answer| ChannelCommand::Define { definition, verdict, answer }).await?;
         match outcome {
-            Ok(()) => tracing::info!(channel = %caller.name, "the channel has been defined automatically"),
+            Ok(()) => tracing::info!(channel = %caller.name, "channel auto-defined"),
             Err(reason) => {
-                tracing::warn!(channel = %caller.name, %reason, "the channel is not defined automatically");
+                tracing::warn!(channel = %caller.name, %reason, "channel auto-definition refused");
             }
         }
         Ok(outcome.is_ok())
@@ -79,7 +79,7 @@ impl ChannelServer {
         read_changes(&model, &wanted).map_err(|why| {
             (
                 Reason::CCF_CHAD_EXIT_ERROR,
-                format!("CHADEXIT('{}') has set what cannot be: {why}", definition.exit),
+                format!("CHADEXIT('{}') returned an invalid definition: {why}", definition.exit),
             )
         })
     }

@@ -100,7 +100,7 @@ impl Responder<'_> {
         match ask(&self.core, |answer| ChannelCommand::Called { call: Box::new(call), answer }).await? {
             CallOutcome::Accepted { run, attributes, .. } => Ok(Some(Admitted { run, name, attributes })),
             CallOutcome::CallsBack => {
-                tracing::info!(%partner, "the partner asks for messages, and is called back");
+                tracing::info!(%partner, "the partner requested messages; calling it back");
                 self.machine.call_back(clock::now().instant);
                 Ok(None)
             }

@@ -130,7 +130,7 @@ impl Dialler<'_> {
     async fn in_time<T>(&self, step: impl Future<Output = io::Result<T>>) -> Result<T, String> {
         match tokio::time::timeout(self.server.patience, step).await {
             Ok(outcome) => outcome.map_err(|error| error.to_string()),
-            Err(_) => Err(format!("no answer in {} s", self.server.patience.as_secs())),
+            Err(_) => Err(format!("no response within {} s", self.server.patience.as_secs())),
         }
     }
 }

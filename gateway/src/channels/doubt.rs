@@ -25,20 +25,20 @@ pub(crate) struct Order {
 
 /// Does it. Says what is known, and what was done; an error says what to do instead.
 pub(crate) async fn resolve(server: &ChannelServer, order: Order) -> Result<Vec<String>, String> {
-    let stopping = |_| "the service is stopping, or its journal failed: ask again".to_owned();
+    let stopping = |_| "the service is stopping or its journal failed; retry the request".to_owned();
     let core = server.core.newest().await.map_err(stopping)?;
     let name = Name::from(order.channel);
     let ask = |answer| Command::MessageChannel(ChannelCommand::Plan { name, answer });
     let found = core.ask(Lane::Control, ask).await.map_err(stopping)?;
     let (plan, Some(doubt)) = found.map_err(|refusal| refusal.to_string())? else {
-        return Err(format!("no batch of {name} is in doubt: nothing has to be resolved"));
+        return Err(format!("channel {name} has no in-doubt batch to resolve"));
     };
     let said = partner_says(server, order.channel, &plan, &doubt).await;
     let mut lines = explain(name, &doubt, &said);
     let commit = decide(order, said.ok()).map_err(|why| format!("{}\n{why}", lines.join("\n")))?;
-    let what = if commit { "deleted here" } else { "back on the transmission queue, and sent again" };
+    let what = if commit { "deleted locally" } else { "returned to the transmission queue for resending" };
     if order.dry_run {
-        lines.push(format!("nothing was done; without --dry-run the messages would be {what}"));
+        lines.push(format!("dry run: the messages would be {what}"));
         return Ok(lines);
     }
     let (outcome, needs) =
@@ -46,9 +46,9 @@ pub(crate) async fn resolve(server: &ChannelServer, order: Order) -> Result<Vec<
             .await
             .map_err(stopping)?;
     outcome.map_err(|refusal| refusal.to_string())?;
-    core.durable(Some(needs)).await.map_err(|_| "the journal failed: ask again".to_owned())?;
-    lines.push(format!("the messages are {what}"));
-    tracing::warn!(channel = %name, commit, "an operator has resolved the batch in doubt");
+    core.durable(Some(needs)).await.map_err(|_| "the journal failed; retry the request".to_owned())?;
+    lines.push(format!("the messages were {what}"));
+    tracing::warn!(channel = %name, commit, "in-doubt batch resolved by an operator");
     Ok(lines)
 }
 
@@ -66,23 +66,27 @@ async fn partner_says(
     if partner == doubt.partner {
         return Ok(committed);
     }
-    Err(format!("{partner} answers at CONNAME, and only {} can say what became of the batch", doubt.partner))
+    Err(format!("CONNAME reaches {partner}, but only {} knows the outcome of the batch", doubt.partner))
 }
 
 fn explain(name: Name, doubt: &DoubtReport, said: &Result<bool, String>) -> Vec<String> {
     let DoubtReport { partner, batch, messages } = doubt;
     let mut lines = vec![format!(
-        "{name}: a batch of {messages} messages is in doubt with {partner}: unit of work {}, last number {}",
+        "{name}: a batch of {messages} messages is in doubt with {partner}: unit of work {}, last \
+         sequence number {}",
         batch.luwid, batch.sequence
     )];
     lines.push(match said {
-        Ok(true) => format!("{partner} has the batch: to commit deletes it here; to back out would send it twice"),
+        Ok(true) => format!(
+            "{partner} received the batch: committing deletes the local copy; backing out would \
+             duplicate it"
+        ),
         Ok(false) => {
-            format!("{partner} has nothing of the batch: to back out sends it again; to commit would lose it")
+            format!("{partner} did not receive the batch: backing out resends it; committing would lose it")
         }
         Err(why) => format!(
-            "{partner} cannot be asked: {why}. Compare by hand: if DISPLAY CHSTATUS({name}) SAVED ALL there shows \
-             LSTLUWID({}), it has the batch, and commit is right; else back out",
+            "cannot query {partner}: {why}. Run DISPLAY CHSTATUS({name}) SAVED ALL there: if it shows \
+             LSTLUWID({}), the batch was received and you should commit; otherwise back out",
             batch.luwid
         ),
     });
@@ -93,11 +97,16 @@ fn explain(name: Name, doubt: &DoubtReport, said: &Result<bool, String>) -> Vec<
 fn decide(order: Order, said: Option<bool>) -> Result<bool, String> {
     match (order.commit, said) {
         (None, Some(said)) => Ok(said),
-        (None, None) => Err("say --commit or --backout, and --force, when you have compared".to_owned()),
+        (None, None) => {
+            Err("compare the channel status at both ends, then specify --commit or --backout with --force"
+                .to_owned())
+        }
         (Some(wanted), Some(said)) if wanted == said => Ok(wanted),
         (Some(wanted), _) if order.force => Ok(wanted),
-        (Some(_), Some(_)) => Err("that is the wrong order: leave it out, or say --force".to_owned()),
-        (Some(_), None) => Err("say --force as well when you have compared".to_owned()),
+        (Some(_), Some(_)) => {
+            Err("the requested action contradicts the partner; omit it, or add --force".to_owned())
+        }
+        (Some(_), None) => Err("compare the channel status at both ends, then add --force".to_owned()),
     }
 }
 

@@ -14,37 +14,39 @@ use crate::core::Stopped;
 pub(super) enum ChannelError {
     #[error("{}", protocol(.error))]
     Protocol { error: MessageError, in_doubt: bool },
-    #[error("AMQ9206: the connection to the partner broke: {error}; the channel calls again by itself")]
+    #[error("AMQ9206: connection to the partner lost: {error}; the channel will reconnect automatically")]
     Socket { error: io::Error, in_doubt: bool },
-    #[error("AMQ9202: no address in CONNAME answers: {0}; the channel calls again by itself")]
+    #[error("AMQ9202: no address in CONNAME is reachable: {0}; the channel will retry automatically")]
     NoAddress(String),
     #[error("{}", queue(*.0))]
     Queue(Reason),
     #[error(
-        "AMQ9507: a batch is in doubt with the queue manager {other}, and {partner} answered: only {other} can say what became of it. \
-         Correct CONNAME; or compare DISPLAY CHSTATUS SAVED at both ends, and RESOLVE CHANNEL"
+        "AMQ9507: a batch is in doubt with queue manager {other}, but the channel reached {partner}; \
+         only {other} knows the outcome. Correct CONNAME, or compare DISPLAY CHSTATUS SAVED at both ends \
+         and run RESOLVE CHANNEL"
     )]
     DoubtWith { partner: QMgrName, other: QMgrName },
     #[error(
-        "AMQ9506: the partner could not store a message of the batch, neither on its queue nor as a dead letter ({0}): \
-         the batch is back on the transmission queue, and comes again. Make room there, or name a dead-letter queue"
+        "AMQ9506: the partner could not put a message on its destination or dead-letter queue ({0}); the \
+         batch was backed out and will be resent. Free space at the partner, or define a dead-letter \
+         queue there"
     )]
     BackedOut(StatusCode),
     #[error(
-        "AMQ9511: a message has nowhere to go ({0}): its batch is refused as a whole, and the sender tries again"
+        "AMQ9511: a message is undeliverable ({0}); the whole batch was refused and the sender will retry"
     )]
     NotStored(Reason),
-    #[error("AMQ9511: {what}; it stays on the transmission queue and holds up those behind it: {why}")]
+    #[error("AMQ9511: {what}; it stays on the transmission queue and blocks later messages: {why}")]
     NotSent { what: String, why: NowhereToGo },
     #[error("{error}")]
     Exit { error: EndedByExit, in_doubt: bool },
     #[error(transparent)]
     Refused(#[from] CallRefusal),
-    #[error("AMQ9528: the partner wants the channel to end; it is called again")]
+    #[error("AMQ9528: the partner requested that the channel close; the channel will retry")]
     PartnerCloses,
     #[error("AMQ9528: the channel was stopped")]
     Stopped { in_doubt: bool },
-    #[error("the partner calls back")]
+    #[error("the partner will call back")]
     CallsBack,
     #[error("AMQ9525: the queue manager is ending, or its journal failed")]
     Core { in_doubt: bool },
@@ -126,56 +128,58 @@ fn queue(reason: Reason) -> String {
             "AMQ9549: the transmission queue is inhibited for gets: ALTER QLOCAL() GET(ENABLED)".to_owned()
         }
         Reason::XMIT_Q_USAGE_ERROR => {
-            "AMQ9531: the queue that XMITQ names is no transmission queue: ALTER QLOCAL() USAGE(XMITQ)"
+            "AMQ9531: the queue that XMITQ names is not a transmission queue: ALTER QLOCAL() USAGE(XMITQ)"
                 .to_owned()
         }
         Reason::OBJECT_IN_USE => {
-            "AMQ9514: somebody else has the transmission queue open for input, another channel perhaps"
+            "AMQ9514: the transmission queue is already open for input, possibly by another channel"
                 .to_owned()
         }
         Reason::MAX_CONNS_LIMIT_REACHED => {
-            "AMQ9513: there are as many connections as there may be".to_owned()
+            "AMQ9513: the maximum number of connections has been reached".to_owned()
         }
         reason => format!("AMQ9509: the transmission queue cannot be opened: reason {reason}"),
     }
 }
 
 fn protocol(error: &MessageError) -> String {
-    let safe = "First see that nothing is in doubt (DISPLAY CHSTATUS SAVED at both ends), then RESET CHANNEL at the sending end";
+    let safe = "Check that no batch is in doubt (DISPLAY CHSTATUS SAVED at both ends), then run RESET CHANNEL \
+         at the sending end";
     match error {
         MessageError::Sequence { found, expected } => format!(
-            "AMQ9526: message {found} came, and {expected} was expected: one of the two ends has forgotten messages. {safe}"
+            "AMQ9526: received sequence number {found}, expected {expected}; one end has lost its \
+             channel state. {safe}"
         ),
         MessageError::Refused { code: StatusCode::MSG_SEQUENCE_ERROR, value } => {
             let expected = value.map(|value| format!(", which expects {value}")).unwrap_or_default();
-            format!(
-                "AMQ9526: the number of a message is not the one that is next at the partner{expected}. {safe}"
-            )
+            format!("AMQ9526: the message sequence number was rejected by the partner{expected}. {safe}")
         }
         MessageError::Refused { code, .. } => match *code {
             StatusCode::NO_CHANNEL => {
-                "AMQ9520: the partner does not know the channel: define it there with the same name"
+                "AMQ9520: the channel is not defined at the partner; define it there with the same name"
                     .to_owned()
             }
             StatusCode::CHANNEL_WRONG_TYPE => {
-                "AMQ9547: the channel has a type at the partner that does not go with this one".to_owned()
+                "AMQ9547: the channel type at the partner is incompatible with this one".to_owned()
             }
             StatusCode::CHANNEL_UNAVAILABLE => {
-                "AMQ9558: the channel is stopped or busy at the partner; it is called again".to_owned()
+                "AMQ9558: the channel is stopped or busy at the partner; the channel will retry".to_owned()
             }
             StatusCode::QM_TERMINATING | StatusCode::QM_UNAVAILABLE => {
-                "AMQ9524: the partner's queue manager is ending; it is called again".to_owned()
+                "AMQ9524: the partner's queue manager is ending; the channel will retry".to_owned()
             }
             StatusCode::USER_CLOSED => {
                 "AMQ9528: an operator has stopped the channel at the partner".to_owned()
             }
             StatusCode::CLOSED_BY_EXIT => {
-                "AMQ9496: an exit at the partner ended the channel: its log says why".to_owned()
+                "AMQ9496: an exit at the partner closed the channel; see the partner's log".to_owned()
             }
-            StatusCode::WRAP_VALUE => "AMQ9503: SEQWRAP differs at the two ends: set it alike".to_owned(),
+            StatusCode::WRAP_VALUE => {
+                "AMQ9503: SEQWRAP differs between the two ends; set the same value at both".to_owned()
+            }
             code => format!("AMQ9523: the partner ended the channel: {code}"),
         },
-        MessageError::Negotiation { .. } => format!("AMQ9503: {error}: set it alike at both ends"),
+        MessageError::Negotiation { .. } => format!("AMQ9503: {error}; set the same value at both ends"),
         MessageError::Closed(_) => format!("AMQ9209: {error}"),
         MessageError::Silent(_) => format!("AMQ9206: {error}"),
         _ => format!("AMQ9504: {error}"),

@@ -11,9 +11,9 @@ use tokio_util::sync::CancellationToken;
 /// Which limit was reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Full {
-    #[error("the channel has as many instances as MAXINST allows")]
+    #[error("the channel has reached its MAXINST limit")]
     Channel,
-    #[error("the channel has as many instances of this client as MAXINSTC allows")]
+    #[error("the client has reached the channel's MAXINSTC limit")]
     Client,
 }
 

@@ -64,19 +64,18 @@ fn check(bytes: &Bytes, before: &Bytes, terms: &AgreedTerms) -> Result<(), (Reas
     if length <= length_max && bytes[..Mqxqh::LENGTH] == before[..Mqxqh::LENGTH] {
         return Ok(());
     }
-    let broken = |why| (Reason::XQH_ERROR, format!("a message exit broke its header: {why}"));
+    let broken = |why| (Reason::XQH_ERROR, format!("a message exit corrupted the header: {why}"));
     let md =
         |bytes| header_of(bytes).map(|header| header.msg_desc).map_err(|error| broken(error.to_string()));
     let (md, md_before) = (md(bytes)?, md(before)?);
     // By this both ends know whether it is in the batch.
     if terms.fast && md.persistence != md_before.persistence {
-        return Err(broken("persistence can be changed with NPMSPEED(NORMAL) only".to_owned()));
+        return Err(broken("persistence can be changed only with NPMSPEED(NORMAL)".to_owned()));
     }
     let length =
         length.saturating_sub(if md.format == FormatName::MD_EXTENSION { Mqmde::length(2) } else { 0 });
     if length > length_max {
-        let why =
-            format!("it has {length} bytes, and the lower MAXMSGL of the channel's ends is {length_max}");
+        let why = format!("its length of {length} bytes exceeds the negotiated MAXMSGL of {length_max}");
         return Err((Reason::MSG_TOO_BIG_FOR_CHANNEL, why));
     }
     Ok(())
@@ -92,7 +91,7 @@ async fn read(
     let unread = |why: String| Unsendable { why, letter: None };
     let record = core::read(locked.body).await.map_err(|error| unread(error.to_string()))?;
     let outer = Mqmd::decode(&mut Reader::new(&record.envelope, Coding::NATIVE))
-        .map_err(|error| unread(format!("its descriptor: {error}")))?;
+        .map_err(|error| unread(format!("invalid message descriptor: {error}")))?;
     let coding = Coding::of_header(outer.encoding, outer.ccsid, &record.body);
     let header = Mqxqh::decode(&mut Reader::new(&record.body, coding));
     let mut header = match header {
@@ -103,7 +102,7 @@ async fn read(
             let (queue, q_mgr) =
                 (channel.attributes.name(Attribute::XMITQ).unwrap_or_default().into(), channel.server.q_mgr);
             let letter = Some(Box::new(ChannelLetter { reason, queue, q_mgr, md: outer, body: record.body }));
-            return Err(Unsendable { why: "it has no transmission header".to_owned(), letter });
+            return Err(Unsendable { why: "the transmission header is missing".to_owned(), letter });
         }
     };
     let mut data = record.body.slice(Mqxqh::LENGTH..);
@@ -120,7 +119,7 @@ async fn read(
     if channel.attributes.is(Attribute::CONVERT, Keyword::YES) && header.msg_desc.format != FormatName::NONE {
         let converted = convert_message(Described::by(&header.msg_desc), &data, &wanted(&terms.partner));
         if converted.warning != Reason::NONE {
-            let why = format!("it cannot be converted for the partner: {}", converted.warning);
+            let why = format!("data conversion for the partner failed: {}", converted.warning);
             return Err(Unsendable { why, letter: Some(letter(converted.warning, header, data)) });
         }
         converted.described.describe_in(&mut header.msg_desc);

@@ -101,7 +101,7 @@ impl Receiving<'_> {
             }
             ReceivingEvent::Confirm(batch) => self.confirm(batch).await?,
             ReceivingEvent::Reset { sequence } => {
-                tracing::info!(sequence, "the partner's operator has set the number of the next message");
+                tracing::info!(sequence, "the partner reset the message sequence number");
                 self.channel.tell(ChannelCommand::Reset { run: self.channel.run, sequence }).await?;
             }
             ReceivingEvent::Ended(_) => self.over = true,
@@ -182,7 +182,7 @@ impl Receiving<'_> {
         let Some(wait) = self.link.exits.retry(failed).await? else { return Ok(false) };
         if count == 1 {
             let queue = message.header.remote_q_name;
-            tracing::warn!(%queue, %reason, "the channel is PAUSED, and tries a message again: see that its queue takes it");
+            tracing::warn!(%queue, %reason, "channel PAUSED to retry a message; check that the destination queue accepts puts");
         }
         self.channel.tell(ChannelCommand::Pause { run: self.channel.run }).await?;
         let until = clock::now().instant + wait;
@@ -208,8 +208,10 @@ impl Receiving<'_> {
 
     async fn give_up(&self, message: ChannelMessage, reason: Reason, why: &str) -> Result<(), ChannelError> {
         let Mqxqh { remote_q_name: queue, remote_q_mgr_name: q_mgr, msg_desc, .. } = &message.header;
-        let what =
-            format!("message {} for {queue} at {q_mgr} is not delivered ({reason}: {why})", msg_desc.msg_id);
+        let what = format!(
+            "message {} for {queue} at {q_mgr} could not be delivered ({reason}: {why})",
+            msg_desc.msg_id
+        );
         let (run, message) = (self.channel.run, Box::new(message));
         match ask(self.channel.core, |answer| ChannelCommand::GiveUp { run, message, reason, answer }).await?
         {
@@ -235,7 +237,7 @@ impl Receiving<'_> {
 fn adopt(message: &mut ChannelMessage, passed: ExitMessage) -> Result<(), Suppressed> {
     let broken = |error| Suppressed {
         reason: Reason::XQH_ERROR,
-        why: format!("a message exit broke its header: {error}"),
+        why: format!("a message exit corrupted the header: {error}"),
     };
     message.header = passed.xqh().map_err(broken)?;
     message.body = passed.into_parts().1.slice(Mqxqh::LENGTH..);

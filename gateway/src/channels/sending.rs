@@ -118,7 +118,7 @@ impl Sending<'_> {
         let now = clock::now().instant;
         match standing.doubt {
             Some(doubt) => {
-                tracing::info!(luwid = %doubt.luwid, "a batch is in doubt: the partner is asked what became of it");
+                tracing::info!(luwid = %doubt.luwid, "batch in doubt; querying the partner for its outcome");
                 self.end.resolve(now, doubt);
             }
             None => self.begin(standing).await?,
@@ -187,7 +187,7 @@ impl Sending<'_> {
         let run = self.channel.run;
         match event {
             SendingEvent::Resolved { committed } => {
-                tracing::info!(committed, "the partner has said what became of the batch");
+                tracing::info!(committed, "in-doubt batch resolved with the partner");
                 self.channel.tell(ChannelCommand::Resolved { run, committed }).await?;
                 self.begin(Standing { next: standing.next.filter(|_| !committed), ..standing }).await
             }
@@ -336,7 +336,7 @@ impl Sending<'_> {
             if self.batch.is_some() {
                 return self.wake().await;
             }
-            tracing::info!("AMQ9545: nothing was to be sent for DISCINT: the channel ends");
+            tracing::info!("AMQ9545: disconnect interval (DISCINT) expired; closing the channel");
             return self.leave(Leaving::Idle).await;
         }
         Ok(())

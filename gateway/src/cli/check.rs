@@ -81,7 +81,7 @@ fn check(args: &CheckArgs, registry: &Registry) -> Findings {
             let known: Vec<&str> = registry.kinds().collect();
             let near = suggestion(&exit.kind, known.iter().copied());
             let message = format!(
-                "[[exit]] number {}: no exit is of kind {:?}, there are {}{near}",
+                "[[exit]] number {}: unknown kind {:?}; available kinds: {}{near}",
                 index + 1,
                 exit.kind,
                 known.join(", ")
@@ -107,7 +107,7 @@ fn check(args: &CheckArgs, registry: &Registry) -> Findings {
     }
     let warnings = warnings(&args.settings, &config);
     findings.read.push(match (findings.problems.len(), warnings.len()) {
-        (0, 1..) => format!("{name}: run starts, but see the notes"),
+        (0, 1..) => format!("{name}: `run` will start, but see the notes"),
         (problems, _) => format!("{name}: {}", verdict(problems)),
     });
     findings.notes.extend(warnings.into_iter().map(Problem::of_values));
@@ -123,9 +123,8 @@ fn warnings(settings: &Settings, config: &Config) -> Vec<String> {
     let has_users = users::read(&config.store.directory).is_ok_and(|users| !users.is_empty());
     for (section, address) in config.exposed() {
         if config.insecure && !(has_users && section == QueueManager::NAME) {
-            warnings.push(format!(
-                "[{section}] listens on {address}, where other machines can reach it, with --insecure"
-            ));
+            warnings
+                .push(format!("[{section}] listens on non-loopback address {address} because of --insecure"));
         }
     }
     if !config.queue_manager.listen.ip().is_loopback() {
@@ -175,7 +174,7 @@ fn note_effects(file: &Path, script: &Script, services: bool, notes: &mut Vec<Pr
             notes.push(at(
                 file,
                 located.place,
-                format!("{attribute} is kept and shown, but has no effect {when}"),
+                format!("{attribute} is stored and displayed, but has no effect {when}"),
             ));
         }
     }
@@ -189,7 +188,7 @@ fn at(file: &Path, place: mqsc::Place, message: String) -> Problem {
 
 fn verdict(problems: usize) -> String {
     match problems {
-        0 => "nothing is wrong".to_owned(),
+        0 => "no problems found".to_owned(),
         1 => "1 problem".to_owned(),
         many => format!("{many} problems"),
     }

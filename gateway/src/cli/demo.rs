@@ -10,16 +10,16 @@ use run::DemoOptions;
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  mqe-gateway demo --devices 1000 --messages 10")]
 pub(super) struct DemoArgs {
-    /// Devices
+    /// Number of devices
     #[arg(long, value_name = "N", default_value_t = 200, value_parser = clap::value_parser!(u32).range(10..=10_000))]
     devices: u32,
-    /// Messages for each device, and from each
+    /// Number of messages to and from each device
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     messages: u32,
-    /// Bytes of a message
+    /// Message size in bytes
     #[arg(long, value_name = "BYTES", default_value_t = 256, value_parser = clap::value_parser!(u32).range(1..=1_048_576))]
     size: u32,
-    /// Print the report as JSON in place of the story
+    /// Print the final report as JSON instead of describing each step
     #[arg(long)]
     json: bool,
 }

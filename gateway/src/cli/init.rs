@@ -20,13 +20,13 @@ const SCRIPT: (&str, &str) = ("objects.mqsc", include_str!("../../examples/objec
                   mqe-gateway init --ibm-mq > for-the-administrator.mqsc"
 )]
 pub(super) struct InitArgs {
-    /// Where to; it is made if it is not there
+    /// Output directory; created if missing
     #[arg(value_name = "DIR", default_value = ".")]
     directory: PathBuf,
-    /// Write no files: print the MQSC and the rights that the administrator of the IBM MQ queue manager has to give
+    /// Print the MQSC setup script for an IBM MQ administrator instead of writing files
     #[arg(long)]
     ibm_mq: bool,
-    /// With --ibm-mq: the configuration whose sources are meant [default: ./mqe-gateway.toml if it is there]
+    /// Configuration file whose sources --ibm-mq uses [default: ./mqe-gateway.toml, if present]
     #[arg(long, value_name = "FILE", requires = "ibm_mq")]
     config: Option<PathBuf>,
 }
@@ -40,12 +40,12 @@ pub(super) fn run(args: &InitArgs) -> anyhow::Result<()> {
     // All are looked at first: either both files are written or none.
     if let Some((file, _)) = files.iter().find(|(file, _)| file.symlink_metadata().is_ok()) {
         anyhow::bail!(
-            "{} is there already and is left as it is: give another directory, or move it away",
+            "{} already exists and was not overwritten; move it or choose another directory",
             file.display()
         );
     }
     fs::create_dir_all(&args.directory)
-        .with_context(|| format!("cannot make {}", args.directory.display()))?;
+        .with_context(|| format!("cannot create {}", args.directory.display()))?;
     for (file, text) in &files {
         OpenOptions::new()
             .write(true)

@@ -16,10 +16,10 @@ const NAMES: &[&str] =
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  mqe-gateway install-links /usr/local/bin\n  amqsget DEV.QUEUE.1")]
 pub(super) struct LinksArgs {
-    /// Directory for the links; it is made if it is not there
+    /// Directory for the links; created if missing
     #[arg(value_name = "DIR")]
     directory: PathBuf,
-    /// Replace links to something else; never files
+    /// Replace links that point elsewhere; regular files are never replaced
     #[arg(long)]
     force: bool,
 }
@@ -59,7 +59,7 @@ pub(super) fn command_line(program: Command, mut args: Vec<OsString>) -> (Comman
 }
 
 pub(super) fn run(args: &LinksArgs, program: &Command) -> anyhow::Result<()> {
-    let executable = std::env::current_exe().context("where this program is cannot be found out")?;
+    let executable = std::env::current_exe().context("cannot determine the path of this executable")?;
     let names: Vec<_> = names(program).collect();
     install(&args.directory, &executable, &names, args.force, &mut io::stdout())
 }
@@ -72,27 +72,27 @@ fn install(
     force: bool,
     out: &mut impl Write,
 ) -> anyhow::Result<()> {
-    std::fs::create_dir_all(directory).with_context(|| format!("cannot make {}", directory.display()))?;
+    std::fs::create_dir_all(directory).with_context(|| format!("cannot create {}", directory.display()))?;
     let mut wanted = Vec::new();
     let mut in_the_way = Vec::new();
     for name in names {
         let path = directory.join(name);
-        let there = look(&path, executable).with_context(|| format!("cannot look at {}", path.display()))?;
+        let there = look(&path, executable).with_context(|| format!("cannot access {}", path.display()))?;
         match there {
-            There::File => in_the_way.push(format!("{} is a file", path.display())),
+            There::File => in_the_way.push(format!("{} exists and is not a link", path.display())),
             There::Link if !force => {
                 in_the_way
-                    .push(format!("{} is a link to something else (--force replaces it)", path.display()));
+                    .push(format!("{} links to something else (use --force to replace it)", path.display()));
             }
             _ => wanted.push((path, there)),
         }
     }
-    anyhow::ensure!(in_the_way.is_empty(), "no link was made: {}", in_the_way.join("; "));
+    anyhow::ensure!(in_the_way.is_empty(), "no links were created: {}", in_the_way.join("; "));
     for (path, there) in wanted {
         if there != There::Ours {
             link(&path, executable).with_context(|| format!("cannot link {}", path.display()))?;
         }
-        let so_far = if there == There::Ours { " (was there)" } else { "" };
+        let so_far = if there == There::Ours { " (already exists)" } else { "" };
         writeln!(out, "{} -> {}{so_far}", path.display(), executable.display())?;
     }
     Ok(())
@@ -151,7 +151,7 @@ mod tests {
         std::fs::remove_file(&mqrc).unwrap();
         std::fs::remove_file(folder.join("bin/amqsput")).unwrap();
         std::os::unix::fs::symlink(folder.join("other"), &mqrc).unwrap();
-        let refused = "no link was made: F/bin/mqrc is a link to something else (--force replaces it)";
+        let refused = "no links were created: F/bin/mqrc links to something else (use --force to replace it)";
         assert_eq!(installed(folder, false).unwrap_err(), refused);
         assert!(!folder.join("bin/amqsput").exists());
         assert_eq!(installed(folder, true).as_deref(), Ok(made));
@@ -160,7 +160,10 @@ mod tests {
         std::fs::remove_file(&mqrc).unwrap();
         std::fs::write(&mqrc, "mine").unwrap();
         for force in [false, true] {
-            assert_eq!(installed(folder, force).unwrap_err(), "no link was made: F/bin/mqrc is a file");
+            assert_eq!(
+                installed(folder, force).unwrap_err(),
+                "no links were created: F/bin/mqrc exists and is not a link"
+            );
         }
         assert_eq!(std::fs::read_to_string(&mqrc).unwrap(), "mine");
     }

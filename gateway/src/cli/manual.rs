@@ -12,7 +12,7 @@ use super::PROGRAM;
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  source <(mqe-gateway completions bash)")]
 pub(super) struct CompletionsArgs {
-    /// The shell
+    /// Shell to generate completions for
     #[arg(value_enum)]
     shell: Shell,
 }
@@ -20,7 +20,7 @@ pub(super) struct CompletionsArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  mqe-gateway man ~/.local/share/man/man1 && man mqe-gateway-runmqsc")]
 pub(super) struct ManArgs {
-    /// Directory for the pages; it is made if it is not there
+    /// Directory for the man pages; created if missing
     #[arg(value_name = "DIR")]
     directory: PathBuf,
 }
@@ -35,7 +35,7 @@ pub(super) fn completions(args: &CompletionsArgs, mut program: Command) -> anyho
 /// Writes a page for the program and one for each command.
 pub(super) fn pages(args: &ManArgs, program: Command) -> anyhow::Result<()> {
     let directory = &args.directory;
-    std::fs::create_dir_all(directory).with_context(|| format!("cannot make {}", directory.display()))?;
+    std::fs::create_dir_all(directory).with_context(|| format!("cannot create {}", directory.display()))?;
     clap_mangen::generate_to(program, directory)
         .with_context(|| format!("cannot write to {}", directory.display()))
 }

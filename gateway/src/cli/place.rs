@@ -13,10 +13,10 @@ use crate::config::{Config, Overrides, Problems, StoreSection, file_to_read};
 
 #[derive(Debug, Clone, Default, Args)]
 pub(super) struct Place {
-    /// Configuration file [default: ./mqe-gateway.toml if there is one]
+    /// Configuration file [default: ./mqe-gateway.toml, if present]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Data directory [default: that of the configuration, else mqe-data]
+    /// Data directory [default: from the configuration, otherwise mqe-data]
     #[arg(long, value_name = "DIR", env = "MQE_DATA")]
     data: Option<PathBuf>,
     /// The directory of the configuration, which is read once.

@@ -26,33 +26,33 @@ pub(super) struct RunArgs {
     settings: Settings,
 }
 
-/// The options of `run`. `check` takes them too, so that it judges the same start.
+/// The options of `run`. `check` accepts them too, so that it validates the same settings.
 #[derive(Debug, Args)]
 pub(super) struct Settings {
     #[command(flatten)]
     pub(super) place: Place,
-    /// MQSC script to apply before anybody is served, after those of the configuration; can be repeated
+    /// MQSC script to apply at startup, after the configured scripts; can be repeated
     #[arg(long, value_name = "FILE")]
     mqsc: Vec<PathBuf>,
-    /// Go on when a command of a script fails
+    /// Continue startup if a script command fails
     #[arg(long)]
     mqsc_continue: bool,
-    /// Leave the DEV queues and channels out
+    /// Do not create the DEV.* queues and channels
     #[arg(long)]
     no_dev_objects: bool,
-    /// Where MQ clients connect; port 0 is any free one [default: 127.0.0.1:1414]
+    /// Listen address for MQ clients; port 0 selects a free port [default: 127.0.0.1:1414]
     #[arg(long, value_name = "ADDR")]
     listen_mq: Option<SocketAddr>,
-    /// Where devices connect [default: 127.0.0.1:7414]
+    /// Listen address for devices [default: 127.0.0.1:7414]
     #[arg(long, value_name = "ADDR")]
     listen_devices: Option<SocketAddr>,
-    /// Where administration listens [default: 127.0.0.1:9414]
+    /// Listen address for the admin API [default: 127.0.0.1:9414]
     #[arg(long, value_name = "ADDR")]
     listen_admin: Option<SocketAddr>,
-    /// Listen on addresses that other machines can reach, without credentials and without TLS
+    /// Allow listening on non-loopback addresses without credentials or TLS
     #[arg(long)]
     insecure: bool,
-    /// How a line of the log looks: text or json [default: text]
+    /// Log format: text or json [default: text]
     #[arg(long, value_name = "FORMAT")]
     log_format: Option<LogFormat>,
 }
@@ -106,10 +106,10 @@ pub(super) fn refuse_exposed(config: &Config) -> anyhow::Result<()> {
         return Ok(());
     }
     anyhow::bail!(
-        "{}: other machines could reach it, and nobody needs credentials there; for MQ clients make a user with \
-         `{PROGRAM} users add USER`; for devices set [devices] require_token = true and give them tokens with \
-         `{PROGRAM} devices enrol`; else listen on a loopback address such as 127.0.0.1, or give --insecure if the \
-         network is trusted",
+        "{}: reachable from other machines without credentials; for MQ clients, add a user with \
+         `{PROGRAM} users add USER`; for devices, set [devices] require_token = true and issue tokens \
+         with `{PROGRAM} devices enrol`; otherwise listen on a loopback address such as 127.0.0.1, or \
+         pass --insecure if the network is trusted",
         exposed.join(", "),
     )
 }

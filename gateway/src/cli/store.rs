@@ -34,80 +34,90 @@ pub(super) struct StoreArgs {
 
 #[derive(Debug, Subcommand)]
 enum StoreCommand {
-    /// Look at every byte of a stopped store or of a backup, and say what is wrong and what to do; change nothing
-    #[command(after_help = "Example:\n  mqe-gateway store check --data /var/lib/mqe\n  \
-        mqe-gateway store check --data /backup/mqe --json\n\nExit status: 0 nothing is damaged, 1 something is, 2 wrong usage.")]
+    /// Verify every byte of a stopped store or a backup and report any damage; read-only
+    #[command(
+        after_help = "Example:\n  mqe-gateway store check --data /var/lib/mqe\n  mqe-gateway store check --data \
+         /backup/mqe --json\n\n\
+         Exit status: 0 no damage found, 1 damage found, 2 usage error."
+    )]
     Check {
         #[command(flatten)]
         data: DataArgs,
     },
-    /// Show segments, messages, bytes; of a running service through its admin listener
+    /// Show segment, message and size statistics of a running or stopped store
     #[command(
         after_help = "Example:\n  mqe-gateway store stat\n  mqe-gateway store stat --data /var/lib/mqe --json"
     )]
     Stat {
         #[command(flatten)]
         data: DataArgs,
-        /// Address of the admin listener of a running service [default: from endpoints.json in the data directory]
+        /// Admin address of the running service [default: from endpoints.json in the data directory]
         #[arg(long, value_name = "ADDR")]
         admin: Option<String>,
     },
-    /// Copy the store and the users as they are at one moment into TO; a running service goes on meanwhile
-    #[command(after_help = "Example:\n  mqe-gateway store backup /backup/mqe\n  \
-        mqe-gateway store backup /backup/mqe --incremental\n\n\
-        With a running service it is the service that writes TO, so TO must be on its machine.\n\
-        Whenever this is cut off, TO holds the earlier backup or the new one; the first time, none.")]
+    /// Write a consistent backup of the store and users to TO; the service can keep running
+    #[command(
+        after_help = "Example:\n  mqe-gateway store backup /backup/mqe\n  mqe-gateway store backup /backup/mqe \
+         --incremental\n\n\
+         If the service is running, it writes the backup, so TO must be on its machine.\n\
+         An interrupted backup leaves TO with either the previous backup or the new one. An interrupted \
+         first backup leaves none."
+    )]
     Backup {
-        /// A directory that is not there or empty, or (--incremental) holds an earlier backup
+        /// Backup directory; must be new or empty, or hold an earlier backup if --incremental is set
         #[arg(value_name = "TO")]
         to: PathBuf,
-        /// Copy only what an earlier backup in TO does not have, and bring it up to date
+        /// Update the earlier backup in TO, copying only what changed
         #[arg(long)]
         incremental: bool,
         #[command(flatten)]
         data: DataArgs,
-        /// Address of the admin listener of a running service [default: from endpoints.json in the data directory]
+        /// Admin address of the running service [default: from endpoints.json in the data directory]
         #[arg(long, value_name = "ADDR")]
         admin: Option<String>,
     },
-    /// Make the data directory of the backup in FROM; it must not be there yet
+    /// Restore the backup in FROM to a new data directory
     #[command(
         after_help = "Example:\n  mqe-gateway store restore /backup/mqe --data /var/lib/mqe-restored\n\n\
-        The store goes on under a new identity. What that means for devices and for MQ is printed."
+             The restored store gets a new identity. The command prints the consequences for devices and \
+             MQ."
     )]
     Restore {
-        /// The directory of the backup
+        /// Backup directory
         #[arg(value_name = "FROM")]
         from: PathBuf,
-        /// Also replay what was revoked after the backup, from the audit trail in this old data directory or file
+        /// Also replay revocations made after the backup, from the audit trail in this old data directory or
+        /// file
         #[arg(long, value_name = "OLD")]
         replay: Option<PathBuf>,
         #[command(flatten)]
         data: DataArgs,
     },
-    /// Repeat on a restored store the revocations of devices and users that the old audit trail has after the backup
+    /// Reapply device and user revocations made after the backup, using the old audit trail
     #[command(
-        after_help = "Example:\n  mqe-gateway store replay /var/lib/mqe --since 2026-03-01T02:00:00Z --data /var/lib/mqe-restored\n\n\
-        store restore prints this command with the time of its backup."
+        after_help = "Example:\n  mqe-gateway store replay /var/lib/mqe --since 2026-03-01T02:00:00Z --data \
+             /var/lib/mqe-restored\n\n\
+             `store restore` prints this command with the time of the backup filled in."
     )]
     Replay {
-        /// The old data directory, or a copy of its audit.jsonl
+        /// Old data directory, or a copy of its audit.jsonl
         #[arg(value_name = "OLD")]
         old: PathBuf,
-        /// The time of the backup, with its offset from UTC
+        /// Time of the backup, including its UTC offset
         #[arg(long, value_name = "TIME")]
         since: Timestamp,
         #[command(flatten)]
         data: DataArgs,
     },
-    /// Save what can be read of a damaged store into a new one, with a list of what was saved, lost and is doubtful
+    /// Copy the readable data of a damaged store to a new one and list saved, lost and doubtful messages
     #[command(after_help = "Example:\n  mqe-gateway store salvage /var/lib/mqe /var/lib/mqe-saved\n\n\
-        FROM is only read. The list is TO/salvage.json. Restore a backup instead if there is a good one.")]
+         FROM is not modified. The list is written to TO/salvage.json. Prefer restoring a good backup if \
+         you have one.")]
     Salvage {
-        /// The damaged data directory, or a backup
+        /// Damaged data directory or backup
         #[arg(value_name = "FROM")]
         from: PathBuf,
-        /// The new data directory; it must not be there yet
+        /// New data directory; must not exist
         #[arg(value_name = "TO")]
         to: PathBuf,
         /// Print the report as JSON
@@ -162,7 +172,9 @@ pub(super) fn run(args: &StoreArgs) -> anyhow::Result<()> {
         StoreCommand::Salvage { from, to, json } => {
             let report = shown("salvage", || tools::salvage(from, to));
             let mut report = report.map_err(|error| when_stopped(error, "salvage"))?;
-            report.notes.extend(users::read(to).err().map(|error| format!("A start will fail: {error:#}")));
+            report.notes.extend(
+                users::read(to).err().map(|error| format!("The service will fail to start: {error:#}")),
+            );
             Ok(print_copy(*json, from, show::salvage_json(&report), show::salvage(&report))?)
         }
     }
@@ -171,7 +183,7 @@ pub(super) fn run(args: &StoreArgs) -> anyhow::Result<()> {
 /// Prints the report of a copy of `from`, with what it has left out.
 fn print_copy(as_json: bool, from: &Path, mut json: serde_json::Value, mut text: String) -> io::Result<()> {
     let left_out = tools::left_out(from);
-    show::sentences(&mut text, "Left out:", &left_out);
+    show::sentences(&mut text, "Omitted:", &left_out);
     json["left_out"] = left_out.into();
     print(as_json, || json, || text)
 }
@@ -187,7 +199,7 @@ fn restore(from: &Path, old: Option<&Path>, data: &DataArgs) -> anyhow::Result<(
     if plan.is_none() {
         report.to_do.insert(
             0,
-            format!("Before the first start, repeat later revocations from the audit trail: `{command}`."),
+            format!("Before the first start, replay later revocations from the audit trail: `{command}`."),
         );
     }
     let (mut json, mut text) = (show::restore_json(&report), show::restore(&report));
@@ -219,7 +231,7 @@ fn check(data: &DataArgs) -> anyhow::Result<()> {
                 path: directory.join(name).display().to_string(),
                 offset: None,
                 what: format!("{error:#}"),
-                to_do: "repair or replace the file: a start stops here".to_owned(),
+                to_do: "repair or replace the file; the service cannot start with it".to_owned(),
                 affected: tools::Affected::default(),
             },
         );
@@ -234,7 +246,8 @@ fn when_stopped(error: StoreError, command: &str) -> anyhow::Error {
         return error.into();
     }
     anyhow::Error::new(error).context(format!(
-        "store {command} needs a stopped service, or a backup (store backup TO makes one of a running service)"
+        "store {command} requires a stopped service or a backup (use `store backup TO` to back up a \
+         running service)"
     ))
 }
 
@@ -251,7 +264,7 @@ fn stat(data: &DataArgs, admin: Option<&str>) -> anyhow::Result<()> {
     if data.json {
         return Ok(writeln!(io::stdout(), "{text}")?);
     }
-    let report: StoreReport = serde_json::from_str(&text).context("the answer is not a report")?;
+    let report: StoreReport = serde_json::from_str(&text).context("cannot parse the service's response")?;
     Ok(io::stdout().write_all(show::running(&report).as_bytes())?)
 }
 
@@ -276,12 +289,12 @@ fn of_running(
     admin: Option<&str>,
 ) -> anyhow::Result<BackupReport> {
     // The service is in another directory than we are.
-    request.to = std::path::absolute(&request.to).context("TO is no path")?;
+    request.to = std::path::absolute(&request.to).context("TO is not a valid path")?;
     let request = serde_json::to_string(&request)?;
     let text = shown("backup by the service", || {
         ServiceArgs::of(admin, place).post_and_wait("/store/backup", &request)
     })?;
-    serde_json::from_str(&text).context("the answer is not a report")
+    serde_json::from_str(&text).context("cannot parse the service's response")
 }
 
 #[cfg(test)]

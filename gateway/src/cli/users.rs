@@ -18,7 +18,7 @@ use crate::users::{self, User, UserTable};
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  mqe-gateway users add ann\n  mqe-gateway users groups ann orders mqm\n\n\
-                  What a user may do is said with SET AUTHREC; members of the group mqm may do everything."
+         Grant permissions with SET AUTHREC. Members of the group mqm have all permissions."
 )]
 pub(super) struct UsersArgs {
     #[command(subcommand)]
@@ -27,7 +27,7 @@ pub(super) struct UsersArgs {
 
 #[derive(Debug, Subcommand)]
 enum UsersCommand {
-    /// All users with their groups
+    /// List users and their groups
     #[command(after_help = "Example:\n  mqe-gateway users list --json")]
     List {
         #[command(flatten)]
@@ -36,44 +36,44 @@ enum UsersCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Make a user; the password comes from MQ_PASSWORD, a file, or the terminal
+    /// Add a user; the password is read from MQ_PASSWORD, a file or a prompt
     #[command(after_help = "Example:\n  mqe-gateway users add ann --group orders")]
     Add {
         #[command(flatten)]
         named: Named,
-        /// Group that the user is in; can be repeated
+        /// Add the user to this group; can be repeated
         #[arg(long = "group", value_name = "GROUP")]
         groups: Vec<String>,
-        /// File whose first line is the password
+        /// Read the password from the first line of this file
         #[arg(long, value_name = "FILE")]
         password_file: Option<PathBuf>,
     },
-    /// Give a user another password
+    /// Change a user's password
     #[command(after_help = "Example:\n  mqe-gateway users passwd ann")]
     Passwd {
         #[command(flatten)]
         named: Named,
-        /// File whose first line is the password
+        /// Read the password from the first line of this file
         #[arg(long, value_name = "FILE")]
         password_file: Option<PathBuf>,
     },
-    /// Say in which groups a user is; none takes it out of all
+    /// Replace a user's groups; specify none to remove the user from all groups
     #[command(after_help = "Example:\n  mqe-gateway users groups ann orders mqm")]
     Groups {
         #[command(flatten)]
         named: Named,
-        /// The groups
+        /// Group names
         #[arg(value_name = "GROUP")]
         groups: Vec<String>,
     },
-    /// Remove a user; who is connected stays so
+    /// Remove a user; existing connections stay open
     #[command(after_help = "Example:\n  mqe-gateway users remove ann")]
     Remove(Named),
 }
 
 #[derive(Debug, Args)]
 struct Named {
-    /// The user
+    /// User name
     #[arg(value_name = "USER")]
     user: String,
     #[command(flatten)]
@@ -94,7 +94,7 @@ pub(super) fn run(args: &UsersArgs) -> anyhow::Result<()> {
     let directory = place.directory()?;
     Audit::new(&directory, u64::MAX)
         .record_blocking(&entry)
-        .context("it was done, but is not in the audit trail")?;
+        .context("the change was made, but could not be recorded in the audit trail")?;
     eprintln!("wrote {}", directory.join(users::USERS_FILE).display());
     Ok(())
 }
@@ -110,10 +110,10 @@ fn apply(args: &UsersArgs) -> anyhow::Result<()> {
             let groups = check_groups(groups)?;
             // Before anybody types a password in vain.
             let directory = place.directory()?;
-            anyhow::ensure!(!users::read(&directory)?.contains_key(user), "there is a user {user} already");
+            anyhow::ensure!(!users::read(&directory)?.contains_key(user), "user {user} already exists");
             let password = password_of(user, password_file.as_deref(), true)?;
             users::change(&directory, |users| {
-                anyhow::ensure!(!users.contains_key(user), "there is a user {user} already");
+                anyhow::ensure!(!users.contains_key(user), "user {user} already exists");
                 users.insert(user.clone(), User::new(password.as_bytes(), groups)?);
                 Ok(())
             })
@@ -145,7 +145,7 @@ fn apply(args: &UsersArgs) -> anyhow::Result<()> {
 }
 
 fn find<'a>(users: &'a mut UserTable, user: &str, directory: &Path) -> anyhow::Result<&'a mut User> {
-    users.get_mut(user).with_context(|| format!("there is no user {user} in {}", directory.display()))
+    users.get_mut(user).with_context(|| format!("user {user} not found in {}", directory.display()))
 }
 
 /// Message descriptors have room for so many characters, and MQSC for no others.
@@ -155,7 +155,7 @@ fn check_name(user: &str) -> anyhow::Result<()> {
         !user.is_empty() && user.len() <= length_max && user.bytes().all(|byte| byte.is_ascii_graphic());
     anyhow::ensure!(
         fits,
-        "{user:?} is no name for a user: 1 to {length_max} ASCII characters without blanks"
+        "invalid user name {user:?}: expected 1 to {length_max} ASCII characters without spaces"
     );
     Ok(())
 }
@@ -164,7 +164,10 @@ fn check_groups(groups: &[String]) -> anyhow::Result<BTreeSet<String>> {
     for group in groups {
         let fits =
             !group.is_empty() && group.len() <= 64 && group.bytes().all(|byte| byte.is_ascii_graphic());
-        anyhow::ensure!(fits, "{group:?} is no name for a group: 1 to 64 ASCII characters without blanks");
+        anyhow::ensure!(
+            fits,
+            "invalid group name {group:?}: expected 1 to 64 ASCII characters without spaces"
+        );
     }
     Ok(groups.iter().cloned().collect())
 }

@@ -73,7 +73,7 @@ impl Config {
         if *exits != new.exits {
             // Without their data, which may be secret.
             let names: Vec<String> = new.exits.iter().map(|exit| exit.display_name().to_string()).collect();
-            lines.push(format!("[[exit]]: the chain has changed, and is {}", names.shown()));
+            lines.push(format!("[[exit]]: the chain changed to {}", names.shown()));
         }
         lines
     }
@@ -104,7 +104,7 @@ fn of_keys<S: Section>(title: &str, old: &S, new: &S) -> Vec<String> {
         .filter(|key| !(title.starts_with("[[") && **key == "name"))
         .filter_map(|key| match line(&format!("{title} {key}"), old.shown(key), new.shown(key)) {
             // The data of a rule may be secret, like that of an exit.
-            Some(_) if key.ends_with("_data") => Some(format!("{title} {key}: it has changed")),
+            Some(_) if key.ends_with("_data") => Some(format!("{title} {key}: changed")),
             line => line,
         })
         .collect()

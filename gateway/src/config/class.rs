@@ -15,9 +15,9 @@ use super::{Config, Devices, Onboarding, Problem, Section, Setting, Source, sect
 /// A class of devices.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct DeviceClass {
-    /// Its name.
+    /// The class name.
     pub name: String,
-    /// `[devices]` as it holds for its members; `pattern` says who they are.
+    /// The effective `[devices]` settings for members; `pattern` selects the members.
     pub devices: Devices,
 }
 
@@ -58,7 +58,7 @@ impl Section for DeviceClass {
     }
 }
 
-/// Where a device may send: `QUEUE` or `QUEUE@QMGR`, each with `*` for any characters.
+/// The destinations a device can send to: `QUEUE` or `QUEUE@QMGR`, where `*` matches any characters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Destinations {
     pub(crate) queue: String,
@@ -67,7 +67,7 @@ pub struct Destinations {
 }
 
 impl Destinations {
-    /// `*@*`
+    /// Returns `*@*`, which matches every destination.
     pub fn any() -> Self {
         Self { queue: "*".to_owned(), q_mgr: Some("*".to_owned()) }
     }
@@ -81,7 +81,8 @@ impl FromStr for Destinations {
                 !part.is_empty() && part.bytes().all(|byte| byte == b'*' || mq_wire::is_name_byte(byte));
             let wrong = || {
                 format!(
-                    "{text:?} is not QUEUE or QUEUE@QMGR, of A-Z a-z 0-9 . / _ % and * for any characters"
+                    "invalid destination {text:?}: expected QUEUE or QUEUE@QMGR, using A-Z a-z 0-9 . / _ \
+                     % and the wildcard *"
                 )
             };
             fits.then(|| part.to_owned()).ok_or_else(wrong)
@@ -104,12 +105,12 @@ impl Setting for mq_wire::UserId {
         let text = String::read(value)?;
         let fits = (1..=12).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic());
         fits.then(|| Self::cut(&text))
-            .ok_or_else(|| format!("{text:?} is no user: 1 to 12 visible ASCII characters"))
+            .ok_or_else(|| format!("invalid user {text:?}: expected 1 to 12 visible ASCII characters"))
     }
 }
 
 impl Config {
-    /// Whether a device without a token is refused.
+    /// Returns whether a device without a token is refused.
     pub fn requires_tokens(&self) -> bool {
         self.devices.require_token || self.has_enrolment_key()
     }
@@ -121,7 +122,7 @@ impl Config {
 
     /// Reads the `[[class]]` tables, when `[devices]` has been read.
     pub(super) fn read_classes(&mut self, value: &Spanned<DeValue<'_>>, source: &mut Source<'_>) {
-        const FORM: &str = "classes are a list of tables: write [[class]] above the keys of each";
+        const FORM: &str = "`class` must be an array of tables; start each class with [[class]]";
         let DeValue::Array(tables) = value.get_ref() else { return source.problem(value.span(), FORM) };
         for table in tables {
             let DeValue::Table(keys) = table.get_ref() else { return source.problem(table.span(), FORM) };
@@ -135,13 +136,18 @@ impl Config {
                     "a class needs a name and a pattern, such as name = \"pumps\" and pattern = \"PUMP*\"",
                 );
             } else if self.classes.iter().any(|other| other.name == *name) {
-                source
-                    .problem(table.span(), format!("two classes are named {name:?}: give one another name"));
+                source.problem(table.span(), format!("two classes are named {name:?}; rename one"));
             } else if let Some(wider) =
                 self.classes.iter().find(|other| other.devices.pattern.matches(&pattern))
             {
                 let wider = &wider.name;
-                source.problem(table.span(), format!("class {name:?} can have no member: class {wider:?} takes all of {pattern}; put the narrower class first"));
+                source.problem(
+                    table.span(),
+                    format!(
+                        "class {name:?} can never match: class {wider:?} already covers {pattern}; put the \
+                     narrower class first"
+                    ),
+                );
             } else {
                 self.classes.push(class);
             }
@@ -160,13 +166,15 @@ impl Config {
         for (key, bytes) in totals.chain(others.map(|(key, bytes)| (key.to_owned(), bytes))) {
             if (1..MESSAGE_BYTES_MIN).contains(&bytes) {
                 problems.push(Problem::of_values(format!(
-                    "{key}: no message fits into {bytes} bytes, as its descriptor counts too: give 0, or {MESSAGE_BYTES_MIN} or more"
+                    "{key}: {bytes} bytes is too small for any message and its descriptor; use 0, or at \
+                     least {MESSAGE_BYTES_MIN}"
                 )));
             }
         }
         if self.devices.onboarding == Onboarding::Registered && !self.has_enrolment_key() {
             problems.push(Problem::of_values(
-                "[devices] onboarding = \"registered\" needs an enrolment_key_file, there or in a class"
+                "[devices] onboarding = \"registered\" requires an enrolment_key_file in [devices] or in \
+                 a class"
                     .to_owned(),
             ));
         }

@@ -2,7 +2,7 @@
 
 use strsim::osa_distance as distance;
 
-/// The nearest of the known names, if one is near: at most a third of the letters differ.
+/// Returns the closest known name, if at most a third of its letters differ.
 pub fn nearest<'a>(unknown: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let unknown = unknown.to_lowercase().replace('-', "_");
     known
@@ -13,7 +13,7 @@ pub fn nearest<'a>(unknown: &str, known: impl IntoIterator<Item = &'a str>) -> O
         .map(|(_, name)| name)
 }
 
-/// `, did you mean ...?`, or nothing.
+/// Returns `, did you mean ...?`, or an empty string if no name is close.
 pub fn suggestion<'a>(unknown: &str, known: impl IntoIterator<Item = &'a str>) -> String {
     nearest(unknown, known).map(|name| format!(", did you mean `{name}`?")).unwrap_or_default()
 }

@@ -10,21 +10,21 @@ use super::section::{read_section, section};
 use super::{Config, Problem, Source, sections};
 
 section! {
-    /// Another gateway.
+    /// Another gateway that devices can move to or from (`devices move`).
     pub struct PeerSection, "peer" {
-        /// Its name.
+        /// The peer's name, as set in its `[gateway]` section.
         name: QMgrName = QMgrName::BLANK;
-        /// The `host:port` of its listener for devices.
+        /// The host:port of the peer's device listener.
         address: String = String::new();
-        /// The same as devices are told it; empty is `address`.
+        /// The host:port that devices are redirected to. If empty, `address` is used.
         address_for_devices: String = String::new();
-        /// The file with the secret that both gateways have.
+        /// File containing the secret shared by both gateways, read on every connection.
         secret_file: PathBuf = PathBuf::new();
     }
 }
 
 impl PeerSection {
-    /// What REDIRECT says.
+    /// Returns the address sent to devices in REDIRECT.
     pub fn redirect(&self) -> &str {
         if self.address_for_devices.is_empty() { &self.address } else { &self.address_for_devices }
     }
@@ -32,7 +32,7 @@ impl PeerSection {
 
 impl Config {
     pub(super) fn read_peers(&mut self, value: &Spanned<DeValue<'_>>, source: &mut Source<'_>) {
-        const FORM: &str = "peers are a list of tables: write [[peer]] above the keys of each";
+        const FORM: &str = "`peer` must be an array of tables; start each peer with [[peer]]";
         let DeValue::Array(tables) = value.get_ref() else { return source.problem(value.span(), FORM) };
         for table in tables {
             let DeValue::Table(keys) = table.get_ref() else { return source.problem(table.span(), FORM) };
@@ -43,7 +43,7 @@ impl Config {
             {
                 source.problem(table.span(), format!("[[peer]] {}: {wrong:?} is not host:port", peer.name));
             } else if self.peers.iter().any(|other| other.name == peer.name) {
-                source.problem(table.span(), format!("two peers are named {}: leave one out", peer.name));
+                source.problem(table.span(), format!("two peers are named {}; remove one", peer.name));
             } else {
                 self.peers.push(peer);
             }
@@ -53,8 +53,9 @@ impl Config {
     pub(super) fn contradictions_of_peers(&self, problems: &mut Vec<Problem>) {
         let name = self.gateway.name;
         if self.peers.iter().any(|peer| peer.name == name) {
-            let message =
-                format!("a [[peer]] is named {name}, as this gateway is: give each gateway its own name");
+            let message = format!(
+                "[[peer]] {name} has the same name as this gateway; each gateway needs a unique name"
+            );
             problems.push(Problem::of_values(message));
         }
     }

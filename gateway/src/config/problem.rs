@@ -4,16 +4,16 @@ use std::fmt;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-/// Something wrong at a place of a file, or in what flags and environment add to it.
+/// An error in a configuration file, flag or environment variable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
-    /// The place; without one it is not a file that is wrong.
+    /// The location of the error, or `None` if it is not in a file.
     pub place: Option<Location>,
-    /// What is wrong, and what to do about it.
+    /// The error and how to fix it.
     pub message: String,
 }
 
-/// A place in a file; line and column count from 1, columns in characters.
+/// A location in a file. Lines and columns start at 1, and columns count characters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Location {
     /// The file.
@@ -25,7 +25,7 @@ pub struct Location {
 }
 
 impl Problem {
-    /// A problem that is not in a file.
+    /// Creates a problem without a file location.
     pub fn of_values(message: impl Into<String>) -> Self {
         Self { place: None, message: message.into() }
     }
@@ -40,7 +40,7 @@ impl fmt::Display for Problem {
     }
 }
 
-/// Everything that is wrong, at least one thing.
+/// A non-empty list of configuration errors.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problems(pub Vec<Problem>);
 
@@ -58,27 +58,27 @@ impl fmt::Display for Problems {
 
 impl std::error::Error for Problems {}
 
-/// The text of a file while it is read, with what was found wrong so far.
+/// The text of a file being parsed, and the problems found so far.
 #[derive(Debug)]
 pub struct Source<'a> {
     file: &'a Path,
     text: &'a str,
-    /// What was found wrong.
+    /// The problems found so far.
     pub problems: Vec<Problem>,
 }
 
 impl<'a> Source<'a> {
-    /// A text that came from `file`.
+    /// Wraps text that was read from `file`.
     pub fn new(file: &'a Path, text: &'a str) -> Self {
         Self { file, text, problems: Vec::new() }
     }
 
-    /// The folder that relative paths in the file start from.
+    /// Returns the directory against which relative paths are resolved.
     pub fn folder(&self) -> &'a Path {
         self.file.parent().unwrap_or(Path::new(""))
     }
 
-    /// Notes a problem at the byte where the span starts.
+    /// Records a problem at the start of the span.
     pub fn problem(&mut self, span: Range<usize>, message: impl Into<String>) {
         let mut start = span.start.min(self.text.len());
         while !self.text.is_char_boundary(start) {

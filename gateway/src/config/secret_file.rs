@@ -30,7 +30,7 @@ impl SecretFile {
         match read {
             Ok(secret) => *last = secret,
             // Not a warning: a stranger can cause this line by calling as a peer. `reload` and `check` report the file.
-            Err(error) => tracing::debug!("the secret stays as it was: {error:#}"),
+            Err(error) => tracing::debug!("keeping the previous secret: {error:#}"),
         }
         last.clone()
     }

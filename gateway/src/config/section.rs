@@ -9,18 +9,18 @@ use super::problem::Source;
 
 /// A table of the configuration file.
 pub trait Section: Default {
-    /// Its name.
+    /// The section name.
     const NAME: &'static str;
-    /// Its keys.
+    /// The keys that the section accepts.
     const KEYS: &'static [&'static str];
 
-    /// Sets one of [`Section::KEYS`]; the error is a sentence without the place.
+    /// Sets one of [`Section::KEYS`]. The error message does not include a location.
     fn set(&mut self, key: &str, value: &DeValue<'_>) -> Result<(), String>;
 
-    /// Lets the relative paths that were set start from this folder.
+    /// Resolves a key's relative paths against `folder`.
     fn rebase(&mut self, key: &str, folder: &Path);
 
-    /// The value of one of [`Section::KEYS`], for people.
+    /// Formats the value of one of [`Section::KEYS`] for display.
     fn shown(&self, key: &str) -> String;
 }
 
@@ -60,8 +60,8 @@ fn unknown_key<S: Section>(name: &str, others: &[(&str, &[&str])]) -> String {
         return format!("{start}, did you mean `{known}`?");
     }
     match others.iter().find(|(_, keys)| keys.contains(&name)) {
-        Some((section, _)) => format!("{start}: it belongs to [{section}]"),
-        None => format!("{start}: it has {}", S::KEYS.join(", ")),
+        Some((section, _)) => format!("{start}; it belongs in [{section}]"),
+        None => format!("{start}; expected one of {}", S::KEYS.join(", ")),
     }
 }
 
@@ -99,7 +99,7 @@ macro_rules! section {
                                 && !read.as_ref().is_ok_and(|value| range.contains(value))
                             {
                                 let (low, high) = (range.start(), range.end());
-                                return Err(format!("{number} does not fit: must be from {low} to {high}"));
+                                return Err(format!("{number} is out of range: must be from {low} to {high}"));
                             }
                         )?
                         self.$key = read?;

@@ -26,233 +26,242 @@ fn name(text: &str) -> QMgrName {
 section! {
     /// The embedded queue manager.
     pub struct QueueManager, "queue_manager" {
-        /// Its name.
+        /// Queue manager name.
         name: QMgrName = name("QM1");
-        /// Where MQ clients connect; port 0 is any free one.
+        /// Listen address for MQ clients; port 0 selects a free port.
         listen: SocketAddr = loopback(1414);
-        /// MQSC scripts that are applied at each start, in this order, before `ready`.
+        /// MQSC scripts to apply in order at every startup, before connections are accepted.
         mqsc: Vec<PathBuf> = Vec::new();
-        /// Whether a command that fails lets the start go on.
+        /// Whether startup continues, with a log entry, when a script command fails.
         mqsc_continue: bool = false;
-        /// Whether the DEV objects are defined.
+        /// Whether to create the developer objects: DEV.QUEUE.1 to .3, DEV.DEAD.LETTER.QUEUE, DEV.APP.SVRCONN
+        /// and DEV.ADMIN.SVRCONN.
         dev_objects: bool = true;
-        /// Whether SERVICE objects start their programs, as the user of this service.
+        /// Whether SERVICE objects start their programs.
         services: bool = false;
-        /// Byte order of what MQ clients are sent; they take it over.
+        /// Byte order of the data sent to MQ clients: "little" or "big".
         byte_order: ByteOrder = ByteOrder::Little;
-        /// Whether a queue manager that calls again takes the place of its old message channel, which looks alive still.
+        /// Whether a reconnecting queue manager replaces its previous message channel instance if that still
+        /// appears active.
         adopt_channels: bool = true;
-        /// Milliseconds that a call of a channel's exit may take.
+        /// Timeout for a channel exit call (SCYEXIT, MSGEXIT and others), in milliseconds.
         channel_exit_limit_ms: u32 = 5000, in 1..=86_400_000;
-        /// The highest level of the protocol that MQ clients are offered; up to 12 sockets are not shared.
+        /// Highest MQ channel protocol (FAP) level offered to clients.
         fap_level_max: u32 = 14, in 12..=14;
     }
 }
 
 section! {
-    /// The gateway: what moves messages from the transmission queue to devices.
+    /// The gateway, which moves messages from a transmission queue through the exits to devices.
     pub struct GatewaySection, "gateway" {
-        /// Its name: the queue manager that applications put to.
+        /// Gateway name.
         name: QMgrName = name("GATE1");
-        /// The transmission queue that is drained; without one it is called as the gateway.
+        /// Transmission queue to drain. If empty, the gateway name is used.
         transmission_queue: Option<QName> = None;
-        /// Further transmission queues that are drained; a name that ends with `*` stands for all that begin so.
+        /// Additional transmission queues to drain.
         further_transmission_queues: Vec<QueuePattern> = Vec::new();
-        /// What stands between queue and device in the names that applications put to.
+        /// Separator between the queue and device names in a destination: one of % / . _
         separator: Separator = Separator::PERCENT;
-        /// Messages that are moved in one unit.
+        /// Maximum number of messages moved in one transaction.
         batch_messages_max: u32 = 100, in 1..=10_000;
-        /// Bytes that are moved in one unit; a longer message is moved alone.
+        /// Maximum bytes moved in one transaction; a larger message is moved on its own.
         batch_bytes_max: u64 = 4 << 20, in 4096..=1 << 30;
-        /// Further names under which it is addressed.
+        /// Additional queue manager names that address the gateway.
         aliases: Vec<QMgrName> = Vec::new();
-        /// Whether the transmission queue of the embedded queue manager is drained.
+        /// Whether to drain the transmission queue of the embedded queue manager.
         local: bool = true;
-        /// Where puts of devices go that name no queue manager, or one that is not known here: `local`, or a source.
+        /// Destination of device puts whose queue manager is blank or unknown: "local" or the name of a
+        /// source. If empty, the first `[[source]]` is used, or the embedded queue manager if there is none.
         device_puts: String = String::new();
-        /// What becomes of groups and segments on their way to devices.
+        /// How to handle grouped and segmented messages, which devices do not support.
         segments: Segments = Segments::Carry;
-        /// The kind of rule for messages that are not delivered.
+        /// Rule for undelivered messages.
         undelivered: String = "fleet".to_owned();
-        /// What the rule is told, in a form of its own.
+        /// Options for the rule, in a rule-specific format.
         undelivered_data: String = String::new();
-        /// Milliseconds that the rule may take for a message.
+        /// Timeout per message for a custom rule, in milliseconds.
         undelivered_limit_ms: u32 = 1_000, in 1..=86_400_000;
-        /// Instances of the exit chain; 0 is as many as the machine has cores.
+        /// Number of exit chain instances that run concurrently; 0 means one per CPU core.
         exit_instances: u32 = 0, in 0..=1_000;
     }
 }
 
 section! {
-    /// The park area: messages for devices that are not known yet.
+    /// The park area, which holds messages for unknown devices until those devices are added.
     pub struct Park, "park" {
-        /// Messages that it holds.
+        /// Maximum number of parked messages; further messages go to the dead-letter queue.
         messages_max: u32 = 10_000, in 0..=10_000_000;
-        /// Bytes that it holds.
+        /// Maximum total size of parked messages, in bytes.
         bytes_max: u64 = 256 << 20, in 0..=1 << 50;
-        /// Hours after which a message becomes a dead letter.
+        /// Hours after which a parked message is dead-lettered with reason 2087.
         hours_max: u32 = 24, in 1..=87_600;
     }
 }
 
 section! {
-    /// A queue manager whose transmission queue is drained, over its client protocol.
+    /// A remote queue manager, such as IBM MQ.
     pub struct SourceSection, "source" {
-        /// Its name in logs, status and commands; without one it is called as the transmission queue.
+        /// Source name used in logs, status and commands. If empty, the transmission queue name is used.
         name: String = String::new();
-        /// Where it is: `CHANNEL/TCP/host(port)`, one after the other until one answers.
+        /// Connection addresses in the form CHANNEL/TCP/host(port), tried in order.
         connect: Addresses = Addresses::default();
-        /// The name that the queue manager must have; blank is any.
+        /// Expected queue manager name. If empty, any name is accepted.
         queue_manager: Option<QMgrName> = None;
-        /// As whom to connect; empty is nobody in particular.
+        /// User to connect as. If empty, no credentials are sent.
         user: String = String::new();
-        /// The file whose first line is the password; without one the environment's `MQ_PASSWORD` is.
+        /// File whose first line is the password, read on every connection. If empty, the MQ_PASSWORD
+        /// environment variable is used.
         password_file: Option<PathBuf> = None;
-        /// The transmission queue; without one it is called as the gateway.
+        /// Remote transmission queue to drain. If empty, the gateway name is used.
         transmission_queue: Option<QName> = None;
-        /// The queue for the gateway's own sync messages; empty: recovery looks messages up by their ids.
+        /// Remote queue for the sync messages that record the last committed batch. If empty, recovery
+        /// searches for messages by id, and device puts cannot be forwarded.
         sync_queue: Option<QName> = Some(QName(mq_wire::Chars::cut("MQE.SYNCQ")));
-        /// The dead-letter queue there; without one it is the queue manager's.
+        /// Remote dead-letter queue. If empty, the queue manager's DEADQ is used.
         dead_letter_queue: Option<QName> = None;
-        /// Messages that are moved in one unit of work.
+        /// Maximum number of messages moved in one unit of work.
         batch_messages_max: u32 = 50, in 1..=10_000;
-        /// Bytes that are moved in one unit of work; a longer message is moved alone.
+        /// Maximum bytes moved in one unit of work; a larger message is moved on its own.
         batch_bytes_max: u64 = 4 << 20, in 4096..=1 << 30;
-        /// Seconds that one MQGET waits.
+        /// Wait interval of each MQGET, in seconds.
         wait_seconds: u32 = 15, in 1..=300;
-        /// Whether it is started with the service.
+        /// Whether the source starts with the service.
         start: bool = true;
-        /// Messages that may wait for this queue manager.
+        /// Maximum number of device puts waiting for this queue manager.
         outbox_messages_max: u32 = 100_000, in 1..=100_000_000;
-        /// Bytes that may wait for this queue manager.
+        /// Maximum total size of device puts waiting for this queue manager, in bytes.
         outbox_bytes_max: u64 = 256 << 20, in 4096..=1 << 50;
-        /// What becomes of puts of devices while the source is stopped.
+        /// How to handle device puts while the source is stopped.
         puts_when_stopped: PutsWhenStopped = PutsWhenStopped::Keep;
-        /// Whether a device's put is answered when it is in this queue manager, instead of when it is in the outbox.
+        /// Whether a device put is acknowledged only once it reaches this queue manager.
         put_wait: bool = false;
-        /// Whose user id the messages of devices bear.
+        /// User id that device messages carry in this queue manager.
         context: MessageContext = MessageContext::Default;
     }
 }
 
 section! {
-    /// The devices.
+    /// Device connections, onboarding, permissions and limits.
     pub struct Devices, "devices" {
-        /// Where devices connect; port 0 is any free one.
+        /// Listen address for devices; port 0 selects a free port.
         listen: SocketAddr = loopback(7414);
-        /// Which names become devices.
+        /// How devices are created.
         onboarding: Onboarding = Onboarding::Auto;
-        /// Names of devices that are known from the start on.
+        /// Devices to create at startup.
         listed: Vec<QMgrName> = Vec::new();
-        /// Names that become devices with their first message or first HELLO.
+        /// Names admitted by "pattern" and "registered" onboarding, in addition to class patterns: a name, or
+        /// a prefix followed by *.
         pattern: DevicePattern = DevicePattern::starting_with("DEV");
-        /// Devices that can become known by themselves; further ones are unknown. Listed ones do not count.
+        /// Maximum number of automatically created devices; further devices stay unknown.
         count_max: u32 = 100_000, in 1..=10_000_000;
-        /// Devices that can become known by themselves in a minute; 0 is any number.
+        /// Maximum number of devices created automatically per minute; 0 means no limit.
         enrolments_per_minute_max: u32 = 0;
-        /// Whether a device that has no token is refused.
+        /// Whether to refuse devices that have no token.
         require_token: bool = false;
-        /// The file with the key by which devices give themselves a token.
+        /// File containing the key with which a device can enrol itself and set its token.
         enrolment_key_file: Option<PathBuf> = None;
-        /// Failed logins from one address for one device, after which the rest of the minute must be waited.
+        /// Maximum failed logins per minute for one device from one address.
         failed_logins_per_minute_max: u32 = 10, in 1..=10_000;
-        /// As whom devices put in the embedded queue manager.
+        /// User that devices put as in the embedded queue manager.
         user: UserId = UserId::cut(qmgr::DEVICES);
-        /// Where devices may put.
+        /// Destinations that devices can put to; * matches any characters.
         may_put: Vec<Destinations> = vec![Destinations::any()];
-        /// Which reply-to queues they may name beside their own.
+        /// Reply-to queues that devices can specify besides their own, in the same form as may_put.
         may_reply_to: Vec<Destinations> = vec![Destinations::any()];
-        /// Messages that can wait for one device.
+        /// Maximum number of messages per device, including those in doubt.
         messages_max: u64 = 100_000, in 1..=999_999_999;
-        /// Bytes that can wait for one device, descriptors included.
+        /// Maximum total size of one device's messages, in bytes.
         bytes_max: u64 = 1 << 30, in MESSAGE_BYTES_MIN..=1 << 50;
-        /// What happens beyond these two.
+        /// What to do when a device reaches messages_max or bytes_max.
         when_full: WhenFull = WhenFull::ExpiredFirst;
-        /// Seconds after which a message that waits expires at the latest; 0 is never.
+        /// Maximum time a message can wait before it expires, in seconds; 0 means no limit.
         age_seconds_max: u32 = 0;
-        /// Messages of all devices together; 0 is any number.
+        /// Maximum number of messages across all devices; 0 means no limit.
         total_messages_max: u64 = 0;
-        /// Bytes of all devices together; 0 is half of the disk.
+        /// Maximum total size of messages across all devices, in bytes; 0 means half of the disk.
         total_bytes_max: u64 = 0;
-        /// Seconds after which a message in doubt is ended by force; 0 is never.
+        /// Seconds after which a message that was sent but never confirmed is dead-lettered with reason 2124;
+        /// 0 means never.
         in_doubt_seconds_max: u32 = 604_800;
-        /// Releases after which a message is a dead letter.
+        /// Poison message limit: a message that its device releases this many times is dead-lettered with
+        /// reason 2362.
         releases_max: u32 = 10, in 1..=100;
-        /// The order in which a device gets its messages.
+        /// Delivery order: "priority" or "fifo".
         order: DeliveryOrder = DeliveryOrder::Priority;
-        /// Seconds of silence after which a device sends a PING; after three times that it is cut off.
+        /// Idle time after which a device sends a PING, in seconds.
         heartbeat_seconds: u32 = 60, in 1..=3600;
-        /// Messages that one request of a device brings at most.
+        /// Maximum number of messages returned for one device request.
         window_messages_max: u32 = 100, in 1..=10_000;
-        /// Bytes that one request of a device brings at most; a longer message is given out alone.
+        /// Maximum bytes returned for one device request; a larger message is sent on its own.
         window_bytes_max: u32 = 4 << 20, in 4096..=1 << 30;
-        /// Seconds that a device's request waits for a message at most.
+        /// Maximum time a device request waits for a message, in seconds.
         long_poll_seconds_max: u32 = 30, in 0..=3600;
     }
 }
 
 section! {
-    /// The store.
+    /// The message store.
     pub struct StoreSection, "store" {
-        /// The data directory.
+        /// Data directory for the journal, checkpoint, index, users, admin token and audit trail.
         directory: PathBuf = PathBuf::from("mqe-data");
-        /// Bytes of a segment of the journal.
+        /// Size of a journal segment, in bytes.
         segment_bytes: u64 = 64 << 20, in 1 << 20..=1 << 30;
-        /// Bytes of memory for the index of what waits for devices; above it the index of idle devices leaves memory.
+        /// Memory budget for the index of waiting device messages, in bytes.
         index_bytes_max: u64 = 1 << 30, in 0..=1 << 40;
     }
 }
 
 section! {
-    /// The listener for administration.
+    /// The admin API (HTTP).
     pub struct Admin, "admin" {
-        /// Where it listens; port 0 is any free one.
+        /// Listen address; port 0 selects a free port.
         listen: SocketAddr = loopback(9414);
-        /// Connections at the same time; further ones wait.
+        /// Maximum number of concurrent connections; further connections wait.
         connections_max: u32 = 32, in 1..=10_000;
-        /// Seconds that a request may take.
+        /// Request timeout, in seconds.
         request_seconds_max: u32 = 30, in 1..=3600;
-        /// Events of messages that `trace` remembers, 32 bytes each.
+        /// Number of events kept in memory for `trace`.
         trace_events_max: u32 = 100_000, in 0..=10_000_000;
-        /// Size at which a file of the audit trail is renamed; seven old ones are kept.
+        /// Size at which each audit file (audit.jsonl, audit-access.jsonl) is rotated, in bytes.
         audit_file_bytes_max: u64 = 16 << 20, in 4096..=1 << 40;
     }
 }
 
 section! {
-    /// The log.
+    /// Logging to standard error.
     pub struct Log, "log" {
-        /// How a line looks.
+        /// Log format: "text", or "json" for one object per line.
         format: LogFormat = LogFormat::Text;
-        /// What is logged when `RUST_LOG` does not say.
+        /// Log level, unless RUST_LOG is set: error, warn, info, debug, trace, off, or directives such as
+        /// "info,mqe_gateway::device=debug".
         level: LogLevel = LogLevel::info();
     }
 }
 
 section! {
-    /// Bounds on what connections can take.
+    /// Resource limits for connections.
     pub struct Limits, "limits" {
-        /// Connections of MQ clients at the same time.
+        /// Maximum number of concurrent MQ client connections.
         mq_connections_max: u32 = 5_000, in 1..=1_000_000;
-        /// Connections of devices at the same time.
+        /// Maximum number of concurrent device connections.
         device_connections_max: u32 = 20_000, in 1..=1_000_000;
-        /// Seconds until a new connection has said what it is.
+        /// Time allowed for a new connection to complete its handshake, in seconds.
         handshake_seconds_max: u32 = 10, in 1..=300;
-        /// Bytes of message bodies on their way to connections, of all together.
+        /// Maximum bytes of message bodies being sent, across all connections.
         in_flight_bytes_max: u64 = 256 << 20, in 1 << 20..=1 << 40;
-        /// Bytes of long puts of devices that have not come in full, of all together.
+        /// Maximum bytes of partly received large puts, across all devices.
         incoming_bytes_max: u64 = 256 << 20, in 1 << 20..=1 << 40;
-        /// Devices that are let in a second; 0 is no limit.
+        /// Maximum device logins per second; 0 means no limit.
         hellos_per_second_max: u32 = 10_000, in 0..=10_000_000;
-        /// Requests a second that are read from one device, puts apart; 0 is no limit.
+        /// Maximum requests per second read from one device, excluding puts; 0 means no limit.
         device_requests_per_second_max: u32 = 10_000, in 0..=10_000_000;
-        /// Bytes of messages a second that one device is sent; 0 is no limit.
+        /// Maximum message bytes per second sent to one device; 0 means no limit.
         device_bytes_per_second_max: u64 = 0, in 0..=1 << 40;
-        /// Bytes of messages a second that all devices together are sent, in equal shares; 0 is no limit.
+        /// Maximum message bytes per second sent to all devices, shared equally; 0 means no limit.
         fleet_bytes_per_second_max: u64 = 0, in 0..=1 << 40;
-        /// Seconds that a connection may take nothing of what is sent to it.
+        /// Seconds after which a connection that does not read its data is closed.
         write_stall_seconds_max: u32 = 30, in 1..=3600;
-        /// Seconds that a stop waits for what is in flight.
+        /// Time that shutdown waits for in-flight work, in seconds.
         grace_seconds: u32 = 10, in 0..=3600;
     }
 }

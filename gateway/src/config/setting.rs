@@ -8,12 +8,12 @@ use mq_wire::{QMgrName, QName};
 use toml::Spanned;
 use toml::de::DeValue;
 
-/// A type of which a key can be.
+/// A type that a configuration key can have.
 pub trait Setting: Sized {
-    /// Reads it; the error is a sentence without the place.
+    /// Parses a value. The error message does not include a location.
     fn read(value: &DeValue<'_>) -> Result<Self, String>;
 
-    /// Lets a relative path start from the folder of the file that it was read from.
+    /// Resolves a relative path against the directory of the file it was read from.
     fn rebase(&mut self, _folder: &Path) {}
 }
 
@@ -51,9 +51,9 @@ macro_rules! numbers {
     ($($ty:ty),+) => { $(
         impl Setting for $ty {
             fn read(value: &DeValue<'_>) -> Result<Self, String> {
-                let DeValue::Integer(number) = value else { return Err(mismatch("a whole number", value)) };
+                let DeValue::Integer(number) = value else { return Err(mismatch("an integer", value)) };
                 Self::from_str_radix(number.as_str(), number.radix())
-                    .map_err(|_| format!("{number} does not fit: must be from {} to {}", Self::MIN, Self::MAX))
+                    .map_err(|_| format!("{number} is out of range: must be from {} to {}", Self::MIN, Self::MAX))
             }
         }
     )+ };
@@ -95,7 +95,7 @@ impl Setting for String {
     }
 }
 
-/// An empty string stands for none.
+/// An empty string means `None`.
 impl Setting for Option<PathBuf> {
     fn read(value: &DeValue<'_>) -> Result<Self, String> {
         match value {
@@ -111,7 +111,7 @@ impl Setting for Option<PathBuf> {
     }
 }
 
-/// An empty string stands for any.
+/// An empty string matches any name.
 impl Setting for Option<QMgrName> {
     fn read(value: &DeValue<'_>) -> Result<Self, String> {
         match value {
@@ -121,7 +121,7 @@ impl Setting for Option<QMgrName> {
     }
 }
 
-/// An empty string stands for none.
+/// An empty string means `None`.
 impl Setting for Option<QName> {
     fn read(value: &DeValue<'_>) -> Result<Self, String> {
         match value {

@@ -30,7 +30,7 @@ fn mistakes_in_a_peer() {
     let peer = |address| format!("[[peer]]\nname = 'G'\naddress = '{address}'\nsecret_file = 's'\n");
     check("[[peer]]\nname = 'G'", "f.toml:1:1: a [[peer]] needs a name, an address and a secret_file");
     check(&peer("host(7414)"), "f.toml:1:1: [[peer]] G: \"host(7414)\" is not host:port");
-    check(&peer("[::1]:7414").repeat(2), "f.toml:5:1: two peers are named G: leave one out");
+    check(&peer("[::1]:7414").repeat(2), "f.toml:5:1: two peers are named G; remove one");
 }
 
 #[test]
@@ -96,16 +96,16 @@ fn mistakes_and_what_is_said_about_them() {
     );
     check(
         "[gateway]\nheartbeat_seconds = 3",
-        "f.toml:2:1: unknown key `heartbeat_seconds` in [gateway]: it belongs to [devices]",
+        "f.toml:2:1: unknown key `heartbeat_seconds` in [gateway]; it belongs in [devices]",
     );
-    check("[log]\ncolour = 1", "f.toml:2:1: unknown key `colour` in [log]: it has format, level");
+    check("[log]\ncolour = 1", "f.toml:2:1: unknown key `colour` in [log]; expected one of format, level");
     check("[device]", "f.toml:1:2: unknown section `device`, did you mean `devices`?");
     check(
         "[zebra]",
         "f.toml:1:2: unknown section `zebra`: there are queue_manager, gateway, park, devices, store, admin, log, limits, exit, source, class, peer",
     );
     check("gateway = 1", "f.toml:1:11: `gateway` is a section: write [gateway] above its keys");
-    check("[tls]\nkey = 'x'", "f.toml:1:2: [tls] is not supported by this version: leave it out");
+    check("[tls]\nkey = 'x'", "f.toml:1:2: [tls] is not supported by this version; remove the section");
 }
 
 #[test]
@@ -126,15 +126,15 @@ fn values_that_do_not_fit() {
     );
     check(
         "[devices]\nheartbeat_seconds = 0",
-        "f.toml:2:21: [devices] heartbeat_seconds: 0 does not fit: must be from 1 to 3600",
+        "f.toml:2:21: [devices] heartbeat_seconds: 0 is out of range: must be from 1 to 3600",
     );
     check(
         "[devices]\nheartbeat_seconds = -5",
-        "f.toml:2:21: [devices] heartbeat_seconds: -5 does not fit: must be from 1 to 3600",
+        "f.toml:2:21: [devices] heartbeat_seconds: -5 is out of range: must be from 1 to 3600",
     );
     check(
         "[devices]\nheartbeat_seconds = '60s'",
-        "f.toml:2:21: [devices] heartbeat_seconds: expected a whole number, found the string \"60s\"",
+        "f.toml:2:21: [devices] heartbeat_seconds: expected an integer, found the string \"60s\"",
     );
     check(
         "[devices]\nonboarding = 'patern'",
@@ -147,7 +147,7 @@ fn values_that_do_not_fit() {
     );
     check(
         "[gateway]\nseparator = '#'",
-        "f.toml:2:13: [gateway] separator: \"#\" cannot separate names: use one of % / . _",
+        "f.toml:2:13: [gateway] separator: invalid separator \"#\": use one of % / . _",
     );
     check(
         "[log]\nlevel = 'inf'",
@@ -158,7 +158,7 @@ fn values_that_do_not_fit() {
 #[test]
 fn exits() {
     check("exit = []", "");
-    check("exit = 1", "f.toml:1:8: exits are a list: write [[exit]] above the keys of each");
+    check("exit = 1", "f.toml:1:8: `exit` must be an array of tables; start each exit with [[exit]]");
     check("[[exit]]\nkind = 'a'\nkund = 1", "f.toml:3:1: [[exit]] unknown key `kund`, did you mean `kind`?");
     check("[[exit]]\nname = 'a'", "f.toml:1:1: [[exit]] missing field `kind`");
     let (config, problems) =
@@ -173,7 +173,7 @@ fn exits() {
 fn all_mistakes_are_reported_in_the_order_of_the_file() {
     check(
         "[store]\nsegment_bytes = 1\nsise = 2\n[log]\nformat = 'xml'\n",
-        "f.toml:2:17: [store] segment_bytes: 1 does not fit: must be from 1048576 to 1073741824\n\
+        "f.toml:2:17: [store] segment_bytes: 1 is out of range: must be from 1048576 to 1073741824\n\
          f.toml:3:1: unknown key `sise` in [store]: it has directory, segment_bytes, index_bytes_max\n\
          f.toml:5:10: [log] format: \"xml\" is not one of text, json",
     );
@@ -194,9 +194,9 @@ fn columns_are_characters() {
         "f.toml:2:10: [log] format: expected \"text\" or \"json\", found the number 1",
     );
     let text = "log = { \"ä\" = 1 }";
-    check(text, "f.toml:1:9: unknown key `ä` in [log]: it has format, level");
+    check(text, "f.toml:1:9: unknown key `ä` in [log]; expected one of format, level");
     check("log = { 'ä'=1, level=1 }", &{
-        let first = "f.toml:1:9: unknown key `ä` in [log]: it has format, level\n";
+        let first = "f.toml:1:9: unknown key `ä` in [log]; expected one of format, level\n";
         format!("{first}f.toml:1:22: [log] level: expected a level such as \"info\", found the number 1")
     });
 }
@@ -248,7 +248,7 @@ fn names_of_further_transmission_queues() {
     let shown: Vec<String> = config.further().iter().map(ToString::to_string).collect();
     assert_eq!(shown, ["DEV*", "WEST"]);
     for (names, wrong) in [
-        (r#"["*"]"#, "at least how their names begin"),
+        (r#"["*"]"#, "specify a name prefix"),
         (r#"["D V*"]"#, "\"D V\""),
         (r#"["DEV**"]"#, "\"DEV*\""),
         (r#""DEV*""#, "expected a list"),
@@ -267,13 +267,13 @@ fn contradictions() {
     };
     assert_eq!(
         problems("[admin]\nlisten = '127.0.0.1:1414'"),
-        "[queue_manager] and [admin] both listen on 127.0.0.1:1414: give one another port"
+        "[queue_manager] and [admin] both listen on 127.0.0.1:1414; change one of the ports"
     );
     assert_eq!(problems("admin.listen = '127.0.0.1:0'\ndevices.listen = '127.0.0.1:0'"), "");
     assert!(problems("[gateway]\nname = 'QM1'").contains("both named QM1"));
     assert_eq!(
         problems("[[exit]]\nkind = 'a'\n[[exit]]\nkind = 'b'\nname = 'a'"),
-        "two exits are named \"a\": give one another name"
+        "two exits are named \"a\"; rename one"
     );
 }
 
@@ -324,7 +324,7 @@ fn a_class_has_what_devices_says_but_for_its_own_keys_and_the_totals() {
         ("name = 'a'\npattern = 'B*'", "two classes are named"),
         ("name = 'b'\npattern = 'AB*'", "put the narrower class first"),
         ("name = 'b-c'\npattern = 'B*'", "[class] name"),
-        ("name = 'b'\npattern = 'B*'\nmay_put = ['Q@']", "is not QUEUE or QUEUE@QMGR"),
+        ("name = 'b'\npattern = 'B*'\nmay_put = ['Q@']", "expected QUEUE or QUEUE@QMGR"),
         ("name = 'b'\npattern = 'B*'\ncount_max = 1", "it belongs to [devices]"),
     ] {
         let (_, problems) = Config::parse(Path::new("f.toml"), &format!("{text}\n[[class]]\n{second}"));

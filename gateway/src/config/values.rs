@@ -10,7 +10,7 @@ use toml::de::DeValue;
 use super::nearest::suggestion;
 use super::setting::{Setting, read_text};
 
-/// Declares an enum whose variants are words of the file.
+/// Declares an enum whose variants are keywords in the configuration file.
 macro_rules! words {
     (
         $(#[$meta:meta])*
@@ -23,7 +23,7 @@ macro_rules! words {
         }
 
         impl $name {
-            /// The words in the file and on the command line.
+            /// The keywords accepted in the configuration file and on the command line.
             pub const WORDS: &'static [&'static str] = &[$($word),+];
         }
 
@@ -55,7 +55,7 @@ macro_rules! words {
     };
 }
 
-/// Names of queues: one, or all that begin with what stands before `*`.
+/// A queue name, or a prefix followed by `*`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct QueuePattern(pub(crate) Pattern);
 
@@ -65,9 +65,7 @@ impl FromStr for QueuePattern {
         let name =
             |text: &str| QName::new(text).map(Name::from).map_err(|error| format!("{text:?}: {error}"));
         match text.strip_suffix('*') {
-            Some("") => {
-                Err("\"*\" is every transmission queue: say at least how their names begin".to_owned())
-            }
+            Some("") => Err("\"*\" would match every transmission queue; specify a name prefix".to_owned()),
             Some(beginning) => name(beginning).map(|name| Self(Pattern::Generic(name))),
             None => name(text).map(|name| Self(Pattern::Specific(name))),
         }
@@ -76,99 +74,100 @@ impl FromStr for QueuePattern {
 
 impl Setting for QueuePattern {
     fn read(value: &DeValue<'_>) -> Result<Self, String> {
-        read_text("the name of a queue, or its beginning and \"*\"", value)
+        read_text("a queue name, or a prefix followed by \"*\"", value)
     }
 }
 
 words! {
-    /// Which names become devices.
+    /// How devices are created.
     pub enum Onboarding, "\"auto\", \"listed\", \"pattern\", \"open\" or \"registered\"" {
-        /// `pattern` for a device listener on loopback with developer objects, else `registered`.
+        /// `pattern` if the device listener is on loopback and developer objects are enabled, otherwise
+        /// `registered`.
         Auto = "auto";
-        /// The names in `listed`.
+        /// Only the names in `listed`.
         Listed = "listed";
-        /// Those, and names that match `pattern`, with their first message or first HELLO.
+        /// Listed names, and names that match `pattern`, on their first message or login.
         Pattern = "pattern";
-        /// Every name.
+        /// Any name.
         Open = "open";
-        /// The listed ones, and names that match `pattern` when their devices show the enrolment key.
+        /// Listed names, and names that match `pattern` if the device presents the enrolment key.
         Registered = "registered";
     }
 }
 
 words! {
-    /// What happens to a message for a device that is full.
+    /// How to handle a message for a device that has reached its limits.
     pub enum WhenFull, "\"expired-first\", \"reject\" or \"drop-oldest\"" {
-        /// Expired messages make room; else it is undelivered.
+        /// Remove expired messages; if that is not enough, treat the new message as undelivered.
         ExpiredFirst = "expired-first";
-        /// It is undelivered.
+        /// Treat the new message as undelivered.
         Reject = "reject";
-        /// Expired messages make room, then the oldest of the lowest priority.
+        /// Remove expired messages, then the oldest of the lowest priority.
         DropOldest = "drop-oldest";
     }
 }
 
 words! {
-    /// The order in which a device gets its messages, as MSGDLVSQ.
+    /// The order in which a device receives its messages, like MSGDLVSQ.
     pub enum DeliveryOrder, "\"priority\" or \"fifo\"" {
         /// The highest priority first.
         Priority = "priority";
-        /// As they came.
+        /// In order of arrival.
         Fifo = "fifo";
     }
 }
 
 words! {
-    /// What becomes of groups and segments on their way to devices, which know neither.
+    /// How to handle grouped and segmented messages, which devices do not support.
     pub enum Segments, "\"carry\" or \"refuse\"" {
-        /// Their fields travel with the message.
+        /// Pass the group and segment fields through with the message.
         Carry = "carry";
-        /// They are undelivered.
+        /// Treat the messages as undelivered.
         Refuse = "refuse";
     }
 }
 
 words! {
-    /// What becomes of puts of devices while a source is stopped.
+    /// How to handle device puts while a source is stopped.
     pub enum PutsWhenStopped, "\"keep\" or \"refuse\"" {
-        /// They wait in the outbox.
+        /// Queue them in the outbox.
         Keep = "keep";
-        /// The device is told to come later.
+        /// Tell the device to retry later.
         Refuse = "refuse";
     }
 }
 
 words! {
-    /// Whose user id the messages of devices bear in the other queue manager.
+    /// The user id that device messages carry in the remote queue manager.
     pub enum MessageContext, "\"default\" or \"set-identity\"" {
-        /// The user of the channel.
+        /// The channel's user.
         Default = "default";
-        /// The device's name; the channel's user needs the right to set it.
+        /// The device name. The channel's user needs authority to set identity context.
         SetIdentity = "set-identity";
     }
 }
 
 words! {
-    /// The order of the bytes of integers.
+    /// The byte order of integers.
     pub enum ByteOrder, "\"little\" or \"big\"" {
-        /// The lowest byte first.
+        /// Little-endian.
         Little = "little";
-        /// The highest byte first.
+        /// Big-endian.
         Big = "big";
     }
 }
 
 words! {
-    /// How a line of the log looks.
+    /// The log format.
     pub enum LogFormat, "\"text\" or \"json\"" {
-        /// For people.
+        /// Human-readable text.
         Text = "text";
-        /// A JSON object a line.
+        /// One JSON object per line.
         Json = "json";
     }
 }
 
-/// The character between the name of a queue and that of its device.
+/// The character that separates the queue name from the device name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Separator(char);
 
@@ -176,7 +175,7 @@ impl Separator {
     /// The default, `%`.
     pub const PERCENT: Self = Self('%');
 
-    /// The character, always one of `%`, `/`, `.` and `_`.
+    /// Returns the character, which is one of `%`, `/`, `.` and `_`.
     pub fn char(self) -> char {
         self.0
     }
@@ -194,7 +193,7 @@ impl FromStr for Separator {
         // It must be valid in names; letters and digits would cut names apart.
         match text {
             "%" | "/" | "." | "_" => Ok(Self(text.chars().next().unwrap_or('%'))),
-            _ => Err(format!("{text:?} cannot separate names: use one of % / . _")),
+            _ => Err(format!("invalid separator {text:?}: use one of % / . _")),
         }
     }
 }
@@ -205,7 +204,7 @@ impl Setting for Separator {
     }
 }
 
-/// A name, or the start of names and a star.
+/// A device name, or a prefix followed by `*`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DevicePattern {
     start: String,
@@ -213,7 +212,7 @@ pub struct DevicePattern {
 }
 
 impl DevicePattern {
-    /// Whether the name fits.
+    /// Returns whether the name matches.
     pub fn matches(&self, name: &str) -> bool {
         if self.open_end { name.starts_with(&self.start) } else { name == self.start }
     }
@@ -238,7 +237,7 @@ impl FromStr for DevicePattern {
             None => (text, false),
         };
         if !open_end || !start.is_empty() {
-            mq_wire::QMgrName::new(start).map_err(|error| format!("{error}; a star may stand at the end"))?;
+            mq_wire::QMgrName::new(start).map_err(|error| format!("{error}; a trailing * is allowed"))?;
         }
         Ok(Self { start: start.to_owned(), open_end })
     }
@@ -246,11 +245,11 @@ impl FromStr for DevicePattern {
 
 impl Setting for DevicePattern {
     fn read(value: &DeValue<'_>) -> Result<Self, String> {
-        read_text("a pattern of names such as \"DEV*\"", value)
+        read_text("a name pattern such as \"DEV*\"", value)
     }
 }
 
-/// Where a queue manager is: a server-connection channel, and a host with a port.
+/// The address of a queue manager: a server-connection channel, host and port.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Address {
     /// The channel.
@@ -267,7 +266,7 @@ impl fmt::Display for Address {
     }
 }
 
-/// Addresses that are tried one after the other.
+/// Addresses to try in order.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Addresses(pub Vec<Address>);
 
@@ -305,17 +304,17 @@ impl Setting for Addresses {
     }
 }
 
-/// What is logged, as in `RUST_LOG`: a level, or directives such as `info,mqe_gateway::device=debug`.
+/// A log filter in `RUST_LOG` syntax: a level, or directives such as `info,mqe_gateway::device=debug`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogLevel(String);
 
 impl LogLevel {
-    /// From `info` on.
+    /// Returns the filter for `info` and above.
     pub fn info() -> Self {
         Self("info".to_owned())
     }
 
-    /// The directives.
+    /// Returns the filter directives.
     pub fn as_str(&self) -> &str {
         &self.0
     }

@@ -1,4 +1,4 @@
-//! An MQ application in the service itself, such as the channel initiator: a connection of the core without a socket.
+//! An in-process MQ application, such as the channel initiator: a core connection without a socket.
 
 use std::sync::Arc;
 
@@ -69,7 +69,7 @@ impl Application {
         let needed = got.deliver_length as usize;
         let _share = self.bodies.share(records.bytes_up_to(needed, got.body_length as usize)).await;
         let record = records.read_up_to(needed).await.map_err(|error| {
-            tracing::error!(%error, "a message cannot be read");
+            tracing::error!(%error, "cannot read a message");
             Reason::OBJECT_DAMAGED
         })?;
         let mut md = Mqmd::decode(&mut Reader::new(&record.envelope, Coding::NATIVE))

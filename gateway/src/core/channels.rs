@@ -240,11 +240,14 @@ impl Core {
             backed_out: undelivered.backed_out,
         };
         let stopped = stopped.iter().filter(|(_, waiting)| *waiting > 0).map(|(name, waiting)| {
-            format!("channel {name} is STOPPED, and {waiting} messages wait for it: see the log for why, then START CHANNEL({name})")
+            format!(
+                "channel {name} is STOPPED with {waiting} messages waiting; see the log for the cause, \
+                 then run START CHANNEL({name})"
+            )
         });
         let retrying = retrying.iter().map(|(name, at)| {
             let seconds = at.saturating_duration_since(clock::now().instant).as_secs();
-            format!("channel {name} is RETRYING, next in {seconds} s: see the log for why")
+            format!("channel {name} is RETRYING, next attempt in {seconds} s; see the log for the cause")
         });
         report.problems.extend(stopped.chain(retrying).take(NAMED_MAX));
     }

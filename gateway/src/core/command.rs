@@ -1,4 +1,4 @@
-//! What the core is asked to do, and what it sends to connections.
+//! The commands that the core accepts, and the responses it sends to connections.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! The devices' commands: requests to the area, puts into the queue manager or another device's sub-queue, and what
-//! a device refuses for good.
+//! Handles device commands: requests for messages, puts to the queue manager or another device, and
+//! rejections.
 
 pub(super) mod moving;
 pub(super) mod registry;
@@ -78,7 +78,7 @@ impl Core {
                     self.area.put_busy(conn, request, sequence, busy_retry_ms(conn), out);
                     return false;
                 }
-                tracing::info!(%device, %sequence, %reason, "a put of the device is refused");
+                tracing::info!(%device, %sequence, %reason, "device put refused");
                 self.area.put_refused(conn, request, sequence, reason, batch, out);
                 return true;
             }
@@ -135,7 +135,7 @@ impl Core {
         let default = self.wiring.device_puts.clone().filter(|_| !is_ours);
         let is_device = other.is_some_and(|other| self.area.may_enrol(&other));
         if !q_mgr.is_blank() && !is_gateway && !is_device && self.is_ambiguous(&q_mgr, default.as_deref()) {
-            tracing::warn!(%device, %q_mgr, "a put waits until it is known which source the queue manager name means");
+            tracing::warn!(%device, %q_mgr, "put deferred until the queue manager name can be matched to a source");
             return Err(Reason::Q_MGR_QUIESCING);
         }
         if let Some(source) = default {
@@ -168,10 +168,9 @@ impl Core {
                 Ok(other) => self.give_to_device(&other, message, unit, commit, turn).map(|()| None),
                 Err(_) => Err(Reason::UNKNOWN_REMOTE_Q_MGR),
             },
-            Err(Reason::NOT_AUTHORIZED) => Err(self.not_authorized(
-                device,
-                format!("put to {queue}: the queue manager refuses it to user {user}"),
-            )),
+            Err(Reason::NOT_AUTHORIZED) => {
+                Err(self.not_authorized(device, format!("put to {queue}: user {user} is not authorised")))
+            }
             Err(reason) => Err(reason),
         }
     }
@@ -228,7 +227,7 @@ impl Core {
                     // If the service stops the device says its refusal again when it comes back.
                     let _ = sender.send(Lane::Complete, Command::Rejected { rejected }).await;
                 }
-                Err(error) => tracing::error!(%device, %uid, %error, "a refused message cannot be read"),
+                Err(error) => tracing::error!(%device, %uid, %error, "cannot read a rejected message"),
             }
         });
     }
@@ -240,7 +239,7 @@ impl Core {
         let message = match DeviceMessage::from_envelope(&envelope, body) {
             Ok(message) => message,
             Err(error) => {
-                tracing::error!(%device, %uid, %error, "a refused message cannot be read");
+                tracing::error!(%device, %uid, %error, "cannot read a rejected message");
                 return;
             }
         };
@@ -253,7 +252,7 @@ impl Core {
         let dead = DeadLetter { reason, queue, q_mgr, md, body, file };
         if let Err(reason) = self.dead_letter_of(&device, message.origin_qmgr, dead, &mut commit, turn) {
             // It stays in doubt: the device repeats its refusal, and finds a dead-letter queue then, or not.
-            tracing::warn!(%device, %uid, %reason, "the dead-letter queue does not take a refused message");
+            tracing::warn!(%device, %uid, %reason, "the dead-letter queue refused a rejected message");
             return self.drop_unit(unit, turn);
         }
         if self.area.finish_reject(&device, uid, &mut commit, &turn.batch, &mut turn.area) {

@@ -1,5 +1,5 @@
-//! What queue manager and area want said: each answer goes to the task of its connection, and not before what it
-//! depends on is durable.
+//! Routes responses from the queue manager and the device message store to their connection tasks. No
+//! response reaches a client before the writes it depends on are durable.
 
 use std::collections::HashSet;
 
@@ -167,7 +167,7 @@ impl Core {
 fn log_refused(refused: &Refused, audit: &Audit) {
     // The command stands at the end, to be copied.
     if refused.only_warned {
-        tracing::warn!("let through, as the record says WARN(YES): {refused}");
+        tracing::warn!("allowed because the record has WARN(YES): {refused}");
     } else {
         tracing::warn!("2035, not authorised: {refused}");
         let details = serde_json::json!({ "asked": refused.asked, "channel": refused.channel.to_string() });

@@ -1,8 +1,8 @@
-//! The way into the core, as the other tasks hold it.
+//! The handle through which other tasks send commands to the core.
 //!
-//! The core's state has *generations*: one from the start, another after each recovery in the process. A connection
-//! belongs to the one in which it began and ends with it. Its commands go into lanes that end with the generation,
-//! so that nothing which was asked of the old state is ever applied to the new one.
+//! The core's state has *generations*: the first begins at startup, and each in-process recovery begins
+//! another. A connection and its command lanes close with their generation, so a command issued against the
+//! old state is never applied to the new one.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -261,6 +261,6 @@ impl Drop for Counted {
 
 impl From<Stopped> for crate::report::Problem {
     fn from(_: Stopped) -> Self {
-        Self::unavailable("the service is stopping, or its journal failed: ask again")
+        Self::unavailable("the service is stopping or its journal failed; retry the request")
     }
 }

@@ -1,5 +1,5 @@
-//! The lanes into the core: control, complete, intake. A flood of puts does not hold up confirms, and the order
-//! within a connection holds all the same.
+//! The core's input queues, or lanes: control, complete and intake. Separate lanes keep a flood of puts from
+//! delaying confirms, while commands from one connection stay in order.
 
 use std::future::poll_fn;
 use std::sync::Arc;

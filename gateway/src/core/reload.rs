@@ -45,7 +45,7 @@ impl Core {
         for device in new.listed.difference(&new.listed_before) {
             if self.area.device(device).is_some_and(|view| view.standing.access.is_retiring()) {
                 problems.push(format!(
-                    "device {device} is listed, and being removed: `devices enable` calls that off"
+                    "device {device} is listed but is being removed; `devices enable` cancels the removal"
                 ));
             }
         }
@@ -57,7 +57,7 @@ impl Core {
             return Err(problems.join("\n"));
         }
         if new.dry_run {
-            let added = comes.iter().map(|device| format!("device {device} would become known"));
+            let added = comes.iter().map(|device| format!("device {device} would be added"));
             return Ok(added
                 .chain(goes.iter().map(|device| format!("device {device} would be removed")))
                 .collect());
@@ -81,7 +81,7 @@ impl Core {
 
     fn may_go(&self, device: &DeviceName, remove: Option<RemoveMode>) -> Result<(), String> {
         let mode = remove.ok_or_else(|| {
-            format!("device {device} is not listed any more: `reload --remove MODE` removes it")
+            format!("device {device} is no longer listed; use `reload --remove MODE` to remove it")
         })?;
         self.area.may_retire(device, mode.into(), false).map(drop).map_err(|refusal| refusal.to_string())
     }
@@ -93,7 +93,8 @@ impl Core {
             [old, new].map(|classes| classes.named.iter().map(|class| (&class.name, &class.pattern)));
         match old.named.iter().find(|class| self.area.fanning_out(&class.name) > 0) {
             Some(class) if before.ne(after) => Err(format!(
-                "a message to class {} is being copied: change names and patterns of classes when `status` shows none",
+                "a message to class {} is being copied; change class names and patterns after `status` \
+                 shows that copying has finished",
                 class.name
             )),
             _ => Ok(()),

@@ -1,4 +1,5 @@
-//! The core's turn: takes what waits, applies it, hands the batch over, lets the effects go.
+//! One iteration of the core's event loop: receives pending commands, applies them, submits the batch and
+//! dispatches the responses.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -361,7 +362,7 @@ impl Core {
             let reports = dropped - self.reports_dropped;
             tracing::warn!(
                 reports,
-                "neither their reply-to queue nor the dead-letter queue takes reports: they are dropped"
+                "reports dropped: both their reply-to queue and the dead-letter queue refused them"
             );
             self.reports_dropped = dropped;
         }
@@ -642,7 +643,7 @@ impl Core {
     pub(super) fn damaged(&mut self, id: Id, what: String) {
         let damaged = &mut self.lasting.damaged;
         if damaged.len() < DAMAGED_MAX && !damaged.contains_key(&id) {
-            tracing::error!(what, "a stored message cannot be read");
+            tracing::error!(what, "cannot read a stored message");
             damaged.insert(id, what);
         }
     }

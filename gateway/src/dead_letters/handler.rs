@@ -248,7 +248,7 @@ impl<W: Write> Handler<W> {
                 None => {
                     record.settled = true;
                     if is_meant {
-                        writeln!(self.out, "message {}: it has no dead-letter header, and stays", key.0)?;
+                        writeln!(self.out, "message {}: no dead-letter header; left on the queue", key.0)?;
                     }
                 }
             }
@@ -281,13 +281,13 @@ impl<W: Write> Handler<W> {
             }
             refusal = refused;
         }
-        Ok(format!("stays: {}", refusal.as_deref().unwrap_or("no rule is for it")))
+        Ok(format!("left on the queue: {}", refusal.as_deref().unwrap_or("no rule matches")))
     }
 
     /// Refuses a put to the queue that is being handled.
     fn loops(&self, put: &Put) -> Option<String> {
         let here = put.q_mgr.0.trimmed().is_empty() || put.q_mgr == self.connection.qmgr_name();
-        (here && put.queue == self.queue).then(|| format!("{} is the queue that is handled", put.queue))
+        (here && put.queue == self.queue).then(|| format!("{} is the handler's own input queue", put.queue))
     }
 
     /// Tries the rule that is next for a letter.
@@ -313,7 +313,7 @@ impl<W: Write> Handler<W> {
             Ok(Some(letter)) => letter,
             Ok(None) => return Ok(Step::Next),
             Err(why @ ClientError::TooLongForChannel { .. }) => {
-                writeln!(self.out, "message {}: {why}; it stays", key.0)?;
+                writeln!(self.out, "message {}: {why}; left on the queue", key.0)?;
                 record.settled = true;
                 self.records.insert(key, record);
                 return Ok(Step::Next);
@@ -325,7 +325,7 @@ impl<W: Write> Handler<W> {
             Some(Ok(None)) => None,
             Some(Ok(Some(put))) => self.put(put, rule.as_user).await?,
             Some(Err(why)) => Some(why.to_owned()),
-            None => Some("it has no dead-letter header any more".to_owned()),
+            None => Some("it no longer has a dead-letter header".to_owned()),
         };
         let Some(why) = failed else {
             self.records.remove(&key);
@@ -349,7 +349,11 @@ impl<W: Write> Handler<W> {
         self.one_by_one = false;
         (record.tries, record.tried_in) = (record.tries + 1, self.pass);
         let (tries, action) = (record.tries, &rule.action);
-        writeln!(self.out, "message {}: line {line}, try {tries} of {}, {action}: {why}", key.0, rule.tries)?;
+        writeln!(
+            self.out,
+            "message {}: line {line}, attempt {tries} of {}, {action}: {why}",
+            key.0, rule.tries
+        )?;
         if record.tries >= rule.tries {
             // The next rule has its turn at once.
             record = Record { rule: at + 1, seen_in: self.pass, ..Record::default() };
@@ -381,7 +385,7 @@ impl<W: Write> Handler<W> {
             [&put.md.msg_id.0[..], put.md.put_date.as_bytes(), put.md.put_time.as_bytes(), &put.data];
         let identity = mqe::digest(&identity.concat());
         if let Some(returned @ RETURNS_MAX..) = self.returned.get(&identity).copied() {
-            return Ok(Some(format!("it has come back {returned} times: something sends it round")));
+            return Ok(Some(format!("it has returned {returned} times and appears to be looping")));
         }
         self.going.push(identity);
         let od = put.descriptor(as_user);
@@ -437,14 +441,14 @@ impl<W: Write> Handler<W> {
         for ((reason, queue, what), Foreseen { count, oldest }) in &self.foreseen {
             if explained.replace(*reason) != Some(*reason) {
                 let feedback = Feedback(reason.0);
-                let meaning = reason.meaning().or(feedback.meaning()).unwrap_or("a reason of an application");
+                let meaning = reason.meaning().or(feedback.meaning()).unwrap_or("application-defined reason");
                 writeln!(
                     self.out,
                     "{} {}: {meaning}",
                     reason.0,
                     reason.name().or(feedback.name()).unwrap_or_default()
                 )?;
-                writeln!(self.out, "     first {}", remedy(*reason))?;
+                writeln!(self.out, "     fix: {}", remedy(*reason))?;
             }
             writeln!(self.out, "{count:8} for {queue}, since {}: {what}", since(oldest.as_ref()))?;
         }
@@ -462,7 +466,7 @@ fn any_letter() -> Mqmd {
 /// What to do before letters are tried again.
 fn remedy(reason: Reason) -> &'static str {
     match reason {
-        Reason::Q_FULL => "have the queue or device drained, or raise its limit (MAXDEPTH)",
+        Reason::Q_FULL => "drain the queue or device, or raise its limit (MAXDEPTH)",
         Reason::PUT_INHIBITED => "ALTER the queue with PUT(ENABLED), or enable the device",
         Reason::UNKNOWN_OBJECT_NAME | Reason::UNKNOWN_ALIAS_BASE_Q => {
             "DEFINE the queue, or write a rule with ACTION(FWD)"
@@ -471,14 +475,14 @@ fn remedy(reason: Reason) -> &'static str {
             "add the device, or DEFINE a transmission queue or alias for the queue manager"
         }
         Reason::NOT_AUTHORIZED => {
-            "see whether they should get there at all: the handler puts with its own rights"
+            "check that these messages should be allowed; the handler puts them with its own authority"
         }
         Reason::MSG_TOO_BIG_FOR_Q | Reason::MSG_TOO_BIG_FOR_Q_MGR => {
             "raise MAXMSGL of the queue and the queue manager"
         }
         Reason::MSG_TOO_BIG_FOR_CHANNEL => "raise MAXMSGL at both ends of the channel, and restart it",
-        Reason::STORAGE_MEDIUM_FULL => "make room on the disk",
-        _ => "look for the cause in the log of that time; `mqe-gateway amqsbcg` shows who put them here",
+        Reason::STORAGE_MEDIUM_FULL => "free disk space",
+        _ => "check the log for that time; `mqe-gateway amqsbcg` shows which application put them",
     }
 }
 
@@ -500,6 +504,6 @@ pub(crate) enum HandlerError {
     #[error(transparent)]
     Client(#[from] ClientError),
     /// Nobody reads what it says.
-    #[error("the report cannot be written: {0}")]
+    #[error("cannot write the report: {0}")]
     Output(#[from] std::io::Error),
 }

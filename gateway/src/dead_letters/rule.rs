@@ -147,7 +147,7 @@ impl Rule {
             }
         };
         if queue.0.trimmed().is_empty() {
-            return Err("the message names no such queue");
+            return Err("the message does not specify that queue");
         }
         Ok(Some(Put { queue, q_mgr, md, data }))
     }
@@ -158,10 +158,10 @@ impl fmt::Display for Action {
         match self {
             Self::Discard => f.write_str("discarded"),
             Self::Ignore => f.write_str("ignored"),
-            Self::Retry => f.write_str("put where it should have gone"),
+            Self::Retry => f.write_str("put to its original destination"),
             Self::Forward { queue: Target::Named(queue), .. } => write!(f, "forwarded to {queue}"),
             Self::Forward { queue: Target::Destination, .. } => {
-                f.write_str("forwarded to a queue of its destination's name")
+                f.write_str("forwarded to a queue with its destination's name")
             }
             Self::Forward { queue: Target::Reply, .. } => f.write_str("forwarded to its reply-to queue"),
         }

@@ -72,7 +72,7 @@ impl Table {
         }
         if rules.is_empty() && mistakes.is_empty() {
             let place = Place { line: text.lines().count().max(1) as u32, column: 1 };
-            let why = "there is no rule: at least one is needed, such as ACTION(RETRY)".to_owned();
+            let why = "the table has no rules; add at least one, such as ACTION(RETRY)".to_owned();
             mistakes.push(Mistake { place, word: None, why });
         }
         if mistakes.is_empty() { Ok(Self { control, rules }) } else { Err(mistakes) }
@@ -87,12 +87,12 @@ fn is_control(word: &Word) -> bool {
 fn given_twice(words: &[Word]) -> impl Iterator<Item = Mistake> {
     let is_second =
         |(at, word): &(usize, &Word)| words[..*at].iter().any(|other| other.keyword == word.keyword);
-    words.iter().enumerate().filter(is_second).map(|(_, word)| word.mistake("it is given twice"))
+    words.iter().enumerate().filter(is_second).map(|(_, word)| word.mistake("specified twice"))
 }
 
 fn read_control(begin: Place, words: &[Word]) -> Result<Control, Vec<Mistake>> {
     if !words.iter().all(is_control) {
-        let why = "an entry is either control data or a rule: begin a new line for the rule".to_owned();
+        let why = "an entry cannot mix control data and a rule; start the rule on a new line".to_owned();
         return Err(vec![Mistake { place: begin, word: None, why }]);
     }
     let mut control = Control::default();
@@ -106,7 +106,7 @@ fn read_control(begin: Place, words: &[Word]) -> Result<Control, Vec<Mistake>> {
 }
 
 fn set_control(control: &mut Control, word: &Word) -> Result<(), String> {
-    let value = word.value.as_ref().ok_or("it has no value")?;
+    let value = word.value.as_ref().ok_or("missing value")?;
     let seconds = |text: &str| {
         let seconds: Option<u32> = text.parse().ok().filter(|seconds| *seconds <= NUMBER_MAX);
         seconds.map(|seconds| Duration::from_secs(seconds.into()))
@@ -123,7 +123,8 @@ fn set_control(control: &mut Control, word: &Word) -> Result<(), String> {
                 "YES" => Wait::Forever,
                 "NO" => Wait::For(Duration::ZERO),
                 text => Wait::For(
-                    seconds(text).ok_or_else(|| format!("{text}: it is YES, NO or a number of seconds"))?,
+                    seconds(text)
+                        .ok_or_else(|| format!("{text}: expected YES, NO or a number of seconds"))?,
                 ),
             };
         }
@@ -138,7 +139,7 @@ fn name<T, E: std::fmt::Display>(value: &Value, new: fn(&str) -> Result<T, E>) -
         return Ok(None);
     }
     if text.contains(['*', '?']) {
-        return Err(format!("{text}: there are no wildcards here"));
+        return Err(format!("{text}: wildcards are not allowed here"));
     }
     text_allowed(value, "")?;
     new(text).map(Some).map_err(|error| format!("{text}: {error}"))
@@ -154,7 +155,8 @@ fn read_rule(begin: Place, words: &[Word]) -> Result<Rule, Vec<Mistake>> {
                 Err(why) => mistakes.push(word.mistake(why)),
             }
         } else if is_control(word) {
-            let why = "control data stand in the first entry alone, which goes on with + or - at the end of its lines";
+            let why = "control data is allowed only in the first entry; continue that entry with a trailing + \
+                 or -";
             mistakes.push(word.mistake(why));
         } else if !ACTIONS.contains(&word.keyword.as_str()) {
             mistakes.push(word.mistake(unknown(&word.keyword)));
@@ -166,7 +168,7 @@ fn read_rule(begin: Place, words: &[Word]) -> Result<Rule, Vec<Mistake>> {
         let done = word
             .value
             .as_ref()
-            .ok_or_else(|| "it has no value".to_owned())
+            .ok_or_else(|| "missing value".to_owned())
             .and_then(|value| of(&value.text, value));
         mistakes.extend(done.err().map(|why| word.mistake(why)));
     };
@@ -176,7 +178,7 @@ fn read_rule(begin: Place, words: &[Word]) -> Result<Rule, Vec<Mistake>> {
         queue = Some(match text {
             "&DESTQ" => Target::Destination,
             "&REPLYQ" => Target::Reply,
-            _ => Target::Named(name(value, QName::new)?.ok_or("it is blank")?),
+            _ => Target::Named(name(value, QName::new)?.ok_or("must not be blank")?),
         });
         Ok(())
     });
@@ -192,7 +194,7 @@ fn read_rule(begin: Place, words: &[Word]) -> Result<Rule, Vec<Mistake>> {
     read("PUTAUT", &mut |text, _| choice(text, ["DEF", "CTX"]).map(|first| as_user = !first));
     read("RETRY", &mut |text, _| {
         let count = text.parse().ok().filter(|count| (1..=NUMBER_MAX).contains(count));
-        tries = count.ok_or_else(|| format!("{text}: it is a number from 1 to {NUMBER_MAX}"))?;
+        tries = count.ok_or_else(|| format!("{text}: expected a number from 1 to {NUMBER_MAX}"))?;
         Ok(())
     });
     read("ACTION", &mut |text, _| {
@@ -201,14 +203,14 @@ fn read_rule(begin: Place, words: &[Word]) -> Result<Rule, Vec<Mistake>> {
             "IGNORE" => Action::Ignore,
             "RETRY" => Action::Retry,
             "FWD" => Action::Forward { queue: Target::Destination, q_mgr, header },
-            _ => return Err(format!("{text}: it is DISCARD, IGNORE, RETRY or FWD")),
+            _ => return Err(format!("{text}: expected DISCARD, IGNORE, RETRY or FWD")),
         });
         Ok(())
     });
     let forwards = matches!(action, Some(Action::Forward { .. }));
     for name in ["FWDQ", "FWDQM", "HEADER"] {
         if let Some(word) = keyword(name).filter(|_| action.is_some() && !forwards) {
-            mistakes.push(word.mistake("it goes with ACTION(FWD) only"));
+            mistakes.push(word.mistake("valid only with ACTION(FWD)"));
         }
     }
     let lacks = |why: &str| vec![Mistake { place: begin, word: None, why: why.to_owned() }];
@@ -216,8 +218,8 @@ fn read_rule(begin: Place, words: &[Word]) -> Result<Rule, Vec<Mistake>> {
         return Err(mistakes);
     }
     let action = match (action, queue) {
-        (None, _) => return Err(lacks("it has no ACTION")),
-        (Some(Action::Forward { .. }), None) => return Err(lacks("ACTION(FWD) needs a FWDQ")),
+        (None, _) => return Err(lacks("missing ACTION")),
+        (Some(Action::Forward { .. }), None) => return Err(lacks("ACTION(FWD) requires FWDQ")),
         (Some(Action::Forward { .. }), Some(queue)) => Action::Forward { queue, q_mgr, header },
         (Some(other), _) => other,
     };
@@ -230,13 +232,13 @@ fn choice(text: &str, words: [&str; 2]) -> Result<bool, String> {
     if text == first {
         return Ok(true);
     }
-    if text == second { Ok(false) } else { Err(format!("{text}: it is {first} or {second}")) }
+    if text == second { Ok(false) } else { Err(format!("{text}: expected {first} or {second}")) }
 }
 
 fn unknown(keyword: &str) -> String {
     if let Some((_, meant)) = MEANT.iter().find(|(word, _)| *word == keyword) {
-        return format!("there is no such keyword, did you mean {meant}?");
+        return format!("unknown keyword, did you mean {meant}?");
     }
     let known = Field::ALL.iter().map(|(word, ..)| *word).chain(ACTIONS).chain(CONTROL);
-    format!("there is no such keyword{}", suggestion(keyword, known))
+    format!("unknown keyword{}", suggestion(keyword, known))
 }

@@ -57,7 +57,7 @@ pub(super) fn words(entry: &Entry) -> Result<Vec<Word>, Mistake> {
         let length = count(&text[at..], |c| c.is_alphanumeric() || c == '_');
         let place = entry.place(at);
         if length == 0 {
-            let why = format!("{:?} where a keyword should be", text[at]);
+            let why = format!("expected a keyword, found {:?}", text[at]);
             return Err(Mistake { place, word: None, why });
         }
         let keyword: String = text[at..at + length].iter().collect();
@@ -79,7 +79,7 @@ fn count(text: &[char], is_one: impl Fn(char) -> bool) -> usize {
 
 /// The value behind an opening parenthesis, and how many characters it takes with the closing one.
 fn value(text: &[char]) -> Result<(Option<Value>, usize), &'static str> {
-    const OPEN: &str = "its parenthesis is not closed";
+    const OPEN: &str = "unclosed parenthesis";
     let mut at = count(text, char::is_whitespace);
     let quoted = text.get(at) == Some(&'\'');
     let mut value = String::new();
@@ -96,7 +96,7 @@ fn value(text: &[char]) -> Result<(Option<Value>, usize), &'static str> {
                     value.push(*other);
                     at += 1;
                 }
-                [] => return Err("its quotation is not closed"),
+                [] => return Err("unclosed quote"),
             }
         }
         at += 1;
@@ -111,6 +111,6 @@ fn value(text: &[char]) -> Result<(Option<Value>, usize), &'static str> {
         Some('(') | None => Err(OPEN),
         // `DESTQ(A ACTION(IGNORE)`: another keyword, so the parenthesis is what is missing.
         Some(_) if text[at..].iter().find(|c| matches!(c, '(' | ')')) != Some(&')') => Err(OPEN),
-        Some(_) => Err("a value with blanks or quotation marks stands in quotation marks"),
+        Some(_) => Err("a value that contains spaces or quotes must be quoted"),
     }
 }

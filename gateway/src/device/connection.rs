@@ -1,4 +1,5 @@
-//! The task of a device's connection: socket, protocol machine, a sender to the core, and puts through the exits.
+//! The task that serves one device connection. It drives the protocol state machine, sends requests and
+//! confirms to the core, and runs puts through the exits.
 
 use std::io;
 use std::pin::Pin;
@@ -64,21 +65,21 @@ pub(crate) struct DeviceServer {
 enum Ended {
     #[error("{0}")]
     Protocol(#[from] EndReason),
-    #[error("the socket failed: {0}")]
+    #[error("socket error: {0}")]
     Socket(#[from] io::Error),
     #[error("the device closed the socket")]
     Closed,
     #[error("{0}")]
     Stopped(#[from] Stopped),
-    #[error("the journal failed: what it waits for will not be answered")]
+    #[error("the journal failed; pending requests will not be answered")]
     NotDurable,
-    #[error("the journal failed: all connections are dropped")]
+    #[error("the journal failed; dropping all connections")]
     Recovery,
-    #[error("it had not said who it is, and newer sockets need its place")]
+    #[error("closed before login to free a slot for newer connections")]
     Evicted,
-    #[error("it is another gateway")]
+    #[error("the client is a peer gateway")]
     Peer(Box<Link>),
-    #[error("it has not proved to be gateway {0}: {1:#}")]
+    #[error("the client failed to authenticate as gateway {0}: {1:#}")]
     Impostor(QMgrName, anyhow::Error),
     #[error("refused: {0}")]
     Refused(ErrorCode),
@@ -138,14 +139,14 @@ pub(crate) async fn serve(server: Arc<DeviceServer>, accepted: Accepted) {
                 // Boxed, so that the tasks of devices are no larger for it.
                 let rounds = Box::pin(mover::serve(&core, &mut link, &mut pipe));
                 if let Some(Err(why)) = server.quiesce.run_until_cancelled(rounds).await {
-                    tracing::warn!(peer = %link.peer, "the link of another gateway has ended: {why:#}");
+                    tracing::warn!(peer = %link.peer, "peer gateway link closed: {why:#}");
                 }
                 return;
             }
             // There may be thousands, and the descriptor is needed now.
-            Err(why @ Ended::Evicted) => return tracing::debug!(%why, "ended"),
+            Err(why @ Ended::Evicted) => return tracing::debug!(%why, "connection closed"),
             Err(why) if is_empty => tracing::debug!(%why, "closed without sending anything"),
-            Err(why) => tracing::info!(%why, "ended"),
+            Err(why) => tracing::info!(%why, "connection closed"),
         }
         pipe.close().await;
         drop(counted);
@@ -452,7 +453,7 @@ impl Connection<'_> {
                             // read before it goes out; the device is told not to come again at once.
                             let what = format!("message {} for a device: {error}", head.uid);
                             self.core.send(Lane::Control, Command::Damaged { id: head.uid.id, what }).await?;
-                            let text = "a message cannot be read; the gateway's operator must look";
+                            let text = "the gateway cannot read a message; contact its operator";
                             let error = Frame::error(ErrorCode::LATER, DAMAGED_RETRY_MS, text);
                             return Err(self.refuse(request, &error).await);
                         }

@@ -43,7 +43,9 @@ pub(super) async fn serve(core: &CoreHandle, link: &mut Link, pipe: &mut Pipe) -
                         message.file = core::write_long(core, &message.payload).await?;
                     }
                 }
-                Request::End(..) => tracing::info!(%device, %peer, "the other gateway hands the device over"),
+                Request::End(..) => {
+                    tracing::info!(%device, %peer, "the other gateway is transferring the device")
+                }
                 _ => {}
             }
         }
@@ -52,7 +54,7 @@ pub(super) async fn serve(core: &CoreHandle, link: &mut Link, pipe: &mut Pipe) -
             .ask(Lane::Intake, command)
             .await
             .ok()
-            .context("a newer link has taken over, or the core has ended")?;
+            .context("replaced by a newer link, or the core has stopped")?;
         core.durable(Some(needs)).await.ok().context("the journal failed")?;
         link.send(pipe, &peer::encode_answers(&answers)).await?;
     }
@@ -68,10 +70,10 @@ async fn keep_linked(
     loop {
         has_work(core, peer).await?;
         let ended = carry(server, core, peer, &mut retry).await;
-        let trouble = ended.err().map(|error| format!("no link to {}: {error:#}", peer.address));
+        let trouble = ended.err().map(|error| format!("cannot connect to {}: {error:#}", peer.address));
         // Once for each outage; status goes on saying it.
         if let Some(trouble) = trouble.as_ref().filter(|_| retry == RETRY_FIRST) {
-            tracing::warn!(peer = %peer.name, trouble, "moves and forwarding wait");
+            tracing::warn!(peer = %peer.name, trouble, "device moves and forwarding are suspended");
         }
         core.send(Lane::Complete, Command::Peer(PeerCommand::Ended { peer: peer.name, trouble })).await?;
         clock::until(Some(clock::now().instant + retry)).await;
@@ -106,7 +108,7 @@ async fn carry(
                     Ok(request) => requests.push((device, request)),
                     // It holds up its own device, and no other.
                     Err(error) => {
-                        unread.push((device, Answer::Refused(format!("a message cannot be read: {error}"))));
+                        unread.push((device, Answer::Refused(format!("cannot read a message: {error}"))));
                     }
                 }
             }
@@ -116,11 +118,11 @@ async fn carry(
         if !requests.is_empty() {
             link.send(&mut pipe, &peer::encode_requests(&requests)).await?;
             let said = peer::decode_answers(
-                &link.receive(&mut pipe).await?.context("it has closed the connection")?,
+                &link.receive(&mut pipe).await?.context("the peer closed the connection")?,
             )?;
             anyhow::ensure!(
                 said.len() == requests.len(),
-                "it gives {} answers to {} requests",
+                "the peer sent {} responses to {} requests",
                 said.len(),
                 requests.len()
             );

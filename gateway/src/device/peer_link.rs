@@ -47,7 +47,8 @@ fn secret(bytes: &[u8]) -> anyhow::Result<&[u8]> {
     let secret = bytes.trim_ascii();
     anyhow::ensure!(
         secret.len() >= SECRET_BYTES_MIN,
-        "the secret is shorter than {SECRET_BYTES_MIN} characters: `openssl rand -hex 32` makes one"
+        "the secret is shorter than {SECRET_BYTES_MIN} characters; generate one with `openssl rand -hex \
+         32`"
     );
     Ok(secret)
 }
@@ -69,11 +70,11 @@ impl Link {
     pub(super) async fn call(own: QMgrName, peer: &Peer, patience: Duration) -> anyhow::Result<(Self, Pipe)> {
         let found = tokio::time::timeout(patience, tokio::net::lookup_host(&peer.address)).await;
         let mut failures = Vec::new();
-        for address in found.ok().context("its host name was not resolved in time")?? {
+        for address in found.ok().context("host name resolution timed out")?? {
             match tokio::time::timeout(patience, Self::call_at(own, peer, address)).await {
                 Ok(Ok(linked)) => return Ok(linked),
                 Ok(Err(error)) => failures.push(format!("{address}: {error:#}")),
-                Err(_) => failures.push(format!("{address}: it does not answer")),
+                Err(_) => failures.push(format!("{address}: no response")),
             }
         }
         anyhow::bail!(failures.join("; "))
@@ -87,18 +88,20 @@ impl Link {
         let (mut pipe, greeting) = (net::dial(address, &[]).await?, greeting(own)?);
         pipe.write(greeting.clone(), PATIENCE).await?;
         let answer = next_frame(&mut Splitter::new(HELLO_BYTES_MAX), &mut pipe).await?;
-        let answer = match Frame::decode(&answer.context("it has closed the connection")?)?.1 {
+        let answer = match Frame::decode(&answer.context("the peer closed the connection")?)?.1 {
             Decoded::Frame(answer @ Frame::Peer { gateway, .. }) if gateway == peer.name => answer,
-            Decoded::Frame(Frame::Peer { gateway, .. }) => anyhow::bail!("the gateway there is {gateway}"),
-            Decoded::Frame(Frame::Error { text, .. }) => anyhow::bail!("it says: {text}"),
-            _ => anyhow::bail!("that is no gateway's listener for devices"),
+            Decoded::Frame(Frame::Peer { gateway, .. }) => {
+                anyhow::bail!("the gateway at that address is {gateway}")
+            }
+            Decoded::Frame(Frame::Error { text, .. }) => anyhow::bail!("the peer reported: {text}"),
+            _ => anyhow::bail!("the address is not a gateway's device listener"),
         };
         let mut link =
             Self::new(peer.name, &peer.secret.current(), [&greeting, &answer.to_bytes(RequestId(0))], true)?;
         link.send(&mut pipe, &[]).await?;
         link.receive(&mut pipe)
             .await?
-            .context("it has closed the connection: do both have the same secret?")?;
+            .context("the peer closed the connection; check that both gateways use the same secret")?;
         Ok((link, pipe))
     }
 
@@ -119,7 +122,7 @@ impl Link {
         let mut link =
             Self::new(peer.name, &peer.secret.current(), [&said.to_bytes(RequestId(0)), &greeting], false)?;
         pipe.write(greeting, PATIENCE).await?;
-        link.receive(pipe).await?.context("it has closed the connection")?;
+        link.receive(pipe).await?.context("the peer closed the connection")?;
         link.send(pipe, &[]).await?;
         Ok(link)
     }
@@ -139,7 +142,7 @@ impl Link {
         [call, answer]: [&[u8]; 2],
         is_caller: bool,
     ) -> anyhow::Result<Self> {
-        let key = Hmac::<Sha256>::new_from_slice(secret).ok().context("the secret is no key")?;
+        let key = Hmac::<Sha256>::new_from_slice(secret).ok().context("the secret is not a valid key")?;
         let mac = key.chain_update(call).chain_update(answer);
         Ok(Self { peer, mac, is_caller, sent: 0, received: 0, splitter: Splitter::new(TAG_BYTES) })
     }
@@ -156,7 +159,7 @@ impl Link {
     fn open(&mut self, mut frame: Bytes) -> anyhow::Result<Bytes> {
         let tag = frame.split_off(frame.len().saturating_sub(TAG_BYTES));
         let is_right = self.tag(!self.is_caller, self.received + 1, &frame).verify_slice(&tag).is_ok();
-        anyhow::ensure!(is_right, "a frame was not made with the secret of [[peer]] {}", self.peer);
+        anyhow::ensure!(is_right, "a frame failed authentication with the secret of [[peer]] {}", self.peer);
         self.received += 1;
         self.splitter.set_frame_bytes_max(ROUND_BYTES_MAX);
         Ok(frame)
@@ -182,7 +185,8 @@ async fn next_frame(splitter: &mut Splitter, pipe: &mut Pipe) -> anyhow::Result<
         if let Some(frame) = splitter.next_frame()? {
             return Ok(Some(frame));
         }
-        let read = tokio::time::timeout(PATIENCE, pipe.read()).await.ok().context("it is silent")?;
+        let read =
+            tokio::time::timeout(PATIENCE, pipe.read()).await.ok().context("the peer stopped responding")?;
         let Some(bytes) = read? else { return Ok(None) };
         splitter.extend(&bytes);
     }

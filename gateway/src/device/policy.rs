@@ -77,7 +77,8 @@ pub(crate) fn token_digest(token: &str) -> anyhow::Result<TokenDigest> {
     anyhow::ensure!(
         (TOKEN_BYTES_MIN..=TOKEN_BYTES_MAX).contains(&token.len())
             && token.bytes().all(|byte| byte.is_ascii_graphic() && byte != b':'),
-        "a token or key has {TOKEN_BYTES_MIN} to {TOKEN_BYTES_MAX} visible ASCII characters and no colon; `openssl rand -hex 32` makes one"
+        "a token or key must be {TOKEN_BYTES_MIN} to {TOKEN_BYTES_MAX} visible ASCII characters without \
+         a colon; generate one with `openssl rand -hex 32`"
     );
     Ok(TokenDigest::of(token.as_bytes()))
 }
@@ -112,7 +113,8 @@ fn half_of_disk(directory: &Path) -> u64 {
     half_of(disk.map(|disk| disk.f_blocks.saturating_mul(disk.f_frsize))).unwrap_or_else(|| {
         tracing::warn!(
             directory = %directory.display(),
-            "the size of the file system is unknown, so devices have no common limit; set [devices] total_bytes_max"
+            "the size of the file system is unknown, so devices have no total size limit; set [devices] \
+             total_bytes_max"
         );
         u64::MAX
     })

@@ -1,4 +1,4 @@
-//! A device's puts on their way through the exits: which see them with a transmission header built for them.
+//! Runs a device's puts through the exit chain, adding the transmission header that exits expect.
 
 use mq_wire::{Chars, Coding, Mqmd, Mqxqh, QMgrName, QName, Reader, Reason};
 use mqe::frame::Put;
@@ -60,12 +60,12 @@ pub(super) async fn deliver(
                     body
                 }),
                 Some(Verdict::Undelivered { reason, why, .. }) => {
-                    tracing::info!(%device, %sequence, %reason, why, "an exit does not let the put through");
+                    tracing::info!(%device, %sequence, %reason, why, "put refused by an exit");
                     Err(reason)
                 }
                 // Nothing is decided: the put and those behind it wait for an operator.
                 Some(Verdict::CloseChannel { why } | Verdict::Stopped { why }) => {
-                    tracing::warn!(%device, %sequence, why, "puts wait: the exits have stopped");
+                    tracing::warn!(%device, %sequence, why, "puts are blocked because the exits have stopped");
                     Err(Reason::Q_MGR_QUIESCING)
                 }
                 None => Err(Reason::UNEXPECTED_ERROR),
@@ -84,7 +84,7 @@ pub(super) async fn deliver(
 /// The put with its payload in a file, where that is long. What cannot be written now is put again by the device.
 async fn with_file(core: &CoreHandle, mut body: DevicePutBody) -> Result<DevicePutBody, Reason> {
     body.message.file = crate::core::write_long(core, &body.message.payload).await.map_err(|error| {
-        tracing::warn!(%error, "a long put cannot be taken now");
+        tracing::warn!(%error, "cannot accept a large put now");
         Reason::STORAGE_MEDIUM_FULL
     })?;
     Ok(body)
@@ -110,7 +110,7 @@ fn wrap(
 ) -> Result<(DeviceMessage, Option<Token>, ExitMessage), Reason> {
     let Put { queue, queue_manager, envelope, payload, .. } = put;
     let mut message = DeviceMessage::from_envelope(&envelope, payload).map_err(|error| {
-        tracing::info!(%device, %error, "a put that cannot be read");
+        tracing::info!(%device, %error, "malformed put");
         Reason::MD_ERROR
     })?;
     // Who sent it is the authenticated name, never the device's word. Nor does the device choose the address

@@ -113,11 +113,11 @@ impl Flow<'_> {
             DESCRIPTORS.count_refusal();
             return Err(later("the gateway has reached its limit of open files (ulimit -n)", FULL_RETRY));
         }
-        let full = "the gateway has as many connections as [limits] device_connections_max allows";
+        let full = "the gateway has reached [limits] device_connections_max";
         let place = traffic.places.try_acquire().map_err(|_| later(full, FULL_RETRY))?;
         let patience = Duration::from_secs(traffic.limits.handshake_seconds_max.into()) / 2;
         let turn = lock(&traffic.hellos).take_within(now, patience);
-        let rush = "more devices connect than [limits] hellos_per_second_max allows";
+        let rush = "the connection rate exceeds [limits] hellos_per_second_max";
         let turn = turn.ok_or_else(|| later(rush, patience))?;
         self.place = Some(place);
         Ok(turn)

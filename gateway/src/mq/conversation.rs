@@ -1,5 +1,5 @@
-//! What a socket's task keeps of each conversation. In the core it is a connection of its own, with its unit of work,
-//! handles and waiting get.
+//! The state that a socket's task keeps for each conversation. In the core, each conversation is a separate
+//! connection with its own unit of work, handles and waiting get.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
-//! From the core's answer to the machine's reply, as far as that takes time: first what it needs is on disk, then the
-//! records of a message are read, under the budget of bodies.
+//! The slow steps between the core's response and the reply to the client: waits for durability, then reads
+//! the message's records within the memory budget for bodies.
 //!
-//! Between record and client stand, in this order: properties that are not delivered, conversion, the extension of
-//! the descriptor for those who asked with version 1, and the length of the client's buffer.
+//! The message is then prepared in this order: undelivered properties are removed, the data is converted, a
+//! descriptor extension is added for version 1 callers, and the length of the client's buffer is applied.
 
 use std::sync::Arc;
 
@@ -99,7 +99,7 @@ async fn message(
         Err(error) => return damaged(&got, &error),
     };
     let Some(md) = convert::descriptor(&got, &record) else {
-        return damaged(&got, &"its descriptor cannot be read");
+        return damaged(&got, &"cannot read the message descriptor");
     };
     if got.check.as_ref().is_some_and(|check| !check.fits(&md)) {
         // The hash was the same and the id is not: the core goes on behind this message.

@@ -1,4 +1,5 @@
-//! The task of an MQ client's socket: bytes, the channel machine, and a way into the core for each conversation.
+//! The task that serves one MQ client socket. It drives the channel state machine and holds a core connection
+//! for each conversation.
 
 use std::collections::HashMap;
 use std::io;
@@ -70,17 +71,17 @@ pub(super) enum Ended {
     Length(#[from] mq_channel::SegmentLengthError),
     #[error("{0}")]
     Protocol(#[from] mq_channel::ConnectionError),
-    #[error("the socket failed: {0}")]
+    #[error("socket error: {0}")]
     Socket(#[from] io::Error),
     #[error("{0}")]
     Stopped(#[from] Stopped),
-    #[error("the journal failed: what it waits for will not be answered")]
+    #[error("the journal failed; pending requests will not be answered")]
     NotDurable,
-    #[error("the journal failed: all connections are dropped")]
+    #[error("the journal failed; dropping all connections")]
     Recovery,
-    #[error("an operator has stopped its channel")]
+    #[error("an operator stopped the channel")]
     ByOperator,
-    #[error("it is no client but another queue manager")]
+    #[error("the caller is a queue manager, not a client")]
     Partner(Bytes),
 }
 
@@ -143,8 +144,8 @@ pub(crate) async fn serve(server: Arc<MqServer>, accepted: Accepted) {
                 return drop((permit, counted));
             }
             Err(Ended::Exit(why)) => tracing::warn!("{why}"),
-            Err(why @ Ended::Stopped(_)) => tracing::debug!(%why, "ended"),
-            Err(why) => tracing::info!(%why, "ended"),
+            Err(why @ Ended::Stopped(_)) => tracing::debug!(%why, "connection closed"),
+            Err(why) => tracing::info!(%why, "connection closed"),
         }
         drop(channel);
         pipe.close().await;
@@ -160,7 +161,7 @@ pub(crate) async fn serve(server: Arc<MqServer>, accepted: Accepted) {
 fn log_refusal(limit: Limit) {
     match limit {
         Limit::Configured => {
-            tracing::warn!("refused: there are as many connections as [limits] mq_connections_max allows")
+            tracing::warn!("refused: [limits] mq_connections_max is reached")
         }
         Limit::OpenFiles => {
             DESCRIPTORS.count_refusal();
@@ -564,7 +565,7 @@ impl Socket<'_> {
                 match file {
                     Ok(file) => self.send(id, conversation, verb.with_file(file)).await,
                     Err(error) => {
-                        tracing::warn!(%error, "a long message cannot be taken now");
+                        tracing::warn!(%error, "cannot accept a large message now");
                         self.pending.remove(&id);
                         self.reply(call, Reply::failed(Reason::STORAGE_MEDIUM_FULL))
                     }
@@ -600,7 +601,7 @@ impl Socket<'_> {
                 Ok(core.send(Lane::Complete, command).await?)
             }
             Delivered::Damaged { ids, taken, what } => {
-                tracing::error!(what, "a stored message cannot be delivered");
+                tracing::error!(what, "cannot deliver a stored message");
                 let (core, conn) = (Arc::clone(&state.core), state.conn());
                 if let Some(id) = ids.first().copied() {
                     core.send(Lane::Control, Command::Damaged { id, what }).await?;

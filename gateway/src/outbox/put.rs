@@ -1,5 +1,5 @@
-//! What becomes of an entry in the unit of work: put where it goes, to the dead-letter queue there, or not at all because it has
-//! expired.
+//! Processes one outbox entry in a unit of work: puts it to its destination or the remote dead-letter queue,
+//! or skips it if it has expired.
 
 use bytes::Bytes;
 use mq_wire::{Chars, Mqmd, Mqod, Mqpmo, ObjectName, PutOptions, QMgrName, QName, Reason, ReportOptions};
@@ -104,7 +104,7 @@ impl Open {
         }
         if entry.kind == EntryKind::Put {
             let source = &settings.name;
-            tracing::warn!(source, queue = %message.queue, %reason, why, "a put goes to the dead-letter queue there");
+            tracing::warn!(source, queue = %message.queue, %reason, why, "put redirected to the remote dead-letter queue");
         }
         let (queue, q_mgr) = match entry.kind {
             EntryKind::DeadLetter(_) => (message.via_queue, message.via_qmgr),
@@ -119,7 +119,7 @@ impl Open {
                 _ => Put::Never(refused, letter_why),
             },
             Some((reason, why)) => {
-                tracing::warn!(source = settings.name, %reason, why, "the dead-letter queue there takes nothing");
+                tracing::warn!(source = settings.name, %reason, why, "the remote dead-letter queue refused the message");
                 Put::Later(reason)
             }
         })

@@ -71,10 +71,10 @@ impl Letters {
                 if let Some(reason) = temporary.filter(|_| dead.md.persistence == Persistence::PERSISTENT) {
                     return Err(Failed::Refused(
                         reason,
-                        format!("a report for {queue} cannot be put: {why}; {letter_why}"),
+                        format!("cannot put a report to {queue}: {why}; {letter_why}"),
                     ));
                 }
-                tracing::warn!(%queue, %q_mgr, why, "a report can be put nowhere: it is dropped");
+                tracing::warn!(%queue, %q_mgr, why, "undeliverable report dropped");
                 Ok(())
             }
             Err(failed) => Err(failed),

@@ -107,15 +107,21 @@ impl Link {
             Ok::<_, ClientError>(found)
         };
         let found = asked.await.map_err(|error| {
-            format!("its attributes cannot be inquired (the user needs +inq on the queue manager): {error}")
+            format!(
+                "cannot inquire the queue manager's attributes (the user needs +inq on the queue \
+                 manager): {error}"
+            )
         })?;
         let text =
             |range| found.chars.get(range).map(|bytes| String::from_utf8_lossy(bytes).trim_end().to_owned());
         let dead_letter_queue = text(0..48).filter(|name| !name.is_empty());
         let dead_letter_queue = dead_letter_queue.and_then(|name| QName::new(&name).ok());
-        let q_mgr_id = text(48..96).filter(|id| !id.is_empty()).ok_or("it has no identifier")?;
+        let q_mgr_id =
+            text(48..96).filter(|id| !id.is_empty()).ok_or("the queue manager reported no identifier")?;
         // The reply to MQCONN may only repeat the name that was asked for, which can be blank.
-        let q_mgr = text(96..144).and_then(|name| QMgrName::new(&name).ok()).ok_or("it has no name")?;
+        let q_mgr = text(96..144)
+            .and_then(|name| QMgrName::new(&name).ok())
+            .ok_or("the queue manager reported no name")?;
         Ok(Self { connection, q_mgr, q_mgr_id, dead_letter_queue, address })
     }
 

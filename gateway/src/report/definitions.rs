@@ -3,7 +3,7 @@
 use mq_wire::{Chars, QName};
 use mqsc::{Kinds, ObjectKind, Pattern, Space};
 
-/// Which objects `dmpmqcfg -t TYPE -n NAME` is about.
+/// Builds the object filter for `dmpmqcfg -t TYPE -n NAME`.
 pub(crate) fn definition_filter(kind: &str, name: &str) -> Result<(Kinds, Pattern), String> {
     let spaces: &[(&str, &[Space])] = &[
         ("all", &[]),
@@ -24,7 +24,7 @@ pub(crate) fn definition_filter(kind: &str, name: &str) -> Result<(Kinds, Patter
     ];
     let found = spaces.iter().find(|(word, _)| word.eq_ignore_ascii_case(kind)).ok_or_else(|| {
         let words: Vec<_> = spaces.iter().map(|(word, _)| *word).collect();
-        format!("{kind:?} is no type of object: it is one of {}", words.join(", "))
+        format!("unknown object type {kind:?}; expected one of {}", words.join(", "))
     })?;
     let is_meant = |kind: &ObjectKind| {
         let has_definition = kind.is_defined()
@@ -37,7 +37,7 @@ pub(crate) fn definition_filter(kind: &str, name: &str) -> Result<(Kinds, Patter
     let (beginning, generic) = name.strip_suffix('*').map_or((name, false), |beginning| (beginning, true));
     let object = match beginning {
         "" => QName(Chars::cut("")),
-        text => QName::new(text).map_err(|error| format!("the name {name:?}: {error}"))?,
+        text => QName::new(text).map_err(|error| format!("invalid name {name:?}: {error}"))?,
     };
     let pattern = if generic || name.is_empty() {
         Pattern::Generic(object.into())

@@ -10,13 +10,13 @@ use serde::{Deserialize, Serialize};
 pub struct HealthReport {
     /// Sources and outboxes that are running but make no progress.
     pub stalled_sources: Vec<StalledSource>,
-    /// The defined message channels, those that are not INACTIVE first; at most 200.
+    /// Up to 200 defined message channels, with INACTIVE ones last.
     pub channels: Vec<ChannelHealth>,
     /// Messages on the dead-letter queue of the embedded queue manager.
     pub dead_letters: u64,
     /// Messages on a gateway queue, or in an outbox, that nothing drains.
     pub undrained_messages: u64,
-    /// Seconds by which the system clock has jumped, while the service does not follow it; otherwise 0.
+    /// Size in seconds of the system clock jump that is being ignored, or 0.
     pub clock_jump_s: i64,
     /// Log lines that could not be written.
     pub log_lines_dropped: u64,
@@ -24,7 +24,7 @@ pub struct HealthReport {
     pub log_lines_suppressed: u64,
     /// Open sockets of MQ clients, channels, devices and peers.
     pub sockets: u64,
-    /// The most that the limit of open files allows.
+    /// Maximum number of sockets allowed by the open file limit.
     pub sockets_max: u64,
     /// Connections refused because of that limit.
     pub connections_refused: u64,

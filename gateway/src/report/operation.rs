@@ -8,264 +8,265 @@ use serde::{Deserialize, Serialize};
 
 use super::{DeviceToken, Intake, RemoveMode};
 
-/// Something that an operator wants done. Each is written into the audit trail, without its secrets.
+/// An administrative operation. Each is recorded in the audit trail, with secrets omitted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "do", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Operation {
-    /// With one source and its outbox, or with all of them.
+    /// Controls one source and its outbox, or all sources.
     Source {
-        /// Which; none is all.
+        /// Source name. Defaults to all sources.
         name: Option<String>,
-        /// What.
+        /// The action to perform.
         act: SourceAct,
-        /// The queue manager was replaced, and nothing of the last batch with the old one can come again.
+        /// Confirms that the queue manager was replaced and that its last batch cannot be redelivered.
         #[serde(default)]
         new_queue_manager: bool,
-        /// The outbox was restored, or its sync message was cleared: the puts in doubt are there, or are not.
+        /// Resolves in-doubt puts after the outbox was restored or its sync message was cleared.
         #[serde(default)]
         outbox: Option<ClearedOutbox>,
     },
-    /// An entry of an outbox that cannot be read ends.
+    /// Discards an unreadable outbox entry.
     DropEntry {
-        /// The source.
+        /// Source name.
         source: String,
-        /// Its id, as status names it.
+        /// Entry id, as shown in the status.
         entry: String,
     },
-    /// With what is parked for a device, or for all.
+    /// Releases or purges parked messages.
     Park {
-        /// What.
+        /// The action to perform.
         act: ParkAct,
-        /// For which device; none is all.
+        /// Device name. Defaults to all devices.
         device: Option<String>,
     },
-    /// The configuration file is read again, and followed as far as that needs no restart: all of that, or nothing.
+    /// Rereads the configuration file and atomically applies the changes that need no restart.
     Reload {
-        /// What becomes of the messages of devices that are not listed any more; without it there may be no such device.
+        /// How to handle the messages of devices that are no longer listed. Required if there are such
+        /// devices.
         #[serde(default)]
         remove: Option<RemoveMode>,
-        /// Only say what would change.
+        /// Report the changes without applying them.
         #[serde(default)]
         dry_run: bool,
     },
-    /// The exits are started anew from the configuration file.
+    /// Restarts the exits from the configuration file.
     ReloadExits,
-    /// A batch of a message channel that is in doubt is committed or backed out.
+    /// Commits or backs out an in-doubt batch on a message channel.
     ResolveChannel {
-        /// The channel.
+        /// Channel name.
         channel: String,
-        /// Which of the two; none is what the partner says.
+        /// True to commit, false to back out. Defaults to the outcome that the partner reports.
         commit: Option<bool>,
-        /// Whatever the partner says.
+        /// Proceed even if the partner disagrees or is unreachable.
         force: bool,
-        /// Only say what is known.
+        /// Report the state of the batch without changing anything.
         dry_run: bool,
     },
-    /// The messages that wait for a device end. Those in doubt stay.
+    /// Deletes the messages waiting for a device, except those in doubt.
     PurgeDevice {
-        /// Its name.
+        /// Device name.
         device: String,
     },
-    /// One message of a device ends.
+    /// Deletes one of a device's messages.
     RemoveMessage {
-        /// The device's name.
+        /// Device name.
         device: String,
-        /// The message's id or uid.
+        /// Message id or uid.
         id: String,
-        /// Also if it is in doubt: the device may have it.
+        /// Delete the message even if it is in doubt; the device may already have it.
         #[serde(default)]
         force: bool,
     },
-    /// A device becomes known.
+    /// Adds a device.
     AddDevice {
-        /// Its name.
+        /// Device name.
         device: String,
     },
-    /// Devices become known, if they are not, and get their first tokens: all of them or none.
+    /// Atomically sets the first tokens of devices, adding any that are unknown.
     EnrolDevices {
-        /// The devices.
+        /// The devices and their token digests.
         devices: Vec<DeviceToken>,
     },
-    /// Devices get new tokens: all of them or none.
+    /// Atomically replaces the tokens of devices.
     RotateTokens {
-        /// The devices.
+        /// The devices and their token digests.
         devices: Vec<DeviceToken>,
-        /// The old tokens end now, and not when the new ones are first used.
+        /// Invalidate the old tokens immediately instead of when the new ones are first used.
         #[serde(default)]
         at_once: bool,
     },
-    /// A device is locked out until it gets a new token.
+    /// Locks a device out until it is issued a new token.
     RevokeDevice {
-        /// Its name.
+        /// Device name.
         device: String,
     },
-    /// A device may not connect.
+    /// Prevents a device from connecting.
     DisableDevice {
-        /// Its name.
+        /// Device name.
         device: String,
-        /// What becomes of new messages for it.
+        /// How to handle new messages for the device.
         #[serde(default)]
         intake: Intake,
     },
-    /// A device may connect again; a removal that is under way is called off.
+    /// Allows a device to connect again and cancels any pending removal.
     EnableDevice {
-        /// Its name.
+        /// Device name.
         device: String,
     },
-    /// The messages of a device are kept and not delivered.
+    /// Suspends delivery to a device and keeps its messages.
     PauseDevice {
-        /// Its name.
+        /// Device name.
         device: String,
     },
-    /// The messages of a device are delivered again.
+    /// Resumes delivery to a device.
     ResumeDevice {
-        /// Its name.
+        /// Device name.
         device: String,
     },
-    /// A device is forgotten.
+    /// Removes a device.
     RemoveDevice {
-        /// Its name.
+        /// Device name.
         device: String,
-        /// What becomes of its messages.
+        /// How to handle the device's messages.
         #[serde(default)]
         mode: RemoveMode,
-        /// Messages in doubt are returned or purged too.
+        /// Also return or purge in-doubt messages.
         #[serde(default)]
         force: bool,
     },
-    /// A device is moved to another gateway with its messages. The report of the device says how far that is.
+    /// Starts moving a device and its messages to another gateway. The device's report shows the progress.
     MoveDevice {
-        /// Its name.
+        /// Device name.
         device: String,
-        /// The name of a peer.
+        /// Name of the destination peer.
         to: String,
     },
-    /// A move that has not ended is called off.
+    /// Cancels an unfinished move.
     AbandonMove {
-        /// The name of the device.
+        /// Device name.
         device: String,
     },
-    /// The next HELLO of a device is let in, whatever its store.
+    /// Accepts the device's next login regardless of its stored state.
     ResetDevice {
-        /// Its name.
+        /// Device name.
         device: String,
     },
 }
 
-/// What is done with a source.
+/// An action on a source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum SourceAct {
-    /// It connects and moves messages, also if it had stopped by itself.
+    /// Connect and transfer messages, even if the source stopped after an error.
     Start,
-    /// It ends its connection.
+    /// Close the connection.
     Stop,
-    /// It moves nothing, and keeps its connection.
+    /// Suspend transfer but stay connected.
     Pause,
-    /// It goes on.
+    /// Resume transfer after a pause.
     Resume,
 }
 
-/// What became of the puts that were under way when the outbox's sync message was cleared.
+/// The outcome of the puts that were in flight when the outbox's sync message was cleared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ClearedOutbox {
-    /// They are in the queue manager.
+    /// The puts reached the queue manager; do not send them again.
     Drained,
-    /// They are not: put them again.
+    /// The puts did not reach the queue manager; send them again.
     Again,
 }
 
-/// What is done with parked messages.
+/// An action on parked messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ParkAct {
-    /// The device is let in, and they wait for it.
+    /// Add the device and queue the messages for delivery.
     Release,
-    /// They end.
+    /// Delete the messages.
     Purge,
 }
 
-/// What was done.
+/// The result of an operation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct OperationReport {
-    /// A sentence each.
+    /// One sentence for each action taken.
     pub done: Vec<String>,
 }
 
-/// What is parked for a device that is not known.
+/// The messages parked for one unknown device.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ParkedReport {
-    /// The device.
+    /// Device name.
     pub device: String,
-    /// Messages.
+    /// Number of parked messages.
     pub messages: u64,
-    /// Their bytes.
+    /// Bytes of parked messages.
     pub bytes: u64,
-    /// When the oldest was parked: milliseconds since 1970.
+    /// Time the oldest message was parked, in Unix milliseconds.
     pub oldest_ms: u64,
 }
 
-/// Where a message would go that is put to a queue at a queue manager.
+/// How a message put to a given queue and queue manager would be routed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RouteReport {
-    /// What was looked at, and what was found: a sentence each.
+    /// One sentence for each routing step.
     pub steps: Vec<String>,
-    /// Where it ends.
+    /// The final destination or outcome.
     pub ends: String,
 }
 
-/// What the next message on a queue would trigger, and why.
+/// Whether the next message on a queue would fire its trigger, and why.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TriggerReport {
-    /// The local queue onto which messages for the name go.
+    /// The local queue that the name resolves to.
     pub queue: String,
-    /// Whether the next message makes a trigger message.
+    /// Whether the next message would generate a trigger message.
     pub triggers: bool,
     /// Messages on the queue.
     pub depth: u64,
-    /// Every condition of a trigger message.
+    /// All trigger conditions.
     pub conditions: Vec<TriggerConditionReport>,
-    /// What happened lately, the oldest first.
+    /// Recent trigger events, oldest first.
     pub past: Vec<TriggerPastReport>,
 }
 
-/// A condition of a trigger message, as it is now.
+/// The current state of one trigger condition.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TriggerConditionReport {
-    /// Its number, 1 to 10.
+    /// Condition number, 1 to 10.
     pub number: u8,
-    /// What must be so.
+    /// Description of the condition.
     pub condition: String,
-    /// Whether it is.
+    /// Whether the condition is met.
     pub holds: bool,
-    /// What was found.
+    /// The observed state.
     pub found: String,
-    /// What to do if it is not so.
+    /// Suggested fix if the condition is not met.
     pub advice: String,
 }
 
-/// Events that could have made a trigger message, and were alike.
+/// A group of similar events that could have generated a trigger message.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TriggerPastReport {
-    /// When the first one was: milliseconds since 1970.
+    /// Time of the first event, in Unix milliseconds.
     pub since_ms: u64,
-    /// When the last one was.
+    /// Time of the last event, in Unix milliseconds.
     pub last_ms: u64,
-    /// How many there were.
+    /// Number of events.
     pub times: u64,
-    /// What happened.
+    /// The cause of the events.
     pub cause: String,
-    /// What came of it.
+    /// The outcome of the events.
     pub outcome: String,
 }
 
-/// A command of MQSC.
+/// A request to run an MQSC command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MqscRequest {
-    /// The command, in one line or several that are joined.
+    /// The command text, with continuation lines already joined.
     pub command: String,
-    /// To go on with a DISPLAY: what its answer before has said.
+    /// To continue a DISPLAY, the `after` value of the previous response.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub after: Option<String>,
 }
@@ -276,14 +277,14 @@ impl From<&str> for MqscRequest {
     }
 }
 
-/// What runmqsc shows for a command.
+/// The output of an MQSC command, as runmqsc prints it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MqscAnswer {
-    /// Its lines.
+    /// The output text.
     pub text: String,
-    /// Whether nothing was done.
+    /// Whether the command failed.
     pub failed: bool,
-    /// Where a long DISPLAY goes on.
+    /// Cursor for continuing a long DISPLAY.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub after: Option<String>,
 }

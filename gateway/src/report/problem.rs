@@ -9,19 +9,19 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) const CONTENT_TYPE: &str = "application/problem+json";
 
-/// Why a request was not done (RFC 9457).
+/// An error response (RFC 9457).
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, thiserror::Error)]
 #[error("{detail}")]
 pub struct Problem {
     /// The HTTP status.
     pub status: u16,
-    /// Its name.
+    /// The reason phrase of the HTTP status.
     pub title: String,
-    /// What is wrong, and what to do.
+    /// What failed and how to fix it.
     pub detail: String,
 }
 
-/// Why a request was not done (RFC 9457).
+/// An error response (RFC 9457).
 #[derive(Serialize, JsonSchema)]
 #[schemars(rename = "Problem")]
 pub(crate) struct Body {
@@ -38,7 +38,7 @@ fn reason_in(detail: &str) -> Option<i32> {
 }
 
 impl Problem {
-    /// The refusal of a question about one object: 404 if there is none of that name.
+    /// Builds the error for a failed object lookup: 404 if the object does not exist.
     pub(crate) fn of_lookup(why: String) -> Self {
         if reason_in(&why) == Some(Reason::UNKNOWN_OBJECT_NAME.0) { Self::not_found(why) } else { why.into() }
     }
@@ -61,7 +61,7 @@ impl Problem {
     }
 }
 
-/// The service has understood, and will not.
+/// Converts the message of a request that the service understood but refused.
 impl From<String> for Problem {
     fn from(why: String) -> Self {
         Self::new(StatusCode::CONFLICT, why)

@@ -3,61 +3,61 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A device and what is kept of its token. The token itself never reaches the admin listener.
+/// A device and the digest of its token. The token itself is never sent to the admin API.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DeviceToken {
-    /// Its name.
+    /// Device name.
     pub device: String,
-    /// The SHA-256 of the token in hexadecimal, or the first half of that.
+    /// The SHA-256 digest of the token in hexadecimal, or its first half.
     pub token_sha256: String,
 }
 
-/// Leaves out the digest.
+/// Omits the digest.
 impl std::fmt::Debug for DeviceToken {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("DeviceToken").field("device", &self.device).finish_non_exhaustive()
     }
 }
 
-/// What becomes of new messages for a device that is disabled.
+/// How to handle new messages for a disabled device.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum Intake {
-    /// They wait for it.
+    /// Queue them for the device.
     #[default]
     Keep,
-    /// They are undelivered, with reason 2051.
+    /// Treat them as undelivered, with reason 2051.
     Refuse,
 }
 
-/// What becomes of the messages of a device that is removed.
+/// How to handle the messages of a device that is being removed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum RemoveMode {
-    /// A device that has any is not removed.
+    /// Do not remove a device that has messages.
     #[default]
     Refuse,
-    /// It gets no new ones, and is removed when it has fetched the rest.
+    /// Refuse new messages and remove the device once it has received the rest.
     Drain,
-    /// They go to the dead-letter queue of the queue manager that they came from, with reason 2052.
+    /// Put them on the dead-letter queue of their originating queue manager, with reason 2052.
     Return,
-    /// They are thrown away.
+    /// Delete them.
     Purge,
 }
 
 /// A class of devices.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClassReport {
-    /// Its name.
+    /// Class name.
     pub name: String,
-    /// The names of its members.
+    /// Pattern that member names match.
     pub pattern: String,
-    /// How many they are.
+    /// Number of members.
     pub devices: u64,
-    /// Their messages.
+    /// Messages held for members.
     pub messages: u64,
-    /// The bytes of these.
+    /// Bytes of messages held for members.
     pub bytes: u64,
-    /// Messages to the whole class of which not every member has its copy yet.
+    /// Class-wide messages that are still being copied to members.
     pub fanning_out: u64,
 }

@@ -7,30 +7,30 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use store::{Histogram, Room, Stat};
 
-/// The store. Sums count from this start of the store on, unless they say otherwise.
+/// Store statistics. Counters cover the time since the store was last opened, unless noted otherwise.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct StoreReport {
     /// The data directory.
     pub directory: String,
-    /// The number of this start.
+    /// Start number, incremented each time the store is opened.
     pub start: u32,
     /// Live messages.
     pub messages: u64,
-    /// Keys of keyed state.
+    /// Entries in the key-value state.
     pub keys: u64,
     /// Bytes of live records.
     pub live_bytes: u64,
-    /// Segments of the journal.
+    /// Journal segments.
     pub segments: u64,
-    /// Bytes on disk: segments, those kept for reuse, the reserve, bodies.
+    /// Bytes on disk, including spare segments, reserved space and body files.
     pub disk_bytes: u64,
-    /// Files of long bodies.
+    /// Files holding large message bodies.
     pub body_files: u64,
-    /// Their bytes.
+    /// Bytes in body files.
     pub body_bytes: u64,
-    /// Groups written.
+    /// Group commits.
     pub groups: u64,
-    /// Syncs.
+    /// Disk syncs.
     pub syncs: u64,
     /// Records written.
     pub records: u64,
@@ -38,103 +38,103 @@ pub struct StoreReport {
     pub bytes_by_kind: BTreeMap<String, u64>,
     /// Bytes written to segments, padding included.
     pub written_bytes: u64,
-    /// Bytes of records that compaction wrote again.
+    /// Bytes of records rewritten by compaction.
     pub moved_bytes: u64,
-    /// What compaction wrote, as a share of all that was written, 0 to 1.
+    /// Fraction of written bytes that compaction wrote, 0 to 1.
     pub moved_share: f64,
-    /// Segments that compaction has emptied.
+    /// Segments emptied by compaction.
     pub compacted: u64,
-    /// Segments that were used again.
+    /// Segments reused.
     pub recycled: u64,
-    /// Checkpoints.
+    /// Checkpoints written.
     pub checkpoints: u64,
-    /// Bytes of each write.
+    /// Size of each journal write, in bytes.
     pub group_bytes: HistogramReport,
-    /// Microseconds of each sync.
+    /// Duration of each sync, in microseconds.
     pub sync_us: HistogramReport,
-    /// Microseconds from handing a batch over to its being on disk.
+    /// Time from submitting a batch until it is durable, in microseconds.
     pub wait_us: HistogramReport,
-    /// Times at which the index in sled was written anew.
+    /// Rebuilds of the sled index.
     pub index_rebuilds: u64,
-    /// Bytes of memory that the store's own maps take, roughly.
+    /// Approximate memory used by the store's internal maps, in bytes.
     pub memory_bytes: u64,
-    /// Whether there is no room for new messages.
+    /// Whether the disk is too full to accept new messages.
     pub short_of_room: bool,
-    /// Recoveries in this process: how often the journal could not be written.
+    /// Recoveries from journal write failures in this process.
     pub recoveries: u64,
-    /// When the last one was, and why.
+    /// Time and cause of the last recovery.
     pub recovered: Option<String>,
-    /// Records that compaction found damaged.
+    /// Damaged records found by compaction.
     pub damaged: Vec<String>,
-    /// The share of live records in the segment that has the lowest, 0 to 1.
+    /// Lowest fraction of live records in any segment, 0 to 1.
     pub live_share_lowest: f64,
-    /// The share of live records in all segments together, 0 to 1.
+    /// Fraction of live records across all segments, 0 to 1.
     pub live_share_average: f64,
-    /// Each segment.
+    /// Statistics for each segment.
     pub by_segment: Vec<SegmentReport>,
 }
 
-/// A segment.
+/// Statistics for one journal segment.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct SegmentReport {
-    /// Its number.
+    /// Segment number.
     pub number: u32,
-    /// Where its groups end.
+    /// Bytes in use.
     pub bytes: u64,
-    /// Records in it.
+    /// Records in the segment.
     pub records: u32,
-    /// Those that live.
+    /// Live records in the segment.
     pub live: u32,
 }
 
-/// How often values of each size were seen.
+/// A histogram with power-of-two buckets.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct HistogramReport {
-    /// How many values.
+    /// Number of values.
     pub count: u64,
-    /// Their sum.
+    /// Sum of the values.
     pub sum: u64,
-    /// The largest.
+    /// Largest value.
     pub max: u64,
-    /// What half of them do not reach, to a factor of two.
+    /// Upper bound of the median, accurate to a factor of two.
     pub p50: u64,
-    /// What 99 of 100 do not reach, to a factor of two.
+    /// Upper bound of the 99th percentile, accurate to a factor of two.
     pub p99: u64,
-    /// The counts: number `n` has those below 2^n that the ones before have not.
+    /// Non-cumulative counts: bucket `n` counts the values below 2^n that are in no earlier bucket.
     pub buckets: Vec<u64>,
 }
 
-/// What `POST /store/backup` takes.
+/// The request body of `POST /store/backup`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BackupRequest {
-    /// Where to: an absolute path of a directory that is not there or empty, or holds an earlier backup.
+    /// Absolute path of the backup directory, which must be new, empty or hold an earlier backup.
     pub to: PathBuf,
-    /// Whether to bring an earlier backup up to date.
+    /// Whether to update an earlier backup.
     #[serde(default)]
     pub incremental: bool,
 }
 
-/// What a backup has done.
+/// The result of a backup.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BackupReport {
-    /// Where it is.
+    /// The backup directory.
     pub to: String,
-    /// The point of time, in milliseconds since 1970.
+    /// Time of the backup, in Unix milliseconds.
     pub time_ms: u64,
-    /// The start of the store.
+    /// The store's start number.
     pub start: u32,
-    /// How far the journal was.
+    /// The journal position that the backup covers.
     pub position: String,
     /// Files that were copied.
     pub files_copied: u64,
-    /// Their bytes.
+    /// Bytes copied.
     pub bytes_copied: u64,
-    /// Files of the earlier backup that still hold.
+    /// Files reused from the earlier backup.
     pub files_kept: u64,
-    /// Their bytes.
+    /// Bytes reused from the earlier backup.
     pub bytes_kept: u64,
-    /// Files of the earlier backup that nothing needs any more.
+    /// Obsolete files removed from the earlier backup.
     pub removed: u64,
 }
 

@@ -5,161 +5,163 @@ use serde::{Deserialize, Serialize};
 
 use super::DeviceReport;
 
-/// Which devices, in which order.
+/// Filters, sort order and pagination for a device list.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct DeviceQuery {
-    /// Only names like this; `*` stands for any characters.
+    /// Only names that match this pattern; `*` matches any characters.
     pub name: Option<String>,
     /// Only members of this class.
     pub class: Option<String>,
-    /// Only those that are connected, or that are not.
+    /// Only connected devices if true, only offline devices if false.
     pub connected: Option<bool>,
-    /// Only those with messages that wait or are in doubt.
+    /// Only devices with messages that are waiting or in doubt.
     pub waiting: bool,
-    /// Only those with a message that is so many seconds old.
+    /// Only devices with a message at least this many seconds old.
     pub older_than_s: Option<u64>,
-    /// Only those that have not been connected for so many seconds, or ever; none that is moving or has moved away.
+    /// Only devices not seen for this many seconds or never seen. Excludes moving and moved devices.
     pub unseen_for_s: Option<u64>,
-    /// The order.
+    /// Sort order.
     pub sort: DeviceOrder,
-    /// Devices of a page: 1,000 if not said, 10,000 at most.
+    /// Page size. Default 1,000, maximum 10,000.
     pub limit: Option<usize>,
-    /// `next` of the page before.
+    /// The `next` value of the previous page.
     pub after: Option<String>,
 }
 
-/// The order of a list of devices.
+/// The sort order of a device list.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum DeviceOrder {
-    /// By name. Only in this order is each device on exactly one page while things change.
+    /// By name. This is the only order that keeps pagination stable while devices change.
     #[default]
     Name,
     /// Most messages first.
     Waiting,
     /// Most bytes first.
     Bytes,
-    /// The oldest message first.
+    /// Oldest message first.
     Oldest,
-    /// Longest away first.
+    /// Least recently seen first.
     LastSeen,
 }
 
-/// A part of a list.
+/// One page of a list.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "{T}Page")]
 pub struct Page<T> {
-    /// May be empty although more follow.
+    /// The items on this page. Can be empty even if more pages follow.
     pub items: Vec<T>,
-    /// `after` for the next page; none at the end.
+    /// The `after` value for the next page, unless this is the last page.
     pub next: Option<String>,
 }
 
-/// A device, and what keeps messages from it.
+/// A device, with the reasons why it is not receiving messages.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct DeviceDiagnosis {
-    /// Its state.
+    /// The state of the device.
     #[serde(flatten)]
     pub device: DeviceReport,
-    /// Why it gets nothing, and what to do: a sentence each.
+    /// One sentence for each reason, with a suggested fix.
     pub why: Vec<String>,
 }
 
-/// Which messages of a device. They come in the order of their arrival.
+/// Filters and pagination for a device's messages, which are listed in order of arrival.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct MessageQuery {
-    /// Only those for this queue of the device.
+    /// Only messages for this device queue.
     pub queue: Option<String>,
-    /// Messages that are looked at for a page: 1,000 at most, and if not said.
+    /// Number of messages to scan for one page. Default and maximum 1,000.
     pub limit: Option<usize>,
-    /// `next` of the page before.
+    /// The `next` value of the previous page.
     pub after: Option<String>,
 }
 
 /// A message for a device.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct MessageReport {
-    /// Its id in this gateway.
+    /// The message's id in this gateway.
     pub id: String,
-    /// As the device knows it.
+    /// The message's id as the device sees it.
     pub uid: String,
-    /// `waiting`, `deferred` (by the device), `in-doubt` (sent and not confirmed) or `rejected` (about to be a dead letter).
+    /// `waiting`, `deferred` (by the device), `in-doubt` (sent and not confirmed) or `rejected` (about to be
+    /// dead-lettered).
     pub state: String,
-    /// About when it came.
+    /// Approximate arrival time, in Unix milliseconds.
     pub arrived_ms: Option<u64>,
-    /// When it expires.
+    /// Expiry time, in Unix milliseconds.
     pub expiry_ms: Option<u64>,
-    /// 0 to 9; higher ones go first.
+    /// Priority, 0 to 9. Higher priorities are delivered first.
     pub priority: u8,
-    /// How often it was sent since the start; stops at 7.
+    /// Delivery attempts since startup, capped at 7.
     pub deliveries: u8,
     /// Bytes of descriptor, properties and data.
     pub bytes: u32,
-    /// Its queue at the device.
+    /// Destination queue on the device.
     pub queue: Option<String>,
-    /// Its MsgId in hexadecimal.
+    /// MsgId in hexadecimal.
     pub message_id: Option<String>,
-    /// Why it cannot be read, if so.
+    /// The error, if the message cannot be read.
     pub unreadable: Option<String>,
 }
 
-/// A message with all that is in it.
+/// A message with its descriptor fields, properties and data.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct MessageContent {
-    /// What a list says of it.
+    /// The summary shown in message lists.
     #[serde(flatten)]
     pub message: MessageReport,
-    /// Its CorrelId in hexadecimal.
+    /// CorrelId in hexadecimal.
     pub correlation_id: String,
-    /// Who put it.
+    /// The user who put the message.
     pub user: String,
-    /// With which program.
+    /// The application that put the message.
     pub application: String,
-    /// The queue manager that first took it.
+    /// The originating queue manager.
     pub origin_qmgr: String,
-    /// The queue for replies.
+    /// Reply-to queue.
     pub reply_to: String,
-    /// And its queue manager.
+    /// Reply-to queue manager.
     pub reply_to_qmgr: String,
-    /// As its descriptor says.
+    /// Whether the descriptor marks the message as persistent.
     pub persistent: bool,
-    /// Of the data.
+    /// Format name of the data.
     pub format: String,
-    /// Of numbers in the data.
+    /// Numeric encoding of the data.
     pub encoding: i32,
-    /// Of text in the data.
+    /// Character set of the data.
     pub ccsid: i32,
-    /// Its properties by their names.
+    /// Message properties by name.
     pub properties: serde_json::Map<String, serde_json::Value>,
-    /// All of its data.
+    /// The complete message data in Base64.
     pub payload_base64: String,
 }
 
-/// What happened to a message.
+/// The delivery history of a message.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct TraceReport {
-    /// The oldest first; the newest thousand at most.
+    /// Up to 1,000 of the most recent events, oldest first.
     pub events: Vec<TraceEvent>,
-    /// The device that has it now, looked up if no event is remembered.
+    /// The device that the message is held for; looked up only if no events are recorded.
     pub held_for: Option<String>,
-    /// Events before this are forgotten.
+    /// Start of the retained history, in Unix milliseconds.
     pub history_since_ms: u64,
-    /// So many events are remembered, in memory.
+    /// Maximum number of events kept in memory.
     pub history_events_max: usize,
 }
 
-/// Something that happened to a message.
+/// An event in a message's history.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct TraceEvent {
-    /// When.
+    /// Time of the event, in Unix milliseconds.
     pub at_ms: u64,
-    /// `stored`, `parked`, `withdrawn`, `sent`, `waits_again`, `discarded`, or an end by the name of its counter, such as `delivered`.
+    /// `stored`, `parked`, `withdrawn`, `sent`, `waits_again`, `discarded`, or the counter name of a final
+    /// outcome, such as `delivered`.
     pub event: String,
-    /// Its id in this gateway, if it was stored for a device.
+    /// The message's id in this gateway, if it was stored for a device.
     pub id: Option<String>,
-    /// That device, unless it has been removed.
+    /// The destination device, unless it has been removed.
     pub device: Option<String>,
     /// The reason code of a dead letter.
     pub reason: Option<u16>,

@@ -97,7 +97,7 @@ impl CommandServer {
                 }
                 Ok(_) => None,
                 Err(reason) => {
-                    tracing::warn!(%reason, "the command queue {} cannot be read", QueueManager::command_queue());
+                    tracing::warn!(%reason, "cannot read the command queue {}", QueueManager::command_queue());
                     Some(clock::now().instant + RETRY)
                 }
             };
@@ -151,7 +151,7 @@ impl CommandServer {
         let core = replies.core;
         let remark = commands::remark(core, &command);
         let user = replies.request.md.user_identifier;
-        tracing::debug!(%user, %command, "a command in a message");
+        tracing::debug!(%user, %command, "command message received");
         let outcome = if let MqscCommand::Display(display) = command {
             let mut steps = Steps::new(core, display, None).seen_by(user);
             while let Some(objects) = steps.next().await? {
@@ -173,7 +173,7 @@ impl CommandServer {
     /// What nobody can be told about.
     async fn dead_letter(&self, core: &CoreHandle, request: Request, reason: Reason) -> Result<(), Stopped> {
         let Request { id, md, body, file } = request;
-        tracing::warn!(%reason, user = %md.user_identifier, "no command: a message on the command queue goes to the dead-letter queue");
+        tracing::warn!(%reason, user = %md.user_identifier, "message on the command queue is not a command; moving it to the dead-letter queue");
         let origin = Origin::new(&QueueManager::command_queue().to_string(), Direction::FromMq);
         let original = ExitMessage::new(origin, md, body);
         for delivery in [Delivery::DeadLetter(reason), Delivery::Discard(reason)] {
@@ -183,7 +183,7 @@ impl CommandServer {
             if core.ask(Lane::Complete, hand_over).await?.left.is_empty() {
                 return Ok(());
             }
-            tracing::warn!("the dead-letter queue does not take it: it is discarded");
+            tracing::warn!("the dead-letter queue refused the message; discarding it");
         }
         Ok(())
     }
@@ -206,7 +206,7 @@ impl Request {
         match Message::decode_command(Coding::of(of.encoding, of.ccsid), &data) {
             Ok(message) => mqsc::pcf::read(&message),
             Err(error) => {
-                tracing::info!(user = %self.md.user_identifier, %error, "a command that cannot be read");
+                tracing::info!(user = %self.md.user_identifier, %error, "malformed command");
                 Err(mqsc::pcf::unreadable(&data, of.encoding.byte_order(), &error))
             }
         }
@@ -283,7 +283,7 @@ impl Replies<'_> {
                     clock::until(Some(clock::now().instant + ROOM_LOOK)).await;
                 }
                 Err(reason) => {
-                    tracing::warn!(%reason, %queue, %q_mgr, "the answer to a command is not taken by its queue");
+                    tracing::warn!(%reason, %queue, %q_mgr, "the reply-to queue refused a command response");
                     // The dead-letter queue may refuse it as well.
                     let first = puts.into_iter().take(1).collect();
                     if self.exchange(taken.clone(), first, true).await?.is_err() {

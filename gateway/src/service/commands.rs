@@ -29,7 +29,7 @@ pub(crate) async fn run(core: &CoreHandle, request: &MqscRequest, who: Who) -> R
         errors.join("\n")
     })?;
     let after = request.after.as_deref().map(str::parse).transpose()?;
-    let stopped = |_| "the service is stopping, or its journal failed: ask again".to_owned();
+    let stopped = |_| "the service is stopping or its journal failed; retry the request".to_owned();
     let (remark, mut text) = (remark(core, &command), String::new());
     let outcome = if let MqscCommand::Display(display) = command {
         let mut steps = Steps::new(core, display, after);
@@ -186,11 +186,11 @@ pub(crate) async fn definitions(core: &CoreHandle, kinds: Kinds, pattern: Patter
 /// What of the command is kept and has no effect.
 pub(crate) fn remark(core: &CoreHandle, command: &MqscCommand) -> String {
     let why = |effect: Effect| match effect {
-        Effect::Never => Some("this part of MQ is not offered"),
-        Effect::Later => Some("this version does not act on it"),
-        Effect::IfAllowed if !core.starts_services() => Some(
-            "programs are not started: services = true in [queue_manager] of the configuration allows it",
-        ),
+        Effect::Never => Some("this MQ feature is not supported"),
+        Effect::Later => Some("this version ignores it"),
+        Effect::IfAllowed if !core.starts_services() => {
+            Some("starting programs requires services = true in [queue_manager]")
+        }
         Effect::IfAllowed | Effect::Now => None,
     };
     if matches!(command, MqscCommand::NoEffect { .. }) {

@@ -44,13 +44,15 @@ impl Initiator {
         let mut application = Application::connect(&self.core, &self.bodies, APPL_NAME).await?;
         let options = OpenOptions::INPUT_SHARED | OpenOptions::FAIL_IF_QUIESCING;
         let handle = application.open(self.queue, options).await?;
-        tracing::info!(queue = %self.queue, "the channel initiator waits for trigger messages");
+        tracing::info!(queue = %self.queue, "the channel initiator is waiting for trigger messages");
         loop {
             let (md, data) = application.get(handle, BYTES_MAX).await?;
             backoff.reset();
             match trigger_message(&md, &data) {
                 Ok(message) => self.start(message).await?,
-                Err(why) => tracing::warn!(queue = %self.queue, why, "no trigger message: it is discarded"),
+                Err(why) => {
+                    tracing::warn!(queue = %self.queue, why, "discarding a message that is not a trigger message")
+                }
             }
         }
     }
@@ -61,7 +63,7 @@ impl Initiator {
         let ask = |answer| Command::StartTriggered { message: Box::new(message), answer };
         match core.ask(Lane::Control, ask).await.map_err(|_| Reason::CONNECTION_BROKEN)? {
             Ok(channel) => tracing::info!(%queue, %channel, "triggered"),
-            Err(why) => tracing::error!(%queue, %why, "no channel is started"),
+            Err(why) => tracing::error!(%queue, %why, "channel not started"),
         }
         Ok(())
     }
@@ -69,7 +71,7 @@ impl Initiator {
 
 fn trigger_message(md: &Mqmd, data: &Bytes) -> Result<Mqtm, String> {
     if md.format != FormatName::TRIGGER {
-        return Err(format!("its format is {:?}, not MQTRIG", md.format));
+        return Err(format!("the format is {:?}, expected MQTRIG", md.format));
     }
     let mut reader = Reader::new(data, Coding::of_header(md.encoding, md.ccsid, data));
     Mqtm::decode(&mut reader).map_err(|error| error.to_string())

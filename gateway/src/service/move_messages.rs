@@ -32,7 +32,7 @@ pub(super) async fn move_messages(
         let exchange = match exchange(locked, to.queue()).await {
             Ok(exchange) => Box::new(exchange),
             Err(why) => {
-                tracing::error!(%from, why, "a message cannot be moved");
+                tracing::error!(%from, why, "cannot move a message");
                 break refused(Reason::OBJECT_DAMAGED);
             }
         };

@@ -36,11 +36,13 @@ pub(super) async fn operate(backend: &Backend, operation: Operation) -> Result<O
             channels::resolve(&backend.channels, order).await.map(|done| OperationReport { done })
         }
         operation => {
-            let stopping = |_| "the service is stopping, or its journal failed: ask again".to_owned();
+            let stopping = |_| "the service is stopping or its journal failed; retry the request".to_owned();
             let core = backend.core.newest().await.map_err(stopping)?;
             let operate = |answer| Command::Operate { operation, answer };
             let (report, needs) = core.ask(Lane::Control, operate).await.map_err(stopping)??;
-            core.durable(Some(needs)).await.map_err(|_| "the journal failed: ask again".to_owned())?;
+            core.durable(Some(needs))
+                .await
+                .map_err(|_| "the journal failed; retry the request".to_owned())?;
             Ok(report)
         }
     }
@@ -57,21 +59,24 @@ async fn source(
     if controls.is_empty() {
         let known: Vec<String> = backend.sources.all().map(|control| control.name()).collect();
         return Err(format!(
-            "there is no source {}; there are {}",
+            "unknown source {}; available sources: {}",
             name.unwrap_or_default(),
             known.join(", ")
         ));
     }
     let mut done = Vec::new();
     if new_queue_manager || outbox.is_some() {
-        let name = name.ok_or("say for which source")?;
+        let name = name.ok_or("specify a source name")?;
         // A sync message of the outbox that was cleared stops the outbox alone.
         let concerned =
             |kind: SourceKind| kind == SourceKind::Outbox || new_queue_manager && kind == SourceKind::Remote;
         let runs = |control: &&Arc<SourceControl>| concerned(control.kind()) && !control.is_stopped();
         if let Some(running) = controls.iter().copied().find(runs) {
             let kind = running.kind().name();
-            return Err(format!("source {name} ({kind}) is not stopped: it needs no such word"));
+            return Err(format!(
+                "source {name} ({kind}) is not stopped; --outbox and --new-queue-manager apply only to a \
+                 stopped source"
+            ));
         }
         done.extend(settle(backend, name, new_queue_manager, outbox).await?);
     }
@@ -83,7 +88,7 @@ async fn source(
     for control in controls {
         control.want(wanted);
         let line = format!("source {} ({}) {what}", control.name(), control.kind().name());
-        tracing::info!(what = line, "an operator's act");
+        tracing::info!(what = line, "operator action");
         done.push(line);
     }
     Ok(OperationReport { done })
@@ -96,7 +101,7 @@ async fn settle(
     new_queue_manager: bool,
     outbox: Option<ClearedOutbox>,
 ) -> Result<Vec<String>, String> {
-    let stopping = |_| "the service is stopping, or its journal failed: ask again".to_owned();
+    let stopping = |_| "the service is stopping or its journal failed; retry the request".to_owned();
     let core = backend.core.newest().await.map_err(stopping)?;
     let (mut done, source) = (Vec::new(), name.to_owned());
     let mut needs = None;
@@ -106,15 +111,15 @@ async fn settle(
             |answer| Command::Outbox { command: OutboxCommand::Cleared { source, drained, answer } };
         let (puts, position) = core.ask(Lane::Control, cleared).await.map_err(stopping)?;
         needs = Some(position);
-        let what = if drained { "count as put" } else { "are put again" };
-        done.push(format!("{puts} puts of the outbox for {name} {what}"));
+        let what = if drained { "are treated as delivered" } else { "will be put again" };
+        done.push(format!("{puts} puts in the outbox for {name} {what}"));
     }
     if new_queue_manager {
         let replaced = |answer| Command::Outbox { command: OutboxCommand::Replaced { source, answer } };
         needs = Some(core.ask(Lane::Control, replaced).await.map_err(stopping)?);
-        done.push(format!("source {name} begins anew with the queue manager that it finds"));
+        done.push(format!("source {name} was reset and will accept the next queue manager it connects to"));
     }
-    core.durable(needs).await.map_err(|_| "the journal failed: ask again".to_owned())?;
-    done.iter().for_each(|line| tracing::warn!(what = line, "an operator's act"));
+    core.durable(needs).await.map_err(|_| "the journal failed; retry the request".to_owned())?;
+    done.iter().for_each(|line| tracing::warn!(what = line, "operator action"));
     Ok(done)
 }

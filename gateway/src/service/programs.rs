@@ -46,12 +46,15 @@ impl Programs {
     ) -> Result<Option<(u32, CancellationToken)>, String> {
         let start = (Attribute::STARTCMD, Attribute::STARTARG);
         let command = self.surroundings.command(attributes, start, None)?;
-        let child = command.ok_or("its STARTCMD is blank")?.spawn().map_err(|error| {
+        let child = command.ok_or("STARTCMD is blank")?.spawn().map_err(|error| {
             let program = attributes.text(Attribute::STARTCMD).unwrap_or_default();
-            format!("STARTCMD {program:?} cannot be started: {error} (the attribute is a path; arguments are in STARTARG)")
+            format!(
+                "cannot start STARTCMD {program:?}: {error} (STARTCMD must be a path; put arguments in \
+                 STARTARG)"
+            )
         })?;
         let process = child.id().unwrap_or_default();
-        tracing::info!(service = %name, process, "the service's program is started");
+        tracing::info!(service = %name, process, "service program started");
         let asked = CancellationToken::new();
         let is_server = attributes.is(Attribute::SERVTYPE, Keyword::SERVER);
         let program = Program {
@@ -108,15 +111,18 @@ impl Program {
             () = self.asked.cancelled() => self.end().await,
             () = with_queue_manager => self.end().await,
             () = self.stop.cancelled(), if !ends_too => {
-                tracing::info!(service = %name, process, "its program goes on: only CONTROL(QMGR) ends with the queue manager");
+                tracing::info!(service = %name, process, "service program left running; only CONTROL(QMGR) services stop with the queue \
+                     manager");
                 return;
             }
         };
         match ended {
-            Ok(status) if status.success() => tracing::info!(service = %name, process, "its program ended"),
-            Ok(status) => tracing::warn!(service = %name, process, %status, "its program ended"),
+            Ok(status) if status.success() => {
+                tracing::info!(service = %name, process, "service program exited")
+            }
+            Ok(status) => tracing::warn!(service = %name, process, %status, "service program exited"),
             Err(error) => {
-                tracing::warn!(service = %name, process, %error, "how its program ended is not known");
+                tracing::warn!(service = %name, process, %error, "cannot determine the service program's exit status");
             }
         }
     }
@@ -132,7 +138,7 @@ impl Program {
             Ok(Some(_)) => {}
             Ok(None) => self.signal(Signal::TERM),
             Err(why) => {
-                tracing::warn!(service = %self.name, why, "STOPCMD cannot be started: its program gets SIGTERM");
+                tracing::warn!(service = %self.name, why, "cannot start STOPCMD; sending SIGTERM to the service program");
                 self.signal(Signal::TERM);
             }
         }
@@ -141,7 +147,7 @@ impl Program {
             () = tokio::time::sleep(ENDS_WITHIN) => {}
             () = self.stop.cancelled() => {}
         }
-        tracing::warn!(service = %self.name, process = self.process, "its program did not end when it was asked to: it is killed");
+        tracing::warn!(service = %self.name, process = self.process, "service program did not stop on request; killing it");
         self.signal(Signal::KILL);
         self.child.wait().await
     }
@@ -302,7 +308,7 @@ mod tests {
         attributes.set(Attribute::STARTCMD, Value::Text("/bin/true".to_owned()));
         attributes.set(Attribute::STARTARG, Value::Text("> log".to_owned()));
         let why = surroundings().command(&attributes, start, None).unwrap_err();
-        assert!(why.starts_with("STARTARG: '>' is for a shell"), "{why}");
+        assert!(why.starts_with("STARTARG: '>' is a shell metacharacter"), "{why}");
         attributes.set(Attribute::STARTARG, Value::Text(String::new()));
         attributes.set(Attribute::STDOUT, Value::Text("/no/such/folder/out".to_owned()));
         let why = surroundings().command(&attributes, start, None).unwrap_err();

@@ -16,13 +16,7 @@ const EMPTY_BYTES_MAX: usize = 1_024;
 
 pub(crate) fn routes(api: &mut Api) {
     api.get("/health", "health", "Get the measurements behind the problems in status", health);
-    api.post(
-        "/clock/accept",
-        "accept-clock",
-        "Follow a jump of the system clock now",
-        EMPTY_BYTES_MAX,
-        accept_clock,
-    );
+    api.post("/clock/accept", "accept-clock", "Accept a system clock jump", EMPTY_BYTES_MAX, accept_clock);
 }
 
 async fn health(call: Call, _: Nothing, _: Nothing) -> Result<HealthReport, Problem> {
@@ -33,7 +27,7 @@ async fn accept_clock(call: Call, _: Nothing) -> Result<OperationReport, Problem
     let accept = async {
         let jump = clock::accept_jump()
             .ok_or("the system clock has not jumped: there is nothing to accept".to_owned())?;
-        let done = format!("the jump of the system clock by {:+} s is accepted", jump.by_ms / 1_000);
+        let done = format!("accepted the system clock jump of {:+} s", jump.by_ms / 1_000);
         Ok::<_, String>(OperationReport { done: vec![done] })
     };
     Ok(audited(&call, "accept-clock", Value::Null, accept).await?)
@@ -41,5 +35,5 @@ async fn accept_clock(call: Call, _: Nothing) -> Result<OperationReport, Problem
 
 fn backend(call: &Call) -> Result<Arc<Backend>, Problem> {
     let backend: Arc<dyn Any + Send + Sync> = Arc::<dyn AdminBackend>::clone(&call.backend);
-    backend.downcast().map_err(|_| Problem::not_found("this listener has no service behind it"))
+    backend.downcast().map_err(|_| Problem::not_found("no service is attached to this listener"))
 }

@@ -88,7 +88,8 @@ impl Reloader {
         let config = Arc::new(in_force.config.reloaded(&wanted));
         anyhow::ensure!(
             config.insecure || config.exposed().iter().all(|(section, _)| *section != Devices::NAME),
-            "other machines can reach [devices] at {}, and would need no token: keep require_token = true",
+            "[devices] at {} would be reachable from other machines without a token; keep require_token \
+             = true",
             config.devices.listen
         );
         // These files are read for each connection. An error in one shows here, and not only at the next connection.
@@ -131,7 +132,7 @@ impl Reloader {
         if done.is_empty() {
             done.push("no change".to_owned());
         } else if dry_run {
-            done.push("a dry run: nothing was applied".to_owned());
+            done.push("dry run: nothing was applied".to_owned());
         }
         Ok(done)
     }
@@ -165,14 +166,14 @@ impl Reloader {
         core.durable(Some(needs))
             .await
             .ok()
-            .context("the journal failed, and a part may be in force: reload again")?;
+            .context("the journal failed and the changes may be partly applied; reload again")?;
         done.map_err(anyhow::Error::msg)
     }
 
     async fn go_on_with(&self, chain: Chain) -> String {
         let exits: Vec<_> = chain.status().exits.into_iter().map(|exit| exit.name).collect();
         self.chain.reload(chain).await;
-        format!("the exits were started anew: {}", exits.join(", "))
+        format!("exits restarted: {}", exits.join(", "))
     }
 }
 

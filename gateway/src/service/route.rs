@@ -46,12 +46,13 @@ impl Ways {
 
     /// Says each step, and where a message would end.
     pub(super) async fn explain(&self, queue: &str, q_mgr: &str) -> Result<RouteReport, String> {
-        let queue = QName::new(queue).map_err(|error| format!("the queue {queue:?}: {error}"))?;
+        let queue = QName::new(queue).map_err(|error| format!("invalid queue name {queue:?}: {error}"))?;
         let q_mgr = match q_mgr.trim() {
             "" => QMgrName::BLANK,
-            name => QMgrName::new(name).map_err(|error| format!("the queue manager {name:?}: {error}"))?,
+            name => QMgrName::new(name)
+                .map_err(|error| format!("invalid queue manager name {name:?}: {error}"))?,
         };
-        let stopped = |_| "the service is stopping: ask again".to_owned();
+        let stopped = |_| "the service is stopping; retry the request".to_owned();
         let found = self
             .core
             .query(move |core| core.queue_manager.explain_route(queue, q_mgr))
@@ -81,17 +82,23 @@ impl Ways {
         let passed = match self.chain.dry_run(message.clone()).await.map_err(|error| error.to_string())? {
             Verdict::Pass(passed) => passed,
             Verdict::Undelivered { reason, why, .. } => {
-                steps.push(format!("The exits do not let it through: {why} ({reason})."));
-                return Ok(RouteReport { steps, ends: "undelivered: the rule decides".to_owned() });
+                steps.push(format!("The exits refuse the message: {why} ({reason})."));
+                return Ok(RouteReport {
+                    steps,
+                    ends: "undelivered: handled by the undelivered rule".to_owned(),
+                });
             }
             Verdict::CloseChannel { why } | Verdict::Stopped { why } => {
                 steps.push(format!("The exits stop: {why}."));
-                return Ok(RouteReport { steps, ends: "it stays on the transmission queue".to_owned() });
+                return Ok(RouteReport {
+                    steps,
+                    ends: "the message stays on the transmission queue".to_owned(),
+                });
             }
         };
         if let Ok(after) = passed.xqh() {
             let (queue, q_mgr) = (after.remote_q_name, after.remote_q_mgr_name);
-            steps.push(format!("Behind the exits it is for {queue} at {q_mgr}."));
+            steps.push(format!("After the exits, the message is for {queue} at {q_mgr}."));
         }
         let addressing =
             Addressing { q_mgr: self.q_mgr, names: Arc::clone(&self.names), refuses_segments: false };

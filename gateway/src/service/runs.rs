@@ -85,7 +85,7 @@ impl Runs {
             _ => self.programs.start(name, &attributes),
         };
         let running = started.unwrap_or_else(|why| {
-            tracing::error!(%kind, %name, why, "it does not start");
+            tracing::error!(%kind, %name, why, "cannot start the object");
             None
         });
         tell(core, kind, name, running.as_ref().map(|(process, _)| *process)).await;
@@ -129,7 +129,7 @@ impl Runs {
         let listener = (net::Listener::Tcp(socket), net::Use::Mq);
         let accept = net::accept(listener, connections, tracker, running.clone(), serve);
         self.tasks.spawn_until(format!("listener {name}"), running.clone(), accept);
-        tracing::info!(%name, %address, "the listener runs");
+        tracing::info!(%name, %address, "listener started");
         Ok((std::process::id(), running))
     }
 }
@@ -147,11 +147,11 @@ fn listener_address(attributes: &Attributes) -> Result<SocketAddr, String> {
         "" | "*" => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
         text => text
             .parse()
-            .map_err(|_| format!("IPADDR({text}) is not an address of this machine such as 127.0.0.1"))?,
+            .map_err(|_| format!("IPADDR({text}) must be a local IP address such as 127.0.0.1"))?,
     };
     let port = match attributes.int(Attribute::PORT).unwrap_or_default() {
         0 => PORT,
-        port => u16::try_from(port).map_err(|_| format!("PORT({port}) is not a port"))?,
+        port => u16::try_from(port).map_err(|_| format!("PORT({port}) is not a valid port"))?,
     };
     Ok(SocketAddr::new(ip, port))
 }

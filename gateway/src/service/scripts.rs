@@ -45,9 +45,9 @@ pub(crate) fn read(file: &Path) -> anyhow::Result<Script> {
             let begins = text
                 .lines()
                 .position(opens_block)
-                .map(|at| format!("; the script begins in line {}", at + 2));
+                .map(|at| format!("; the script begins on line {}", at + 2));
             anyhow::bail!(
-                "{name} is YAML, not MQSC: put the script into a file of its own{}",
+                "{name} is YAML, not MQSC; move the script to its own file{}",
                 begins.unwrap_or_default()
             );
         }

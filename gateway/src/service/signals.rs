@@ -31,7 +31,7 @@ impl Signals {
     /// Returns when the service shall stop.
     pub(super) async fn end(&mut self) {
         while self.next().await == Asked::Reload {
-            tracing::warn!("SIGHUP: nothing is reloaded now");
+            tracing::warn!("SIGHUP ignored: the configuration cannot be reloaded at this stage");
         }
     }
 }

@@ -113,7 +113,7 @@ impl Running {
         // A planned failure that the work did not reach may meet the batches of the stop, where nothing is recovered.
         if let Err(error) = close(self.core_task).await {
             // The very last one, with when devices were seen, fails in the close.
-            let planned = ["the journal cannot be written", "cannot sync journal"];
+            let planned = ["cannot write the journal", "cannot sync journal"];
             assert!(planned.iter().any(|text| error.to_string().starts_with(text)), "{error}");
         }
         drop(self.folder);

@@ -9,14 +9,14 @@ use crate::report::{TriggerConditionReport, TriggerPastReport, TriggerReport};
 
 /// Why the next message on a queue would start something, or would not.
 pub(super) async fn explain(backend: &Backend, queue: &str) -> Result<TriggerReport, String> {
-    let name = QName::new(queue).map_err(|error| format!("the queue {queue:?}: {error}"))?;
-    let stopped = |_| "the service is stopping: ask again".to_owned();
+    let name = QName::new(queue).map_err(|error| format!("invalid queue name {queue:?}: {error}"))?;
+    let stopped = |_| "the service is stopping; retry the request".to_owned();
     let explained = backend
         .core
         .inquire(|answer| Command::ExplainTrigger { queue: name, answer })
         .await
         .map_err(stopped)?;
-    let explained = explained.map_err(|reason| format!("the queue {name}: {reason}"))?;
+    let explained = explained.map_err(|reason| format!("queue {name}: {reason}"))?;
     Ok(TriggerReport {
         queue: explained.queue.to_string(),
         triggers: explained.unmet.is_none(),

@@ -96,7 +96,8 @@ pub(super) async fn trace(core: &CoreHandle, name: &str) -> Result<TraceReport, 
     let sought = sought.or_else(|| MsgId::from_hex(name.trim_start_matches("ID:")).map(Sought::MsgId));
     let sought = sought.ok_or_else(|| {
         Problem::malformed(format!(
-            "{name:?} is neither an id (like 3-17), a uid, nor a MsgId (48 hexadecimal digits)"
+            "invalid message id {name:?}: expected an id (such as 3-17), a uid or a MsgId (48 \
+             hexadecimal digits)"
         ))
     })?;
     let (events, (history_since_ms, history_events_max)) =
@@ -136,7 +137,7 @@ fn event(Traced { at_ms, id, device, happened }: Traced) -> TraceEvent {
 
 fn device_name(name: &str) -> Result<DeviceName, Problem> {
     DeviceName::checked(name)
-        .map_err(|error| Problem::malformed(format!("{name:?} is no name of a device: {error}")))
+        .map_err(|error| Problem::malformed(format!("invalid device name {name:?}: {error}")))
 }
 
 async fn entries<T>(

@@ -1,4 +1,4 @@
-//! From a message of the transmission queue to a device's message, or to a dead letter.
+//! Converts a transmission queue message to a device message or a dead letter.
 
 use std::sync::Arc;
 
@@ -29,16 +29,13 @@ pub(crate) fn delivery(
 ) -> Delivery {
     let undeliverable = |reason, why: &str| Delivery::Undeliverable { reason, why: why.to_owned() };
     let Some((xqh, payload)) = split(message) else {
-        return undeliverable(Reason::XQH_ERROR, "it has no transmission queue header that can be read");
+        return undeliverable(Reason::XQH_ERROR, "the transmission queue header is missing or malformed");
     };
     let flags = MessageFlags::SEGMENT | MessageFlags::LAST_SEGMENT | MessageFlags::MSG_IN_GROUP;
     if addressing.refuses_segments
         && xqh.msg_desc.msg_flags.intersects(flags | MessageFlags::LAST_MSG_IN_GROUP)
     {
-        return undeliverable(
-            Reason::SEGMENTS_NOT_SUPPORTED,
-            "it is in a group or a segment, which are refused here",
-        );
+        return undeliverable(Reason::SEGMENTS_NOT_SUPPORTED, "grouped and segmented messages are refused");
     }
     let (queue, q_mgr) = (xqh.remote_q_name, addressing.q_mgr);
     let mut message = DeviceMessage::from_mq(queue, q_mgr, &xqh.msg_desc, payload, clock::now().wall_ms);
@@ -52,7 +49,7 @@ pub(crate) fn delivery(
     match DeviceName::or_class(&xqh.remote_q_mgr_name.to_string()) {
         Ok(device) => Delivery::Device { device, message },
         Err(error) => {
-            let why = format!("{} can be the name of no device: {error}", xqh.remote_q_mgr_name);
+            let why = format!("{} is not a valid device name: {error}", xqh.remote_q_mgr_name);
             undeliverable(Reason::UNKNOWN_REMOTE_Q_MGR, &why)
         }
     }

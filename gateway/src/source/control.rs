@@ -1,4 +1,4 @@
-//! What an operator wants of a source, and what it is doing: the seam between its task and the administration.
+//! The requested and actual state of a source, shared between its task and the admin API.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};

@@ -1,4 +1,4 @@
-//! A batch on its way through the exits, and where each message then goes.
+//! Runs a batch through the exit chain and determines each message's destination.
 
 use std::sync::Arc;
 
@@ -80,7 +80,7 @@ impl Exits {
                     None => match write_long(core, &message.payload).await {
                         Ok(file) => file,
                         Err(error) => {
-                            let why = format!("a long message: {error}");
+                            let why = format!("large message: {error}");
                             addressed.pause = Some(Pause::Retry { why, after: super::RETRY_AFTER });
                             break;
                         }

@@ -1,17 +1,17 @@
-//! The listener on a transmission queue, whatever queue manager has it: takes a batch, runs the exits on it, addresses it,
-//! hands it over to the devices, and decides what becomes of the rest.
+//! The loop shared by all sources: gets a batch, runs the exits, resolves destinations, transfers the
+//! messages to devices and handles those that cannot be delivered.
 //!
 //! ```text
-//!  STARTING ──open──> RUNNING: take ──> exits ──> address ──> hand over ──> take
-//!      ^                  │  (a piece is taken while     │ refused
-//!      │                  │   exits see the one before)  v
-//!      │                  │                       undelivered rule: park, dead letter, discard, later, stop
-//!      └── RETRYING <─────┴── something that may pass    │ by rule, exit or operator
+//!  STARTING ──open──> RUNNING: get ──> exits ──> address ──> transfer ──> get
+//!      ^                  │  (gets overlap with the      │ refused
+//!      │                  │   exits of earlier messages) v
+//!      │                  │                       undelivered rule: park, dead-letter, discard, retry, stop
+//!      └── RETRYING <─────┴── temporary error            │ by rule, exit or operator
 //!                                                        v
 //!                                                     STOPPED
 //! ```
 //!
-//! Nothing is decided here for good: until a batch is handed over its messages are on the transmission queue.
+//! Nothing here is final: messages stay on the transmission queue until their batch is transferred.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -137,7 +137,7 @@ pub(crate) struct Listener<Q> {
 
 /// What status says while there is no room.
 const NO_ROOM: &str =
-    "the disk is full: what is for devices waits on the transmission queue until there is room";
+    "the disk is full; messages for devices stay on the transmission queue until space is freed";
 
 impl<Q: TransmissionQueue> Listener<Q> {
     /// Runs until the service stops.

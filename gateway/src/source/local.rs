@@ -1,4 +1,5 @@
-//! A transmission queue of the embedded queue manager, and further ones with certain names, drained by commands to the core: lock, hand over, unlock.
+//! The source for transmission queues of the embedded queue manager. It drains them with core commands: lock,
+//! transfer, unlock.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -62,7 +63,7 @@ impl LocalQueue {
             return Ok(Vec::new());
         }
         locked.map_err(|reason| Pause::Retry {
-            why: format!("the transmission queue {queue} cannot be read: {}", super::explain(reason)),
+            why: format!("cannot read the transmission queue {queue}: {}", super::explain(reason)),
             after: RETRY_AFTER,
         })
     }
@@ -158,7 +159,7 @@ async fn message(origin: Origin, locked: LockedBody) -> Result<(ExitMessage, Opt
     let expiry_ms = locked.expiry_ms;
     let record = crate::core::read(locked.body).await.map_err(|error| error.to_string())?;
     let mut descriptor = Mqmd::decode(&mut Reader::new(&record.envelope, Coding::NATIVE))
-        .map_err(|error| format!("its descriptor: {error}"))?;
+        .map_err(|error| format!("invalid message descriptor: {error}"))?;
     // What is left of the expiry, as MQGET would return it.
     if expiry_ms != 0 {
         descriptor.expiry = super::expiry_left(expiry_ms);

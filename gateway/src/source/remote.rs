@@ -1,15 +1,17 @@
-//! The transmission queue of another queue manager, reached over its client protocol: exactly-once.md#sources to the letter.
+//! The source for a remote queue manager's transmission queue, drained over the client protocol as specified
+//! in exactly-once.md#sources.
 //!
 //! ```text
-//!  connect ──> exclusive open ──> recovery: sync message against journal ──> ready
+//!  connect ──> exclusive open ──> recovery: compare sync message with journal ──> ready
 //!
 //!  unit of work:  MQGET ... MQGET │ dead letters, reports │ sync message replaced │ MQCMIT
 //!  journal:                       │ batch n, invisible, durable ──────────────────┘    │ visible, n is the last
 //! ```
 //!
-//! MQCMIT waits for both. Whatever breaks before it is backed out there and dropped here; whether it was done itself is
-//! looked up after the next connect (`recovery`). Nothing is ever committed by accident: what is left open is backed out
-//! before MQDISC, or goes with the socket.
+//! MQCMIT waits for both the unit of work and the journal. After an earlier failure, the batch is backed out
+//! remotely and dropped locally. If the outcome of MQCMIT is unknown, `recovery` determines it after
+//! reconnecting. An open unit of work is never committed implicitly: it is backed out before MQDISC or when
+//! the socket closes.
 
 mod recovery;
 
@@ -125,8 +127,8 @@ impl RemoteQueue {
                 // Nothing but a message that was cut off could be had of it. A new connection has the channel's new length.
                 let (queue, address) = (self.settings.queue, &open.link.address);
                 let why = format!(
-                    "the next message on {queue} cannot be got, and what is behind it waits: {error} ({address}), or take \
-                     the message off the queue"
+                    "cannot get the next message on {queue}, which blocks the queue: {error} \
+                     ({address}), or remove the message from the queue"
                 );
                 return Err(self.lost(Failed::Gone(why)));
             }
@@ -155,7 +157,7 @@ fn is_too_long(error: &ClientError) -> bool {
     !error.is_broken() && too_long.contains(&error.reason())
 }
 
-const LOST: &str = "the connection is gone";
+const LOST: &str = "connection lost";
 
 impl TransmissionQueue for RemoteQueue {
     async fn open(&mut self, core: &Arc<CoreHandle>) -> Result<(), Pause> {
@@ -244,7 +246,7 @@ impl TransmissionQueue for RemoteQueue {
             Ok(true) => {}
             // Somebody has taken the sync message away: nothing is known any more but what recovery finds.
             Ok(false) => {
-                let why = "the sync message is gone, its queue was cleared?".to_owned();
+                let why = "the sync message is missing; its queue may have been cleared".to_owned();
                 return Err(self.lost(Failed::Gone(why)));
             }
             Err(failed) => return Err(self.lost(failed)),
@@ -312,7 +314,7 @@ impl TransmissionQueue for RemoteQueue {
             && link.connection.is_usable()
             && let Err(error) = link.connection.disconnect().await
         {
-            tracing::debug!(source = self.settings.name, %error, "the connection did not end in order");
+            tracing::debug!(source = self.settings.name, %error, "the connection did not close cleanly");
         }
     }
 }

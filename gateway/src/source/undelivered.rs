@@ -1,10 +1,10 @@
-//! What becomes of messages that were not taken where they were to go: the configured rule is asked, and what it says is
-//! turned into other deliveries, or into a wait.
+//! Handles messages that their destination refused: consults the configured rule and turns its decision into
+//! another delivery or a retry.
 //!
 //! ```text
-//!  the device ──refuses──> rule ──> park ──full──> dead-letter queue ──refuses──> later (RETRYING)
-//!                           ├─────> dead-letter queue ──refuses──> park ──full──> later (RETRYING)
-//!                           └─────> discard | later | stop
+//!  the device ──refuses──> rule ──> park ──full──> dead-letter queue ──refuses──> retry (RETRYING)
+//!                           ├─────> dead-letter queue ──refuses──> park ──full──> retry (RETRYING)
+//!                           └─────> discard | retry | stop
 //! ```
 
 use std::collections::HashMap;
@@ -123,7 +123,7 @@ impl Undelivered {
         {
             self.attempt(handed.original.descriptor().msg_id);
             let (queue, q_mgr) = address::addressed_to(&handed.original);
-            let why = format!("a message for {queue} at {q_mgr} waits: {}", refused.why);
+            let why = format!("a message for {queue} at {q_mgr} is waiting: {}", refused.why);
             return Err(Pause::Retry { why, after: FIRST_WAIT });
         }
         let tried = self.tried.entry(handed.key).or_insert_with(|| Tried {
@@ -168,12 +168,12 @@ impl Undelivered {
         let (reason, why) = (refused.reason, &refused.why);
         match action {
             UndeliveredAction::Retry(after) => {
-                let why = format!("a message for {queue} at {q_mgr} waits, try {attempt}: {why}");
+                let why = format!("a message for {queue} at {q_mgr} is waiting, attempt {attempt}: {why}");
                 Err(Pause::Retry { why, after })
             }
             UndeliveredAction::StopSource => Err(Pause::Stop(format!(
-                "by rule, after try {attempt} with a message for {queue} at {q_mgr}: {why}; it is still on the \
-                 transmission queue: mend the cause, then start the source"
+                "by rule, after attempt {attempt} to deliver a message for {queue} at {q_mgr}: {why}; \
+                 the message is still on the transmission queue; fix the cause, then start the source"
             ))),
             action => {
                 tracing::warn!(source, %queue, %q_mgr, %reason, why, ?action, "undelivered");
@@ -211,7 +211,7 @@ impl Undelivered {
                 let (attempt, _) = self.attempt(handed.original.descriptor().msg_id);
                 let doubled = FIRST_WAIT.saturating_mul(1 << (attempt - 1).min(10));
                 let why = format!(
-                    "a message can go neither to the dead-letter queue nor into the park area: {}",
+                    "both the dead-letter queue and the park area refused a message: {}",
                     refused.why
                 );
                 Err(Pause::Retry { why, after: doubled.min(LONGEST_WAIT) })

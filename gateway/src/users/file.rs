@@ -13,7 +13,8 @@ pub(crate) use store::tools::USERS_FILE;
 
 use super::hash;
 
-const HEAD: &str = "# Users of the queue manager. `mqe-gateway users` changes this file; what counts is what it says when somebody connects.\n\n";
+const HEAD: &str =
+    "# Queue manager users, managed by `mqe-gateway users`. Changes apply to new connections.\n\n";
 
 /// By name.
 pub(crate) type UserTable = BTreeMap<String, User>;
@@ -90,14 +91,14 @@ pub(crate) fn change(
         .recursive(true)
         .mode(0o700)
         .create(directory)
-        .with_context(|| format!("cannot make {}", directory.display()))?;
+        .with_context(|| format!("cannot create {}", directory.display()))?;
     let unfinished = directory.join("users.toml.new");
     let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&unfinished);
     let mut file = file.with_context(|| format!("cannot write {}", unfinished.display()))?;
     // Whoever else changes them waits, and then finds that its file has become the real one.
     file.lock()?;
     if !is_still_there(&file, &unfinished) {
-        anyhow::bail!("somebody else has just changed the users: try again");
+        anyhow::bail!("the users file was changed concurrently; try again");
     }
     let mut users = read(directory)?;
     change(&mut users)?;

@@ -28,11 +28,11 @@ pub(super) fn is_right(hash: &str, password: &[u8]) -> bool {
 
 /// Whether it can be checked within the bounds.
 pub(super) fn check(hash: &str) -> anyhow::Result<()> {
-    let hash = PasswordHash::new(hash).ok().context("it is no argon2 hash")?;
-    let params = Params::try_from(&hash).ok().context("it is no argon2 hash")?;
+    let hash = PasswordHash::new(hash).ok().context("not an argon2 hash")?;
+    let params = Params::try_from(&hash).ok().context("not an argon2 hash")?;
     anyhow::ensure!(
         params.m_cost() <= MEMORY_KIB_MAX && params.t_cost() <= PASSES_MAX,
-        "it takes more than {MEMORY_KIB_MAX} KiB or {PASSES_MAX} passes"
+        "the hash requires more than {MEMORY_KIB_MAX} KiB or {PASSES_MAX} passes"
     );
     Ok(())
 }

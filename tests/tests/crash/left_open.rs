@@ -16,9 +16,9 @@ const PATIENT: &str = "wait_seconds = 300";
 const AT_ONCE: Duration = Duration::from_secs(20);
 /// What the source says while an old connection has the transmission queue, and both while an old unit of work has the sync message.
 const IN_USE: &str = "2042";
-const NOT_FINISHED: &str = "is not finished";
+const NOT_FINISHED: &str = "waiting for an earlier unit of work";
 /// What the log says of a sync queue without its message.
-const CLEARED: &str = "the sync message is gone";
+const CLEARED: &str = "the sync message is missing";
 /// A put of the outbox: MQPUT1, the sync message replaced with MQPUT and MQGET, MQCMIT.
 const PUT_REQUESTS: u32 = 4;
 /// Connecting, and recovery until the sync message has been seen: of the source, and of the outbox.

@@ -24,7 +24,7 @@ fn row_an_old_unit_of_work_that_is_not_finished_is_waited_for() {
         // By now, not when its time has come.
         world.tool(&["sources", "start", "hq"]);
         // Nobody has it now, and the messages are not on it: that does not say that they were committed.
-        world.gateway.wait_until_source_says("remote", "RETRYING", "is not finished");
+        world.gateway.wait_until_source_says("remote", "RETRYING", "waiting for an earlier unit of work");
         assert_eq!(world.hq.depth("GATE1"), 0);
         let status = world.gateway.status();
         assert_eq!(
@@ -50,7 +50,7 @@ fn row_an_old_unit_of_work_of_the_outbox_is_waited_for() {
         world.device().push("DEV.QUEUE.1", &["up".to_owned()]);
         let held = world.cuts.held(TIME);
         held.cut_client();
-        world.gateway.wait_until_source_says("outbox", "RETRYING", "is not finished");
+        world.gateway.wait_until_source_says("outbox", "RETRYING", "waiting for an earlier unit of work");
         assert_eq!(world.app.drain("DEV.QUEUE.1").len(), 0);
         assert_eq!(world.gateway.source("outbox")["waiting"], 1);
         if commits {

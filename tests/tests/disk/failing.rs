@@ -58,7 +58,7 @@ fn a_sync_that_fails_is_recovered_in_the_process() {
         }
         work.goes_on(100);
         let status = service.status();
-        assert!(has_problem(&status, "was recovered"), "{status:#}");
+        assert!(has_problem(&status, "the store recovered from"), "{status:#}");
         assert_eq!(service.get("/readyz").0, 200);
     }
     assert!(!disk.is_read_only());
@@ -95,10 +95,7 @@ fn a_disk_with_less_than_it_says_ends_the_service_or_is_recovered() {
     if let Some(ended) = ended {
         assert_eq!(ended.status.code(), Some(1), "{}", ended.stderr);
         let line = ended.stderr.lines().last().unwrap();
-        assert!(
-            line.starts_with("mqe-gateway: ") && line.contains("the journal cannot be written"),
-            "{line}"
-        );
+        assert!(line.starts_with("mqe-gateway: ") && line.contains("cannot write the journal"), "{line}");
         service.restart();
     }
     eprintln!("thin disk: {}", if recovered { "recovered" } else { "ended and started again" });

@@ -45,7 +45,7 @@ fn a_receiver_defines_itself_and_the_handler_brings_its_dead_letter_home() {
     std::fs::write(pair.two.folder().join("dead.rules"), rules).unwrap();
     assert!(tool(&pair.two, &["runmqdlq", "-f", "dead.rules"]).status.success());
     pair.expect("DEV.QUEUE.1", &["misspelt"]);
-    assert_eq!(summary(), "DEV.DEAD.LETTER.QUEUE: 0 dead letters, nothing was done\n");
+    assert_eq!(summary(), "DEV.DEAD.LETTER.QUEUE: 0 dead letters; dry run, nothing was changed\n");
 }
 
 #[test]

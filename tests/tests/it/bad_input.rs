@@ -205,7 +205,8 @@ fn bad_connections_end_and_nobody_else_notices() {
 /// Whether the log says why the connection from this port ended.
 fn gives_reason(log: &str, port: u16) -> bool {
     let peer = format!("127.0.0.1:{port}");
-    log.lines().any(|line| line.contains(&peer) && line.contains("ended") && line.contains("why="))
+    log.lines()
+        .any(|line| line.contains(&peer) && line.contains("connection closed") && line.contains("why="))
 }
 
 #[test]

@@ -147,10 +147,10 @@ fn a_batch_in_doubt_is_explained_before_somebody_decides() {
     );
     two.kill();
     let told = refused(&one, &[&resolve[..], &["--commit"]].concat());
-    assert!(told.contains("cannot be asked") && told.contains("say --force"), "{told}");
+    assert!(told.contains("cannot query") && told.contains("add --force"), "{told}");
     two.restart();
     tool(&one, &resolve);
-    assert!(refused(&one, &resolve).contains("nothing has to be resolved"));
+    assert!(refused(&one, &resolve).contains("has no in-doubt batch"));
     one.mqsc("START CHINIT");
     channel.start(&one, &two);
     assert_eq!(texts(&mut app(&two), "DEV.QUEUE.1", 1), ["in doubt"]);
@@ -286,7 +286,7 @@ fn p21_clients_beyond_maxinst_are_refused_and_those_that_go_leave_nothing() {
     let before = sockets();
     let connect = || Mq::connect(&service.connect_options("DEV.APP.SVRCONN"));
     for (limits, named) in
-        [("MAXINST(20) MAXINSTC(5)", "MAXINSTC allows"), ("MAXINST(5) MAXINSTC(20)", "MAXINST allows")]
+        [("MAXINST(20) MAXINSTC(5)", "MAXINSTC limit"), ("MAXINST(5) MAXINSTC(20)", "MAXINST limit")]
     {
         service.mqsc(&format!("ALTER CHANNEL(DEV.APP.SVRCONN) CHLTYPE(SVRCONN) {limits}"));
         for _ in 0..tools::count(100, 5) {

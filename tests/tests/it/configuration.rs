@@ -59,7 +59,7 @@ fn check_gives_the_verdict_of_run_and_both_report_exposed_developer_objects() {
     said(here, "check --insecure", true);
     said(here, "users add ann", true);
     assert!(said(here, "check", true).contains(WARNING));
-    assert!(said(here, "check --no-dev-objects", true).contains("nothing is wrong"));
+    assert!(said(here, "check --no-dev-objects", true).contains("no problems found"));
 
     let mut service = Process::start("gateway", program(here, "run"), here);
     service.line(STOP).unwrap();
@@ -71,7 +71,7 @@ fn check_gives_the_verdict_of_run_and_both_report_exposed_developer_objects() {
     assert!(said(here, "check --no-dev-objects", true).contains(WARNING));
     fs::write(here.join("delete.mqsc"), format!("{WARNING}\nDELETE CHANNEL(DEV.ADMIN.SVRCONN)")).unwrap();
     said(here, "runmqsc -f delete.mqsc", true);
-    assert!(said(here, "check --no-dev-objects", true).contains("nothing is wrong"));
+    assert!(said(here, "check --no-dev-objects", true).contains("no problems found"));
     fs::write(here.join("mqe-data/format"), "99\n").unwrap();
     assert!(said(here, "check", false).contains("use a newer program"));
 }
@@ -94,10 +94,10 @@ fn check_states_the_rule_of_the_key_or_file_at_hand() {
         ("[devices]\nbytes_max = 10", "must be from 300 to"),
         ("[devices]\nmessages_max = -1", "must be from 1 to 999999999"),
         ("[admin]\nconnections_max = 99999999999", "must be from 1 to 10000"),
-        ("[park]\nbytes_max = 10", "no message fits"),
+        ("[park]\nbytes_max = 10", "too small for any message"),
         (
             "[queue_manager]\nmqsc = ['map.yaml']",
-            "is YAML, not MQSC: put the script into a file of its own; the script begins in line 5",
+            "is YAML, not MQSC; move the script to its own file; the script begins on line 5",
         ),
     ] {
         fs::write(folder.path().join("mqe-gateway.toml"), config).unwrap();

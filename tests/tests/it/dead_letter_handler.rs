@@ -82,7 +82,8 @@ fn p29_letters_are_retried_forwarded_and_discarded_as_a_table_says() {
     assert_eq!(status, 4, "{told}");
     for part in [
         "2053 MQRC_Q_FULL: ",
-        "     120 for SHOP.IN at QM1, since 2026-12-24 20:15 GMT: line 2: put where it should have gone\n",
+        "     120 for SHOP.IN at QM1, since 2026-12-24 20:15 GMT: line 2: put to its original \
+         destination\n",
         " for GONE at QM1, reason 2085: line 3: discarded\n",
         "first DEFINE the queue",
     ] {
@@ -116,14 +117,14 @@ fn p30_a_table_with_mistakes_is_not_used_and_letters_that_go_round_are_left() {
         "bad.rules:1:14: DROP: ",
         "did you mean ACTION(DISCARD)?",
         "bad.rules:2:1: ACTION: KEEP: ",
-        "nothing is done",
+        "no messages were processed",
     ] {
         assert!(told.contains(part), "{told}");
     }
     std::fs::write(service.folder().join("round.rules"), "WAIT(NO)\nACTION(RETRY)\n").unwrap();
     let (status, told) = ended(&tool(&service, &["runmqdlq", "-f", "round.rules"]));
     assert_eq!(status, 4);
-    assert!(told.contains("is the queue that is handled"), "{told}");
+    assert!(told.contains("is the handler's own input queue"), "{told}");
     assert_eq!(service.depth(DEAD), 1);
 }
 
@@ -169,7 +170,7 @@ fn a_letter_that_comes_back_by_another_name_is_left_and_one_in_another_loses_one
     die(&mut app, Reason::Q_FULL, "GONE", persistent(), "round and round");
     std::fs::write(service.folder().join("dead.rules"), "WAIT(NO)\nACTION(FWD) FWDQ(ROUND)\n").unwrap();
     let (status, told) = ended(&tool(&service, &["runmqdlq", "-f", "dead.rules"]));
-    assert!(status == 4 && told.contains("something sends it round"), "{told}");
+    assert!(status == 4 && told.contains("appears to be looping"), "{told}");
     let inner = app.drain(DEAD).pop().unwrap();
     let (md, data) = as_dead_letter(Reason::Q_FULL, "DEV.QUEUE.1", inner.md, &inner.data);
     app.put_md(DEAD, "", md, data).unwrap();

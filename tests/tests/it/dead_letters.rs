@@ -124,5 +124,5 @@ fn without_a_dead_letter_queue_what_a_full_device_refuses_is_parked_and_others_g
     again.sort();
     assert_eq!(again, ["message 3", "message 4"]);
     assert_eq!(service.status()["area"]["ends"]["returned"], 2);
-    assert!(refused(&service, &["devices", "add", "GATE1"]).contains("no device can have it"));
+    assert!(refused(&service, &["devices", "add", "GATE1"]).contains("cannot be used for a device"));
 }

@@ -64,7 +64,7 @@ fn a_listener_whose_port_is_taken_says_so_and_stops_nobody() {
     let mut service = service.with(&["--mqsc", &file]);
     service.restart();
     let told = |part: &str| service.log().contains(part).then_some(());
-    wait::until("why it does not start", TIME, || told("another program has the port"));
+    wait::until("why it does not start", TIME, || told("the port is already in use"));
     let mut app = Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
     app.put_one("DEV.QUEUE.1", "", "all others go on").unwrap();
 }

@@ -66,7 +66,7 @@ fn a_source_that_is_paused_moves_nothing_and_holds_nothing() {
     wait::until("the put", TIME, || (hq.depth("DEV.QUEUE.1") == 1).then_some(()));
     both_are(&gateway, "RUNNING");
     let unknown = refused(&gateway, &["sources", "pause", "hw"]);
-    assert!(unknown.contains("there is no source hw; there are local, hq"), "{unknown}");
+    assert!(unknown.contains("unknown source hw; available sources: local, hq"), "{unknown}");
 }
 
 fn exits(service: &Service) -> Vec<String> {
@@ -91,7 +91,7 @@ fn exits_are_loaded_anew_by_a_command_and_a_mistake_leaves_those_that_run() {
     arrives("ORDERS%DEV00001");
     configure(&service, WITH_PREFIX);
     let done = tool(&service, &["exits", "reload"]);
-    assert_eq!(done, "the exits were started anew: rewrite\n");
+    assert_eq!(done, "exits restarted: rewrite\n");
     arrives("ORDERS%00001");
     configure(&service, NO_SUCH);
     let why = refused(&service, &["exits", "reload"]);
@@ -194,7 +194,7 @@ fn the_lists_of_sources_and_exits() {
     ");
     let exits = tool(&gateway, &["exits", "list"]);
     let words: Vec<Vec<&str>> = exits.lines().map(|line| line.split_whitespace().collect()).collect();
-    assert_eq!(words[0].join(" "), "EXIT CALLS REFUSED FAILURES LATE MEAN US MAX US");
+    assert_eq!(words[0].join(" "), "EXIT CALLS REFUSED FAILURES TIMEOUTS MEAN US MAX US");
     // Behind these are the times.
     assert_eq!(words[1][..5], ["destination-rewrite", "6", "0", "0", "0"]);
 }

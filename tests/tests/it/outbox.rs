@@ -299,7 +299,7 @@ fn an_entry_that_cannot_be_read_holds_its_device_until_an_operator_drops_it() {
     until_left(&gateway, 0);
     assert_eq!(texts(&mut app, "DEV.QUEUE.1"), ["behind it"]);
     wait::until("no problem any more", TIME, || problem(&gateway).is_none().then_some(()));
-    assert!(gateway.log().contains("was dropped, its message is lost"));
+    assert!(gateway.log().contains("was dropped and its message is lost"));
     // Nothing else can be lost by it.
     let again =
         Command::new(GATEWAY).args(["sources", "drop", "hq", &id, "--data"]).arg(gateway.data()).output();

@@ -89,7 +89,7 @@ fn a_fleet_is_enrolled_rotated_and_revoked_from_files() {
     devices(&service, "enrol --file names --out old");
     assert_eq!(folder.join("old").metadata().unwrap().permissions().mode() & 0o777, 0o600);
     devices(&service, "enrol --file old");
-    assert!(refused(&service, &["devices", "enrol", "NEW", "PUMP1"]).contains("PUMP1 has a token already"));
+    assert!(refused(&service, &["devices", "enrol", "NEW", "PUMP1"]).contains("PUMP1 already has a token"));
     assert!(refused(&service, &["devices", "rotate", "PUMP1", "--out", "old"]).contains("exists"));
     std::fs::write(folder.join("new"), devices(&service, "rotate --file names")).unwrap();
     std::fs::write(folder.join("stolen"), "GHOST\nPUMP2\n").unwrap();
@@ -298,7 +298,7 @@ fn p73_a_changed_configuration_is_applied_to_the_running_service() {
     let said = tool(&service, &["reload", "--dry-run"]);
     for line in [
         "messages_max: 100000 -> 2",
-        "PUMP11 would become known",
+        "PUMP11 would be added",
         "needs a restart: [limits] grace_seconds: 10 -> 3",
     ] {
         assert!(said.contains(line), "{said}");
@@ -323,7 +323,7 @@ fn p73_a_device_with_messages_leaves_the_list_only_with_a_word_on_them() {
         configure(&service, &listing(2..3, ""));
         let known =
             |service: &Service| ["PUMP0", "PUMP1", "PUMP2"].map(|name| service.device(name).is_some());
-        assert!(refused(&service, &["reload"]).contains("PUMP0 is not listed any more"));
+        assert!(refused(&service, &["reload"]).contains("PUMP0 is no longer listed"));
         assert!(refused(&service, &["reload", "--remove", "refuse"]).contains("PUMP1 still has 1 messages"));
         assert_eq!(known(&service), [true, true, false]);
         tool(&service, &["reload", "--remove", mode]);
@@ -331,7 +331,7 @@ fn p73_a_device_with_messages_leaves_the_list_only_with_a_word_on_them() {
             "return" => assert_eq!(letters(&mut app, 1), ["2052 ORDERS%PUMP1"]),
             "drain" => {
                 configure(&service, &listing(1..3, ""));
-                assert!(refused(&service, &["reload"]).contains("PUMP1 is listed, and being removed"));
+                assert!(refused(&service, &["reload"]).contains("PUMP1 is listed but is being removed"));
                 configure(&service, &listing(2..3, ""));
                 assert_eq!(pulled(&service, "PUMP1", 1), ["kept"]);
             }

@@ -89,7 +89,7 @@ fn peers_do_not_choose_the_volume_of_the_log() {
     };
     assert_eq!(lines.len() + summaries.iter().map(count).sum::<usize>(), 1_000, "each is logged or counted");
     assert!(lines.len() <= 20 * (summaries.len() + 1) && !summaries.is_empty(), "{log}");
-    assert!(log.matches("ended why").count() <= 1, "only the application: {log}");
+    assert!(log.matches("connection closed why").count() <= 1, "only the application: {log}");
 }
 
 #[test]
@@ -155,7 +155,7 @@ fn a_jump_of_the_system_clock_expires_nothing_until_it_is_accepted() {
     assert_eq!(service.problems(), "");
 
     set_clock("+30d");
-    assert!(tool(&service, &["accept-clock"]).contains("is accepted"));
+    assert!(tool(&service, &["accept-clock"]).contains("accepted the system clock jump"));
     wait::until("expiry", TIME, || (service.device("DEV2")?["waiting"] == 0).then_some(()));
 
     // A restart cannot tell a jump from an outage, but logs the gap.

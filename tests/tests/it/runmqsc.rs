@@ -69,7 +69,7 @@ def ql(SHOP.OUT) maxdepth(-1) usage(transmit)
 line 8, column 31: USAGE: \"TRANSMIT\" is none of NORMAL, XMITQ
      6 : def chl(TO.HQ) chltype(sdr) conname('hq(1414)') xmitq(HQ) userid(shop) password(******)
 AMQ8014I: IBM MQ channel created.
-Accepted, not enforced, as this part of MQ is not offered: PASSWORD, USERID.
+Accepted, not enforced, as this MQ feature is not supported: PASSWORD, USERID.
      7 : dis chl(TO.HQ) password userid
 AMQ8414I: Display Channel details.
    CHANNEL(TO.HQ)                          CHLTYPE(SDR)
@@ -158,7 +158,7 @@ fn what_cannot_run_says_why_with_status_20() {
     };
     refused(
         &runmqsc(&service, &["OTHER"], "dis qmgr\n"),
-        "there is no queue manager OTHER here: this is QM1",
+        "queue manager OTHER not found; this queue manager is QM1",
     );
     refused(
         &session(&folder.path().join("nothing"), folder.path(), &[], "dis qmgr\n"),

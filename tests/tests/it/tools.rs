@@ -233,8 +233,8 @@ fn a_broken_header_is_said_and_shown_as_data() {
     let md = Mqmd { format: FormatName::DEAD_LETTER_HEADER, ..persistent() };
     app(&service).put_md("DEV.QUEUE.1", "", md, "no dead letter").unwrap();
     let text = print(&service, &["amqsbcg", "DEV.QUEUE.1"]);
-    let problem = "  the header is broken: MQDLH.StrucId at offset 0: structure identifier [6E, 6F, 20, 64]; \
-                   the rest is shown as data";
+    let problem = "  malformed header: MQDLH.StrucId at offset 0: structure identifier [6E, 6F, 20, 64]; the rest \
+         is shown as data";
     assert!(text.lines().any(|line| line == problem), "{text}");
     assert!(text.contains("6E6F 2064 6561 6420 6C65 7474 6572       'no dead letter  '"), "{text}");
     let found = objects(&service, &["amqsbcg", "DEV.QUEUE.1", "--json"]);
@@ -391,7 +391,7 @@ fn dspmq_looks_at_the_data_directories_below() {
     let nowhere =
         Command::new(GATEWAY).args(["dspmq", "--data"]).arg(folder.path().join("no")).output().unwrap();
     let why = String::from_utf8_lossy(&nowhere.stderr);
-    assert!(nowhere.status.code() == Some(1) && why.contains("cannot look into"), "{why}");
+    assert!(nowhere.status.code() == Some(1) && why.contains("cannot read"), "{why}");
 }
 
 #[test]
@@ -432,7 +432,7 @@ fn a_link_is_the_command_that_it_is_called() {
     std::fs::write(bin.join("mqrc"), "somebody's").unwrap();
     let refused = output(&service, &["install-links", "bin", "--force"]);
     let why = String::from_utf8_lossy(&refused.stderr);
-    assert!(refused.status.code() == Some(1) && why.contains("bin/mqrc is a file"), "{why}");
+    assert!(refused.status.code() == Some(1) && why.contains("bin/mqrc exists and is not a link"), "{why}");
 }
 
 #[test]

@@ -119,7 +119,7 @@ fn what_cannot_be_started_is_a_dead_letter_and_ends_nothing() {
     for (message, _) in &cases {
         put_trigger(&mut app, message);
     }
-    app.put_one(INITQ, "", "no trigger message").unwrap();
+    app.put_one(INITQ, "", "not a trigger message").unwrap();
     let fine = script(&service, "fine", "echo fine >> fine.log; exit 3");
     put_trigger(&mut app, &trigger(&fine, ""));
     lines(&service.folder().join("fine.log"), 1);
@@ -138,7 +138,7 @@ fn what_cannot_be_started_is_a_dead_letter_and_ends_nothing() {
         assert_eq!(data, expected);
     }
     let (header, data) = dead_letter(&letters[cases.len()]);
-    assert_eq!((header.reason, &data[..]), (Reason(Feedback::TM_ERROR.0), &b"no trigger message"[..]));
+    assert_eq!((header.reason, &data[..]), (Reason(Feedback::TM_ERROR.0), &b"not a trigger message"[..]));
     wait::until("the end of the program in the log", TIME, || {
         monitor.log().contains("exit status: 3").then_some(())
     });
@@ -151,7 +151,7 @@ fn what_cannot_be_started_is_a_dead_letter_and_ends_nothing() {
     put_trigger(&mut app, &trigger("/no/such/program", ""));
     put_trigger(&mut app, &trigger(&fine, ""));
     lines(&service.folder().join("fine.log"), 2);
-    assert!(monitor.log().contains("the trigger message is discarded"), "{}", monitor.log());
+    assert!(monitor.log().contains("trigger message discarded"), "{}", monitor.log());
     assert_eq!(service.depth(DEAD), 0);
 }
 

@@ -139,7 +139,7 @@ fn p36_with_a_shell_output_is_redirected_and_a_handler_of_dead_letters_works_in_
     std::fs::write(service.folder().join("yard.rules"), "WAIT(NO)\nACTION(FWD) FWDQ(YARD.REALLY.DEAD)")
         .unwrap();
     let told = apply(&service, "05-dead-letter-handler.mqsc");
-    assert!(told.contains("Accepted, not enforced: programs are not started"), "{told}");
+    assert!(told.contains("Accepted, not enforced: starting programs requires"), "{told}");
     mqsc(&service, "DEFINE QLOCAL(YARD.REALLY.DEAD)");
     apply(&service, "06-redirected-output.mqsc");
     let clock = monitor(&service, "clock", &["--shell"]);
@@ -195,8 +195,9 @@ fn what_is_not_started_is_a_dead_letter_or_no_trigger_message_at_all() {
 
     let urgent = Mqmd { priority: 5, ..persistent() };
     app.put_md("UNMET.F", "", urgent, "urgent").unwrap();
-    let started =
-        |queue: &str| monitor.log().lines().any(|line| line.contains("started") && line.contains(queue));
+    let started = |queue: &str| {
+        monitor.log().lines().any(|line| line.contains("program started") && line.contains(queue))
+    };
     wait::until("a program for what is urgent", TIME, || started("UNMET.F").then_some(()));
 
     // Discarded with a warning each, and it goes on.
@@ -204,7 +205,7 @@ fn what_is_not_started_is_a_dead_letter_or_no_trigger_message_at_all() {
     for queue in 'G'..='J' {
         put(&mut app, &format!("UNMET.{queue}"), "another message");
     }
-    let discarded = || monitor.log().matches("the trigger message is discarded").count();
+    let discarded = || monitor.log().matches("trigger message discarded").count();
     wait::until("two warnings of the monitor", TIME, || (discarded() == 2).then_some(()));
     app.put_md("UNMET.F", "", Mqmd { priority: 5, ..persistent() }, "urgent").unwrap();
     wait::until("another program", TIME, || {

@@ -36,10 +36,13 @@ fn explain_trigger_says_what_is_missing_until_nothing_is() {
     let mut admin = Mq::connect(&service.connect_options("DEV.ADMIN.SVRCONN")).unwrap();
     admin.put_one("JOBS", "", "one").unwrap();
     let text = tool(&service, &["explain-trigger", "JOBS"]);
-    assert!(text.starts_with("JOBS, 1 messages: the next one makes no trigger message.\n"), "{text}");
-    assert!(text.contains("  C6: there is no process PRINT\n      To do: DEFINE PROCESS(PRINT)"), "{text}");
     assert!(
-        text.contains("  C8: nobody has INIT open for input\n      To do: start a trigger monitor"),
+        text.starts_with("JOBS, 1 messages: the next one will not generate a trigger message.\n"),
+        "{text}"
+    );
+    assert!(text.contains("  C6: there is no process PRINT\n      Fix: DEFINE PROCESS(PRINT)"), "{text}");
+    assert!(
+        text.contains("  C8: nobody has INIT open for input\n      Fix: start a trigger monitor"),
         "{text}"
     );
     let warnings = service.log();

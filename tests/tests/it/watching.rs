@@ -135,11 +135,11 @@ fn show_says_why_a_device_gets_nothing() {
     tool(&service, &["park", "release", "--device", "PUMP.7"]);
     says("it has never connected");
     let mut device = connect(&service, "PUMP.7");
-    says("does not ask for messages");
+    says("is not requesting messages");
     take(&mut device, 1);
     says("1 messages that it has not confirmed");
     tool(&service, &["devices", "pause", "PUMP.7"]);
-    says("it is paused: `devices resume PUMP.7`");
+    says("it is paused; run `devices resume PUMP.7`");
     tool(&service, &["devices", "disable", "PUMP.7"]);
     says("it is disabled and may not connect");
     tool(&service, &["sources", "pause"]);
@@ -196,13 +196,13 @@ fn p08_a_message_is_shown_whole_and_never_without_a_line_in_the_audit_trail() {
     fs::create_dir(&file).unwrap();
     has(refused(&service, &["messages", "DEV1", "--show", id]), "the audit trail cannot be written");
     has(tool(&service, &["devices", "purge", "DEV1"]), "1 messages");
-    has(tool(&service, &["status"]), "WRONG: the audit trail cannot be written");
+    has(tool(&service, &["status"]), "PROBLEM: cannot write the audit trail");
     has(service.log(), "purge-device");
 
     fs::write(service.data().join("admin.token"), "0".repeat(64)).unwrap();
-    has(refused(&service, &["status"]), "the token is wrong");
+    has(refused(&service, &["status"]), "invalid token");
     let access = || fs::read_to_string(service.data().join("audit-access.jsonl")).ok();
-    wait::until("the line", TIME, || access().filter(|lines| lines.contains("the token is wrong")));
+    wait::until("the line", TIME, || access().filter(|lines| lines.contains("invalid token")));
 }
 
 #[test]
@@ -215,7 +215,7 @@ fn what_is_in_doubt_is_removed_by_force_only_and_removals_survive_a_kill() {
     ids.reverse();
     tool(&service, &["messages", "DEV1", "--remove", &ids[0]]);
     has(refused(&service, &["messages", "DEV1", "--remove", &ids[0]]), "has no message");
-    has(tool(&service, &["devices", "purge", "DEV1"]), "1 stay, being in doubt");
+    has(tool(&service, &["devices", "purge", "DEV1"]), "1 were kept because they are in doubt");
     has(refused(&service, &["messages", "DEV1", "--remove", &ids[2]]), "--force");
     tool(&service, &["messages", "DEV1", "--remove", &ids[2], "--force"]);
     has(tool(&service, &["devices", "purge", "DEV1"]), "0 messages");
@@ -271,7 +271,7 @@ fn trace_tells_the_way_of_a_message_by_any_of_its_names() {
     let waiting = json(&service, "messages DEV2");
     service.kill();
     service.restart();
-    has(tool(&service, &["trace", &column(&waiting, "id")[0]]), "it is held for DEV2");
-    has(refused(&service, &["trace", &column(&message, "id")[0]]), "the history is in memory");
+    has(tool(&service, &["trace", &column(&waiting, "id")[0]]), "the message is waiting for DEV2");
+    has(refused(&service, &["trace", &column(&message, "id")[0]]), "the in-memory history");
     assert_eq!(json(&service, "messages DEV2"), waiting, "with its age");
 }

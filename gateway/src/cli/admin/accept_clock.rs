@@ -10,9 +10,9 @@ use crate::report::OperationReport;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  mqe-gateway accept-clock\n\n\
-                  When the system clock jumps by more than a minute, the service keeps the earlier time for ten minutes, so that \
-                  a wrong clock expires no message. This command ends that period: messages that are too old by the new time \
-                  are removed.")]
+     If the system clock jumps by more than a minute, the service ignores the jump for ten minutes so \
+     that an incorrect clock cannot expire messages. This command ends that period. Messages that have \
+     expired by the new time are removed.")]
 pub(in crate::cli) struct AcceptClockArgs {
     #[command(flatten)]
     service: ServiceArgs,
@@ -20,6 +20,7 @@ pub(in crate::cli) struct AcceptClockArgs {
 
 pub(in crate::cli) fn run(args: &AcceptClockArgs) -> anyhow::Result<()> {
     let response = args.service.post_and_wait("/clock/accept", "{}")?;
-    let report: OperationReport = serde_json::from_str(&response).context("the response is not a report")?;
+    let report: OperationReport =
+        serde_json::from_str(&response).context("cannot parse the service's response")?;
     Ok(writeln!(io::stdout(), "{}", report.done.join("\n"))?)
 }

@@ -7,7 +7,7 @@ use crate::report::Operation;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  mqe-gateway channels resolve QM1.TO.QM2 --dry-run\n\n\
-                        Everything else about channels is MQSC: echo 'DISPLAY CHSTATUS(*)' | mqe-gateway runmqsc")]
+     Use MQSC for all other channel administration: echo 'DISPLAY CHSTATUS(*)' | mqe-gateway runmqsc")]
 pub(in crate::cli) struct ChannelsArgs {
     #[command(subcommand)]
     command: ChannelsCommand,
@@ -15,27 +15,27 @@ pub(in crate::cli) struct ChannelsArgs {
 
 #[derive(Debug, Subcommand)]
 enum ChannelsCommand {
-    /// Ask the partner what became of a batch that is in doubt, and do the same here
+    /// Commit or back out an in-doubt batch to match the outcome at the partner
     #[command(after_help = "Example:\n  mqe-gateway channels resolve QM1.TO.QM2 --dry-run")]
     Resolve {
-        /// The channel, at its sending end
+        /// Name of the channel at the sending end
         #[arg(value_name = "CHANNEL")]
         channel: String,
-        /// The partner has the batch: delete it here
+        /// Commit the batch: the partner received it, so delete the local copy
         #[arg(long, conflicts_with = "backout")]
         commit: bool,
-        /// The partner has nothing of it: send it again
+        /// Back out the batch: the partner did not receive it, so send it again
         #[arg(long)]
         backout: bool,
-        /// Do it also if the partner says otherwise, or cannot be asked
+        /// Proceed even if the partner disagrees or is unreachable
         #[arg(long)]
         force: bool,
-        /// Say what is known and what would be done, and do nothing
+        /// Show the state of the batch and the planned action without changing anything
         #[arg(long)]
         dry_run: bool,
         #[command(flatten)]
         service: ServiceArgs,
-        /// Print what was done as JSON
+        /// Print the result as JSON
         #[arg(long)]
         json: bool,
     },

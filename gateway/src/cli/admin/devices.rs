@@ -17,31 +17,31 @@ pub(in crate::cli) struct DevicesArgs {
 
 #[derive(Debug, Subcommand)]
 enum DevicesCommand {
-    /// Devices with what waits for them, how old that is, and when they were last seen
+    /// List devices with their backlog and last connection time
     List(list::ListArgs),
-    /// One device, and why it gets nothing
+    /// Show a device and explain why it is not receiving messages
     #[command(after_help = "Example:\n  mqe-gateway devices show DEV00042")]
     Show(Named),
-    /// Throw away what waits for a device; what is in doubt stays
+    /// Delete the messages waiting for a device, except those in doubt
     #[command(after_help = "Example:\n  mqe-gateway devices purge DEV00042")]
     Purge(Named),
-    /// Make a device known; what is parked for it waits for it then
+    /// Add a device and release any messages parked for it
     #[command(after_help = "Example:\n  mqe-gateway devices add PUMP7")]
     Add(Named),
     #[command(flatten)]
     Registry(super::registry::RegistryCommand),
-    /// Move a device to another gateway with its messages, also while it is offline
+    /// Move a device and its messages to another gateway, even while it is offline
     Move(super::moving::MoveArgs),
 }
 
 #[derive(Debug, Args)]
 struct Named {
-    /// Its name
+    /// Device name
     #[arg(value_name = "D")]
     device: String,
     #[command(flatten)]
     service: ServiceArgs,
-    /// Print the answer as JSON
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
 }

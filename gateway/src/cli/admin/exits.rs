@@ -18,7 +18,7 @@ pub(in crate::cli) struct ExitsArgs {
 
 #[derive(Debug, Subcommand)]
 enum ExitsCommand {
-    /// The exits of the chain, in their order, with what they did
+    /// List the exits in chain order, with call statistics
     #[command(after_help = "Example:\n  mqe-gateway exits list --json")]
     List {
         #[command(flatten)]
@@ -27,12 +27,12 @@ enum ExitsCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Start the exits anew from the configuration file; if that fails the running ones stay
+    /// Restart the exits from the configuration file; on failure the current exits keep running
     #[command(after_help = "Example:\n  mqe-gateway exits reload")]
     Reload {
         #[command(flatten)]
         service: ServiceArgs,
-        /// Print what was done as JSON
+        /// Print the result as JSON
         #[arg(long)]
         json: bool,
     },
@@ -45,7 +45,8 @@ pub(in crate::cli) fn run(args: &ExitsArgs) -> anyhow::Result<()> {
             if *json {
                 return Ok(writeln!(io::stdout(), "{text}")?);
             }
-            let exits: Vec<ExitReport> = serde_json::from_str(&text).context("the answer is not a report")?;
+            let exits: Vec<ExitReport> =
+                serde_json::from_str(&text).context("cannot parse the service's response")?;
             Ok(io::stdout().write_all(list(&exits).as_bytes())?)
         }
         ExitsCommand::Reload { service, json } => service.operate(&Operation::ReloadExits, *json),
@@ -60,5 +61,5 @@ fn list(exits: &[ExitReport]) -> String {
             std::iter::once(exit.name.clone()).chain(numbers.map(|number| number.to_string())).collect()
         })
         .collect();
-    table(&["EXIT", "CALLS", "REFUSED", "FAILURES", "LATE", "MEAN US", "MAX US"], &rows)
+    table(&["EXIT", "CALLS", "REFUSED", "FAILURES", "TIMEOUTS", "MEAN US", "MAX US"], &rows)
 }

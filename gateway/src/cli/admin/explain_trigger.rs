@@ -13,7 +13,7 @@ use crate::report::TriggerReport;
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  mqe-gateway explain-trigger ORDERS")]
 pub(in crate::cli) struct ExplainTriggerArgs {
-    /// The queue, as an application names it
+    /// Queue name, as an application would specify it
     #[arg(value_name = "QUEUE")]
     queue: String,
     #[command(flatten)]
@@ -29,7 +29,7 @@ pub(in crate::cli) fn run(args: &ExplainTriggerArgs) -> anyhow::Result<()> {
     if args.json {
         return Ok(writeln!(out, "{text}")?);
     }
-    let report: TriggerReport = serde_json::from_str(&text).context("the answer is not a report")?;
+    let report: TriggerReport = serde_json::from_str(&text).context("cannot parse the service's response")?;
     Ok(write!(out, "{}", describe(&report))?)
 }
 
@@ -37,12 +37,13 @@ pub(in crate::cli) fn run(args: &ExplainTriggerArgs) -> anyhow::Result<()> {
 fn describe(report: &TriggerReport) -> String {
     let TriggerReport { queue, triggers, depth, conditions, past } = report;
     let mut out = String::new();
-    let ends = if *triggers { "makes a trigger message" } else { "makes no trigger message" };
+    let ends =
+        if *triggers { "will generate a trigger message" } else { "will not generate a trigger message" };
     // A String takes everything that is written to it.
     let _ = writeln!(out, "{queue}, {depth} messages: the next one {ends}.");
     for condition in conditions.iter().filter(|condition| !condition.holds) {
         let _ =
-            writeln!(out, "  C{}: {}\n      To do: {}", condition.number, condition.found, condition.advice);
+            writeln!(out, "  C{}: {}\n      Fix: {}", condition.number, condition.found, condition.advice);
     }
     let rows: Vec<_> = conditions
         .iter()
@@ -56,9 +57,9 @@ fn describe(report: &TriggerReport) -> String {
             ]
         })
         .collect();
-    let _ = write!(out, "\n{}", table(&["", "CONDITION", "HOLDS", "FOUND"], &rows));
+    let _ = write!(out, "\n{}", table(&["", "CONDITION", "MET", "FOUND"], &rows));
     if past.is_empty() {
-        out.push_str("\nNothing has happened since the service was started, or the trigger was off.\n");
+        out.push_str("\nNo trigger events since the service started, or triggering was off.\n");
         return out;
     }
     let at = |ms| time(ms).map_or_else(String::new, |at| at.strftime("%Y-%m-%d %H:%M:%S").to_string());
@@ -66,7 +67,7 @@ fn describe(report: &TriggerReport) -> String {
         .iter()
         .map(|past| vec![at(past.last_ms), past.times.to_string(), past.cause.clone(), past.outcome.clone()])
         .collect();
-    let _ = write!(out, "\n{}", table(&["LAST (UTC)", "TIMES", "WHAT HAPPENED", "WHAT CAME OF IT"], &rows));
+    let _ = write!(out, "\n{}", table(&["LAST (UTC)", "TIMES", "EVENT", "OUTCOME"], &rows));
     out
 }
 
@@ -101,15 +102,15 @@ mod tests {
             }],
         };
         let expected = "\
-Q, 2 messages: the next one makes no trigger message.
+Q, 2 messages: the next one will not generate a trigger message.
   C6: there is no process P
-      To do: DEFINE PROCESS(P)
+      Fix: DEFINE PROCESS(P)
 
-    CONDITION                 HOLDS  FOUND
-C1  the queue is a local one  yes    Q is a local queue
-C6  the process exists        NO     there is no process P
+    CONDITION                 MET  FOUND
+C1  the queue is a local one  yes  Q is a local queue
+C6  the process exists        NO   there is no process P
 
-LAST (UTC)           TIMES  WHAT HAPPENED      WHAT CAME OF IT
+LAST (UTC)           TIMES  EVENT              OUTCOME
 2023-11-14 22:13:20      2  a message was put  nothing: the process exists did not hold
 ";
         assert_eq!(describe(&report), expected);

@@ -18,34 +18,35 @@ const SHOWN_BYTES_MAX: usize = 4096;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Example:\n  mqe-gateway messages DEV00042 --queue ORDERS\n  mqe-gateway messages DEV00042 --show 1-17 --raw > order.xml\n\n\
-                  Looking changes nothing, and is written into the audit trail."
+    after_help = "Example:\n  mqe-gateway messages DEV00042 --queue ORDERS\n  mqe-gateway messages DEV00042 \
+         --show 1-17 --raw > order.xml\n\n\
+         Viewing messages does not change them, but is recorded in the audit trail."
 )]
 pub(in crate::cli) struct MessagesArgs {
-    /// The device
+    /// Device name
     #[arg(value_name = "D")]
     device: String,
-    /// Only those for this queue of the device
+    /// Show only messages for this device queue
     #[arg(long, value_name = "Q", conflicts_with = "one")]
     queue: Option<String>,
-    /// Only the oldest so many
+    /// Maximum number of messages to show, oldest first
     #[arg(long, value_name = "N", conflicts_with = "one")]
     limit: Option<usize>,
     /// Print the message with this id or uid
     #[arg(long, value_name = "ID", group = "one")]
     show: Option<String>,
-    /// Print just its data, byte for byte
+    /// Print only the message data, unmodified
     #[arg(long, requires = "show", conflicts_with_all = ["json", "remove"])]
     raw: bool,
-    /// Throw the message with this id or uid away
+    /// Delete the message with this id or uid
     #[arg(long, value_name = "ID", group = "one")]
     remove: Option<String>,
-    /// Also if it is in doubt: the device may have it already
+    /// Delete the message even if it is in doubt; the device may already have it
     #[arg(long, requires = "remove", conflicts_with = "show")]
     force: bool,
     #[command(flatten)]
     service: ServiceArgs,
-    /// Print the answer as JSON
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
 }
@@ -85,8 +86,11 @@ fn show(args: &MessagesArgs, json: &str) -> anyhow::Result<()> {
     if args.json {
         return Ok(writeln!(out, "{json}")?);
     }
-    let content: MessageContent = serde_json::from_str(json).context("the answer is not a message")?;
-    let data = BASE64_STANDARD.decode(&content.payload_base64).context("the answer is not a message")?;
+    let content: MessageContent =
+        serde_json::from_str(json).context("cannot parse the message in the service's response")?;
+    let data = BASE64_STANDARD
+        .decode(&content.payload_base64)
+        .context("cannot parse the message in the service's response")?;
     if args.raw {
         out.write_all(&data)?;
         return Ok(out.flush()?);
@@ -114,7 +118,7 @@ fn show(args: &MessagesArgs, json: &str) -> anyhow::Result<()> {
     }
     lines.extend(content.properties.iter().map(|(name, value)| ("property", format!("{name} = {value}"))));
     let (all, shown) = (data.len(), data.len().min(SHOWN_BYTES_MAX));
-    let cut = format!("showing {shown} of {all} bytes; --raw and --json give all");
+    let cut = format!("showing {shown} of {all} bytes; --raw and --json print everything");
     lines.push(("data", if shown < all { cut } else { format!("{all} bytes") }));
     out.write_all(pairs(&lines).as_bytes())?;
     Ok(dump(&data[..shown], Ccsid(content.ccsid), &mut out)?)

@@ -15,25 +15,27 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Each of the two gateways needs a [[peer]] for the other in its configuration. A move goes on by itself, also after a restart.\n\n\
-                        Example:\n  mqe-gateway devices move DEV00042 --to GATE2\n  mqe-gateway devices move DEV00042 --abandon"
+    after_help = "Each gateway needs a [[peer]] section for the other. A move continues in the background and \
+         survives restarts.\n\n\
+         Example:\n  mqe-gateway devices move DEV00042 --to GATE2\n  mqe-gateway devices move DEV00042 \
+         --abandon"
 )]
 pub(in crate::cli) struct MoveArgs {
-    /// Its name
+    /// Device name
     #[arg(value_name = "D")]
     device: String,
-    /// The other gateway: the name of a peer
+    /// Name of the destination gateway, as configured in a [[peer]] section
     #[arg(long, value_name = "GATEWAY", required_unless_present = "abandon")]
     to: Option<String>,
-    /// Call off a move that has not ended; the other gateway gives back what it has got, so it must be running
+    /// Cancel an unfinished move; the other gateway must be running to return the messages it received
     #[arg(long, conflicts_with = "to")]
     abandon: bool,
-    /// Seconds to wait for the end; 0 only gives the order
+    /// Seconds to wait for the move to finish; 0 starts it and returns immediately
     #[arg(long, value_name = "SECONDS", default_value_t = 30)]
     wait: u32,
     #[command(flatten)]
     service: ServiceArgs,
-    /// Print what was done as JSON
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
 }
@@ -51,15 +53,21 @@ pub(in crate::cli) fn run(args: &MoveArgs) -> anyhow::Result<()> {
     let device = &args.device;
     let done = match (served_by(args)?, args.abandon) {
         (Some(gateway), false) => format!(
-            "device {device} was moved to gateway {gateway}; what still comes for it here is forwarded"
+            "device {device} was moved to gateway {gateway}; messages that still arrive here are \
+             forwarded"
         ),
         (None, true) => {
             format!("the move was abandoned: device {device} is served here, with all its messages")
         }
         (Some(gateway), true) => {
-            anyhow::bail!("too late: device {device} is at gateway {gateway}; move it back from there")
+            anyhow::bail!(
+                "too late to abandon the move: device {device} is already at gateway {gateway}; move it \
+                 back from there"
+            )
         }
-        (None, false) => anyhow::bail!("somebody has abandoned the move: device {device} is served here"),
+        (None, false) => {
+            anyhow::bail!("the move was abandoned by another operator: device {device} is served here")
+        }
     };
     let text = if args.json { serde_json::to_string(&OperationReport { done: vec![done] })? } else { done };
     Ok(writeln!(io::stdout(), "{text}")?)
@@ -77,16 +85,18 @@ fn served_by(MoveArgs { device, service, wait, abandon, .. }: &MoveArgs) -> anyh
     let mut told = None;
     loop {
         let text = service.get_json(&format!("/devices/{}", path_part(device)))?;
-        let report: DeviceReport = serde_json::from_str(&text).context("the answer is not a report")?;
+        let report: DeviceReport =
+            serde_json::from_str(&text).context("cannot parse the service's response")?;
         let Some(moving) = report.moving else { return Ok(None) };
         if moving.state == Role::Away.name() {
             return Ok(Some(moving.gateway));
         }
         anyhow::ensure!(
             clock::now().instant < until,
-            "device {device} is still {}; this goes on by itself: see `devices show {device}` at both gateways{}",
+            "device {device} is still {}; the move continues in the background: check `devices show \
+             {device}` at both gateways{}",
             sentence(&moving),
-            if *abandon { "" } else { ", or call it off with --abandon" }
+            if *abandon { "" } else { ", or cancel it with --abandon" }
         );
         if moving.trouble.is_some() && moving.trouble != told {
             writeln!(io::stderr(), "waiting: {}", sentence(&moving))?;

@@ -34,7 +34,7 @@ impl<T: Serialize + DeserializeOwned> List<'_, T> {
             let query = serde_urlencoded::to_string(query(after, limit - printed))?;
             let text = self.service.get_json(&format!("{path}?{query}"))?;
             let Page::<T> { mut items, next } =
-                serde_json::from_str(&text).context("the answer is not a list")?;
+                serde_json::from_str(&text).context("cannot parse the list in the service's response")?;
             items.truncate(limit - printed);
             if self.json {
                 for (index, item) in (printed..).zip(&items) {

@@ -18,26 +18,26 @@ pub(in crate::cli) struct ParkArgs {
 
 #[derive(Debug, Subcommand)]
 enum ParkCommand {
-    /// Messages for devices that are not known
+    /// List the messages parked for unknown devices
     #[command(after_help = "Example:\n  mqe-gateway park list --json")]
     List(Which),
-    /// Let the device in: what is parked waits for it. What is parked under the gateway's own name is for no device, and is
-    /// put again where it was first put
+    /// Add the device and queue its parked messages for delivery; messages parked under the gateway's own
+    /// name are retried at their original destination
     #[command(after_help = "Example:\n  mqe-gateway park release --device DEV00042")]
     Release(Which),
-    /// End what is parked
+    /// Delete parked messages
     #[command(after_help = "Example:\n  mqe-gateway park purge --device DEV00042")]
     Purge(Which),
 }
 
 #[derive(Debug, Args)]
 struct Which {
-    /// The device; without one all of them
+    /// Device name [default: all devices]
     #[arg(long, value_name = "D")]
     device: Option<String>,
     #[command(flatten)]
     service: ServiceArgs,
-    /// Print the answer as JSON
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
 }
@@ -47,14 +47,14 @@ pub(in crate::cli) fn run(args: &ParkArgs) -> anyhow::Result<()> {
         ParkCommand::List(Which { device, service, json }) => {
             let text = service.get_json("/park")?;
             let mut parked: Vec<ParkedReport> =
-                serde_json::from_str(&text).context("the answer is not a report")?;
+                serde_json::from_str(&text).context("cannot parse the service's response")?;
             parked.retain(|parked| device.as_ref().is_none_or(|device| *device == parked.device));
             if *json {
                 return Ok(writeln!(io::stdout(), "{}", serde_json::to_string(&parked)?)?);
             }
             let mut text = list(&parked);
-            let status: StatusReport =
-                serde_json::from_str(&service.get_json("/status")?).context("the answer is not a report")?;
+            let status: StatusReport = serde_json::from_str(&service.get_json("/status")?)
+                .context("cannot parse the service's response")?;
             if parked.iter().any(|parked| parked.device == status.gateway) {
                 let explained = status.problems.iter().filter(|problem| problem.contains("park release"));
                 text.extend(explained.map(|problem| format!("\n{problem}\n")));

@@ -9,7 +9,7 @@ use crate::cli::http::ServiceArgs;
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  mqe-gateway query health\n  mqe-gateway query 'devices?limit=5'")]
 pub(in crate::cli) struct QueryArgs {
-    /// The route below /v1, URL-encoded; /openapi.json lists the routes
+    /// URL-encoded route relative to /v1; /openapi.json lists the routes
     #[arg(value_name = "ROUTE")]
     route: String,
     #[command(flatten)]

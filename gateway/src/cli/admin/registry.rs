@@ -23,59 +23,61 @@ const LISTED_DEVICES_MAX: usize = 10;
 
 #[derive(Debug, Subcommand)]
 pub(in crate::cli) enum RegistryCommand {
-    /// Make devices known and give each a token; new tokens are printed once, as lines of NAME TOKEN
+    /// Add devices and issue their tokens; each new token is printed once, as NAME TOKEN
     #[command(
         alias = "enroll",
         after_help = "Example:\n  mqe-gateway devices enrol PUMP7 --out pump7.token\n  mqe-gateway devices enrol --file names.txt --out tokens.txt"
     )]
     Enrol(Tokens),
-    /// Give devices new tokens; an old one stays valid until the new one is first used
+    /// Issue new tokens; each old token stays valid until its replacement is first used
     #[command(after_help = "Example:\n  mqe-gateway devices rotate --file names.txt --out new-tokens.txt")]
     Rotate {
         #[command(flatten)]
         tokens: Tokens,
-        /// End the old tokens, and their connections, at once
+        /// Invalidate the old tokens and close their connections immediately
         #[arg(long)]
         at_once: bool,
     },
-    /// Lock devices out until `rotate` gives them new tokens; their messages stay
+    /// Revoke tokens, locking devices out until `rotate` issues new ones; messages are kept
     #[command(after_help = "Example:\n  mqe-gateway devices revoke --file stolen.txt")]
     Revoke(Selection),
-    /// Disconnect devices, and refuse them until they are enabled
+    /// Disconnect devices and refuse their connections until they are enabled
     #[command(after_help = "Example:\n  mqe-gateway devices disable PUMP7 --intake refuse")]
     Disable {
         #[command(flatten)]
         devices: Selection,
-        /// What becomes of new messages for them
+        /// How to handle new messages for the devices
         #[arg(long, value_enum, default_value_t)]
         intake: Intake,
     },
-    /// Let disabled devices in again, or call off their removal
+    /// Enable disabled devices, or cancel a pending removal
     #[command(after_help = "Example:\n  mqe-gateway devices enable PUMP7")]
     Enable(Selection),
-    /// Keep the messages of devices and deliver none; they may still connect and put
+    /// Suspend delivery to devices; they can still connect and put messages
     #[command(after_help = "Example:\n  mqe-gateway devices pause PUMP7")]
     Pause(Selection),
-    /// Deliver to paused devices again
+    /// Resume delivery to paused devices
     #[command(after_help = "Example:\n  mqe-gateway devices resume PUMP7")]
     Resume(Selection),
-    /// Readmit devices that are refused because the gateway does not know their stored state
+    /// Readmit devices that are refused because the gateway does not recognise their stored state
     #[command(
-        after_help = "Example:\n  mqe-gateway devices reset DEV00042\n  mqe-gateway devices reset --file tokens.txt\n\n\
-        A put that a device sent and saw no answer to can arrive twice: reset only devices that are refused."
+        after_help = "Example:\n  mqe-gateway devices reset DEV00042\n  mqe-gateway devices reset --file \
+             tokens.txt\n\n\
+             After a reset, a put that the device sent but never saw acknowledged can be duplicated. \
+             Reset only devices that are being refused."
     )]
     Reset(Selection),
-    /// Forget devices and their tokens
+    /// Remove devices and their tokens
     #[command(
         after_help = "Example:\n  mqe-gateway devices remove PUMP7 --mode return\n  mqe-gateway devices list --unseen-for 90d --json | mqe-gateway devices remove --file - --dry-run"
     )]
     Remove {
         #[command(flatten)]
         devices: Selection,
-        /// What becomes of their messages
+        /// How to handle the devices' messages
         #[arg(long, value_enum, default_value_t)]
         mode: RemoveMode,
-        /// Also return or purge messages in doubt, which the device may have
+        /// Also return or purge in-doubt messages, which the device may already have
         #[arg(long)]
         force: bool,
     },
@@ -83,18 +85,19 @@ pub(in crate::cli) enum RegistryCommand {
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Selection {
-    /// Names of devices
+    /// Device names
     #[arg(value_name = "D", required_unless_present = "file", conflicts_with = "file", value_parser = DeviceName::checked)]
     names: Vec<DeviceName>,
-    /// A file with a line for each device: NAME, or NAME TOKEN, or NAME,TOKEN; or what `devices list --json` prints; - is standard input
+    /// Read devices from a file (- for standard input): one NAME, NAME TOKEN or NAME,TOKEN per line, or the
+    /// output of `devices list --json`
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Only print the names of the devices that are meant
+    /// Print the selected device names without changing anything
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
     service: ServiceArgs,
-    /// Print what was done as JSON
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
 }
@@ -103,7 +106,7 @@ pub(in crate::cli) struct Selection {
 pub(in crate::cli) struct Tokens {
     #[command(flatten)]
     devices: Selection,
-    /// Write the tokens into this new file, which only its owner can read, and not to standard output
+    /// Write the tokens to this new file, readable only by its owner, instead of standard output
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
 }
@@ -197,10 +200,7 @@ impl Tokens {
     fn give(&self, what: &str, operation: impl Fn(Vec<DeviceToken>) -> Operation) -> anyhow::Result<()> {
         let Some(lines) = self.devices.lines()? else { return Ok(()) };
         let prints = self.out.is_none() && lines.iter().any(|(_, token)| token.is_none());
-        anyhow::ensure!(
-            !(prints && self.devices.json),
-            "with --json the new tokens need a file: give --out FILE"
-        );
+        anyhow::ensure!(!(prints && self.devices.json), "--json requires --out FILE for the new tokens");
         let (mut secrets, mut devices) = (Vec::new(), Vec::new());
         for (device, token) in lines {
             let token = token.map_or_else(new_token, Ok)?;
@@ -209,7 +209,7 @@ impl Tokens {
         }
         if let Some(file) = &self.out {
             save(file, secrets.concat().as_bytes())
-                .with_context(|| format!("cannot write the new file {}", file.display()))?;
+                .with_context(|| format!("cannot create {}", file.display()))?;
         }
         let (mut report, mut set) = (OperationReport::default(), 0);
         for (some, secrets) in devices.chunks(REQUEST_DEVICES_MAX).zip(secrets.chunks(REQUEST_DEVICES_MAX)) {
@@ -217,7 +217,7 @@ impl Tokens {
             let done = done.with_context(|| {
                 // It is not removed: where the answer was lost, its tokens are in force.
                 let kept = self.out.as_ref().map(|file| {
-                    format!(" ({0} is kept: --file {0} goes on with its tokens)", file.display())
+                    format!(" ({0} was kept; use --file {0} to continue with its tokens)", file.display())
                 });
                 format!("stopped after {set} of {} devices{}", devices.len(), kept.unwrap_or_default())
             })?;
@@ -254,7 +254,7 @@ fn save(path: &Path, secrets: &[u8]) -> io::Result<()> {
 fn parse(file: &Path, text: &str) -> anyhow::Result<Vec<Line>> {
     if text.starts_with('[') {
         let list: Vec<DeviceReport> = serde_json::from_str(text)
-            .with_context(|| format!("{} is not what `devices list --json` prints", file.display()))?;
+            .with_context(|| format!("{} is not valid output of `devices list --json`", file.display()))?;
         return Ok(list.into_iter().map(|device| (device.name, None)).collect());
     }
     let (mut lines, mut problems, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
@@ -264,8 +264,8 @@ fn parse(file: &Path, text: &str) -> anyhow::Result<Vec<Line>> {
         let Some(name) = words.next().filter(|name| !name.starts_with('#')) else { continue };
         let token = words.next();
         let mut check = || {
-            anyhow::ensure!(words.next().is_none(), "a line is NAME or NAME TOKEN");
-            anyhow::ensure!(seen.insert(DeviceName::checked(name)?), "device {name} is named twice");
+            anyhow::ensure!(words.next().is_none(), "expected NAME or NAME TOKEN");
+            anyhow::ensure!(seen.insert(DeviceName::checked(name)?), "device {name} is listed twice");
             token.map(token_digest).transpose()
         };
         match check() {
@@ -273,8 +273,8 @@ fn parse(file: &Path, text: &str) -> anyhow::Result<Vec<Line>> {
             Err(error) => problems.push(format!("{}:{}: {error}", file.display(), index + 1)),
         }
     }
-    anyhow::ensure!(problems.is_empty(), "nothing was done:\n{}", problems.join("\n"));
-    anyhow::ensure!(!lines.is_empty(), "{} names no device", file.display());
+    anyhow::ensure!(problems.is_empty(), "no changes were made:\n{}", problems.join("\n"));
+    anyhow::ensure!(!lines.is_empty(), "{} contains no device names", file.display());
     Ok(lines)
 }
 

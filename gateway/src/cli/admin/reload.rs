@@ -8,15 +8,15 @@ use crate::report::{Operation, RemoveMode};
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  mqe-gateway reload --dry-run\n  mqe-gateway reload --remove drain")]
 pub(in crate::cli) struct ReloadArgs {
-    /// Only say what would change
+    /// Show the changes without applying them
     #[arg(long)]
     dry_run: bool,
-    /// Remove the devices that are not listed any more; MODE says what becomes of their messages
+    /// Remove devices that are no longer listed; MODE specifies how to handle their messages
     #[arg(long, value_enum, value_name = "MODE")]
     remove: Option<RemoveMode>,
     #[command(flatten)]
     service: ServiceArgs,
-    /// Print what was done as JSON
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
 }

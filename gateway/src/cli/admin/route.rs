@@ -13,10 +13,10 @@ use crate::service::Offline;
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  mqe-gateway route 'ORDERS%DEV00042' GATE1")]
 pub(in crate::cli) struct RouteArgs {
-    /// The queue, as an application names it
+    /// Queue name, as an application would specify it
     #[arg(value_name = "QUEUE")]
     queue: String,
-    /// Its queue manager; without one the embedded queue manager
+    /// Queue manager name [default: the embedded queue manager]
     #[arg(value_name = "QMGR", default_value = "")]
     q_mgr: String,
     #[command(flatten)]

@@ -20,7 +20,7 @@ pub(in crate::cli) struct SourcesArgs {
 
 #[derive(Debug, Subcommand)]
 enum SourcesCommand {
-    /// The listeners on transmission queues and the outboxes, with state and reason
+    /// List sources and outboxes with their state
     #[command(after_help = "Example:\n  mqe-gateway sources list --json")]
     List {
         #[command(flatten)]
@@ -29,52 +29,53 @@ enum SourcesCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Connect and move messages, also after a stop by itself
+    /// Start a source, including one that stopped after an error
     #[command(after_help = "Example:\n  mqe-gateway sources start hq")]
     Start {
         #[command(flatten)]
         which: Which,
-        /// The queue manager was replaced, and nothing of the last batch with the old one can come again
+        /// Confirm that the queue manager was replaced and that its last batch cannot be redelivered
         #[arg(long)]
         new_queue_manager: bool,
-        /// The outbox was restored, or its sync message was cleared: the puts in doubt are in the queue manager (drained), or not (again)
+        /// Resolve in-doubt puts after the outbox was restored or its sync message was cleared:
+        /// drained if they reached the queue manager, again to resend them
         #[arg(long, value_name = "drained|again")]
         outbox: Option<Cleared>,
     },
-    /// End the connections of a source and its outbox
+    /// Stop a source and its outbox, closing their connections
     #[command(after_help = "Example:\n  mqe-gateway sources stop hq")]
     Stop(Which),
-    /// Move nothing for a while
+    /// Pause message transfer without disconnecting
     #[command(after_help = "Example:\n  mqe-gateway sources pause hq")]
     Pause(Which),
-    /// Lose an entry of the outbox that cannot be read, so that the puts behind it go on
+    /// Discard an unreadable outbox entry so that later puts can proceed; its message is lost
     #[command(after_help = "Example:\n  mqe-gateway sources drop hq 3-17")]
     Drop {
-        /// The source
+        /// Source name
         #[arg(value_name = "NAME")]
         name: String,
-        /// The entry, as `mqe-gateway status` names it
+        /// Entry id, as shown by `mqe-gateway status`
         #[arg(value_name = "ID")]
         entry: String,
         #[command(flatten)]
         service: ServiceArgs,
-        /// Print what was done as JSON
+        /// Print the result as JSON
         #[arg(long)]
         json: bool,
     },
-    /// Go on after a pause
+    /// Resume a paused source
     #[command(after_help = "Example:\n  mqe-gateway sources resume hq")]
     Resume(Which),
 }
 
 #[derive(Debug, Args)]
 struct Which {
-    /// The source; without a name all of them
+    /// Source name [default: all sources]
     #[arg(value_name = "NAME")]
     name: Option<String>,
     #[command(flatten)]
     service: ServiceArgs,
-    /// Print what was done as JSON
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
 }
@@ -93,7 +94,7 @@ pub(in crate::cli) fn run(args: &SourcesArgs) -> anyhow::Result<()> {
                 return Ok(writeln!(io::stdout(), "{text}")?);
             }
             let sources: Vec<SourceReport> =
-                serde_json::from_str(&text).context("the answer is not a report")?;
+                serde_json::from_str(&text).context("cannot parse the service's response")?;
             return Ok(io::stdout().write_all(list(&sources).as_bytes())?);
         }
         SourcesCommand::Start { which, new_queue_manager, outbox } => {

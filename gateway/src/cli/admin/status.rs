@@ -25,7 +25,7 @@ pub(in crate::cli) fn run(args: &StatusArgs) -> anyhow::Result<()> {
     if args.json {
         return Ok(writeln!(io::stdout(), "{text}")?);
     }
-    let report: StatusReport = serde_json::from_str(&text).context("the answer is not a report")?;
+    let report: StatusReport = serde_json::from_str(&text).context("cannot parse the service's response")?;
     Ok(io::stdout().write_all(layout(&report).as_bytes())?)
 }
 
@@ -43,12 +43,12 @@ fn layout(r: &StatusReport) -> String {
     );
     let _ = writeln!(
         out,
-        "MQ clients     {} connected, {} since the start",
+        "MQ clients     {} connected, {} since startup",
         r.mq_connections, r.mq_connections_total
     );
     let _ = writeln!(
         out,
-        "devices        {} known, {} connected, {} connections since the start",
+        "devices        {} known, {} connected, {} connections since startup",
         r.area.devices, r.device_connections, r.device_connections_total
     );
     let _ = writeln!(
@@ -69,7 +69,8 @@ fn layout(r: &StatusReport) -> String {
     if a.evictions > 0 {
         let _ = writeln!(
             out,
-            "their index    {} of {} in memory; {} devices not, {} went and {} came back so far, {} from the journal",
+            "device index   {} of {} in memory; {} devices on disk; {} evictions, {} loads, {} rebuilds \
+             from the journal",
             bytes(a.index_bytes),
             bytes(a.index_bytes_max),
             a.evicted_devices,
@@ -86,12 +87,12 @@ fn layout(r: &StatusReport) -> String {
         .map(|(kind, count)| format!("{kind} {count}"))
         .collect();
     if !ends.is_empty() {
-        let _ = writeln!(out, "so far         {}", ends.join(", "));
+        let _ = writeln!(out, "totals         {}", ends.join(", "));
     }
     for class in &r.area.classes {
         let copying = match class.fanning_out {
             0 => String::new(),
-            count => format!("; {count} messages to the whole class are being copied"),
+            count => format!("; {count} class-wide messages are being copied"),
         };
         let _ = writeln!(
             out,
@@ -106,21 +107,21 @@ fn layout(r: &StatusReport) -> String {
     if r.area.parked > 0 {
         let _ = writeln!(
             out,
-            "park           {} messages, {}, for devices that are not known",
+            "park           {} messages, {}, for unknown devices",
             r.area.parked,
             bytes(r.area.parked_bytes)
         );
     }
     if r.area.puts_waiting > 0 {
-        let _ = writeln!(out, "puts           {} wait for their queue manager", r.area.puts_waiting);
+        let _ = writeln!(out, "puts           {} waiting for their queue manager", r.area.puts_waiting);
     }
     if r.area.owed > 0 {
-        let _ = writeln!(out, "owed           {} reports and dead letters", r.area.owed);
+        let _ = writeln!(out, "pending        {} reports and dead letters", r.area.owed);
     }
     let s = &r.store;
     let _ = writeln!(
         out,
-        "store          {}: {} messages, {} live, {} on disk in {} segments, start {}",
+        "store          {}: {} messages, {} live, {} on disk in {} segments, start number {}",
         s.directory,
         s.messages,
         bytes(s.live_bytes),
@@ -130,7 +131,7 @@ fn layout(r: &StatusReport) -> String {
     );
     let _ = writeln!(
         out,
-        "journal        {} groups, {} written, {:.0} % of it by compaction; half of the syncs within {}, 99 % within {}",
+        "journal        {} group commits, {} written ({:.0} % by compaction); sync time p50 {}, p99 {}",
         s.groups,
         bytes(s.written_bytes),
         s.moved_share * 100.0,
@@ -139,7 +140,7 @@ fn layout(r: &StatusReport) -> String {
     );
     let _ = writeln!(
         out,
-        "segments       {:.0} % live, the fewest in one {:.0} %; {} compacted, {} used again; {} bodies in files, {}",
+        "segments       {:.0} % live (lowest {:.0} %); {} compacted, {} reused; {} body files, {}",
         s.live_share_average * 100.0,
         s.live_share_lowest * 100.0,
         s.compacted,
@@ -148,7 +149,7 @@ fn layout(r: &StatusReport) -> String {
         bytes(s.body_bytes),
     );
     if s.short_of_room {
-        out.push_str("room           none: new messages are refused\n");
+        out.push_str("disk           full: new messages are refused\n");
     }
     if let Some(recovered) = &s.recovered {
         let _ = writeln!(out, "recoveries     {} in this process, last {recovered}", s.recoveries);
@@ -156,10 +157,10 @@ fn layout(r: &StatusReport) -> String {
     sections(r, &mut out);
     out.push('\n');
     if r.problems.is_empty() {
-        out.push_str("nothing is wrong\n");
+        out.push_str("no problems found\n");
     }
     for problem in &r.problems {
-        let _ = writeln!(out, "WRONG: {problem}");
+        let _ = writeln!(out, "PROBLEM: {problem}");
     }
     out
 }
@@ -256,7 +257,7 @@ mod tests {
             "up 1 h 1 min\n",
             "QUEUE        DEPTH  UNCOMMITTED  OPEN INPUT  OPEN OUTPUT\nDEV.QUEUE.1     12            0           0            0\n",
             "STOPPED",
-            "\nWRONG: the listener is stopped: start it\n",
+            "\nPROBLEM: the listener is stopped: start it\n",
         ] {
             assert!(text.contains(part), "{part:?} in:\n{text}");
         }

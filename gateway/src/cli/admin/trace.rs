@@ -12,10 +12,12 @@ use crate::report::{TraceEvent, TraceReport};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  mqe-gateway trace 1-17\n\n\
-                  The history is in the service's memory: the newest events of all devices ([admin] trace_events_max), none from before \
-                  its start. It begins when a message leaves the transmission queue. Exit status 1 if nothing is known.")]
+     The service keeps the most recent events for all devices in memory ([admin] trace_events_max), so \
+     history does not survive a restart. A message's history begins when it leaves the transmission \
+     queue.\n\n\
+     Exit status: 1 if the message is not found.")]
 pub(in crate::cli) struct TraceArgs {
-    /// An id as `messages` shows it, a uid as the device has it, or a MsgId in hexadecimal
+    /// Message id (as shown by `messages`), uid (as seen by the device) or hexadecimal MsgId
     #[arg(value_name = "ID")]
     id: String,
     #[command(flatten)]
@@ -27,24 +29,23 @@ pub(in crate::cli) struct TraceArgs {
 
 pub(in crate::cli) fn run(TraceArgs { id, service, json }: &TraceArgs) -> anyhow::Result<()> {
     let text = service.get_json(&format!("/trace/{}", path_part(id)))?;
-    let report: TraceReport = serde_json::from_str(&text).context("the answer is not a report")?;
+    let report: TraceReport = serde_json::from_str(&text).context("cannot parse the service's response")?;
     let since = time_and_age(report.history_since_ms, crate::clock::now().wall_ms);
-    let reach = format!(
-        "the history is in memory, holds {} events and goes back to {since}",
-        report.history_events_max
-    );
+    let reach =
+        format!("the in-memory history holds {} events and goes back to {since}", report.history_events_max);
     let mut out = io::stdout().lock();
     if *json {
         writeln!(out, "{text}")?;
     } else if let Some(device) = &report.held_for {
-        writeln!(out, "it is held for {device}: `messages {device} --show {id}`\n{reach}")?;
+        writeln!(out, "the message is waiting for {device}: see `messages {device} --show {id}`\n{reach}")?;
     } else if !report.events.is_empty() {
         let rows: Vec<_> = report.events.iter().map(row).collect();
         writeln!(out, "{}\n{reach}", table(&["TIME", "DEVICE", "ID", "EVENT"], &rows))?;
     }
     anyhow::ensure!(
         report.held_for.is_some() || !report.events.is_empty(),
-        "nothing is known of {id}: {reach}; it may be older (`messages D`), or on a transmission or dead-letter queue (`amqsbcg`)"
+        "no record of {id}: {reach}; the message may be older (try `messages D`), or on a transmission \
+         or dead-letter queue (try `amqsbcg`)"
     );
     Ok(())
 }

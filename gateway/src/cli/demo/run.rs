@@ -62,10 +62,10 @@ pub(crate) async fn run(options: DemoOptions) -> anyhow::Result<bool> {
         }
     };
     let DemoOptions { devices, messages, size, json } = options;
-    let directory = tempfile::tempdir().context("cannot make a temporary directory")?;
+    let directory = tempfile::tempdir().context("cannot create a temporary directory")?;
     let total = u64::from(devices) * u64::from(messages);
 
-    say(format!("A queue manager QM1 and a gateway {GATEWAY} start, in {}.", directory.path().display()));
+    say(format!("Starting queue manager QM1 and gateway {GATEWAY} in {}.", directory.path().display()));
     let mut service = Service::start(directory.path()).await?;
     say(format!("  MQ clients connect to {}, devices to {}.", service.mq, service.devices));
 
@@ -90,20 +90,20 @@ pub(crate) async fn run(options: DemoOptions) -> anyhow::Result<bool> {
     };
 
     let waiting = fleet.until(|| fleet.progress.put.load(Ordering::Relaxed) >= total * 2 / 5);
-    waiting.await.context("the application does not get on")?;
+    waiting.await.context("the application is making no progress")?;
     let status: StatusReport = service.get("/status".to_owned()).await?;
     say(format!(
-        "  So far {} messages wait for {} devices; {} devices are connected.",
+        "  {} messages are now waiting for {} devices; {} devices are connected.",
         status.area.messages, status.area.devices, status.device_connections
     ));
 
-    say("The first devices come, while the application goes on. They pull, store, and confirm.".to_owned());
+    say("The first devices connect while the application keeps putting. They pull, store and confirm \
+         messages."
+        .to_owned());
     let in_flight = fleet.in_flight().await?;
     let killed = service.kill()?;
     let InFlight { puts, confirms } = in_flight;
-    say(format!(
-        "SIGKILL for the service (process {killed}), in the middle of it. In flight at that moment:"
-    ));
+    say(format!("Killing the service (process {killed}) with SIGKILL. In flight at that moment:"));
     say(format!(
         "  {puts} messages put and not committed, {confirms} messages stored by devices and not yet confirmed."
     ));
@@ -111,11 +111,13 @@ pub(crate) async fn run(options: DemoOptions) -> anyhow::Result<bool> {
     let began = clock::now().instant;
     service = service.restart().await?;
     let took = clock::now().instant.duration_since(began).as_millis();
-    say(format!("The service is started again on the same data, and ready after {took} ms."));
-    say("The application asks its state message which unit of work was committed, and goes on from there."
+    say(format!("The service restarted on the same data directory and was ready after {took} ms."));
+    say("The application reads its state message to find the last committed unit of work, and resumes \
+         from there."
         .to_owned());
     say(format!(
-        "All devices come now, one in {:.0} through a connection that breaks. They answer each message to an MQ queue.",
+        "All devices now connect, one in {:.0} over an unreliable link. Each replies to every message on \
+         an MQ queue.",
         1.0 / CUT
     ));
 
@@ -176,8 +178,8 @@ fn proof(report: &Report, left: u64, size: usize) -> String {
     let doubled = down.duplicated.count + up.duplicated.count;
     let reordered = down.reordered.count + up.reordered.count;
     format!(
-        "By the application's own numbers and checksums, over {} messages of {size} bytes: {lost} lost, {doubled} \
-         doubled, {reordered} out of order; {left} left in the gateway.",
+        "Verified {} messages of {size} bytes by sequence number and checksum: {lost} lost, {doubled} \
+         duplicated, {reordered} out of order; {left} left in the gateway.",
         down.delivered + up.delivered
     )
 }
@@ -200,7 +202,7 @@ impl Fleet {
             }
             Ok(())
         };
-        tokio::time::timeout(MOMENT_WITHIN, wait).await.context("it takes too long")?
+        tokio::time::timeout(MOMENT_WITHIN, wait).await.context("the demo timed out")?
     }
 
     /// The moment at which puts and confirms are both in flight.

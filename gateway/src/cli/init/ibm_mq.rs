@@ -125,7 +125,7 @@ impl<'a> Script<'a> {
         out += &grant(dead.as_deref().unwrap_or(DEAD_LETTER_QUEUES), "PUT,SETALL");
         out += "* The queues that devices put to and that reports go to. A put to any other becomes a dead letter (2035).\n";
         out.extend(application_queues(self.config).iter().map(|profile| grant(profile, &put)));
-        out += "* For replies and reports to a further queue manager, fill in its transmission queue:\n* ";
+        out += "* For replies and reports to another queue manager, fill in its transmission queue:\n* ";
         out += &grant("XMITQ.NAME", &put);
         out += "* Applications that send to devices need this authority. Fill in their group:\n";
         for profile in [queue].into_iter().chain(&self.aliases) {

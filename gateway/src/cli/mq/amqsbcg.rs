@@ -29,28 +29,30 @@ use super::connect::{APP_CHANNEL, AdminConnectArgs};
 use crate::cli::block_on;
 
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  mqe-gateway amqsbcg DEV.DEAD.LETTER.QUEUE\n  \
-                  mqe-gateway amqsbcg GATE1 --count 1 --json\n\n\
-                  Names of fields and constants are those of MQMD and of the headers in the MQ documentation.")]
+#[command(
+    after_help = "Example:\n  mqe-gateway amqsbcg DEV.DEAD.LETTER.QUEUE\n  mqe-gateway amqsbcg GATE1 --count 1 \
+     --json\n\n\
+     Field and constant names follow the MQ documentation for MQMD and the other headers."
+)]
 pub(in crate::cli) struct BrowseArgs {
     /// Queue to browse
     #[arg(value_name = "QUEUE")]
     queue: ObjectName,
-    /// Queue manager of the queue [default: the one connected to]
+    /// Queue manager that owns the queue [default: the connected queue manager]
     #[arg(value_name = "QMGR")]
     qmgr: Option<QMgrName>,
     #[command(flatten)]
     connect: AdminConnectArgs,
-    /// End when nothing came for so many seconds
+    /// Exit after this many seconds without a message
     #[arg(long, value_name = "SECS", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=2_000_000))]
     wait: u32,
-    /// End after so many messages
+    /// Exit after this many messages
     #[arg(long, value_name = "N")]
     count: Option<u64>,
-    /// Only the message with this MsgId: up to 48 hexadecimal digits
+    /// Show only the message with this MsgId (up to 48 hexadecimal digits)
     #[arg(long, value_name = "HEX", value_parser = parse_id)]
     id: Option<MsgId>,
-    /// Show no more than so many bytes of the data of each message
+    /// Maximum number of data bytes to show per message
     #[arg(long, value_name = "N")]
     max_bytes: Option<usize>,
     /// Print a JSON object for each message
@@ -61,7 +63,9 @@ pub(in crate::cli) struct BrowseArgs {
 fn parse_id(text: &str) -> Result<MsgId, String> {
     let digits = text.strip_prefix("X'").and_then(|rest| rest.strip_suffix('\'')).unwrap_or(text);
     let id = MsgId::from_hex(digits).filter(|id| !id.is_none());
-    id.ok_or_else(|| "a MsgId is an even number of hexadecimal digits, 48 at most, not all zeros".to_owned())
+    id.ok_or_else(|| {
+        "a MsgId must be an even number of hexadecimal digits, at most 48, and not all zeros".to_owned()
+    })
 }
 
 pub(in crate::cli) fn run(args: &BrowseArgs) -> anyhow::Result<()> {
@@ -104,7 +108,7 @@ async fn browse(args: &BrowseArgs) -> anyhow::Result<()> {
     connection.close(opened.handle, CloseOptions::empty()).await?;
     connection.disconnect().await?;
     if let Some(id) = args.id.filter(|_| number == 0) {
-        anyhow::bail!("there is no message with MsgId {id} on {}", args.queue);
+        anyhow::bail!("no message with MsgId {id} on {}", args.queue);
     }
     if !args.json && number < count {
         writeln!(out, "no more messages")?;

@@ -23,15 +23,15 @@ pub(in crate::cli) struct GetArgs {
     /// Queue to get from
     #[arg(value_name = "QUEUE")]
     queue: ObjectName,
-    /// Queue manager of the queue [default: the one connected to]
+    /// Queue manager that owns the queue [default: the connected queue manager]
     #[arg(value_name = "QMGR")]
     qmgr: Option<QMgrName>,
     #[command(flatten)]
     connect: ConnectArgs,
-    /// End when nothing came for so many seconds
+    /// Exit after this many seconds without a message
     #[arg(long, value_name = "SECS", default_value_t = 15, value_parser = clap::value_parser!(u32).range(0..=2_000_000))]
     wait: u32,
-    /// End after so many messages
+    /// Exit after this many messages
     #[arg(long, value_name = "N")]
     count: Option<u64>,
     /// Print a JSON object for each message, with descriptor fields

@@ -25,24 +25,24 @@ pub(in crate::cli) struct PutArgs {
     /// Queue to put to
     #[arg(value_name = "QUEUE")]
     queue: ObjectName,
-    /// Queue manager of the queue, such as GATE1 for devices [default: the one connected to]
+    /// Queue manager that owns the queue, such as GATE1 for devices [default: the connected queue manager]
     #[arg(value_name = "QMGR")]
     qmgr: Option<QMgrName>,
     #[command(flatten)]
     connect: ConnectArgs,
-    /// Put the content of this file as one message, instead of the lines of standard input
+    /// Put the contents of this file as one message instead of reading standard input
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Put each message so many times
+    /// Number of times to put each message
     #[arg(long, value_name = "N", default_value_t = 1)]
     count: u64,
-    /// Messages survive a restart, whatever the queue's definition says
+    /// Put persistent messages, regardless of the queue's default persistence
     #[arg(long)]
     persistent: bool,
-    /// Messages are requests with this reply-to queue
+    /// Put request messages with this reply-to queue
     #[arg(long, value_name = "Q")]
     reply_to: Option<QName>,
-    /// A message property with a text as its value; may be given several times
+    /// Set a string message property; can be repeated
     #[arg(long = "property", value_name = "NAME=VALUE")]
     properties: Vec<String>,
     /// Print a JSON object for each message that was put
@@ -78,7 +78,7 @@ async fn put_all(args: &PutArgs) -> anyhow::Result<()> {
             let mut input = BufReader::new(tokio::io::stdin());
             while let Some(line) = next_line(&mut input)
                 .await
-                .with_context(|| format!("{}, then the input failed", putter.total()))?
+                .with_context(|| format!("{}, then reading the input failed", putter.total()))?
             {
                 putter.put(line.into()).await?;
             }
@@ -97,7 +97,7 @@ async fn read_file(file: &Path) -> anyhow::Result<Bytes> {
     read.await.with_context(|| format!("cannot read {}", file.display()))?;
     anyhow::ensure!(
         data.len() as u64 <= MESSAGE_BYTES_MAX,
-        "{} is longer than a message can be, {MESSAGE_BYTES_MAX} bytes",
+        "{} exceeds the maximum message length of {MESSAGE_BYTES_MAX} bytes",
         file.display()
     );
     Ok(data.into())
@@ -124,7 +124,11 @@ impl Putter<'_> {
             let pmo = Mqpmo { options, ..Mqpmo::default() };
             let put = self.connection.put(self.handle, md, pmo, data.clone()).await.with_context(|| {
                 let before = self.done;
-                format!("message {} for {} ({before} before it were put)", before + 1, self.args.target())
+                format!(
+                    "message {} for {} ({before} earlier messages were put)",
+                    before + 1,
+                    self.args.target()
+                )
             })?;
             self.done += 1;
             if put.reason != Reason::NONE {
@@ -165,7 +169,7 @@ impl PutArgs {
     fn properties(&self) -> anyhow::Result<Properties> {
         let mut properties = Properties::default();
         for given in &self.properties {
-            let wrong = || format!("--property {given:?} is not NAME=VALUE");
+            let wrong = || format!("invalid --property {given:?}: expected NAME=VALUE");
             let (name, value) = given.split_once('=').with_context(wrong)?;
             properties.set(name, PropertyValue::String(value.to_owned())).with_context(wrong)?;
         }

@@ -18,13 +18,14 @@ pub(in crate::cli) const ADMIN_CHANNEL: &str = "DEV.ADMIN.SVRCONN";
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct ConnectArgs {
-    /// Channel and address [default: DEV.APP.SVRCONN, of administrators DEV.ADMIN.SVRCONN, at 127.0.0.1(1414)]
+    /// Channel and address [default: DEV.APP.SVRCONN at 127.0.0.1(1414); DEV.ADMIN.SVRCONN for administration
+    /// tools]
     #[arg(long, value_name = "CHANNEL/TCP/host(port)", env = "MQSERVER")]
     connect: Option<String>,
-    /// User to connect as; the password comes from MQ_PASSWORD, --password-file, or the terminal
+    /// User to connect as; the password is read from MQ_PASSWORD, --password-file or a prompt
     #[arg(long, value_name = "USER")]
     user: Option<String>,
-    /// File whose first line is the password
+    /// Read the password from the first line of this file
     #[arg(long, value_name = "FILE", requires = "user")]
     password_file: Option<PathBuf>,
 }
@@ -64,7 +65,7 @@ impl ConnectArgs {
     }
 }
 
-/// How an administrator's tool connects: over an MQ channel if one is named, else through the admin listener of the service.
+/// Connection options of an administration tool: an MQ channel if one is given, otherwise the admin listener.
 #[derive(Debug, Args)]
 pub(in crate::cli) struct AdminConnectArgs {
     #[command(flatten)]

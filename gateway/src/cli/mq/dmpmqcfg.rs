@@ -13,23 +13,25 @@ use crate::service::Offline;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Example:\n  mqe-gateway dmpmqcfg > objects.mqsc\n  mqe-gateway dmpmqcfg -t queue -n 'SHOP.*' -o 1line\n\n\
-                  Passwords are left out. What comes back with runmqsc is the same objects."
+    after_help = "Example:\n  mqe-gateway dmpmqcfg > objects.mqsc\n  mqe-gateway dmpmqcfg -t queue -n 'SHOP.*' -o \
+         1line\n\n\
+         Passwords are omitted. Running the output through runmqsc recreates the objects."
 )]
 pub(in crate::cli) struct DmpmqcfgArgs {
-    /// The queue manager: it is an error if it has another name [default: whichever it is]
+    /// Expected queue manager name; the command fails if it differs [default: any]
     #[arg(short = 'm', value_name = "QMGR")]
     qmgr: Option<QMgrName>,
-    /// A command over several lines, or in one
+    /// Output format: several lines per command, or one
     #[arg(short = 'o', value_name = "FORM", default_value = "mqsc")]
     form: Form,
-    /// Only objects of this type: qmgr, queue, channel, clntconn, process, namelist, listener, service, authinfo, topic, sub, comminfo, chlauth, authrec
+    /// Export only objects of this type: qmgr, queue, channel, clntconn, process, namelist, listener,
+    /// service, authinfo, topic, sub, comminfo, chlauth, authrec
     #[arg(short = 't', value_name = "TYPE", default_value = "all")]
     kind: String,
-    /// Only objects with this name, which may end with *
+    /// Export only objects with this name; a trailing * is a wildcard
     #[arg(short = 'n', value_name = "NAME", default_value = "*")]
     name: String,
-    /// Connect as a client, as --connect or MQSERVER says, and ask the command server
+    /// Connect as an MQ client (see --connect or MQSERVER) and use the command server
     #[arg(short = 'c')]
     client: bool,
     #[command(flatten)]
@@ -67,5 +69,5 @@ pub(in crate::cli) fn run(args: &DmpmqcfgArgs) -> anyhow::Result<()> {
             }
         }
     }
-    out.flush().context("the definitions could not be written")
+    out.flush().context("cannot export the definitions")
 }

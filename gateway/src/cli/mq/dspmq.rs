@@ -19,18 +19,18 @@ const STATUS_COLUMN: usize = 58;
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  mqe-gateway dspmq\n  mqe-gateway dspmq --data /var/lib/mqe -m QM1 -o all\n\n\
-                  Looks at the data directory, and at the data directories directly below it."
+         Searches the data directory and its immediate subdirectories."
 )]
 pub(in crate::cli) struct DspmqArgs {
     #[command(flatten)]
     place: Place,
-    /// Only this queue manager
+    /// Show only this queue manager
     #[arg(short = 'm', value_name = "NAME")]
     name: Option<String>,
-    /// What to show: status, or all (with gateway, data directory and addresses)
+    /// Fields to show: status, or all (adds the gateway, data directory and addresses)
     #[arg(short = 'o', value_name = "WHAT", value_enum, default_value_t = What::Status, hide_possible_values = true)]
     what: What,
-    /// Print a JSON object for each queue manager, with all there is
+    /// Print a JSON object with all fields for each queue manager
     #[arg(long)]
     json: bool,
 }
@@ -99,7 +99,7 @@ pub(in crate::cli) fn run(args: &DspmqArgs) -> anyhow::Result<()> {
     }
     if let Some(name) = &args.name {
         found.retain(|found| found.endpoints.queue_manager == *name);
-        anyhow::ensure!(!found.is_empty(), "there is no queue manager {name} below {}", root.display());
+        anyhow::ensure!(!found.is_empty(), "queue manager {name} not found under {}", root.display());
     }
     let mut out = io::stdout();
     for found in found {
@@ -110,7 +110,7 @@ pub(in crate::cli) fn run(args: &DspmqArgs) -> anyhow::Result<()> {
 
 /// The directory itself and those directly below it, as far as they are data directories.
 fn data_directories(root: &Path) -> anyhow::Result<Vec<PathBuf>> {
-    let failed = || format!("cannot look into {} (--data DIR says where else)", root.display());
+    let failed = || format!("cannot read {}; use --data DIR to specify another directory", root.display());
     let mut below = Vec::new();
     for entry in std::fs::read_dir(root).with_context(failed)? {
         let path = entry.with_context(failed)?.path();
@@ -125,7 +125,7 @@ fn data_directories(root: &Path) -> anyhow::Result<Vec<PathBuf>> {
 
 impl Found {
     fn look(data: PathBuf) -> anyhow::Result<Self> {
-        let in_use = || tools::is_in_use(&data).with_context(|| format!("cannot look at {}", data.display()));
+        let in_use = || tools::is_in_use(&data).with_context(|| format!("cannot access {}", data.display()));
         // It may end between two looks: what it says as the last thing is believed only if it was so before and after.
         let mut before = in_use()?;
         let (in_use, endpoints) = loop {

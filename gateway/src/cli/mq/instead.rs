@@ -5,11 +5,10 @@ use std::ffi::OsString;
 use clap::Args;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Example:\n  mqe-gateway run\n\nWhatever it is given, it only says what to do instead."
-)]
+#[command(after_help = "Example:\n  mqe-gateway run\n\n\
+         This command ignores its arguments and prints the mqe-gateway equivalent.")]
 pub(in crate::cli) struct InsteadArgs {
-    /// Whatever the command has in IBM MQ
+    /// Arguments of the IBM MQ command; ignored
     #[arg(value_name = "ARGUMENT", trailing_var_arg = true, allow_hyphen_values = true, hide = true)]
     _arguments: Vec<OsString>,
 }
@@ -27,20 +26,22 @@ impl Instead {
     fn advice(self) -> &'static str {
         match self {
             Self::Crtmqm => {
-                "crtmqm is not needed: a queue manager is made by its first start, mqe-gateway run --data DIR; \
-                 mqe-gateway init DIR writes a configuration for its name and its objects"
+                "crtmqm is not needed: mqe-gateway run --data DIR creates the queue manager on first \
+                 start; mqe-gateway init DIR writes a configuration in which to set its name and objects"
             }
             Self::Strmqm => {
-                "strmqm is not needed: mqe-gateway run --data DIR starts the queue manager and stays in the \
-                 foreground, as a service manager wants it"
+                "strmqm is not needed: mqe-gateway run --data DIR starts the queue manager in the \
+                 foreground, as service managers expect"
             }
             Self::Endmqm => {
-                "endmqm is not needed: send SIGTERM to the process of mqe-gateway run (kill PID, or stop the \
-                 service); what is in flight is finished first, a second SIGTERM ends it at once"
+                "endmqm is not needed: send SIGTERM to the mqe-gateway run process (kill PID, or stop \
+                 the service); it finishes in-flight work first, and a second SIGTERM stops it \
+                 immediately"
             }
             Self::Runmqchi => {
-                "runmqchi is not needed: channel initiators run in the service; SCHINIT says whether one starts with it, and \
-                 START CHINIT INITQ(NAME) in mqe-gateway runmqsc starts another"
+                "runmqchi is not needed: channel initiators run in the service; SCHINIT controls whether \
+                 one starts automatically, and START CHINIT INITQ(NAME) in mqe-gateway runmqsc starts \
+                 another"
             }
         }
     }

@@ -24,7 +24,7 @@ pub(in crate::cli) async fn next_line(
     }
     anyhow::ensure!(
         line.len() as u64 <= MESSAGE_BYTES_MAX,
-        "a line is longer than a message can be, {MESSAGE_BYTES_MAX} bytes"
+        "a line exceeds the maximum message length of {MESSAGE_BYTES_MAX} bytes"
     );
     Ok(Some(line))
 }

@@ -10,7 +10,8 @@ use crate::config::suggestion;
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  mqe-gateway mqrc 2085\n  mqe-gateway mqrc MQRC_UNKNOWN_OBJECT_NAME")]
 pub(in crate::cli) struct MqrcArgs {
-    /// Number (decimal, or hexadecimal with 0x) or name, with or without MQRC_ or MQRCCF_
+    /// Reason code as a number (decimal, or hexadecimal with 0x) or a name (the MQRC_ or MQRCCF_ prefix is
+    /// optional)
     #[arg(value_name = "CODE|NAME")]
     code: String,
     /// Print a JSON object
@@ -38,7 +39,7 @@ fn find(text: &str) -> anyhow::Result<Reason> {
     };
     if let Some(number) = number {
         return Reason::ALL.iter().copied().find(|reason| reason.0 == number).ok_or_else(|| {
-            anyhow::anyhow!("{text} is not a reason code that this version knows: see the reason codes in the MQ documentation")
+            anyhow::anyhow!("unknown reason code {text}; see the reason codes in the MQ documentation")
         });
     }
     let name = text.to_ascii_uppercase();
@@ -46,7 +47,7 @@ fn find(text: &str) -> anyhow::Result<Reason> {
     let short = |reason: &Reason| reason.name().and_then(unprefixed);
     Reason::ALL.iter().copied().find(|reason| short(reason) == Some(name)).ok_or_else(|| {
         let near = suggestion(name, Reason::ALL.iter().filter_map(short));
-        anyhow::anyhow!("{text:?} is not the name of a reason code{near}")
+        anyhow::anyhow!("unknown reason code name {text:?}{near}")
     })
 }
 
@@ -73,7 +74,7 @@ mod tests {
             let message = find(text).unwrap_err().to_string();
             assert!(message.contains(part), "{message}");
         };
-        refuse("1", "1 is not a reason code");
+        refuse("1", "unknown reason code 1");
         refuse("MQRC_UNKNOWN_OBJET_NAME", "did you mean `UNKNOWN_OBJECT_NAME`?");
     }
 }

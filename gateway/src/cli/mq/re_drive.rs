@@ -11,30 +11,32 @@ use crate::dead_letters::{Only, Settings, Table};
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Example:\n  mqe-gateway re-drive --dry-run\n  mqe-gateway re-drive --where 'REASON(MQRC_Q_FULL) DESTQ(SHOP.*)' --rate 50\n  \
-                  mqe-gateway re-drive --id 414D5120514D31202020202020202020682B1A6701000000\n\n\
-                  --dry-run counts them by reason, queue and what would be done. A letter loses its dead-letter header and is as it was \
-                  before. One that fails again stays, and it is said why.\n\
-                  --where takes the patterns of runmqdlq: APPLIDAT APPLNAME APPLTYPE DESTQ DESTQM FEEDBACK FORMAT MSGTYPE PERSIST REASON \
-                  REPLYQ REPLYQM USERID"
+    after_help = "Example:\n  mqe-gateway re-drive --dry-run\n  mqe-gateway re-drive --where 'REASON(MQRC_Q_FULL) \
+         DESTQ(SHOP.*)' --rate 50\n  mqe-gateway re-drive --id \
+         414D5120514D31202020202020202020682B1A6701000000\n\n\
+         A retried message has its dead-letter header removed. If the retry fails, the message stays on \
+         the queue and the reason is printed.\n\
+         --dry-run counts the messages by reason, queue and action.\n\
+         --where accepts the runmqdlq pattern keywords: APPLIDAT APPLNAME APPLTYPE DESTQ DESTQM FEEDBACK \
+         FORMAT MSGTYPE PERSIST REASON REPLYQ REPLYQM USERID"
 )]
 pub(in crate::cli) struct ReDriveArgs {
-    /// The queue with the dead letters [default: the queue manager's DEADQ]
+    /// Dead-letter queue [default: the queue manager's DEADQ]
     #[arg(value_name = "QUEUE")]
     queue: Option<QName>,
-    /// The queue manager: it is an error if it has another name [default: whichever it is]
+    /// Expected queue manager name; the command fails if it differs [default: any]
     #[arg(value_name = "QMGR")]
     qmgr: Option<QMgrName>,
-    /// Only the message with this MsgId, 48 hexadecimal digits
+    /// Retry only the message with this MsgId (48 hexadecimal digits)
     #[arg(long, value_name = "ID", value_parser = msg_id)]
     id: Option<MsgId>,
-    /// Only those that fit these patterns
+    /// Retry only messages that match these patterns
     #[arg(long = "where", value_name = "PATTERNS", default_value = "", hide_default_value = true)]
     patterns: String,
-    /// At most so many a second
+    /// Maximum number of messages to retry per second
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     rate: Option<u32>,
-    /// Say what would be done with how many, and do nothing
+    /// Summarise what would be retried without changing anything
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -54,7 +56,7 @@ pub(in crate::cli) fn run(args: &ReDriveArgs) -> anyhow::Result<()> {
             args.connect.connect("re-drive", ADMIN_CHANNEL, args.qmgr.unwrap_or(QMgrName::BLANK)).await?;
         work(connection, args.queue, settings, std::io::stdout()).await
     })
-    .context("not all dead letters were looked at")?;
+    .context("not all dead letters were processed")?;
     Ok(())
 }
 
@@ -63,5 +65,5 @@ fn msg_id(text: &str) -> Result<MsgId, String> {
     let byte = |at: usize| digits.get(at..at + 2).and_then(|digits| u8::from_str_radix(digits, 16).ok());
     let bytes: Option<Vec<u8>> = (0..digits.len()).step_by(2).map(byte).collect();
     let id = bytes.and_then(|bytes| <[u8; 24]>::try_from(bytes).ok());
-    id.map(MsgId).ok_or_else(|| "a MsgId has 48 hexadecimal digits, as amqsbcg shows it".to_owned())
+    id.map(MsgId).ok_or_else(|| "a MsgId must be 48 hexadecimal digits, as shown by amqsbcg".to_owned())
 }

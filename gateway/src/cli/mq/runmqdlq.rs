@@ -21,31 +21,34 @@ const FAILED: u8 = 8;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Example:\n  mqe-gateway runmqdlq DEV.DEAD.LETTER.QUEUE < dead.rules\n  mqe-gateway runmqdlq -f dead.rules --dry-run\n\n\
-                  A table, one entry a line (+ at the end of a line continues it):\n\
-                  \x20 WAIT(NO) RETRYINT(30)\n\
-                  \x20 REASON(MQRC_Q_FULL) ACTION(RETRY) RETRY(5)\n\
-                  \x20 DESTQ(SHOP.*) ACTION(FWD) FWDQ(SHOP.REPAIR) HEADER(NO)\n\
-                  \x20 ACTION(FWD) FWDQ(REALLY.DEAD)\n\n\
-                  The first rule that fits is tried, RETRY times and RETRYINT seconds apart, then the next one that fits. \
-                  What no rule settles stays. Without WAIT it never ends by itself.\n\n\
-                  A trigger monitor can start it, also with nothing but the rules: the trigger message says the queue.\n\n\
-                  Exit status: 0 the queue has no letters left, 4 some are left, 8 it could not begin or go on"
+    after_help = "Example:\n  mqe-gateway runmqdlq DEV.DEAD.LETTER.QUEUE < dead.rules\n  mqe-gateway runmqdlq -f \
+         dead.rules --dry-run\n\n\
+         A rules table has one entry per line (a trailing + continues the line):\n\
+         \x20 WAIT(NO) RETRYINT(30)\n\
+         \x20 REASON(MQRC_Q_FULL) ACTION(RETRY) RETRY(5)\n\
+         \x20 DESTQ(SHOP.*) ACTION(FWD) FWDQ(SHOP.REPAIR) HEADER(NO)\n\
+         \x20 ACTION(FWD) FWDQ(REALLY.DEAD)\n\n\
+         The first matching rule is tried RETRY times, RETRYINT seconds apart, followed by the next \
+         matching rule. Messages that no rule handles stay on the queue. Without WAIT the handler runs \
+         until it is stopped.\n\n\
+         When a trigger monitor starts the handler, the queue name can come from the trigger message.\n\n\
+         Exit status: 0 no dead letters remain, 4 some remain, 8 the handler could not start or continue."
 )]
 pub(in crate::cli) struct RunmqdlqArgs {
-    /// The queue with the dead letters [default: INPUTQ of the table, else the queue manager's DEADQ]
+    /// Dead-letter queue [default: INPUTQ in the rules table, otherwise the queue manager's DEADQ]
     #[arg(value_name = "QUEUE", value_parser = queue)]
     queue: Option<QName>,
-    /// The queue manager: it is an error if it has another name [default: INPUTQM of the table, else whichever it is]
+    /// Expected queue manager name; the command fails if it differs [default: INPUTQM in the rules table,
+    /// otherwise any]
     #[arg(value_name = "QMGR", value_parser = q_mgr)]
     qmgr: Option<QMgrName>,
-    /// A trigger monitor puts its trigger message behind both
+    /// Trigger message, appended by a trigger monitor
     #[arg(hide = true)]
     _trigger: Option<String>,
-    /// The rules table; without it, standard input is read to its end
+    /// Rules table file [default: standard input]
     #[arg(short = 'f', long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Say which rule would do what with each letter, and do nothing
+    /// Show the rule and action for each message without changing anything
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -91,7 +94,7 @@ fn read_table(args: &RunmqdlqArgs) -> anyhow::Result<Table> {
         for mistake in &mistakes {
             telemetry::print_error(format_args!("{source}:{mistake}"));
         }
-        anyhow::anyhow!("the rules table has mistakes: {}; nothing is done", mistakes.len())
+        anyhow::anyhow!("the rules table has errors: {}; no messages were processed", mistakes.len())
     })
 }
 
@@ -121,14 +124,14 @@ pub(in crate::cli) async fn work(
         Some(queue) => queue,
         None => dead_letter_queue(&mut connection)
             .await?
-            .context("the queue manager has no DEADQ: name a queue")?,
+            .context("the queue manager has no DEADQ; specify a queue")?,
     };
     let dry_run = settings.dry_run;
     let handler = Handler::open(connection, queue, settings, &mut out).await;
     let totals = handler.with_context(|| format!("cannot open {queue}"))?.run().await?;
     let Totals { put, discarded, left } = totals;
     if dry_run {
-        writeln!(out, "{queue}: {left} dead letters, nothing was done")?;
+        writeln!(out, "{queue}: {left} dead letters; dry run, nothing was changed")?;
     } else {
         writeln!(out, "{queue}: {put} put, {discarded} discarded, {left} left")?;
     }

@@ -31,30 +31,33 @@ const WAIT_SECONDS: u32 = 30;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Example:\n  mqe-gateway runmqsc < objects.mqsc\n  echo 'DISPLAY QLOCAL(*) CURDEPTH' | mqe-gateway runmqsc -e\n  \
-                  mqe-gateway runmqsc -v -f objects.mqsc\n  \
-                  mqe-gateway runmqsc --connect 'DEV.ADMIN.SVRCONN/TCP/mq.example.com(1414)' < objects.mqsc\n\nExit status: 0 all was done, 10 a command was wrong or failed, 20 nothing could be done."
+    after_help = "Example:\n  mqe-gateway runmqsc < objects.mqsc\n  echo 'DISPLAY QLOCAL(*) CURDEPTH' | \
+         mqe-gateway runmqsc -e\n  mqe-gateway runmqsc -v -f objects.mqsc\n  mqe-gateway runmqsc \
+         --connect 'DEV.ADMIN.SVRCONN/TCP/mq.example.com(1414)' < objects.mqsc\n\n\
+         Exit status: 0 all commands succeeded, 10 a command was invalid or failed, 20 no commands could \
+         be run."
 )]
 pub(in crate::cli) struct RunmqscArgs {
-    /// The queue manager: it is an error if it has another name [default: whichever it is]
+    /// Expected queue manager name; the command fails if it differs [default: any]
     #[arg(value_name = "QMGR")]
     qmgr: Option<QMgrName>,
     /// Do not echo the commands
     #[arg(short = 'e')]
     no_echo: bool,
-    /// Print one JSON object for each command and nothing else: outcome (done, failed, syntax-error), AMQ number, text
+    /// Print only a JSON object per command, with its outcome (done, failed, syntax-error), AMQ number and
+    /// text
     #[arg(long)]
     json: bool,
-    /// Read and check the commands, and do none of them
+    /// Check the syntax of the commands without running them
     #[arg(short = 'v')]
     verify: bool,
-    /// Connect as a client, as --connect or MQSERVER says, and have the commands done by the command server
+    /// Connect as an MQ client (see --connect or MQSERVER) and use the command server
     #[arg(short = 'c')]
     client: bool,
-    /// The same, and wait so many seconds for an answer [default: 30]
+    /// Connect as an MQ client and wait this many seconds for each response [default: 30]
     #[arg(short = 'w', value_name = "SECS", value_parser = clap::value_parser!(u32).range(1..=999_999))]
     wait: Option<u32>,
-    /// Connect to this queue manager, and send the commands from there to QMGR
+    /// Connect to this queue manager and route the commands through it to QMGR
     #[arg(short = 'm', value_name = "QMGR", requires = "qmgr")]
     via: Option<QMgrName>,
     #[command(flatten)]
@@ -201,7 +204,8 @@ impl Target {
         let directory = config.store.directory.clone();
         anyhow::ensure!(
             store::tools::is_data_directory(&directory),
-            "there is no queue manager in {}: start the service (`mqe-gateway run`), or give its directory with --data",
+            "no queue manager found in {}; start the service (`mqe-gateway run`) or specify its \
+             directory with --data",
             directory.display()
         );
         let offline = offline(config).with_context(|| format!("cannot open {}", directory.display()))?;
@@ -219,9 +223,9 @@ impl Target {
         let answer = String::from_utf8_lossy(&answer);
         anyhow::ensure!(!failed, "{}", answer.trim());
         let name = answer.split_once("QMNAME(").and_then(|(_, rest)| rest.split(')').next());
-        let name = name.context("the queue manager did not say its name")?.to_owned();
+        let name = name.context("the queue manager did not report its name")?.to_owned();
         if let Some(wanted) = wanted.filter(|wanted| wanted.to_string() != name) {
-            anyhow::bail!("AMQ8118E: there is no queue manager {wanted} here: this is {name}");
+            anyhow::bail!("AMQ8118E: queue manager {wanted} not found; this queue manager is {name}");
         }
         Ok(name)
     }
@@ -242,7 +246,7 @@ impl Target {
             Self::Running(service) => {
                 let answer = service.get(path)?;
                 anyhow::ensure!(answer.status == 200, "{} (status {})", answer.body.trim(), answer.status);
-                serde_json::from_str(&answer.body).context("the answer is no text")
+                serde_json::from_str(&answer.body).context("the response is not valid text")
             }
             Self::Stopped(offline) => {
                 let (kinds, pattern) = definition_filter(kind, name).map_err(anyhow::Error::msg)?;
@@ -263,7 +267,7 @@ impl Target {
             Self::Verify | Self::CommandServer(_) => Ok(RouteReport::default()),
             Self::Running(service) => {
                 let path = format!("/route?queue={}&q_mgr={}", path_part(queue), path_part(q_mgr));
-                serde_json::from_str(&service.get_json(&path)?).context("the answer is not a report")
+                serde_json::from_str(&service.get_json(&path)?).context("cannot parse the service's response")
             }
             Self::Stopped(offline) => offline.route(registry, queue, q_mgr),
         }

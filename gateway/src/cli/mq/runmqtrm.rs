@@ -34,27 +34,32 @@ const GOOD_CONNECTION: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Example:\n  mqe-gateway runmqtrm -q SYSTEM.DEFAULT.INITIATION.QUEUE\n  mqe-gateway runmqtrm -q SHOP.INITQ --shell --programs 20\n\n\
-                  It runs APPLICID, the trigger message as one argument (MQTMC2, 732 bytes), and ENVRDATA. Without --shell these are words, \
-                  with quotation marks where they hold blanks; what only a shell could do (> < | & $ *) is not started.\n\
-                  What cannot be started goes to the dead-letter queue with feedback 265, 266 or 267.\n\
-                  Whoever may put to the initiation queue may run programs as the user of this monitor.\n\n\
-                  A trigger message is taken when its program has started. If the monitor or its connection ends between the two, \
-                  the program is started once more: it must not mind an empty queue.\n\n\
-                  Exit status: 0 it was asked to end or the queue manager ends, 10 an error ended it, 20 it could not start. \
-                  Programs that it has started go on. When a connection breaks it makes another one."
+    after_help = "Example:\n  mqe-gateway runmqtrm -q SYSTEM.DEFAULT.INITIATION.QUEUE\n  mqe-gateway runmqtrm -q \
+         SHOP.INITQ --shell --programs 20\n\n\
+         The monitor runs APPLICID with the trigger message (MQTMC2, 732 bytes) as one argument, \
+         followed by ENVRDATA. Without --shell, both attributes are split at spaces outside quotes, and \
+         commands that use shell syntax (> < | & $ *) are refused.\n\
+         If a program cannot be started, its trigger message goes to the dead-letter queue with feedback \
+         265, 266 or 267.\n\
+         Anyone who can put to the initiation queue can run programs as the monitor's user.\n\n\
+         A trigger message is removed after its program starts. If the monitor or its connection fails \
+         in between, the program is started again, so it must tolerate an empty queue. The monitor \
+         reconnects automatically, and programs keep running after it exits.\n\n\
+         Exit status: 0 stopped by a signal or queue manager shutdown, 10 stopped by an error, 20 could \
+         not start."
 )]
 pub(in crate::cli) struct RunmqtrmArgs {
-    /// The initiation queue
+    /// Initiation queue to monitor
     #[arg(short = 'q', value_name = "INITQ", default_value = "SYSTEM.DEFAULT.INITIATION.QUEUE")]
     queue: QName,
-    /// The queue manager: it is an error if it has another name [default: whichever it is]
+    /// Expected queue manager name; the command fails if it differs [default: any]
     #[arg(short = 'm', value_name = "QMGR")]
     qmgr: Option<QMgrName>,
-    /// Let /bin/sh read APPLICID and ENVRDATA, for redirections, variables and &; never the trigger message
+    /// Interpret APPLICID and ENVRDATA with /bin/sh, allowing redirections, variables and &; the trigger
+    /// message is never interpreted
     #[arg(long)]
     shell: bool,
-    /// Programs that may run at the same time; with 1 it waits for the end of each, as that of IBM MQ does
+    /// Maximum number of concurrent programs; with 1 the monitor waits for each to exit, as in IBM MQ
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     programs: u32,
     #[command(flatten)]
@@ -82,14 +87,14 @@ async fn serve(args: &RunmqtrmArgs) -> anyhow::Result<ExitCode> {
     loop {
         let begun = clock::now().instant;
         let Err(error) = monitor.serve(&stop).await else {
-            tracing::info!(queue = %args.queue, "the trigger monitor ends; programs that it has started go on");
+            tracing::info!(queue = %args.queue, "trigger monitor stopping; started programs keep running");
             return Ok(ExitCode::SUCCESS);
         };
         if ends(&error) {
             return Ok(ExitCode::SUCCESS);
         }
         if !error.is_broken() && error.reason() != Reason::GET_INHIBITED {
-            tracing::error!(queue = %args.queue, %error, "the trigger monitor cannot go on");
+            tracing::error!(queue = %args.queue, %error, "trigger monitor failed");
             return Ok(ExitCode::from(INTERRUPTED));
         }
         if clock::now().instant.duration_since(begun) > GOOD_CONNECTION {
@@ -98,7 +103,7 @@ async fn serve(args: &RunmqtrmArgs) -> anyhow::Result<ExitCode> {
         let mut why = error;
         monitor = loop {
             let wait = backoff.next();
-            tracing::warn!(queue = %args.queue, %why, again_in_ms = wait.as_millis(), "nothing is started now");
+            tracing::warn!(queue = %args.queue, %why, again_in_ms = wait.as_millis(), "triggering suspended; retrying after a delay");
             if stop.run_until_cancelled(tokio::time::sleep(wait)).await.is_none() {
                 return Ok(ExitCode::SUCCESS);
             }
@@ -115,7 +120,7 @@ async fn serve(args: &RunmqtrmArgs) -> anyhow::Result<ExitCode> {
 fn ends(error: &ClientError) -> bool {
     let ends = is_shutdown(error.reason());
     if ends {
-        tracing::info!(%error, "the queue manager ends, and the trigger monitor with it");
+        tracing::info!(%error, "the queue manager is ending; trigger monitor stopping");
     }
     ends
 }

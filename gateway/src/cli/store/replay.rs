@@ -18,7 +18,7 @@ pub(super) fn apply(plan: &Plan, place: &Place) -> anyhow::Result<Vec<String>> {
     let directory = place.directory()?;
     anyhow::ensure!(
         tools::is_data_directory(&directory),
-        "there is no store in {}: give the restored one with --data",
+        "no store found in {}; specify the restored store with --data",
         directory.display()
     );
     change_users(plan, &directory)?;
@@ -29,13 +29,16 @@ pub(super) fn apply(plan: &Plan, place: &Place) -> anyhow::Result<Vec<String>> {
             // 409 is expected: the plan does not know which devices the backup has.
             let Answer { status, body } =
                 service.ask("POST", "/operate", &serde_json::to_string(operation)?)?;
-            let is_settled = status == 200 || (status == 409 && !body.contains("ask again"));
-            anyhow::ensure!(is_settled, "not done: {} (status {status})", body.trim());
+            let is_settled = status == 200 || (status == 409 && !body.contains("retry the request"));
+            anyhow::ensure!(is_settled, "failed: {} (status {status})", body.trim());
         }
     } else if !plan.operations.is_empty() {
         replay::defer(&directory, &plan.operations)?;
     }
-    Ok(sentences(plan, if is_running { "now" } else { "by the next start, before it listens" }))
+    Ok(sentences(
+        plan,
+        if is_running { "now" } else { "at the next startup, before connections are accepted" },
+    ))
 }
 
 fn change_users(plan: &Plan, directory: &Path) -> anyhow::Result<()> {
@@ -87,20 +90,25 @@ fn sentences(plan: &Plan, when: &str) -> Vec<String> {
             plan.to_enrol.iter().collect(),
         ),
         (
-            "Give these devices their current tokens again (`devices rotate --at-once --file TOKENS`)",
+            "Set the current tokens of these devices again (`devices rotate --at-once --file TOKENS`)",
             plan.to_rotate.iter().collect(),
         ),
         (
             "Set the passwords of these users again (`users passwd`, `users add`)",
             plan.passwords.iter().collect(),
         ),
-        ("These devices were moved to another gateway and are here again", plan.moved.iter().collect()),
+        (
+            "These devices were moved to another gateway, but the restore brought them back",
+            plan.moved.iter().collect(),
+        ),
     ];
     let listed = lists.iter().filter(|(_, names)| !names.is_empty());
     let mut sentences: Vec<String> = listed.map(|(what, names)| format!("{what}: {}", some(names))).collect();
     sentences.extend(plan.rights.iter().map(|command| format!("Run this MQSC command again: {command}")));
     if sentences.is_empty() {
-        sentences.push("The audit trail has no change of credentials or rights since then".to_owned());
+        sentences.push(
+            "The audit trail records no changes to credentials or permissions since that time".to_owned(),
+        );
     }
     sentences.extend(plan.warnings.iter().map(|warning| format!("WARNING: {warning}")));
     sentences

@@ -24,7 +24,7 @@ pub(super) fn check(report: &CheckReport) -> String {
     let what = if report.backup { "backup" } else { "store" };
     line!(
         out,
-        "{what} {}: read {} in {} segments and {} files of bodies: {} messages, {} keys",
+        "{what} {}: read {} in {} segments and {} body files: {} messages, {} keys",
         report.directory,
         bytes(report.bytes),
         report.segments,
@@ -36,18 +36,18 @@ pub(super) fn check(report: &CheckReport) -> String {
         let place = offset.map_or_else(String::new, |offset| format!(" at {offset}"));
         line!(out, "\n{}: {path}{place}: {what}", word(*severity));
         if !affected.meaning.is_empty() {
-            line!(out, "  means  {}", affected.meaning);
+            line!(out, "  impact {}", affected.meaning);
         }
         if !affected.ids.is_empty() {
             line!(out, "  ids    {}", some(&affected.ids));
             line!(out, "  owners {}", some(&affected.owners.iter().map(|owner| owner.0).collect::<Vec<_>>()));
         }
-        line!(out, "  do     {to_do}");
+        line!(out, "  fix    {to_do}");
     }
     let damage = report.findings.iter().filter(|finding| finding.severity == Severity::Damage).count();
     match (damage, report.findings.len()) {
-        (0, 0) => line!(out, "nothing is wrong"),
-        (0, _) => line!(out, "\nnothing is damaged"),
+        (0, 0) => line!(out, "no problems found"),
+        (0, _) => line!(out, "\nno damage found"),
         (damage, _) => line!(out, "\n{damage} damaged"),
     }
     out
@@ -109,7 +109,7 @@ pub(super) fn stopped(stat: &StoppedStat) -> String {
     line!(out, "store        {} ({kind})", stat.directory);
     line!(out, "messages     {}, {} of records", stat.messages, bytes(stat.live_bytes));
     line!(out, "keys         {}", stat.keys);
-    line!(out, "units        {} prepared, {} cut off", stat.prepared, stat.cut_off);
+    line!(out, "transactions {} prepared, {} incomplete", stat.prepared, stat.cut_off);
     line!(out, "bodies       {} files, {}", stat.body_files, bytes(stat.body_bytes));
     line!(out, "on disk      {} in {} segments", bytes(stat.disk_bytes), stat.by_segment.len());
     line!(out, "checkpoint   {}, the journal ends at {}", stat.checkpoint, stat.end);
@@ -117,7 +117,7 @@ pub(super) fn stopped(stat: &StoppedStat) -> String {
     kinds(&mut out, KINDS.iter().copied().zip(stat.bytes_by_kind));
     segments(&mut out, stat.by_segment.iter().map(|s| (s.number, s.bytes, s.records, s.live)));
     if stat.faults > 0 {
-        line!(out, "\nWRONG: {} places are not as they were written: store check says which", stat.faults);
+        line!(out, "\nPROBLEM: {} locations are damaged; run `store check` for details", stat.faults);
     }
     out
 }
@@ -125,7 +125,7 @@ pub(super) fn stopped(stat: &StoppedStat) -> String {
 /// The same of a running service.
 pub(super) fn running(report: &StoreReport) -> String {
     let mut out = String::new();
-    line!(out, "store        {} (running, start {})", report.directory, report.start);
+    line!(out, "store        {} (running, start number {})", report.directory, report.start);
     line!(out, "messages     {}, {} live", report.messages, bytes(report.live_bytes));
     line!(out, "keys         {}", report.keys);
     line!(out, "bodies       {} files, {}", report.body_files, bytes(report.body_bytes));
@@ -133,19 +133,19 @@ pub(super) fn running(report: &StoreReport) -> String {
     line!(out, "checkpoints  {}, recoveries {}", report.checkpoints, report.recoveries);
     line!(
         out,
-        "written      {} in {} groups, {} by compaction",
+        "written      {} in {} group commits, {} by compaction",
         bytes(report.written_bytes),
         report.groups,
         bytes(report.moved_bytes)
     );
-    line!(out, "a sync       {} us half of them, {} us 99 of 100", report.sync_us.p50, report.sync_us.p99);
+    line!(out, "sync time    p50 {} us, p99 {} us", report.sync_us.p50, report.sync_us.p99);
     kinds(&mut out, report.bytes_by_kind.iter().map(|(kind, bytes)| (kind.as_str(), *bytes)));
     segments(&mut out, report.by_segment.iter().map(|s| (s.number, s.bytes, s.records, s.live)));
     if report.short_of_room {
-        line!(out, "\nWRONG: the disk is full, new messages are refused: make room");
+        line!(out, "\nPROBLEM: the disk is full and new messages are refused; free disk space");
     }
     for place in &report.damaged {
-        line!(out, "\nWRONG: {place}: stop the service and run store check");
+        line!(out, "\nPROBLEM: {place}; stop the service and run `store check`");
     }
     out
 }
@@ -201,11 +201,11 @@ pub(super) fn stopped_json(stat: &StoppedStat) -> Value {
 
 pub(super) fn backup(report: &BackupReport) -> String {
     let mut out = String::new();
-    line!(out, "backup in {}, of start {} at {}", report.to, report.start, report.position);
+    line!(out, "backup in {} (start number {}, taken at {})", report.to, report.start, report.position);
     line!(out, "copied    {} files, {}", report.files_copied, bytes(report.bytes_copied));
     if report.files_kept + report.removed > 0 {
         line!(out, "kept      {} files, {}", report.files_kept, bytes(report.bytes_kept));
-        line!(out, "removed   {} files that nothing needs any more", report.removed);
+        line!(out, "removed   {} obsolete files", report.removed);
     }
     out
 }
@@ -213,9 +213,15 @@ pub(super) fn backup(report: &BackupReport) -> String {
 pub(super) fn restore(report: &RestoreReport) -> String {
     let mut out = String::new();
     line!(out, "restored {}: {} files, {}", report.to, report.files, bytes(report.bytes));
-    line!(out, "the backup is of {}, start {} at {}", when(report.time_ms), report.start, report.position);
-    sentences(&mut out, "What it means:", &report.meaning);
-    sentences(&mut out, "What to do:", &report.to_do);
+    line!(
+        out,
+        "backup of {} (start number {}, taken at {})",
+        when(report.time_ms),
+        report.start,
+        report.position
+    );
+    sentences(&mut out, "Consequences:", &report.meaning);
+    sentences(&mut out, "Next steps:", &report.to_do);
     out
 }
 
@@ -249,14 +255,14 @@ pub(super) fn salvage(report: &SalvageReport) -> String {
     let mut out = String::new();
     line!(
         out,
-        "saved {} messages, {} keys, {} prepared units of {} into {}",
+        "saved {} messages, {} keys, {} prepared transactions from {} into {}",
         report.saved.len(),
         report.keys,
         report.prepared,
         report.from,
         report.to
     );
-    line!(out, "the list of everything is {}/salvage.json", report.to);
+    line!(out, "the full list is in {}/salvage.json", report.to);
     for lost in report.lost.iter().take(SHOWN_MAX) {
         line!(out, "\nLOST: {} at {}: {}", lost.path, lost.offset, lost.what);
         line!(out, "  records {}", lost.records);
@@ -267,20 +273,20 @@ pub(super) fn salvage(report: &SalvageReport) -> String {
     }
     let more = report.lost.len().saturating_sub(SHOWN_MAX);
     if more > 0 {
-        line!(out, "\nLOST: {more} more places, see the list");
+        line!(out, "\nLOST: {more} more locations; see the list");
     }
     if report.lost.is_empty() {
-        line!(out, "nothing is known to be lost");
+        line!(out, "no known losses");
     }
     if !report.doubtful.is_empty() {
         let doubtful: Vec<Id> = report.doubtful.iter().map(|doubt| doubt.id).collect();
-        line!(out, "\nDOUBTFUL: {} messages that were saved; the list says why", doubtful.len());
+        line!(out, "\nDOUBTFUL: {} saved messages; see the list for the reasons", doubtful.len());
         line!(out, "  ids     {}", some(&doubtful));
     }
     if report.undecided > 0 {
-        line!(out, "\n{} units were never decided: what they wrote was never real", report.undecided);
+        line!(out, "\n{} transactions were never committed; their writes were discarded", report.undecided);
     }
-    sentences(&mut out, "What to know:", &report.notes);
+    sentences(&mut out, "Notes:", &report.notes);
     out
 }
 
@@ -351,7 +357,7 @@ mod tests {
         );
         let json = check_json(&report);
         assert_eq!((&json["damaged"], &json["findings"][0]["severity"]), (&json!(true), &json!("damage")));
-        check_parts(&check(&CheckReport::default()), &["nothing is wrong\n"]);
+        check_parts(&check(&CheckReport::default()), &["no problems found\n"]);
     }
 
     #[test]
@@ -363,11 +369,11 @@ mod tests {
             &[
                 "starts       1, 2\n",
                 "SEGMENT  BYTES  RECORDS  LIVE  LIVE %\n      3   4096        8     2      25\n",
-                "WRONG: 1",
+                "PROBLEM: 1",
             ],
         );
         let report = StoreReport { short_of_room: true, start: 4, ..Default::default() };
-        check_parts(&running(&report), &["(running, start 4)", "WRONG: the disk is full"]);
+        check_parts(&running(&report), &["(running, start 4)", "PROBLEM: the disk is full"]);
     }
 
     #[test]
@@ -394,6 +400,6 @@ mod tests {
         );
         assert_eq!(salvage_json(&report)["lost"][0]["owners"], json!([4]));
         let restored = RestoreReport { time_ms: 0, meaning: vec!["so".to_owned()], ..Default::default() };
-        check_parts(&restore(&restored), &["1970-01-01T00:00:00Z", "What it means:\n- so\n"]);
+        check_parts(&restore(&restored), &["1970-01-01T00:00:00Z", "Consequences:\n- so\n"]);
     }
 }

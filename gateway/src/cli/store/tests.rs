@@ -56,7 +56,7 @@ fn from_a_store_to_a_backup_and_back() {
     // Nothing answers at that address, so what is asked of the service fails and says so.
     let part = format!("store check --data {data}");
     let error = format!("{:#}", command(&part).unwrap_err());
-    assert!(error.contains("needs a stopped service") && error.contains("in use"), "{error}");
+    assert!(error.contains("requires a stopped service") && error.contains("in use"), "{error}");
     for line in ["backup TO", "stat"] {
         let line = line.replace("TO", &backup);
         let error = command(&format!("store {line} --data {data} --admin 127.0.0.1:1")).unwrap_err();

@@ -1,4 +1,4 @@
-//! Takes a message from a transmission queue apart, and builds its dead letter.
+//! Parses a transmission queue message and builds its dead letter.
 
 use bytes::Bytes;
 use mq_wire::{Chars, Coding, Mqmd, Mqmde, Mqxqh, QMgrName, QName, Reader, Reason};

@@ -1,4 +1,5 @@
-//! The hand-over of a batch from a transmission queue to devices: one unit, one commit record (exactly-once.md#sources).
+//! Transfers a batch from a transmission queue to devices in one transaction with one commit record
+//! (exactly-once.md#sources).
 
 use std::collections::HashSet;
 

@@ -1,5 +1,5 @@
-//! The core's side of the outbox: where puts of devices go, what must reach other queue managers later, and the commands of the
-//! tasks that bring it there (exactly-once.md#device-to-mq).
+//! The core's side of the outbox: routes device puts, stores messages bound for remote queue managers, and
+//! handles commands from the tasks that forward them (exactly-once.md#device-to-mq).
 //!
 //! | key | value |
 //! |---|---|
@@ -209,7 +209,7 @@ impl Core {
             }
             OutboxCommand::Hold { source, id } => {
                 let held = self.outbox.hold(turn.mqe_now(), &source, id);
-                tracing::info!(source, %id, ?held, "a put finds no room there: its device's puts wait");
+                tracing::info!(source, %id, ?held, "the destination cannot accept a put now; holding the device's puts");
             }
         }
         turn.batch.commit(commit);
@@ -318,7 +318,7 @@ impl Core {
     ) -> Result<Id, Reason> {
         let entered = self.outbox.put(source, device, entry, unit, &mut turn.batch);
         entered.map_err(|error| {
-            tracing::warn!(%error, "nothing can be entered");
+            tracing::warn!(%error, "cannot add a message to the outbox");
             match error {
                 OutboxError::Full { .. } => Reason::Q_FULL,
                 OutboxError::NoTarget { .. } => Reason::UNKNOWN_REMOTE_Q_MGR,

@@ -1,5 +1,7 @@
-//! What is owed for messages that have ended (`mqe::area::Owed`): their records are read beside the core, and come back as
-//! commands, which make the report, the dead letter or the new put in one unit with the end of the debt (exactly-once.md#device-to-mq).
+//! Pending reports, dead letters and retries for deleted messages (`mqe::area::Owed`).
+//!
+//! Their records are read outside the core and return as commands. Each command puts the new message and
+//! clears the pending entry in one transaction (exactly-once.md#device-to-mq).
 
 use bytes::Bytes;
 use mq_wire::{Mqmd, QMgrName, Reason, ReportOptions};
@@ -67,7 +69,7 @@ impl Core {
         let message = match message {
             Ok(message) => message,
             Err(error) => {
-                let what = format!("message {id} of device {device}, for which {owed:?} is owed: {error}");
+                let what = format!("message {id} of device {device}, with pending {owed:?}: {error}");
                 self.damaged(id, what);
                 return self.area.unpaid(id, turn.now.instant);
             }
@@ -84,7 +86,7 @@ impl Core {
         let unit = turn.batch.new_unit();
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
         if let Err(reason) = self.put_owed(&device, message, owed, &mut commit, turn) {
-            tracing::warn!(%device, %id, ?owed, %reason, "what is owed for a message cannot be put now");
+            tracing::warn!(%device, %id, ?owed, %reason, "cannot put a pending report or dead letter yet");
             self.drop_unit(unit, turn);
             return self.area.unpaid(id, turn.now.instant);
         }

@@ -1,11 +1,14 @@
-//! Batches of remote sources (exactly-once.md#sources): durable but invisible, then visible when MQCMIT was done. What the journal knows of
-//! each source is keyed state; the last batch that is not decided is a unit that was prepared.
+//! Commits batches from remote sources (exactly-once.md#sources).
+//!
+//! A batch is first made durable but invisible, as a prepared transaction, and becomes visible once MQCMIT
+//! succeeds. Each source's progress is kept in the key-value state:
 //!
 //! | key | value |
 //! |---|---|
 //! | `gS` name | version, last committed batch, highest number used, the queue manager's identifier |
 //!
-//! The note of a prepared unit is `R`, version, number, source, devices whose message had expired, message ids.
+//! The note of a prepared transaction holds `R`, the version, the batch number, the source, the devices whose
+//! message had expired, and the message ids.
 
 use std::collections::BTreeMap;
 
@@ -76,7 +79,7 @@ impl Remotes {
             let Some(name) = key.strip_prefix(PREFIX) else { continue };
             let name = String::from_utf8_lossy(name).into_owned();
             let state = read_state(value)
-                .ok_or_else(|| anyhow::anyhow!("what the store says of source {name} cannot be read"))?;
+                .ok_or_else(|| anyhow::anyhow!("cannot read the stored state of source {name}"))?;
             remotes.0.insert(name, state);
         }
         for prepared in &recovered.prepared {

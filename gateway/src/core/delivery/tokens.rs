@@ -1,6 +1,8 @@
-//! Reply tokens: short names for reply-to queues of devices that do not fit into 48 characters together with the device's
-//! name. A table in the keyed state says what each stands for; it grows in the unit of the put that names a new
-//! one, and never shrinks, since nobody knows how long an application keeps an address.
+//! Reply tokens: short aliases for device reply-to queues that exceed 48 characters when combined with the
+//! device name.
+//!
+//! The key-value state maps each token to its queue. A token is added in the transaction of the first put
+//! that uses it and is never removed, because an application can keep an address indefinitely.
 //!
 //! | key | value |
 //! |---|---|
@@ -46,7 +48,7 @@ impl Tokens {
             let token = key.strip_prefix(PREFIX)?;
             let entry = read(token, value);
             if entry.is_none() {
-                tracing::error!(token = %String::from_utf8_lossy(token), "a reply token cannot be read");
+                tracing::error!(token = %String::from_utf8_lossy(token), "cannot read a reply token");
             }
             entry
         });
@@ -70,7 +72,7 @@ impl Tokens {
             return if *known == (device, queue) { Ok(false) } else { Err(Reason::MISSING_REPLY_TO_Q) };
         }
         if self.0.len() >= TOKENS_MAX {
-            tracing::warn!(%device, %queue, "refused: there are as many reply tokens as there may be");
+            tracing::warn!(%device, %queue, "refused: the reply token limit has been reached");
             return Err(Reason::MISSING_REPLY_TO_Q);
         }
         self.0.insert(token, (device, queue));

@@ -66,7 +66,7 @@ impl Core {
             PeerCommand::Answered { peer, answers } => {
                 for (device, answer) in answers {
                     if answer == Answer::Ended {
-                        tracing::info!(%device, %peer, "the other gateway serves the device now");
+                        tracing::info!(%device, %peer, "the device is now served by the other gateway");
                     }
                     self.area.peer_answered(now, peer, &device, answer, batch);
                 }
@@ -126,7 +126,7 @@ impl Core {
     pub(in crate::core) fn move_problems(&self) -> impl Iterator<Item = String> {
         self.area.troubled_moves().take(PROBLEMS_MAX).map(|(device, view)| {
             let (state, why) = (view.role.name(), view.trouble.unwrap_or_default());
-            format!("device {device} ({state}) waits for gateway {}: {why}", view.peer)
+            format!("device {device} ({state}) is waiting for gateway {}: {why}", view.peer)
         })
     }
 }

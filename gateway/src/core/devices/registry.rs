@@ -80,7 +80,7 @@ impl Core {
 
     pub(in crate::core) fn may_be_device(&self, device: &DeviceName) -> Result<(), String> {
         if self.is_own_name(device) {
-            return Err(format!("{device} is a name of the gateway itself: no device can have it"));
+            return Err(format!("{device} is a name of the gateway and cannot be used for a device"));
         }
         Ok(())
     }
@@ -88,7 +88,7 @@ impl Core {
     pub(in crate::core) fn add_device(&mut self, device: DeviceName, turn: &mut Turn) -> Done {
         self.may_be_device(&device)?;
         self.area.add_device(device, &mut turn.batch).map_err(said)?;
-        Ok(vec![format!("device {device} is known")])
+        Ok(vec![format!("device {device} is registered")])
     }
 
     /// All of them or none. The same token again is no error, so that a list that was cut short can be sent again.
@@ -98,11 +98,15 @@ impl Core {
             self.may_be_device(device)?;
             match self.area.standing(device).map(|(_, standing)| standing.credential) {
                 Ok(Credential::Token(old)) if old != *token => {
-                    return Err(format!("device {device} has a token already: `devices rotate` replaces it"));
+                    return Err(format!(
+                        "device {device} already has a token; use `devices rotate` to replace it"
+                    ));
                 }
                 // Else an old list would bring a stolen token back.
                 Ok(Credential::Revoked) => {
-                    return Err(format!("device {device} is revoked: `devices rotate` gives it a new token"));
+                    return Err(format!(
+                        "device {device} is revoked; use `devices rotate` to issue a new token"
+                    ));
                 }
                 Ok(_) | Err(OnboardError::Unknown { .. }) => {}
                 Err(error) => return Err(said(error)),
@@ -243,7 +247,7 @@ fn read_tokens(devices: &[DeviceToken]) -> Result<Vec<(DeviceName, TokenDigest)>
     let (mut seen, mut tokens) = (BTreeSet::new(), Vec::new());
     for DeviceToken { device, token_sha256 } in devices {
         if !seen.insert(device) {
-            return Err(format!("device {device} is named twice"));
+            return Err(format!("device {device} is listed twice"));
         }
         let wrong = || format!("device {device}: token_sha256 is not 64 or 32 hexadecimal digits");
         tokens.push((name(device)?, TokenDigest::from_hex(token_sha256).ok_or_else(wrong)?));

@@ -84,14 +84,14 @@ impl Rules {
         };
         let is_class = |name: &str| name.starts_with(['/', '@']);
         let why = if queue.starts_with("SYSTEM.") {
-            "SYSTEM queues are not for devices".to_owned()
+            "devices cannot use SYSTEM queues".to_owned()
         } else if is_class(q_mgr) || parts.is_some_and(|(_, device)| is_class(device)) {
             // At whatever queue manager: an alias or another gateway would make the copies.
             "a device cannot address a whole class".to_owned()
         } else if patterns.iter().any(fits) {
             return Ok(());
         } else {
-            format!("no pattern of {key} fits")
+            format!("no pattern in {key} matches")
         };
         let separator = if q_mgr.is_empty() { "" } else { "@" };
         Err(format!("{}{separator}{}: {why}", queue.escape_debug(), q_mgr.escape_debug()))

@@ -77,8 +77,8 @@ impl Refusals {
         let more = if count > NAMED_MAX { " ..." } else { "" };
         (count > 0).then(|| {
             format!(
-                "{count} devices were refused because their stored state is not the one that the gateway knows; to \
-                 readmit them: `mqe-gateway devices reset {names}{more}`, or with --file"
+                "{count} devices were refused because their stored state does not match the gateway's; \
+                 to readmit them: `mqe-gateway devices reset {names}{more}`, or with --file"
             )
         })
     }
@@ -87,7 +87,7 @@ impl Refusals {
         let (at_ms, why) = self.last.get(device)?.as_ref()?;
         let remedy = self.need_reset.get(device).map(|name| format!("; `devices reset {name}` readmits it"));
         Some(format!(
-            "a connection under its name was refused at {}: {why}{}",
+            "a connection with this name was refused at {}: {why}{}",
             time(*at_ms),
             remedy.unwrap_or_default()
         ))
@@ -102,11 +102,8 @@ impl Core {
             view.moving.as_ref().filter(|moving| !matches!(moving.role, Role::Home | Role::Leaving))
         {
             why.push(match moving.role {
-                Role::Away => format!("it has moved to gateway {}: ask there", moving.peer),
-                _ => format!(
-                    "it is served again when its move between here and gateway {} has ended",
-                    moving.peer
-                ),
+                Role::Away => format!("it has moved to gateway {}; query that gateway", moving.peer),
+                _ => format!("delivery resumes when its move to or from gateway {} finishes", moving.peer),
             });
             // It must log in here to be redirected.
             why.extend(self.inspector.refusals.of(name));
@@ -114,18 +111,18 @@ impl Core {
         }
         let state = standing.access.name();
         if !standing.access.may_connect() {
-            why.push(format!("it is {state} and may not connect: `devices enable {name}`"));
+            why.push(format!("it is {state} and cannot connect; run `devices enable {name}`"));
         }
         if !standing.access.takes_messages() {
             why.push(format!(
-                "it is {state}, so new messages for it are undelivered: `devices enable {name}`"
+                "it is {state}, so new messages for it are undelivered; run `devices enable {name}`"
             ));
         }
         if standing.paused {
-            why.push(format!("it is paused: `devices resume {name}`"));
+            why.push(format!("it is paused; run `devices resume {name}`"));
         }
         if standing.credential == Credential::Revoked {
-            why.push("its token is revoked: `devices rotate` gives it a new one".to_owned());
+            why.push("its token is revoked; run `devices rotate` to issue a new one".to_owned());
         }
         let refused = self.inspector.refusals.of(name);
         // One that was refused has the right name and address.
@@ -134,14 +131,19 @@ impl Core {
         why.extend(of_connection(&view).filter(|_| !is_explained));
         let messages = view.waiting + view.in_doubt;
         if messages >= policy.messages_max as usize || view.bytes >= policy.bytes_max / 10 * 9 {
-            why.push(format!("it is at or near its limit of {} messages and {} bytes: beyond it messages are undelivered or displace others", policy.messages_max, policy.bytes_max));
+            why.push(format!(
+                "it is at or near its limit of {} messages and {} bytes; further messages are \
+                 undelivered or displace older ones",
+                policy.messages_max, policy.bytes_max
+            ));
         }
         if messages == 0 {
             why.push(match view.counters.get(Counter::Accepted) {
-                0 => "no message has ever come for it: `route QUEUE QMGR` says where an address leads"
-                    .to_owned(),
+                0 => {
+                    "no message has ever arrived for it; check the address with `route QUEUE QMGR`".to_owned()
+                }
                 all => format!(
-                    "nothing waits: of its {all} messages {} were delivered",
+                    "no messages are waiting; of {all} messages, {} were delivered",
                     view.counters.get(Counter::Delivered)
                 ),
             });
@@ -160,12 +162,12 @@ impl Core {
                 format!("{} messages are parked for it: `park release --device {name}`", parked.messages)
             }
             None if self.area.may_enrol(name) => {
-                "it becomes one by its first message or connection".to_owned()
+                "it will be created by its first message or connection".to_owned()
             }
-            None => format!("`devices add {name}` or `devices enrol` makes it one"),
+            None => format!("create it with `devices add {name}` or `devices enrol`"),
         };
         let refused = self.inspector.refusals.of(name).map_or_else(String::new, |why| format!("; {why}"));
-        Problem::not_found(format!("there is no device {name}; {remedy}{refused}"))
+        Problem::not_found(format!("unknown device {name}; {remedy}{refused}"))
     }
 }
 
@@ -173,15 +175,21 @@ fn of_connection(view: &DeviceView) -> Option<String> {
     let in_doubt = view.in_doubt;
     Some(match view.session {
         None if view.incarnation.0 == 0 && view.last_seen_ms.is_none() => {
-            "it has never connected, and the gateway calls nobody: check the name and the address on the device".to_owned()
+            "it has never connected, and the gateway does not initiate connections; check the name and \
+             address configured on the device"
+                .to_owned()
         }
-        None if in_doubt > 0 => format!("it is not connected; its next connection settles the {in_doubt} messages in doubt"),
+        None if in_doubt > 0 => {
+            format!("it is not connected; its next connection will resolve {in_doubt} in-doubt messages")
+        }
         None => "it is not connected".to_owned(),
-        Some(_) if !view.resumed => "it is connected, and has not sent RESUME".to_owned(),
-        Some(_) if view.in_doubt_full => format!("it has not confirmed {in_doubt} messages, and gets no more until it does"),
+        Some(_) if !view.resumed => "it is connected but has not sent RESUME".to_owned(),
+        Some(_) if view.in_doubt_full => {
+            format!("it has {in_doubt} unconfirmed messages and receives no more until it confirms them")
+        }
         Some(_) if in_doubt > 0 => format!("it was sent {in_doubt} messages that it has not confirmed yet"),
         Some(_) if view.waiting == 0 || view.standing.paused => return None,
-        Some(_) if view.asking => "it has deferred the messages that wait".to_owned(),
-        Some(_) => "it is connected, and does not ask for messages (GET)".to_owned(),
+        Some(_) if view.asking => "it has deferred the waiting messages".to_owned(),
+        Some(_) => "it is connected but is not requesting messages (GET)".to_owned(),
     })
 }

@@ -170,7 +170,7 @@ impl Core {
         )];
         if cleared.kept > 0 {
             done.push(format!(
-                "{} stay, being in doubt or just arriving: see `messages {device}`",
+                "{} were kept because they are in doubt or still arriving: see `messages {device}`",
                 cleared.kept
             ));
         }
@@ -197,7 +197,10 @@ impl Core {
         let (id, uid) = (name.parse::<Id>().ok(), mqe::Uid::from_text(name));
         let mut all = self.area.messages(device).into_iter().flatten();
         all.find(|view| Some(view.id) == id || Some(view.uid) == uid).ok_or_else(|| {
-            Problem::not_found(format!("device {device} has no message {name}: `messages {device}` lists the ids, `trace` says what became of one"))
+            Problem::not_found(format!(
+                "device {device} has no message {name}; use `messages {device}` to list ids, or `trace` \
+                 to see a message's history"
+            ))
         })
     }
 
@@ -215,11 +218,12 @@ impl Core {
             }
             _ if force => (
                 self.area.force(turn.mqe_now(), device, uid, &mut turn.batch),
-                " by force: the device may have it",
+                " by force; the device may already have it",
             ),
             _ => {
                 return Err(format!(
-                    "message {id} is in doubt: the device may have it; --force removes it all the same"
+                    "message {id} is in doubt and the device may already have it; use --force to remove \
+                     it anyway"
                 )
                 .into());
             }

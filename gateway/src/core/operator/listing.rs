@@ -34,7 +34,7 @@ impl Listing {
         let after = query
             .after
             .as_deref()
-            .map(|text| key(text).ok_or("`after` is not the `next` of a page"))
+            .map(|text| key(text).ok_or("invalid `after`: use the `next` value of the previous page"))
             .transpose()?;
         let limit = query.limit.unwrap_or(PAGE_DEVICES).clamp(1, PAGE_DEVICES_MAX);
         Ok(Self { query, now_ms, after, limit, best: BTreeMap::new(), more: false })

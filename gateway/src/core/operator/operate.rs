@@ -36,7 +36,7 @@ impl Core {
                 let device = name(device)?;
                 self.area.reset_device(&device, &mut turn.batch).map_err(|error| error.to_string())?;
                 self.inspector.refusals.settled(&device);
-                vec![format!("the next HELLO of device {device} is let in, under a new incarnation")]
+                vec![format!("the next login of device {device} will be accepted with a new incarnation")]
             }
             Operation::EnrolDevices { devices } => self.enrol_devices(devices, turn)?,
             Operation::RotateTokens { devices, at_once } => self.rotate_tokens(devices, *at_once, turn)?,
@@ -70,7 +70,7 @@ impl Core {
             | Operation::ResolveChannel { .. } => Vec::new(),
         };
         for line in &done {
-            tracing::info!(what = line, "an operator's act");
+            tracing::info!(what = line, "operator action");
         }
         Ok(OperationReport { done })
     }
@@ -84,16 +84,16 @@ impl Core {
         }
         let Some(why) = self.lasting.damaged.remove(&id) else {
             return Err(format!(
-                "entry {id} was not found damaged: it is put when its queue manager takes it"
+                "entry {id} is not known to be damaged; it will be put when its queue manager accepts it"
             ));
         };
         let device = self.area.awaiting(id);
         self.refuse_entry(source, id, Reason::OBJECT_DAMAGED, turn);
         self.ring([source.to_owned()].into());
-        let told = device.map_or_else(String::new, |device| format!("; device {device} is told"));
+        let told = device.map_or_else(String::new, |device| format!("; device {device} will be notified"));
         // What is lost stays in the log.
-        tracing::warn!(source, %id, ?device, why, "an entry of the outbox was dropped, its message is lost");
-        Ok(format!("entry {id} of the outbox for {source} was dropped, its message is lost{told}"))
+        tracing::warn!(source, %id, ?device, why, "outbox entry dropped; its message is lost");
+        Ok(format!("entry {id} of the outbox for {source} was dropped and its message is lost{told}"))
     }
 
     fn park_act(&mut self, act: ParkAct, device: &DeviceName, turn: &mut Turn) -> Result<String, String> {
@@ -101,7 +101,7 @@ impl Core {
         let again = act == ParkAct::Release && self.is_own_name(device);
         if act == ParkAct::Release && !again {
             let messages = self.area.park_release(device, &mut turn.batch).map_err(nothing)?;
-            return Ok(format!("device {device} is known, {messages} messages wait for it"));
+            return Ok(format!("device {device} is registered and has {messages} messages waiting"));
         }
         let mut ended = 0;
         loop {
@@ -112,10 +112,11 @@ impl Core {
             let step = step.map_err(nothing)?;
             ended += step;
             if step == 0 || ended >= PURGE_MAX {
-                let more = if step == 0 { "" } else { ", there are more: say it again" };
+                let more = if step == 0 { "" } else { "; more remain, so run the command again" };
                 return Ok(match again {
                     true => format!(
-                        "{ended} messages that were for no device go again where they were first put{more}"
+                        "{ended} messages parked under the gateway's name will be retried at their \
+                         original destinations{more}"
                     ),
                     false => format!("{ended} messages for device {device} were purged{more}"),
                 });
@@ -136,35 +137,37 @@ impl Core {
                 Some((class, usage)) => {
                     format!("class {} has {} devices; each gets a copy", class.name, usage.devices)
                 }
-                None => format!("{device} is the address of no class: undelivered"),
+                None => format!("{device} does not match any class: undelivered"),
             };
         }
         match self.area.device(device) {
             Some(DeviceView { moving: Some(MoveView { role: Role::Away, peer, .. }), .. }) => {
-                format!("device {device} was moved to gateway {peer}: it is forwarded there")
+                format!("device {device} was moved to gateway {peer}: the message is forwarded there")
             }
             Some(view) if !view.standing.access.takes_messages() => format!(
-                "device {device} is {} and takes no messages: undelivered",
+                "device {device} is {} and does not accept messages: undelivered",
                 view.standing.access.name()
             ),
-            Some(view) => format!("device {device} is known; {} messages wait for it", view.waiting),
+            Some(view) => format!("device {device} is known and has {} messages waiting", view.waiting),
             None if self.area.may_enrol(device) => {
-                format!("device {device} is not known, and becomes known with its first message")
+                format!("device {device} is unknown and will be created by its first message")
             }
-            None => format!("device {device} is not known, and no onboarding rule lets it in: undelivered"),
+            None => format!("device {device} is unknown and no onboarding rule admits it: undelivered"),
         }
     }
 
     /// Where a queue of the gateway itself leads.
     pub(crate) fn own_queue_route(&self, queue: &QName) -> String {
         if let Some((device, queue)) = self.tokens.find(queue) {
-            return format!("it is a reply token for queue {queue} of device {device}");
+            return format!("the address is a reply token for queue {queue} of device {device}");
         }
         match self.queue_manager.explain_route(*queue, QMgrName::BLANK).outcome {
             RouteOutcome::Local { queue } => {
-                format!("it is for the gateway itself, whose queue {queue} is there")
+                format!("the message is for the gateway's own local queue {queue}")
             }
-            _ => format!("it is for the gateway itself, which has no local queue {queue}: undelivered"),
+            _ => format!(
+                "the message is for the gateway itself, which has no local queue {queue}: undelivered"
+            ),
         }
     }
 }

@@ -44,7 +44,7 @@ impl Core {
     pub(in crate::core) fn parked_for_no_device(&self) -> Option<String> {
         let parked = self.area.parked().find(|parked| self.is_own_name(&parked.device))?;
         let why =
-            self.lasting.parked_why.as_ref().map_or_else(String::new, |why| format!(" (the last: {why})"));
+            self.lasting.parked_why.as_ref().map_or_else(String::new, |why| format!(" (most recent: {why})"));
         Some(format!(
             "{} messages are parked under the gateway's own name because neither their destination nor a dead-letter queue \
              accepted them{why}: fix the cause, then run `mqe-gateway park release --device {}`",
@@ -71,11 +71,13 @@ impl Core {
             ..StatusReport::default()
         };
         if self.queue_manager.dead_letter_queue().is_none() {
-            let what = "the queue manager has no dead-letter queue: what cannot be delivered is parked, and when the park area is full the listener waits; ALTER QMGR DEADQ(...)";
+            let what = "the queue manager has no dead-letter queue: undeliverable messages are parked, and the \
+                 source blocks when the park area is full; set one with ALTER QMGR DEADQ(...)";
             report.problems.push(what.to_owned());
         } else if let Some(reason) = self.letters_refused {
             report.problems.push(format!(
-                "the dead-letter queue refused the last letter ({reason}: {}): what it was for waits",
+                "the dead-letter queue refused the last dead letter ({reason}: {}); the affected message \
+                 is waiting",
                 reason.meaning().unwrap_or("see the reason code")
             ));
         }
@@ -93,13 +95,16 @@ impl Core {
         }
         if let Some(recovered) = &report.store.recovered {
             report.problems.push(format!(
-                "the journal could not be written {} times since the start, and was recovered, last {recovered}; look \
-                 at the disk; a restart of the service clears this",
+                "the store recovered from {} journal write failures since startup, most recently \
+                 {recovered}; check the disk; restarting the service clears this problem",
                 report.store.recoveries
             ));
         }
         report.problems.extend(report.store.damaged.iter().map(|what| {
-            format!("damaged: {what}: its segment stays; stop the service and see `mqe-gateway store check`")
+            format!(
+                "damaged: {what}; its segment cannot be compacted; stop the service and run `mqe-gateway \
+                 store check`"
+            )
         }));
         report.problems.extend(self.cold.problems());
         report.problems.extend(self.move_problems());
@@ -140,13 +145,13 @@ impl Core {
 }
 
 /// What to do without room.
-const NO_ROOM: &str = "the disk is full: new messages are refused until there is room; make some, or let queues and \
-                       devices be drained";
+const NO_ROOM: &str =
+    "the disk is full and new messages are refused; free disk space, or drain queues and devices";
 
 /// A wall clock time for people.
 pub(in crate::core) fn time(wall_ms: u64) -> String {
     let time = i64::try_from(wall_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
-    time.map_or_else(|| "at some time".to_owned(), |time| format!("{time:.0}"))
+    time.map_or_else(|| "at an unknown time".to_owned(), |time| format!("{time:.0}"))
 }
 
 pub(in crate::core) fn device_report(view: DeviceView) -> DeviceReport {

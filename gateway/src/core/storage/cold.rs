@@ -83,7 +83,10 @@ impl Cold {
     /// What is wrong, for status.
     pub(in crate::core) fn problems(&self) -> impl Iterator<Item = String> {
         self.lost.values().map(|what| {
-            format!("damaged: {what}: the device waits; stop the service and see `mqe-gateway store check`")
+            format!(
+                "damaged: {what}; delivery to the device is blocked; stop the service and run \
+                 `mqe-gateway store check`"
+            )
         })
     }
 }
@@ -169,7 +172,7 @@ impl Core {
 
     fn lost(&mut self, number: u32, why: &str, turn: &mut Turn) {
         let device = self.area.name_of(number).map_or_else(|| number.to_string(), |name| name.to_string());
-        let what = format!("the messages that wait for device {device} cannot be found: {why}");
+        let what = format!("cannot load the messages waiting for device {device}: {why}");
         let lost = &mut self.cold.lost;
         // Told once: the device comes again and again.
         if lost.len() < LOST_MAX && !lost.contains_key(&number) {

@@ -35,7 +35,8 @@ impl LastWrite {
                 last_write = time(last_ms),
                 gap_hours = (now_ms as i64 - last_ms as i64) / 3_600_000,
                 expired_messages = recovered.messages.iter().filter(passed).count(),
-                "the clock is far from the time of the last write to the store; expiry, age limits and park time count the gap"
+                "the system time differs greatly from the store's last write; the gap counts towards \
+                 expiry, age limits and park time"
             );
         }
         Self(last_ms)

@@ -1,8 +1,8 @@
-//! How far the journal is on disk, as the tasks outside of the core await it, and what else the store calls out.
+//! Publishes the journal's durable position, and other store notifications, to tasks outside the core.
 //!
-//! Each start of the store, that of the process or that of a recovery in it, has a channel of its own: a failure is
-//! the last word on its channel, so nobody can miss it, and a position that was not durable when its start ended
-//! never becomes so by what a later one says.
+//! Each time the store is opened, at startup or in a recovery, it gets a new channel. A failure is the last
+//! value on its channel, so no waiter can miss it, and a later run can never report an earlier run's position
+//! as durable.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -60,7 +60,7 @@ impl Identity {
                 // of the new store must not be taken for those (exactly-once.md#general-rules). The area keeps the old identity for the
                 // messages of older starts; the queue manager stays the same one.
                 identity.store = random()?;
-                tracing::warn!("a restored backup: the store goes on under a new identity");
+                tracing::warn!("starting from a restored backup; the store has a new identity");
                 let mut commit = Commit::default();
                 commit.set(IDENTITY, identity.store.to_vec());
                 batch.commit(commit);

@@ -131,7 +131,7 @@ impl Core {
         self.wiring.tasks.spawn_job("reader for a report", async move {
             let share = budget.share(bytes).await;
             let record = records.read().await;
-            let record = record.inspect_err(|error| tracing::error!(%error, "a message cannot be read")).ok();
+            let record = record.inspect_err(|error| tracing::error!(%error, "cannot read a message")).ok();
             let record = record.map(|record| (record.envelope, record.body));
             // If the service stops the connection is lost, and what has expired does so again.
             let _ = sender.send(Lane::Complete, command(ReadRecord { record, share })).await;

@@ -74,7 +74,8 @@ impl Machines {
         }
         tracing::error!(
             puts = lost.len(),
-            "puts that devices wait for are not known by their ids, as after a salvage: they count as taken"
+            "cannot find the ids of puts that devices are waiting for, as can happen after a salvage; \
+             treating them as accepted"
         );
         let mut commit = Commit::default();
         // Nobody is connected yet.
@@ -115,7 +116,7 @@ impl Made {
         async move {
             if durable.wait(first).await.is_err() {
                 let why = durable.failure().map_or_else(String::new, |error| error.to_string());
-                anyhow::bail!("the store cannot be written: {why}");
+                anyhow::bail!("cannot write to the store: {why}");
             }
             Ok(())
         }
@@ -181,11 +182,9 @@ impl Core {
     /// The next generation, after the journal has failed.
     async fn recover(self, error: Arc<StoreError>) -> anyhow::Result<Self> {
         if !self.wiring.serving.load(Ordering::Acquire) || matches!(*error, StoreError::Replaced { .. }) {
-            anyhow::bail!(
-                "the journal cannot be written, nothing that was not on disk was answered: {error}"
-            );
+            anyhow::bail!("cannot write the journal; only durable data was acknowledged: {error}");
         }
-        tracing::error!(%error, "the journal cannot be written: all connections are dropped, the store recovers");
+        tracing::error!(%error, "cannot write the journal; dropping all connections and recovering the store");
         // What else there was goes here: the ways to connections, and whatever of theirs was waiting.
         let Self { store, queue_manager, area, wiring, mut lasting, cold, .. } = self;
         // Files of the index are opened anew.
@@ -201,12 +200,12 @@ impl Core {
             let recovered = store.recover()?;
             Made::of(store, recovered, &*machinery)
         };
-        let cannot = || format!("the journal cannot be written ({error}), nor can the store recover");
+        let cannot = || format!("cannot write the journal ({error}), and store recovery failed");
         let made = system::blocking(recover).await.with_context(cannot)?.with_context(cannot)?;
         made.durable(&wiring, &durable).await.with_context(cannot)?;
         lasting.recoveries.count += 1;
         lasting.recoveries.last = Some((error, clock::now().wall_ms));
-        tracing::warn!(recoveries = lasting.recoveries.count, "the store has recovered, the service goes on");
+        tracing::warn!(recoveries = lasting.recoveries.count, "the store has recovered; resuming service");
         Ok(Self::of_generation(made, durable, wiring, Some(lasting)))
     }
 }
@@ -220,7 +219,7 @@ async fn wait_for_descriptors(segments: u64) {
             (0..segments + SPARE).map(|_| std::fs::File::open("/dev/null")).collect();
         match opened.err().as_ref().and_then(Errno::from_io_error) {
             Some(Errno::MFILE | Errno::NFILE) if attempt == 0 => {
-                tracing::warn!("recovery waits for free file descriptors")
+                tracing::warn!("recovery is waiting for free file descriptors")
             }
             Some(Errno::MFILE | Errno::NFILE) => {}
             _ => return,

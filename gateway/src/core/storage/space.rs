@@ -39,9 +39,9 @@ impl Core {
         }
         match room {
             Room::Short => tracing::error!(
-                "the disk is full: new messages are refused until there is room; what drains the store goes on"
+                "the disk is full; refusing new messages until space is freed, while delivery continues"
             ),
-            Room::Enough => tracing::warn!("there is room on the disk again: new messages are taken"),
+            Room::Enough => tracing::warn!("disk space is available again; accepting new messages"),
         }
         self.queue_manager.set_room(room);
         self.area.set_room(room);

@@ -308,7 +308,7 @@ async fn who_cannot_be_found_waits_and_others_go_on() {
     }
     let problems = cold.status().await.problems;
     assert!(
-        matches!(&problems[..], [one] if one.contains("the messages that wait for device DEV1 cannot be found")),
+        matches!(&problems[..], [one] if one.contains("cannot load the messages waiting for device DEV1")),
         "{problems:?}"
     );
     assert_eq!(take_all(&cold, 2).await, [1]);

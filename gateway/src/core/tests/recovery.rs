@@ -308,7 +308,7 @@ async fn only_a_process_that_serves_recovers() {
     live.disk.fail_next();
     assert!(app.call(put("DEV.QUEUE.1", 1, PutOptions::NO_SYNCPOINT)).await.is_err());
     let why = live.failed().await;
-    assert!(why.starts_with("the journal cannot be written, nothing that was not on disk"), "{why}");
+    assert!(why.starts_with("cannot write the journal; only durable data"), "{why}");
 
     let live = Live::new().await;
     let directory = "mqe-data".to_owned();
@@ -321,7 +321,7 @@ async fn only_a_process_that_serves_recovers() {
     live.disk.fail_with(StoreError::Stopped);
     let root = live.root.connection();
     let why = live.failed().await;
-    assert!(why.contains("nor can the store recover") && why.contains("input/output error"), "{why}");
+    assert!(why.contains("store recovery failed") && why.contains("input/output error"), "{why}");
     assert!(root.newest().await.is_err(), "nobody waits for a core that is gone");
 }
 

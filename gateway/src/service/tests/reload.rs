@@ -30,6 +30,6 @@ async fn a_listener_that_others_can_reach_goes_on_needing_tokens() {
     Arc::make_mut(&mut in_force.lock().await.config).devices.listen = "0.0.0.0:7414".parse().unwrap();
     reload(&running, "[devices]\nrequire_token = true").await.unwrap();
     // That the file says loopback does not close the socket.
-    assert!(reload(&running, "").await.unwrap_err().contains("would need no token"));
+    assert!(reload(&running, "").await.unwrap_err().contains("without a token"));
     running.end().await;
 }

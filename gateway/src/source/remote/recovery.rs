@@ -1,13 +1,13 @@
-//! What became of the last batch: the sync message on the queue manager against the journal (exactly-once.md#sources, recovery). Done under
-//! the exclusive open of the transmission queue, before anything is taken.
+//! Determines the outcome of the last batch by comparing the remote sync message with the journal
+//! (exactly-once.md#sources). Runs with the transmission queue open exclusively, before the first get.
 //!
-//! | sync message | journal | what it means |
+//! | Sync message | Journal | Outcome |
 //! |---|---|---|
-//! | n | n is prepared | MQ has committed: n becomes visible |
-//! | n | n is the last one | MQ has not committed what came after: a prepared batch is dropped |
-//! | none, and something on the queue is uncommitted | | an old unit of work may hold it: wait |
-//! | none | | it was cleared: the messages themselves are looked for |
-//! | another number, another store's | | somebody else was here: stop |
+//! | n | n is prepared | MQ committed: make n visible |
+//! | n | n is the last committed | MQ committed nothing later: drop any prepared batch |
+//! | none, and the queue has uncommitted messages | | an earlier unit of work may hold it: wait |
+//! | none | | it was cleared: search for the messages by id |
+//! | another number or store | | another gateway or store copy used the queue: stop |
 
 use std::sync::Arc;
 
@@ -34,8 +34,9 @@ impl RemoteQueue {
         if !q_mgr_id.is_empty() && *q_mgr_id != link.q_mgr_id {
             let name = &self.settings.name;
             return Err(Pause::Stop(format!(
-                "the queue manager is {}, the last batch was with {q_mgr_id}: if it was replaced, and nothing of the old \
-                 one's last batch can come again, say `sources start {name} --new-queue-manager`",
+                "the queue manager is {}, but the last batch was with {q_mgr_id}; if it was replaced and \
+                 the old one's last batch cannot be redelivered, run `sources start {name} \
+                 --new-queue-manager`",
                 link.q_mgr_id
             )));
         }
@@ -63,14 +64,14 @@ impl RemoteQueue {
             Found::Message { number, .. } => self.compare(core, link, &state, number).await?,
             Found::Foreign => {
                 return Err(Pause::Stop(format!(
-                    "the sync message on {sync_queue} is not this store's: was the store copied, or does another gateway \
-                     use its name? Give one of them another name, or remove the message"
+                    "the sync message on {sync_queue} belongs to a different store: the store was \
+                     copied, or another gateway uses the same name; rename one of the gateways, or \
+                     remove the message"
                 )));
             }
             Found::Unsettled => {
-                let why = format!(
-                    "an older unit of work on {sync_queue} is not finished: nothing is decided until it is"
-                );
+                let why =
+                    format!("recovery is waiting for an earlier unit of work on {sync_queue} to finish");
                 return Err(Pause::Retry { why, after: self.backoff.next() });
             }
             Found::None => {
@@ -79,7 +80,7 @@ impl RemoteQueue {
                     tracing::warn!(
                         source = self.settings.name,
                         queue = %sync_queue,
-                        "the sync message is gone: the last batch is looked for by its message ids"
+                        "the sync message is missing; searching for the last batch by message id"
                     );
                 }
                 let committed = self.look_up(core, link, queue, &state).await?;
@@ -123,8 +124,8 @@ impl RemoteQueue {
             Ok(())
         } else {
             Err(Pause::Stop(format!(
-                "the sync message has batch {number}, the store has {} (and undecided {prepared:?}): the store is an older \
-                 copy, or another gateway uses its name; nothing can be decided",
+                "the sync message has batch {number}, but the store has {} (in doubt: {prepared:?}); \
+                 cannot recover: the store is an older copy, or another gateway uses the same name",
                 state.committed
             )))
         }

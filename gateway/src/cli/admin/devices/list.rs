@@ -13,31 +13,31 @@ use crate::report::{DeviceOrder, DeviceQuery, DeviceReport};
     after_help = "Example:\n  mqe-gateway devices list --sort waiting --limit 20\n  mqe-gateway devices list 'PUMP*' --waiting --unseen-for 7d"
 )]
 pub(super) struct ListArgs {
-    /// Only names like this; * stands for any characters
+    /// Show only names that match this pattern; * matches any characters
     #[arg(value_name = "PATTERN")]
     name: Option<String>,
-    /// Only members of this class
+    /// Show only members of this class
     #[arg(long)]
     class: Option<String>,
-    /// Only those that have messages
+    /// Show only devices that have messages
     #[arg(long)]
     waiting: bool,
-    /// Only those that are connected
+    /// Show only connected devices
     #[arg(long, conflicts_with = "offline")]
     connected: bool,
-    /// Only those that are not
+    /// Show only offline devices
     #[arg(long)]
     offline: bool,
-    /// Only those with a message of this age, such as 90s, 12h or 7d
+    /// Show only devices with a message at least this old, such as 90s, 12h or 7d
     #[arg(long, value_name = "TIME", value_parser = seconds)]
     older_than: Option<u64>,
-    /// Only those that have not connected for so long, or ever; none that is moving or has moved away
+    /// Show only devices not seen for this long or never seen; excludes moving and moved devices
     #[arg(long, value_name = "TIME", value_parser = seconds)]
     unseen_for: Option<u64>,
-    /// The order
+    /// Sort order
     #[arg(long, value_name = "BY", default_value = "name")]
     sort: DeviceOrder,
-    /// Only the first so many
+    /// Maximum number of devices to show
     #[arg(long, value_name = "N")]
     limit: Option<usize>,
     #[command(flatten)]
@@ -103,7 +103,7 @@ fn seconds(text: &str) -> Result<u64, &'static str> {
     duration
         .ok()
         .and_then(|duration| duration.as_secs().try_into().ok())
-        .ok_or("a time is like 90s, 15m, 12h or 7d")
+        .ok_or("expected a duration such as 90s, 15m, 12h or 7d")
 }
 
 #[cfg(test)]

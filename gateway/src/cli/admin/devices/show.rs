@@ -16,7 +16,7 @@ pub(super) fn run(Named { device, service, json }: &Named) -> anyhow::Result<()>
         return Ok(writeln!(io::stdout(), "{text}")?);
     }
     let DeviceDiagnosis { device, why } =
-        serde_json::from_str(&text).context("the answer is not a report")?;
+        serde_json::from_str(&text).context("cannot parse the service's response")?;
     let when = |at_ms| time_and_age(at_ms, crate::clock::now().wall_ms);
     let mut lines = vec![("device", device.name.clone())];
     lines.extend(device.class.clone().map(|class| ("class", class)));
@@ -36,7 +36,7 @@ pub(super) fn run(Named { device, service, json }: &Named) -> anyhow::Result<()>
     lines.extend(counted.map(|(kind, count)| (kind.as_str(), count.to_string())));
     let mut text = pairs(&lines);
     if !why.is_empty() {
-        text += "\nWhy it gets nothing now:\n";
+        text += "\nWhy it is not receiving messages:\n";
         text += &pairs(&why.into_iter().map(|why| ("-", why)).collect::<Vec<_>>());
     }
     Ok(io::stdout().write_all(text.as_bytes())?)

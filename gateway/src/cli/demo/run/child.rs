@@ -37,7 +37,7 @@ impl Service {
 
     /// Kills it, as the kernel does; its process number.
     pub(super) fn kill(&mut self) -> anyhow::Result<u32> {
-        let number = self.child.id().context("the service has ended by itself")?;
+        let number = self.child.id().context("the service exited unexpectedly")?;
         self.child.start_kill().context("cannot kill the service")?;
         Ok(number)
     }
@@ -62,13 +62,13 @@ impl Service {
         }
         let ended = tokio::time::timeout(END_WITHIN, self.child.wait())
             .await
-            .context("the service does not stop")??;
-        anyhow::ensure!(ended.success(), "the service ended with {ended}; see its log");
+            .context("the service did not stop in time")??;
+        anyhow::ensure!(ended.success(), "the service exited with {ended}; see its log");
         Ok(())
     }
 
     async fn spawn(directory: PathBuf, [mq, devices, admin]: [String; 3]) -> anyhow::Result<Self> {
-        let program = std::env::current_exe().context("cannot find this program")?;
+        let program = std::env::current_exe().context("cannot determine the path of this executable")?;
         let log = File::options().create(true).append(true).open(directory.join("service.log"))?;
         let mut child = Command::new(program)
             .arg("run")
@@ -83,12 +83,12 @@ impl Service {
             .kill_on_drop(true)
             .spawn()
             .context("cannot start the service")?;
-        let out = child.stdout.take().context("the service has no output")?;
+        let out = child.stdout.take().context("cannot read the service's standard output")?;
         let mut line = String::new();
         let mut out = BufReader::new(out);
         tokio::time::timeout(READY_WITHIN, out.read_line(&mut line))
             .await
-            .context("the service does not get ready")??;
+            .context("the service did not become ready in time")??;
         let address = |name: &str| {
             let value = line.split_whitespace().find_map(|word| word.strip_prefix(name)?.strip_prefix('='));
             value.map(str::to_owned)
@@ -97,10 +97,7 @@ impl Service {
             (Some(mq), Some(devices), Some(admin)) => Ok(Self { child, directory, mq, devices, admin }),
             _ => {
                 let log = std::fs::read_to_string(directory.join("service.log")).unwrap_or_default();
-                anyhow::bail!(
-                    "the service did not start: {}",
-                    log.lines().last().unwrap_or("it says nothing")
-                )
+                anyhow::bail!("the service did not start: {}", log.lines().last().unwrap_or("no output"))
             }
         }
     }

@@ -93,7 +93,7 @@ impl Parts {
                 None => break,
                 Some(Ok(read)) => read,
                 Some(Err(error)) => {
-                    parts.problem = Some(format!("the header is broken: {error}"));
+                    parts.problem = Some(format!("malformed header: {error}"));
                     return parts;
                 }
             };
@@ -117,7 +117,7 @@ impl Parts {
                 self.at = data.len();
                 self.described.format = FormatName::NONE;
             }
-            Err(error) => self.problem = Some(format!("the message is no right PCF: {error}")),
+            Err(error) => self.problem = Some(format!("invalid PCF message: {error}")),
         }
     }
 }
@@ -141,10 +141,10 @@ fn not_shown(format: FormatName, has_data: bool) -> Option<String> {
     ];
     let name = format.text();
     if KNOWN.contains(&format) && has_data {
-        return Some(format!("the header {name} is not shown field by field"));
+        return Some(format!("decoding of header {name} is not supported"));
     }
     let is_unknown = name.starts_with("MQH") && format.constant().is_none();
-    (is_unknown && has_data).then(|| format!("the header {name} is unknown"))
+    (is_unknown && has_data).then(|| format!("unknown header {name}"))
 }
 
 /// The header that this format announces; `None` if it announces none that is known.

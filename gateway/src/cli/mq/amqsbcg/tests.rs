@@ -312,7 +312,7 @@ fn what_is_broken_or_unknown_is_said_and_shown_as_data() {
         assert!(text.contains(&format!("Data: {} bytes at offset {offset}", data.len() as u64 - offset)));
     };
     check(FormatName::DEAD_LETTER_HEADER, b"DLH \x01\0\0\0cut", "MQDLH.reason at offset 8: needs 4 bytes");
-    check(FormatName::XMIT_Q_HEADER, b"no header", "the header is broken: MQXQH.StrucId");
+    check(FormatName::XMIT_Q_HEADER, b"no header", "malformed header: MQXQH.StrucId");
     check(FormatName::RF_HEADER_2, b"RFH \x02\0\0\0\xff\xff\xff\xff", "MQRFH2.StrucLength");
     check(
         FormatName::RF_HEADER,
@@ -320,7 +320,7 @@ fn what_is_broken_or_unknown_is_said_and_shown_as_data() {
         "MQRFH.StrucLength",
     );
     check(FormatName::TRIGGER, b"TMC    3", "MQTMC2.Version");
-    check(FormatName::IMS, b"IIH ", "the header MQIMS is not shown field by field");
+    check(FormatName::IMS, b"IIH ", "decoding of header MQIMS is not supported");
     check(FormatName::cut("MQHNEW"), b"NEW ", "the header MQHNEW is unknown");
     let mut behind_good = encoded(|writer| rfh2(FormatName::MD_EXTENSION, &[]).encode(writer));
     behind_good.extend_from_slice(b"MDE \x03\0\0\0");
@@ -425,5 +425,5 @@ fn an_event_by_the_names_of_its_parameters() {
     assert_eq!(fields["MQGACF_Q_STATISTICS_DATA"][1]["MQIA_CURRENT_Q_DEPTH"], 6);
     assert_eq!(fields["MQIAMO_PUTS"], serde_json::json!([1, 2]));
     let cut = behind(&plain(FormatName::ADMIN), &data[..50]);
-    assert!(cut.contains("the message is no right PCF: "), "{cut}");
+    assert!(cut.contains("invalid PCF message: "), "{cut}");
 }

@@ -23,7 +23,7 @@ pub(super) fn print(message: &Message<'_>, out: &mut impl Write) -> io::Result<(
     }
     let (length, data) = (message.data_length(), message.data());
     let cut =
-        if data.len() == length { String::new() } else { format!("; the first {} of them", data.len()) };
+        if data.len() == length { String::new() } else { format!("; showing the first {}", data.len()) };
     let format = match message.parts.described.format.text() {
         format if format.is_empty() => "no format".to_owned(),
         format => format!("format {format}"),

@@ -51,7 +51,7 @@ impl CommandServer {
             let answers = connection
                 .open(model, OpenOptions::INPUT_EXCLUSIVE | OpenOptions::FAIL_IF_QUIESCING)
                 .await
-                .with_context(|| format!("no queue for answers can be made from {MODEL_QUEUE}"))?;
+                .with_context(|| format!("cannot create a reply queue from {MODEL_QUEUE}"))?;
             anyhow::Ok((connection, commands.handle, answers))
         });
         let (connection, commands, answers) = opened?;
@@ -74,7 +74,7 @@ impl CommandServer {
                         writeln!(out, "{}", text.trim_end_matches('\n'))?;
                     }
                     None if failed && answer.header.reason != Reason::CCF_COMMAND_FAILED => {
-                        bail!("the command server refuses commands as text: {}", answer.header.reason);
+                        bail!("the command server rejects MQSC text commands: {}", answer.header.reason);
                     }
                     _ => {}
                 }
@@ -94,13 +94,15 @@ impl CommandServer {
                 match answer.header.reason {
                     Reason::NONE => text.extend(pcf::definition_in(kind, answer)),
                     reason if NONE_FOUND.contains(&reason.0) || reason == Reason::CCF_COMMAND_FAILED => {}
-                    Reason::NOT_AUTHORIZED => bail!("this user may not display every {kind} (2035)"),
+                    Reason::NOT_AUTHORIZED => {
+                        bail!("this user is not authorised to display every {kind} (2035)")
+                    }
                     // Not every queue manager has every kind.
                     reason => text += &format!("* No {kind} is listed: reason {reason}\n"),
                 }
                 Ok(())
             })?;
-            anyhow::ensure!(answered, "the command server has not answered in time: does it run?");
+            anyhow::ensure!(answered, "timed out waiting for the command server; check that it is running");
         }
         Ok(text)
     }
@@ -139,7 +141,8 @@ impl CommandServer {
                     return Ok(false);
                 };
                 let coding = Coding::of(got.md.encoding, got.md.ccsid);
-                let answer = Message::decode(coding, &got.data).context("the answer is no PCF message")?;
+                let answer =
+                    Message::decode(coding, &got.data).context("the response is not a PCF message")?;
                 hear(&answer)?;
                 if answer.header.control == Control::Last {
                     return Ok(true);

@@ -77,7 +77,7 @@ fn read_line(reader: &mut impl BufRead) -> anyhow::Result<Option<String>> {
             rest.clear();
         }
     }
-    anyhow::ensure!(!mqsc::is_utf_16(&line), "the commands are in UTF-16: write them in UTF-8");
+    anyhow::ensure!(!mqsc::is_utf_16(&line), "the input is UTF-16; convert it to UTF-8");
     if line.last() == Some(&b'\n') {
         line.pop();
     }

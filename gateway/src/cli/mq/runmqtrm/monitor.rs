@@ -91,7 +91,7 @@ impl Monitor {
                 tokio::spawn(watch(child, message, place));
             }
             Err(why) if why.is_temporary() => {
-                tracing::warn!(%why, "it is tried again");
+                tracing::warn!(%why, "temporary failure to start the program; retrying");
                 self.connection.back().await?;
                 tokio::time::sleep(AGAIN_AFTER).await;
                 return Ok(());
@@ -108,18 +108,18 @@ impl Monitor {
             None => "the queue manager has no dead-letter queue".to_owned(),
             // Each letter there could trigger the next one.
             Some(queue) if self.unserved == Some(queue) && triggered == queue => {
-                format!("{queue} has such a letter already, and would be triggered by each further one")
+                format!("{queue} already holds such a dead letter, and each new one would trigger it again")
             }
             Some(queue) => match self.put_dead_letter(got, why, queue).await? {
                 Ok(()) => {
                     self.unserved = if triggered == queue { Some(queue) } else { self.unserved };
-                    tracing::warn!(%triggered, %why, "not started: the trigger message is on {queue}");
+                    tracing::warn!(%triggered, %why, "program not started; trigger message moved to {queue}");
                     return Ok(());
                 }
-                Err(refused) => format!("{queue} does not take it: {refused}"),
+                Err(refused) => format!("{queue} refused the message: {refused}"),
             },
         };
-        tracing::warn!(%triggered, %why, discarded, "not started, and the trigger message is discarded");
+        tracing::warn!(%triggered, %why, discarded, "program not started; trigger message discarded");
         Ok(())
     }
 
@@ -166,15 +166,17 @@ impl Monitor {
 /// Says how a program ends; until then it has its place.
 async fn watch(mut child: Child, message: Mqtm, place: OwnedSemaphorePermit) {
     let (queue, process, pid) = (message.q_name, message.process_name, child.id().unwrap_or_default());
-    tracing::info!(%queue, %process, pid, "started");
+    tracing::info!(%queue, %process, pid, "program started");
     let ended = child.wait().await;
     drop(place);
     match ended {
-        Ok(status) if status.success() => tracing::info!(%queue, %process, pid, "ended"),
+        Ok(status) if status.success() => tracing::info!(%queue, %process, pid, "program exited"),
         Ok(status) if status.code() == Some(NOT_FOUND) => {
-            tracing::warn!(%queue, %process, pid, %status, "ended: a shell says so if it does not find the program");
+            tracing::warn!(%queue, %process, pid, %status, "program exited with the shell's status for command not found");
         }
-        Ok(status) => tracing::warn!(%queue, %process, pid, %status, "ended with a failure"),
-        Err(error) => tracing::warn!(%queue, %process, pid, %error, "how it ended is not known"),
+        Ok(status) => tracing::warn!(%queue, %process, pid, %status, "program failed"),
+        Err(error) => {
+            tracing::warn!(%queue, %process, pid, %error, "cannot determine the program's exit status")
+        }
     }
 }

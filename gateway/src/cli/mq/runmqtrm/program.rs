@@ -18,22 +18,22 @@ const SHELL: &str = "/bin/sh";
 #[derive(Debug, thiserror::Error)]
 pub(super) enum NotStarted {
     /// It is of another format.
-    #[error("it is no trigger message: its format is {0:?}, not MQTRIG")]
+    #[error("not a trigger message: the format is {0:?}, expected MQTRIG")]
     Format(FormatName),
     /// It is too short, has another structure, or another version.
-    #[error("its trigger message is damaged: {0}")]
+    #[error("malformed trigger message: {0}")]
     Damaged(#[from] DecodeError),
     /// It is too long.
-    #[error("its trigger message has {0} bytes, not 684")]
+    #[error("the trigger message has {0} bytes, expected 684")]
     Length(usize),
     /// A program for another system, or a channel.
-    #[error("programs of the type {} are not started here, only APPLTYPE(UNIX){}", .0, of_channels(*.0))]
+    #[error("application type {} is not supported, only APPLTYPE(UNIX){}", .0, of_channels(*.0))]
     Type(ApplType),
     /// APPLICID is blank.
-    #[error("the process says no program: its APPLICID is blank")]
+    #[error("the process definition has a blank APPLICID")]
     Blank,
     /// Only a shell could do it.
-    #[error("{attribute} needs a shell, which this monitor uses with --shell only: {source}")]
+    #[error("{attribute} uses shell syntax, which requires --shell: {source}")]
     Words {
         /// Where it stands.
         attribute: &'static str,
@@ -41,7 +41,7 @@ pub(super) enum NotStarted {
         source: crate::words::NotWords,
     },
     /// The system refuses.
-    #[error("{program:?} cannot be started: {source}")]
+    #[error("cannot start {program:?}: {source}")]
     Refused {
         /// The program.
         program: OsString,
@@ -211,12 +211,8 @@ mod tests {
         check(&message("", ""), cannot, "blank");
         check(&message("/no/such/program", ""), cannot, "/no/such/program");
         check(&message("/etc/passwd", ""), cannot, "/etc/passwd");
-        check(
-            &message("runmqdlq < rules", ""),
-            cannot,
-            "APPLICID needs a shell, which this monitor uses with --shell",
-        );
-        check(&message("/bin/true", "&"), cannot, "ENVRDATA needs a shell");
+        check(&message("runmqdlq < rules", ""), cannot, "APPLICID uses shell syntax, which requires --shell");
+        check(&message("/bin/true", "&"), cannot, "ENVRDATA uses shell syntax");
         let other = |appl_type| Mqtm { appl_type, ..message("/bin/true", "") };
         check(&other(ApplType::CICS), Feedback::APPL_TYPE_ERROR, "CICS");
         check(&other(ApplType::UNKNOWN), Feedback::APPL_TYPE_ERROR, "SYSTEM.CHANNEL.INITQ");

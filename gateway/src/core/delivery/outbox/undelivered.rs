@@ -1,10 +1,11 @@
-//! What the other queue manager can never take, not even on its dead-letter queue: a message that is longer than the channel, or
-//! any where there is no such queue. It must not hold what is behind it, so it ends here (exactly-once.md#device-to-mq):
+//! Handles outbox messages that the remote queue manager can never accept, even as dead letters: those that
+//! exceed the channel's length limit, and any undeliverable message if it has no dead-letter queue. They are
+//! resolved locally so that they do not block later messages (exactly-once.md#device-to-mq):
 //!
 //! ```text
-//!  its device waits for the answer ──> refused, and told why
-//!  else ──> discarded, if its report options say so
-//!      ──> the dead-letter queue of the embedded queue manager ──refuses──> parked under the gateway's name ──full──> it waits
+//!  the device awaits the result ──> refused, with the reason
+//!  otherwise ──> discarded, if its report options allow
+//!            ──> embedded dead-letter queue ──refused──> parked under the gateway's name ──full──> waits
 //! ```
 
 use mq_wire::{Feedback, Mqmd, QMgrName, Reason, ReportOptions};
