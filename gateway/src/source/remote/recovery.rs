@@ -94,7 +94,7 @@ impl RemoteQueue {
     }
 
     async fn compare(
-        &self,
+        &mut self,
         core: &CoreHandle,
         link: &Link,
         state: &RemoteState,

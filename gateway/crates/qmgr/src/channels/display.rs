@@ -8,9 +8,9 @@ use mqsc::{Attribute, Attributes, Display, DisplayedObject, Keyword, Name, Objec
 use super::record::{Rest, Sync};
 use super::{ChannelState, End, Run, UndeliveredCounts, sends};
 use crate::clock::definition_date_time;
-use crate::connection::Connection;
 use crate::manager::QueueManager;
-use crate::tally::Tally;
+use crate::monitoring::tally::Tally;
+use crate::mqi::connection::Connection;
 
 /// All channels at a glance.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub struct ChannelSummary {
 impl QueueManager {
     /// All channels at a glance.
     pub fn channel_summary(&self) -> ChannelSummary {
-        let Tally { dead_letters, discarded, dropped } = self.tallies.committed;
+        let Tally { dead_letters, discarded, dropped, .. } = self.tallies.committed;
         let (active, retries, backed_out) =
             (self.channels.runs.len(), self.channels.retries, self.channels.backed_out);
         let undelivered = UndeliveredCounts { retries, dead_letters, discarded, dropped, backed_out };
