@@ -81,7 +81,7 @@ fn check(args: &CheckArgs, registry: &Registry) -> Findings {
             let known: Vec<&str> = registry.kinds().collect();
             let near = suggestion(&exit.kind, known.iter().copied());
             let message = format!(
-                "[[exit]] number {}: unknown kind {:?}; available kinds: {}{near}",
+                "[[exit]] number {}: unknown kind {:?}; expected one of {}{near}",
                 index + 1,
                 exit.kind,
                 known.join(", ")

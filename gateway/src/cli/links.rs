@@ -144,7 +144,7 @@ mod tests {
         std::fs::write(folder.join("program"), "").unwrap();
         let made = "F/bin/amqsput -> F/program\nF/bin/mqrc -> F/program\n";
         assert_eq!(installed(folder, false).as_deref(), Ok(made));
-        let there = "F/bin/amqsput -> F/program (was there)\nF/bin/mqrc -> F/program (was there)\n";
+        let there = "F/bin/amqsput -> F/program (already exists)\nF/bin/mqrc -> F/program (already exists)\n";
         assert_eq!(installed(folder, false).as_deref(), Ok(there));
 
         let mqrc = folder.join("bin/mqrc");

@@ -102,7 +102,7 @@ fn mistakes_and_what_is_said_about_them() {
     check("[device]", "f.toml:1:2: unknown section `device`, did you mean `devices`?");
     check(
         "[zebra]",
-        "f.toml:1:2: unknown section `zebra`: there are queue_manager, gateway, park, devices, store, admin, log, limits, exit, source, class, peer",
+        "f.toml:1:2: unknown section `zebra`; expected one of queue_manager, gateway, park, devices, store, admin, log, limits, exit, source, class, peer",
     );
     check("gateway = 1", "f.toml:1:11: `gateway` is a section: write [gateway] above its keys");
     check("[tls]\nkey = 'x'", "f.toml:1:2: [tls] is not supported by this version; remove the section");
@@ -174,7 +174,7 @@ fn all_mistakes_are_reported_in_the_order_of_the_file() {
     check(
         "[store]\nsegment_bytes = 1\nsise = 2\n[log]\nformat = 'xml'\n",
         "f.toml:2:17: [store] segment_bytes: 1 is out of range: must be from 1048576 to 1073741824\n\
-         f.toml:3:1: unknown key `sise` in [store]: it has directory, segment_bytes, index_bytes_max\n\
+         f.toml:3:1: unknown key `sise` in [store]; expected one of directory, segment_bytes, index_bytes_max\n\
          f.toml:5:10: [log] format: \"xml\" is not one of text, json",
     );
 }
@@ -325,7 +325,7 @@ fn a_class_has_what_devices_says_but_for_its_own_keys_and_the_totals() {
         ("name = 'b'\npattern = 'AB*'", "put the narrower class first"),
         ("name = 'b-c'\npattern = 'B*'", "[class] name"),
         ("name = 'b'\npattern = 'B*'\nmay_put = ['Q@']", "expected QUEUE or QUEUE@QMGR"),
-        ("name = 'b'\npattern = 'B*'\ncount_max = 1", "it belongs to [devices]"),
+        ("name = 'b'\npattern = 'B*'\ncount_max = 1", "it belongs in [devices]"),
     ] {
         let (_, problems) = Config::parse(Path::new("f.toml"), &format!("{text}\n[[class]]\n{second}"));
         assert!(matches!(&problems[..], [one] if one.message.contains(expected)), "{problems:?}");

@@ -45,20 +45,24 @@ fn admin_api_reference_is_current() {
 
 #[test]
 fn cli_reference_is_current() {
+    fn documented(command: &clap::Command) -> impl Iterator<Item = &clap::Command> {
+        command.get_subcommands().filter(|command| !command.is_hide_set() && command.get_name() != "help")
+    }
     fn describe(command: &clap::Command, page: &mut String) {
         // The values of environment variables are those of whoever runs the test.
         let mut shown = command.clone().mut_args(|arg| arg.hide_env_values(true));
         let name = command.get_bin_name().unwrap_or(command.get_name());
         writeln!(page, "\n## {name}\n\n```text\n{}\n```", shown.render_help().to_string().trim_end())
             .unwrap();
-        let commands = command
-            .get_subcommands()
-            .filter(|command| !command.is_hide_set() && command.get_name() != "help");
-        commands.for_each(|command| describe(command, page));
+        documented(command).for_each(|command| describe(command, page));
     }
     let mut page = format!("{NOTICE}\n# Command-line reference\n\nThe output of `-h` for each command.\n");
     let mut program = crate::cli::definition();
     program.build();
+    page.push('\n');
+    for name in documented(&program).map(clap::Command::get_name) {
+        writeln!(page, "[`{name}`](#mqe-gateway-{name})").unwrap();
+    }
     describe(&program, &mut page);
     check("docs/reference/cli.md", &page);
 }
@@ -74,7 +78,8 @@ fn configuration_reference_is_current() {
             (None, "") => writeln!(page, "{}", std::mem::take(&mut comment).trim_end()).unwrap(),
             (None, section) if section.starts_with('[') => {
                 let about = cell(&std::mem::take(&mut comment));
-                writeln!(page, "\n## `{section}`\n\n{about}\n\n| Key | Default | Meaning |\n|---|---|---|")
+                let value = if line.starts_with('#') { "Default or example" } else { "Default" };
+                writeln!(page, "\n## `{section}`\n\n{about}\n\n| Key | {value} | Meaning |\n|---|---|---|")
                     .unwrap();
             }
             (None, setting) => {

@@ -37,7 +37,7 @@ fn all_mistakes_are_named_with_their_places() {
         "mqe-gateway: broken.toml:5:1: unknown key `pattren` in [devices], did you mean `pattern`?\n",
         "mqe-gateway: broken.toml:6:21: [devices] heartbeat_seconds: 0 is out of range: must be from 1 \
          to 3600\n",
-        "no exit is of kind \"destination-rewrit\"",
+        "unknown kind \"destination-rewrit\"",
         "did you mean `destination-rewrite`?\n",
         "mqe-gateway: broken.mqsc:2:",
         "mqe-gateway: broken.mqsc:3:1: AMQ8405: ",
@@ -83,7 +83,7 @@ fn what_init_writes_is_right_and_never_overwritten() {
     let output = program(folder.path(), &["init", "new"]);
     assert_eq!(output.status.code(), Some(1));
     let errors = text(&output.stderr);
-    assert!(errors.starts_with("mqe-gateway: new/objects.mqsc is there already"), "{errors}");
+    assert!(errors.starts_with("mqe-gateway: new/objects.mqsc already exists"), "{errors}");
     assert_eq!(fs::read_to_string(new.join("objects.mqsc")).unwrap(), "* mine\n");
     assert!(!new.join("mqe-gateway.toml").exists());
 }

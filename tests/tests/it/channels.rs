@@ -141,10 +141,7 @@ fn a_batch_in_doubt_is_explained_before_somebody_decides() {
     channel.wait_until(&one, "INACTIVE");
     let resolve = ["channels", "resolve", "ONE.TWO"];
     let told = tool(&one, &[&resolve[..], &["--dry-run"]].concat());
-    assert!(
-        told.contains("1 messages is in doubt with QM.TWO") && told.contains("nothing was done"),
-        "{told}"
-    );
+    assert!(told.contains("1 messages is in doubt with QM.TWO") && told.contains("dry run"), "{told}");
     two.kill();
     let told = refused(&one, &[&resolve[..], &["--commit"]].concat());
     assert!(told.contains("cannot query") && told.contains("add --force"), "{told}");
@@ -266,7 +263,7 @@ fn p22_a_receiver_from_an_older_backup_takes_nothing_until_the_sender_is_reset()
     pair.two.restart();
     pair.send("DEV.QUEUE.1", "third");
     pair.run_with("", "");
-    wait_for_log(&pair.two, "AMQ9526: message 3 came, and 2 was expected");
+    wait_for_log(&pair.two, "AMQ9526: received sequence number 3, expected 2");
     wait_for_log(&pair.one, "which expects 2");
     pair.halt();
     assert_eq!((pair.one.depth("QM.TWO"), pair.two.depth("DEV.QUEUE.1")), (1, 0));

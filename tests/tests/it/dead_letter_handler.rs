@@ -85,7 +85,7 @@ fn p29_letters_are_retried_forwarded_and_discarded_as_a_table_says() {
         "     120 for SHOP.IN at QM1, since 2026-12-24 20:15 GMT: line 2: put to its original \
          destination\n",
         " for GONE at QM1, reason 2085: line 3: discarded\n",
-        "first DEFINE the queue",
+        "fix: DEFINE the queue",
     ] {
         assert!(told.contains(part), "{told}");
     }
@@ -94,8 +94,8 @@ fn p29_letters_are_retried_forwarded_and_discarded_as_a_table_says() {
     let (status, told) = ended(&tool(&service, &["runmqdlq", DEAD, "QM1", "-f", "dead.rules"]));
     assert_eq!(status, 4, "{told}");
     assert!(told.ends_with("122 put, 1 discarded, 2 left\n"), "{told}");
-    assert_eq!(told.matches("it has no dead-letter header").count(), 2, "{told}");
-    assert!(told.contains("try 2 of 2"), "{told}");
+    assert_eq!(told.matches("no dead-letter header").count(), 2, "{told}");
+    assert!(told.contains("attempt 2 of 2"), "{told}");
     let put = app.drain("SHOP.IN");
     assert_eq!(put.iter().map(|got| String::from_utf8_lossy(&got.data)).collect::<Vec<_>>(), orders);
     assert!(put.iter().all(|got| got.md.format == FormatName::STRING));

@@ -76,7 +76,7 @@ fn a_dry_run_predicts_what_the_queue_manager_will_refuse() {
     add_letter(&service, "SALES", "NOWHERE");
     let dry = tool(&service, &["re-drive", "--dry-run"]);
     for reason in [2053, 2051, 2030, 2085, 2087] {
-        assert!(dry.contains(&format!("stays: {reason}")), "{reason}: {dry}");
+        assert!(dry.contains(&format!("left on the queue: {reason}")), "{reason}: {dry}");
     }
     assert_eq!(predicted(&dry), 2, "{dry}");
     assert!(tool(&service, &["re-drive"]).contains("2 put, 0 discarded, 6 left"));

@@ -305,7 +305,7 @@ fn p73_a_changed_configuration_is_applied_to_the_running_service() {
     }
     assert_eq!(service.status()["area"]["devices"], 2);
 
-    assert_eq!(tool(&service, &["reload"]).matches("is known").count(), 10);
+    assert_eq!(tool(&service, &["reload"]).matches("is registered").count(), 10);
     assert_eq!(tool(&service, &["reload"]), "needs a restart: [limits] grace_seconds: 10 -> 3\n");
     app.put_one("ORDERS%/pumps", "GATE1", "to all").unwrap();
     assert_eq!(letters(&mut app, 1), ["2053 ORDERS%PUMP0"]);

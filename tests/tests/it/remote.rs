@@ -123,7 +123,7 @@ fn messages_for_an_unknown_device_are_parked_until_it_is_let_in() {
     assert!(tool(&gateway, &["park", "list"]).contains("PUMP7"));
     let calls = || gateway.status()["exits"][0]["calls"].clone();
     let before = calls();
-    assert!(tool(&gateway, &["route", "ORDERS%PUMP7", "GATE1"]).contains("PUMP7 is not known"));
+    assert!(tool(&gateway, &["route", "ORDERS%PUMP7", "GATE1"]).contains("PUMP7 is unknown"));
     assert_eq!(calls(), before, "a dry run is not counted");
     tool(&gateway, &["park", "release", "--device", "PUMP7"]);
     let payloads: Vec<Value> =

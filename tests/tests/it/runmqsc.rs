@@ -162,7 +162,7 @@ fn what_cannot_run_says_why_with_status_20() {
     );
     refused(
         &session(&folder.path().join("nothing"), folder.path(), &[], "dis qmgr\n"),
-        "there is no queue manager in",
+        "no queue manager found in",
     );
     refused(&runmqsc(&service, &["-f", "not-there.mqsc"], ""), "cannot read not-there.mqsc");
 }

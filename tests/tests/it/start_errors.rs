@@ -83,11 +83,7 @@ fn a_configuration_that_cannot_be_read() {
     check("[queue_manager]\nname = \"QM1\n", 1, &["mqe-gateway.toml:2:"]);
     check("[devises]\n", 1, &["mqe-gateway.toml:1:", "devises", "devices"]);
     check("[devices]\nheartbeat = 5\n", 1, &["mqe-gateway.toml:2:1", "heartbeat_seconds"]);
-    check(
-        "[limits]\ngrace_seconds = \"long\"\n",
-        1,
-        &["mqe-gateway.toml:2:", "grace_seconds", "whole number"],
-    );
+    check("[limits]\ngrace_seconds = \"long\"\n", 1, &["mqe-gateway.toml:2:", "grace_seconds", "an integer"]);
     refused(&run(folder.path(), &["run", "--config", "missing.toml"]), 1, &["missing.toml"]);
 }
 

@@ -223,7 +223,7 @@ fn properties_are_shown_folder_by_folder() {
     assert_eq!(found[0]["data_text"], "grün");
     let missing = output(&service, &["amqsbcg", "DEV.QUEUE.1", "--id", &MsgId([7; 24]).to_string()]);
     let why = String::from_utf8_lossy(&missing.stderr);
-    assert!(missing.status.code() == Some(1) && why.contains("there is no message with MsgId 0707"), "{why}");
+    assert!(missing.status.code() == Some(1) && why.contains("no message with MsgId 0707"), "{why}");
 }
 
 #[test]
@@ -261,7 +261,7 @@ fn what_is_browsed_stays_and_as_much_is_shown_as_is_wanted() {
     assert_eq!(count(&["--count", "2", "--max-bytes", "1"]), 2);
     let cut = print(&service, &["amqsbcg", "DEV.QUEUE.1", "--max-bytes", "20"]);
     assert!(cut.contains(
-        "  Data: 3000000 bytes at offset 0, format MQSTR, character set 819; the first 20 of them\n"
+        "  Data: 3000000 bytes at offset 0, format MQSTR, character set 819; showing the first 20\n"
     ));
     assert!(cut.contains("    00000010:  1011 1213                 "), "{cut}");
     let found = objects(&service, &["amqsbcg", "DEV.QUEUE.1", "--json", "--max-bytes", "2"]);
@@ -291,7 +291,7 @@ fn of_a_message_that_is_too_long_for_the_channel_the_beginning_is_shown() {
     assert_eq!((&found[1]["data_text"], &found[1]["data_cut"]), (&"behind it".into(), &false.into()));
     let text = print(&service, &["amqsbcg", "DEV.QUEUE.1", "--count", "1"]);
     assert!(text.contains(
-        "  Data: 5000000 bytes at offset 0, format MQSTR, character set 819; the first 4194304 of them\n"
+        "  Data: 5000000 bytes at offset 0, format MQSTR, character set 819; showing the first 4194304\n"
     ));
 }
 
@@ -341,7 +341,7 @@ fn dspmq_of_services_that_run_were_stopped_and_were_killed() {
     assert!(service.stop().status.success());
     assert_eq!(tool(&service, &["dspmq", "-m", "QM1"]), line("QM1", "Ended normally"));
     let why = refused(&service, &["dspmq", "-m", "QM2"]);
-    assert!(why.contains("there is no queue manager QM2 below"), "{why}");
+    assert!(why.contains("queue manager QM2 not found under"), "{why}");
 
     service.restart();
     assert_eq!(tool(&service, &["dspmq"]), line("QM1", "Running"));
@@ -406,7 +406,7 @@ fn a_link_is_the_command_that_it_is_called() {
     for name in ["amqsput", "amqsget", "amqsbcg", "mqrc", "dspmq"] {
         assert!(names.iter().any(|made| made == name), "{name} is not among {names:?}");
     }
-    assert_eq!(print(&service, &["install-links", "bin"]).matches("(was there)").count(), names.len());
+    assert_eq!(print(&service, &["install-links", "bin"]).matches("(already exists)").count(), names.len());
 
     let bin = service.folder().join("bin");
     let call = |name: &str, args: &[&str]| {

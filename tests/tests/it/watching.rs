@@ -141,7 +141,7 @@ fn show_says_why_a_device_gets_nothing() {
     tool(&service, &["devices", "pause", "PUMP.7"]);
     says("it is paused; run `devices resume PUMP.7`");
     tool(&service, &["devices", "disable", "PUMP.7"]);
-    says("it is disabled and may not connect");
+    says("it is disabled and cannot connect");
     tool(&service, &["sources", "pause"]);
     service.wait_until_source("local", "PAUSED");
     says("source local is PAUSED");
@@ -194,7 +194,7 @@ fn p08_a_message_is_shown_whole_and_never_without_a_line_in_the_audit_trail() {
 
     fs::remove_file(&file).unwrap();
     fs::create_dir(&file).unwrap();
-    has(refused(&service, &["messages", "DEV1", "--show", id]), "the audit trail cannot be written");
+    has(refused(&service, &["messages", "DEV1", "--show", id]), "the audit trail is not writable");
     has(tool(&service, &["devices", "purge", "DEV1"]), "1 messages");
     has(tool(&service, &["status"]), "PROBLEM: cannot write the audit trail");
     has(service.log(), "purge-device");

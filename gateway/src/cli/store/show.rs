@@ -201,7 +201,13 @@ pub(super) fn stopped_json(stat: &StoppedStat) -> Value {
 
 pub(super) fn backup(report: &BackupReport) -> String {
     let mut out = String::new();
-    line!(out, "backup in {} (start number {}, taken at {})", report.to, report.start, report.position);
+    line!(
+        out,
+        "backup in {} (start number {}, journal position {})",
+        report.to,
+        report.start,
+        report.position
+    );
     line!(out, "copied    {} files, {}", report.files_copied, bytes(report.bytes_copied));
     if report.files_kept + report.removed > 0 {
         line!(out, "kept      {} files, {}", report.files_kept, bytes(report.bytes_kept));
@@ -215,7 +221,7 @@ pub(super) fn restore(report: &RestoreReport) -> String {
     line!(out, "restored {}: {} files, {}", report.to, report.files, bytes(report.bytes));
     line!(
         out,
-        "backup of {} (start number {}, taken at {})",
+        "backup of {} (start number {}, journal position {})",
         when(report.time_ms),
         report.start,
         report.position
@@ -351,7 +357,7 @@ mod tests {
             &check(&report),
             &[
                 "\nDAMAGE: d/journal/00000001.seg at 4096: the group does not verify\n",
-                "  ids    1-7\n  owners 9\n  do     restore\n",
+                "  ids    1-7\n  owners 9\n  fix    restore\n",
                 "\n1 damaged\n",
             ],
         );
@@ -373,7 +379,7 @@ mod tests {
             ],
         );
         let report = StoreReport { short_of_room: true, start: 4, ..Default::default() };
-        check_parts(&running(&report), &["(running, start 4)", "PROBLEM: the disk is full"]);
+        check_parts(&running(&report), &["(running, start number 4)", "PROBLEM: the disk is full"]);
     }
 
     #[test]
@@ -393,7 +399,7 @@ mod tests {
             &salvage(&report),
             &[
                 "LOST: p at 1: gone\n  records 3 to 5\n",
-                "30 messages",
+                "30 saved messages",
                 "1-19 and 10 more\n",
                 "t/salvage.json",
             ],

@@ -321,7 +321,7 @@ fn what_is_broken_or_unknown_is_said_and_shown_as_data() {
     );
     check(FormatName::TRIGGER, b"TMC    3", "MQTMC2.Version");
     check(FormatName::IMS, b"IIH ", "decoding of header MQIMS is not supported");
-    check(FormatName::cut("MQHNEW"), b"NEW ", "the header MQHNEW is unknown");
+    check(FormatName::cut("MQHNEW"), b"NEW ", "unknown header MQHNEW");
     let mut behind_good = encoded(|writer| rfh2(FormatName::MD_EXTENSION, &[]).encode(writer));
     behind_good.extend_from_slice(b"MDE \x03\0\0\0");
     check(FormatName::RF_HEADER_2, &behind_good, "MQMDE.Version at offset 4: version 3 is not known");

@@ -181,8 +181,8 @@ mod tests {
         };
         let data = bytes(&wanted, Coding::NATIVE);
         check(FormatName::STRING, &data, "MQSTR");
-        check(FormatName::TRIGGER, b"", "damaged");
-        check(FormatName::TRIGGER, &data[..683], "damaged");
+        check(FormatName::TRIGGER, b"", "malformed");
+        check(FormatName::TRIGGER, &data[..683], "malformed");
         check(FormatName::TRIGGER, &[&data[..], b" "].concat(), "685 bytes");
         check(FormatName::TRIGGER, &[b"TMC ", &data[4..]].concat(), "StrucId");
         check(FormatName::TRIGGER, &[&data[..4], &[2, 0, 0, 0], &data[8..]].concat(), "ersion");
