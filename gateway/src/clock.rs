@@ -155,3 +155,9 @@ fn since_1970() -> Duration {
     // A wall clock before 1970 is a machine without a clock: messages then carry that date, nothing else depends on it.
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
+
+/// Returns the Expiry field, in tenths of a second, of a message that expires at this wall clock time.
+pub(crate) fn expiry_left(expiry_ms: u64) -> i32 {
+    let tenths = expiry_ms.saturating_sub(now().wall_ms).div_ceil(100);
+    i32::try_from(tenths).unwrap_or(i32::MAX).max(1)
+}

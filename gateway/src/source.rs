@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use mq_wire::Reason;
 
-pub(crate) use address::{Addressing, delivery, expiry_left};
+pub(crate) use address::{Addressing, delivery};
 pub(crate) use control::{SourceControl, SourceKind, Sources, State, Wanted, rest, something_else};
 pub(crate) use exits::{Exits, exit_reports};
 pub(crate) use listener::Listener;

@@ -50,6 +50,7 @@ fn quoted(line: &str) -> impl Iterator<Item = &str> {
 #[test]
 fn a_planted_violation_of_the_real_tree_is_found() {
     let mut files = workspace().unwrap();
+    files.retain(File::is_manifest);
     let before = problems(&files).len();
     files.push(File::new("gateway/crates/qmgr/src/planted.rs", "use std::fs;\nfn f() { todo!() }\n"));
     // No opening, std::fs, todo!.

@@ -113,7 +113,7 @@ async fn read(
         changed = true;
     }
     if expiry_ms != 0 {
-        header.msg_desc.expiry = crate::source::expiry_left(expiry_ms);
+        header.msg_desc.expiry = crate::clock::expiry_left(expiry_ms);
         changed = true;
     }
     if channel.attributes.is(Attribute::CONVERT, Keyword::YES) && header.msg_desc.format != FormatName::NONE {

@@ -44,7 +44,7 @@ pub(super) async fn serve(core: &CoreHandle, link: &mut Link, pipe: &mut Pipe) -
                     }
                 }
                 Request::End(..) => {
-                    tracing::info!(%device, %peer, "the other gateway is transferring the device")
+                    tracing::info!(%device, %peer, "the other gateway is transferring the device");
                 }
                 _ => {}
             }

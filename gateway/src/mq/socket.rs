@@ -161,7 +161,7 @@ pub(crate) async fn serve(server: Arc<MqServer>, accepted: Accepted) {
 fn log_refusal(limit: Limit) {
     match limit {
         Limit::Configured => {
-            tracing::warn!("refused: [limits] mq_connections_max is reached")
+            tracing::warn!("refused: [limits] mq_connections_max is reached");
         }
         Limit::OpenFiles => {
             DESCRIPTORS.count_refusal();

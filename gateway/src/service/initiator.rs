@@ -51,7 +51,7 @@ impl Initiator {
             match trigger_message(&md, &data) {
                 Ok(message) => self.start(message).await?,
                 Err(why) => {
-                    tracing::warn!(queue = %self.queue, why, "discarding a message that is not a trigger message")
+                    tracing::warn!(queue = %self.queue, why, "discarding a message that is not a trigger message");
                 }
             }
         }

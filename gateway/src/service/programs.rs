@@ -118,7 +118,7 @@ impl Program {
         };
         match ended {
             Ok(status) if status.success() => {
-                tracing::info!(service = %name, process, "service program exited")
+                tracing::info!(service = %name, process, "service program exited");
             }
             Ok(status) => tracing::warn!(service = %name, process, %status, "service program exited"),
             Err(error) => {

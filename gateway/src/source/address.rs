@@ -55,12 +55,6 @@ pub(crate) fn delivery(
     }
 }
 
-/// Returns the Expiry field, in tenths of a second, of a message that expires at this wall clock time.
-pub(crate) fn expiry_left(expiry_ms: u64) -> i32 {
-    let tenths = expiry_ms.saturating_sub(clock::now().wall_ms).div_ceil(100);
-    i32::try_from(tenths).unwrap_or(i32::MAX).max(1)
-}
-
 /// Where the application sent it: for those who look for it.
 pub(crate) fn addressed_to(original: &ExitMessage) -> (QName, QMgrName) {
     match original.xqh() {

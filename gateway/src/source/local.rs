@@ -162,7 +162,7 @@ async fn message(origin: Origin, locked: LockedBody) -> Result<(ExitMessage, Opt
         .map_err(|error| format!("invalid message descriptor: {error}"))?;
     // What is left of the expiry, as MQGET would return it.
     if expiry_ms != 0 {
-        descriptor.expiry = super::expiry_left(expiry_ms);
+        descriptor.expiry = crate::clock::expiry_left(expiry_ms);
     }
     Ok((ExitMessage::new(origin, descriptor, record.body), record.file))
 }

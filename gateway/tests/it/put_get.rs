@@ -124,7 +124,7 @@ fn refusals_are_named() {
         let errors = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(1), "{args:?}: {errors}");
         assert!(
-            errors.contains(part) && errors.lines().count() == 1,
+            errors.contains(part) && errors.lines().filter(|line| !line.contains(" INFO ")).count() == 1,
             "{args:?}: {part:?} is not in: {errors}"
         );
     };

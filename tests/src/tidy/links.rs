@@ -6,13 +6,16 @@ use crate::tidy::{File, Source};
 pub(super) fn dangling_references(files: &[File]) -> Vec<String> {
     let mut problems = Vec::new();
     for file in files {
-        // In Rust, `letter.md` in code is a field.
+        // In Rust, `letter.md` in code is a field. In any language, `raw.md(` is a call.
         let source = file.is_rust().then(|| Source::of(file));
         let code: Vec<(&str, &str)> =
             source.iter().flat_map(|source| source.product.lines().zip(source.tests.lines())).collect();
         for (index, line) in file.text.lines().enumerate() {
             let is_code = |name: &str| {
-                code.get(index).is_some_and(|(product, tests)| product.contains(name) || tests.contains(name))
+                line.contains(&format!("{name}("))
+                    || code
+                        .get(index)
+                        .is_some_and(|(product, tests)| product.contains(name) || tests.contains(name))
             };
             let is_sample = file.path.starts_with("tests/src/tidy");
             let cited = citations(line).filter(|name| !is_sample && !is_code(name) && !exists(files, name));

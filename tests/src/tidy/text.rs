@@ -49,9 +49,9 @@ pub fn placeholders(files: &[File]) -> Vec<String> {
                 }
             }
         }
-        // A bench may measure one who sleeps.
-        let bench = file.path.contains("/benches/");
-        for Path { line, path } in Source::paths(&source.tests).into_iter().filter(|_| !bench) {
+        // A benchmark may measure a sleeper, and the simulation sleeps in simulated time.
+        let may_sleep = ["/benches/", "/simulation/"].iter().any(|folder| file.path.contains(folder));
+        for Path { line, path } in Source::paths(&source.tests).into_iter().filter(|_| !may_sleep) {
             if ["thread::sleep", "time::sleep"].iter().any(|sleep| path.ends_with(sleep)) {
                 wrong(
                     line,

@@ -111,7 +111,9 @@ fn surplus_connections_are_refused_while_store_and_administration_continue() {
     let silent: Vec<_> =
         (0..150).flat_map(|_| [service.mq(), service.devices()]).map(TcpStream::connect).collect();
 
-    (0..9).for_each(|_| drop(app.put_one("DEV.QUEUE.1", "", vec![b'x'; 500_000]).unwrap()));
+    for _ in 0..9 {
+        app.put_one("DEV.QUEUE.1", "", vec![b'x'; 500_000]).unwrap();
+    }
     assert_eq!(app.drain("DEV.QUEUE.1").len(), 9);
     service.wait_until_problem("the limit of 256 open files");
     assert_eq!(service.status()["store"]["recoveries"], 0);

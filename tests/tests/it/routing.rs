@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use integration_tests::device::Device;
 use integration_tests::frames::Frames;
+use integration_tests::linked::{self, Pair};
 use integration_tests::mq::{Mq, persistent};
 use integration_tests::service::{Service, free_address};
 use integration_tests::{remote, wait};
@@ -185,4 +186,26 @@ fn a_delivery_report_waits_while_its_queue_and_the_dead_letter_queue_refuse_it()
     service.wait_until_logged("MQRC_PUT_INHIBITED");
     service.mqsc("ALTER QLOCAL(DEV.QUEUE.2) PUT(ENABLED)");
     assert_eq!(crate::ibm_mq::receive(&mut app(&service), queues[0], 1)[0].md.feedback, Feedback::COD);
+}
+
+#[test]
+fn a_channel_and_an_outbox_whose_partner_is_frozen_are_problems_until_it_resumes() {
+    let mut pair = Pair::new(GATEWAY);
+    pair.run_with("", "");
+    let mut hq = started(remote::queue_manager(GATEWAY));
+    let gateway = started(remote::gateway(GATEWAY, &hq, "", NOT_LOCAL));
+    gateway.wait_until_source("outbox", "RUNNING");
+
+    let (one, two) = (&pair.one, pair.two.process());
+    two.held(|| {
+        hq.process().held(|| {
+            app(one).put_one("DEV.QUEUE.1", "QM.TWO", "by channel").unwrap();
+            device(&gateway, "DEV1").push("DEV.QUEUE.1", &["by outbox".to_owned()]);
+            one.wait_until_problem("ONE.TWO");
+            gateway.wait_until_problem("(outbox) has made no progress");
+        });
+    });
+    pair.expect("DEV.QUEUE.1", &["by channel"]);
+    assert_eq!(linked::texts(&mut app(&hq), "DEV.QUEUE.1", 1), ["by outbox"]);
+    wait::until("no problems", TIME, || (pair.one.problems() + &gateway.problems()).is_empty().then_some(()));
 }

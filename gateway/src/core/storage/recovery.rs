@@ -219,7 +219,7 @@ async fn wait_for_descriptors(segments: u64) {
             (0..segments + SPARE).map(|_| std::fs::File::open("/dev/null")).collect();
         match opened.err().as_ref().and_then(Errno::from_io_error) {
             Some(Errno::MFILE | Errno::NFILE) if attempt == 0 => {
-                tracing::warn!("recovery is waiting for free file descriptors")
+                tracing::warn!("recovery is waiting for free file descriptors");
             }
             Some(Errno::MFILE | Errno::NFILE) => {}
             _ => return,

@@ -9,6 +9,7 @@ use super::record::Rest;
 use super::{ChannelState, Run, sends};
 use crate::manager::QueueManager;
 use crate::mqi::verb::Now;
+use crate::queue::Local;
 
 /// The state of one defined message channel.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,7 +59,7 @@ impl QueueManager {
             Some(ChannelProgress {
                 name,
                 state: state.map_or(Keyword::INACTIVE, ChannelState::keyword),
-                waiting: local.map_or(0, |local| local.depth()),
+                waiting: local.map_or(0, Local::depth),
                 stalled: is_stuck || state == Some(ChannelState::Paused),
             })
         });

@@ -176,7 +176,7 @@ async fn watch(mut child: Child, message: Mqtm, place: OwnedSemaphorePermit) {
         }
         Ok(status) => tracing::warn!(%queue, %process, pid, %status, "program failed"),
         Err(error) => {
-            tracing::warn!(%queue, %process, pid, %error, "cannot determine the program's exit status")
+            tracing::warn!(%queue, %process, pid, %error, "cannot determine the program's exit status");
         }
     }
 }
