@@ -108,7 +108,7 @@ pub(crate) fn now() -> Moment {
         ),
         Some(Change::Returned) => tracing::warn!("the system clock is back at the expected time"),
         Some(Change::Followed(by_ms)) => {
-            tracing::warn!(seconds = by_ms / 1_000, "the service now follows the jump of the system clock");
+            tracing::warn!(seconds = by_ms / 1_000, "the service now uses the new system time");
         }
     }
     Moment { wall_ms, instant }
@@ -154,4 +154,10 @@ fn since_1970() -> Duration {
     }
     // A wall clock before 1970 is a machine without a clock: messages then carry that date, nothing else depends on it.
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+}
+
+/// Returns the Expiry field, in tenths of a second, of a message that expires at this wall clock time.
+pub(crate) fn expiry_left(expiry_ms: u64) -> i32 {
+    let tenths = expiry_ms.saturating_sub(now().wall_ms).div_ceil(100);
+    i32::try_from(tenths).unwrap_or(i32::MAX).max(1)
 }

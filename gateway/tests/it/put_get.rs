@@ -111,7 +111,7 @@ fn a_message_for_a_device_is_seen_in_status() {
         report.is_some_and(|report| report["waiting"] == 1)
     });
     assert!(seen, "{}", service.print(folder, &["status"], ""));
-    assert!(service.print(folder, &["status"], "").contains("nothing is wrong"));
+    assert!(service.print(folder, &["status"], "").contains("no problems found"));
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn refusals_are_named() {
         let errors = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(1), "{args:?}: {errors}");
         assert!(
-            errors.contains(part) && errors.lines().count() == 1,
+            errors.contains(part) && errors.lines().filter(|line| !line.contains(" INFO ")).count() == 1,
             "{args:?}: {part:?} is not in: {errors}"
         );
     };

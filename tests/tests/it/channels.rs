@@ -141,16 +141,13 @@ fn a_batch_in_doubt_is_explained_before_somebody_decides() {
     channel.wait_until(&one, "INACTIVE");
     let resolve = ["channels", "resolve", "ONE.TWO"];
     let told = tool(&one, &[&resolve[..], &["--dry-run"]].concat());
-    assert!(
-        told.contains("1 messages is in doubt with QM.TWO") && told.contains("nothing was done"),
-        "{told}"
-    );
+    assert!(told.contains("1 messages is in doubt with QM.TWO") && told.contains("dry run"), "{told}");
     two.kill();
     let told = refused(&one, &[&resolve[..], &["--commit"]].concat());
-    assert!(told.contains("cannot be asked") && told.contains("say --force"), "{told}");
+    assert!(told.contains("cannot query") && told.contains("add --force"), "{told}");
     two.restart();
     tool(&one, &resolve);
-    assert!(refused(&one, &resolve).contains("nothing has to be resolved"));
+    assert!(refused(&one, &resolve).contains("has no in-doubt batch"));
     one.mqsc("START CHINIT");
     channel.start(&one, &two);
     assert_eq!(texts(&mut app(&two), "DEV.QUEUE.1", 1), ["in doubt"]);
@@ -266,7 +263,7 @@ fn p22_a_receiver_from_an_older_backup_takes_nothing_until_the_sender_is_reset()
     pair.two.restart();
     pair.send("DEV.QUEUE.1", "third");
     pair.run_with("", "");
-    wait_for_log(&pair.two, "AMQ9526: message 3 came, and 2 was expected");
+    wait_for_log(&pair.two, "AMQ9526: received sequence number 3, expected 2");
     wait_for_log(&pair.one, "which expects 2");
     pair.halt();
     assert_eq!((pair.one.depth("QM.TWO"), pair.two.depth("DEV.QUEUE.1")), (1, 0));
@@ -286,7 +283,7 @@ fn p21_clients_beyond_maxinst_are_refused_and_those_that_go_leave_nothing() {
     let before = sockets();
     let connect = || Mq::connect(&service.connect_options("DEV.APP.SVRCONN"));
     for (limits, named) in
-        [("MAXINST(20) MAXINSTC(5)", "MAXINSTC allows"), ("MAXINST(5) MAXINSTC(20)", "MAXINST allows")]
+        [("MAXINST(20) MAXINSTC(5)", "MAXINSTC limit"), ("MAXINST(5) MAXINSTC(20)", "MAXINST limit")]
     {
         service.mqsc(&format!("ALTER CHANNEL(DEV.APP.SVRCONN) CHLTYPE(SVRCONN) {limits}"));
         for _ in 0..tools::count(100, 5) {

@@ -89,7 +89,7 @@ fn peers_do_not_choose_the_volume_of_the_log() {
     };
     assert_eq!(lines.len() + summaries.iter().map(count).sum::<usize>(), 1_000, "each is logged or counted");
     assert!(lines.len() <= 20 * (summaries.len() + 1) && !summaries.is_empty(), "{log}");
-    assert!(log.matches("ended why").count() <= 1, "only the application: {log}");
+    assert!(log.matches("connection closed why").count() <= 1, "only the application: {log}");
 }
 
 #[test]
@@ -111,7 +111,9 @@ fn surplus_connections_are_refused_while_store_and_administration_continue() {
     let silent: Vec<_> =
         (0..150).flat_map(|_| [service.mq(), service.devices()]).map(TcpStream::connect).collect();
 
-    (0..9).for_each(|_| drop(app.put_one("DEV.QUEUE.1", "", vec![b'x'; 500_000]).unwrap()));
+    for _ in 0..9 {
+        app.put_one("DEV.QUEUE.1", "", vec![b'x'; 500_000]).unwrap();
+    }
     assert_eq!(app.drain("DEV.QUEUE.1").len(), 9);
     service.wait_until_problem("the limit of 256 open files");
     assert_eq!(service.status()["store"]["recoveries"], 0);
@@ -155,7 +157,7 @@ fn a_jump_of_the_system_clock_expires_nothing_until_it_is_accepted() {
     assert_eq!(service.problems(), "");
 
     set_clock("+30d");
-    assert!(tool(&service, &["accept-clock"]).contains("is accepted"));
+    assert!(tool(&service, &["accept-clock"]).contains("accepted the system clock jump"));
     wait::until("expiry", TIME, || (service.device("DEV2")?["waiting"] == 0).then_some(()));
 
     // A restart cannot tell a jump from an outage, but logs the gap.

@@ -223,7 +223,7 @@ fn properties_are_shown_folder_by_folder() {
     assert_eq!(found[0]["data_text"], "grün");
     let missing = output(&service, &["amqsbcg", "DEV.QUEUE.1", "--id", &MsgId([7; 24]).to_string()]);
     let why = String::from_utf8_lossy(&missing.stderr);
-    assert!(missing.status.code() == Some(1) && why.contains("there is no message with MsgId 0707"), "{why}");
+    assert!(missing.status.code() == Some(1) && why.contains("no message with MsgId 0707"), "{why}");
 }
 
 #[test]
@@ -233,8 +233,8 @@ fn a_broken_header_is_said_and_shown_as_data() {
     let md = Mqmd { format: FormatName::DEAD_LETTER_HEADER, ..persistent() };
     app(&service).put_md("DEV.QUEUE.1", "", md, "no dead letter").unwrap();
     let text = print(&service, &["amqsbcg", "DEV.QUEUE.1"]);
-    let problem = "  the header is broken: MQDLH.StrucId at offset 0: structure identifier [6E, 6F, 20, 64]; \
-                   the rest is shown as data";
+    let problem = "  malformed header: MQDLH.StrucId at offset 0: structure identifier [6E, 6F, 20, 64]; the rest \
+         is shown as data";
     assert!(text.lines().any(|line| line == problem), "{text}");
     assert!(text.contains("6E6F 2064 6561 6420 6C65 7474 6572       'no dead letter  '"), "{text}");
     let found = objects(&service, &["amqsbcg", "DEV.QUEUE.1", "--json"]);
@@ -261,7 +261,7 @@ fn what_is_browsed_stays_and_as_much_is_shown_as_is_wanted() {
     assert_eq!(count(&["--count", "2", "--max-bytes", "1"]), 2);
     let cut = print(&service, &["amqsbcg", "DEV.QUEUE.1", "--max-bytes", "20"]);
     assert!(cut.contains(
-        "  Data: 3000000 bytes at offset 0, format MQSTR, character set 819; the first 20 of them\n"
+        "  Data: 3000000 bytes at offset 0, format MQSTR, character set 819; showing the first 20\n"
     ));
     assert!(cut.contains("    00000010:  1011 1213                 "), "{cut}");
     let found = objects(&service, &["amqsbcg", "DEV.QUEUE.1", "--json", "--max-bytes", "2"]);
@@ -291,7 +291,7 @@ fn of_a_message_that_is_too_long_for_the_channel_the_beginning_is_shown() {
     assert_eq!((&found[1]["data_text"], &found[1]["data_cut"]), (&"behind it".into(), &false.into()));
     let text = print(&service, &["amqsbcg", "DEV.QUEUE.1", "--count", "1"]);
     assert!(text.contains(
-        "  Data: 5000000 bytes at offset 0, format MQSTR, character set 819; the first 4194304 of them\n"
+        "  Data: 5000000 bytes at offset 0, format MQSTR, character set 819; showing the first 4194304\n"
     ));
 }
 
@@ -341,7 +341,7 @@ fn dspmq_of_services_that_run_were_stopped_and_were_killed() {
     assert!(service.stop().status.success());
     assert_eq!(tool(&service, &["dspmq", "-m", "QM1"]), line("QM1", "Ended normally"));
     let why = refused(&service, &["dspmq", "-m", "QM2"]);
-    assert!(why.contains("there is no queue manager QM2 below"), "{why}");
+    assert!(why.contains("queue manager QM2 not found under"), "{why}");
 
     service.restart();
     assert_eq!(tool(&service, &["dspmq"]), line("QM1", "Running"));
@@ -391,7 +391,7 @@ fn dspmq_looks_at_the_data_directories_below() {
     let nowhere =
         Command::new(GATEWAY).args(["dspmq", "--data"]).arg(folder.path().join("no")).output().unwrap();
     let why = String::from_utf8_lossy(&nowhere.stderr);
-    assert!(nowhere.status.code() == Some(1) && why.contains("cannot look into"), "{why}");
+    assert!(nowhere.status.code() == Some(1) && why.contains("cannot read"), "{why}");
 }
 
 #[test]
@@ -406,7 +406,7 @@ fn a_link_is_the_command_that_it_is_called() {
     for name in ["amqsput", "amqsget", "amqsbcg", "mqrc", "dspmq"] {
         assert!(names.iter().any(|made| made == name), "{name} is not among {names:?}");
     }
-    assert_eq!(print(&service, &["install-links", "bin"]).matches("(was there)").count(), names.len());
+    assert_eq!(print(&service, &["install-links", "bin"]).matches("(already exists)").count(), names.len());
 
     let bin = service.folder().join("bin");
     let call = |name: &str, args: &[&str]| {
@@ -432,7 +432,7 @@ fn a_link_is_the_command_that_it_is_called() {
     std::fs::write(bin.join("mqrc"), "somebody's").unwrap();
     let refused = output(&service, &["install-links", "bin", "--force"]);
     let why = String::from_utf8_lossy(&refused.stderr);
-    assert!(refused.status.code() == Some(1) && why.contains("bin/mqrc is a file"), "{why}");
+    assert!(refused.status.code() == Some(1) && why.contains("bin/mqrc exists and is not a link"), "{why}");
 }
 
 #[test]
