@@ -11,6 +11,7 @@ mod manual;
 mod mq;
 mod password;
 mod place;
+mod response;
 mod run;
 mod store;
 mod table;

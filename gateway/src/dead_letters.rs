@@ -22,5 +22,5 @@ mod words;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use handler::{Handler, Only, Settings, Totals};
+pub(crate) use handler::{Handler, Settings, Totals};
 pub(crate) use table::Table;

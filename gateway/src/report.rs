@@ -19,6 +19,7 @@ pub use operation::{
 };
 pub use problem::Problem;
 pub use registry::{ClassReport, DeviceToken, Intake, RemoveMode};
+pub(crate) use store::RECORD_KINDS;
 pub use store::{BackupReport, BackupRequest, HistogramReport, SegmentReport, StoreReport};
 pub use watch::{
     DeviceDiagnosis, DeviceOrder, DeviceQuery, MessageContent, MessageQuery, MessageReport, Page, TraceEvent,

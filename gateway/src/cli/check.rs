@@ -63,48 +63,12 @@ pub(super) fn run(args: &CheckArgs, registry: &Registry) -> anyhow::Result<()> {
 }
 
 fn check(args: &CheckArgs, registry: &Registry) -> Findings {
-    let mut findings = Findings::default();
-    let (file, config, problems) =
+    let (file, config, mut problems) =
         Config::examine(args.settings.place.file().as_deref(), &args.settings.overrides());
     let name =
         file.map_or_else(|| "the configuration (all defaults)".to_owned(), |file| file.display().to_string());
-    findings.problems = problems;
-    let refusals = [
-        crate::device::peers(&config).map(drop),
-        refuse_exposed(&config),
-        store::tools::check_format(&config.store.directory).map_err(Into::into),
-    ];
-    let refusals = refusals.into_iter().filter_map(Result::err);
-    findings.problems.extend(refusals.map(|error| Problem::of_values(format!("{error:#}"))));
-    for (index, exit) in config.exits.iter().enumerate() {
-        if !registry.kinds().any(|kind| kind == exit.kind) {
-            let known: Vec<&str> = registry.kinds().collect();
-            let near = suggestion(&exit.kind, known.iter().copied());
-            let message = format!(
-                "[[exit]] number {}: unknown kind {:?}; expected one of {}{near}",
-                index + 1,
-                exit.kind,
-                known.join(", ")
-            );
-            findings.problems.push(Problem::of_values(message));
-        } else if let Err(error) = registry.check(exit) {
-            let (number, name) = (index + 1, exit.display_name());
-            findings.problems.push(Problem::of_values(format!("[[exit]] number {number}, {name}: {error}")));
-        }
-    }
-    let gateway = &config.gateway;
-    if let Err(error) = registry.rule(&gateway.undelivered, &gateway.undelivered_data, Duration::ZERO) {
-        findings.problems.push(Problem::of_values(format!("[gateway] undelivered: {error}")));
-    }
-    if let Err(error) = crate::device::fleet_rules(&config) {
-        findings.problems.push(Problem::of_values(format!("{error:#}")));
-    }
-    for source in &config.sources {
-        if let Err(error) = RemoteSettings::of(&config, source) {
-            let name = config.source_name(source);
-            findings.problems.push(Problem::of_values(format!("[[source]] {name}: {error:#}")));
-        }
-    }
+    problems.extend(refusals(&config, registry).into_iter().map(Problem::of_values));
+    let mut findings = Findings { problems, ..Findings::default() };
     let warnings = warnings(&args.settings, &config);
     findings.read.push(match (findings.problems.len(), warnings.len()) {
         (0, 1..) => format!("{name}: `run` will start, but see the notes"),
@@ -115,6 +79,36 @@ fn check(args: &CheckArgs, registry: &Registry) -> Findings {
         check_script(script, config.queue_manager.services, &mut findings);
     }
     findings
+}
+
+/// Returns the reasons why `run` would refuse a configuration that was parsed.
+fn refusals(config: &Config, registry: &Registry) -> Vec<String> {
+    let describe = |result: anyhow::Result<()>| result.err().map(|error| format!("{error:#}"));
+    let mut found = Vec::new();
+    found.extend(describe(crate::device::peers(config).map(drop)));
+    found.extend(describe(refuse_exposed(config)));
+    found.extend(describe(store::tools::check_format(&config.store.directory).map_err(Into::into)));
+    let known: Vec<&str> = registry.kinds().collect();
+    for (number, exit) in (1..).zip(&config.exits) {
+        if !known.iter().any(|kind| *kind == exit.kind) {
+            let (kind, near) = (&exit.kind, suggestion(&exit.kind, known.iter().copied()));
+            let expected = format!("expected one of {}{near}", known.join(", "));
+            found.push(format!("[[exit]] number {number}: unknown kind {kind:?}; {expected}"));
+        } else if let Err(error) = registry.check(exit) {
+            found.push(format!("[[exit]] number {number}, {}: {error}", exit.display_name()));
+        }
+    }
+    let gateway = &config.gateway;
+    if let Err(error) = registry.rule(&gateway.undelivered, &gateway.undelivered_data, Duration::ZERO) {
+        found.push(format!("[gateway] undelivered: {error}"));
+    }
+    found.extend(describe(crate::device::fleet_rules(config).map(drop)));
+    for source in &config.sources {
+        if let Err(error) = RemoteSettings::of(config, source) {
+            found.push(format!("[[source]] {}: {error:#}", config.source_name(source)));
+        }
+    }
+    found
 }
 
 /// Returns what is unsafe about a start that `run` allows.

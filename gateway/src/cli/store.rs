@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use clap::{Args, Subcommand};
 use jiff::Timestamp;
-use serde_json::json;
+use serde_json::{Value, json};
 use store::StoreError;
 use store::tools;
 
@@ -20,7 +20,8 @@ use super::Said;
 use super::http::ServiceArgs;
 use super::place::Place;
 use crate::audit::replay::History;
-use crate::report::{BackupReport, BackupRequest, StoreReport};
+use crate::cli::response::{self, ReportArgs};
+use crate::report::{BackupReport, BackupRequest};
 use crate::{clock, users};
 
 #[derive(Debug, Args)]
@@ -40,10 +41,7 @@ enum StoreCommand {
          /backup/mqe --json\n\n\
          Exit status: 0 no damage found, 1 damage found, 2 usage error."
     )]
-    Check {
-        #[command(flatten)]
-        data: DataArgs,
-    },
+    Check(DataArgs),
     /// Show segment, message and size statistics of a running or stopped store
     #[command(
         after_help = "Example:\n  mqe-gateway store stat\n  mqe-gateway store stat --data /var/lib/mqe --json"
@@ -135,29 +133,15 @@ struct DataArgs {
     json: bool,
 }
 
-impl DataArgs {
-    /// Prints a report: as JSON where a script reads it.
-    fn print(
-        &self,
-        json: impl FnOnce() -> serde_json::Value,
-        text: impl FnOnce() -> String,
-    ) -> io::Result<()> {
-        print(self.json, json, text)
-    }
-}
-
-fn print(
-    as_json: bool,
-    json: impl FnOnce() -> serde_json::Value,
-    text: impl FnOnce() -> String,
-) -> io::Result<()> {
+/// Prints a report as JSON or as text.
+fn print(as_json: bool, json: impl FnOnce() -> Value, text: impl FnOnce() -> String) -> io::Result<()> {
     let mut out = io::stdout();
     if as_json { writeln!(out, "{:#}", json()) } else { out.write_all(text().as_bytes()) }
 }
 
 pub(super) fn run(args: &StoreArgs) -> anyhow::Result<()> {
     match &args.command {
-        StoreCommand::Check { data } => check(data),
+        StoreCommand::Check(data) => check(data),
         StoreCommand::Stat { data, admin } => stat(data, admin.as_deref()),
         StoreCommand::Backup { to, incremental, data, admin } => {
             let request = BackupRequest { to: to.clone(), incremental: *incremental };
@@ -167,7 +151,7 @@ pub(super) fn run(args: &StoreArgs) -> anyhow::Result<()> {
         StoreCommand::Replay { old, since, data } => {
             let plan = History::read(old)?.since(*since);
             let sentences = replay::apply(&plan, &data.place)?;
-            Ok(data.print(|| json!(plan), || sentences.join("\n") + "\n")?)
+            Ok(print(data.json, || json!(plan), || sentences.join("\n") + "\n")?)
         }
         StoreCommand::Salvage { from, to, json } => {
             let report = shown("salvage", || tools::salvage(from, to));
@@ -181,7 +165,7 @@ pub(super) fn run(args: &StoreArgs) -> anyhow::Result<()> {
 }
 
 /// Prints the report of a copy of `from`, with what it has left out.
-fn print_copy(as_json: bool, from: &Path, mut json: serde_json::Value, mut text: String) -> io::Result<()> {
+fn print_copy(as_json: bool, from: &Path, mut json: Value, mut text: String) -> io::Result<()> {
     let left_out = tools::left_out(from);
     show::sentences(&mut text, "Omitted:", &left_out);
     json["left_out"] = left_out.into();
@@ -236,7 +220,7 @@ fn check(data: &DataArgs) -> anyhow::Result<()> {
             },
         );
     }
-    data.print(|| show::check_json(&report), || show::check(&report))?;
+    print(data.json, || show::check_json(&report), || show::check(&report))?;
     if report.is_damaged() { Err(Said.into()) } else { Ok(()) }
 }
 
@@ -255,30 +239,22 @@ fn stat(data: &DataArgs, admin: Option<&str>) -> anyhow::Result<()> {
     let directory = data.place.directory()?;
     if admin.is_none() {
         match shown("stat", || tools::stat(&directory)) {
-            Ok(stat) => return Ok(data.print(|| show::stopped_json(&stat), || show::stopped(&stat))?),
+            Ok(stat) => return Ok(print(data.json, || show::stopped_json(&stat), || show::stopped(&stat))?),
             Err(StoreError::InUse { .. }) => {}
             Err(error) => return Err(error.into()),
         }
     }
-    let text = ServiceArgs::of(admin, &data.place).get_json("/store")?;
-    if data.json {
-        return Ok(writeln!(io::stdout(), "{text}")?);
-    }
-    let report: StoreReport = serde_json::from_str(&text).context("cannot parse the service's response")?;
-    Ok(io::stdout().write_all(show::running(&report).as_bytes())?)
+    let output = ReportArgs { service: ServiceArgs::of(admin, &data.place), json: data.json };
+    output.print("/store", |report| show::running(&report))
 }
 
 fn backup(request: BackupRequest, data: &DataArgs, admin: Option<&str>) -> anyhow::Result<()> {
     let directory = data.place.directory()?;
     let now_ms = clock::now().wall_ms;
-    let report = match admin {
-        Some(_) => of_running(request, &data.place, admin)?,
-        None => match shown("backup", || tools::backup(&directory, &request.to, request.incremental, now_ms))
-        {
-            Ok(report) => report.into(),
-            Err(StoreError::InUse { .. }) => of_running(request, &data.place, admin)?,
-            Err(error) => return Err(error.into()),
-        },
+    let stopped = || tools::backup(&directory, &request.to, request.incremental, now_ms);
+    let report = match admin.is_none().then(|| shown("backup", stopped)) {
+        None | Some(Err(StoreError::InUse { .. })) => of_running(request, &data.place, admin)?,
+        Some(report) => report?.into(),
     };
     Ok(print_copy(data.json, &directory, json!(report), show::backup(&report))?)
 }
@@ -294,7 +270,7 @@ fn of_running(
     let text = shown("backup by the service", || {
         ServiceArgs::of(admin, place).post_and_wait("/store/backup", &request)
     })?;
-    serde_json::from_str(&text).context("cannot parse the service's response")
+    response::parse(&text)
 }
 
 #[cfg(test)]

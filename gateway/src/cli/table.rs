@@ -9,6 +9,11 @@ pub(super) fn table(heading: &[&str], rows: &[Vec<String>]) -> String {
     Table::new(heading).rows(rows)
 }
 
+/// Lays out one row for each item.
+pub(super) fn table_of<T>(heading: &[&str], items: &[T], row: impl Fn(&T) -> Vec<String>) -> String {
+    table(heading, &items.iter().map(row).collect::<Vec<_>>())
+}
+
 /// A table whose rows come in parts. Columns grow as needed.
 pub(super) struct Table<'a> {
     heading: &'a [&'a str],
@@ -81,6 +86,11 @@ pub(super) fn time_and_age(at_ms: u64, now_ms: u64) -> String {
 /// Milliseconds since 1970 as a time; none if that is none.
 pub(super) fn time(ms: u64) -> Option<Timestamp> {
     Timestamp::from_millisecond(i64::try_from(ms).ok()?).ok()
+}
+
+/// Formats Unix milliseconds as a UTC date and time. The result is empty if they are out of range.
+pub(super) fn date_time(ms: u64) -> String {
+    time(ms).map_or_else(String::new, |at| at.strftime("%Y-%m-%d %H:%M:%S").to_string())
 }
 
 /// A number of bytes for people.

@@ -150,25 +150,19 @@ fn find<'a>(users: &'a mut UserTable, user: &str, directory: &Path) -> anyhow::R
 
 /// Message descriptors have room for so many characters, and MQSC for no others.
 fn check_name(user: &str) -> anyhow::Result<()> {
-    let length_max = UserId::BLANK.as_bytes().len();
-    let fits =
-        !user.is_empty() && user.len() <= length_max && user.bytes().all(|byte| byte.is_ascii_graphic());
+    check_word("user", user, UserId::BLANK.as_bytes().len())
+}
+
+fn check_word(kind: &str, name: &str, length_max: usize) -> anyhow::Result<()> {
     anyhow::ensure!(
-        fits,
-        "invalid user name {user:?}: expected 1 to {length_max} ASCII characters without spaces"
+        (1..=length_max).contains(&name.len()) && name.bytes().all(|byte| byte.is_ascii_graphic()),
+        "invalid {kind} name {name:?}: expected 1 to {length_max} ASCII characters without spaces"
     );
     Ok(())
 }
 
 fn check_groups(groups: &[String]) -> anyhow::Result<BTreeSet<String>> {
-    for group in groups {
-        let fits =
-            !group.is_empty() && group.len() <= 64 && group.bytes().all(|byte| byte.is_ascii_graphic());
-        anyhow::ensure!(
-            fits,
-            "invalid group name {group:?}: expected 1 to 64 ASCII characters without spaces"
-        );
-    }
+    groups.iter().try_for_each(|group| check_word("group", group, 64))?;
     Ok(groups.iter().cloned().collect())
 }
 

@@ -34,15 +34,11 @@ pub(crate) struct Settings {
     pub(crate) dry_run: bool,
     /// A dry run says it of each letter, before it sums up, and names the lines of the table.
     pub(crate) lists: bool,
-    /// Leave all others alone.
-    pub(crate) only: Option<Only>,
+    /// Handle only the letter with this id.
+    pub(crate) only: Option<MsgId>,
     /// Letters a second.
     pub(crate) rate_max: Option<u32>,
 }
-
-/// The one letter that is meant.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Only(pub(crate) MsgId);
 
 /// What became of the letters.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
@@ -237,7 +233,7 @@ impl<W: Write> Handler<W> {
         let mut record = self.records.get(&key).copied().unwrap_or_default();
         record.seen_in = pass;
         if !record.settled && record.tried_in < pass {
-            let is_meant = self.settings.only.is_none_or(|Only(id)| id == got.md.msg_id);
+            let is_meant = self.settings.only.is_none_or(|id| id == got.md.msg_id);
             match Letter::of(got.md, got.data).filter(|_| is_meant) {
                 Some(letter) if self.settings.dry_run => {
                     let what = self.predict(&letter, unread).await?;
@@ -294,19 +290,13 @@ impl<W: Write> Handler<W> {
     async fn decide(&mut self, key: Key, mut record: Record, letter: Letter) -> Result<Step, HandlerError> {
         let rules = &self.settings.table.rules;
         let next = rules.iter().enumerate().skip(record.rule).find(|(_, rule)| rule.fits(&letter));
-        let Some((at, rule)) = next else {
-            record.settled = true;
-            self.records.insert(key, record);
-            return Ok(Step::Next);
-        };
+        let Some((at, rule)) = next else { return Ok(self.settle(key, record)) };
         let (rule, line) = (rule.clone(), rule.line);
         if at != record.rule {
             (record.rule, record.tries) = (at, 0);
         }
         if rule.action == Action::Ignore {
-            record.settled = true;
-            self.records.insert(key, record);
-            return Ok(Step::Next);
+            return Ok(self.settle(key, record));
         }
         self.pace().await;
         let letter = match self.take().await {
@@ -314,9 +304,7 @@ impl<W: Write> Handler<W> {
             Ok(None) => return Ok(Step::Next),
             Err(why @ ClientError::TooLongForChannel { .. }) => {
                 writeln!(self.out, "message {}: {why}; left on the queue", key.0)?;
-                record.settled = true;
-                self.records.insert(key, record);
-                return Ok(Step::Next);
+                return Ok(self.settle(key, record));
             }
             Err(error) => return Err(error.into()),
         };
@@ -348,12 +336,8 @@ impl<W: Write> Handler<W> {
         }
         self.one_by_one = false;
         (record.tries, record.tried_in) = (record.tries + 1, self.pass);
-        let (tries, action) = (record.tries, &rule.action);
-        writeln!(
-            self.out,
-            "message {}: line {line}, attempt {tries} of {}, {action}: {why}",
-            key.0, rule.tries
-        )?;
+        let (id, tries, action) = (key.0, record.tries, &rule.action);
+        writeln!(self.out, "message {id}: line {line}, attempt {tries} of {}, {action}: {why}", rule.tries)?;
         if record.tries >= rule.tries {
             // The next rule has its turn at once.
             record = Record { rule: at + 1, seen_in: self.pass, ..Record::default() };
@@ -361,6 +345,12 @@ impl<W: Write> Handler<W> {
         }
         self.records.insert(key, record);
         Ok(Step::Next)
+    }
+
+    /// Leaves a letter on the queue for good.
+    fn settle(&mut self, key: Key, record: Record) -> Step {
+        self.records.insert(key, Record { settled: true, ..record });
+        Step::Next
     }
 
     /// Takes the letter that was looked at, all of it; none: somebody else has it.
@@ -442,12 +432,8 @@ impl<W: Write> Handler<W> {
             if explained.replace(*reason) != Some(*reason) {
                 let feedback = Feedback(reason.0);
                 let meaning = reason.meaning().or(feedback.meaning()).unwrap_or("application-defined reason");
-                writeln!(
-                    self.out,
-                    "{} {}: {meaning}",
-                    reason.0,
-                    reason.name().or(feedback.name()).unwrap_or_default()
-                )?;
+                let name = reason.name().or(feedback.name()).unwrap_or_default();
+                writeln!(self.out, "{} {name}: {meaning}", reason.0)?;
                 writeln!(self.out, "     fix: {}", remedy(*reason))?;
             }
             writeln!(self.out, "{count:8} for {queue}, since {}: {what}", since(oldest.as_ref()))?;

@@ -71,6 +71,16 @@ pub(super) enum Target<T> {
     Reply,
 }
 
+impl<T> Target<T> {
+    fn resolve(self, destination: T, reply: T) -> T {
+        match self {
+            Self::Named(name) => name,
+            Self::Destination => destination,
+            Self::Reply => reply,
+        }
+    }
+}
+
 /// What is done.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Action {
@@ -132,16 +142,8 @@ impl Rule {
             Action::Discard | Action::Ignore => return Ok(None),
             Action::Retry => (letter.header.dest_q_name, letter.header.dest_q_mgr_name, original()),
             Action::Forward { queue, q_mgr, header } => {
-                let queue = match queue {
-                    Target::Named(name) => *name,
-                    Target::Destination => letter.header.dest_q_name,
-                    Target::Reply => letter.md.reply_to_q,
-                };
-                let q_mgr = match q_mgr {
-                    Target::Named(name) => *name,
-                    Target::Destination => letter.header.dest_q_mgr_name,
-                    Target::Reply => letter.md.reply_to_q_mgr,
-                };
+                let queue = queue.resolve(letter.header.dest_q_name, letter.md.reply_to_q);
+                let q_mgr = q_mgr.resolve(letter.header.dest_q_mgr_name, letter.md.reply_to_q_mgr);
                 let as_it_is = || (letter.md.clone(), letter.data.clone());
                 (queue, q_mgr, if *header { as_it_is() } else { original() })
             }

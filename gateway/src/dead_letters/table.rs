@@ -165,11 +165,8 @@ fn read_rule(begin: Place, words: &[Word]) -> Result<Rule, Vec<Mistake>> {
     let keyword = |name: &str| words.iter().find(|word| word.keyword == name);
     let mut read = |name: &str, of: &mut dyn FnMut(&str, &Value) -> Result<(), String>| {
         let Some(word) = keyword(name) else { return };
-        let done = word
-            .value
-            .as_ref()
-            .ok_or_else(|| "missing value".to_owned())
-            .and_then(|value| of(&value.text, value));
+        let done =
+            word.value.as_ref().map_or(Err("missing value".to_owned()), |value| of(&value.text, value));
         mistakes.extend(done.err().map(|why| word.mistake(why)));
     };
     let (mut queue, mut q_mgr, mut header) = (None, Target::Named(QMgrName::BLANK), true);
@@ -227,12 +224,9 @@ fn read_rule(begin: Place, words: &[Word]) -> Result<Rule, Vec<Mistake>> {
 }
 
 /// Whether it is the first of two words.
-fn choice(text: &str, words: [&str; 2]) -> Result<bool, String> {
-    let [first, second] = words;
-    if text == first {
-        return Ok(true);
-    }
-    if text == second { Ok(false) } else { Err(format!("{text}: expected {first} or {second}")) }
+fn choice(text: &str, [first, second]: [&str; 2]) -> Result<bool, String> {
+    let is_known = text == first || text == second;
+    is_known.then_some(text == first).ok_or_else(|| format!("{text}: expected {first} or {second}"))
 }
 
 fn unknown(keyword: &str) -> String {

@@ -71,11 +71,7 @@ impl From<String> for Problem {
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
         let status = StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-        (
-            status,
-            [(header::CONTENT_TYPE, CONTENT_TYPE)],
-            Json(Body { reason: reason_in(&self.detail), problem: self }),
-        )
-            .into_response()
+        let body = Json(Body { reason: reason_in(&self.detail), problem: self });
+        (status, [(header::CONTENT_TYPE, CONTENT_TYPE)], body).into_response()
     }
 }

@@ -156,7 +156,7 @@ impl From<store::tools::BackupReport> for BackupReport {
 }
 
 /// As [`Stat::bytes_by_kind`] has them.
-const KINDS: [&str; 6] = ["message", "keyed", "commit", "back-out", "prepare", "moved"];
+pub(crate) const RECORD_KINDS: [&str; 6] = ["message", "keyed", "commit", "back-out", "prepare", "moved"];
 
 impl From<Stat> for StoreReport {
     fn from(stat: Stat) -> Self {
@@ -180,7 +180,7 @@ impl From<Stat> for StoreReport {
             groups: stat.groups,
             syncs: stat.syncs,
             records: stat.records,
-            bytes_by_kind: KINDS.iter().map(ToString::to_string).zip(stat.bytes_by_kind).collect(),
+            bytes_by_kind: RECORD_KINDS.iter().map(ToString::to_string).zip(stat.bytes_by_kind).collect(),
             written_bytes: stat.written_bytes,
             moved_bytes: stat.moved_bytes,
             moved_share: share(stat.moved_bytes, stat.written_bytes),

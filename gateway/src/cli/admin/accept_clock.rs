@@ -2,10 +2,10 @@
 
 use std::io::{self, Write};
 
-use anyhow::Context;
 use clap::Args;
 
 use crate::cli::http::ServiceArgs;
+use crate::cli::response;
 use crate::report::OperationReport;
 
 #[derive(Debug, Args)]
@@ -19,8 +19,6 @@ pub(in crate::cli) struct AcceptClockArgs {
 }
 
 pub(in crate::cli) fn run(args: &AcceptClockArgs) -> anyhow::Result<()> {
-    let response = args.service.post_and_wait("/clock/accept", "{}")?;
-    let report: OperationReport =
-        serde_json::from_str(&response).context("cannot parse the service's response")?;
+    let report: OperationReport = response::parse(&args.service.post_and_wait("/clock/accept", "{}")?)?;
     Ok(writeln!(io::stdout(), "{}", report.done.join("\n"))?)
 }

@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 
-use crate::cli::http::ServiceArgs;
+use crate::cli::response::ResultArgs;
 use crate::report::Operation;
 
 #[derive(Debug, Args)]
@@ -34,20 +34,17 @@ enum ChannelsCommand {
         #[arg(long)]
         dry_run: bool,
         #[command(flatten)]
-        service: ServiceArgs,
-        /// Print the result as JSON
-        #[arg(long)]
-        json: bool,
+        output: ResultArgs,
     },
 }
 
 pub(in crate::cli) fn run(args: &ChannelsArgs) -> anyhow::Result<()> {
-    let ChannelsCommand::Resolve { channel, commit, backout, force, dry_run, service, json } = &args.command;
+    let ChannelsCommand::Resolve { channel, commit, backout, force, dry_run, output } = &args.command;
     let operation = Operation::ResolveChannel {
         channel: channel.clone(),
         commit: (*commit || *backout).then_some(*commit),
         force: *force,
         dry_run: *dry_run,
     };
-    service.operate(&operation, *json)
+    output.operate(&operation)
 }

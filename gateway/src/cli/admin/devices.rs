@@ -5,7 +5,7 @@ mod show;
 
 use clap::{Args, Subcommand};
 
-use crate::cli::http::ServiceArgs;
+use crate::cli::response::ResultArgs;
 use crate::report::Operation;
 
 #[derive(Debug, Args)]
@@ -40,23 +40,20 @@ struct Named {
     #[arg(value_name = "D")]
     device: String,
     #[command(flatten)]
-    service: ServiceArgs,
-    /// Print the result as JSON
-    #[arg(long)]
-    json: bool,
+    output: ResultArgs,
 }
 
 pub(in crate::cli) fn run(args: &DevicesArgs) -> anyhow::Result<()> {
     match &args.command {
         DevicesCommand::List(args) => list::run(args),
         DevicesCommand::Show(args) => show::run(args),
-        DevicesCommand::Purge(Named { device, service, json }) => {
-            service.operate(&Operation::PurgeDevice { device: device.clone() }, *json)
+        DevicesCommand::Purge(Named { device, output }) => {
+            output.operate(&Operation::PurgeDevice { device: device.clone() })
         }
         DevicesCommand::Registry(command) => super::registry::run(command),
         DevicesCommand::Move(args) => super::moving::run(args),
-        DevicesCommand::Add(Named { device, service, json }) => {
-            service.operate(&Operation::AddDevice { device: device.clone() }, *json)
+        DevicesCommand::Add(Named { device, output }) => {
+            output.operate(&Operation::AddDevice { device: device.clone() })
         }
     }
 }

@@ -1,12 +1,9 @@
 //! `exits list|reload`.
 
-use std::io::{self, Write};
-
-use anyhow::Context;
 use clap::{Args, Subcommand};
 
-use crate::cli::http::ServiceArgs;
-use crate::cli::table::table;
+use crate::cli::response::{ReportArgs, ResultArgs};
+use crate::cli::table::table_of;
 use crate::report::{ExitReport, Operation};
 
 #[derive(Debug, Args)]
@@ -20,46 +17,22 @@ pub(in crate::cli) struct ExitsArgs {
 enum ExitsCommand {
     /// List the exits in chain order, with call statistics
     #[command(after_help = "Example:\n  mqe-gateway exits list --json")]
-    List {
-        #[command(flatten)]
-        service: ServiceArgs,
-        /// Print the report as JSON
-        #[arg(long)]
-        json: bool,
-    },
+    List(ReportArgs),
     /// Restart the exits from the configuration file; on failure the current exits keep running
     #[command(after_help = "Example:\n  mqe-gateway exits reload")]
-    Reload {
-        #[command(flatten)]
-        service: ServiceArgs,
-        /// Print the result as JSON
-        #[arg(long)]
-        json: bool,
-    },
+    Reload(ResultArgs),
 }
 
 pub(in crate::cli) fn run(args: &ExitsArgs) -> anyhow::Result<()> {
     match &args.command {
-        ExitsCommand::List { service, json } => {
-            let text = service.get_json("/exits")?;
-            if *json {
-                return Ok(writeln!(io::stdout(), "{text}")?);
-            }
-            let exits: Vec<ExitReport> =
-                serde_json::from_str(&text).context("cannot parse the service's response")?;
-            Ok(io::stdout().write_all(list(&exits).as_bytes())?)
-        }
-        ExitsCommand::Reload { service, json } => service.operate(&Operation::ReloadExits, *json),
+        ExitsCommand::List(output) => output.print("/exits", |exits: Vec<_>| list(&exits)),
+        ExitsCommand::Reload(output) => output.operate(&Operation::ReloadExits),
     }
 }
 
 fn list(exits: &[ExitReport]) -> String {
-    let rows: Vec<Vec<String>> = exits
-        .iter()
-        .map(|exit| {
-            let numbers = [exit.calls, exit.refused, exit.failures, exit.late, exit.mean_us, exit.max_us];
-            std::iter::once(exit.name.clone()).chain(numbers.map(|number| number.to_string())).collect()
-        })
-        .collect();
-    table(&["EXIT", "CALLS", "REFUSED", "FAILURES", "TIMEOUTS", "MEAN US", "MAX US"], &rows)
+    table_of(&["EXIT", "CALLS", "REFUSED", "FAILURES", "TIMEOUTS", "MEAN US", "MAX US"], exits, |exit| {
+        let numbers = [exit.calls, exit.refused, exit.failures, exit.late, exit.mean_us, exit.max_us];
+        std::iter::once(exit.name.clone()).chain(numbers.map(|number| number.to_string())).collect()
+    })
 }

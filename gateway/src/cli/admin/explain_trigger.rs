@@ -1,13 +1,10 @@
 //! `explain-trigger`: what the next message on a queue would start, and why it would not.
 
-use std::fmt::Write as _;
-use std::io::{self, Write as _};
-
-use anyhow::Context;
 use clap::Args;
 
-use crate::cli::http::{ServiceArgs, path_part};
-use crate::cli::table::{table, time};
+use crate::cli::http::path_part;
+use crate::cli::response::ReportArgs;
+use crate::cli::table::{date_time, table_of};
 use crate::report::TriggerReport;
 
 #[derive(Debug, Args)]
@@ -17,57 +14,35 @@ pub(in crate::cli) struct ExplainTriggerArgs {
     #[arg(value_name = "QUEUE")]
     queue: String,
     #[command(flatten)]
-    service: ServiceArgs,
-    /// Print the report as JSON
-    #[arg(long)]
-    json: bool,
+    output: ReportArgs,
 }
 
 pub(in crate::cli) fn run(args: &ExplainTriggerArgs) -> anyhow::Result<()> {
-    let text = args.service.get_json(&format!("/trigger?queue={}", path_part(&args.queue)))?;
-    let mut out = io::stdout().lock();
-    if args.json {
-        return Ok(writeln!(out, "{text}")?);
-    }
-    let report: TriggerReport = serde_json::from_str(&text).context("cannot parse the service's response")?;
-    Ok(write!(out, "{}", describe(&report))?)
+    args.output.print(&format!("/trigger?queue={}", path_part(&args.queue)), |report| describe(&report))
 }
 
 /// The report for people: first what matters, then all conditions, then what happened lately.
 fn describe(report: &TriggerReport) -> String {
     let TriggerReport { queue, triggers, depth, conditions, past } = report;
-    let mut out = String::new();
     let ends =
         if *triggers { "will generate a trigger message" } else { "will not generate a trigger message" };
-    // A String takes everything that is written to it.
-    let _ = writeln!(out, "{queue}, {depth} messages: the next one {ends}.");
-    for condition in conditions.iter().filter(|condition| !condition.holds) {
-        let _ =
-            writeln!(out, "  C{}: {}\n      Fix: {}", condition.number, condition.found, condition.advice);
+    let mut out = format!("{queue}, {depth} messages: the next one {ends}.\n");
+    for unmet in conditions.iter().filter(|condition| !condition.holds) {
+        out += &format!("  C{}: {}\n      Fix: {}\n", unmet.number, unmet.found, unmet.advice);
     }
-    let rows: Vec<_> = conditions
-        .iter()
-        .map(|condition| {
-            let holds = if condition.holds { "yes" } else { "NO" };
-            vec![
-                format!("C{}", condition.number),
-                condition.condition.clone(),
-                holds.to_owned(),
-                condition.found.clone(),
-            ]
-        })
-        .collect();
-    let _ = write!(out, "\n{}", table(&["", "CONDITION", "MET", "FOUND"], &rows));
+    out.push('\n');
+    out += &table_of(&["", "CONDITION", "MET", "FOUND"], conditions, |row| {
+        let holds = if row.holds { "yes" } else { "NO" };
+        vec![format!("C{}", row.number), row.condition.clone(), holds.to_owned(), row.found.clone()]
+    });
     if past.is_empty() {
         out.push_str("\nNo trigger events since the service started, or triggering was off.\n");
         return out;
     }
-    let at = |ms| time(ms).map_or_else(String::new, |at| at.strftime("%Y-%m-%d %H:%M:%S").to_string());
-    let rows: Vec<_> = past
-        .iter()
-        .map(|past| vec![at(past.last_ms), past.times.to_string(), past.cause.clone(), past.outcome.clone()])
-        .collect();
-    let _ = write!(out, "\n{}", table(&["LAST (UTC)", "TIMES", "EVENT", "OUTCOME"], &rows));
+    out.push('\n');
+    out += &table_of(&["LAST (UTC)", "TIMES", "EVENT", "OUTCOME"], past, |past| {
+        vec![date_time(past.last_ms), past.times.to_string(), past.cause.clone(), past.outcome.clone()]
+    });
     out
 }
 

@@ -8,8 +8,9 @@ use clap::Args;
 use mq_wire::Ccsid;
 
 use super::pages::List;
-use crate::cli::http::{ServiceArgs, path_part};
+use crate::cli::http::path_part;
 use crate::cli::mq::amqsbcg::dump::dump;
+use crate::cli::response::ResultArgs;
 use crate::cli::table::{age, pairs, time, time_and_age};
 use crate::report::{MessageContent, MessageQuery, MessageReport, Operation};
 
@@ -45,23 +46,21 @@ pub(in crate::cli) struct MessagesArgs {
     #[arg(long, requires = "remove", conflicts_with = "show")]
     force: bool,
     #[command(flatten)]
-    service: ServiceArgs,
-    /// Print the result as JSON
-    #[arg(long)]
-    json: bool,
+    output: ResultArgs,
 }
 
 pub(in crate::cli) fn run(args: &MessagesArgs) -> anyhow::Result<()> {
     let path = format!("/devices/{}/messages", path_part(&args.device));
     if let Some(id) = args.remove.clone() {
         let remove = Operation::RemoveMessage { device: args.device.clone(), id, force: args.force };
-        return args.service.operate(&remove, args.json);
+        return args.output.operate(&remove);
     }
     if let Some(id) = &args.show {
-        return show(args, &args.service.get_json(&format!("{path}/{}", path_part(id)))?);
+        return show(args, &args.output.service.get_json(&format!("{path}/{}", path_part(id)))?);
     }
     let heading = &["ID", "QUEUE", "AGE", "PRIORITY", "STATE", "DELIVERIES", "BYTES"];
-    let list = List { service: &args.service, json: args.json, limit: args.limit, heading, row };
+    let ResultArgs { ref service, json } = args.output;
+    let list = List { service, json, limit: args.limit, heading, row };
     list.print(&path, |after, wanted| MessageQuery {
         queue: args.queue.clone(),
         limit: args.queue.is_none().then_some(wanted),
@@ -83,14 +82,12 @@ fn row(message: &MessageReport, now_ms: u64) -> Vec<String> {
 
 fn show(args: &MessagesArgs, json: &str) -> anyhow::Result<()> {
     let mut out = io::stdout().lock();
-    if args.json {
+    if args.output.json {
         return Ok(writeln!(out, "{json}")?);
     }
-    let content: MessageContent =
-        serde_json::from_str(json).context("cannot parse the message in the service's response")?;
-    let data = BASE64_STANDARD
-        .decode(&content.payload_base64)
-        .context("cannot parse the message in the service's response")?;
+    const UNREADABLE: &str = "cannot parse the message in the service's response";
+    let content: MessageContent = serde_json::from_str(json).context(UNREADABLE)?;
+    let data = BASE64_STANDARD.decode(&content.payload_base64).context(UNREADABLE)?;
     if args.raw {
         out.write_all(&data)?;
         return Ok(out.flush()?);

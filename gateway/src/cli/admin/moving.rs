@@ -3,11 +3,11 @@
 use std::io::{self, Write};
 use std::time::Duration;
 
-use anyhow::Context;
 use clap::Args;
 use mqe::area::Role;
 
-use crate::cli::http::{ServiceArgs, path_part};
+use crate::cli::http::path_part;
+use crate::cli::response::{self, ResultArgs};
 use crate::clock;
 use crate::report::{DeviceReport, MoveReport, Operation, OperationReport};
 
@@ -34,10 +34,7 @@ pub(in crate::cli) struct MoveArgs {
     #[arg(long, value_name = "SECONDS", default_value_t = 30)]
     wait: u32,
     #[command(flatten)]
-    service: ServiceArgs,
-    /// Print the result as JSON
-    #[arg(long)]
-    json: bool,
+    output: ResultArgs,
 }
 
 pub(in crate::cli) fn run(args: &MoveArgs) -> anyhow::Result<()> {
@@ -47,9 +44,9 @@ pub(in crate::cli) fn run(args: &MoveArgs) -> anyhow::Result<()> {
         None => Operation::AbandonMove { device },
     };
     if args.wait == 0 {
-        return args.service.operate(&operation, args.json);
+        return args.output.operate(&operation);
     }
-    args.service.operated(&operation)?;
+    args.output.service.operated(&operation)?;
     let device = &args.device;
     let done = match (served_by(args)?, args.abandon) {
         (Some(gateway), false) => format!(
@@ -69,7 +66,8 @@ pub(in crate::cli) fn run(args: &MoveArgs) -> anyhow::Result<()> {
             anyhow::bail!("the move was abandoned by another operator: device {device} is served here")
         }
     };
-    let text = if args.json { serde_json::to_string(&OperationReport { done: vec![done] })? } else { done };
+    let text =
+        if args.output.json { serde_json::to_string(&OperationReport { done: vec![done] })? } else { done };
     Ok(writeln!(io::stdout(), "{text}")?)
 }
 
@@ -80,13 +78,12 @@ pub(in crate::cli) fn sentence(MoveReport { state, gateway, trouble }: &MoveRepo
 }
 
 /// Waits until a gateway serves the device; none is this one.
-fn served_by(MoveArgs { device, service, wait, abandon, .. }: &MoveArgs) -> anyhow::Result<Option<String>> {
+fn served_by(MoveArgs { device, output, wait, abandon, .. }: &MoveArgs) -> anyhow::Result<Option<String>> {
     let until = clock::now().instant + Duration::from_secs((*wait).into());
     let mut told = None;
     loop {
-        let text = service.get_json(&format!("/devices/{}", path_part(device)))?;
-        let report: DeviceReport =
-            serde_json::from_str(&text).context("cannot parse the service's response")?;
+        let text = output.service.get_json(&format!("/devices/{}", path_part(device)))?;
+        let report: DeviceReport = response::parse(&text)?;
         let Some(moving) = report.moving else { return Ok(None) };
         if moving.state == Role::Away.name() {
             return Ok(Some(moving.gateway));

@@ -2,11 +2,10 @@
 
 use std::io::{self, Write};
 
-use anyhow::Context;
 use clap::{Args, Subcommand};
 
-use crate::cli::http::ServiceArgs;
-use crate::cli::table::{bytes, table, time};
+use crate::cli::response::{self, ResultArgs};
+use crate::cli::table::{bytes, date_time, table_of};
 use crate::report::{Operation, ParkAct, ParkedReport, StatusReport};
 
 #[derive(Debug, Args)]
@@ -36,25 +35,19 @@ struct Which {
     #[arg(long, value_name = "D")]
     device: Option<String>,
     #[command(flatten)]
-    service: ServiceArgs,
-    /// Print the result as JSON
-    #[arg(long)]
-    json: bool,
+    output: ResultArgs,
 }
 
 pub(in crate::cli) fn run(args: &ParkArgs) -> anyhow::Result<()> {
     let (which, act) = match &args.command {
-        ParkCommand::List(Which { device, service, json }) => {
-            let text = service.get_json("/park")?;
-            let mut parked: Vec<ParkedReport> =
-                serde_json::from_str(&text).context("cannot parse the service's response")?;
+        ParkCommand::List(Which { device, output: ResultArgs { service, json } }) => {
+            let mut parked: Vec<ParkedReport> = response::parse(&service.get_json("/park")?)?;
             parked.retain(|parked| device.as_ref().is_none_or(|device| *device == parked.device));
             if *json {
                 return Ok(writeln!(io::stdout(), "{}", serde_json::to_string(&parked)?)?);
             }
             let mut text = list(&parked);
-            let status: StatusReport = serde_json::from_str(&service.get_json("/status")?)
-                .context("cannot parse the service's response")?;
+            let status: StatusReport = response::parse(&service.get_json("/status")?)?;
             if parked.iter().any(|parked| parked.device == status.gateway) {
                 let explained = status.problems.iter().filter(|problem| problem.contains("park release"));
                 text.extend(explained.map(|problem| format!("\n{problem}\n")));
@@ -64,19 +57,13 @@ pub(in crate::cli) fn run(args: &ParkArgs) -> anyhow::Result<()> {
         ParkCommand::Release(which) => (which, ParkAct::Release),
         ParkCommand::Purge(which) => (which, ParkAct::Purge),
     };
-    which.service.operate(&Operation::Park { act, device: which.device.clone() }, which.json)
+    which.output.operate(&Operation::Park { act, device: which.device.clone() })
 }
 
 fn list(parked: &[ParkedReport]) -> String {
-    let rows: Vec<Vec<String>> = parked
-        .iter()
-        .map(|parked| {
-            let at = time(parked.oldest_ms)
-                .map_or_else(String::new, |at| at.strftime("%Y-%m-%d %H:%M:%S").to_string());
-            vec![parked.device.clone(), parked.messages.to_string(), bytes(parked.bytes), at]
-        })
-        .collect();
-    table(&["DEVICE", "MESSAGES", "BYTES", "OLDEST (UTC)"], &rows)
+    table_of(&["DEVICE", "MESSAGES", "BYTES", "OLDEST (UTC)"], parked, |row| {
+        vec![row.device.clone(), row.messages.to_string(), bytes(row.bytes), date_time(row.oldest_ms)]
+    })
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use anyhow::Context;
 use clap::{Args, Subcommand};
 use mqe::DeviceName;
 
-use crate::cli::http::ServiceArgs;
+use crate::cli::response::ResultArgs;
 use crate::device::token_digest;
 use crate::report::{DeviceReport, DeviceToken, Intake, Operation, OperationReport, RemoveMode};
 
@@ -96,10 +96,7 @@ pub(in crate::cli) struct Selection {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    service: ServiceArgs,
-    /// Print the result as JSON
-    #[arg(long)]
-    json: bool,
+    output: ResultArgs,
 }
 
 #[derive(Debug, Args)]
@@ -155,7 +152,7 @@ impl Selection {
             return Ok(None);
         }
         // A service that cannot be reached is said once, and before any token is made.
-        self.service.get("/healthz")?;
+        self.output.service.get("/healthz")?;
         Ok(Some(lines))
     }
 
@@ -164,7 +161,7 @@ impl Selection {
         let Some(lines) = self.lines()? else { return Ok(()) };
         let (count, mut report, mut failed) = (lines.len(), OperationReport::default(), Vec::new());
         for (device, _) in lines {
-            match self.service.operated(&operation(device)) {
+            match self.output.service.operated(&operation(device)) {
                 Ok(done) => self.tell(done, &mut report, &mut io::stdout())?,
                 Err(error) if count == 1 => return Err(error),
                 Err(error) => failed.push(format!("{error:#}")),
@@ -181,7 +178,7 @@ impl Selection {
     }
 
     fn tell(&self, done: OperationReport, all: &mut OperationReport, to: &mut impl Write) -> io::Result<()> {
-        if self.json {
+        if self.output.json {
             all.done.extend(done.done);
             return Ok(());
         }
@@ -189,7 +186,7 @@ impl Selection {
     }
 
     fn finish(&self, all: &OperationReport) -> anyhow::Result<()> {
-        if self.json {
+        if self.output.json {
             writeln!(io::stdout(), "{}", serde_json::to_string(all)?)?;
         }
         Ok(())
@@ -200,7 +197,10 @@ impl Tokens {
     fn give(&self, what: &str, operation: impl Fn(Vec<DeviceToken>) -> Operation) -> anyhow::Result<()> {
         let Some(lines) = self.devices.lines()? else { return Ok(()) };
         let prints = self.out.is_none() && lines.iter().any(|(_, token)| token.is_none());
-        anyhow::ensure!(!(prints && self.devices.json), "--json requires --out FILE for the new tokens");
+        anyhow::ensure!(
+            !(prints && self.devices.output.json),
+            "--json requires --out FILE for the new tokens"
+        );
         let (mut secrets, mut devices) = (Vec::new(), Vec::new());
         for (device, token) in lines {
             let token = token.map_or_else(new_token, Ok)?;
@@ -213,7 +213,7 @@ impl Tokens {
         }
         let (mut report, mut set) = (OperationReport::default(), 0);
         for (some, secrets) in devices.chunks(REQUEST_DEVICES_MAX).zip(secrets.chunks(REQUEST_DEVICES_MAX)) {
-            let done = self.devices.service.operated(&operation(some.to_vec()));
+            let done = self.devices.output.service.operated(&operation(some.to_vec()));
             let done = done.with_context(|| {
                 // It is not removed: where the answer was lost, its tokens are in force.
                 let kept = self.out.as_ref().map(|file| {
@@ -226,11 +226,11 @@ impl Tokens {
                 io::stdout().write_all(secrets.concat().as_bytes())?;
             }
             // Standard output is for the tokens.
-            if self.devices.json || devices.len() <= LISTED_DEVICES_MAX {
+            if self.devices.output.json || devices.len() <= LISTED_DEVICES_MAX {
                 self.devices.tell(done, &mut report, &mut io::stderr())?;
             }
         }
-        if !self.devices.json && set > LISTED_DEVICES_MAX {
+        if !self.devices.output.json && set > LISTED_DEVICES_MAX {
             let file = self.out.as_ref().map(|file| format!("; their tokens are in {}", file.display()));
             eprintln!("{set} devices {what}{}", file.unwrap_or_default());
         }

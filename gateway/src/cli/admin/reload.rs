@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use crate::cli::http::ServiceArgs;
+use crate::cli::response::ResultArgs;
 use crate::report::{Operation, RemoveMode};
 
 #[derive(Debug, Args)]
@@ -15,12 +15,9 @@ pub(in crate::cli) struct ReloadArgs {
     #[arg(long, value_enum, value_name = "MODE")]
     remove: Option<RemoveMode>,
     #[command(flatten)]
-    service: ServiceArgs,
-    /// Print the result as JSON
-    #[arg(long)]
-    json: bool,
+    output: ResultArgs,
 }
 
 pub(in crate::cli) fn run(args: &ReloadArgs) -> anyhow::Result<()> {
-    args.service.operate(&Operation::Reload { remove: args.remove, dry_run: args.dry_run }, args.json)
+    args.output.operate(&Operation::Reload { remove: args.remove, dry_run: args.dry_run })
 }

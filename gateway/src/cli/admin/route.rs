@@ -5,8 +5,8 @@ use std::io::{self, Write};
 use clap::Args;
 use mqe_exits::Registry;
 
-use crate::cli::http::ServiceArgs;
 use crate::cli::mq::runmqsc::Target;
+use crate::cli::response::ReportArgs;
 use crate::report::RouteReport;
 use crate::service::Offline;
 
@@ -20,19 +20,16 @@ pub(in crate::cli) struct RouteArgs {
     #[arg(value_name = "QMGR", default_value = "")]
     q_mgr: String,
     #[command(flatten)]
-    service: ServiceArgs,
-    /// Print the report as JSON
-    #[arg(long)]
-    json: bool,
+    output: ReportArgs,
 }
 
 pub(in crate::cli) fn run(args: &RouteArgs, registry: &Registry) -> anyhow::Result<()> {
-    let target = Target::open(&args.service, Offline::open_unchanged)?;
+    let target = Target::open(&args.output.service, Offline::open_unchanged)?;
     let report = target.route(registry, &args.queue, &args.q_mgr);
     target.close()?;
     let report = report?;
     let mut out = io::stdout().lock();
-    if args.json {
+    if args.output.json {
         return Ok(writeln!(out, "{}", serde_json::to_string(&report)?)?);
     }
     let RouteReport { steps, ends } = report;

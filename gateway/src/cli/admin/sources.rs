@@ -1,12 +1,9 @@
 //! `sources list|start|stop|pause|resume|drop`.
 
-use std::io::{self, Write};
-
-use anyhow::Context;
 use clap::{Args, Subcommand, ValueEnum};
 
-use crate::cli::http::ServiceArgs;
-use crate::cli::table::{bytes, table, time};
+use crate::cli::response::{ReportArgs, ResultArgs};
+use crate::cli::table::{bytes, table_of, time};
 use crate::report::{ClearedOutbox, Operation, SourceAct, SourceReport};
 
 #[derive(Debug, Args)]
@@ -22,13 +19,7 @@ pub(in crate::cli) struct SourcesArgs {
 enum SourcesCommand {
     /// List sources and outboxes with their state
     #[command(after_help = "Example:\n  mqe-gateway sources list --json")]
-    List {
-        #[command(flatten)]
-        service: ServiceArgs,
-        /// Print the report as JSON
-        #[arg(long)]
-        json: bool,
-    },
+    List(ReportArgs),
     /// Start a source, including one that stopped after an error
     #[command(after_help = "Example:\n  mqe-gateway sources start hq")]
     Start {
@@ -58,10 +49,7 @@ enum SourcesCommand {
         #[arg(value_name = "ID")]
         entry: String,
         #[command(flatten)]
-        service: ServiceArgs,
-        /// Print the result as JSON
-        #[arg(long)]
-        json: bool,
+        output: ResultArgs,
     },
     /// Resume a paused source
     #[command(after_help = "Example:\n  mqe-gateway sources resume hq")]
@@ -74,10 +62,7 @@ struct Which {
     #[arg(value_name = "NAME")]
     name: Option<String>,
     #[command(flatten)]
-    service: ServiceArgs,
-    /// Print the result as JSON
-    #[arg(long)]
-    json: bool,
+    output: ResultArgs,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -88,15 +73,7 @@ enum Cleared {
 
 pub(in crate::cli) fn run(args: &SourcesArgs) -> anyhow::Result<()> {
     let (which, act, new_queue_manager, outbox) = match &args.command {
-        SourcesCommand::List { service, json } => {
-            let text = service.get_json("/sources")?;
-            if *json {
-                return Ok(writeln!(io::stdout(), "{text}")?);
-            }
-            let sources: Vec<SourceReport> =
-                serde_json::from_str(&text).context("cannot parse the service's response")?;
-            return Ok(io::stdout().write_all(list(&sources).as_bytes())?);
-        }
+        SourcesCommand::List(output) => return output.print("/sources", |sources: Vec<_>| list(&sources)),
         SourcesCommand::Start { which, new_queue_manager, outbox } => {
             let outbox = outbox.map(|outbox| match outbox {
                 Cleared::Drained => ClearedOutbox::Drained,
@@ -104,38 +81,30 @@ pub(in crate::cli) fn run(args: &SourcesArgs) -> anyhow::Result<()> {
             });
             (which, SourceAct::Start, *new_queue_manager, outbox)
         }
-        SourcesCommand::Drop { name, entry, service, json } => {
-            let operation = Operation::DropEntry { source: name.clone(), entry: entry.clone() };
-            return service.operate(&operation, *json);
+        SourcesCommand::Drop { name, entry, output } => {
+            return output.operate(&Operation::DropEntry { source: name.clone(), entry: entry.clone() });
         }
         SourcesCommand::Stop(which) => (which, SourceAct::Stop, false, None),
         SourcesCommand::Pause(which) => (which, SourceAct::Pause, false, None),
         SourcesCommand::Resume(which) => (which, SourceAct::Resume, false, None),
     };
-    let operation = Operation::Source { name: which.name.clone(), act, new_queue_manager, outbox };
-    which.service.operate(&operation, which.json)
+    which.output.operate(&Operation::Source { name: which.name.clone(), act, new_queue_manager, outbox })
 }
 
 fn list(sources: &[SourceReport]) -> String {
-    let rows: Vec<Vec<String>> = sources
-        .iter()
-        .map(|source| {
-            let s = source;
-            let waiting = match s.kind.as_str() {
-                "outbox" => format!("{} ({})", s.waiting, bytes(s.waiting_bytes)),
-                _ => String::new(),
-            };
-            let next = s
-                .next_try_ms
-                .and_then(time)
-                .map_or_else(String::new, |at| at.strftime("%H:%M:%S").to_string());
-            let numbers =
-                [s.moved, s.parked, s.dead_lettered, s.discarded, s.expired].map(|number| number.to_string());
-            let head = [&s.name, &s.kind, &s.queue, &s.queue_manager, &s.state].map(Clone::clone);
-            let tail = [waiting, next, s.reason.clone().unwrap_or_default()];
-            head.into_iter().chain(numbers).chain(tail).collect()
-        })
-        .collect();
+    let row = |s: &SourceReport| {
+        let waiting = match s.kind.as_str() {
+            "outbox" => format!("{} ({})", s.waiting, bytes(s.waiting_bytes)),
+            _ => String::new(),
+        };
+        let next =
+            s.next_try_ms.and_then(time).map_or_else(String::new, |at| at.strftime("%H:%M:%S").to_string());
+        let numbers =
+            [s.moved, s.parked, s.dead_lettered, s.discarded, s.expired].map(|number| number.to_string());
+        let head = [&s.name, &s.kind, &s.queue, &s.queue_manager, &s.state].map(Clone::clone);
+        let tail = [waiting, next, s.reason.clone().unwrap_or_default()];
+        head.into_iter().chain(numbers).chain(tail).collect()
+    };
     let head = [
         "SOURCE",
         "KIND",
@@ -151,7 +120,7 @@ fn list(sources: &[SourceReport]) -> String {
         "NEXT TRY",
         "REASON",
     ];
-    table(&head, &rows)
+    table_of(&head, sources, row)
 }
 
 #[cfg(test)]

@@ -1,215 +1,140 @@
 //! `status`: the state of everything, and what is wrong.
 
-use std::fmt::Write as _;
-use std::io::{self, Write};
-
-use anyhow::Context;
 use clap::Args;
 
-use crate::cli::http::ServiceArgs;
-use crate::cli::table::{bytes, table};
-use crate::report::StatusReport;
+use crate::cli::response::ReportArgs;
+use crate::cli::table::{bytes, table_of};
+use crate::report::{AreaReport, Listeners, StatusReport, StoreReport};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  mqe-gateway status\n  mqe-gateway status --json --data /var/lib/mqe")]
 pub(in crate::cli) struct StatusArgs {
     #[command(flatten)]
-    service: ServiceArgs,
-    /// Print the report as JSON
-    #[arg(long)]
-    json: bool,
+    output: ReportArgs,
 }
 
 pub(in crate::cli) fn run(args: &StatusArgs) -> anyhow::Result<()> {
-    let text = args.service.get_json("/status")?;
-    if args.json {
-        return Ok(writeln!(io::stdout(), "{text}")?);
-    }
-    let report: StatusReport = serde_json::from_str(&text).context("cannot parse the service's response")?;
-    Ok(io::stdout().write_all(layout(&report).as_bytes())?)
+    args.output.print("/status", |report| layout(&report))
 }
 
+/// The label and text of each line of the summary.
+type Lines = Vec<(&'static str, String)>;
+
 fn layout(r: &StatusReport) -> String {
-    let mut out = String::new();
-    // A String takes everything that is written to it.
-    let _ = writeln!(out, "queue manager  {}", r.queue_manager);
-    let _ = writeln!(out, "gateway        {}", r.gateway);
-    let _ = writeln!(out, "version        {}, up {}", r.version, duration(r.uptime_s));
-    let listeners = &r.listeners;
-    let _ = writeln!(
-        out,
-        "listeners      mq {}, devices {}, admin {}",
-        listeners.mq, listeners.devices, listeners.admin
-    );
-    let _ = writeln!(
-        out,
-        "MQ clients     {} connected, {} since startup",
-        r.mq_connections, r.mq_connections_total
-    );
-    let _ = writeln!(
-        out,
-        "devices        {} known, {} connected, {} connections since startup",
-        r.area.devices, r.device_connections, r.device_connections_total
-    );
-    let _ = writeln!(
-        out,
-        "for devices    {} messages, {}, {} in doubt",
-        r.area.messages,
-        bytes(r.area.bytes),
-        r.area.in_doubt
-    );
-    let a = &r.area;
-    if a.devices_with_messages > 0 {
-        let (devices, oldest) = (a.devices_with_messages, duration(a.oldest_age_s));
-        let _ = writeln!(
-            out,
-            "backlog        {devices} devices, oldest message {oldest} (`devices list --waiting`)"
-        );
-    }
-    if a.evictions > 0 {
-        let _ = writeln!(
-            out,
-            "device index   {} of {} in memory; {} devices on disk; {} evictions, {} loads, {} rebuilds \
-             from the journal",
-            bytes(a.index_bytes),
-            bytes(a.index_bytes_max),
-            a.evicted_devices,
-            a.evictions,
-            a.loads,
-            a.rebuilds,
-        );
-    }
-    let ends: Vec<String> = r
-        .area
-        .ends
-        .iter()
-        .filter(|(_, count)| **count > 0)
-        .map(|(kind, count)| format!("{kind} {count}"))
-        .collect();
-    if !ends.is_empty() {
-        let _ = writeln!(out, "totals         {}", ends.join(", "));
-    }
-    for class in &r.area.classes {
-        let copying = match class.fanning_out {
-            0 => String::new(),
-            count => format!("; {count} class-wide messages are being copied"),
-        };
-        let _ = writeln!(
-            out,
-            "class          {} ({}): {} devices, {} messages, {}{copying}",
-            class.name,
-            class.pattern,
-            class.devices,
-            class.messages,
-            bytes(class.bytes)
-        );
-    }
-    if r.area.parked > 0 {
-        let _ = writeln!(
-            out,
-            "park           {} messages, {}, for unknown devices",
-            r.area.parked,
-            bytes(r.area.parked_bytes)
-        );
-    }
-    if r.area.puts_waiting > 0 {
-        let _ = writeln!(out, "puts           {} waiting for their queue manager", r.area.puts_waiting);
-    }
-    if r.area.owed > 0 {
-        let _ = writeln!(out, "pending        {} reports and dead letters", r.area.owed);
-    }
-    let s = &r.store;
-    let _ = writeln!(
-        out,
-        "store          {}: {} messages, {} live, {} on disk in {} segments, start number {}",
-        s.directory,
-        s.messages,
-        bytes(s.live_bytes),
-        bytes(s.disk_bytes),
-        s.segments,
-        s.start
-    );
-    let _ = writeln!(
-        out,
-        "journal        {} group commits, {} written ({:.0} % by compaction); sync time p50 {}, p99 {}",
-        s.groups,
-        bytes(s.written_bytes),
-        s.moved_share * 100.0,
-        microseconds(s.sync_us.p50),
-        microseconds(s.sync_us.p99),
-    );
-    let _ = writeln!(
-        out,
-        "segments       {:.0} % live (lowest {:.0} %); {} compacted, {} reused; {} body files, {}",
-        s.live_share_average * 100.0,
-        s.live_share_lowest * 100.0,
-        s.compacted,
-        s.recycled,
-        s.body_files,
-        bytes(s.body_bytes),
-    );
-    if s.short_of_room {
-        out.push_str("disk           full: new messages are refused\n");
-    }
-    if let Some(recovered) = &s.recovered {
-        let _ = writeln!(out, "recoveries     {} in this process, last {recovered}", s.recoveries);
-    }
-    sections(r, &mut out);
+    let lines = [service_lines(r), area_lines(&r.area), store_lines(&r.store)].concat();
+    let mut out: String = lines.iter().map(|(label, text)| format!("{label:<15}{text}\n")).collect();
+    out.extend(tables(r).iter().map(|table| format!("\n{table}")));
     out.push('\n');
     if r.problems.is_empty() {
         out.push_str("no problems found\n");
     }
-    for problem in &r.problems {
-        let _ = writeln!(out, "PROBLEM: {problem}");
-    }
+    out.extend(r.problems.iter().map(|problem| format!("PROBLEM: {problem}\n")));
     out
 }
 
-fn sections(r: &StatusReport, out: &mut String) {
+fn service_lines(r: &StatusReport) -> Lines {
+    let Listeners { mq, devices, admin } = &r.listeners;
+    let (known, connected, total) = (r.area.devices, r.device_connections, r.device_connections_total);
+    vec![
+        ("queue manager", r.queue_manager.clone()),
+        ("gateway", r.gateway.clone()),
+        ("version", format!("{}, up {}", r.version, duration(r.uptime_s))),
+        ("listeners", format!("mq {mq}, devices {devices}, admin {admin}")),
+        ("MQ clients", format!("{} connected, {} since startup", r.mq_connections, r.mq_connections_total)),
+        ("devices", format!("{known} known, {connected} connected, {total} connections since startup")),
+    ]
+}
+
+fn area_lines(a: &AreaReport) -> Lines {
+    let held = format!("{} messages, {}, {} in doubt", a.messages, bytes(a.bytes), a.in_doubt);
+    let mut lines = vec![("for devices", held)];
+    if a.devices_with_messages > 0 {
+        let (devices, oldest) = (a.devices_with_messages, duration(a.oldest_age_s));
+        let text = format!("{devices} devices, oldest message {oldest} (`devices list --waiting`)");
+        lines.push(("backlog", text));
+    }
+    if a.evictions > 0 {
+        let memory = format!("{} of {} in memory", bytes(a.index_bytes), bytes(a.index_bytes_max));
+        let counts = format!("{} evictions, {} loads, {} rebuilds", a.evictions, a.loads, a.rebuilds);
+        let text = format!("{memory}; {} devices on disk; {counts} from the journal", a.evicted_devices);
+        lines.push(("device index", text));
+    }
+    let ends = a.ends.iter().filter(|(_, count)| **count > 0);
+    let ends: Vec<_> = ends.map(|(kind, count)| format!("{kind} {count}")).collect();
+    if !ends.is_empty() {
+        lines.push(("totals", ends.join(", ")));
+    }
+    for class in &a.classes {
+        let copying = match class.fanning_out {
+            0 => String::new(),
+            count => format!("; {count} class-wide messages are being copied"),
+        };
+        let usage = format!("{} devices, {} messages, {}", class.devices, class.messages, bytes(class.bytes));
+        lines.push(("class", format!("{} ({}): {usage}{copying}", class.name, class.pattern)));
+    }
+    if a.parked > 0 {
+        let size = bytes(a.parked_bytes);
+        lines.push(("park", format!("{} messages, {size}, for unknown devices", a.parked)));
+    }
+    if a.puts_waiting > 0 {
+        lines.push(("puts", format!("{} waiting for their queue manager", a.puts_waiting)));
+    }
+    if a.owed > 0 {
+        lines.push(("pending", format!("{} reports and dead letters", a.owed)));
+    }
+    lines
+}
+
+fn store_lines(s: &StoreReport) -> Lines {
+    let live = format!("{} messages, {} live", s.messages, bytes(s.live_bytes));
+    let disk = format!("{} on disk in {} segments", bytes(s.disk_bytes), s.segments);
+    let written =
+        format!("{} written ({:.0} % by compaction)", bytes(s.written_bytes), s.moved_share * 100.0);
+    let sync = format!("sync time p50 {}, p99 {}", microseconds(s.sync_us.p50), microseconds(s.sync_us.p99));
+    let (average, lowest) = (s.live_share_average * 100.0, s.live_share_lowest * 100.0);
+    let reuse = format!("{} compacted, {} reused", s.compacted, s.recycled);
+    let bodies = format!("{} body files, {}", s.body_files, bytes(s.body_bytes));
+    let mut lines = vec![
+        ("store", format!("{}: {live}, {disk}, start number {}", s.directory, s.start)),
+        ("journal", format!("{} group commits, {written}; {sync}", s.groups)),
+        ("segments", format!("{average:.0} % live (lowest {lowest:.0} %); {reuse}; {bodies}")),
+    ];
+    if s.short_of_room {
+        lines.push(("disk", "full: new messages are refused".to_owned()));
+    }
+    if let Some(recovered) = &s.recovered {
+        lines.push(("recoveries", format!("{} in this process, last {recovered}", s.recoveries)));
+    }
+    lines
+}
+
+/// Returns the tables that have rows.
+fn tables(r: &StatusReport) -> Vec<String> {
     let numbers = |values: &[u64]| values.iter().map(u64::to_string).collect::<Vec<_>>();
+    let mut tables = Vec::new();
     if !r.queues.is_empty() {
-        let rows: Vec<_> = r
-            .queues
-            .iter()
-            .map(|q| {
-                let mut row = vec![q.name.clone()];
-                row.extend(numbers(&[q.depth, q.uncommitted, q.open_input.into(), q.open_output.into()]));
-                row
-            })
-            .collect();
-        out.push('\n');
-        out.push_str(&table(&["QUEUE", "DEPTH", "UNCOMMITTED", "OPEN INPUT", "OPEN OUTPUT"], &rows));
+        let heading = ["QUEUE", "DEPTH", "UNCOMMITTED", "OPEN INPUT", "OPEN OUTPUT"];
+        tables.push(table_of(&heading, &r.queues, |q| {
+            let counts = numbers(&[q.depth, q.uncommitted, q.open_input.into(), q.open_output.into()]);
+            [vec![q.name.clone()], counts].concat()
+        }));
     }
     if !r.sources.is_empty() {
-        let rows: Vec<_> = r
-            .sources
-            .iter()
-            .map(|s| {
-                let mut row = vec![s.name.clone(), s.kind.clone(), s.queue.clone(), s.state.clone()];
-                row.extend(numbers(&[s.moved, s.parked, s.dead_lettered, s.waiting]));
-                row.push(s.reason.clone().unwrap_or_default());
-                row
-            })
-            .collect();
-        out.push('\n');
-        out.push_str(&table(
-            &["SOURCE", "KIND", "QUEUE", "STATE", "MOVED", "PARKED", "DEAD LETTERS", "WAITING", "REASON"],
-            &rows,
-        ));
+        let heading =
+            ["SOURCE", "KIND", "QUEUE", "STATE", "MOVED", "PARKED", "DEAD LETTERS", "WAITING", "REASON"];
+        tables.push(table_of(&heading, &r.sources, |s| {
+            let mut row = vec![s.name.clone(), s.kind.clone(), s.queue.clone(), s.state.clone()];
+            row.extend(numbers(&[s.moved, s.parked, s.dead_lettered, s.waiting]));
+            row.push(s.reason.clone().unwrap_or_default());
+            row
+        }));
     }
     if !r.exits.is_empty() {
-        let rows: Vec<_> = r
-            .exits
-            .iter()
-            .map(|e| {
-                let mut row = vec![e.name.clone()];
-                row.extend(numbers(&[e.calls, e.failures, e.mean_us]));
-                row
-            })
-            .collect();
-        out.push('\n');
-        out.push_str(&table(&["EXIT", "CALLS", "FAILURES", "MEAN US"], &rows));
+        tables.push(table_of(&["EXIT", "CALLS", "FAILURES", "MEAN US"], &r.exits, |e| {
+            [vec![e.name.clone()], numbers(&[e.calls, e.failures, e.mean_us])].concat()
+        }));
     }
+    tables
 }
 
 fn microseconds(us: u64) -> String {

@@ -2,12 +2,12 @@
 
 use std::io::{self, Write};
 
-use anyhow::Context;
 use clap::Args;
 use mq_wire::Reason;
 
-use crate::cli::http::{ServiceArgs, path_part};
-use crate::cli::table::{table, time, time_and_age};
+use crate::cli::http::path_part;
+use crate::cli::response::{self, ReportArgs};
+use crate::cli::table::{table_of, time, time_and_age};
 use crate::report::{TraceEvent, TraceReport};
 
 #[derive(Debug, Args)]
@@ -21,15 +21,13 @@ pub(in crate::cli) struct TraceArgs {
     #[arg(value_name = "ID")]
     id: String,
     #[command(flatten)]
-    service: ServiceArgs,
-    /// Print the report as JSON
-    #[arg(long)]
-    json: bool,
+    output: ReportArgs,
 }
 
-pub(in crate::cli) fn run(TraceArgs { id, service, json }: &TraceArgs) -> anyhow::Result<()> {
+pub(in crate::cli) fn run(args: &TraceArgs) -> anyhow::Result<()> {
+    let TraceArgs { id, output: ReportArgs { service, json } } = args;
     let text = service.get_json(&format!("/trace/{}", path_part(id)))?;
-    let report: TraceReport = serde_json::from_str(&text).context("cannot parse the service's response")?;
+    let report: TraceReport = response::parse(&text)?;
     let since = time_and_age(report.history_since_ms, crate::clock::now().wall_ms);
     let reach =
         format!("the in-memory history holds {} events and goes back to {since}", report.history_events_max);
@@ -39,8 +37,7 @@ pub(in crate::cli) fn run(TraceArgs { id, service, json }: &TraceArgs) -> anyhow
     } else if let Some(device) = &report.held_for {
         writeln!(out, "the message is waiting for {device}: see `messages {device} --show {id}`\n{reach}")?;
     } else if !report.events.is_empty() {
-        let rows: Vec<_> = report.events.iter().map(row).collect();
-        writeln!(out, "{}\n{reach}", table(&["TIME", "DEVICE", "ID", "EVENT"], &rows))?;
+        writeln!(out, "{}\n{reach}", table_of(&["TIME", "DEVICE", "ID", "EVENT"], &report.events, row))?;
     }
     anyhow::ensure!(
         report.held_for.is_some() || !report.events.is_empty(),

@@ -130,10 +130,7 @@ pub(crate) async fn run(options: DemoOptions) -> anyhow::Result<bool> {
         let whole = serde_json::json!({ "exact": proved, "in_flight_at_kill": in_flight, "report": report });
         println!("{}", serde_json::to_string_pretty(&whole)?);
     } else {
-        println!();
-        println!("{report}");
-        println!();
-        println!("{}", proof(&report, left, size));
+        println!("\n{report}\n\n{}", proof(&report, left, size));
     }
     Ok(proved)
 }

@@ -13,19 +13,17 @@ mod text;
 mod tests;
 
 use std::io::{self, BufWriter, Write};
-use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
 use mq_client::{ClientError, Got};
 use mq_wire::{
-    CloseOptions, Described, GetOptions, MatchOptions, Mqgmo, Mqmd, Mqod, MsgId, ObjectName, OpenOptions,
-    QMgrName,
+    CloseOptions, Described, GetOptions, MatchOptions, Mqgmo, Mqmd, MsgId, ObjectName, OpenOptions, QMgrName,
 };
 
 use self::chain::Parts;
 use self::shown::Shown;
-use super::connect::{APP_CHANNEL, AdminConnectArgs};
+use super::connect::{APP_CHANNEL, AdminConnectArgs, open_queue};
 use crate::cli::block_on;
 
 #[derive(Debug, Args)]
@@ -74,13 +72,7 @@ pub(in crate::cli) fn run(args: &BrowseArgs) -> anyhow::Result<()> {
 
 async fn browse(args: &BrowseArgs) -> anyhow::Result<()> {
     let mut connection = args.connect.connect("amqsbcg", APP_CHANNEL, QMgrName::BLANK).await?;
-    let od = Mqod {
-        object_name: args.queue,
-        object_q_mgr_name: args.qmgr.unwrap_or(QMgrName::BLANK),
-        ..Mqod::default()
-    };
-    let opened = connection
-        .open(od, OpenOptions::BROWSE | OpenOptions::FAIL_IF_QUIESCING)
+    let handle = open_queue(&mut connection, args.queue, args.qmgr, OpenOptions::BROWSE)
         .await
         .with_context(|| format!("cannot open {}", args.queue))?;
     let mut out = BufWriter::new(io::stdout());
@@ -90,12 +82,12 @@ async fn browse(args: &BrowseArgs) -> anyhow::Result<()> {
     while number < count {
         // Version 2 brings all fields; in version 1 some would be in a header that nobody put there.
         let md = Mqmd { version: 2, msg_id: args.id.unwrap_or(MsgId::NONE), ..Mqmd::default() };
-        let got = match connection.get_whole(opened.handle, md.clone(), browse_options(args)).await {
+        let got = match connection.get_whole(handle, md.clone(), browse_options(args)).await {
             // The channel takes its beginning, and the browse goes on behind it.
             Err(ClientError::TooLongForChannel { .. }) => {
                 let mut gmo = browse_options(args);
                 gmo.options |= GetOptions::ACCEPT_TRUNCATED_MSG;
-                connection.get(opened.handle, md, gmo, connection.max_msg_length()).await
+                connection.get(handle, md, gmo, connection.max_msg_length()).await
             }
             got => got,
         };
@@ -105,7 +97,7 @@ async fn browse(args: &BrowseArgs) -> anyhow::Result<()> {
         // Whoever waits sees what came.
         out.flush()?;
     }
-    connection.close(opened.handle, CloseOptions::empty()).await?;
+    connection.close(handle, CloseOptions::empty()).await?;
     connection.disconnect().await?;
     if let Some(id) = args.id.filter(|_| number == 0) {
         anyhow::bail!("no message with MsgId {id} on {}", args.queue);
@@ -118,7 +110,6 @@ async fn browse(args: &BrowseArgs) -> anyhow::Result<()> {
 
 fn browse_options(args: &BrowseArgs) -> Mqgmo {
     let wait = if args.wait == 0 { GetOptions::empty() } else { GetOptions::WAIT };
-    let milliseconds = Duration::from_secs(args.wait.into()).as_millis();
     Mqgmo {
         version: 2,
         // All properties, as the header that they travel in.
@@ -126,7 +117,7 @@ fn browse_options(args: &BrowseArgs) -> Mqgmo {
             | GetOptions::BROWSE_NEXT
             | GetOptions::FAIL_IF_QUIESCING
             | GetOptions::PROPERTIES_FORCE_MQRFH2,
-        wait_interval: i32::try_from(milliseconds).unwrap_or(i32::MAX),
+        wait_interval: i32::try_from(u64::from(args.wait) * 1_000).unwrap_or(i32::MAX),
         match_options: if args.id.is_some() { MatchOptions::MSG_ID } else { MatchOptions::empty() },
         ..Mqgmo::default()
     }

@@ -1,14 +1,13 @@
 //! `amqsget`: messages become lines. A message leaves its queue when its line is written.
 
 use std::io::{self, BufWriter, Write};
-use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
 use mq_client::{ClientError, Connection, Got};
-use mq_wire::{CloseOptions, GetOptions, MatchOptions, Mqgmo, Mqmd, Mqod, ObjectName, OpenOptions, QMgrName};
+use mq_wire::{CloseOptions, GetOptions, MatchOptions, Mqgmo, Mqmd, ObjectName, OpenOptions, QMgrName};
 
-use super::connect::ConnectArgs;
+use super::connect::{ConnectArgs, open_queue};
 use super::lines::as_json;
 use crate::cli::block_on;
 
@@ -45,13 +44,7 @@ pub(in crate::cli) fn run(args: &GetArgs) -> anyhow::Result<()> {
 
 async fn get_all(args: &GetArgs) -> anyhow::Result<()> {
     let mut connection = Connection::connect(&args.connect.options("amqsget")?).await?;
-    let od = Mqod {
-        object_name: args.queue,
-        object_q_mgr_name: args.qmgr.unwrap_or(QMgrName::BLANK),
-        ..Mqod::default()
-    };
-    let opened = connection
-        .open(od, OpenOptions::INPUT_AS_Q_DEF | OpenOptions::FAIL_IF_QUIESCING)
+    let handle = open_queue(&mut connection, args.queue, args.qmgr, OpenOptions::INPUT_AS_Q_DEF)
         .await
         .with_context(|| format!("cannot open {}", args.queue))?;
     let mut out = BufWriter::new(io::stdout());
@@ -61,7 +54,7 @@ async fn get_all(args: &GetArgs) -> anyhow::Result<()> {
         // Waiting with an open unit of work would keep from others what is printed already.
         let wait = if uncommitted == 0 { args.wait } else { 0 };
         let got = connection
-            .get(opened.handle, Mqmd::default(), get_options(wait), connection.max_msg_length())
+            .get(handle, Mqmd::default(), get_options(wait), connection.max_msg_length())
             .await
             .map_err(|error| with_uncommitted(error, uncommitted))
             .with_context(|| format!("cannot get from {}", args.queue))?;
@@ -82,7 +75,7 @@ async fn get_all(args: &GetArgs) -> anyhow::Result<()> {
         connection.commit().await.map_err(|error| with_uncommitted(error, uncommitted))?;
         uncommitted = 0;
     }
-    connection.close(opened.handle, CloseOptions::empty()).await?;
+    connection.close(handle, CloseOptions::empty()).await?;
     Ok(connection.disconnect().await?)
 }
 
@@ -98,11 +91,10 @@ fn with_uncommitted(error: ClientError, uncommitted: u64) -> anyhow::Error {
 
 fn get_options(wait_seconds: u32) -> Mqgmo {
     let wait = if wait_seconds == 0 { GetOptions::empty() } else { GetOptions::WAIT };
-    let milliseconds = Duration::from_secs(wait_seconds.into()).as_millis();
     Mqgmo {
         version: 2,
         options: wait | GetOptions::SYNCPOINT | GetOptions::FAIL_IF_QUIESCING,
-        wait_interval: i32::try_from(milliseconds).unwrap_or(i32::MAX),
+        wait_interval: i32::try_from(u64::from(wait_seconds) * 1_000).unwrap_or(i32::MAX),
         match_options: MatchOptions::empty(),
         ..Mqgmo::default()
     }

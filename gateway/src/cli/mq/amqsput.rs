@@ -8,13 +8,13 @@ use bytes::Bytes;
 use clap::Args;
 use mq_client::Connection;
 use mq_wire::{
-    Ccsid, Chars, CloseOptions, Described, Mqmd, Mqod, Mqpmo, MsgType, ObjectName, OpenOptions, Persistence,
+    Ccsid, Chars, CloseOptions, Described, Mqmd, Mqpmo, MsgType, ObjectName, OpenOptions, Persistence,
     Properties, PropertyValue, PutOptions, QMgrName, QName, Reason, rfh2_of,
 };
 use serde_json::json;
 use tokio::io::{AsyncReadExt, BufReader};
 
-use super::connect::ConnectArgs;
+use super::connect::{ConnectArgs, open_queue};
 use super::lines::{MESSAGE_BYTES_MAX, next_line};
 use crate::cli::{PROGRAM, block_on};
 
@@ -62,16 +62,10 @@ async fn put_all(args: &PutArgs) -> anyhow::Result<()> {
         None => None,
     };
     let mut connection = Connection::connect(&options).await?;
-    let od = Mqod {
-        object_name: args.queue,
-        object_q_mgr_name: args.qmgr.unwrap_or(QMgrName::BLANK),
-        ..Mqod::default()
-    };
-    let opened = connection
-        .open(od, OpenOptions::OUTPUT | OpenOptions::FAIL_IF_QUIESCING)
+    let handle = open_queue(&mut connection, args.queue, args.qmgr, OpenOptions::OUTPUT)
         .await
         .with_context(|| format!("cannot open {}", args.target()))?;
-    let mut putter = Putter { args, properties, connection, handle: opened.handle, done: 0 };
+    let mut putter = Putter { args, properties, connection, handle, done: 0 };
     match file {
         Some(data) => putter.put(data).await?,
         None => {

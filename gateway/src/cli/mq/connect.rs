@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::Context;
 use clap::Args;
 use mq_client::{ClientError, ConnectOptions, Connection};
-use mq_wire::{Chars, CloseOptions, Mqod, ObjectType, OpenOptions, QMgrName, QName, Selector};
+use mq_wire::{Chars, CloseOptions, Mqod, ObjectName, ObjectType, OpenOptions, QMgrName, QName, Selector};
 
 use crate::cli::http::ServiceArgs;
 use crate::cli::password::password_of;
@@ -97,6 +97,18 @@ impl AdminConnectArgs {
         }
         Ok(Connection::connect(&options).await?)
     }
+}
+
+/// Opens the queue named on the command line and returns its handle.
+pub(in crate::cli) async fn open_queue(
+    connection: &mut Connection,
+    queue: ObjectName,
+    q_mgr: Option<QMgrName>,
+    options: OpenOptions,
+) -> Result<i32, ClientError> {
+    let od =
+        Mqod { object_name: queue, object_q_mgr_name: q_mgr.unwrap_or(QMgrName::BLANK), ..Mqod::default() };
+    Ok(connection.open(od, options | OpenOptions::FAIL_IF_QUIESCING).await?.handle)
 }
 
 /// DEADQ of the queue manager, as it is now.

@@ -8,7 +8,7 @@ use mq_wire::QMgrName;
 
 use super::connect::ConnectArgs;
 use super::runmqsc::Target;
-use crate::cli::http::{ServiceArgs, path_part};
+use crate::cli::http::ServiceArgs;
 use crate::service::Offline;
 
 #[derive(Debug, Args)]
@@ -53,8 +53,7 @@ pub(in crate::cli) fn run(args: &DmpmqcfgArgs) -> anyhow::Result<()> {
         false => Target::open(&args.service, Offline::open_unchanged)?,
     };
     let name = target.queue_manager(args.qmgr)?;
-    let path = format!("/definitions?kind={}&name={}", path_part(&args.kind), path_part(&args.name));
-    let text = target.definitions(&path, &args.kind, &args.name)?;
+    let text = target.definitions(&args.kind, &args.name)?;
     target.close()?;
     let mut out = io::stdout().lock();
     writeln!(out, "* Objects of queue manager {name}, written by mqe-gateway {}", env!("CARGO_PKG_VERSION"))?;

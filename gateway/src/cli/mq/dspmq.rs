@@ -1,6 +1,5 @@
 //! `dspmq`: the queue managers below the data directory, and whether they run. It only looks.
 
-use std::fmt::Write as _;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
@@ -12,6 +11,7 @@ use store::tools;
 use crate::admin::{Endpoints, Stage, read_endpoints};
 use crate::cli::place::Place;
 use crate::core::Identity;
+use crate::report::Listeners;
 
 /// Where STATUS begins, counted from 0.
 const STATUS_COLUMN: usize = 58;
@@ -93,10 +93,8 @@ impl Status {
 
 pub(in crate::cli) fn run(args: &DspmqArgs) -> anyhow::Result<()> {
     let root = args.place.directory()?;
-    let mut found = Vec::new();
-    for directory in data_directories(&root)? {
-        found.push(Found::look(directory)?);
-    }
+    let found = data_directories(&root)?.into_iter().map(Found::look);
+    let mut found = found.collect::<anyhow::Result<Vec<_>>>()?;
     if let Some(name) = &args.name {
         found.retain(|found| found.endpoints.queue_manager == *name);
         anyhow::ensure!(!found.is_empty(), "queue manager {name} not found under {}", root.display());
@@ -153,15 +151,10 @@ impl Found {
         let mut line = format!("{name:STATUS_COLUMN$}STATUS({})", self.status.word());
         if what == What::All {
             let Endpoints { gateway, listeners, .. } = &self.endpoints;
-            let data = self.data.display();
-            // A string takes all that is written to it.
-            let _ = write!(line, " GATEWAY({gateway}) DATA({data})");
+            line += &format!(" GATEWAY({gateway}) DATA({})", self.data.display());
             if self.status.is_in_use() {
-                let _ = write!(
-                    line,
-                    " MQ({}) DEVICES({}) ADMIN({})",
-                    listeners.mq, listeners.devices, listeners.admin
-                );
+                let Listeners { mq, devices, admin } = listeners;
+                line += &format!(" MQ({mq}) DEVICES({devices}) ADMIN({admin})");
             }
         }
         line

@@ -7,7 +7,7 @@ use mq_wire::{MsgId, QMgrName, QName};
 use super::connect::{ADMIN_CHANNEL, AdminConnectArgs};
 use super::runmqdlq::work;
 use crate::cli::block_on;
-use crate::dead_letters::{Only, Settings, Table};
+use crate::dead_letters::{Settings, Table};
 
 #[derive(Debug, Args)]
 #[command(
@@ -50,7 +50,7 @@ pub(in crate::cli) fn run(args: &ReDriveArgs) -> anyhow::Result<()> {
         anyhow::anyhow!("--where {:?}: {}", args.patterns, why.join("; "))
     })?;
     let settings =
-        Settings { table, dry_run: args.dry_run, lists: false, only: args.id.map(Only), rate_max: args.rate };
+        Settings { table, dry_run: args.dry_run, lists: false, only: args.id, rate_max: args.rate };
     block_on(async {
         let connection =
             args.connect.connect("re-drive", ADMIN_CHANNEL, args.qmgr.unwrap_or(QMgrName::BLANK)).await?;

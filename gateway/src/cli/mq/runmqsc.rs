@@ -19,6 +19,7 @@ use input::Input;
 
 use super::connect::{ADMIN_CHANNEL, ConnectArgs};
 use crate::cli::http::{ServiceArgs, path_part};
+use crate::cli::response;
 use crate::config::Config;
 use crate::report::definition_filter;
 use crate::report::{MqscAnswer, MqscRequest, RouteReport};
@@ -158,11 +159,9 @@ fn act_for_scripts(
             }
         };
         let message = text.get(..7).filter(|number| number.starts_with("AMQ"));
-        writeln!(
-            out,
-            "{}",
-            serde_json::json!({ "command": command, "outcome": outcome, "message": message, "text": text })
-        )?;
+        let line =
+            serde_json::json!({ "command": command, "outcome": outcome, "message": message, "text": text });
+        writeln!(out, "{line}")?;
     }
     Ok(())
 }
@@ -176,11 +175,8 @@ impl RunmqscArgs {
             None => (qmgr, QMgrName::BLANK),
         };
         options.qmgr_name = connected;
-        CommandServer::connect(
-            &options,
-            commands,
-            Duration::from_secs(self.wait.unwrap_or(WAIT_SECONDS).into()),
-        )
+        let wait = Duration::from_secs(self.wait.unwrap_or(WAIT_SECONDS).into());
+        CommandServer::connect(&options, commands, wait)
     }
 }
 
@@ -230,13 +226,8 @@ impl Target {
         Ok(name)
     }
 
-    /// Definitions as commands; `path` asks the admin listener for them.
-    pub(in crate::cli) fn definitions(
-        &mut self,
-        path: &str,
-        kind: &str,
-        name: &str,
-    ) -> anyhow::Result<String> {
+    /// Definitions as commands.
+    pub(in crate::cli) fn definitions(&mut self, kind: &str, name: &str) -> anyhow::Result<String> {
         match self {
             Self::Verify => Ok(String::new()),
             Self::CommandServer(server) => {
@@ -244,7 +235,11 @@ impl Target {
                 server.definitions(kinds, pattern)
             }
             Self::Running(service) => {
-                let answer = service.get(path)?;
+                let answer = service.get(&format!(
+                    "/definitions?kind={}&name={}",
+                    path_part(kind),
+                    path_part(name)
+                ))?;
                 anyhow::ensure!(answer.status == 200, "{} (status {})", answer.body.trim(), answer.status);
                 serde_json::from_str(&answer.body).context("the response is not valid text")
             }
@@ -267,7 +262,7 @@ impl Target {
             Self::Verify | Self::CommandServer(_) => Ok(RouteReport::default()),
             Self::Running(service) => {
                 let path = format!("/route?queue={}&q_mgr={}", path_part(queue), path_part(q_mgr));
-                serde_json::from_str(&service.get_json(&path)?).context("cannot parse the service's response")
+                response::parse(&service.get_json(&path)?)
             }
             Self::Stopped(offline) => offline.route(registry, queue, q_mgr),
         }

@@ -35,10 +35,8 @@ pub(super) fn apply(plan: &Plan, place: &Place) -> anyhow::Result<Vec<String>> {
     } else if !plan.operations.is_empty() {
         replay::defer(&directory, &plan.operations)?;
     }
-    Ok(sentences(
-        plan,
-        if is_running { "now" } else { "at the next startup, before connections are accepted" },
-    ))
+    let when = if is_running { "now" } else { "at the next startup, before connections are accepted" };
+    Ok(sentences(plan, when))
 }
 
 fn change_users(plan: &Plan, directory: &Path) -> anyhow::Result<()> {
@@ -57,11 +55,8 @@ fn change_users(plan: &Plan, directory: &Path) -> anyhow::Result<()> {
     let audit = Audit::new(directory, u64::MAX);
     for (user, groups) in &plan.users {
         let act = if groups.is_some() { "set-groups" } else { "remove-user" };
-        audit.record_blocking(&Entry::new(
-            Who::this_process(),
-            act,
-            json!({ "user": user, "groups": groups }),
-        ))?;
+        let details = json!({ "user": user, "groups": groups });
+        audit.record_blocking(&Entry::new(Who::this_process(), act, details))?;
     }
     Ok(())
 }

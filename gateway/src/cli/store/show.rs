@@ -7,10 +7,8 @@ use store::tools::{CheckReport, Finding, RestoreReport, SalvageReport, Severity,
 use store::{Id, OwnerId, SegmentStat};
 
 use crate::cli::table::{bytes, table, time};
-use crate::report::{BackupReport, StoreReport};
+use crate::report::{BackupReport, RECORD_KINDS, StoreReport};
 
-/// As the store counts them.
-const KINDS: [&str; 6] = ["message", "keyed", "commit", "back-out", "prepare", "moved"];
 /// More of a kind are in the JSON only.
 const SHOWN_MAX: usize = 20;
 
@@ -22,16 +20,9 @@ macro_rules! line {
 pub(super) fn check(report: &CheckReport) -> String {
     let mut out = String::new();
     let what = if report.backup { "backup" } else { "store" };
-    line!(
-        out,
-        "{what} {}: read {} in {} segments and {} body files: {} messages, {} keys",
-        report.directory,
-        bytes(report.bytes),
-        report.segments,
-        report.bodies,
-        report.messages,
-        report.keys
-    );
+    let CheckReport { directory, segments, bodies, messages, keys, .. } = report;
+    let read = format!("{} in {segments} segments and {bodies} body files", bytes(report.bytes));
+    line!(out, "{what} {directory}: read {read}: {messages} messages, {keys} keys");
     for Finding { severity, path, offset, what, to_do, affected } in &report.findings {
         let place = offset.map_or_else(String::new, |offset| format!(" at {offset}"));
         line!(out, "\n{}: {path}{place}: {what}", word(*severity));
@@ -40,7 +31,7 @@ pub(super) fn check(report: &CheckReport) -> String {
         }
         if !affected.ids.is_empty() {
             line!(out, "  ids    {}", some(&affected.ids));
-            line!(out, "  owners {}", some(&affected.owners.iter().map(|owner| owner.0).collect::<Vec<_>>()));
+            line!(out, "  owners {}", some(&owners(&affected.owners)));
         }
         line!(out, "  fix    {to_do}");
     }
@@ -114,7 +105,7 @@ pub(super) fn stopped(stat: &StoppedStat) -> String {
     line!(out, "on disk      {} in {} segments", bytes(stat.disk_bytes), stat.by_segment.len());
     line!(out, "checkpoint   {}, the journal ends at {}", stat.checkpoint, stat.end);
     line!(out, "starts       {}", some(&stat.starts));
-    kinds(&mut out, KINDS.iter().copied().zip(stat.bytes_by_kind));
+    kinds(&mut out, RECORD_KINDS.iter().copied().zip(stat.bytes_by_kind));
     segments(&mut out, stat.by_segment.iter().map(|s| (s.number, s.bytes, s.records, s.live)));
     if stat.faults > 0 {
         line!(out, "\nPROBLEM: {} locations are damaged; run `store check` for details", stat.faults);
@@ -131,13 +122,8 @@ pub(super) fn running(report: &StoreReport) -> String {
     line!(out, "bodies       {} files, {}", report.body_files, bytes(report.body_bytes));
     line!(out, "on disk      {} in {} segments", bytes(report.disk_bytes), report.segments);
     line!(out, "checkpoints  {}, recoveries {}", report.checkpoints, report.recoveries);
-    line!(
-        out,
-        "written      {} in {} group commits, {} by compaction",
-        bytes(report.written_bytes),
-        report.groups,
-        bytes(report.moved_bytes)
-    );
+    let (written, moved) = (bytes(report.written_bytes), bytes(report.moved_bytes));
+    line!(out, "written      {written} in {} group commits, {moved} by compaction", report.groups);
     line!(out, "sync time    p50 {} us, p99 {} us", report.sync_us.p50, report.sync_us.p99);
     kinds(&mut out, report.bytes_by_kind.iter().map(|(kind, bytes)| (kind.as_str(), *bytes)));
     segments(&mut out, report.by_segment.iter().map(|s| (s.number, s.bytes, s.records, s.live)));
@@ -176,7 +162,7 @@ fn segments(out: &mut String, segments: impl Iterator<Item = (u32, u64, u32, u32
 pub(super) fn stopped_json(stat: &StoppedStat) -> Value {
     let segment = |s: &SegmentStat| json!({ "number": s.number, "bytes": s.bytes, "records": s.records, "live": s.live });
     let kinds: serde_json::Map<String, Value> =
-        KINDS.iter().map(ToString::to_string).zip(stat.bytes_by_kind.map(Value::from)).collect();
+        RECORD_KINDS.iter().map(ToString::to_string).zip(stat.bytes_by_kind.map(Value::from)).collect();
     json!({
         "directory": stat.directory,
         "running": false,
@@ -201,13 +187,8 @@ pub(super) fn stopped_json(stat: &StoppedStat) -> Value {
 
 pub(super) fn backup(report: &BackupReport) -> String {
     let mut out = String::new();
-    line!(
-        out,
-        "backup in {} (start number {}, journal position {})",
-        report.to,
-        report.start,
-        report.position
-    );
+    let BackupReport { to, start, position, .. } = report;
+    line!(out, "backup in {to} (start number {start}, journal position {position})");
     line!(out, "copied    {} files, {}", report.files_copied, bytes(report.bytes_copied));
     if report.files_kept + report.removed > 0 {
         line!(out, "kept      {} files, {}", report.files_kept, bytes(report.bytes_kept));
@@ -219,13 +200,8 @@ pub(super) fn backup(report: &BackupReport) -> String {
 pub(super) fn restore(report: &RestoreReport) -> String {
     let mut out = String::new();
     line!(out, "restored {}: {} files, {}", report.to, report.files, bytes(report.bytes));
-    line!(
-        out,
-        "backup of {} (start number {}, journal position {})",
-        when(report.time_ms),
-        report.start,
-        report.position
-    );
+    let RestoreReport { time_ms, start, position, .. } = report;
+    line!(out, "backup of {} (start number {start}, journal position {position})", when(*time_ms));
     sentences(&mut out, "Consequences:", &report.meaning);
     sentences(&mut out, "Next steps:", &report.to_do);
     out
@@ -259,16 +235,10 @@ pub(super) fn restore_json(report: &RestoreReport) -> Value {
 
 pub(super) fn salvage(report: &SalvageReport) -> String {
     let mut out = String::new();
-    line!(
-        out,
-        "saved {} messages, {} keys, {} prepared transactions from {} into {}",
-        report.saved.len(),
-        report.keys,
-        report.prepared,
-        report.from,
-        report.to
-    );
-    line!(out, "the full list is in {}/salvage.json", report.to);
+    let SalvageReport { keys, prepared, from, to, .. } = report;
+    let saved = report.saved.len();
+    line!(out, "saved {saved} messages, {keys} keys, {prepared} prepared transactions from {from} into {to}");
+    line!(out, "the full list is in {to}/salvage.json");
     for lost in report.lost.iter().take(SHOWN_MAX) {
         line!(out, "\nLOST: {} at {}: {}", lost.path, lost.offset, lost.what);
         line!(out, "  records {}", lost.records);

@@ -1,22 +1,18 @@
 //! `devices show`.
 
-use std::io::{self, Write};
-
-use anyhow::Context;
-
 use super::Named;
 use super::list::{last_seen, state};
 use crate::cli::http::path_part;
+use crate::cli::response::ReportArgs;
 use crate::cli::table::{bytes, pairs, time_and_age};
 use crate::report::DeviceDiagnosis;
 
-pub(super) fn run(Named { device, service, json }: &Named) -> anyhow::Result<()> {
-    let text = service.get_json(&format!("/devices/{}", path_part(device)))?;
-    if *json {
-        return Ok(writeln!(io::stdout(), "{text}")?);
-    }
-    let DeviceDiagnosis { device, why } =
-        serde_json::from_str(&text).context("cannot parse the service's response")?;
+pub(super) fn run(Named { device, output }: &Named) -> anyhow::Result<()> {
+    let output = ReportArgs { service: output.service.clone(), json: output.json };
+    output.print(&format!("/devices/{}", path_part(device)), layout)
+}
+
+fn layout(DeviceDiagnosis { device, why }: DeviceDiagnosis) -> String {
     let when = |at_ms| time_and_age(at_ms, crate::clock::now().wall_ms);
     let mut lines = vec![("device", device.name.clone())];
     lines.extend(device.class.clone().map(|class| ("class", class)));
@@ -39,5 +35,5 @@ pub(super) fn run(Named { device, service, json }: &Named) -> anyhow::Result<()>
         text += "\nWhy it is not receiving messages:\n";
         text += &pairs(&why.into_iter().map(|why| ("-", why)).collect::<Vec<_>>());
     }
-    Ok(io::stdout().write_all(text.as_bytes())?)
+    text
 }

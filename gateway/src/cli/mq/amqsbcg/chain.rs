@@ -162,12 +162,9 @@ fn header(format: FormatName, reader: &mut Reader<'_>) -> Option<Result<Read, De
             let Mqmde { format, encoding, ccsid, .. } = header;
             Read::new(Mqmde::TITLE, structures::mde(&header), Some(Described { format, encoding, ccsid }))
         }),
-        "MQFMT_RF_HEADER" => structures::rfh(reader).map(|(fields, next)| Read {
-            name: "MQRFH",
-            fields,
-            folders: Vec::new(),
-            next: Some(next),
-        }),
+        "MQFMT_RF_HEADER" => {
+            structures::rfh(reader).map(|(fields, next)| Read::new("MQRFH", fields, Some(next)))
+        }
         "MQFMT_RF_HEADER_2" => Mqrfh2::decode(reader).map(|header| {
             let Mqrfh2 { format, encoding, ccsid, .. } = header;
             Read {

@@ -126,17 +126,12 @@ impl CommandServer {
                 reply_to_q: *reply_to,
                 ..Mqmd::default()
             };
-            let pmo = Mqpmo {
-                options: PutOptions::NO_SYNCPOINT | PutOptions::FAIL_IF_QUIESCING,
-                ..Mqpmo::default()
-            };
+            let options = PutOptions::NO_SYNCPOINT | PutOptions::FAIL_IF_QUIESCING;
+            let pmo = Mqpmo { options, ..Mqpmo::default() };
             let asked = connection.put(*commands, md, pmo, message.encode(CODING)).await?;
+            let correl_id = CorrelId::from(asked.md.msg_id);
             loop {
-                let wanted = Mqmd {
-                    correl_id: CorrelId::from(asked.md.msg_id),
-                    ccsid: CODING.ccsid,
-                    ..Mqmd::default()
-                };
+                let wanted = Mqmd { correl_id, ccsid: CODING.ccsid, ..Mqmd::default() };
                 let Some(got) = connection.get_whole(*answers, wanted, next_answer(*wait)).await? else {
                     return Ok(false);
                 };

@@ -26,9 +26,8 @@ impl Input {
         if io::stdin().is_terminal() {
             // A script that is pasted comes line by line, and not as one line.
             let config = Config::builder().bracketed_paste(false).build();
-            return Ok(Self::Terminal(Box::new(
-                DefaultEditor::with_config(config).context("cannot read from the terminal")?,
-            )));
+            let editor = DefaultEditor::with_config(config).context("cannot read from the terminal")?;
+            return Ok(Self::Terminal(Box::new(editor)));
         }
         Ok(Self::Bytes("standard input".to_owned(), Box::new(BufReader::new(io::stdin()))))
     }
@@ -70,20 +69,11 @@ fn read_line(reader: &mut impl BufRead) -> anyhow::Result<Option<String>> {
     }
     if line.len() as u64 == LINE_BYTES_MAX && line.last() != Some(&b'\n') {
         // What is told of it needs no more; the rest is no other line.
-        let mut rest = Vec::new();
-        while reader.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut rest)? > 0
-            && rest.last() != Some(&b'\n')
-        {
-            rest.clear();
-        }
+        reader.skip_until(b'\n')?;
     }
     anyhow::ensure!(!mqsc::is_utf_16(&line), "the input is UTF-16; convert it to UTF-8");
-    if line.last() == Some(&b'\n') {
-        line.pop();
-    }
-    if line.last() == Some(&b'\r') {
-        line.pop();
-    }
+    line.pop_if(|last| *last == b'\n');
+    line.pop_if(|last| *last == b'\r');
     Ok(Some(mqsc::text(&line)))
 }
 
