@@ -18,6 +18,7 @@ mod values;
 mod tests;
 
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -51,9 +52,6 @@ pub const DEFAULT_FILE: &str = "mqe-gateway.toml";
 
 /// The annotated configuration template, with every key, its default and a description.
 pub const ANNOTATED: &str = include_str!("../mqe-gateway.toml");
-
-/// Planned sections that this version does not have.
-const LATER: &[&str] = &["tls", "auth"];
 
 /// The complete configuration.
 #[derive(Debug, Clone, PartialEq)]
@@ -246,32 +244,28 @@ impl Config {
         value: &Spanned<DeValue<'_>>,
         source: &mut Source<'_>,
     ) {
-        let name = key.get_ref().as_ref();
-        if name == "exit" {
-            self.exits = read_exits(value, source);
-            return;
+        match key.get_ref().as_ref() {
+            "exit" => self.exits = read_exits(value, source),
+            SourceSection::NAME => self.sources = read_sources(value, source),
+            DeviceClass::NAME => self.read_classes(value, source),
+            PeerSection::NAME => self.read_peers(value, source),
+            "auth" => source.problem(
+                key.span(),
+                "[auth] is not supported: manage users with `mqe-gateway users` and permissions with MQSC",
+            ),
+            "tls" => source.problem(key.span(), "[tls] is not supported by this version; remove the section"),
+            name => self.read_single_table(name, key.span(), value, source),
         }
-        if name == SourceSection::NAME {
-            self.sources = read_sources(value, source);
-            return;
-        }
-        if name == DeviceClass::NAME {
-            return self.read_classes(value, source);
-        }
-        if name == PeerSection::NAME {
-            return self.read_peers(value, source);
-        }
-        if LATER.contains(&name) {
-            let instead = match name {
-                "auth" => {
-                    "[auth] is not supported: manage users with `mqe-gateway users` and permissions with \
-                     MQSC"
-                }
-                _ => "[tls] is not supported by this version; remove the section",
-            };
-            source.problem(key.span(), instead);
-            return;
-        }
+    }
+
+    /// Reads a section that occurs once. `span` is the location of its name.
+    fn read_single_table(
+        &mut self,
+        name: &str,
+        span: Range<usize>,
+        value: &Spanned<DeValue<'_>>,
+        source: &mut Source<'_>,
+    ) {
         let known: Vec<&str> = sections()
             .iter()
             .map(|(name, _)| *name)
@@ -280,23 +274,22 @@ impl Config {
         if !known.contains(&name) {
             let near = suggestion(name, known.iter().copied());
             let near = if near.is_empty() { format!("; expected one of {}", known.join(", ")) } else { near };
-            source.problem(key.span(), format!("unknown section `{name}`{near}"));
+            source.problem(span, format!("unknown section `{name}`{near}"));
             return;
         }
         let DeValue::Table(table) = value.get_ref() else {
             source.problem(value.span(), format!("`{name}` is a section: write [{name}] above its keys"));
             return;
         };
-        let others = sections();
         match name {
-            QueueManager::NAME => self.queue_manager = read_section(table, &others, source),
-            GatewaySection::NAME => self.gateway = read_section(table, &others, source),
-            Park::NAME => self.park = read_section(table, &others, source),
-            Devices::NAME => self.devices = read_section(table, &others, source),
-            StoreSection::NAME => self.store = read_section(table, &others, source),
-            Admin::NAME => self.admin = read_section(table, &others, source),
-            Log::NAME => self.log = read_section(table, &others, source),
-            Limits::NAME => self.limits = read_section(table, &others, source),
+            QueueManager::NAME => self.queue_manager = read_section(table, source),
+            GatewaySection::NAME => self.gateway = read_section(table, source),
+            Park::NAME => self.park = read_section(table, source),
+            Devices::NAME => self.devices = read_section(table, source),
+            StoreSection::NAME => self.store = read_section(table, source),
+            Admin::NAME => self.admin = read_section(table, source),
+            Log::NAME => self.log = read_section(table, source),
+            Limits::NAME => self.limits = read_section(table, source),
             _ => {}
         }
     }
@@ -348,9 +341,7 @@ impl Config {
         }
         problems
     }
-}
 
-impl Config {
     fn contradictions_of_sources(&self, problems: &mut Vec<Problem>) {
         let mut problem = |message: String| problems.push(Problem::of_values(message));
         for (index, source) in self.sources.iter().enumerate() {
@@ -411,10 +402,7 @@ pub fn sections() -> [(&'static str, &'static [&'static str]); 8] {
 
 /// The file that is named, else the default one if it is there.
 pub(crate) fn file_to_read(named: Option<&Path>) -> Option<PathBuf> {
-    match named {
-        Some(file) => Some(file.to_owned()),
-        None => Some(PathBuf::from(DEFAULT_FILE)).filter(|file| file.exists()),
-    }
+    named.or_else(|| Some(Path::new(DEFAULT_FILE)).filter(|file| file.exists())).map(Path::to_owned)
 }
 
 /// The chain where the file has none: the exit that makes queue and device of `QUEUE%DEVICE`.
@@ -432,7 +420,7 @@ fn read_sources(value: &Spanned<DeValue<'_>>, source: &mut Source<'_>) -> Vec<So
     let mut sources = Vec::new();
     for table in tables {
         match table.get_ref() {
-            DeValue::Table(keys) => sources.push(read_section(keys, &sections(), source)),
+            DeValue::Table(keys) => sources.push(read_section(keys, source)),
             _ => source.problem(table.span(), "a source must be a table; start it with [[source]]"),
         }
     }

@@ -10,7 +10,7 @@ use toml::de::DeValue;
 use super::section::read_over;
 use super::sections::MESSAGE_BYTES_MIN;
 use super::setting::read_text;
-use super::{Config, Devices, Onboarding, Problem, Section, Setting, Source, sections};
+use super::{Config, Devices, Onboarding, Problem, Section, Setting, Source};
 
 /// A class of devices.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -127,7 +127,7 @@ impl Config {
         for table in tables {
             let DeValue::Table(keys) = table.get_ref() else { return source.problem(table.span(), FORM) };
             let devices = Devices { total_messages_max: 0, total_bytes_max: 0, ..self.devices.clone() };
-            let class = read_over(DeviceClass { name: String::new(), devices }, keys, &sections(), source);
+            let class = read_over(DeviceClass { name: String::new(), devices }, keys, source);
             let (name, pattern) = (&class.name, class.devices.pattern.to_string());
             let has = |wanted: &str| keys.keys().any(|key| key.get_ref() == wanted);
             if !has("name") || !has("pattern") {

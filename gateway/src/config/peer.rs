@@ -7,7 +7,7 @@ use toml::Spanned;
 use toml::de::DeValue;
 
 use super::section::{read_section, section};
-use super::{Config, Problem, Source, sections};
+use super::{Config, Problem, Source};
 
 section! {
     /// Another gateway that devices can move to or from (`devices move`).
@@ -36,7 +36,7 @@ impl Config {
         let DeValue::Array(tables) = value.get_ref() else { return source.problem(value.span(), FORM) };
         for table in tables {
             let DeValue::Table(keys) = table.get_ref() else { return source.problem(table.span(), FORM) };
-            let peer: PeerSection = read_section(keys, &sections(), source);
+            let peer: PeerSection = read_section(keys, source);
             if peer.name.is_blank() || peer.address.is_empty() || peer.secret_file.as_os_str().is_empty() {
                 source.problem(table.span(), "a [[peer]] needs a name, an address and a secret_file");
             } else if let Some(wrong) = [&peer.address, peer.redirect()].iter().find(|text| !is_address(text))

@@ -25,25 +25,16 @@ pub trait Section: Default {
 }
 
 /// Reads a section; what is wrong goes to the source, and its key keeps the default.
-pub(super) fn read_section<S: Section>(
-    table: &DeTable<'_>,
-    others: &[(&str, &[&str])],
-    source: &mut Source<'_>,
-) -> S {
-    read_over(S::default(), table, others, source)
+pub(super) fn read_section<S: Section>(table: &DeTable<'_>, source: &mut Source<'_>) -> S {
+    read_over(S::default(), table, source)
 }
 
 /// The same, with other defaults.
-pub(super) fn read_over<S: Section>(
-    mut section: S,
-    table: &DeTable<'_>,
-    others: &[(&str, &[&str])],
-    source: &mut Source<'_>,
-) -> S {
+pub(super) fn read_over<S: Section>(mut section: S, table: &DeTable<'_>, source: &mut Source<'_>) -> S {
     for (key, value) in table {
         let name: &str = key.get_ref();
         if !S::KEYS.contains(&name) {
-            source.problem(key.span(), unknown_key::<S>(name, others));
+            source.problem(key.span(), unknown_key::<S>(name));
             continue;
         }
         match section.set(name, value.get_ref()) {
@@ -54,12 +45,12 @@ pub(super) fn read_over<S: Section>(
     section
 }
 
-fn unknown_key<S: Section>(name: &str, others: &[(&str, &[&str])]) -> String {
+fn unknown_key<S: Section>(name: &str) -> String {
     let start = format!("unknown key `{name}` in [{}]", S::NAME);
     if let Some(known) = nearest(name, S::KEYS.iter().copied()) {
         return format!("{start}, did you mean `{known}`?");
     }
-    match others.iter().find(|(_, keys)| keys.contains(&name)) {
+    match super::sections().iter().find(|(_, keys)| keys.contains(&name)) {
         Some((section, _)) => format!("{start}; it belongs in [{section}]"),
         None => format!("{start}; expected one of {}", S::KEYS.join(", ")),
     }

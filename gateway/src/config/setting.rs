@@ -40,6 +40,14 @@ where
     text.parse().map_err(|error: T::Err| error.to_string())
 }
 
+/// Reads an optional value, which the empty string leaves unset.
+fn unless_empty<T>(
+    value: &DeValue<'_>,
+    read: impl FnOnce() -> Result<T, String>,
+) -> Result<Option<T>, String> {
+    if value.as_str() == Some("") { Ok(None) } else { read().map(Some) }
+}
+
 impl Setting for bool {
     fn read(value: &DeValue<'_>) -> Result<Self, String> {
         let DeValue::Boolean(value) = value else { return Err(mismatch("true or false", value)) };
@@ -98,10 +106,7 @@ impl Setting for String {
 /// An empty string means `None`.
 impl Setting for Option<PathBuf> {
     fn read(value: &DeValue<'_>) -> Result<Self, String> {
-        match value {
-            DeValue::String(text) if text.is_empty() => Ok(None),
-            _ => PathBuf::read(value).map(Some),
-        }
+        unless_empty(value, || PathBuf::read(value))
     }
 
     fn rebase(&mut self, folder: &Path) {
@@ -114,20 +119,14 @@ impl Setting for Option<PathBuf> {
 /// An empty string matches any name.
 impl Setting for Option<QMgrName> {
     fn read(value: &DeValue<'_>) -> Result<Self, String> {
-        match value {
-            DeValue::String(text) if text.is_empty() => Ok(None),
-            _ => QMgrName::read(value).map(Some),
-        }
+        unless_empty(value, || QMgrName::read(value))
     }
 }
 
 /// An empty string means `None`.
 impl Setting for Option<QName> {
     fn read(value: &DeValue<'_>) -> Result<Self, String> {
-        match value {
-            DeValue::String(text) if text.is_empty() => Ok(None),
-            _ => read_text("the name of a queue", value).map(Some),
-        }
+        unless_empty(value, || read_text("the name of a queue", value))
     }
 }
 

@@ -232,10 +232,7 @@ impl fmt::Display for DevicePattern {
 impl FromStr for DevicePattern {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
-        let (start, open_end) = match text.strip_suffix('*') {
-            Some(start) => (start, true),
-            None => (text, false),
-        };
+        let (start, open_end) = text.strip_suffix('*').map_or((text, false), |start| (start, true));
         if !open_end || !start.is_empty() {
             mq_wire::QMgrName::new(start).map_err(|error| format!("{error}; a trailing * is allowed"))?;
         }
