@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet, text};
-use prometheus_client::metrics::MetricType as Kind;
+use prometheus_client::metrics::MetricType::{self as Kind, Counter, Gauge};
 use prometheus_client::registry::{Registry, Unit};
 
 use crate::report::{
@@ -17,243 +17,201 @@ use crate::report::{
 pub(super) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// Name, kind, help, and its value in a report. The unit is the end of the name; seconds are given in microseconds.
-type Metric = (&'static str, Kind, &'static str, fn(&StatusReport) -> u64);
+type Metric<T> = (&'static str, Kind, &'static str, fn(&T) -> u64);
 
-const METRICS: &[Metric] = &[
-    ("mqe_uptime_seconds", Kind::Gauge, "Seconds since the service started.", |r| r.uptime_s * 1_000_000),
-    ("mqe_problems", Kind::Gauge, "Number of problems reported by the status command.", |r| {
+const METRICS: &[Metric<StatusReport>] = &[
+    ("mqe_uptime_seconds", Gauge, "Seconds since the service started.", |r| r.uptime_s * 1_000_000),
+    ("mqe_problems", Gauge, "Number of problems reported by the status command.", |r| {
         r.problems.len() as u64
     }),
-    ("mqe_mq_connections", Kind::Gauge, "Open MQ client connections.", |r| r.mq_connections),
-    ("mqe_mq_connections_accepted", Kind::Counter, "MQ client connections since startup.", |r| {
+    ("mqe_mq_connections", Gauge, "Open MQ client connections.", |r| r.mq_connections),
+    ("mqe_mq_connections_accepted", Counter, "MQ client connections since startup.", |r| {
         r.mq_connections_total
     }),
-    ("mqe_device_connections", Kind::Gauge, "Open device connections.", |r| r.device_connections),
-    ("mqe_device_connections_accepted", Kind::Counter, "Device connections since startup.", |r| {
+    ("mqe_device_connections", Gauge, "Open device connections.", |r| r.device_connections),
+    ("mqe_device_connections_accepted", Counter, "Device connections since startup.", |r| {
         r.device_connections_total
     }),
-    ("mqe_queue_messages", Kind::Gauge, "Messages on queues.", |r| r.queues.iter().map(|q| q.depth).sum()),
-    ("mqe_queue_uncommitted_messages", Kind::Gauge, "Messages in open units of work.", |r| {
+    ("mqe_queue_messages", Gauge, "Messages on queues.", |r| r.queues.iter().map(|q| q.depth).sum()),
+    ("mqe_queue_uncommitted_messages", Gauge, "Messages in open units of work.", |r| {
         r.queues.iter().map(|q| q.uncommitted).sum()
     }),
-    ("mqe_channels_active", Kind::Gauge, "Active message channel instances.", |r| r.channels.active),
-    ("mqe_channels_retrying", Kind::Gauge, "Channels in RETRYING state.", |r| r.channels.retrying),
-    ("mqe_channels_stopped", Kind::Gauge, "Channels in STOPPED state.", |r| r.channels.stopped),
-    ("mqe_channel_message_retries", Kind::Counter, "Message retry waits on receiving channels.", |r| {
+    ("mqe_channels_active", Gauge, "Active message channel instances.", |r| r.channels.active),
+    ("mqe_channels_retrying", Gauge, "Channels in RETRYING state.", |r| r.channels.retrying),
+    ("mqe_channels_stopped", Gauge, "Channels in STOPPED state.", |r| r.channels.stopped),
+    ("mqe_channel_message_retries", Counter, "Message retry waits on receiving channels.", |r| {
         r.channels.message_retries
     }),
-    (
-        "mqe_channel_dead_letters",
-        Kind::Counter,
-        "Messages that channels put on the dead-letter queue.",
-        |r| r.channels.dead_letters,
-    ),
+    ("mqe_channel_dead_letters", Counter, "Messages that channels put on the dead-letter queue.", |r| {
+        r.channels.dead_letters
+    }),
     (
         "mqe_channel_messages_discarded",
-        Kind::Counter,
+        Counter,
         "Undeliverable messages that channels discarded because of their report options.",
         |r| r.channels.discarded,
     ),
     (
         "mqe_channel_messages_dropped",
-        Kind::Counter,
+        Counter,
         "Undeliverable fast non-persistent messages that channels dropped.",
         |r| r.channels.dropped,
     ),
     (
         "mqe_channel_batches_backed_out",
-        Kind::Counter,
+        Counter,
         "Batches backed out because of an undeliverable message.",
         |r| r.channels.backed_out,
     ),
-    ("mqe_devices", Kind::Gauge, "Known devices.", |r| r.area.devices),
-    ("mqe_devices_with_messages", Kind::Gauge, "Devices that have messages.", |r| {
-        r.area.devices_with_messages
+    ("mqe_devices", Gauge, "Known devices.", |r| r.area.devices),
+    ("mqe_devices_with_messages", Gauge, "Devices that have messages.", |r| r.area.devices_with_messages),
+    ("mqe_device_oldest_message_age_seconds", Gauge, "Age of the oldest message for any device.", |r| {
+        r.area.oldest_age_s * 1_000_000
     }),
-    (
-        "mqe_device_oldest_message_age_seconds",
-        Kind::Gauge,
-        "Age of the oldest message for any device.",
-        |r| r.area.oldest_age_s * 1_000_000,
-    ),
-    ("mqe_device_messages", Kind::Gauge, "Device messages that are waiting or in doubt.", |r| {
-        r.area.messages
+    ("mqe_device_messages", Gauge, "Device messages that are waiting or in doubt.", |r| r.area.messages),
+    ("mqe_device_messages_bytes", Gauge, "Bytes of device messages that are waiting or in doubt.", |r| {
+        r.area.bytes
     }),
-    (
-        "mqe_device_messages_bytes",
-        Kind::Gauge,
-        "Bytes of device messages that are waiting or in doubt.",
-        |r| r.area.bytes,
-    ),
-    ("mqe_device_messages_in_doubt", Kind::Gauge, "Messages sent to devices and not yet confirmed.", |r| {
+    ("mqe_device_messages_in_doubt", Gauge, "Messages sent to devices and not yet confirmed.", |r| {
         r.area.in_doubt
     }),
-    ("mqe_device_index_bytes", Kind::Gauge, "Approximate memory used by the device message index.", |r| {
+    ("mqe_device_index_bytes", Gauge, "Approximate memory used by the device message index.", |r| {
         r.area.index_bytes
     }),
     (
         "mqe_device_index_limit_bytes",
-        Kind::Gauge,
+        Gauge,
         "Index size above which idle devices are evicted from memory.",
         |r| r.area.index_bytes_max,
     ),
-    (
-        "mqe_devices_evicted",
-        Kind::Gauge,
-        "Devices whose index is partly or fully evicted from memory.",
-        |r| r.area.evicted_devices,
-    ),
-    ("mqe_device_index_evictions", Kind::Counter, "Device index evictions.", |r| r.area.evictions),
-    ("mqe_device_index_loads", Kind::Counter, "Device indexes loaded back into memory.", |r| r.area.loads),
-    ("mqe_device_index_rebuilds", Kind::Counter, "Device indexes rebuilt from the journal.", |r| {
-        r.area.rebuilds
+    ("mqe_devices_evicted", Gauge, "Devices whose index is partly or fully evicted from memory.", |r| {
+        r.area.evicted_devices
     }),
-    ("mqe_park_messages", Kind::Gauge, "Messages parked for unknown devices.", |r| r.area.parked),
-    ("mqe_park_messages_bytes", Kind::Gauge, "Bytes of parked messages.", |r| r.area.parked_bytes),
-    (
-        "mqe_device_messages_owed",
-        Kind::Gauge,
-        "Deleted messages with a pending report or dead letter.",
-        |r| r.area.owed,
-    ),
+    ("mqe_device_index_evictions", Counter, "Device index evictions.", |r| r.area.evictions),
+    ("mqe_device_index_loads", Counter, "Device indexes loaded back into memory.", |r| r.area.loads),
+    ("mqe_device_index_rebuilds", Counter, "Device indexes rebuilt from the journal.", |r| r.area.rebuilds),
+    ("mqe_park_messages", Gauge, "Messages parked for unknown devices.", |r| r.area.parked),
+    ("mqe_park_messages_bytes", Gauge, "Bytes of parked messages.", |r| r.area.parked_bytes),
+    ("mqe_device_messages_owed", Gauge, "Deleted messages with a pending report or dead letter.", |r| {
+        r.area.owed
+    }),
     (
         "mqe_device_puts_waiting",
-        Kind::Gauge,
+        Gauge,
         "Device puts waiting to be committed in their queue manager before they are acknowledged.",
         |r| r.area.puts_waiting,
     ),
-    ("mqe_store_messages", Kind::Gauge, "Live messages in the store.", |r| r.store.messages),
-    ("mqe_store_live_bytes", Kind::Gauge, "Bytes of live records.", |r| r.store.live_bytes),
-    ("mqe_store_keys", Kind::Gauge, "Entries in the store's key-value state.", |r| r.store.keys),
+    ("mqe_store_messages", Gauge, "Live messages in the store.", |r| r.store.messages),
+    ("mqe_store_live_bytes", Gauge, "Bytes of live records.", |r| r.store.live_bytes),
+    ("mqe_store_keys", Gauge, "Entries in the store's key-value state.", |r| r.store.keys),
     (
         "mqe_store_disk_bytes",
-        Kind::Gauge,
+        Gauge,
         "Bytes on disk, including spare segments, reserved space and body files.",
         |r| r.store.disk_bytes,
     ),
-    ("mqe_store_body_files", Kind::Gauge, "Files holding large message bodies.", |r| r.store.body_files),
-    ("mqe_store_body_bytes", Kind::Gauge, "Bytes in large message body files.", |r| r.store.body_bytes),
-    ("mqe_store_memory_bytes", Kind::Gauge, "Approximate memory used by the store's internal maps.", |r| {
+    ("mqe_store_body_files", Gauge, "Files holding large message bodies.", |r| r.store.body_files),
+    ("mqe_store_body_bytes", Gauge, "Bytes in large message body files.", |r| r.store.body_bytes),
+    ("mqe_store_memory_bytes", Gauge, "Approximate memory used by the store's internal maps.", |r| {
         r.store.memory_bytes
     }),
-    ("mqe_store_short_of_room", Kind::Gauge, "1 if the disk is too full to accept new messages.", |r| {
+    ("mqe_store_short_of_room", Gauge, "1 if the disk is too full to accept new messages.", |r| {
         u64::from(r.store.short_of_room)
     }),
-    ("mqe_store_damaged", Kind::Gauge, "Damaged records found by compaction.", |r| {
-        r.store.damaged.len() as u64
-    }),
-    ("mqe_store_segments", Kind::Gauge, "Journal segments.", |r| r.store.segments),
-    ("mqe_store_groups", Kind::Counter, "Group commits since startup.", |r| r.store.groups),
-    ("mqe_store_syncs", Kind::Counter, "Disk syncs since startup.", |r| r.store.syncs),
-    ("mqe_store_records", Kind::Counter, "Records written since startup.", |r| r.store.records),
-    ("mqe_store_checkpoints", Kind::Counter, "Checkpoints since startup.", |r| r.store.checkpoints),
-    ("mqe_store_written_bytes", Kind::Counter, "Bytes written to segments, padding included.", |r| {
+    ("mqe_store_damaged", Gauge, "Damaged records found by compaction.", |r| r.store.damaged.len() as u64),
+    ("mqe_store_segments", Gauge, "Journal segments.", |r| r.store.segments),
+    ("mqe_store_groups", Counter, "Group commits since startup.", |r| r.store.groups),
+    ("mqe_store_syncs", Counter, "Disk syncs since startup.", |r| r.store.syncs),
+    ("mqe_store_records", Counter, "Records written since startup.", |r| r.store.records),
+    ("mqe_store_checkpoints", Counter, "Checkpoints since startup.", |r| r.store.checkpoints),
+    ("mqe_store_written_bytes", Counter, "Bytes written to segments, padding included.", |r| {
         r.store.written_bytes
     }),
-    ("mqe_store_moved_bytes", Kind::Counter, "Bytes of records rewritten by compaction.", |r| {
-        r.store.moved_bytes
-    }),
-    ("mqe_store_segments_compacted", Kind::Counter, "Segments emptied by compaction.", |r| r.store.compacted),
-    ("mqe_store_segments_recycled", Kind::Counter, "Segments reused.", |r| r.store.recycled),
-    ("mqe_store_index_rebuilds", Kind::Counter, "Store index rebuilds.", |r| r.store.index_rebuilds),
-    ("mqe_store_recoveries", Kind::Counter, "In-process recoveries after a journal failure.", |r| {
+    ("mqe_store_moved_bytes", Counter, "Bytes of records rewritten by compaction.", |r| r.store.moved_bytes),
+    ("mqe_store_segments_compacted", Counter, "Segments emptied by compaction.", |r| r.store.compacted),
+    ("mqe_store_segments_recycled", Counter, "Segments reused.", |r| r.store.recycled),
+    ("mqe_store_index_rebuilds", Counter, "Store index rebuilds.", |r| r.store.index_rebuilds),
+    ("mqe_store_recoveries", Counter, "In-process recoveries after a journal failure.", |r| {
         r.store.recoveries
     }),
 ];
 
-/// Name, kind, help, and its value for one of several.
-type Each<T> = (&'static str, Kind, &'static str, fn(&T) -> u64);
-
-const HEALTH: &[Each<HealthReport>] = &[
-    ("mqe_dead_letter_queue_messages", Kind::Gauge, "Messages on the embedded dead-letter queue.", |h| {
+const HEALTH: &[Metric<HealthReport>] = &[
+    ("mqe_dead_letter_queue_messages", Gauge, "Messages on the embedded dead-letter queue.", |h| {
         h.dead_letters
     }),
     (
         "mqe_undrained_messages",
-        Kind::Gauge,
+        Gauge,
         "Messages on a gateway queue or in an outbox that nothing drains.",
         |h| h.undrained_messages,
     ),
-    (
-        "mqe_clock_jump_seconds",
-        Kind::Gauge,
-        "Size of the jump of the system clock that is being ignored.",
-        |h| h.clock_jump_s.unsigned_abs() * 1_000_000,
-    ),
-    ("mqe_log_lines_dropped", Kind::Counter, "Log lines that could not be written.", |h| h.log_lines_dropped),
-    ("mqe_log_lines_suppressed", Kind::Counter, "Log lines withheld by the rate limit.", |h| {
+    ("mqe_clock_jump_seconds", Gauge, "Size of the jump of the system clock that is being ignored.", |h| {
+        h.clock_jump_s.unsigned_abs() * 1_000_000
+    }),
+    ("mqe_log_lines_dropped", Counter, "Log lines that could not be written.", |h| h.log_lines_dropped),
+    ("mqe_log_lines_suppressed", Counter, "Log lines withheld by the rate limit.", |h| {
         h.log_lines_suppressed
     }),
-    ("mqe_sockets", Kind::Gauge, "Open sockets of MQ clients, channels, devices and peers.", |h| h.sockets),
-    ("mqe_sockets_limit", Kind::Gauge, "Sockets that the limit of open files allows.", |h| h.sockets_max),
-    ("mqe_connections_refused", Kind::Counter, "Connections refused at the limit of open files.", |h| {
+    ("mqe_sockets", Gauge, "Open sockets of MQ clients, channels, devices and peers.", |h| h.sockets),
+    ("mqe_sockets_limit", Gauge, "Sockets that the limit of open files allows.", |h| h.sockets_max),
+    ("mqe_connections_refused", Counter, "Connections refused at the limit of open files.", |h| {
         h.connections_refused
     }),
-    ("mqe_connections_empty", Kind::Counter, "Connections closed before they sent a byte.", |h| {
+    ("mqe_connections_empty", Counter, "Connections closed before they sent a byte.", |h| {
         h.connections_empty
     }),
 ];
 
 /// Of each message channel, with the label `channel`.
-const CHANNELS: &[Each<ChannelHealth>] = &[
-    ("mqe_channel_messages_waiting", Kind::Gauge, "Messages on the channel's transmission queue.", |c| {
-        c.waiting
+const CHANNELS: &[Metric<ChannelHealth>] = &[
+    ("mqe_channel_messages_waiting", Gauge, "Messages on the channel's transmission queue.", |c| c.waiting),
+    ("mqe_channel_stalled", Gauge, "1 if the channel has messages but is not transferring them.", |c| {
+        c.stalled.into()
     }),
-    (
-        "mqe_channel_stalled",
-        Kind::Gauge,
-        "1 if the channel has messages but is not transferring them.",
-        |c| c.stalled.into(),
-    ),
 ];
 
 /// Of each source and each outbox, with labels `source` and `kind` (local, remote, outbox).
-const SOURCES: &[Each<SourceReport>] = &[
-    ("mqe_source_running", Kind::Gauge, "1 if the source is running.", |s| u64::from(s.state == "RUNNING")),
-    ("mqe_source_retrying", Kind::Gauge, "1 if the source is waiting to retry.", |s| {
+const SOURCES: &[Metric<SourceReport>] = &[
+    ("mqe_source_running", Gauge, "1 if the source is running.", |s| u64::from(s.state == "RUNNING")),
+    ("mqe_source_retrying", Gauge, "1 if the source is waiting to retry.", |s| {
         u64::from(s.state == "RETRYING")
     }),
-    (
-        "mqe_source_messages_moved",
-        Kind::Counter,
-        "Messages transferred to devices or to the queue manager.",
-        |s| s.moved,
-    ),
-    ("mqe_source_messages_parked", Kind::Counter, "Messages parked.", |s| s.parked),
-    ("mqe_source_messages_dead_lettered", Kind::Counter, "Messages sent to the dead-letter queue.", |s| {
+    ("mqe_source_messages_moved", Counter, "Messages transferred to devices or to the queue manager.", |s| {
+        s.moved
+    }),
+    ("mqe_source_messages_parked", Counter, "Messages parked.", |s| s.parked),
+    ("mqe_source_messages_dead_lettered", Counter, "Messages sent to the dead-letter queue.", |s| {
         s.dead_lettered
     }),
     (
         "mqe_source_messages_discarded",
-        Kind::Counter,
+        Counter,
         "Messages discarded because of their report options or a rule.",
         |s| s.discarded,
     ),
-    (
-        "mqe_source_messages_expired",
-        Kind::Counter,
-        "Outbox messages that expired before they could be put.",
-        |s| s.expired,
-    ),
-    ("mqe_source_messages_waiting", Kind::Gauge, "Messages waiting in the outbox.", |s| s.waiting),
-    ("mqe_source_messages_waiting_bytes", Kind::Gauge, "Bytes waiting in the outbox.", |s| s.waiting_bytes),
+    ("mqe_source_messages_expired", Counter, "Outbox messages that expired before they could be put.", |s| {
+        s.expired
+    }),
+    ("mqe_source_messages_waiting", Gauge, "Messages waiting in the outbox.", |s| s.waiting),
+    ("mqe_source_messages_waiting_bytes", Gauge, "Bytes waiting in the outbox.", |s| s.waiting_bytes),
 ];
 
 /// Of each class of devices, with the label `class`.
-const CLASSES: &[Each<ClassReport>] = &[
-    ("mqe_class_devices", Kind::Gauge, "Members of the class.", |c| c.devices),
-    ("mqe_class_messages", Kind::Gauge, "Messages for members of the class.", |c| c.messages),
-    ("mqe_class_messages_bytes", Kind::Gauge, "Bytes of messages for members of the class.", |c| c.bytes),
+const CLASSES: &[Metric<ClassReport>] = &[
+    ("mqe_class_devices", Gauge, "Members of the class.", |c| c.devices),
+    ("mqe_class_messages", Gauge, "Messages for members of the class.", |c| c.messages),
+    ("mqe_class_messages_bytes", Gauge, "Bytes of messages for members of the class.", |c| c.bytes),
 ];
 
 /// Of each exit of the chain, with the label `exit`.
-const EXITS: &[Each<ExitReport>] = &[
-    ("mqe_exit_calls", Kind::Counter, "Messages processed by the exit.", |e| e.calls),
-    ("mqe_exit_refused", Kind::Counter, "Messages refused by the exit.", |e| e.refused),
-    ("mqe_exit_failures", Kind::Counter, "Exit failures, including panics and timeouts.", |e| e.failures),
-    ("mqe_exit_late", Kind::Counter, "Exit calls that timed out.", |e| e.late),
-    ("mqe_exit_call_mean_seconds", Kind::Gauge, "Mean duration of an exit call.", |e| e.mean_us),
-    ("mqe_exit_call_longest_seconds", Kind::Gauge, "Maximum duration of an exit call.", |e| e.max_us),
+const EXITS: &[Metric<ExitReport>] = &[
+    ("mqe_exit_calls", Counter, "Messages processed by the exit.", |e| e.calls),
+    ("mqe_exit_refused", Counter, "Messages refused by the exit.", |e| e.refused),
+    ("mqe_exit_failures", Counter, "Exit failures, including panics and timeouts.", |e| e.failures),
+    ("mqe_exit_late", Counter, "Exit calls that timed out.", |e| e.late),
+    ("mqe_exit_call_mean_seconds", Gauge, "Mean duration of an exit call.", |e| e.mean_us),
+    ("mqe_exit_call_longest_seconds", Gauge, "Maximum duration of an exit call.", |e| e.max_us),
 ];
 
 /// Name, help, and its value in a report: shares, 0 to 1.
@@ -322,12 +280,8 @@ impl Collector for Figures {
         }
         each(SOURCES, &report.sources, out, |s| vec![("source", &s.name), ("kind", &s.kind)])?;
         let health = &self.1;
-        let mut family = head(
-            "mqe_source_stalled",
-            Kind::Gauge,
-            "1 if the source is running but making no progress.",
-            out,
-        )?;
+        let help = "1 if the source is running but making no progress.";
+        let mut family = head("mqe_source_stalled", Gauge, help, out)?;
         for SourceReport { name, kind, .. } in &report.sources {
             let stalled =
                 health.stalled_sources.iter().any(|stalled| (&stalled.name, &stalled.kind) == (name, kind));
@@ -337,29 +291,25 @@ impl Collector for Figures {
             sample(name, *kind, value(health), head(name, *kind, help, out)?)?;
         }
         each(CHANNELS, &health.channels, out, |c| vec![("channel", &c.name)])?;
-        let state: Each<ChannelHealth> =
-            ("mqe_channel_state", Kind::Gauge, "1 for the channel's current state.", |_| 1);
+        let state: Metric<ChannelHealth> =
+            ("mqe_channel_state", Gauge, "1 for the channel's current state.", |_| 1);
         each(&[state], &health.channels, out, |c| vec![("channel", &c.name), ("state", &c.state)])?;
         each(EXITS, &report.exits, out, |e| vec![("exit", &e.name)])?;
         each(CLASSES, &report.area.classes, out, |c| vec![("class", &c.name)])?;
         // No histogram: the buckets of one may never fall.
-        let mut family = head(
-            "mqe_devices_with_backlog",
-            Kind::Gauge,
-            "Devices with at least the given number of messages.",
-            out,
-        )?;
+        let help = "Devices with at least the given number of messages.";
+        let mut family = head("mqe_devices_with_backlog", Gauge, help, out)?;
         for exponent in [4, 8, 12, 16] {
             let devices: u64 = report.area.backlog.buckets.iter().skip(exponent + 1).sum();
             family.encode_family(&[("at_least", 1u32 << exponent)])?.encode_gauge(&devices)?;
         }
         for (name, help, value) in SHARES {
-            head(name, Kind::Gauge, help, out)?.encode_gauge(&value(report))?;
+            head(name, Gauge, help, out)?.encode_gauge(&value(report))?;
         }
         for (name, help, counts) in BY_KIND {
-            let mut family = head(name, Kind::Counter, help, out)?;
+            let mut family = head(name, Counter, help, out)?;
             for (kind, count) in counts(report) {
-                sample(name, Kind::Counter, *count, family.encode_family(&[("kind", kind)])?)?;
+                sample(name, Counter, *count, family.encode_family(&[("kind", kind)])?)?;
             }
         }
         DISTRIBUTIONS.iter().try_for_each(|distribution| histogram(distribution, report, out))
@@ -379,7 +329,7 @@ fn head<'a>(
 
 fn sample(name: &str, kind: Kind, value: u64, mut out: MetricEncoder) -> fmt::Result {
     match kind {
-        Kind::Counter => out.encode_counter::<NoLabelSet, _, u64>(&value, None),
+        Counter => out.encode_counter::<NoLabelSet, _, u64>(&value, None),
         _ if name.ends_with("_seconds") => out.encode_gauge(&(value as f64 / 1e6)),
         _ => out.encode_gauge(&i64::try_from(value).unwrap_or(i64::MAX)),
     }
@@ -387,7 +337,7 @@ fn sample(name: &str, kind: Kind, value: u64, mut out: MetricEncoder) -> fmt::Re
 
 /// A table's metrics of each of several.
 fn each<T>(
-    table: &[Each<T>],
+    table: &[Metric<T>],
     of: &[T],
     out: &mut DescriptorEncoder,
     labels: fn(&T) -> Vec<(&str, &String)>,
@@ -415,12 +365,8 @@ fn histogram(
         counted = below;
     }
     shown.push((f64::INFINITY, count.saturating_sub(counted)));
-    head(name, Kind::Histogram, help, out)?.encode_histogram::<NoLabelSet>(
-        *sum as f64 / units,
-        *count,
-        &shown,
-        None,
-    )
+    let sum = *sum as f64 / units;
+    head(name, Kind::Histogram, help, out)?.encode_histogram::<NoLabelSet>(sum, *count, &shown, None)
 }
 
 #[cfg(test)]

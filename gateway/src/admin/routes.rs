@@ -22,7 +22,8 @@ use super::token::same_token;
 use super::{API, AdminBackend, MQ_UPGRADE, Problem, metrics};
 use crate::audit::Entry;
 use crate::report::{
-    BackupRequest, MessageContent, MessageQuery, MessageReport, MqscRequest, Operation, OperationReport, Page,
+    BackupReport, BackupRequest, MessageContent, MessageQuery, MessageReport, MqscAnswer, MqscRequest,
+    Operation, OperationReport, Page, RouteReport, TraceReport, TriggerReport,
 };
 
 /// A command of MQSC has at most 32,768 characters, each of which may take six bytes in JSON.
@@ -96,12 +97,7 @@ fn api(more: MoreRoutes) -> Api {
     });
     api.get("/devices/{device}/messages", "messages", "List a device's messages", messages);
     api.get("/devices/{device}/messages/{id}", "message", "Get a message and its content", message);
-    api.get(
-        "/trace/{id}",
-        "trace",
-        "Get the delivery history of a message",
-        |call, of: Traced, Nothing {}| async move { call.backend.trace(&of.id).await },
-    );
+    api.get("/trace/{id}", "trace", "Get the delivery history of a message", trace);
     api.get("/sources", "sources", "List sources and outboxes", |call, Nothing {}, Nothing {}| async move {
         Ok(call.backend.sources().await)
     });
@@ -111,47 +107,12 @@ fn api(more: MoreRoutes) -> Api {
     api.get("/exits", "exits", "List the exits", |call, Nothing {}, Nothing {}| async move {
         Ok(call.backend.exits())
     });
-    api.get(
-        "/route",
-        "route",
-        "Show how a message would be routed",
-        |call, Nothing {}, to: Address| async move { Ok(call.backend.route(&to.queue, &to.q_mgr).await?) },
-    );
-    api.get(
-        "/trigger",
-        "trigger",
-        "Explain whether a queue would trigger",
-        |call, Nothing {}, of: OfQueue| async move {
-            mq_wire::QName::new(&of.queue).map_err(|error| Problem::malformed(error.to_string()))?;
-            call.backend.trigger(&of.queue).await.map_err(Problem::of_lookup)
-        },
-    );
-    api.get(
-        "/definitions",
-        "definitions",
-        "Export object definitions as MQSC",
-        |call, Nothing {}, of: Objects| async move {
-            crate::report::definition_filter(&of.kind, &of.name).map_err(Problem::malformed)?;
-            Ok(call.backend.definitions(&of.kind, &of.name).await?)
-        },
-    );
+    api.get("/route", "route", "Show how a message would be routed", route);
+    api.get("/trigger", "trigger", "Explain whether a queue would trigger", trigger);
+    api.get("/definitions", "definitions", "Export object definitions as MQSC", definitions);
     api.post("/operate", "operate", "Perform an administrative operation", OPERATION_BYTES_MAX, operate);
-    api.post(
-        "/mqsc",
-        "mqsc",
-        "Run an MQSC command",
-        COMMAND_BYTES_MAX,
-        |call, request: MqscRequest| async move { Ok(call.backend.mqsc(&request, call.who).await?) },
-    );
-    api.post(
-        BACKUP,
-        "backup",
-        "Back up the store",
-        REQUEST_BYTES_MAX,
-        |call, to: BackupRequest| async move {
-            Ok(audited(&call, "backup", json!(to), call.backend.backup(to)).await?)
-        },
-    );
+    api.post("/mqsc", "mqsc", "Run an MQSC command", COMMAND_BYTES_MAX, mqsc);
+    api.post(BACKUP, "backup", "Back up the store", REQUEST_BYTES_MAX, backup);
     more(&mut api);
     api
 }
@@ -253,6 +214,32 @@ async fn message(call: Call, of: OfMessage, _: Nothing) -> Result<MessageContent
         ))
     })?;
     content
+}
+
+async fn trace(call: Call, of: Traced, _: Nothing) -> Result<TraceReport, Problem> {
+    call.backend.trace(&of.id).await
+}
+
+async fn route(call: Call, _: Nothing, to: Address) -> Result<RouteReport, Problem> {
+    Ok(call.backend.route(&to.queue, &to.q_mgr).await?)
+}
+
+async fn trigger(call: Call, _: Nothing, of: OfQueue) -> Result<TriggerReport, Problem> {
+    mq_wire::QName::new(&of.queue).map_err(|error| Problem::malformed(error.to_string()))?;
+    call.backend.trigger(&of.queue).await.map_err(Problem::of_lookup)
+}
+
+async fn definitions(call: Call, _: Nothing, of: Objects) -> Result<String, Problem> {
+    crate::report::definition_filter(&of.kind, &of.name).map_err(Problem::malformed)?;
+    Ok(call.backend.definitions(&of.kind, &of.name).await?)
+}
+
+async fn mqsc(call: Call, request: MqscRequest) -> Result<MqscAnswer, Problem> {
+    Ok(call.backend.mqsc(&request, call.who).await?)
+}
+
+async fn backup(call: Call, to: BackupRequest) -> Result<BackupReport, Problem> {
+    Ok(audited(&call, "backup", json!(to), call.backend.backup(to)).await?)
 }
 
 async fn operate(call: Call, operation: Operation) -> Result<OperationReport, Problem> {

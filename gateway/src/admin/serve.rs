@@ -77,15 +77,9 @@ pub(crate) async fn serve_with(
     stop: CancellationToken,
 ) -> io::Result<()> {
     let tracker = TaskTracker::new();
-    let service = TowerToHyperService::new(router(
-        Arc::new(Shared {
-            tracker: tracker.clone(),
-            token,
-            backend,
-            request_time_max: bounds.request_time_max,
-        }),
-        more,
-    ));
+    let shared =
+        Shared { tracker: tracker.clone(), token, backend, request_time_max: bounds.request_time_max };
+    let service = TowerToHyperService::new(router(Arc::new(shared), more));
     let places = Arc::new(Semaphore::new(bounds.connections_max.min(Semaphore::MAX_PERMITS)));
     loop {
         let place = tokio::select! {
