@@ -29,10 +29,9 @@ mod wiring;
 
 pub(crate) use application::Application;
 pub(crate) use channels::{ChannelCommand, NextMessages, ToChannels};
-pub(crate) use command::BatchLimits;
 pub(crate) use command::{
-    ChannelTerms, Command, DeadLetter, Delivery, DevicePut, DevicePutBody, HandOver, HandedOver, LockedBody,
-    MqReply, MqscResult, Refused, RefusedBy, TakenKey, ToDevice, ToMq,
+    BatchLimits, ChannelTerms, Command, DeadLetter, Delivery, DevicePut, DevicePutBody, HandOver, HandedOver,
+    LockedBody, MqReply, MqscResult, Refused, RefusedBy, TakenKey, ToDevice, ToMq,
 };
 pub(crate) use command_server::{Exchange, Shown};
 pub(crate) use delivery::dead_letter::{dead_letter, split};
@@ -49,8 +48,7 @@ pub(crate) use lanes::{Lane, Stopped};
 pub(crate) use operator::exposure::{DEVELOPER_CHANNELS, developer_warning};
 pub(crate) use operator::inspect::{EntryWork, Found, Inspection};
 pub(crate) use operator::listing::Listing;
-pub(crate) use operator::status::CoreHealth;
-pub(crate) use operator::status::STALLED_AFTER;
+pub(crate) use operator::status::{CoreHealth, STALLED_AFTER};
 pub(crate) use reload::Reconfiguration;
 pub(crate) use storage::bodies::{Bodies, Records, Share, has_same_end, read, write_long};
 pub(crate) use storage::durable::{Announcer, Durable};

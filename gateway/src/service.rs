@@ -104,17 +104,17 @@ pub(crate) async fn run(config: Config, invocation: Invocation) -> anyhow::Resul
     }
     service.say_ready(&directory);
     let tasks = service.tasks.clone();
-    let ends = loop {
+    loop {
         tokio::select! {
             signal = signals.next() => match signal {
-                Asked::End => break Ok(()),
+                Asked::End => break,
                 Asked::Reload => {
                     // Beside the service: a start of exits may take seconds.
                     let reloader = Arc::clone(&service.backend.reloader);
                     tasks.spawn_job("reload", async move { reloader.hang_up().await });
                 }
             },
-            failed = &mut core_task => break Err(core_ended(failed)),
+            failed = &mut core_task => return Err(core_ended(failed)),
             failed = tasks.failure() => {
                 service.end(Duration::ZERO).await;
                 // Tasks also return when the core has failed, and its error is the cause then.
@@ -122,8 +122,7 @@ pub(crate) async fn run(config: Config, invocation: Invocation) -> anyhow::Resul
                 return Err(failed.into());
             }
         }
-    };
-    ends?;
+    }
     tracing::info!("stopping");
     let endpoints = service.endpoints();
     say_stage(&directory, Stage::Running, &Endpoints { stage: Stage::Quiescing, ..endpoints.clone() });
@@ -254,9 +253,8 @@ pub(crate) async fn core_on(
         machinery: Arc::new(in_force.clone()),
     };
     let (core, identity) = Core::start(store, recovered, durable, wiring).await?;
-    let handle = core.handle();
     let parts = Parts {
-        core: handle,
+        core: core.handle(),
         identity,
         bodies,
         arrived,
@@ -278,12 +276,10 @@ pub(crate) struct Service {
     mq: Arc<MqServer>,
     devices: Arc<DeviceServer>,
     sockets: Option<Sockets>,
-    listeners: Listeners,
     backend: Arc<Backend>,
     source_tasks: SourceTasks,
     command_server: Option<CommandServer>,
     run_requests: Option<mpsc::UnboundedReceiver<RunRequest>>,
-    bodies: Bodies,
     /// Programs of services that end with the queue manager.
     programs: Arc<ConnectionCount>,
     channels: Option<Starter>,
@@ -295,7 +291,6 @@ pub(crate) struct Service {
     /// Ends the administration, last.
     last: CancellationToken,
     tasks: Supervisor,
-    limits: crate::config::Limits,
     names: (String, String),
 }
 
@@ -309,18 +304,7 @@ impl Service {
         sockets: Sockets,
     ) -> anyhow::Result<Self> {
         let (source_tasks, sources) = SourceTasks::new(config, &parts, &chain, &rule)?;
-        let Parts {
-            core,
-            identity,
-            bodies,
-            tasks,
-            commands,
-            run_requests,
-            in_force,
-            channel_requests,
-            serving,
-            ..
-        } = parts;
+        let Parts { core, identity, bodies, tasks, in_force, .. } = parts;
         let listeners = sockets.addresses()?;
         let (intake, connections) = (tasks.stopping.clone(), CancellationToken::new());
         let write_stall = Duration::from_secs(config.limits.write_stall_seconds_max.into());
@@ -371,21 +355,19 @@ impl Service {
         let command_server = CommandServer {
             core: core.connection(),
             bodies: bodies.clone(),
-            arrived: commands,
+            arrived: parts.commands,
             stop: intake.clone(),
         };
         let sources = Arc::new(sources);
         let backend = Arc::new(Backend {
             core: core.connection(),
-            serving,
-            listeners: listeners.clone(),
-            mq: Arc::clone(&mq.count),
+            serving: parts.serving,
+            listeners,
             devices: Arc::clone(&devices.count),
             health: Health::new(config, Arc::clone(&sources)),
             sources,
             mq_server: Arc::clone(&mq),
             tasks: tasks.clone(),
-            channels: Arc::clone(&channels),
             chain: Arc::clone(&chain),
             directory: config.store.directory.clone(),
             backup: Arc::default(),
@@ -404,16 +386,14 @@ impl Service {
             mq,
             devices,
             sockets: Some(sockets),
-            listeners,
             backend,
             source_tasks,
             command_server: Some(command_server),
-            run_requests: Some(run_requests),
-            bodies,
+            run_requests: Some(parts.run_requests),
             programs: Arc::default(),
             channels: Some(Starter {
                 server: channels,
-                requests: channel_requests,
+                requests: parts.channel_requests,
                 tracker: tasks.tracker.clone(),
             }),
             chain,
@@ -421,14 +401,13 @@ impl Service {
             connections,
             last: CancellationToken::new(),
             tasks,
-            limits: config.limits.clone(),
             names: (config.queue_manager.name.to_string(), config.gateway.name.to_string()),
         })
     }
 
     /// Scripts first, then everything that may be reached from outside.
     pub(crate) async fn start(&mut self, config: &Config) -> anyhow::Result<()> {
-        let connections = slots(self.limits.mq_connections_max);
+        let connections = Arc::new(Semaphore::new(config.limits.mq_connections_max as usize));
         if let Some(requests) = self.run_requests.take() {
             let runs = self.runs(requests, Arc::clone(&connections), &config.store.directory)?;
             self.tasks.spawn("runner of listeners and services", runs.run());
@@ -480,7 +459,7 @@ impl Service {
         data: &Path,
     ) -> anyhow::Result<Runs> {
         let (ended, ends) = mpsc::unbounded_channel();
-        let mq = self.listeners.mq.parse().context("the MQ listener has no address")?;
+        let mq = self.backend.listeners.mq.parse().context("the MQ listener has no address")?;
         let programs = Programs {
             surroundings: Arc::new(Surroundings::new(
                 &self.names.0,
@@ -498,7 +477,6 @@ impl Service {
             core: self.core.connection(),
             requests,
             mq: Arc::clone(&self.mq),
-            bodies: self.bodies.clone(),
             connections,
             tasks: self.tasks.clone(),
             stop: self.connections.clone(),
@@ -511,7 +489,7 @@ impl Service {
     /// For those who look into the data directory.
     fn endpoints(&self) -> Endpoints {
         let (queue_manager, gateway) = self.names.clone();
-        Endpoints { queue_manager, gateway, stage: Stage::Running, listeners: self.listeners.clone() }
+        Endpoints { queue_manager, gateway, stage: Stage::Running, listeners: self.backend.listeners.clone() }
     }
 
     /// Whether it serves: only then a failed journal is recovered.
@@ -522,7 +500,7 @@ impl Service {
     /// The line that scripts wait for.
     fn say_ready(&self, directory: &Path) {
         self.serving(true);
-        let Listeners { mq, devices, admin } = &self.listeners;
+        let Listeners { mq, devices, admin } = &self.backend.listeners;
         let (queue_manager, gateway) = &self.names;
         tracing::info!(queue_manager, gateway, mq, devices, admin, "ready");
         let line = format!(
@@ -537,10 +515,7 @@ impl Service {
     async fn end(self, grace: Duration) {
         self.serving(false);
         self.intake.cancel();
-        // A core that has ended takes no commands, and needs none. One that recovers is waited for.
-        if let Ok(core) = self.core.newest().await {
-            let _ = core.send(Lane::Control, Command::Quiesce).await;
-        }
+        tell(&self.core, Command::Quiesce).await;
         self.tasks.tracker.close();
         // The administration stays for a stop that takes long; it is not waited for.
         let quiet = async || {
@@ -555,9 +530,7 @@ impl Service {
                 "grace period expired; closing the remaining connections"
             );
             // Those who still wait hear why (2162), as far as they listen.
-            if let Ok(core) = self.core.newest().await {
-                let _ = core.send(Lane::Control, Command::Stopping).await;
-            }
+            tell(&self.core, Command::Stopping).await;
             let _ = tokio::time::timeout(LAST_WORDS, quiet()).await;
         }
         self.connections.cancel();
@@ -570,10 +543,14 @@ impl Service {
         if let Some(chain) = Arc::into_inner(chain) {
             chain.term().await;
         }
-        // The same.
-        if let Ok(core) = core.newest().await {
-            let _ = core.send(Lane::Control, Command::Stop).await;
-        }
+        tell(&core, Command::Stop).await;
+    }
+}
+
+/// Sends a shutdown command. A core that has ended takes no commands, and needs none. One that recovers is waited for.
+async fn tell(core: &CoreHandle, command: Command) {
+    if let Ok(core) = core.newest().await {
+        let _ = core.send(Lane::Control, command).await;
     }
 }
 
@@ -599,8 +576,4 @@ fn core_ended(ended: Result<anyhow::Result<Core>, tokio::task::JoinError>) -> an
         Ok(Ok(_)) => anyhow::anyhow!("the core stopped unexpectedly"),
         Err(panicked) => anyhow::anyhow!("the core stopped unexpectedly: {panicked}"),
     }
-}
-
-fn slots(connections_max: u32) -> Arc<Semaphore> {
-    Arc::new(Semaphore::new(connections_max as usize))
 }

@@ -159,10 +159,8 @@ impl Plan {
             }
             // One that was removed and added again stays removed: the backup has the old password.
             "set-groups" if self.users.get(&text("user")) != Some(&None) => {
-                self.users.insert(
-                    text("user"),
-                    Some(BTreeSet::deserialize(&details["groups"]).unwrap_or_default()),
-                );
+                let groups = BTreeSet::deserialize(&details["groups"]).unwrap_or_default();
+                self.users.insert(text("user"), Some(groups));
             }
             "add-user" | "set-password" => drop(self.passwords.insert(text("user"))),
             "move-device" => drop(self.moved.insert(text("device"))),

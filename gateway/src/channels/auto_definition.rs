@@ -1,7 +1,5 @@
 //! A channel defines itself: CHADEXIT is asked, and what it has changed is read as MQSC reads it.
 
-use std::fmt::Write;
-
 use mq_wire::Reason;
 use mqe_exits::channel::{ChannelContext, ChannelDefinition, EndedByExit, ExitPoint, NamedExit};
 use mqsc::{Attributes, Value};
@@ -69,18 +67,13 @@ impl ChannelServer {
             name: definition.exit.clone(),
             data: String::new(),
         };
-        let exits = self
-            .exits
-            .start(caller.clone(), vec![exit])
-            .await
-            .map_err(because(Reason::CCF_USER_EXIT_NOT_AVAILABLE))?;
+        let exits = self.exits.start(caller.clone(), vec![exit]).await;
+        let exits = exits.map_err(because(Reason::CCF_USER_EXIT_NOT_AVAILABLE))?;
         let model = shown(definition);
         let wanted = exits.define(model.clone()).await.map_err(because(Reason::CCF_SUPPRESSED_BY_EXIT))?;
         read_changes(&model, &wanted).map_err(|why| {
-            (
-                Reason::CCF_CHAD_EXIT_ERROR,
-                format!("CHADEXIT('{}') returned an invalid definition: {why}", definition.exit),
-            )
+            let why = format!("CHADEXIT('{}') returned an invalid definition: {why}", definition.exit);
+            (Reason::CCF_CHAD_EXIT_ERROR, why)
         })
     }
 }
@@ -111,11 +104,8 @@ fn read_changes(model: &ChannelDefinition, wanted: &ChannelDefinition) -> Result
     let mut command = format!("ALTER CHANNEL(NEW) CHLTYPE({})", model.value("CHLTYPE").unwrap_or_default());
     for (attribute, values) in wanted.iter().filter(|(attribute, values)| model.list(attribute) != *values) {
         let values: Vec<String> = values.iter().map(|value| quoted(value)).collect();
-        let _ = write!(
-            command,
-            " {attribute}({})",
-            if values.is_empty() { quoted("") } else { values.join(",") }
-        );
+        let values = if values.is_empty() { quoted("") } else { values.join(",") };
+        command += &format!(" {attribute}({values})");
     }
     match mqsc::read_command(&command) {
         Ok(mqsc::Command::Alter(alter)) => Ok(alter.attributes),

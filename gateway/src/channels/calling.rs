@@ -113,7 +113,7 @@ impl Dialler<'_> {
         address: &address::Address,
         partner: SocketAddr,
     ) -> Result<(Link, Call), ChannelError> {
-        let Self { server, name, attributes, sends, channel } = *self;
+        let Self { server, name, attributes, channel, .. } = *self;
         let local = attributes.text(Attribute::LOCLADDR).unwrap_or_default();
         let locals = address::local_addresses(local, partner.ip()).map_err(ChannelError::NoAddress)?;
         let pipe = self.in_time(net::dial(partner, &locals)).await.map_err(ChannelError::NoAddress)?;
@@ -123,7 +123,7 @@ impl Dialler<'_> {
         if let Some(channel) = channel {
             channel.tell(ChannelCommand::Binds { run: channel.run, connection: address.to_string() }).await?;
         }
-        let call = agree(server, attributes, name, sends, &mut link).await?;
+        let call = agree(self, &mut link).await?;
         Ok((link, call))
     }
 
@@ -136,13 +136,8 @@ impl Dialler<'_> {
 }
 
 /// Negotiates until both ends agree, or the partner wants to call back.
-async fn agree(
-    server: &ChannelServer,
-    attributes: &Attributes,
-    name: ChannelName,
-    sends: bool,
-    link: &mut Link,
-) -> Result<Call, ChannelError> {
+async fn agree(dialler: &Dialler<'_>, link: &mut Link) -> Result<Call, ChannelError> {
+    let Dialler { server, name, attributes, sends, .. } = *dialler;
     let mut caller =
         Caller::new(server.terms(name, attributes), sends, clock::now().instant, server.patience);
     loop {

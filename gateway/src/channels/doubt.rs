@@ -3,7 +3,6 @@
 //! START CHANNEL resolves a batch by itself. This is for channels that cannot be started, and so the easy order does what the
 //! partner says, and another one needs to be forced.
 
-use mq_channel::message::LastBatch;
 use mq_wire::{ChannelName, QMgrName};
 use mqsc::Name;
 use qmgr::{DoubtReport, PingPlan};
@@ -25,11 +24,10 @@ pub(crate) struct Order {
 
 /// Does it. Says what is known, and what was done; an error says what to do instead.
 pub(crate) async fn resolve(server: &ChannelServer, order: Order) -> Result<Vec<String>, String> {
-    let stopping = |_| "the service is stopping or its journal failed; retry the request".to_owned();
-    let core = server.core.newest().await.map_err(stopping)?;
+    let core = server.core.newest().await?;
     let name = Name::from(order.channel);
     let ask = |answer| Command::MessageChannel(ChannelCommand::Plan { name, answer });
-    let found = core.ask(Lane::Control, ask).await.map_err(stopping)?;
+    let found = core.ask(Lane::Control, ask).await?;
     let (plan, Some(doubt)) = found.map_err(|refusal| refusal.to_string())? else {
         return Err(format!("channel {name} has no in-doubt batch to resolve"));
     };
@@ -42,9 +40,7 @@ pub(crate) async fn resolve(server: &ChannelServer, order: Order) -> Result<Vec<
         return Ok(lines);
     }
     let (outcome, needs) =
-        super::ask(&core, |answer| ChannelCommand::Resolve { name, doubt, commit, answer })
-            .await
-            .map_err(stopping)?;
+        super::ask(&core, |answer| ChannelCommand::Resolve { name, doubt, commit, answer }).await?;
     outcome.map_err(|refusal| refusal.to_string())?;
     core.durable(Some(needs)).await.map_err(|_| "the journal failed; retry the request".to_owned())?;
     lines.push(format!("the messages were {what}"));
@@ -59,9 +55,7 @@ async fn partner_says(
     plan: &PingPlan,
     doubt: &DoubtReport,
 ) -> Result<bool, String> {
-    let LastBatch { luwid, sequence } = doubt.batch;
-    let batch = LastBatch { luwid, sequence };
-    let asked = calling::ask(server, channel, &plan.attributes, batch).await;
+    let asked = calling::ask(server, channel, &plan.attributes, doubt.batch).await;
     let (partner, committed): (QMgrName, bool) = asked.map_err(|error| error.to_string())?;
     if partner == doubt.partner {
         return Ok(committed);

@@ -123,23 +123,20 @@ impl From<Stopped> for ChannelError {
 }
 
 fn queue(reason: Reason) -> String {
-    match reason {
+    let text = match reason {
         Reason::GET_INHIBITED => {
-            "AMQ9549: the transmission queue is inhibited for gets: ALTER QLOCAL() GET(ENABLED)".to_owned()
+            "AMQ9549: the transmission queue is inhibited for gets: ALTER QLOCAL() GET(ENABLED)"
         }
         Reason::XMIT_Q_USAGE_ERROR => {
             "AMQ9531: the queue that XMITQ names is not a transmission queue: ALTER QLOCAL() USAGE(XMITQ)"
-                .to_owned()
         }
         Reason::OBJECT_IN_USE => {
             "AMQ9514: the transmission queue is already open for input, possibly by another channel"
-                .to_owned()
         }
-        Reason::MAX_CONNS_LIMIT_REACHED => {
-            "AMQ9513: the maximum number of connections has been reached".to_owned()
-        }
-        reason => format!("AMQ9509: the transmission queue cannot be opened: reason {reason}"),
-    }
+        Reason::MAX_CONNS_LIMIT_REACHED => "AMQ9513: the maximum number of connections has been reached",
+        reason => return format!("AMQ9509: the transmission queue cannot be opened: reason {reason}"),
+    };
+    text.to_owned()
 }
 
 fn protocol(error: &MessageError) -> String {

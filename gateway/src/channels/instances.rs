@@ -43,14 +43,8 @@ impl Instances {
         let mut counts = self.lock();
         let counted = counts.entry(channel).or_default();
         let of_client = counted.by_client.get(&client).copied().unwrap_or_default();
-        let full = if counted.all >= all_max {
-            Some(Full::Channel)
-        } else if of_client >= client_max {
-            Some(Full::Client)
-        } else {
-            None
-        };
-        if let Some(full) = full {
+        if counted.all >= all_max || of_client >= client_max {
+            let full = if counted.all >= all_max { Full::Channel } else { Full::Client };
             if counted.all == 0 {
                 counts.remove(&channel);
             }

@@ -259,8 +259,15 @@ impl Drop for Counted {
     }
 }
 
-impl From<Stopped> for crate::report::Problem {
+/// The message for an operator whose request the core did not answer.
+impl From<Stopped> for String {
     fn from(_: Stopped) -> Self {
-        Self::unavailable("the service is stopping or its journal failed; retry the request")
+        "the service is stopping or its journal failed; retry the request".to_owned()
+    }
+}
+
+impl From<Stopped> for crate::report::Problem {
+    fn from(stopped: Stopped) -> Self {
+        Self::unavailable(stopped)
     }
 }

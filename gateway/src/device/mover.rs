@@ -117,15 +117,10 @@ async fn carry(
         .await?;
         if !requests.is_empty() {
             link.send(&mut pipe, &peer::encode_requests(&requests)).await?;
-            let said = peer::decode_answers(
-                &link.receive(&mut pipe).await?.context("the peer closed the connection")?,
-            )?;
-            anyhow::ensure!(
-                said.len() == requests.len(),
-                "the peer sent {} responses to {} requests",
-                said.len(),
-                requests.len()
-            );
+            let response = link.receive(&mut pipe).await?.context("the peer closed the connection")?;
+            let said = peer::decode_answers(&response)?;
+            let (received, sent) = (said.len(), requests.len());
+            anyhow::ensure!(received == sent, "the peer sent {received} responses to {sent} requests");
             answers.extend(requests.into_iter().map(|(device, _)| device).zip(said));
             (used, *retry) = (clock::now().instant, RETRY_FIRST);
         }

@@ -35,13 +35,10 @@ pub(super) async fn deliver(
     for ((request, put), device) in puts.into_iter().zip(new) {
         let Some(device) = device else { continue };
         let (sequence, unnamed) = (put.sequence, put.queue_manager.is_blank());
-        let content = match wrap(&device, put, names) {
-            Ok((message, token, wrapped)) => {
-                messages.push(wrapped);
-                Ok((message, token))
-            }
-            Err(reason) => Err(reason),
-        };
+        let content = wrap(&device, put, names).map(|(message, token, wrapped)| {
+            messages.push(wrapped);
+            (message, token)
+        });
         waiting.push(Waiting { request, sequence, device, unnamed, content });
     }
     if waiting.is_empty() {
@@ -50,28 +47,25 @@ pub(super) async fn deliver(
     let mut verdicts = chain.run(messages).await.into_iter();
     let mut puts = Vec::with_capacity(waiting.len());
     for Waiting { request, sequence, device, unnamed, content } in waiting {
-        let body = match content {
-            Ok((message, token)) => match verdicts.next() {
-                Some(Verdict::Pass(passed)) => unwrap(message, token, passed).map(|mut body| {
-                    // Which queue manager is meant by none is for the core to say.
-                    if unnamed && [names.q_mgr, names.gateway].contains(&body.q_mgr) {
-                        body.q_mgr = QMgrName::BLANK;
-                    }
-                    body
-                }),
-                Some(Verdict::Undelivered { reason, why, .. }) => {
-                    tracing::info!(%device, %sequence, %reason, why, "put refused by an exit");
-                    Err(reason)
+        let body = content.and_then(|(message, token)| match verdicts.next() {
+            Some(Verdict::Pass(passed)) => unwrap(message, token, passed).map(|mut body| {
+                // Which queue manager is meant by none is for the core to say.
+                if unnamed && [names.q_mgr, names.gateway].contains(&body.q_mgr) {
+                    body.q_mgr = QMgrName::BLANK;
                 }
-                // Nothing is decided: the put and those behind it wait for an operator.
-                Some(Verdict::CloseChannel { why } | Verdict::Stopped { why }) => {
-                    tracing::warn!(%device, %sequence, why, "puts are blocked because the exits have stopped");
-                    Err(Reason::Q_MGR_QUIESCING)
-                }
-                None => Err(Reason::UNEXPECTED_ERROR),
-            },
-            Err(reason) => Err(reason),
-        };
+                body
+            }),
+            Some(Verdict::Undelivered { reason, why, .. }) => {
+                tracing::info!(%device, %sequence, %reason, why, "put refused by an exit");
+                Err(reason)
+            }
+            // Nothing is decided: the put and those behind it wait for an operator.
+            Some(Verdict::CloseChannel { why } | Verdict::Stopped { why }) => {
+                tracing::warn!(%device, %sequence, why, "puts are blocked because the exits have stopped");
+                Err(Reason::Q_MGR_QUIESCING)
+            }
+            None => Err(Reason::UNEXPECTED_ERROR),
+        });
         let body = match body {
             Ok(body) => with_file(core, body).await,
             Err(reason) => Err(reason),

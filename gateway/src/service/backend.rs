@@ -15,7 +15,6 @@ use super::route::Ways;
 use super::{commands, operate, trigger, watch};
 use crate::admin::{AdminBackend, BackupError, Problem};
 use crate::audit::{Audit, Who};
-use crate::channels::ChannelServer;
 use crate::clock;
 use crate::core::{Command, ConnectionCount, Core, CoreHandle, OutboxCommand};
 use crate::mq::{self, MqServer};
@@ -35,13 +34,11 @@ pub(super) struct Backend {
     /// From `ready` until the stop begins.
     pub(super) serving: Arc<AtomicBool>,
     pub(super) listeners: Listeners,
-    pub(super) mq: Arc<ConnectionCount>,
     pub(super) devices: Arc<ConnectionCount>,
     pub(super) sources: Arc<Sources>,
     pub(super) health: Health,
     pub(super) mq_server: Arc<MqServer>,
     pub(super) tasks: Supervisor,
-    pub(super) channels: Arc<ChannelServer>,
     pub(super) chain: Arc<Chain>,
     pub(super) directory: PathBuf,
     /// Held while a backup is being made.
@@ -72,8 +69,8 @@ impl AdminBackend for Backend {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             uptime_s: clock::now().instant.duration_since(self.started).as_secs(),
             listeners: self.listeners.clone(),
-            mq_connections: self.mq.now(),
-            mq_connections_total: self.mq.total(),
+            mq_connections: self.mq_server.count.now(),
+            mq_connections_total: self.mq_server.count.total(),
             device_connections: self.devices.now(),
             device_connections_total: self.devices.total(),
             sources: self.sources().await,

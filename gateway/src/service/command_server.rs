@@ -14,8 +14,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use mq_wire::pcf::{CommandId, Header, Message};
 use mq_wire::{
-    ApplName, ApplType, Ccsid, Coding, CompCode, CorrelId, Described, Encoding, FormatName, Mqmd, MsgId,
-    MsgType, Reader, Reason, ReportOptions, UserId,
+    ApplName, ApplType, Ccsid, Coding, CompCode, Described, Encoding, FormatName, Mqmd, MsgId, MsgType,
+    Reader, Reason, ReportOptions, UserId,
 };
 use mqe_exits::{Direction, ExitMessage, Origin};
 use mqsc::pcf::Answers;
@@ -28,9 +28,9 @@ use tokio_util::sync::CancellationToken;
 use super::commands::{self, Steps};
 use crate::audit::Who;
 use crate::clock;
-use crate::core::BatchLimits;
 use crate::core::{
-    Bodies, Command, CoreHandle, Delivery, Exchange, HandOver, Lane, LockedBody, Stopped, TakenKey, read,
+    BatchLimits, Bodies, Command, CoreHandle, Delivery, Exchange, HandOver, Lane, LockedBody, Stopped,
+    TakenKey, read,
 };
 
 /// The holder of its locks.
@@ -228,10 +228,7 @@ impl Request {
             priority: md.priority,
             persistence: md.persistence,
             msg_id: if passes(ReportOptions::PASS_MSG_ID) { md.msg_id } else { MsgId::NONE },
-            correl_id: match passes(ReportOptions::PASS_CORREL_ID) {
-                true => md.correl_id,
-                false => CorrelId::from(md.msg_id),
-            },
+            correl_id: if passes(ReportOptions::PASS_CORREL_ID) { md.correl_id } else { md.msg_id.into() },
             user_identifier: md.user_identifier,
             accounting_token: md.accounting_token,
             appl_identity_data: md.appl_identity_data,

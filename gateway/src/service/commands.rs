@@ -29,11 +29,10 @@ pub(crate) async fn run(core: &CoreHandle, request: &MqscRequest, who: Who) -> R
         errors.join("\n")
     })?;
     let after = request.after.as_deref().map(str::parse).transpose()?;
-    let stopped = |_| "the service is stopping or its journal failed; retry the request".to_owned();
     let (remark, mut text) = (remark(core, &command), String::new());
     let outcome = if let MqscCommand::Display(display) = command {
         let mut steps = Steps::new(core, display, after);
-        while let Some(objects) = steps.next().await.map_err(stopped)? {
+        while let Some(objects) = steps.next().await? {
             for some in objects.chunks(PRINTED_OBJECTS_MAX) {
                 if !text.is_empty() {
                     give_way().await;
@@ -46,7 +45,7 @@ pub(crate) async fn run(core: &CoreHandle, request: &MqscRequest, who: Who) -> R
         }
         steps.outcome()
     } else {
-        execute(core, command, None, who).await.map_err(stopped)?
+        execute(core, command, None, who).await?
     };
     let failed = matches!(outcome, Outcome::Failed(_));
     text.push_str(&mqsc::print_outcome(&outcome));

@@ -42,7 +42,7 @@ impl Machinery for FromConfig {
                 ..qmgr::Settings::new(config.queue_manager.name, identity.qmgr_id, config.gateway.name)
             },
             recovered,
-            qmgr::Now { wall_ms: now.wall_ms, instant: now.instant },
+            now.into(),
             batch,
         )?;
         let area = device::area(config, self.rules.clone(), &identity, recovered, now, batch)?;

@@ -4,8 +4,7 @@ use mq_wire::{ApplName, ApplType, Coding, Mqmd, QMgrName, QName, Reader, Reason,
 use mqsc::{Name, Outcome, Refusal};
 use qmgr::{Holder, PutContext, Putter, Rights, UnitPut};
 
-use crate::core::BatchLimits;
-use crate::core::{APPL_NAME, Command, CoreHandle, Exchange, Lane, LockedBody, Stopped, read};
+use crate::core::{APPL_NAME, BatchLimits, Command, CoreHandle, Exchange, Lane, LockedBody, Stopped, read};
 
 /// The holder of its locks.
 const HOLDER: Holder = Holder(3);

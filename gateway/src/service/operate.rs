@@ -33,13 +33,12 @@ pub(super) async fn operate(backend: &Backend, operation: Operation) -> Result<O
         Operation::ResolveChannel { channel, commit, force, dry_run } => {
             let name = ChannelName::new(&channel).map_err(|error| format!("{channel:?}: {error}"))?;
             let order = channels::Order { channel: name, commit, force, dry_run };
-            channels::resolve(&backend.channels, order).await.map(|done| OperationReport { done })
+            channels::resolve(&backend.mq_server.channels, order).await.map(|done| OperationReport { done })
         }
         operation => {
-            let stopping = |_| "the service is stopping or its journal failed; retry the request".to_owned();
-            let core = backend.core.newest().await.map_err(stopping)?;
+            let core = backend.core.newest().await?;
             let operate = |answer| Command::Operate { operation, answer };
-            let (report, needs) = core.ask(Lane::Control, operate).await.map_err(stopping)??;
+            let (report, needs) = core.ask(Lane::Control, operate).await??;
             core.durable(Some(needs))
                 .await
                 .map_err(|_| "the journal failed; retry the request".to_owned())?;
@@ -101,22 +100,21 @@ async fn settle(
     new_queue_manager: bool,
     outbox: Option<ClearedOutbox>,
 ) -> Result<Vec<String>, String> {
-    let stopping = |_| "the service is stopping or its journal failed; retry the request".to_owned();
-    let core = backend.core.newest().await.map_err(stopping)?;
+    let core = backend.core.newest().await?;
     let (mut done, source) = (Vec::new(), name.to_owned());
     let mut needs = None;
     if let Some(outbox) = outbox {
         let (drained, source) = (outbox == ClearedOutbox::Drained, source.clone());
         let cleared =
             |answer| Command::Outbox { command: OutboxCommand::Cleared { source, drained, answer } };
-        let (puts, position) = core.ask(Lane::Control, cleared).await.map_err(stopping)?;
+        let (puts, position) = core.ask(Lane::Control, cleared).await?;
         needs = Some(position);
         let what = if drained { "are treated as delivered" } else { "will be put again" };
         done.push(format!("{puts} puts in the outbox for {name} {what}"));
     }
     if new_queue_manager {
         let replaced = |answer| Command::Outbox { command: OutboxCommand::Replaced { source, answer } };
-        needs = Some(core.ask(Lane::Control, replaced).await.map_err(stopping)?);
+        needs = Some(core.ask(Lane::Control, replaced).await?);
         done.push(format!("source {name} was reset and will accept the next queue manager it connects to"));
     }
     core.durable(needs).await.map_err(|_| "the journal failed; retry the request".to_owned())?;

@@ -2,7 +2,7 @@
 //!
 //! No shell is involved. Inserts (`+QMNAME+`) are filled in behind the words of a command line, so that none falls apart.
 
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -99,17 +99,10 @@ impl Program {
     /// Until it has ended, or has outlived the queue manager.
     async fn watch(mut self, ends_too: bool) {
         let (name, process) = (self.name, self.process);
-        let quiesce = self.quiesce.clone();
-        let with_queue_manager = async {
-            if !ends_too {
-                std::future::pending::<()>().await;
-            }
-            quiesce.cancelled().await;
-        };
         let ended = tokio::select! {
             ended = self.child.wait() => ended,
             () = self.asked.cancelled() => self.end().await,
-            () = with_queue_manager => self.end().await,
+            () = self.quiesce.cancelled(), if ends_too => self.end().await,
             () = self.stop.cancelled(), if !ends_too => {
                 tracing::info!(service = %name, process, "service program left running; only CONTROL(QMGR) services stop with the queue \
                      manager");
@@ -210,7 +203,8 @@ impl Surroundings {
         let output = |attribute| match self.filled(text(attribute), process) {
             file if file.is_empty() => Ok(None),
             file => {
-                appended(Path::new(&file)).map(Some).map_err(|error| format!("{attribute} {file:?}: {error}"))
+                let opened = File::options().append(true).create(true).open(&file);
+                opened.map(Some).map_err(|error| format!("{attribute} {file:?}: {error}"))
             }
         };
         command.stdout(output(Attribute::STDOUT)?.map_or_else(Stdio::null, Stdio::from));
@@ -247,10 +241,6 @@ impl Surroundings {
         }
         text
     }
-}
-
-fn appended(file: &Path) -> io::Result<File> {
-    OpenOptions::new().append(true).create(true).open(file)
 }
 
 #[cfg(test)]

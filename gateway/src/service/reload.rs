@@ -14,8 +14,7 @@ use super::machinery::FromConfig;
 use super::start_chain;
 use crate::audit::{Entry, Who};
 use crate::config::{Config, Devices, Overrides, Section};
-use crate::core::DeviceRights;
-use crate::core::{Command, CoreHandle, Lane, Reconfiguration};
+use crate::core::{Command, CoreHandle, DeviceRights, Lane, Reconfiguration};
 use crate::device;
 use crate::remote::RemoteSettings;
 use crate::report::RemoveMode;
@@ -61,10 +60,8 @@ impl Reloader {
     pub(super) async fn hang_up(&self) {
         let outcome = self.follow(None, Extent::ChangesAndExits).await.map_err(|error| format!("{error:#}"));
         let entry = Entry::new(Who::named("signal", "SIGHUP"), "reload", serde_json::Value::Null);
-        self.core
-            .audit()
-            .record_unsynced(entry.ended(&outcome).with_result(serde_json::json!(outcome.as_ref().ok())))
-            .await;
+        let entry = entry.ended(&outcome).with_result(serde_json::json!(outcome.as_ref().ok()));
+        self.core.audit().record_unsynced(entry).await;
         match outcome {
             Ok(_) => tracing::info!("SIGHUP: the configuration was reloaded"),
             Err(error) => tracing::error!(error, "SIGHUP: the configuration was not reloaded"),

@@ -53,11 +53,8 @@ impl Ways {
                 .map_err(|error| format!("invalid queue manager name {name:?}: {error}"))?,
         };
         let stopped = |_| "the service is stopping; retry the request".to_owned();
-        let found = self
-            .core
-            .query(move |core| core.queue_manager.explain_route(queue, q_mgr))
-            .await
-            .map_err(stopped)?;
+        let found = self.core.query(move |core| core.queue_manager.explain_route(queue, q_mgr));
+        let found = found.await.map_err(stopped)?;
         let mut steps = found.steps;
         let (queue, q_mgr) = match found.outcome {
             RouteOutcome::Remote { queue, q_mgr, transmission_queue } if self.drains(transmission_queue) => {
@@ -83,17 +80,13 @@ impl Ways {
             Verdict::Pass(passed) => passed,
             Verdict::Undelivered { reason, why, .. } => {
                 steps.push(format!("The exits refuse the message: {why} ({reason})."));
-                return Ok(RouteReport {
-                    steps,
-                    ends: "undelivered: handled by the undelivered rule".to_owned(),
-                });
+                let ends = "undelivered: handled by the undelivered rule".to_owned();
+                return Ok(RouteReport { steps, ends });
             }
             Verdict::CloseChannel { why } | Verdict::Stopped { why } => {
                 steps.push(format!("The exits stop: {why}."));
-                return Ok(RouteReport {
-                    steps,
-                    ends: "the message stays on the transmission queue".to_owned(),
-                });
+                let ends = "the message stays on the transmission queue".to_owned();
+                return Ok(RouteReport { steps, ends });
             }
         };
         if let Ok(after) = passed.xqh() {
@@ -104,10 +97,8 @@ impl Ways {
             Addressing { q_mgr: self.q_mgr, names: Arc::clone(&self.names), refuses_segments: false };
         let ends = match delivery(passed, &addressing, &message, 0) {
             Delivery::Device { device, message } => {
-                steps.push(format!(
-                    "{}.",
-                    self.core.query(move |core| core.device_route(&device)).await.map_err(stopped)?
-                ));
+                let route = self.core.query(move |core| core.device_route(&device)).await.map_err(stopped)?;
+                steps.push(format!("{route}."));
                 let whom = if device.is_class() { "each member of" } else { "device" };
                 format!("queue {} at {whom} {device}", message.queue)
             }

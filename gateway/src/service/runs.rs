@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::initiator::Initiator;
 use super::programs::Programs;
-use crate::core::{Bodies, Command, CoreHandle, Lane};
+use crate::core::{Command, CoreHandle, Lane};
 use crate::mq::{self, MqServer};
 use crate::net;
 use crate::supervisor::Supervisor;
@@ -25,7 +25,6 @@ pub(crate) struct Runs {
     pub(crate) core: CoreHandle,
     pub(crate) requests: mpsc::UnboundedReceiver<RunRequest>,
     pub(crate) mq: Arc<MqServer>,
-    pub(crate) bodies: Bodies,
     /// Connections of all MQ listeners.
     pub(crate) connections: Arc<Semaphore>,
     pub(crate) tasks: Supervisor,
@@ -111,7 +110,7 @@ impl Runs {
     /// Starts a channel initiator.
     fn initiate(&self, name: Name) -> (u32, CancellationToken) {
         let stop = self.stop.child_token();
-        let (core, bodies) = (self.core.connection(), self.bodies.clone());
+        let (core, bodies) = (self.core.connection(), self.mq.bodies.clone());
         let initiator = Initiator { core, bodies, queue: name.queue(), stop: stop.clone() };
         self.tasks.spawn_until(format!("channel initiator on {name}"), stop.clone(), initiator.run());
         (std::process::id(), stop)

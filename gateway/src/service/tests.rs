@@ -100,7 +100,7 @@ impl Running {
     }
 
     fn mq(&self) -> ConnectOptions {
-        let (host, port) = self.service.listeners.mq.rsplit_once(':').unwrap();
+        let (host, port) = self.service.backend.listeners.mq.rsplit_once(':').unwrap();
         ConnectOptions::parse(&format!("DEV.APP.SVRCONN/TCP/{host}({port})")).unwrap()
     }
 
@@ -176,7 +176,7 @@ async fn there_and_back(running: &Running, name: &str) -> (Vec<String>, Vec<Stri
     }
     let options = DeviceOptions {
         pause_first: Duration::from_millis(5),
-        ..DeviceOptions::new(running.service.listeners.devices.clone(), name.parse().unwrap())
+        ..DeviceOptions::new(running.service.backend.listeners.devices.clone(), name.parse().unwrap())
     };
     let mut device = Device::open(options).await.unwrap();
     let mut came = Vec::new();
@@ -243,7 +243,7 @@ async fn refused(running: &Running) -> (Vec<String>, Vec<String>) {
     let options = DeviceOptions {
         pause_first: Duration::from_millis(5),
         intake: sim::Intake::Ask,
-        ..DeviceOptions::new(running.service.listeners.devices.clone(), "DEV1".parse().unwrap())
+        ..DeviceOptions::new(running.service.backend.listeners.devices.clone(), "DEV1".parse().unwrap())
     };
     let mut device = Device::open(options).await.unwrap();
     let mut refused = Vec::new();
@@ -297,7 +297,7 @@ async fn a_fleet_with_answers_over_several_failures() {
         mq_connections: 1,
         seed: 7,
         ..FleetOptions::new(
-            running.service.listeners.devices.clone(),
+            running.service.backend.listeners.devices.clone(),
             running.mq(),
             QMgrName::new("GATE1").unwrap(),
         )

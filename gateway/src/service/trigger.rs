@@ -11,11 +11,8 @@ use crate::report::{TriggerConditionReport, TriggerPastReport, TriggerReport};
 pub(super) async fn explain(backend: &Backend, queue: &str) -> Result<TriggerReport, String> {
     let name = QName::new(queue).map_err(|error| format!("invalid queue name {queue:?}: {error}"))?;
     let stopped = |_| "the service is stopping; retry the request".to_owned();
-    let explained = backend
-        .core
-        .inquire(|answer| Command::ExplainTrigger { queue: name, answer })
-        .await
-        .map_err(stopped)?;
+    let ask = |answer| Command::ExplainTrigger { queue: name, answer };
+    let explained = backend.core.inquire(ask).await.map_err(stopped)?;
     let explained = explained.map_err(|reason| format!("queue {name}: {reason}"))?;
     Ok(TriggerReport {
         queue: explained.queue.to_string(),

@@ -23,15 +23,13 @@ const PAGE_BYTES_MAX: u64 = 64 << 20;
 
 pub(super) async fn devices(core: &CoreHandle, query: DeviceQuery) -> Result<Page<DeviceReport>, Problem> {
     let list = Box::new(Listing::new(query, clock::now().wall_ms).map_err(Problem::malformed)?);
-    Ok(core
-        .inquire(|answer| Command::Inspect(Inspection::Devices { list: list.clone(), answer }))
-        .await?
-        .page())
+    let ask = |answer| Command::Inspect(Inspection::Devices { list: list.clone(), answer });
+    Ok(core.inquire(ask).await?.page())
 }
 
 pub(super) async fn device(core: &CoreHandle, name: &str) -> Result<DeviceDiagnosis, Problem> {
     let device = device_name(name)?;
-    core.inquire(|answer| Command::Inspect(Inspection::Device { device, answer })).await?
+    core.query(move |core| core.diagnose(&device)).await?
 }
 
 pub(super) async fn messages(
@@ -103,12 +101,8 @@ pub(super) async fn trace(core: &CoreHandle, name: &str) -> Result<TraceReport, 
     let (events, (history_since_ms, history_events_max)) =
         durably(core, |answer| Inspection::Trace { sought, answer }).await?;
     let held_for = if events.is_empty() { holder(core, sought).await? } else { None };
-    Ok(TraceReport {
-        events: events.into_iter().map(event).collect(),
-        held_for,
-        history_since_ms,
-        history_events_max,
-    })
+    let events = events.into_iter().map(event).collect();
+    Ok(TraceReport { events, held_for, history_since_ms, history_events_max })
 }
 
 async fn holder(core: &CoreHandle, sought: Sought) -> Result<Option<String>, Stopped> {

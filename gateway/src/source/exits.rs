@@ -1,6 +1,7 @@
 //! Runs a batch through the exit chain and determines each message's destination.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use mq_wire::QMgrName;
 use mqe_exits::{Chain, Verdict};
@@ -95,18 +96,15 @@ impl Exits {
 
 /// The exits' part of the status.
 pub(crate) fn exit_reports(chain: &Chain) -> Vec<ExitReport> {
-    let exits = chain.status().exits;
+    let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
     let report = |exit: mqe_exits::ExitStatus| ExitReport {
         name: exit.name,
         calls: exit.calls,
         refused: exit.refused,
         failures: exit.errors + exit.panics + exit.timeouts,
         late: exit.timeouts,
-        mean_us: u64::try_from(exit.total.as_micros())
-            .unwrap_or(u64::MAX)
-            .checked_div(exit.calls)
-            .unwrap_or_default(),
-        max_us: u64::try_from(exit.max.as_micros()).unwrap_or(u64::MAX),
+        mean_us: micros(exit.total).checked_div(exit.calls).unwrap_or_default(),
+        max_us: micros(exit.max),
     };
-    exits.into_iter().map(report).collect()
+    chain.status().exits.into_iter().map(report).collect()
 }

@@ -13,8 +13,9 @@ use tokio::sync::Notify;
 
 use super::listener::{Pause, Piece, Taken, TransmissionQueue};
 use super::{RETRY_AFTER, SourceControl};
-use crate::core::BatchLimits;
-use crate::core::{Bodies, Command, CoreHandle, HandOver, HandedOver, Lane, LockedBody, Share, TakenKey};
+use crate::core::{
+    BatchLimits, Bodies, Command, CoreHandle, HandOver, HandedOver, Lane, LockedBody, Share, TakenKey,
+};
 
 /// How often an idle source checks its queue, which shows that it is alive.
 const POLL_EVERY: Duration = Duration::from_secs(10);

@@ -8,8 +8,7 @@ use mqe::frame::{ErrorCode, Frame};
 
 use super::status::{device_report, time};
 use crate::core::turn::Core;
-use crate::report::DeviceDiagnosis;
-use crate::report::Problem;
+use crate::report::{DeviceDiagnosis, Problem};
 
 /// Names whose last refusal is remembered: anybody can claim any name.
 const REFUSALS_MAX: usize = 4_096;
@@ -95,7 +94,7 @@ impl Refusals {
 }
 
 impl Core {
-    pub(in crate::core) fn diagnose(&self, name: &DeviceName) -> Result<DeviceDiagnosis, Problem> {
+    pub(crate) fn diagnose(&self, name: &DeviceName) -> Result<DeviceDiagnosis, Problem> {
         let view = self.area.device(name).ok_or_else(|| self.no_device(name))?;
         let (standing, policy, mut why) = (view.standing, self.area.classes().policy(name), Vec::new());
         if let Some(moving) =

@@ -11,7 +11,6 @@ use super::diagnose::Refusals;
 use super::listing::Listing;
 use super::walk::Walk;
 use crate::core::turn::{Core, Turn, reply};
-use crate::report::DeviceDiagnosis;
 use crate::report::Problem;
 
 /// How long entries are waited for that are not in memory.
@@ -24,55 +23,27 @@ type Answer<T> = oneshot::Sender<Result<T, Problem>>;
 /// What an operator asks about devices.
 #[derive(Debug)]
 pub(crate) enum Inspection {
-    Devices {
-        list: Box<Listing>,
-        answer: oneshot::Sender<Box<Listing>>,
-    },
-    Device {
-        device: DeviceName,
-        answer: Answer<DeviceDiagnosis>,
-    },
+    /// One page of the device list.
+    Devices { list: Box<Listing>, answer: oneshot::Sender<Box<Listing>> },
     /// It waits until the device's entries are in memory.
-    Entries {
-        device: DeviceName,
-        work: EntryWork,
-    },
+    Entries { device: DeviceName, work: EntryWork },
     /// The events, and how far the history reaches.
-    Trace {
-        sought: Sought,
-        answer: oneshot::Sender<(Vec<Traced>, (u64, usize))>,
-    },
+    Trace { sought: Sought, answer: oneshot::Sender<(Vec<Traced>, (u64, usize))> },
     /// A step of the search for a message: the last name that was looked at, and whether it has it.
-    Holder {
-        sought: Sought,
-        after: Option<DeviceName>,
-        answer: oneshot::Sender<Option<(DeviceName, bool)>>,
-    },
+    Holder { sought: Sought, after: Option<DeviceName>, answer: oneshot::Sender<Option<(DeviceName, bool)>> },
     /// The position that the answers so far depend on.
-    Position {
-        answer: oneshot::Sender<Position>,
-    },
+    Position { answer: oneshot::Sender<Position> },
 }
 
 /// What needs all entries of a device.
 #[derive(Debug)]
 pub(crate) enum EntryWork {
     /// So many messages with the lowest ids from this one on.
-    List {
-        from: Id,
-        count: usize,
-        answer: Answer<Vec<Found>>,
-    },
+    List { from: Id, count: usize, answer: Answer<Vec<Found>> },
     /// One message, by its id or uid.
-    One {
-        name: String,
-        answer: Answer<Vec<Found>>,
-    },
-    Remove {
-        name: String,
-        force: bool,
-        answer: Answer<String>,
-    },
+    One { name: String, answer: Answer<Vec<Found>> },
+    /// Removes one message, by its id or uid.
+    Remove { name: String, force: bool, answer: Answer<String> },
 }
 
 /// A message that can be read.
@@ -96,7 +67,6 @@ impl Core {
     pub(in crate::core) fn inspect(&mut self, inspection: Inspection, turn: &mut Turn) {
         match inspection {
             Inspection::Devices { list, answer } => self.begin_walk(Walk::devices(list, answer)),
-            Inspection::Device { device, answer } => reply(answer, self.diagnose(&device)),
             Inspection::Entries { device, work } => {
                 self.inspector.loading.push((device, work, turn.now.instant + LOAD_TIME_MAX));
                 self.inspect_loaded(turn);

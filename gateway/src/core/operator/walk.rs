@@ -31,13 +31,9 @@ enum What {
 
 #[derive(Debug, Default)]
 struct Totals {
-    devices: u64,
-    waiting: u64,
-    in_doubt: u64,
-    bytes: u64,
+    /// The figures that are plain sums or maximums.
+    area: AreaReport,
     backlog: store::Histogram,
-    with_messages: u64,
-    oldest_age_s: u64,
     /// In the order of [`Counter::ALL`].
     ends: Vec<u64>,
     /// [`mqe::area::Area::counter_moves`] at the beginning.
@@ -102,15 +98,15 @@ impl Core {
             walk.after = Some(view.name);
             match &mut walk.what {
                 What::Status { totals, .. } => {
-                    totals.devices += 1;
-                    totals.waiting += view.waiting as u64;
-                    totals.in_doubt += view.in_doubt as u64;
-                    totals.bytes += view.bytes;
-                    let messages = (view.waiting + view.in_doubt) as u64;
-                    totals.backlog.add(messages);
-                    totals.with_messages += u64::from(messages > 0);
+                    let (area, messages) = (&mut totals.area, (view.waiting + view.in_doubt) as u64);
+                    area.devices += 1;
+                    area.messages += messages;
+                    area.in_doubt += view.in_doubt as u64;
+                    area.bytes += view.bytes;
+                    area.devices_with_messages += u64::from(messages > 0);
                     let age_s = view.oldest_ms.map_or(0, |at_ms| now_ms.saturating_sub(at_ms) / 1_000);
-                    totals.oldest_age_s = totals.oldest_age_s.max(age_s);
+                    area.oldest_age_s = area.oldest_age_s.max(age_s);
+                    totals.backlog.add(messages);
                     for (sum, counter) in totals.ends.iter_mut().zip(Counter::ALL) {
                         *sum += view.counters.get(*counter);
                     }
@@ -146,22 +142,11 @@ impl Core {
 
 impl From<Totals> for AreaReport {
     fn from(totals: Totals) -> Self {
-        let Totals { devices, waiting, in_doubt, bytes, ends, backlog, with_messages, oldest_age_s, .. } =
-            totals;
+        let Totals { area, ends, backlog, .. } = totals;
         // Without devices nothing can have ended, but in the park area.
-        let none = devices == 0 && ends.iter().all(|sum| *sum == 0);
+        let none = area.devices == 0 && ends.iter().all(|sum| *sum == 0);
         let ends = Counter::ALL.iter().map(|counter| counter.name().to_owned()).zip(ends);
         let ends = if none { Default::default() } else { ends.collect() };
-        Self {
-            devices,
-            messages: waiting + in_doubt,
-            bytes,
-            in_doubt,
-            ends,
-            backlog: (&backlog).into(),
-            devices_with_messages: with_messages,
-            oldest_age_s,
-            ..Self::default()
-        }
+        Self { ends, backlog: (&backlog).into(), ..area }
     }
 }

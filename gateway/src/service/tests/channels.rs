@@ -45,7 +45,7 @@ impl Sender {
     /// Calls, and asks about a batch.
     async fn ask(running: &Running, batch: LastBatch) -> Self {
         let now = clock::now().instant;
-        let mut pipe = net::dial(running.service.listeners.mq.parse().unwrap(), &[]).await.unwrap();
+        let mut pipe = net::dial(running.service.backend.listeners.mq.parse().unwrap(), &[]).await.unwrap();
         let mut caller = Caller::new(terms(), true, now, LONG);
         let mut end = loop {
             pipe.write_from(|| caller.poll_output(), LONG).await.unwrap();

@@ -16,7 +16,7 @@ struct Frames {
 
 impl Frames {
     async fn connect(gateway: &Running, name: &str) -> Self {
-        let stream = TcpStream::connect(&gateway.service.listeners.devices).await.unwrap();
+        let stream = TcpStream::connect(&gateway.service.backend.listeners.devices).await.unwrap();
         let mut frames = Self { stream, splitter: Splitter::new(1 << 20) };
         let (incarnation, last_session, token) = (Incarnation(0), SessionId(0), Bytes::new());
         let (device, product) = (name.parse().unwrap(), String::new());

@@ -20,7 +20,7 @@ async fn queue_manager() -> Running {
 
 /// What makes a gateway of a configuration.
 fn source(hq: &Running) -> impl FnOnce(&mut Config, &Path) {
-    let (host, port) = hq.service.listeners.mq.rsplit_once(':').unwrap();
+    let (host, port) = hq.service.backend.listeners.mq.rsplit_once(':').unwrap();
     let connect = format!("DEV.ADMIN.SVRCONN/TCP/{host}({port})").parse().unwrap();
     move |config, _| {
         config.sources.push(SourceSection {
@@ -57,7 +57,7 @@ async fn put_batch(hq: &Running) {
 async fn take(gateway: &Running) -> Vec<String> {
     let options = DeviceOptions {
         pause_first: Duration::from_millis(5),
-        ..DeviceOptions::new(gateway.service.listeners.devices.clone(), "DEV1".parse().unwrap())
+        ..DeviceOptions::new(gateway.service.backend.listeners.devices.clone(), "DEV1".parse().unwrap())
     };
     let mut device = Device::open(options).await.unwrap();
     let mut came = Vec::new();
