@@ -54,7 +54,7 @@ pub fn read_token(data: &Path) -> io::Result<String> {
 fn make_token(data: &Path) -> io::Result<String> {
     let mut bytes = [0; TOKEN_BYTES];
     crate::system::random(&mut bytes)?;
-    let token: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    let token = hex::encode(bytes);
     // Written aside, so that a kill never leaves an empty token behind.
     let unfinished = data.join("admin.token.new");
     match fs::remove_file(&unfinished) {
@@ -70,8 +70,7 @@ fn make_token(data: &Path) -> io::Result<String> {
 
 /// Compares without telling by its time how much of the guess is right.
 pub(super) fn same_token(guess: &[u8], token: &[u8]) -> bool {
-    let difference = guess.iter().zip(token).fold(0, |sum, (a, b)| sum | (a ^ b));
-    std::hint::black_box(difference) == 0 && guess.len() == token.len()
+    subtle::ConstantTimeEq::ct_eq(guess, token).into()
 }
 
 #[cfg(test)]

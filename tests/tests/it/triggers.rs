@@ -42,7 +42,7 @@ fn explain_trigger_says_what_is_missing_until_nothing_is() {
     );
     assert!(text.contains("  C6: there is no process PRINT\n      Fix: DEFINE PROCESS(PRINT)"), "{text}");
     assert!(
-        text.contains("  C8: nobody has INIT open for input\n      Fix: start a trigger monitor"),
+        text.contains("  C8: no program has INIT open for input\n      Fix: start a trigger monitor"),
         "{text}"
     );
     let warnings = service.log();

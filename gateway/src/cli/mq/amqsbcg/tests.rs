@@ -230,7 +230,7 @@ fn a_dead_letter_with_properties() {
         color          : 'red.[m'
         count (i4)     : 7
         none (null)    : null
-      no folder: the name of another element at its end at offset 18: <usr><broken></usr>
+      invalid MQRFH2 folder: malformed XML at offset 13: <usr><broken></usr>
     Data: 4 bytes at offset 356, format MQSTR, character set 819
       00000000:  7465 7874                                'text            '
     ");
@@ -324,7 +324,7 @@ fn what_is_broken_or_unknown_is_said_and_shown_as_data() {
     check(FormatName::cut("MQHNEW"), b"NEW ", "unknown header MQHNEW");
     let mut behind_good = encoded(|writer| rfh2(FormatName::MD_EXTENSION, &[]).encode(writer));
     behind_good.extend_from_slice(b"MDE \x03\0\0\0");
-    check(FormatName::RF_HEADER_2, &behind_good, "MQMDE.Version at offset 4: version 3 is not known");
+    check(FormatName::RF_HEADER_2, &behind_good, "MQMDE.Version at offset 4: unknown version 3");
     assert!(!behind(&plain(FormatName::cut("MINE")), b"x").contains("rest is shown"));
 }
 
