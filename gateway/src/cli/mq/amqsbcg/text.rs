@@ -65,7 +65,7 @@ fn fields(shown: &[Shown], indent: usize, out: &mut impl Write) -> io::Result<()
             Value::Number(number, called) => write!(out, " {number}{}", in_parentheses(called))?,
             Value::Text(text, called) => write!(out, " {}{}", quoted(text), in_parentheses(called))?,
             Value::Id(bytes) => {
-                write!(out, " X'{}'{}", hex::encode_upper(bytes), in_parentheses(&readable(bytes)))?
+                write!(out, " X'{}'{}", hex::encode_upper(bytes), in_parentheses(&readable(bytes)))?;
             }
             Value::Numbers(numbers) => {
                 let numbers: Vec<_> = numbers.iter().map(ToString::to_string).collect();
