@@ -3,14 +3,14 @@
 //! A letter is taken and put in one unit of work, so a crash neither loses nor doubles it. Letters that go through share a unit;
 //! if one of them fails, all of it is undone and done again one by one, and only what failed by itself counts as a try.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io::Write;
 use std::time::{Duration, Instant};
 
 use mq_client::{ClientError, Connection, Got};
 use mq_wire::{
     CorrelId, Feedback, GetOptions, Mqdlh, Mqgmo, Mqmd, Mqod, Mqpmo, MsgId, MsgToken, OpenOptions,
-    PutOptions, QName, Reason,
+    PutOptions, QMgrName, QName, Reason,
 };
 
 use super::forecast::Forecast;
@@ -32,8 +32,8 @@ pub(crate) struct Settings {
     pub(crate) table: Table,
     /// Only say what would be done.
     pub(crate) dry_run: bool,
-    /// A dry run says it of each letter, before it sums up, and names the lines of the table.
-    pub(crate) lists: bool,
+    /// Whether this is `re-drive`, which has no rules file to quote and handles only the letters that are there when it starts.
+    pub(crate) is_re_drive: bool,
     /// Handle only the letter with this id.
     pub(crate) only: Option<MsgId>,
     /// Letters a second.
@@ -59,6 +59,10 @@ struct Foreseen {
 
 /// A letter of this queue.
 type Key = (MsgId, CorrelId, MsgToken);
+
+fn key(got: &Got) -> Key {
+    (got.md.msg_id, got.md.correl_id, got.gmo.msg_token)
+}
 
 /// What is known of a letter that is still there.
 #[derive(Debug, Clone, Copy, Default)]
@@ -90,6 +94,10 @@ pub(crate) struct Handler<W> {
     handle: i32,
     settings: Settings,
     records: HashMap<Key, Record>,
+    /// For `re-drive`: the letters that were on the queue at the start.
+    initial: Option<HashSet<Key>>,
+    /// Whether a letter was put for a device or another queue manager, which accepts or refuses it only later.
+    resubmitted: bool,
     /// How often letters were put, by what they are.
     returned: HashMap<u64, u32>,
     /// Those that the open unit has put: a put that fails or is undone is no round.
@@ -127,6 +135,8 @@ impl<W: Write> Handler<W> {
             handle,
             settings,
             records: HashMap::new(),
+            initial: None,
+            resubmitted: false,
             returned: HashMap::new(),
             going: Vec::new(),
             pass: 1,
@@ -142,6 +152,14 @@ impl<W: Write> Handler<W> {
 
     /// Works until its table says that it ends.
     pub(crate) async fn run(mut self) -> Result<Totals, HandlerError> {
+        if self.settings.is_re_drive && !self.settings.dry_run {
+            // A letter that is refused again returns with a new token, and must not be retried in the same run.
+            let mut initial = HashSet::new();
+            while let Some(got) = self.look(initial.is_empty(), Duration::ZERO).await? {
+                initial.insert(key(&got));
+            }
+            self.initial = Some(initial);
+        }
         let retry_after = self.settings.table.control.retry_after;
         let mut worked = clock::now().instant;
         let mut next_pass = worked + retry_after;
@@ -228,12 +246,13 @@ impl<W: Write> Handler<W> {
     }
 
     async fn handle(&mut self, got: Got) -> Result<Step, HandlerError> {
-        let key = (got.md.msg_id, got.md.correl_id, got.gmo.msg_token);
+        let key = key(&got);
         let (pass, unread) = (self.pass, (got.total_length as usize).saturating_sub(got.data.len()));
         let mut record = self.records.get(&key).copied().unwrap_or_default();
         record.seen_in = pass;
         if !record.settled && record.tried_in < pass {
-            let is_meant = self.settings.only.is_none_or(|id| id == got.md.msg_id);
+            let is_meant = self.settings.only.is_none_or(|id| id == got.md.msg_id)
+                && self.initial.as_ref().is_none_or(|initial| initial.contains(&key));
             match Letter::of(got.md, got.data).filter(|_| is_meant) {
                 Some(letter) if self.settings.dry_run => {
                     let what = self.predict(&letter, unread).await?;
@@ -271,9 +290,12 @@ impl<W: Write> Handler<W> {
                 Err(why) => Some(why.to_owned()),
             };
             if refused.is_none() {
-                let place =
-                    if self.settings.lists { format!("line {}:", rule.line) } else { "would be".to_owned() };
-                return Ok(format!("{place} {}", rule.action));
+                let (line, action) = (rule.line, &rule.action);
+                return Ok(match self.settings.is_re_drive {
+                    false => format!("line {line}: {action}"),
+                    true if self.is_local(letter.header.dest_q_mgr_name) => format!("would be {action}"),
+                    true => format!("would be {action}, and return if the cause persists"),
+                });
             }
             refusal = refused;
         }
@@ -282,8 +304,12 @@ impl<W: Write> Handler<W> {
 
     /// Refuses a put to the queue that is being handled.
     fn loops(&self, put: &Put) -> Option<String> {
-        let here = put.q_mgr.0.trimmed().is_empty() || put.q_mgr == self.connection.qmgr_name();
-        (here && put.queue == self.queue).then(|| format!("{} is the handler's own input queue", put.queue))
+        (self.is_local(put.q_mgr) && put.queue == self.queue)
+            .then(|| format!("{} is the handler's own input queue", put.queue))
+    }
+
+    fn is_local(&self, q_mgr: QMgrName) -> bool {
+        q_mgr.0.trimmed().is_empty() || q_mgr == self.connection.qmgr_name()
     }
 
     /// Tries the rule that is next for a letter.
@@ -337,7 +363,15 @@ impl<W: Write> Handler<W> {
         self.one_by_one = false;
         (record.tries, record.tried_in) = (record.tries + 1, self.pass);
         let (id, tries, action) = (key.0, record.tries, &rule.action);
-        writeln!(self.out, "message {id}: line {line}, attempt {tries} of {}, {action}: {why}", rule.tries)?;
+        if self.settings.is_re_drive {
+            writeln!(self.out, "message {id}: left on the queue: {why}")?;
+        } else {
+            writeln!(
+                self.out,
+                "message {id}: line {line}, attempt {tries} of {}, {action}: {why}",
+                rule.tries
+            )?;
+        }
         if record.tries >= rule.tries {
             // The next rule has its turn at once.
             record = Record { rule: at + 1, seen_in: self.pass, ..Record::default() };
@@ -384,7 +418,10 @@ impl<W: Write> Handler<W> {
         options.set(PutOptions::ALTERNATE_USER_AUTHORITY, as_user);
         let pmo = Mqpmo { options, context: self.handle, ..Mqpmo::default() };
         match self.connection.put1(od, put.md, pmo, put.data).await {
-            Ok(_) => Ok(None),
+            Ok(_) => {
+                self.resubmitted |= !self.is_local(put.q_mgr);
+                Ok(None)
+            }
             Err(error) if error.is_broken() || crate::remote::is_shutdown(error.reason()) => Err(error),
             Err(refused) => Ok(Some(format!("{} at {:?}: {refused}", put.queue, put.q_mgr.to_string()))),
         }
@@ -416,7 +453,7 @@ impl<W: Write> Handler<W> {
     fn foresee(&mut self, letter: &Letter, what: &str) -> std::io::Result<()> {
         let Mqdlh { reason, dest_q_name, dest_q_mgr_name, .. } = letter.header;
         let queue = format!("{dest_q_name} at {dest_q_mgr_name}");
-        if self.settings.lists {
+        if !self.settings.is_re_drive {
             writeln!(self.out, "message {} for {queue}, reason {}: {what}", letter.md.msg_id, reason.0)?;
         }
         let foreseen = self.foreseen.entry((reason, queue, what.to_owned())).or_default();
@@ -438,6 +475,12 @@ impl<W: Write> Handler<W> {
             }
             writeln!(self.out, "{count:8} for {queue}, since {}: {what}", since(oldest.as_ref()))?;
         }
+        if self.settings.is_re_drive && self.resubmitted {
+            writeln!(
+                self.out,
+                "Letters for devices or other queue managers return if the cause persists: check with --dry-run."
+            )?;
+        }
         self.totals.left = self.records.len() as u64;
         self.out.flush()?;
         Ok(self.totals)
@@ -455,7 +498,7 @@ fn remedy(reason: Reason) -> &'static str {
         Reason::Q_FULL => "drain the queue or device, or raise its limit (MAXDEPTH)",
         Reason::PUT_INHIBITED => "ALTER the queue with PUT(ENABLED), or enable the device",
         Reason::UNKNOWN_OBJECT_NAME | Reason::UNKNOWN_ALIAS_BASE_Q => {
-            "DEFINE the queue, or write a rule with ACTION(FWD)"
+            "DEFINE the queue, or write a rule with ACTION(FWD); the queue name for a device is QUEUE%DEVICE"
         }
         Reason::UNKNOWN_REMOTE_Q_MGR => {
             "add the device, or DEFINE a transmission queue or alias for the queue manager"

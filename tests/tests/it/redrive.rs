@@ -97,3 +97,16 @@ fn the_data_directory_is_enough_to_browse_and_re_drive_on_a_closed_queue_manager
     let trail = std::fs::read_to_string(service.data().join("audit.jsonl")).unwrap();
     assert_eq!(trail.matches("connect-as-mq-client").count(), 2);
 }
+
+#[test]
+fn a_letter_that_is_refused_again_is_retried_once_per_run() {
+    let service = Service::start(GATEWAY);
+    tool(&service, &["devices", "add", "DEV1"]);
+    tool(&service, &["devices", "disable", "DEV1", "--intake", "refuse"]);
+    (0..20).for_each(|_| add_letter(&service, "ORDERS%DEV1", "GATE1"));
+    let dry = tool(&service, &["re-drive", "--dry-run"]);
+    assert!(predicted(&dry) == 20 && dry.contains("return if the cause persists"), "{dry}");
+    let real = tool(&service, &["re-drive"]);
+    assert!(real.contains(": 20 put, ") && real.contains("return if the cause persists"), "{real}");
+    wait::until("the letters", TIME, || (service.depth(DEAD) == 20).then_some(()));
+}

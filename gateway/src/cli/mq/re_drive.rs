@@ -50,7 +50,7 @@ pub(in crate::cli) fn run(args: &ReDriveArgs) -> anyhow::Result<()> {
         anyhow::anyhow!("--where {:?}: {}", args.patterns, why.join("; "))
     })?;
     let settings =
-        Settings { table, dry_run: args.dry_run, lists: false, only: args.id, rate_max: args.rate };
+        Settings { table, dry_run: args.dry_run, is_re_drive: true, only: args.id, rate_max: args.rate };
     block_on(async {
         let connection =
             args.connect.connect("re-drive", ADMIN_CHANNEL, args.qmgr.unwrap_or(QMgrName::BLANK)).await?;

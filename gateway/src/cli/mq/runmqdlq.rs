@@ -102,7 +102,7 @@ async fn handle(args: &RunmqdlqArgs, table: Table) -> anyhow::Result<Totals> {
     let q_mgr = args.qmgr.or(table.control.q_mgr).unwrap_or(QMgrName::BLANK);
     let connection = args.connect.connect("runmqdlq", ADMIN_CHANNEL, q_mgr).await?;
     let queue = args.queue.or(table.control.queue);
-    let settings = Settings { table, dry_run: args.dry_run, lists: true, only: None, rate_max: None };
+    let settings = Settings { table, dry_run: args.dry_run, is_re_drive: false, only: None, rate_max: None };
     if args.dry_run {
         return work(connection, queue, settings, io::stdout()).await;
     }
