@@ -153,7 +153,7 @@ fn budget_descriptors(config: &Config) {
         tracing::info!(
             open_files = usage.limit,
             sockets = usage.capacity,
-            "the limit of open files (ulimit -Hn) allows fewer connections than [limits] does"
+            "the open-file limit (ulimit -Hn) allows fewer connections than are configured in [limits]"
         );
     }
 }

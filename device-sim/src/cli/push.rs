@@ -109,7 +109,8 @@ impl Told {
                 PutOutcome::Taken => self.taken += 1,
                 PutOutcome::Refused(reason) => {
                     self.refused += 1;
-                    let meaning = reason.meaning().unwrap_or_default();
+                    let feedback = mq_wire::Feedback(reason.0).meaning();
+                    let meaning = reason.meaning().or(feedback).unwrap_or("application-defined reason");
                     note!("device-sim: put {sequence} was refused: {reason}: {meaning}");
                 }
                 PutOutcome::Busy(_) => {}

@@ -36,6 +36,7 @@ impl ReceiveExit for PutTimeLimit {
     ) -> Result<ExitResponse, ExitError> {
         // Each instance keeps its own state between calls, so no lock is needed.
         *cx.user_area().state(|| 0_u64) += 1;
+        // Puts from devices pass through here too; `cx.direction()` tells them apart.
         let header = message.xqh()?;
         if self.refuse && header.msg_desc.put_date.is_blank() {
             return Ok(ExitResponse::suppress("the message has no put date"));

@@ -46,13 +46,14 @@ pub(super) struct Answer {
 
 impl Answer {
     fn success(self) -> anyhow::Result<String> {
-        anyhow::ensure!(
-            self.status == 200,
-            "the service refuses: {} (status {})",
-            self.body.trim(),
-            self.status
-        );
-        Ok(self.body)
+        match self.status {
+            200 => Ok(self.body),
+            401 => anyhow::bail!(
+                "{} (status 401). If the service uses another data directory, pass --data DIR",
+                self.body.trim()
+            ),
+            status => anyhow::bail!("{} (status {status})", self.body.trim()),
+        }
     }
 }
 
@@ -133,7 +134,7 @@ impl ServiceArgs {
             Ok(stream)
         };
         upgrade().with_context(|| {
-            format!("cannot connect through the service at {address} (is it running? --admin, --data)")
+            format!("cannot connect through the service at {address} (start it with `mqe-gateway run`, or locate it with --data or --admin)")
         })
     }
 
@@ -157,7 +158,7 @@ impl ServiceArgs {
         let address = self.address()?;
         let token = self.token()?;
         exchange((&address, &address), &token, time, method, path, body).with_context(|| {
-            format!("no response from the service at {address} (is it running? --admin, --data)")
+            format!("no response from the service at {address} (start it with `mqe-gateway run`, or locate it with --data or --admin)")
         })
     }
 

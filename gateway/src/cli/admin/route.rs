@@ -17,7 +17,7 @@ pub(in crate::cli) struct RouteArgs {
     #[arg(value_name = "QUEUE")]
     queue: String,
     /// Queue manager name [default: the embedded queue manager]
-    #[arg(value_name = "QMGR", default_value = "")]
+    #[arg(value_name = "QMGR", default_value = "", hide_default_value = true)]
     q_mgr: String,
     #[command(flatten)]
     output: ReportArgs,

@@ -29,8 +29,10 @@ pub(in crate::cli) fn run(args: &TraceArgs) -> anyhow::Result<()> {
     let text = service.get_json(&format!("/trace/{}", path_part(id)))?;
     let report: TraceReport = response::parse(&text)?;
     let since = time_and_age(report.history_since_ms, crate::clock::now().wall_ms);
-    let reach =
-        format!("the in-memory history holds {} events and goes back to {since}", report.history_events_max);
+    let reach = format!(
+        "the in-memory history holds up to {} events and goes back to {since}",
+        report.history_events_max
+    );
     let mut out = io::stdout().lock();
     if *json {
         writeln!(out, "{text}")?;

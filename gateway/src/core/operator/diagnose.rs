@@ -113,9 +113,7 @@ impl Core {
             why.push(format!("it is {state} and cannot connect; run `devices enable {name}`"));
         }
         if !standing.access.takes_messages() {
-            why.push(format!(
-                "it is {state}, so new messages for it are undelivered; run `devices enable {name}`"
-            ));
+            why.push(format!("it is {state}, so it refuses new messages; run `devices enable {name}`"));
         }
         if standing.paused {
             why.push(format!("it is paused; run `devices resume {name}`"));

@@ -87,7 +87,7 @@ impl Area {
             let (low, high) = (device.in_force, device.given);
             if hello.incarnation < low || hello.incarnation > high {
                 let text = format!(
-                    "the device's store has incarnation {}, but the known range is {low} to {high}",
+                    "the gateway does not know this device state, which may have been replaced by a newer one: its incarnation is {}, not {low} to {high}",
                     hello.incarnation
                 );
                 return refuse_when(Some(self.newest), conn, request, ErrorCode::INCARNATION, text, out);

@@ -81,7 +81,9 @@ impl Resolver<'_> {
             trace.note(|| format!("{q_mgr} is another queue manager, and no queue is specified."));
             return Err(Reason::REMOTE_Q_NAME_ERROR);
         }
-        trace.note(|| format!("{q_mgr} is another queue manager: a queue of that name defines the route."));
+        trace.note(|| {
+            format!("{q_mgr} is not the local queue manager, so the queue of that name decides the route.")
+        });
         let Some(object) = self.find(QName(q_mgr.0)) else {
             trace.note(|| format!("There is no queue {q_mgr}."));
             let used = self.default_xmitq(trace)?;
@@ -89,7 +91,7 @@ impl Resolver<'_> {
         };
         match object.definition.kind {
             ObjectKind::LocalQueue if object.facts.transmission => {
-                trace.note(|| format!("{q_mgr} is a transmission queue: it is used."));
+                trace.note(|| format!("{q_mgr} is a transmission queue, so the message goes there."));
                 Ok(remote(queue, q_mgr, object.number(), Vec::new()))
             }
             ObjectKind::LocalQueue => {
@@ -255,7 +257,7 @@ fn usable(
         trace.note(|| format!("{name} is a local queue, but not with USAGE(XMITQ)."));
         return Err(not_transmission);
     }
-    trace.note(|| format!("{name} is a transmission queue: it is used."));
+    trace.note(|| format!("{name} is a transmission queue, so the message goes there."));
     Ok(object.number())
 }
 

@@ -148,13 +148,13 @@ fn a_route_is_explained_step_by_step() {
         "QA2 is an alias queue: its TARGET is 'QR2'.",
         "QR2 is a remote queue: R2 at 'QM2'.",
         "Its XMITQ is XQ2.",
-        "XQ2 is a transmission queue: it is used.",
+        "XQ2 is a transmission queue, so the message goes there.",
     ];
     assert_eq!(explained.steps, steps);
     assert_eq!(explained.outcome.to_string(), "R2 at QM2 via XQ2");
     let explained = explain(&qm, "QM7", "ANY");
     let steps = [
-        "QM7 is another queue manager: a queue of that name defines the route.",
+        "QM7 is not the local queue manager, so the queue of that name decides the route.",
         "There is no queue QM7.",
         "The queue manager has no DEFXMITQ, and belongs to no cluster.",
     ];

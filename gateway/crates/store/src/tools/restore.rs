@@ -157,9 +157,9 @@ const MEANING: &[&str] = &[
      queues, definitions, and batches that were taken from a transmission queue.",
     "Credentials and permissions are those of the backup. Tokens that were revoked or rotated since are valid \
      again, and tokens that were issued since are refused. The same holds for users, passwords, CHLAUTH and \
-     AUTHREC records.",
-    "Devices may receive again the messages that they confirmed after the backup. Messages that were in doubt and that \
-     their device still has noted are not delivered twice.",
+     AUTHREC records. --replay repeats the changes that it lists from the audit trail.",
+    "Devices may receive again the messages that they confirmed after the backup. In-doubt messages that the \
+     device has already recorded are not delivered twice.",
     "Applications may get again the messages on local queues that they got after the backup.",
     "Messages in an outbox may have reached their queue manager after the backup, so an outbox that is not empty stays \
      stopped until you decide.",
