@@ -3,6 +3,7 @@
 //! In increasing order of precedence, values come from the defaults, the file, the environment and the flags.
 //! Parsing reports every problem in a file, each with its location.
 
+mod admin;
 mod changes;
 mod class;
 mod nearest;
@@ -12,6 +13,8 @@ mod secret_file;
 mod section;
 mod sections;
 mod setting;
+mod source;
+mod store;
 mod values;
 
 #[cfg(test)]
@@ -30,15 +33,16 @@ use serde::de::IntoDeserializer;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
+pub use admin::Admin;
 pub use class::{Destinations, DeviceClass};
 pub use nearest::{nearest, suggestion};
 pub use peer::PeerSection;
 pub use problem::{Location, Problem, Problems, Source};
 pub use section::Section;
-pub use sections::{
-    Admin, Devices, GatewaySection, Limits, Log, Park, QueueManager, SourceSection, StoreSection,
-};
+pub use sections::{Devices, GatewaySection, Limits, Log, Park, QueueManager};
 pub use setting::Setting;
+pub use source::SourceSection;
+pub use store::StoreSection;
 pub use values::{
     Address, Addresses, ByteOrder, DeliveryOrder, DevicePattern, LogFormat, LogLevel, MessageContext,
     Onboarding, PutsWhenStopped, QueuePattern, Segments, Separator, WhenFull,

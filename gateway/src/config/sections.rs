@@ -8,14 +8,14 @@ use mq_wire::{QMgrName, QName, UserId};
 use super::class::Destinations;
 use super::section::section;
 use super::values::{
-    Addresses, ByteOrder, DeliveryOrder, DevicePattern, LogFormat, LogLevel, MessageContext, Onboarding,
-    PutsWhenStopped, QueuePattern, Segments, Separator, WhenFull,
+    ByteOrder, DeliveryOrder, DevicePattern, LogFormat, LogLevel, Onboarding, QueuePattern, Segments,
+    Separator, WhenFull,
 };
 
 /// The lowest limit in bytes under which a message fits: its descriptor counts too, with 280 bytes or more.
 pub(super) const MESSAGE_BYTES_MIN: u64 = 300;
 
-const fn loopback(port: u16) -> SocketAddr {
+pub(super) const fn loopback(port: u16) -> SocketAddr {
     SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), port)
 }
 
@@ -99,48 +99,6 @@ section! {
 }
 
 section! {
-    /// A remote queue manager, such as IBM MQ.
-    pub struct SourceSection, "source" {
-        /// Source name used in logs, status and commands. If empty, the transmission queue name is used.
-        name: String = String::new();
-        /// Connection addresses in the form CHANNEL/TCP/host(port), tried in order.
-        connect: Addresses = Addresses::default();
-        /// Expected queue manager name. If empty, any name is accepted.
-        queue_manager: Option<QMgrName> = None;
-        /// User to connect as. If empty, no credentials are sent.
-        user: String = String::new();
-        /// File whose first line is the password, read on every connection. If empty, the MQ_PASSWORD
-        /// environment variable is used.
-        password_file: Option<PathBuf> = None;
-        /// Remote transmission queue to drain. If empty, the gateway name is used.
-        transmission_queue: Option<QName> = None;
-        /// Remote queue for the sync messages that record the last committed batch. If empty, recovery
-        /// searches for messages by id, and device puts cannot be forwarded.
-        sync_queue: Option<QName> = Some(QName(mq_wire::Chars::cut("MQE.SYNCQ")));
-        /// Remote dead-letter queue. If empty, the queue manager's DEADQ is used.
-        dead_letter_queue: Option<QName> = None;
-        /// Maximum number of messages moved in one unit of work.
-        batch_messages_max: u32 = 50, in 1..=10_000;
-        /// Maximum bytes moved in one unit of work; a larger message is moved on its own.
-        batch_bytes_max: u64 = 4 << 20, in 4096..=1 << 30;
-        /// Wait interval of each MQGET, in seconds.
-        wait_seconds: u32 = 15, in 1..=300;
-        /// Whether the source starts with the service.
-        start: bool = true;
-        /// Maximum number of device puts waiting for this queue manager.
-        outbox_messages_max: u32 = 100_000, in 1..=100_000_000;
-        /// Maximum total size of device puts waiting for this queue manager, in bytes.
-        outbox_bytes_max: u64 = 256 << 20, in 4096..=1 << 50;
-        /// How to handle device puts while the source is stopped.
-        puts_when_stopped: PutsWhenStopped = PutsWhenStopped::Keep;
-        /// Whether a device put is acknowledged only once it reaches this queue manager.
-        put_wait: bool = false;
-        /// User id that device messages carry in this queue manager.
-        context: MessageContext = MessageContext::Default;
-    }
-}
-
-section! {
     /// Device connections, onboarding, permissions and limits.
     pub struct Devices, "devices" {
         /// Listen address for devices; port 0 selects a free port.
@@ -196,34 +154,6 @@ section! {
         window_bytes_max: u32 = 4 << 20, in 4096..=1 << 30;
         /// Maximum time a device request waits for a message, in seconds.
         long_poll_seconds_max: u32 = 30, in 0..=3600;
-    }
-}
-
-section! {
-    /// The message store.
-    pub struct StoreSection, "store" {
-        /// Data directory for the journal, checkpoint, index, users, admin token and audit trail.
-        directory: PathBuf = PathBuf::from("mqe-data");
-        /// Size of a journal segment, in bytes.
-        segment_bytes: u64 = 64 << 20, in 1 << 20..=1 << 30;
-        /// Memory budget for the index of waiting device messages, in bytes.
-        index_bytes_max: u64 = 1 << 30, in 0..=1 << 40;
-    }
-}
-
-section! {
-    /// The admin API (HTTP).
-    pub struct Admin, "admin" {
-        /// Listen address; port 0 selects a free port.
-        listen: SocketAddr = loopback(9414);
-        /// Maximum number of concurrent connections; further connections wait.
-        connections_max: u32 = 32, in 1..=10_000;
-        /// Request timeout, in seconds.
-        request_seconds_max: u32 = 30, in 1..=3600;
-        /// Number of events kept in memory for `trace`.
-        trace_events_max: u32 = 100_000, in 0..=10_000_000;
-        /// Size at which each audit file (audit.jsonl, audit-access.jsonl) is rotated, in bytes.
-        audit_file_bytes_max: u64 = 16 << 20, in 4096..=1 << 40;
     }
 }
 

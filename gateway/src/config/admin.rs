@@ -1,0 +1,22 @@
+//! The `[admin]` section.
+
+use std::net::SocketAddr;
+
+use super::section::section;
+use super::sections::loopback;
+
+section! {
+    /// The admin API (HTTP).
+    pub struct Admin, "admin" {
+        /// Listen address; port 0 selects a free port.
+        listen: SocketAddr = loopback(9414);
+        /// Maximum number of concurrent connections; further connections wait.
+        connections_max: u32 = 32, in 1..=10_000;
+        /// Request timeout, in seconds.
+        request_seconds_max: u32 = 30, in 1..=3600;
+        /// Number of events kept in memory for `trace`.
+        trace_events_max: u32 = 100_000, in 0..=10_000_000;
+        /// Size at which each audit file (audit.jsonl, audit-access.jsonl) is rotated, in bytes.
+        audit_file_bytes_max: u64 = 16 << 20, in 4096..=1 << 40;
+    }
+}
