@@ -29,7 +29,7 @@ use mqe_exits::Registry;
 
 use mq::instead::Instead;
 
-use crate::config::Problems;
+use crate::settings::Problems;
 use crate::telemetry;
 
 /// The program's name in its messages.

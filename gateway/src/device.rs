@@ -24,9 +24,9 @@ pub(crate) use policy::{fleet_rules, token_digest};
 pub(crate) use traffic::Traffic;
 
 use crate::clock::Moment;
-use crate::config::Config;
 use crate::core::Identity;
 use crate::net;
+use crate::settings::Config;
 use crate::supervisor::Supervisor;
 
 /// Serves devices on the listener, and moves them to other gateways.

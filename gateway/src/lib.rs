@@ -42,6 +42,8 @@ mod net;
 mod outbox;
 mod remote;
 mod service;
+#[allow(unreachable_pub, reason = "`config` exports a part of it")]
+mod settings;
 mod source;
 mod supervisor;
 mod system;

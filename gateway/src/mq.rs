@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use mq_wire::{Chars, Coding};
 
-use crate::config::{ByteOrder, QueueManager};
+use crate::settings::{ByteOrder, QueueManager};
 
 pub(crate) use socket::{MqServer, serve};
 

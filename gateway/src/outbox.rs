@@ -23,13 +23,13 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::clock;
-use crate::config::PutsWhenStopped;
 use crate::core::{
     Command, CoreHandle, EndedHere, Lane, NextBatch, NextEntry, OutboxBell, OutboxCommand, Stopped, read,
 };
 use crate::remote::{
     Backoff, Failed, Found, Letters, Link, RemoteSettings, SyncDirection, SyncKey, SyncQueue, UnitLimit,
 };
+use crate::settings::PutsWhenStopped;
 use crate::source::{SourceControl, State, Wanted, rest, something_else};
 
 use put::{Counts, Put};

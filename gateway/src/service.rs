@@ -62,7 +62,6 @@ use tokio_util::sync::CancellationToken;
 use crate::admin::{self, AdminBackend, AdminBounds, Endpoints, Stage};
 use crate::channels::{AtWork, ChannelServer, Starter, exit_names};
 use crate::clock;
-use crate::config::{Config, SourceSection};
 use crate::core::{
     Announcer, Bodies, Command, ConnectionCount, Core, CoreHandle, Durable, Lane, OutboxBell, ToChannels,
     Wiring,
@@ -71,6 +70,7 @@ use crate::device::{self, DeviceServer};
 use crate::mq::{self, MqServer};
 use crate::net::{self, DESCRIPTORS};
 use crate::report::Listeners;
+use crate::settings::{Config, SourceSection};
 use crate::supervisor::Supervisor;
 use crate::users::Users;
 

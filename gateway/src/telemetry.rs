@@ -15,7 +15,7 @@ use tracing_subscriber::{EnvFilter, Layer};
 pub(crate) use output::Output;
 use rate_limit::RateLimit;
 
-use crate::config::{Log, LogFormat};
+use crate::settings::{Log, LogFormat};
 
 /// The log of a long-running command.
 static BUFFERED: OnceLock<(Output, RateLimit)> = OnceLock::new();

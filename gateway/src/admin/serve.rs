@@ -16,7 +16,7 @@ use tokio_util::task::TaskTracker;
 
 use super::AdminBackend;
 use super::routes::{MoreRoutes, Shared, router};
-use crate::config::Admin;
+use crate::settings::Admin;
 
 /// Header fields of a request at most.
 const HEADERS_MAX: usize = 32;

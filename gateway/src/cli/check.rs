@@ -14,10 +14,10 @@ use super::http::ServiceArgs;
 use super::mq::runmqsc::Target;
 use super::run::{Settings, refuse_exposed};
 use super::{PROGRAM, Said};
-use crate::config::{Config, Location, Problem, QueueManager, Section, suggestion};
 use crate::core::{DEVELOPER_CHANNELS, developer_warning};
 use crate::remote::RemoteSettings;
 use crate::service::{Offline, read_script_file};
+use crate::settings::{Config, Location, Problem, QueueManager, Section, suggestion};
 use crate::users;
 
 #[derive(Debug, Args)]

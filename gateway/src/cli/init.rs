@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use anyhow::Context;
 use clap::Args;
 
-use crate::config::{ANNOTATED, Config, DEFAULT_FILE, Overrides};
+use crate::settings::{ANNOTATED, Config, DEFAULT_FILE, Overrides};
 
 /// Name and content of the example script.
 const SCRIPT: (&str, &str) = ("objects.mqsc", include_str!("../../examples/objects.mqsc"));

@@ -9,7 +9,7 @@ use std::sync::OnceLock;
 use clap::Args;
 
 use super::PROGRAM;
-use crate::config::{Config, Overrides, Problems, StoreSection, file_to_read};
+use crate::settings::{Config, Overrides, Problems, StoreSection, file_to_read};
 
 #[derive(Debug, Clone, Default, Args)]
 pub(super) struct Place {

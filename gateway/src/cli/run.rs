@@ -10,8 +10,8 @@ use mqe_exits::Registry;
 
 use super::PROGRAM;
 use super::place::Place;
-use crate::config::{Config, LogFormat, Overrides, QueueManager, Section};
 use crate::service::{self, Invocation};
+use crate::settings::{Config, LogFormat, Overrides, QueueManager, Section};
 use crate::{telemetry, users};
 
 /// Threads of the runtime at least: one that is busy must not hold up all connections.

@@ -8,7 +8,7 @@ use super::lines::{Place, entries};
 use super::pattern::{Field, Pattern, text_allowed};
 use super::rule::{Action, Rule, Target};
 use super::words::{Mistake, Value, Word, words};
-use crate::config::suggestion;
+use crate::settings::suggestion;
 
 const NUMBER_MAX: u32 = 999_999_999;
 const CONTROL: [&str; 4] = ["INPUTQ", "INPUTQM", "RETRYINT", "WAIT"];

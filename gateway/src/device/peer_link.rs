@@ -14,8 +14,8 @@ use mqe::RequestId;
 use mqe::frame::{Decoded, ErrorCode, Frame, HELLO_BYTES_MAX, LENGTH_BYTES, Splitter};
 use sha2::Sha256;
 
-use crate::config::{Config, SecretFile};
 use crate::net::{self, Pipe};
+use crate::settings::{Config, SecretFile};
 use crate::system;
 
 const SECRET_BYTES_MIN: usize = 32;

@@ -9,7 +9,7 @@ use mqe::area::{
     WhenFull,
 };
 
-use crate::config::{self, Config, DeviceClass, Devices};
+use crate::settings::{self, Config, DeviceClass, Devices};
 
 /// The longest token, so that an enrolment key and a token fit into a HELLO together.
 const TOKEN_BYTES_MAX: usize = 1_000;
@@ -53,10 +53,10 @@ fn onboarding(config: &Config) -> (Onboarding, LoginSettings) {
     let all = config.classes.iter().map(|class| &class.devices).chain([devices]);
     let patterns: Vec<String> = all.map(|devices| devices.pattern.to_string()).collect();
     let (patterns, registering) = match config.onboarding() {
-        config::Onboarding::Open => (vec!["*".to_owned()], vec!["*".to_owned()]),
-        config::Onboarding::Pattern => (patterns.clone(), patterns),
-        config::Onboarding::Registered => (Vec::new(), patterns),
-        config::Onboarding::Listed | config::Onboarding::Auto => (Vec::new(), Vec::new()),
+        settings::Onboarding::Open => (vec!["*".to_owned()], vec!["*".to_owned()]),
+        settings::Onboarding::Pattern => (patterns.clone(), patterns),
+        settings::Onboarding::Registered => (Vec::new(), patterns),
+        settings::Onboarding::Listed | settings::Onboarding::Auto => (Vec::new(), Vec::new()),
     };
     let logins = LoginSettings {
         require_token: config.requires_tokens(),
@@ -91,14 +91,14 @@ fn policy(devices: &Devices) -> anyhow::Result<Policy> {
         messages_max: u32::try_from(devices.messages_max).unwrap_or(u32::MAX),
         bytes_max: devices.bytes_max,
         when_full: match devices.when_full {
-            config::WhenFull::ExpiredFirst => WhenFull::ExpiredFirst,
-            config::WhenFull::Reject => WhenFull::Reject,
-            config::WhenFull::DropOldest => WhenFull::DropOldest,
+            settings::WhenFull::ExpiredFirst => WhenFull::ExpiredFirst,
+            settings::WhenFull::Reject => WhenFull::Reject,
+            settings::WhenFull::DropOldest => WhenFull::DropOldest,
         },
         age_max: seconds(devices.age_seconds_max),
         in_doubt_age_max: seconds(devices.in_doubt_seconds_max),
         releases_max: u8::try_from(devices.releases_max).unwrap_or(u8::MAX),
-        fifo: devices.order == config::DeliveryOrder::Fifo,
+        fifo: devices.order == settings::DeliveryOrder::Fifo,
         enrolment_key: devices.enrolment_key_file.as_deref().map(key).transpose()?,
     })
 }

@@ -11,9 +11,9 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::bucket::Bucket;
 use super::lobby::Lobby;
-use crate::config::Limits;
 use crate::core::Bodies;
 use crate::net::{DESCRIPTORS, Use};
+use crate::settings::Limits;
 
 /// Bytes that a device is given in one turn, and the smallest window.
 const QUANTUM: u64 = 16 * 1024;

@@ -8,10 +8,10 @@ use qmgr::{ReportKind, ReportMessage, report_message};
 
 use super::Open;
 use crate::clock;
-use crate::config::MessageContext;
 use crate::core::{DeadLetter, EXPIRED, EndedHere};
 use crate::remote::{Failed, RemoteSettings, is_temporary, qmgr_now};
 use crate::report::SourceReport;
+use crate::settings::MessageContext;
 
 /// What became of an entry.
 pub(super) enum Put {

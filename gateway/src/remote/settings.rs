@@ -6,7 +6,7 @@ use anyhow::Context;
 use mq_client::{ConnectOptions, Password};
 use mq_wire::{ApplName, QMgrName, QName};
 
-use crate::config::{Address, Config, MessageContext, PutsWhenStopped, SecretFile, SourceSection};
+use crate::settings::{Address, Config, MessageContext, PutsWhenStopped, SecretFile, SourceSection};
 
 /// How long connecting to one address may take, and any answer.
 const CONNECT_MAX: Duration = Duration::from_secs(15);

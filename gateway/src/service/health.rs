@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use mqsc::{Name, Pattern};
 
-use crate::config::Config;
 use crate::core::{CoreHealth, redrive_queue};
 use crate::net::{self, DESCRIPTORS};
 use crate::report::{HealthReport, StalledSource, StatusReport};
+use crate::settings::Config;
 use crate::source::{SourceKind, Sources};
 use crate::{clock, telemetry};
 

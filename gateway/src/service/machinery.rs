@@ -9,9 +9,9 @@ use store::{Batch, Recovered};
 
 use super::Identity;
 use crate::clock::Moment;
-use crate::config::{Config, SourceSection};
 use crate::core::{Machinery, Machines};
 use crate::device;
+use crate::settings::{Config, SourceSection};
 use crate::users::Users;
 
 /// Queue manager and area as the configuration wants them.

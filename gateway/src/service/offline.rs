@@ -12,9 +12,9 @@ use tokio::task::JoinHandle;
 use super::route::Ways;
 use super::{Parts, close, commands, start_chain, start_core};
 use crate::audit::Who;
-use crate::config::Config;
 use crate::core::{Command, Core, Lane};
 use crate::report::{MqscAnswer, MqscRequest, RouteReport};
+use crate::settings::Config;
 
 /// A way to open the journal.
 pub(super) type Open = fn(OpenOptions) -> Result<(Journal, Recovered), StoreError>;

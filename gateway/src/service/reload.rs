@@ -13,11 +13,11 @@ use tokio::sync::Mutex;
 use super::machinery::FromConfig;
 use super::start_chain;
 use crate::audit::{Entry, Who};
-use crate::config::{Config, Devices, Overrides, Section};
 use crate::core::{Command, CoreHandle, DeviceRights, Lane, Reconfiguration};
 use crate::device;
 use crate::remote::RemoteSettings;
 use crate::report::RemoveMode;
+use crate::settings::{Config, Devices, Overrides, Section};
 
 /// How the service was started.
 pub(crate) struct Invocation {

@@ -8,9 +8,9 @@ use mqsc::{Name, Pattern};
 use qmgr::RouteOutcome;
 
 use crate::clock;
-use crate::config::Config;
 use crate::core::{CoreHandle, Delivery};
 use crate::report::RouteReport;
+use crate::settings::Config;
 use crate::source::{Addressing, delivery};
 
 /// What ways depend on.

@@ -6,9 +6,9 @@ use std::net::SocketAddr;
 use anyhow::Context;
 use tokio::net::TcpListener;
 
-use crate::config::Config;
 use crate::net;
 use crate::report::Listeners;
+use crate::settings::Config;
 
 /// Where the service can be reached.
 pub(crate) struct Sockets {

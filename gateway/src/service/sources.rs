@@ -7,10 +7,10 @@ use mqe_exits::{Chain, Rule};
 use qmgr::Holder;
 
 use super::Parts;
-use crate::config::{Config, LOCAL_SOURCE, Segments};
 use crate::core::{BatchLimits, redrive_queue};
 use crate::outbox::OutboxTask;
 use crate::remote::RemoteSettings;
+use crate::settings::{Config, LOCAL_SOURCE, Segments};
 use crate::source::{
     Exits, Listener, LocalQueue, REDRIVE_SOURCE, RemoteQueue, SourceControl, SourceKind, Sources,
     Undelivered, Wanted,

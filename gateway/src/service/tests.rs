@@ -79,7 +79,7 @@ impl Running {
         let registry = Arc::new(Registry::with_shipped());
         let invocation = Invocation {
             file: Some(folder.path().join(reload::FILE)),
-            overrides: crate::config::Overrides::default(),
+            overrides: crate::settings::Overrides::default(),
             registry,
             is_tool: |_| false,
         };

@@ -39,9 +39,9 @@ use turmoil::Sim;
 pub(crate) use context::random;
 pub(crate) use net::{Listener, Stream, connect};
 
-use crate::config::Config;
 use crate::core::Announcer;
 use crate::core::tests::faulty::Disk;
+use crate::settings::Config;
 use application::Application;
 use context::{Guard, Sent, Target, roll};
 use device::{Device, DeviceDisk};

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::config::{Config, MessageContext, SourceSection};
+use crate::settings::{Config, MessageContext, SourceSection};
 
 /// The channel and the user, where the configuration names none.
 const CHANNEL: &str = "MQE.GATEWAY";

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use clap::Args;
 use mq_wire::Reason;
 
-use crate::config::suggestion;
+use crate::settings::suggestion;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  mqe-gateway mqrc 2085\n  mqe-gateway mqrc MQRC_UNKNOWN_OBJECT_NAME")]

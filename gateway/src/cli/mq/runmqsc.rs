@@ -20,10 +20,10 @@ use input::Input;
 use super::connect::{ADMIN_CHANNEL, ConnectArgs};
 use crate::cli::http::{ServiceArgs, path_part};
 use crate::cli::response;
-use crate::config::Config;
 use crate::report::definition_filter;
 use crate::report::{MqscAnswer, MqscRequest, RouteReport};
 use crate::service::Offline;
+use crate::settings::Config;
 
 /// Nothing could be done at all.
 const COULD_NOT_RUN: u8 = 20;

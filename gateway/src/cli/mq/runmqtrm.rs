@@ -20,8 +20,8 @@ use self::monitor::Monitor;
 use self::program::Manner;
 use super::connect::{ADMIN_CHANNEL, ConnectArgs};
 use crate::cli::block_on;
-use crate::config::Log;
 use crate::remote::{Backoff, is_shutdown};
+use crate::settings::Log;
 use crate::{clock, telemetry};
 
 /// An error ended it.

@@ -5,7 +5,7 @@ use mq_wire::{QMgrName, QName, UserId};
 use mqe::DeviceName;
 use mqe::area::matches;
 
-use crate::config::{Config, Destinations, Devices};
+use crate::settings::{Config, Destinations, Devices};
 
 /// The rights of all devices.
 #[derive(Debug)]

@@ -6,11 +6,11 @@ use mqe_exits::{Chain, Registry};
 
 use super::context;
 use super::net::Listener;
-use crate::config::{Config, Overrides};
 use crate::core::Announcer;
 use crate::core::tests::faulty::{Disk, Faulty};
 use crate::net;
 use crate::service::{Invocation, Service, Sockets, core_on, undelivered_rule};
+use crate::settings::{Config, Overrides};
 
 /// Milliseconds that a sync takes at most, and one in three.
 const SYNC_MAX: u64 = 4;

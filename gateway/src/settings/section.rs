@@ -76,14 +76,14 @@ macro_rules! section {
             }
         }
 
-        impl $crate::config::section::Section for $name {
+        impl $crate::settings::section::Section for $name {
             const NAME: &'static str = $title;
             const KEYS: &'static [&'static str] = &[$(stringify!($key)),+];
 
             fn set(&mut self, key: &str, value: &toml::de::DeValue<'_>) -> Result<(), String> {
                 match key {
                     $(stringify!($key) => {
-                        let read = <$ty as $crate::config::setting::Setting>::read(value);
+                        let read = <$ty as $crate::settings::setting::Setting>::read(value);
                         $(
                             let range: std::ops::RangeInclusive<$ty> = $range;
                             if let toml::de::DeValue::Integer(number) = value
@@ -102,14 +102,14 @@ macro_rules! section {
 
             fn shown(&self, key: &str) -> String {
                 match key {
-                    $(stringify!($key) => $crate::config::changes::Shown::shown(&self.$key),)+
+                    $(stringify!($key) => $crate::settings::changes::Shown::shown(&self.$key),)+
                     _ => String::new(),
                 }
             }
 
             fn rebase(&mut self, key: &str, folder: &std::path::Path) {
                 $(if key == stringify!($key) {
-                    $crate::config::setting::Setting::rebase(&mut self.$key, folder);
+                    $crate::settings::setting::Setting::rebase(&mut self.$key, folder);
                 })+
             }
         }

@@ -51,7 +51,7 @@ fn the_annotated_file_has_the_keys_of_the_code() {
         in_file.extend(value.as_table().unwrap().keys().map(|key| format!("{section}.{key}")));
     }
     let of_source = ("source", SourceSection::KEYS);
-    let all = sections().into_iter().chain([
+    let all = sections().iter().copied().chain([
         ("exit", EXIT_KEYS),
         of_source,
         ("peer", PeerSection::KEYS),

@@ -1,0 +1,466 @@
+//! The service's configuration.
+//!
+//! In increasing order of precedence, values come from the defaults, the file, the environment and the flags.
+//! Parsing reports every problem in a file, each with its location.
+
+mod admin;
+mod changes;
+mod class;
+mod nearest;
+mod peer;
+mod problem;
+mod secret_file;
+mod section;
+mod sections;
+mod setting;
+mod source;
+mod store;
+mod values;
+
+#[cfg(test)]
+mod tests;
+
+use std::net::SocketAddr;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use mq_wire::{QMgrName, QName};
+use mqe_exits::{DataOptions, DestinationRewrite, ExitConfig};
+use mqsc::Pattern;
+use serde::Deserialize;
+use serde::de::IntoDeserializer;
+use toml::Spanned;
+use toml::de::{DeTable, DeValue};
+
+pub use admin::Admin;
+pub use class::{Destinations, DeviceClass};
+pub use nearest::{nearest, suggestion};
+pub use peer::PeerSection;
+pub use problem::{Location, Problem, Problems, Source};
+pub use section::Section;
+pub use sections::{Devices, GatewaySection, Limits, Log, Park, QueueManager};
+pub use setting::Setting;
+pub use source::SourceSection;
+pub use store::StoreSection;
+pub use values::{
+    Address, Addresses, ByteOrder, DeliveryOrder, DevicePattern, LogFormat, LogLevel, MessageContext,
+    Onboarding, PutsWhenStopped, QueuePattern, Segments, Separator, WhenFull,
+};
+
+pub(crate) use secret_file::SecretFile;
+use section::read_section;
+
+/// The configuration file to read if none is specified.
+pub const DEFAULT_FILE: &str = "mqe-gateway.toml";
+
+/// The annotated configuration template, with every key, its default and a description.
+pub const ANNOTATED: &str = include_str!("../mqe-gateway.toml");
+
+/// The complete configuration.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Config {
+    /// `[queue_manager]`
+    pub queue_manager: QueueManager,
+    /// `[gateway]`
+    pub gateway: GatewaySection,
+    /// `[[source]]`
+    pub sources: Vec<SourceSection>,
+    /// `[[exit]]`, in chain order.
+    pub exits: Vec<ExitConfig>,
+    /// `[park]`
+    pub park: Park,
+    /// `[devices]`
+    pub devices: Devices,
+    /// `[[class]]`, in matching order.
+    pub classes: Vec<DeviceClass>,
+    /// `[[peer]]`
+    pub peers: Vec<PeerSection>,
+    /// `[store]`
+    pub store: StoreSection,
+    /// `[admin]`
+    pub admin: Admin,
+    /// `[log]`
+    pub log: Log,
+    /// `[limits]`
+    pub limits: Limits,
+    /// Whether other machines can connect without credentials while no user is defined. Set only by
+    /// `--insecure`.
+    pub insecure: bool,
+}
+
+impl Default for Config {
+    fn default() -> Self {
+        Self {
+            queue_manager: QueueManager::default(),
+            gateway: GatewaySection::default(),
+            sources: Vec::new(),
+            exits: vec![default_exit()],
+            park: Park::default(),
+            devices: Devices::default(),
+            classes: Vec::new(),
+            peers: Vec::new(),
+            store: StoreSection::default(),
+            admin: Admin::default(),
+            log: Log::default(),
+            limits: Limits::default(),
+            insecure: false,
+        }
+    }
+}
+
+/// Settings from flags and the environment. Unset values are `None`, empty or false.
+#[derive(Debug, Clone, Default)]
+pub struct Overrides {
+    /// The data directory.
+    pub data: Option<PathBuf>,
+    /// MQSC scripts to apply after those in the file.
+    pub mqsc: Vec<PathBuf>,
+    /// Whether startup continues when a script command fails.
+    pub mqsc_continue: bool,
+    /// Whether to omit the DEV objects.
+    pub no_dev_objects: bool,
+    /// Listen address for MQ clients.
+    pub listen_mq: Option<SocketAddr>,
+    /// Listen address for devices.
+    pub listen_devices: Option<SocketAddr>,
+    /// Listen address for the admin API.
+    pub listen_admin: Option<SocketAddr>,
+    /// The log format.
+    pub log_format: Option<LogFormat>,
+    /// Whether other machines can connect without credentials.
+    pub insecure: bool,
+}
+
+impl Config {
+    /// Loads the given file, or [`DEFAULT_FILE`] if none is given and it exists, and applies `overrides`.
+    pub fn load(file: Option<&Path>, overrides: &Overrides) -> Result<Self, Problems> {
+        let (_, config, problems) = Self::examine(file, overrides);
+        if problems.is_empty() { Ok(config) } else { Err(Problems(problems)) }
+    }
+
+    /// Like [`Config::load`], but returns the file that was read, the usable configuration and all problems.
+    pub fn examine(file: Option<&Path>, overrides: &Overrides) -> (Option<PathBuf>, Self, Vec<Problem>) {
+        let file = file_to_read(file);
+        let (mut config, mut problems) = file.as_deref().map(Self::read).unwrap_or_default();
+        config.apply(overrides);
+        problems.extend(config.contradictions());
+        (file, config, problems)
+    }
+
+    /// Parses text read from `file` and returns the configuration and its problems. Invalid keys keep their
+    /// defaults.
+    pub fn parse(file: &Path, text: &str) -> (Self, Vec<Problem>) {
+        let mut source = Source::new(file, text);
+        let (table, errors) = DeTable::parse_recoverable(text);
+        for error in errors {
+            source.problem(error.span().unwrap_or_default(), error.message());
+        }
+        let mut config = Self::default();
+        let mut tables: Vec<_> = table.get_ref().iter().collect();
+        // Classes come last: they begin with what [devices] says.
+        tables.sort_by_key(|(key, _)| key.get_ref() == DeviceClass::NAME);
+        for (key, value) in tables {
+            config.read_table(key, value, &mut source);
+        }
+        // In the order of the file, which tables do not keep.
+        source.problems.sort_by_key(|problem| problem.place.as_ref().map(|place| (place.line, place.column)));
+        (config, source.problems)
+    }
+
+    /// Returns the transmission queue that the gateway drains.
+    pub fn transmission_queue(&self) -> QName {
+        self.gateway.transmission_queue.unwrap_or(QName(self.gateway.name.0))
+    }
+
+    /// Names of further transmission queues that it drains.
+    pub(crate) fn further(&self) -> Arc<[Pattern]> {
+        self.gateway.further_transmission_queues.iter().map(|pattern| pattern.0).collect()
+    }
+
+    /// Returns the source whose outbox receives device puts with no queue manager name, or `None` for the
+    /// embedded queue manager.
+    pub fn device_puts(&self) -> Option<String> {
+        match self.gateway.device_puts.as_str() {
+            "" => self.sources.first().map(|source| self.source_name(source)),
+            LOCAL_SOURCE => None,
+            name => Some(name.to_owned()),
+        }
+    }
+
+    /// Returns the gateway's name followed by its aliases.
+    pub fn gateway_names(&self) -> Arc<[QMgrName]> {
+        std::iter::once(self.gateway.name).chain(self.gateway.aliases.iter().copied()).collect()
+    }
+
+    /// Returns the effective exit chain. `destination-rewrite` uses the gateway's separator unless its data
+    /// sets one.
+    pub fn chain(&self) -> Vec<ExitConfig> {
+        let with_separator = |exit: &ExitConfig| {
+            let named = DataOptions::parse(&exit.data).is_ok_and(|mut options| options.take("sep").is_some());
+            if exit.kind != DestinationRewrite::KIND || named {
+                return exit.clone();
+            }
+            exit.clone().with_data(format!("sep={} {}", self.gateway.separator, exit.data).trim_end())
+        };
+        self.exits.iter().map(with_separator).collect()
+    }
+
+    /// Returns the effective onboarding mode, which is never [`Onboarding::Auto`].
+    pub fn onboarding(&self) -> Onboarding {
+        match self.devices.onboarding {
+            Onboarding::Auto if self.devices.listen.ip().is_loopback() && self.queue_manager.dev_objects => {
+                Onboarding::Pattern
+            }
+            Onboarding::Auto => Onboarding::Registered,
+            chosen => chosen,
+        }
+    }
+
+    /// Returns the section name and address of each listener that other machines can reach. The device
+    /// listener is omitted if it requires tokens.
+    pub fn exposed(&self) -> Vec<(&'static str, SocketAddr)> {
+        let reachable = self.listeners().into_iter().filter(|(_, address)| !address.ip().is_loopback());
+        reachable.filter(|(section, _)| !(*section == Devices::NAME && self.requires_tokens())).collect()
+    }
+
+    fn listeners(&self) -> [(&'static str, SocketAddr); 3] {
+        [
+            (QueueManager::NAME, self.queue_manager.listen),
+            (Devices::NAME, self.devices.listen),
+            (Admin::NAME, self.admin.listen),
+        ]
+    }
+
+    fn read(file: &Path) -> (Self, Vec<Problem>) {
+        match std::fs::read_to_string(file) {
+            Ok(text) => Self::parse(file, &text),
+            Err(error) => {
+                let message = format!("cannot read the configuration {}: {error}", file.display());
+                (Self::default(), vec![Problem::of_values(message)])
+            }
+        }
+    }
+
+    fn read_table(
+        &mut self,
+        key: &Spanned<impl AsRef<str>>,
+        value: &Spanned<DeValue<'_>>,
+        source: &mut Source<'_>,
+    ) {
+        match key.get_ref().as_ref() {
+            "exit" => self.exits = read_exits(value, source),
+            SourceSection::NAME => self.sources = read_sources(value, source),
+            DeviceClass::NAME => self.read_classes(value, source),
+            PeerSection::NAME => self.read_peers(value, source),
+            "auth" => source.problem(
+                key.span(),
+                "[auth] is not supported: manage users with `mqe-gateway users` and permissions with MQSC",
+            ),
+            "tls" => source.problem(key.span(), "[tls] is not supported by this version; remove the section"),
+            name => self.read_single_table(name, key.span(), value, source),
+        }
+    }
+
+    /// Reads a section that occurs once. `span` is the location of its name.
+    fn read_single_table(
+        &mut self,
+        name: &str,
+        span: Range<usize>,
+        value: &Spanned<DeValue<'_>>,
+        source: &mut Source<'_>,
+    ) {
+        let known: Vec<&str> = sections()
+            .iter()
+            .map(|(name, _)| *name)
+            .chain(["exit", SourceSection::NAME, DeviceClass::NAME, PeerSection::NAME])
+            .collect();
+        if !known.contains(&name) {
+            let near = suggestion(name, known.iter().copied());
+            let near = if near.is_empty() { format!("; expected one of {}", known.join(", ")) } else { near };
+            source.problem(span, format!("unknown section `{name}`{near}"));
+            return;
+        }
+        let DeValue::Table(table) = value.get_ref() else {
+            source.problem(value.span(), format!("`{name}` is a section: write [{name}] above its keys"));
+            return;
+        };
+        match name {
+            QueueManager::NAME => self.queue_manager = read_section(table, source),
+            GatewaySection::NAME => self.gateway = read_section(table, source),
+            Park::NAME => self.park = read_section(table, source),
+            Devices::NAME => self.devices = read_section(table, source),
+            StoreSection::NAME => self.store = read_section(table, source),
+            Admin::NAME => self.admin = read_section(table, source),
+            Log::NAME => self.log = read_section(table, source),
+            Limits::NAME => self.limits = read_section(table, source),
+            _ => {}
+        }
+    }
+
+    fn apply(&mut self, overrides: &Overrides) {
+        let Overrides { data, mqsc, mqsc_continue, no_dev_objects, .. } = overrides;
+        if let Some(data) = data {
+            self.store.directory.clone_from(data);
+        }
+        self.queue_manager.mqsc.extend_from_slice(mqsc);
+        self.queue_manager.mqsc_continue |= mqsc_continue;
+        self.queue_manager.dev_objects &= !no_dev_objects;
+        self.queue_manager.listen = overrides.listen_mq.unwrap_or(self.queue_manager.listen);
+        self.devices.listen = overrides.listen_devices.unwrap_or(self.devices.listen);
+        self.admin.listen = overrides.listen_admin.unwrap_or(self.admin.listen);
+        self.log.format = overrides.log_format.unwrap_or(self.log.format);
+        self.insecure |= overrides.insecure;
+    }
+
+    /// What fits each by itself, but not together.
+    fn contradictions(&self) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        let listeners = self.listeners();
+        for (index, (name, address)) in listeners.iter().enumerate() {
+            for (other, same) in &listeners[..index] {
+                if address == same && address.port() != 0 {
+                    let message =
+                        format!("[{other}] and [{name}] both listen on {address}; change one of the ports");
+                    problems.push(Problem::of_values(message));
+                }
+            }
+        }
+        if self.queue_manager.name == self.gateway.name {
+            let name = self.gateway.name;
+            let message = format!(
+                "the queue manager and the gateway are both named {name}: messages for {name} would stay \
+                 in the queue manager"
+            );
+            problems.push(Problem::of_values(message));
+        }
+        self.contradictions_of_sources(&mut problems);
+        self.contradictions_of_devices(&mut problems);
+        self.contradictions_of_peers(&mut problems);
+        for (index, exit) in self.exits.iter().enumerate() {
+            let name = exit.display_name();
+            if self.exits[..index].iter().any(|before| before.display_name() == name) {
+                problems.push(Problem::of_values(format!("two exits are named {name:?}; rename one")));
+            }
+        }
+        problems
+    }
+
+    fn contradictions_of_sources(&self, problems: &mut Vec<Problem>) {
+        let mut problem = |message: String| problems.push(Problem::of_values(message));
+        for (index, source) in self.sources.iter().enumerate() {
+            let name = self.source_name(source);
+            let before = &self.sources[..index];
+            if name == LOCAL_SOURCE || before.iter().any(|other| self.source_name(other) == name) {
+                problem(format!("two sources are named {name:?}; rename one"));
+            }
+            if source.connect.0.is_empty() {
+                problem(format!("source {name:?} has no address; set connect = \"CHANNEL/TCP/host(1414)\""));
+            }
+            let queue = |source: &SourceSection| {
+                (source.queue_manager, source.connect.clone(), self.transmission_queue_of(source))
+            };
+            if before.iter().any(|other| queue(other) == queue(source)) {
+                let queue = self.transmission_queue_of(source);
+                problem(format!("two sources drain {queue} on the same queue manager; remove one"));
+            }
+        }
+        let target = self.gateway.device_puts.as_str();
+        let known = |target: &str| self.sources.iter().any(|source| self.source_name(source) == target);
+        if !target.is_empty() && target != LOCAL_SOURCE && !known(target) {
+            problem(format!("[gateway] device_puts: unknown source {target:?}"));
+        }
+    }
+
+    /// Returns the effective name of a source.
+    pub fn source_name(&self, source: &SourceSection) -> String {
+        if source.name.is_empty() {
+            self.transmission_queue_of(source).to_string()
+        } else {
+            source.name.clone()
+        }
+    }
+
+    /// Returns the transmission queue that a source drains.
+    pub fn transmission_queue_of(&self, source: &SourceSection) -> QName {
+        source.transmission_queue.unwrap_or(QName(self.gateway.name.0))
+    }
+}
+
+/// The name of the source that drains the embedded queue manager's transmission queue.
+pub const LOCAL_SOURCE: &str = "local";
+
+/// Returns the sections and their keys.
+pub fn sections() -> &'static [(&'static str, &'static [&'static str])] {
+    &[
+        (QueueManager::NAME, QueueManager::KEYS),
+        (GatewaySection::NAME, GatewaySection::KEYS),
+        (Park::NAME, Park::KEYS),
+        (Devices::NAME, Devices::KEYS),
+        (StoreSection::NAME, StoreSection::KEYS),
+        (Admin::NAME, Admin::KEYS),
+        (Log::NAME, Log::KEYS),
+        (Limits::NAME, Limits::KEYS),
+    ]
+}
+
+/// The file that is named, else the default one if it is there.
+pub(crate) fn file_to_read(named: Option<&Path>) -> Option<PathBuf> {
+    named.or_else(|| Some(Path::new(DEFAULT_FILE)).filter(|file| file.exists())).map(Path::to_owned)
+}
+
+/// The chain where the file has none: the exit that makes queue and device of `QUEUE%DEVICE`.
+fn default_exit() -> ExitConfig {
+    ExitConfig::new(DestinationRewrite::KIND)
+}
+
+/// Reads the `[[source]]` tables.
+fn read_sources(value: &Spanned<DeValue<'_>>, source: &mut Source<'_>) -> Vec<SourceSection> {
+    let DeValue::Array(tables) = value.get_ref() else {
+        source
+            .problem(value.span(), "`source` must be an array of tables; start each source with [[source]]");
+        return Vec::new();
+    };
+    let mut sources = Vec::new();
+    for table in tables {
+        match table.get_ref() {
+            DeValue::Table(keys) => sources.push(read_section(keys, source)),
+            _ => source.problem(table.span(), "a source must be a table; start it with [[source]]"),
+        }
+    }
+    sources
+}
+
+/// Reads the `[[exit]]` tables.
+fn read_exits(value: &Spanned<DeValue<'_>>, source: &mut Source<'_>) -> Vec<ExitConfig> {
+    let DeValue::Array(tables) = value.get_ref() else {
+        source.problem(value.span(), "`exit` must be an array of tables; start each exit with [[exit]]");
+        return Vec::new();
+    };
+    let mut exits = Vec::new();
+    for table in tables {
+        match ExitConfig::deserialize(table.clone().into_deserializer()) {
+            Ok(exit) => exits.push(exit),
+            Err(error) => {
+                let message = format!("[[exit]] {}", explain(error.message()));
+                source.problem(error.span().unwrap_or(table.span()), message);
+            }
+        }
+    }
+    exits
+}
+
+/// serde's sentence about an unknown word, with the nearest known one.
+fn explain(message: &str) -> String {
+    let message = message.replace("unknown field", "unknown key").replace("unknown variant", "unknown value");
+    let mut words = message.split('`').skip(1).step_by(2);
+    match (message.starts_with("unknown "), words.next()) {
+        (true, Some(unknown)) => match nearest(unknown, words) {
+            Some(known) => {
+                format!("{}, did you mean `{known}`?", message.split(',').next().unwrap_or(&message))
+            }
+            None => message,
+        },
+        _ => message,
+    }
+}
