@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use mq_wire::QMgrName;
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Interval, MissedTickBehavior};
 
 use super::seats::{Call, Seats, Watch};
 use super::{ChannelContext, EndedByExit, ExitPoint, NamedExit};
@@ -47,8 +48,13 @@ impl ExitHost {
         let watch = self.watch(&named)?;
         let jobs = spawn(Seats::new(channel, Arc::clone(&watch)))
             .map_err(|error| EndedByExit::Failed { exit: first, error: ExitError::Thread(error) })?;
-        let mut exits =
-            ChannelExits { running: Some(Running { jobs, watch }), named: named.clone(), space: 0 };
+        let mut looks = tokio::time::interval(LOOK_EVERY);
+        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut exits = ChannelExits {
+            running: Some(Running { jobs, watch, looks: looks.into() }),
+            named: named.clone(),
+            space: 0,
+        };
         let (registry, names) = (Arc::clone(&self.registry), Arc::clone(&self.gateway_names));
         exits.space = exits
             .run(move |seats| Box::pin(async move { seats.start(named, &registry, &names).await }))
@@ -87,6 +93,8 @@ struct Running {
     /// A channel waits for each job before it gives the next.
     jobs: mpsc::UnboundedSender<Job>,
     watch: Arc<Watch>,
+    /// One timer for all jobs: setting a new one would wake another worker of the runtime each time.
+    looks: tokio::sync::Mutex<Interval>,
 }
 
 impl ChannelExits {
@@ -132,20 +140,24 @@ impl ChannelExits {
         &self,
         work: impl for<'a> FnOnce(&'a mut Seats) -> Call<'a, Result<T, EndedByExit>> + Send + 'static,
     ) -> Result<T, EndedByExit> {
-        let (Some(Running { jobs, watch }), Some(first)) = (&self.running, self.named.first()) else {
+        let (Some(Running { jobs, watch, looks }), Some(first)) = (&self.running, self.named.first()) else {
             return Ok(T::default());
         };
         let (reply, mut answer) = oneshot::channel();
         // A thread that is gone drops the job, and with it the way back.
         let _ = jobs.send(Box::new(|seats| Box::pin(async { drop(reply.send(work(seats).await)) })));
+        let mut looks = looks.lock().await;
         loop {
             if let Some((exit, error)) = watch.hung() {
                 return Err(EndedByExit::Failed { exit, error });
             }
-            if let Ok(answered) = tokio::time::timeout(LOOK_EVERY, &mut answer).await {
-                let gone = || ExitError::failed("the exit's thread has stopped");
-                return answered
-                    .map_err(|_| EndedByExit::Failed { exit: Arc::clone(first), error: gone() })?;
+            tokio::select! {
+                biased;
+                answered = &mut answer => {
+                    let gone = || ExitError::failed("the exit's thread has stopped");
+                    return answered.map_err(|_| EndedByExit::Failed { exit: Arc::clone(first), error: gone() })?;
+                }
+                _ = looks.tick() => {}
             }
         }
     }

@@ -1,9 +1,18 @@
-//! Which exits a definition names, and which there are. Running them is `mqe_exits::channel`'s.
+//! Which exits a definition names, which there are, and how much they are given at once. `mqe_exits::channel` runs them.
 
+use std::pin::pin;
+use std::task::Poll;
+
+use bytes::{Bytes, BytesMut};
 use mqe_exits::Registry;
 use mqe_exits::channel::{ExitPoint, NamedExit};
 use mqsc::{Attribute, Attributes};
 use qmgr::ExitNames;
+
+use crate::net::Pipe;
+
+/// Bytes that are collected for one call to the exits' thread. Each call costs two context switches.
+pub(super) const EXIT_CALL_BYTES: usize = 256 * 1024;
 
 /// Each point of a channel with the attributes for names and data, in the order in which exits start.
 const POINTS: [(ExitPoint, Attribute, Attribute); 5] = [
@@ -31,4 +40,17 @@ pub(crate) fn exit_names(registry: &Registry) -> ExitNames {
         .chain([(ExitPoint::AutoDefinition, Attribute::CHADEXIT)]);
     let kinds = |point| registry.kinds_at(point).into_iter().map(str::to_owned).collect();
     ExitNames(points.map(|(point, attribute)| (attribute, kinds(point))).collect())
+}
+
+/// Appends what the socket has ready to `bytes`. Never suspends, so the caller's read stays cancel safe. After an error the pipe
+/// reports its end at the next read.
+pub(super) async fn with_waiting(mut bytes: Bytes, pipe: &mut Pipe) -> Bytes {
+    while bytes.len() < EXIT_CALL_BYTES {
+        let ready = std::future::poll_fn(|context| Poll::Ready(pin!(pipe.read()).poll(context))).await;
+        let Poll::Ready(Ok(Some(more))) = ready else { break };
+        let mut all = BytesMut::from(bytes);
+        all.extend_from_slice(&more);
+        bytes = all.freeze();
+    }
+    bytes
 }

@@ -11,6 +11,7 @@ use mqsc::{Attribute, Attributes};
 use qmgr::Traffic;
 
 use super::error::ChannelError;
+use super::exits::{EXIT_CALL_BYTES, with_waiting};
 use super::{ChannelServer, named_exits};
 use crate::net::Pipe;
 
@@ -60,12 +61,12 @@ impl Link {
         if !self.early.is_empty() {
             return Ok(Some(std::mem::take(&mut self.early)));
         }
-        let read = self.pipe.read().await?;
-        if let Some(bytes) = &read {
-            self.traffic.bytes_received += bytes.len() as u64;
-            self.traffic.buffers_received += 1;
-        }
-        Ok(read)
+        let Some(bytes) = self.pipe.read().await? else { return Ok(None) };
+        let calls_exits = self.passes(ExitPoint::Receive).or(self.passes(ExitPoint::Message)).is_some();
+        let bytes = if calls_exits { with_waiting(bytes, &mut self.pipe).await } else { bytes };
+        self.traffic.bytes_received += bytes.len() as u64;
+        self.traffic.buffers_received += 1;
+        Ok(Some(bytes))
     }
 
     /// What the receive exits make of what was read.
@@ -83,7 +84,13 @@ impl Link {
     ) -> Result<(), ChannelError> {
         while let Some(mut bytes) = next() {
             if let Some(bytes_max) = self.passes(ExitPoint::Send) {
-                let segments = whole_segments(&mut bytes.into()).map_err(io::Error::other)?;
+                let mut all = BytesMut::from(bytes);
+                while all.len() < EXIT_CALL_BYTES
+                    && let Some(more) = next()
+                {
+                    all.extend_from_slice(&more);
+                }
+                let segments = whole_segments(&mut all).map_err(io::Error::other)?;
                 bytes = self.exits.segments(ExitPoint::Send, segments, bytes_max).await?;
             }
             self.traffic.bytes_sent += bytes.len() as u64;

@@ -117,7 +117,7 @@ impl Receiving<'_> {
         for Received { in_batch, header, data: body } in received {
             let mut message = ChannelMessage { in_batch, header, body, file: None };
             if let Some(Err(Suppressed { reason, why })) =
-                outcomes.next().map(|outcome| adopt(&mut message, outcome?))
+                outcomes.next().map(|changed| changed?.map_or(Ok(()), |changed| adopt(&mut message, changed)))
             {
                 self.put(std::mem::take(&mut passed)).await?;
                 self.give_up(message, reason, &why).await?;
@@ -130,17 +130,24 @@ impl Receiving<'_> {
         self.put(passed).await
     }
 
-    /// What the message exits make of each; nothing if there are none.
+    /// Runs the message exits, if there are any. A message that they left unchanged is `None`.
     async fn exits(
         &self,
         received: &[Received],
-    ) -> Result<Vec<Result<ExitMessage, Suppressed>>, ChannelError> {
+    ) -> Result<Vec<Result<Option<ExitMessage>, Suppressed>>, ChannelError> {
         if !self.link.exits.has(ExitPoint::Message) {
             return Ok(Vec::new());
         }
         let origin = self.channel.origin();
         let wrap = |message: &Received| ExitMessage::wrap(origin.clone(), &message.header, &message.data);
-        Ok(self.link.exits.messages(received.iter().map(wrap).collect()).await?)
+        let wrapped: Vec<_> = received.iter().map(wrap).collect();
+        // While the original is held, an exit that changes the bytes works on a copy at another address.
+        let outcomes = self.link.exits.messages(wrapped.clone()).await?;
+        let changed = |(outcome, original): (Result<ExitMessage, _>, &ExitMessage)| {
+            outcome
+                .map(|passed| Some(passed).filter(|passed| !std::ptr::eq(passed.bytes(), original.bytes())))
+        };
+        Ok(outcomes.into_iter().zip(&wrapped).map(changed).collect())
     }
 
     async fn put(&mut self, mut messages: VecDeque<ChannelMessage>) -> Result<(), ChannelError> {
