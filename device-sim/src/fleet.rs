@@ -23,6 +23,7 @@ mod pattern;
 mod payload;
 mod putter;
 mod report;
+mod room;
 mod shared;
 mod tokens;
 mod units;

@@ -230,6 +230,7 @@ impl Player {
             if first.is_none() && has_all && status.settled {
                 return Ok(Turn::Done);
             }
+            let put_at = self.put_at;
             let moved = tokio::select! {
                 biased;
                 () = until(crash_at) => return Ok(Turn::Crash),
@@ -240,10 +241,10 @@ impl Player {
                     self.application.take(device, messages).await?;
                     count
                 }
-                () = until(self.put_at), if may_put => {
+                count = async { until(put_at).await; shared.room.take(to_put).await }, if may_put => {
                     self.put_at = None;
-                    self.application.put(device, to_put).await?;
-                    to_put
+                    self.application.put(device, count).await?;
+                    count
                 }
                 _ = watch.changed() => 0,
                 () = time::sleep(IDLE), if is_scarce && status.ready && status.settled => return Ok(Turn::Away(off)),

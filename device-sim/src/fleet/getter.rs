@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mq_client::ClientError;
-use mq_wire::{GetOptions, Mqgmo, Mqmd, Mqod, OpenOptions};
+use mq_client::{ClientError, Connection};
+use mq_wire::{GetOptions, Mqgmo, Mqmd, Mqod, OpenOptions, Selector};
 use tokio::time;
 
 use super::books::Work;
@@ -50,6 +50,9 @@ async fn attempt(shared: &Shared, worker: u32, units: &mut Units) -> Result<usiz
     let options = &shared.options;
     let od = Mqod { object_name: options.reply_queue.into(), ..Mqod::default() };
     let Open { connection, replies, .. } = units.open()?;
+    if !shared.room.is_known() {
+        shared.room.set_capacity(max_depth(connection, od.clone()).await);
+    }
     let handle = match *replies {
         Some(handle) => handle,
         None => match connection.open(od, OpenOptions::INPUT_SHARED | OpenOptions::FAIL_IF_QUIESCING).await {
@@ -70,7 +73,16 @@ async fn attempt(shared: &Shared, worker: u32, units: &mut Units) -> Result<usiz
         0 => units.back_out().await?,
         _ => units.commit(Work { got, ..Work::default() }).await?,
     }
+    // After a wait in vain, the places that are still taken belong to puts that are delayed or lost with a device's store.
+    shared.room.give_back(if count == 0 { usize::MAX } else { count });
     Ok(count)
+}
+
+/// Returns MAXDEPTH, if the queue has one and the user may inquire it.
+async fn max_depth(connection: &mut Connection, od: Mqod) -> Option<usize> {
+    let handle = connection.open(od, OpenOptions::INQUIRE).await.ok()?.handle;
+    let inquired = connection.inquire(handle, vec![Selector::IA_MAX_Q_DEPTH], 0).await.ok()?;
+    usize::try_from(*inquired.ints.first()?).ok()
 }
 
 async fn next(

@@ -83,7 +83,9 @@ impl Label {
         let mut state = run ^ (u64::from(*device) << 40) ^ (u64::from(*queue) << 32) ^ u64::from(*sequence);
         while out.len() < size {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            out.put_u8(b'a' + ((state >> 33) % 26) as u8);
+            // Eight letters from a to p at a time.
+            let letters = ((state >> 4) & 0x0F0F_0F0F_0F0F_0F0F) + u64::from_ne_bytes([b'a'; 8]);
+            out.put_slice(&letters.to_be_bytes()[..(size - out.len()).min(8)]);
         }
         let covered = MARK.len() + CHECKSUM_BYTES;
         let checksum = format!("{:08x}", crc32fast::hash(&out[covered..]));

@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use mq_client::{AsyncPuts, ClientError, Connection};
 use mq_wire::{
-    Ccsid, Chars, Mqmd, Mqod, Mqpmo, MsgType, ObjectName, Persistence, PutOptions, QMgrName, ReportOptions,
+    Ccsid, Chars, Mqmd, Mqod, Mqpmo, MsgType, ObjectName, Persistence, PutOptions, Reason, ReportOptions,
 };
 use tokio::time;
 
@@ -16,6 +17,10 @@ use super::units::{Failed, Open, Units};
 
 /// Pause before a unit of work that was backed out is tried again.
 const PAUSE: Duration = Duration::from_millis(50);
+/// The first pause after a full queue. It doubles up to [`PAUSE`].
+const FULL_PAUSE_FIRST: Duration = Duration::from_millis(2);
+/// Bytes of asynchronous puts that are sent in one write.
+const GATHERED_BYTES_MAX: usize = 64 * 1024;
 
 /// Puts the messages of every `mq_connections`th device.
 pub(super) async fn run(shared: Arc<Shared>, worker: u32) -> anyhow::Result<()> {
@@ -46,12 +51,18 @@ pub(super) async fn run(shared: Arc<Shared>, worker: u32) -> anyhow::Result<()> 
 
 /// One unit of work, until it is committed.
 async fn put(shared: &Shared, units: &mut Units, items: &[Id]) -> anyhow::Result<()> {
+    let mut full_pause = FULL_PAUSE_FIRST;
     loop {
         let mut in_unit = 0;
         let attempted = attempt(shared, units, items, &mut in_unit).await;
         shared.progress.in_unit.fetch_sub(in_unit, Ordering::Relaxed);
         match attempted {
-            Ok(()) => break,
+            Ok(Attempt::Committed) => break,
+            Ok(Attempt::QueueFull) => {
+                shared.note_trouble("the putting application found its queue full");
+                time::sleep(full_pause).await;
+                full_pause = PAUSE.min(full_pause * 2);
+            }
             Err(Failed::For(error)) => return Err(error),
             Err(Failed::InDoubt) => {
                 shared.note_trouble("a unit of work of the putting application was in doubt");
@@ -65,12 +76,50 @@ async fn put(shared: &Shared, units: &mut Units, items: &[Id]) -> anyhow::Result
     Ok(())
 }
 
-async fn attempt(shared: &Shared, units: &mut Units, items: &[Id], in_unit: &mut u64) -> Result<(), Failed> {
+enum Attempt {
+    Committed,
+    /// The unit of work was backed out, and the connection is still good.
+    QueueFull,
+}
+
+async fn attempt(
+    shared: &Shared,
+    units: &mut Units,
+    items: &[Id],
+    in_unit: &mut u64,
+) -> Result<Attempt, Failed> {
     units.begin().await?;
+    let Open { connection, .. } = units.open()?;
+    if let Err((to, error)) = put_all(shared, connection, items).await {
+        if error.reason() != Reason::Q_FULL {
+            return Err(units.failed(format!("cannot put to {to} at {}", shared.options.via), error));
+        }
+        // Reading the counts resets them.
+        if let Err(error) = connection.stat().await {
+            return Err(units.failed("cannot check the puts", error));
+        }
+        return units.back_out().await.map(|()| Attempt::QueueFull);
+    }
+    *in_unit = items.len() as u64;
+    shared.progress.in_unit.fetch_add(*in_unit, Ordering::Relaxed);
+    if shared.options.holds_units {
+        pace(shared, items).await;
+    }
+    units.commit(Work { sent: items.to_vec(), ..Work::default() }).await.map(|()| Attempt::Committed)
+}
+
+/// Puts asynchronously where the queue manager allows it, and checks the outcome with MQSTAT. An error names the queue.
+async fn put_all(
+    shared: &Shared,
+    connection: &mut Connection,
+    items: &[Id],
+) -> Result<(), (ObjectName, ClientError)> {
+    connection.gather_puts(GATHERED_BYTES_MAX);
+    let mut unanswered = None;
     for item in items {
-        let Open { connection, .. } = units.open()?;
         let (stream, _) = *item;
-        let (od, to) = address(shared, stream);
+        let od = address(shared, stream);
+        let to = od.object_name;
         let mut md = Mqmd {
             format: Chars::cut("MQSTR"),
             ccsid: Ccsid::UTF_8,
@@ -83,19 +132,21 @@ async fn attempt(shared: &Shared, units: &mut Units, items: &[Id], in_unit: &mut
             md.report = ReportOptions::PASS_CORREL_ID;
             md.correl_id = shared.correl_id(stream.device % shared.options.mq_connections);
         }
-        let options = PutOptions::SYNCPOINT | PutOptions::NEW_MSG_ID | PutOptions::FAIL_IF_QUIESCING;
+        let options = PutOptions::SYNCPOINT
+            | PutOptions::NEW_MSG_ID
+            | PutOptions::FAIL_IF_QUIESCING
+            | PutOptions::ASYNC_RESPONSE;
         let pmo = Mqpmo { options, ..Mqpmo::default() };
         let payload = shared.payload(*item, shared.elapsed_us());
-        if let Err(error) = connection.put1(od, md, pmo, payload).await {
-            return Err(units.failed(format!("cannot put to {to}"), error));
+        if !connection.put1(od, md, pmo, payload).await.map_err(|error| (to, error))?.answered {
+            unanswered = Some(to);
         }
-        *in_unit += 1;
-        shared.progress.in_unit.fetch_add(1, Ordering::Relaxed);
     }
-    if shared.options.holds_units {
-        pace(shared, items).await;
+    let Some(last) = unanswered else { return Ok(()) };
+    match connection.stat().await.map_err(|error| (last, error))? {
+        AsyncPuts { failures: 0, .. } => Ok(()),
+        AsyncPuts { reason, object, .. } => Err((object.name, ClientError::Call { call: "MQPUT1", reason })),
     }
-    units.commit(Work { sent: items.to_vec(), ..Work::default() }).await
 }
 
 async fn pace(shared: &Shared, items: &[Id]) {
@@ -106,14 +157,11 @@ async fn pace(shared: &Shared, items: &[Id]) {
     }
 }
 
-fn address(shared: &Shared, stream: Stream) -> (Mqod, String) {
+fn address(shared: &Shared, stream: Stream) -> Mqod {
     let options = &shared.options;
     let Stream { device, queue, .. } = stream;
     let name =
         format!("{}{}{}{device:05}", options.queue_text(queue), options.separator, options.device_prefix);
-    let via: QMgrName = options.via;
-    let to = format!("{name} at {via}");
     // The options were checked: names of the highest numbers are names.
-    let od = Mqod { object_name: ObjectName(Chars::cut(&name)), object_q_mgr_name: via, ..Mqod::default() };
-    (od, to)
+    Mqod { object_name: ObjectName(Chars::cut(&name)), object_q_mgr_name: options.via, ..Mqod::default() }
 }

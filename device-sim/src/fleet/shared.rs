@@ -19,6 +19,7 @@ use super::journal::{Head, Journal};
 use super::options::FleetOptions;
 use super::pattern::Pace;
 use super::payload::{Id, Label, Way};
+use super::room::Room;
 use crate::proxy::Proxy;
 
 /// How far a fleet is.
@@ -82,6 +83,7 @@ pub(super) struct Shared {
     trouble: Mutex<Option<String>>,
     pub(super) progress: Arc<Progress>,
     pub(super) hardships: Hardships,
+    pub(super) room: Room,
     pub(super) all_put: watch::Sender<bool>,
     pub(super) devices_done: watch::Sender<bool>,
 }
@@ -122,6 +124,7 @@ impl Shared {
             trouble: Mutex::default(),
             progress: Arc::clone(&options.progress),
             hardships: Hardships::default(),
+            room: Room::new(),
             all_put: watch::Sender::new(false),
             devices_done: watch::Sender::new(false),
             options,

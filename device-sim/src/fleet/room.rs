@@ -1,0 +1,63 @@
+//! Paces the devices' puts to the capacity of the queue they go to.
+//!
+//! The gateway answers a put to a full queue with a pause of a second or more, during which the application empties the
+//! queue and then idles. Waiting here instead resumes the devices as soon as there is room.
+
+use std::sync::OnceLock;
+
+use tokio::sync::Semaphore;
+
+/// Free places on the queue. There are none until its capacity is known.
+#[derive(Debug)]
+pub(super) struct Room {
+    free: Semaphore,
+    capacity: OnceLock<usize>,
+}
+
+impl Room {
+    pub(super) fn new() -> Self {
+        Self { free: Semaphore::new(0), capacity: OnceLock::new() }
+    }
+
+    pub(super) fn is_known(&self) -> bool {
+        self.capacity.get().is_some()
+    }
+
+    /// Sets the capacity, once. `None` is unlimited.
+    pub(super) fn set_capacity(&self, capacity: Option<usize>) {
+        let unlimited = Semaphore::MAX_PERMITS / 2;
+        if self.capacity.set(capacity.unwrap_or(unlimited).clamp(1, unlimited)).is_ok() {
+            self.give_back(usize::MAX);
+        }
+    }
+
+    /// Waits for room for up to `wanted` messages, and returns for how many it took. Cancel safe.
+    pub(super) async fn take(&self, wanted: u64) -> u64 {
+        if let Ok(first) = self.free.acquire().await {
+            first.forget();
+        }
+        1 + self.free.forget_permits(wanted.saturating_sub(1) as usize) as u64
+    }
+
+    /// Frees up to `count` places, within the capacity.
+    pub(super) fn give_back(&self, count: usize) {
+        let capacity = self.capacity.get().copied().unwrap_or(0);
+        self.free.add_permits(count.min(capacity.saturating_sub(self.free.available_permits())));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn no_more_is_taken_than_the_queue_holds() {
+        let room = Room::new();
+        room.set_capacity(Some(20));
+        assert_eq!([room.take(16).await, room.take(16).await], [16, 4]);
+        room.give_back(3);
+        assert_eq!(room.take(16).await, 3);
+        room.give_back(usize::MAX);
+        assert_eq!(room.take(100).await, 20);
+    }
+}
