@@ -6,8 +6,12 @@
 //!
 //! `cargo bench -p integration-tests --bench end_to_end [-- short]`; the short form moves a fifth of the messages, and is over in
 //! a minute or two. The data directory is in the folder for temporary files (`TMPDIR`); one in memory proves nothing.
+//!
+//! The arguments `baseline`, `slow-link` and `latency` run the measures of `compared` instead.
 
 #![expect(clippy::unwrap_used, reason = "a bench stops at the first surprise")]
+
+mod compared;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -96,11 +100,13 @@ fn defined(device: usize) -> (String, String) {
 struct Applications {
     options: ConnectOptions,
     destination: Destination,
+    put_options: PutOptions,
 }
 
 impl Applications {
     fn at(service: &Service) -> Self {
-        Self { options: service.connect_options("DEV.APP.SVRCONN"), destination: rewritten }
+        let options = service.connect_options("DEV.APP.SVRCONN");
+        Self { options, destination: rewritten, put_options: PutOptions::SYNCPOINT }
     }
 
     fn open(&self, app: &mut Mq, device: usize) -> i32 {
@@ -111,8 +117,11 @@ impl Applications {
 
 fn main() {
     let part = if std::env::args().any(|arg| arg == "short") { SHORT } else { 1 };
-    let mut service = Service::start(GATEWAY);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
+    if compared::run_selected(&runtime) {
+        return;
+    }
+    let mut service = Service::start(GATEWAY);
     let counts = fleet(&runtime, &service);
     let confirmed = || confirmed(&counts);
     let mut single = Figures::default();
@@ -175,8 +184,7 @@ fn none_and_five(runtime: &Runtime, messages: usize) {
             let mut service = service.with(&["--mqsc", &script.display().to_string()]);
             service.restart();
             let counts = fleet(runtime, &service);
-            let applications =
-                Applications { options: service.connect_options("DEV.APP.SVRCONN"), destination };
+            let applications = Applications { destination, ..Applications::at(&service) };
             first(&applications, &counts);
             (service, applications, counts, Vec::new())
         });
@@ -290,7 +298,7 @@ fn put_all(applications: &Applications, messages: usize) {
                     (0..DEVICES).map(|device| applications.open(&mut app, device)).collect();
                 for number in 0..messages {
                     let handle = handles[number % DEVICES];
-                    app.put(handle, persistent(), PutOptions::SYNCPOINT, vec![b'x'; BODY_BYTES]).unwrap();
+                    app.put(handle, persistent(), applications.put_options, vec![b'x'; BODY_BYTES]).unwrap();
                     if (number + 1) % UNIT == 0 || number + 1 == messages {
                         app.commit().unwrap();
                     }

@@ -1,0 +1,205 @@
+//! Measures that compare this build with another, named by `MQE_BASELINE=PROGRAM`, in alternating turns of one run. Without the
+//! variable only this build is measured.
+//!
+//! | Argument | Measure |
+//! |---|---|
+//! | `baseline` | MQPUT to device confirm, with synchronous and with asynchronous puts |
+//! | `slow-link` | A remote source and its outbox at a round trip of 20 ms |
+//! | `latency` | Percentiles from put to an online device at 1,000 messages a second |
+
+use std::process::Command;
+use std::sync::mpsc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use device_sim::device::{Device, DeviceOptions, NewPut, text_message};
+use integration_tests::delay::delayed;
+use integration_tests::mq::{Mq, persistent};
+use integration_tests::service::Service;
+use integration_tests::{remote, wait};
+use mq_wire::{PutOptions, QMgrName};
+use tokio::runtime::Runtime;
+
+use crate::{APPLICATIONS, Applications, BODY_BYTES, DEVICES, GATEWAY, TIME};
+use crate::{confirmed, first, fleet, put_all, stream};
+
+const TURNS: usize = 7;
+/// Messages of each application in a turn.
+const TURN_MESSAGES: usize = 4_000;
+const ROUND_TRIP: Duration = Duration::from_millis(20);
+const SLOW_TURNS: usize = 3;
+/// Messages of a turn over the slow link, for this build and the baseline: each takes about two seconds.
+const SLOW_MESSAGES: [usize; 2] = [1_000, 100];
+const PUT_EVERY: Duration = Duration::from_millis(1);
+const PACED_MESSAGES: usize = 3_000;
+const PACED_TURNS: usize = 3;
+
+/// Runs the measures that the arguments name, and returns whether there were any.
+pub(crate) fn run_selected(runtime: &Runtime) -> bool {
+    let programs: Vec<String> =
+        [GATEWAY.to_owned()].into_iter().chain(std::env::var("MQE_BASELINE")).collect();
+    let mut ran = false;
+    for argument in std::env::args().skip(1) {
+        match argument.as_str() {
+            "baseline" => put_to_confirm(runtime, &programs),
+            "slow-link" => slow_link(runtime, &programs),
+            "latency" => latency(runtime, &programs),
+            _ => continue,
+        }
+        ran = true;
+    }
+    ran
+}
+
+/// Measures each side in turn, and prints the median rates and their ratio.
+fn compare<S>(what: &str, turns: usize, sides: &mut [S], mut rate: impl FnMut(&mut S) -> f64) {
+    let mut rates = vec![Vec::new(); sides.len()];
+    for _ in 0..turns {
+        sides.iter_mut().zip(&mut rates).for_each(|(side, rates)| rates.push(rate(side)));
+    }
+    rates.iter_mut().for_each(|rates| rates.sort_by(f64::total_cmp));
+    let own = rates[0][turns / 2];
+    let against = rates.get(1).map(|rates| rates[turns / 2]);
+    let against = against.map(|baseline| format!(", baseline {baseline:.0}: {:.2} times", own / baseline));
+    println!("{what}, median of {turns}: {own:.0} messages/s{}", against.unwrap_or_default());
+}
+
+fn put_to_confirm(runtime: &Runtime, programs: &[String]) {
+    let side = |program: &String| {
+        let service = Service::start(program);
+        // The applications may run ahead of the transfer to the devices.
+        service.mqsc("ALTER QLOCAL(GATE1) MAXDEPTH(999999999)");
+        let counts = fleet(runtime, &service);
+        first(&Applications::at(&service), &counts);
+        (service, counts)
+    };
+    let mut sides: Vec<_> = programs.iter().map(side).collect();
+    for (kind, response) in
+        [("synchronous", PutOptions::empty()), ("asynchronous", PutOptions::ASYNC_RESPONSE)]
+    {
+        compare(&format!("MQPUT to device confirm, {kind} puts"), TURNS, &mut sides, |(service, counts)| {
+            let put_options = PutOptions::SYNCPOINT | response;
+            stream(&Applications { put_options, ..Applications::at(service) }, counts, TURN_MESSAGES)
+                .per_second()
+        });
+    }
+}
+
+/// Runs `sources VERB hq`, and waits until source and outbox are in `state`.
+fn steer(program: &str, gateway: &Service, verb: &str, state: &str) {
+    let output = Command::new(program).args(["sources", verb, "hq", "--data"]).arg(gateway.data()).output();
+    assert!(output.unwrap().status.success());
+    ["remote", "outbox"].into_iter().for_each(|kind| gateway.wait_until_source(kind, state));
+}
+
+/// Each turn drains a backlog in batches of 50. The queue manager is always this build.
+fn slow_link(runtime: &Runtime, programs: &[String]) {
+    let side = |(program, messages): (&String, usize)| {
+        let mut hq = remote::queue_manager(GATEWAY);
+        hq.restart();
+        // The baseline may not know the key.
+        let source = if program == GATEWAY { "pipelined_gets = true" } else { "" };
+        let mut gateway = remote::gateway_at(program, delayed(hq.mq(), ROUND_TRIP).unwrap(), source, "");
+        gateway.restart();
+        gateway.wait_until_source("outbox", "RUNNING");
+        let counts = fleet(runtime, &gateway);
+        (program.clone(), hq, gateway, counts, messages)
+    };
+    let mut sides: Vec<_> = programs.iter().zip(SLOW_MESSAGES).map(side).collect();
+    compare("source at 20 ms", SLOW_TURNS, &mut sides, |(program, hq, gateway, counts, messages)| {
+        steer(program, gateway, "stop", "STOPPED");
+        let all = confirmed(counts) + *messages;
+        put_all(&Applications::at(hq), *messages / APPLICATIONS);
+        steer(program, gateway, "start", "RUNNING");
+        let begun = Instant::now();
+        wait::until("all confirms", TIME, || (confirmed(counts) == all).then_some(()));
+        *messages as f64 / begun.elapsed().as_secs_f64()
+    });
+    compare("outbox at 20 ms", SLOW_TURNS, &mut sides, |(program, hq, gateway, _, messages)| {
+        steer(program, gateway, "stop", "STOPPED");
+        runtime.block_on(push(gateway, *messages));
+        steer(program, gateway, "start", "RUNNING");
+        let begun = Instant::now();
+        wait::until("an empty outbox", TIME, || (gateway.source("outbox")["waiting"] == 0).then_some(()));
+        let rate = *messages as f64 / begun.elapsed().as_secs_f64();
+        assert_eq!(hq.depth("DEV.QUEUE.1"), *messages as u64);
+        hq.mqsc("CLEAR QLOCAL(DEV.QUEUE.1)");
+        rate
+    });
+}
+
+/// A new device puts messages to the outbox.
+async fn push(gateway: &Service, messages: usize) {
+    let name = format!("DEVOUT{}", gateway.source("outbox")["moved"]).parse().unwrap();
+    let mut device = Device::open(DeviceOptions::new(gateway.devices().to_string(), name)).await.unwrap();
+    let queue = "DEV.QUEUE.1".parse().unwrap();
+    let put = |_| NewPut {
+        queue,
+        queue_manager: QMgrName::BLANK,
+        message: text_message(queue, vec![b'x'; BODY_BYTES]),
+    };
+    device.answer(&[], (0..messages).map(put).collect()).await.unwrap();
+    device.flush(TIME).await.unwrap();
+    device.close(Duration::ZERO).await.unwrap();
+}
+
+/// Each message is persistent and put outside syncpoint. It is timed from when it was due until the device's application has it,
+/// so a stalled put also counts against those behind it.
+fn latency(runtime: &Runtime, programs: &[String]) {
+    let epoch = Instant::now();
+    let side = |program: &String| {
+        let service = Service::start(program);
+        let (sender, arrivals) = mpsc::channel();
+        for index in 0..DEVICES {
+            let name = format!("DEV{index:05}").parse().unwrap();
+            let options = DeviceOptions::new(service.devices().to_string(), name);
+            runtime.spawn(time_arrivals(options, epoch, sender.clone()));
+        }
+        (service, arrivals, Vec::new())
+    };
+    let mut sides: Vec<_> = programs.iter().map(side).collect();
+    for turn in 0..=PACED_TURNS {
+        for (service, arrivals, times) in &mut sides {
+            // Turn 0 warms up.
+            let messages = if turn == 0 { PACED_MESSAGES / 10 } else { PACED_MESSAGES };
+            put_paced(&Applications::at(service), epoch, messages);
+            let arrived = (0..messages).map(|_| arrivals.recv_timeout(TIME).unwrap());
+            times.extend(arrived.filter(|_| turn > 0));
+        }
+    }
+    for ((_, _, mut times), build) in sides.into_iter().zip(["this build", "baseline"]) {
+        times.sort();
+        let [p50, p99] = [50, 99].map(|percent| times[times.len() * percent / 100]);
+        println!("put to an online device at 1,000 messages/s, {build}: p50 {p50:.2?}, p99 {p99:.2?}");
+    }
+}
+
+fn put_paced(applications: &Applications, epoch: Instant, messages: usize) {
+    let start = epoch.elapsed() + Duration::from_millis(200);
+    thread::scope(|scope| {
+        for application in 0..APPLICATIONS {
+            scope.spawn(move || {
+                let mut app = Mq::connect(&applications.options).unwrap();
+                let handles: Vec<i32> =
+                    (0..DEVICES).map(|device| applications.open(&mut app, device)).collect();
+                for number in (application..messages).step_by(APPLICATIONS) {
+                    let due = start + PUT_EVERY * number as u32;
+                    let mut body = (due.as_nanos() as u64).to_be_bytes().to_vec();
+                    body.resize(BODY_BYTES, b'x');
+                    wait::pause(due.saturating_sub(epoch.elapsed()));
+                    app.put(handles[number % DEVICES], persistent(), PutOptions::NO_SYNCPOINT, body).unwrap();
+                }
+                app.disconnect().unwrap();
+            });
+        }
+    });
+}
+
+async fn time_arrivals(options: DeviceOptions, epoch: Instant, times: mpsc::Sender<Duration>) {
+    let mut device = Device::open(options).await.unwrap();
+    while let Ok(Some(received)) = device.next(TIME).await {
+        let due = Duration::from_nanos(u64::from_be_bytes(*received.message.payload.first_chunk().unwrap()));
+        times.send(epoch.elapsed() - due).unwrap();
+        device.used(&[received.uid]).await.unwrap();
+    }
+}
