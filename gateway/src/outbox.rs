@@ -9,6 +9,7 @@
 //! entries it lists were put. If it is equal, they were not. If it is not visible, an earlier unit of work is
 //! still open. If it was cleared while puts may have been in flight, an operator must decide.
 
+mod asynchronous;
 mod put;
 
 use std::collections::BTreeSet;
@@ -32,7 +33,7 @@ use crate::remote::{
 use crate::settings::PutsWhenStopped;
 use crate::source::{SourceControl, State, Wanted, rest, something_else};
 
-use put::{Counts, Put};
+use put::{Counts, End, Put};
 
 /// Brings the entries of an outbox to its queue manager.
 pub(crate) struct OutboxTask {
@@ -229,7 +230,16 @@ impl OutboxTask {
         let source = &self.settings.name;
         // Lanes of which one has found no room: what is behind it waits.
         let (mut done, mut held, mut counts) = (Vec::new(), BTreeSet::new(), Counts::default());
-        for NextEntry { id, body, lane, awaited } in batch.entries {
+        let mut entries = batch.entries;
+        match open.put_asynchronously(&self.settings, &self.control, &entries).await {
+            Ok(true) => {
+                done.extend(entries.drain(..).map(|entry| entry.id));
+                done.iter().for_each(|_| counts.add(End::Put));
+            }
+            Ok(false) => {}
+            Err(failed) => return Ok(Err(failed)),
+        }
+        for NextEntry { id, body, lane, awaited } in entries {
             self.control.stepped(Duration::ZERO);
             if held.contains(&lane) {
                 continue;
@@ -321,7 +331,8 @@ impl OutboxTask {
             return Err(Pause::Stop(why));
         }
         self.control.set(State::Starting, None, None);
-        let mut link = Link::connect(&self.settings).await.map_err(Pause::Retry)?;
+        let mut link =
+            Link::connect(&self.settings, self.settings.asynchronous_puts).await.map_err(Pause::Retry)?;
         self.control.edit(|report| {
             report.queue_manager = link.q_mgr.to_string();
             report.address.clone_from(&link.address);

@@ -2,7 +2,7 @@
 //! or skips it if it has expired.
 
 use bytes::Bytes;
-use mq_wire::{Chars, Mqmd, Mqod, Mqpmo, ObjectName, PutOptions, QMgrName, QName, Reason, ReportOptions};
+use mq_wire::{Chars, Mqmd, Mqod, Mqpmo, ObjectName, PutOptions, Reason, ReportOptions};
 use mqe::outbox::{EntryKind, OutboxEntry};
 use qmgr::{ReportKind, ReportMessage, report_message};
 
@@ -86,8 +86,11 @@ impl Open {
         };
         let refused = match entry.kind {
             EntryKind::Put => {
-                let to = (message.queue, entry.q_mgr);
-                self.put_for(settings, entry, to, (md.clone(), body.clone())).await?
+                match self.put1(settings, entry, (md.clone(), body.clone()), PutOptions::empty()).await {
+                    Ok(_) => None,
+                    Err(Failed::Refused(reason, why)) => Some((reason, why)),
+                    Err(failed) => return Err(failed),
+                }
             }
             EntryKind::Report => {
                 let (queue, q_mgr) = (message.queue, entry.q_mgr);
@@ -144,27 +147,25 @@ impl Open {
         }
     }
 
-    /// MQPUT1 of a device's message; the reason, if it is refused.
-    async fn put_for(
+    /// Puts an entry's message to its destination under syncpoint, with additional options.
+    pub(super) async fn put1(
         &mut self,
         settings: &RemoteSettings,
         entry: &OutboxEntry,
-        (queue, q_mgr): (QName, QMgrName),
         (mut md, body): (Mqmd, Bytes),
-    ) -> Result<Option<(Reason, String)>, Failed> {
-        let od = Mqod { object_name: ObjectName::from(queue), object_q_mgr_name: q_mgr, ..Mqod::default() };
-        let mut options = PutOptions::SYNCPOINT | PutOptions::FAIL_IF_QUIESCING;
-        if let (MessageContext::SetIdentity, Some(device)) = (settings.context, &entry.device) {
+        mut options: PutOptions,
+    ) -> Result<mq_client::Put, Failed> {
+        let object_name = ObjectName::from(entry.message.queue);
+        let od = Mqod { object_name, object_q_mgr_name: entry.q_mgr, ..Mqod::default() };
+        options |= PutOptions::SYNCPOINT | PutOptions::FAIL_IF_QUIESCING;
+        if let (MessageContext::SetIdentity, EntryKind::Put, Some(device)) =
+            (settings.context, entry.kind, &entry.device)
+        {
             options |= PutOptions::SET_IDENTITY_CONTEXT;
             // The authenticated name, never the device's word.
             md.user_identifier = Chars::cut(&device.to_string());
         }
-        let pmo = Mqpmo { options, ..Mqpmo::default() };
-        match self.link.connection.put1(od, md, pmo, body).await.map_err(Failed::from) {
-            Ok(_) => Ok(None),
-            Err(Failed::Refused(reason, why)) => Ok(Some((reason, why))),
-            Err(failed) => Err(failed),
-        }
+        Ok(self.link.connection.put1(od, md, Mqpmo { options, ..Mqpmo::default() }, body).await?)
     }
 }
 

@@ -1,6 +1,6 @@
 //! A connection to the queue manager of a source: made, checked and introduced; and what errors on it mean for the source.
 
-use mq_client::{ClientError, Connection};
+use mq_client::{ClientError, ConnectOptions, Connection};
 use mq_wire::{CloseOptions, Mqod, ObjectName, ObjectType, OpenOptions, QMgrName, QName, Reason, Selector};
 
 use super::settings::RemoteSettings;
@@ -75,10 +75,10 @@ pub(crate) fn is_shutdown(reason: Reason) -> bool {
 
 impl Link {
     /// Connects to the first address that answers and has the right queue manager. The error names all that were tried.
-    pub(crate) async fn connect(settings: &RemoteSettings) -> Result<Self, String> {
+    pub(crate) async fn connect(settings: &RemoteSettings, asynchronous_puts: bool) -> Result<Self, String> {
         let mut wrong = Vec::new();
         for address in &settings.addresses {
-            let options = settings.connect_options(address);
+            let options = ConnectOptions { asynchronous_puts, ..settings.connect_options(address) };
             let connected = match net::connect(&options).await {
                 Ok(connection) => Self::introduced(connection, address.to_string()).await,
                 Err(error) => Err(error.to_string()),

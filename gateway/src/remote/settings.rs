@@ -29,6 +29,8 @@ pub(crate) struct RemoteSettings {
     /// None: the queue manager's.
     pub(crate) dead_letter_queue: Option<QName>,
     pub(crate) wait: Duration,
+    pub(crate) pipelined_gets: bool,
+    pub(crate) asynchronous_puts: bool,
     pub(crate) puts_when_stopped: PutsWhenStopped,
     pub(crate) context: MessageContext,
 }
@@ -49,6 +51,8 @@ impl RemoteSettings {
             sync_queue: source.sync_queue,
             dead_letter_queue: source.dead_letter_queue,
             wait: Duration::from_secs(source.wait_seconds.into()),
+            pipelined_gets: source.pipelined_gets,
+            asynchronous_puts: source.asynchronous_puts,
             puts_when_stopped: source.puts_when_stopped,
             context: source.context,
         })
@@ -62,8 +66,6 @@ impl RemoteSettings {
             user: self.user.clone(),
             password: of_file.or_else(|| self.password.clone()),
             appl_name: ApplName::cut(crate::core::APPL_NAME),
-            // The state of a unit of work must be known: each put is waited for.
-            asynchronous_puts: false,
             connect_timeout: CONNECT_MAX,
             reply_timeout: REPLY_MAX,
             ..ConnectOptions::new(address.channel, address.host.clone(), address.port)

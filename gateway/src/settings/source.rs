@@ -34,6 +34,10 @@ section! {
         batch_bytes_max: u64 = 4 << 20, in 4096..=1 << 30;
         /// Wait interval of each MQGET, in seconds.
         wait_seconds: u32 = 15, in 1..=300;
+        /// Whether to send a batch's MQGETs together instead of one per round trip. IBM does not document this.
+        pipelined_gets: bool = false;
+        /// Whether the outbox puts a batch asynchronously and checks it with MQSTAT before committing.
+        asynchronous_puts: bool = true;
         /// Whether the source starts with the service.
         start: bool = true;
         /// Maximum number of device puts waiting for this queue manager.

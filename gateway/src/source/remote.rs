@@ -13,17 +13,19 @@
 //! reconnecting. An open unit of work is never committed implicitly: it is backed out before MQDISC or when
 //! the socket closes.
 
+mod gets;
 mod recovery;
 
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mq_client::ClientError;
+use mq_client::{ClientError, Got};
 use mq_wire::{GetOptions, MatchOptions, Mqgmo, Mqmd, MsgId, OpenOptions, QMgrName, Reason};
 use mqe_exits::{Direction, ExitMessage, Origin};
 use qmgr::{ReportKind, ReportMessage, report_message};
 
+use self::gets::GetSizes;
 use super::control::{SourceControl, State};
 use super::listener::{Pause, Piece, Taken, TransmissionQueue};
 use crate::clock;
@@ -51,6 +53,9 @@ pub(crate) struct RemoteQueue {
     origin: Origin,
     backoff: Backoff,
     unit_limit: UnitLimit,
+    sizes: GetSizes,
+    /// The last piece ended at an empty queue, so the batch is complete.
+    drained: bool,
     core: Option<Arc<CoreHandle>>,
     open: Option<Open>,
     keys: u64,
@@ -76,6 +81,8 @@ impl RemoteQueue {
         let origin = Origin::new(&settings.name, Direction::FromMq);
         let backoff = Backoff::new(&settings.name, &store);
         Self {
+            sizes: GetSizes::new(settings.pipelined_gets),
+            drained: false,
             settings,
             store,
             control,
@@ -107,22 +114,12 @@ impl RemoteQueue {
             return Err(Pause::Retry { why: LOST.to_owned(), after: Duration::ZERO });
         };
         self.control.stepped(wait.unwrap_or_default());
-        let waiting = if wait.is_some() { GetOptions::WAIT } else { GetOptions::empty() };
         if open.taken.len() >= self.unit_limit.apply(usize::MAX) {
             return Ok(None);
         }
-        let mut options = GetOptions::SYNCPOINT | GetOptions::FAIL_IF_QUIESCING | waiting;
-        // Otherwise the queue's PROPCTL decides, and its default drops the properties of many messages.
-        options.set(GetOptions::PROPERTIES_FORCE_MQRFH2, supports_properties(&open.link.connection));
-        let gmo = Mqgmo {
-            version: 2,
-            options,
-            wait_interval: wait.map_or(0, |wait| i32::try_from(wait.as_millis()).unwrap_or(i32::MAX)),
-            match_options: MatchOptions::empty(),
-            ..Mqgmo::default()
-        };
-        let md = Mqmd { version: 2, ..Mqmd::default() };
-        let got = match open.link.connection.get_whole(open.queue, md, gmo).await {
+        let (md, gmo) = get_options(&open.link, wait);
+        let got = match open.link.connection.get_growing(open.queue, md, gmo, self.sizes.buffer_bytes()).await
+        {
             Ok(got) => got,
             // What is before it goes alone: the next unit of work begins with it.
             Err(error) if is_too_long(&error) && !open.taken.is_empty() => return Ok(None),
@@ -142,16 +139,77 @@ impl RemoteQueue {
             self.backoff.reset();
             return Ok(None);
         };
+        Ok(Some(self.accept(got)))
+    }
+
+    /// Sends `count` gets at once and appends their messages to `piece`.
+    async fn get_pipelined(&mut self, count: usize, piece: &mut Vec<Taken>) -> Result<Pipelined, Pause> {
+        let Some(open) = &mut self.open else {
+            return Err(Pause::Retry { why: LOST.to_owned(), after: Duration::ZERO });
+        };
+        self.control.stepped(Duration::ZERO);
+        let (md, gmo) = get_options(&open.link, None);
+        let buffer_bytes = self.sizes.buffer_bytes();
+        let outcomes = open.link.connection.get_pipelined(open.queue, md, gmo, buffer_bytes, count).await;
+        let (mut end, mut empty) = (Pipelined::Full, 0);
+        for outcome in outcomes.unwrap_or_else(|error| vec![Err(error)]) {
+            match outcome {
+                Ok(Some(got)) => piece.push(self.accept(got)),
+                Ok(None) => (end, empty) = (Pipelined::Drained, empty + 1),
+                // The message stays at the front, so the gets behind this one cannot overtake it.
+                Err(ClientError::TooLongForBuffer { .. }) => end = Pipelined::Blocked,
+                Err(error) if is_too_long(&error) => end = Pipelined::Blocked,
+                Err(error) => {
+                    tracing::warn!(source = self.settings.name, %error, "a pipelined get failed: using single gets");
+                    self.sizes.fall_back();
+                    return Err(self.lost(error.into()));
+                }
+            }
+        }
+        self.sizes.pipelined(count, count - empty);
+        Ok(end)
+    }
+
+    /// Adds a message to the open unit of work.
+    fn accept(&mut self, got: Got) -> Taken {
         let key = TakenKey(self.keys);
         self.keys += 1;
-        open.taken.push((key, got.md.msg_id));
+        self.sizes.saw(got.total_length);
+        self.open.iter_mut().for_each(|open| open.taken.push((key, got.md.msg_id)));
         // What is left when it is got, which the queue manager has counted down.
         let expiry_ms = u64::try_from(got.md.expiry)
             .ok()
             .map_or(0, |tenths| clock::now().wall_ms.saturating_add(tenths.saturating_mul(100)));
         let message = ExitMessage::new(self.origin.clone(), got.md, got.data);
-        Ok(Some(Taken { key, message, file: None, expiry_ms }))
+        Taken { key, message, file: None, expiry_ms }
     }
+}
+
+/// How a pipeline of gets ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Pipelined {
+    /// Every get returned a message.
+    Full,
+    /// The queue ran empty.
+    Drained,
+    /// The next message needs a single get, which can enlarge its buffer or explain why the message is too long.
+    Blocked,
+}
+
+/// Returns the descriptor and options that get the next message under syncpoint.
+fn get_options(link: &Link, wait: Option<Duration>) -> (Mqmd, Mqgmo) {
+    let mut options = GetOptions::SYNCPOINT | GetOptions::FAIL_IF_QUIESCING;
+    options.set(GetOptions::WAIT, wait.is_some());
+    // Otherwise the queue's PROPCTL decides, and its default drops the properties of many messages.
+    options.set(GetOptions::PROPERTIES_FORCE_MQRFH2, supports_properties(&link.connection));
+    let gmo = Mqgmo {
+        version: 2,
+        options,
+        wait_interval: wait.map_or(0, |wait| i32::try_from(wait.as_millis()).unwrap_or(i32::MAX)),
+        match_options: MatchOptions::empty(),
+        ..Mqgmo::default()
+    };
+    (Mqmd { version: 2, ..Mqmd::default() }, gmo)
 }
 
 /// Whether a message is longer than the connection allows (2010, 2218; mq-client asks for no more than that itself).
@@ -172,7 +230,7 @@ impl TransmissionQueue for RemoteQueue {
         self.open = None;
         self.core = Some(Arc::clone(core));
         self.control.set(State::Starting, None, None);
-        let mut link = match Link::connect(&self.settings).await {
+        let mut link = match Link::connect(&self.settings, false).await {
             Ok(link) => link,
             Err(why) => return Err(Pause::Retry { why, after: self.backoff.next() }),
         };
@@ -203,17 +261,30 @@ impl TransmissionQueue for RemoteQueue {
     }
 
     async fn take(&mut self, which: Piece, limits: BatchLimits) -> Result<Vec<Taken>, Pause> {
-        let mut piece = Vec::new();
-        let mut bytes = 0;
+        let mut piece: Vec<Taken> = Vec::new();
+        if std::mem::take(&mut self.drained) && which == Piece::Next {
+            return Ok(piece);
+        }
+        let (mut bytes, mut last) = (0, Pipelined::Full);
         while piece.len() < PIECE_MESSAGES_MAX.min(limits.messages_max) && bytes < limits.bytes_max {
+            let before = piece.len();
             let waits = (which == Piece::First && piece.is_empty()).then_some(self.settings.wait);
-            match self.get(waits).await? {
-                Some(taken) => {
-                    bytes += taken.message.bytes().len();
-                    piece.push(taken);
-                }
-                None if waits.is_some() => {}
-                None => break,
+            let in_unit = self.open.as_ref().map_or(0, |open| open.taken.len());
+            let room =
+                self.unit_limit.apply(usize::MAX).saturating_sub(in_unit).min(limits.messages_max - before);
+            let window = self.sizes.window(waits.is_some(), room, limits.bytes_max - bytes);
+            let found_nothing = if window > 1 && last != Pipelined::Blocked {
+                last = self.get_pipelined(window, &mut piece).await?;
+                last == Pipelined::Drained
+            } else {
+                last = Pipelined::Full;
+                piece.extend(self.get(waits).await?);
+                piece.len() == before
+            };
+            bytes += piece[before..].iter().map(|taken| taken.message.bytes().len()).sum::<usize>();
+            if found_nothing && (which != Piece::First || !piece.is_empty()) {
+                self.drained = true;
+                break;
             }
         }
         Ok(piece)
@@ -264,6 +335,7 @@ impl TransmissionQueue for RemoteQueue {
                 open.done.clear();
                 self.backoff.reset();
                 self.unit_limit.committed();
+                self.sizes.committed();
                 self.decide(&core, number, true).await?;
                 self.control.edit(|report| report.batch = number);
                 Ok(prepared.handed_over)

@@ -129,8 +129,9 @@ impl World<'_> {
             format!(
                 "[gateway]\nlocal = false\n[devices]\nheartbeat_seconds = 5\n\
                  [[source]]\nname = \"hq\"\nconnect = \"DEV.ADMIN.SVRCONN/TCP/hq(1414)\"\nwait_seconds = 2\n\
-                 batch_messages_max = {}",
-                1 + roll(50)
+                 batch_messages_max = {}\npipelined_gets = {}",
+                1 + roll(50),
+                seed % 2 == 1
             ),
         ];
         let mut kernels = Vec::new();

@@ -15,12 +15,26 @@ const END: Duration = Duration::from_secs(400);
 
 #[test]
 fn every_message_once_between_a_fleet_and_a_remote_queue_manager_through_kills() {
-    let seed = Seed::new("crash_remote");
+    kills(Seed::new("crash_remote"), "");
+}
+
+#[test]
+fn every_message_once_with_pipelined_gets_through_kills() {
+    kills(Seed::new("crash_pipelined"), "pipelined_gets = true");
+}
+
+/// `source` holds further keys of the source.
+fn kills(seed: Seed, source: &str) {
     let mut rng = seed.rng();
     let kills: u32 = tools::count(300, 6);
     let mut hq = remote::queue_manager(GATEWAY);
     hq.restart();
-    let mut service = remote::gateway(GATEWAY, &hq, "batch_messages_max = 20\nwait_seconds = 1", CONFIG);
+    let mut service = remote::gateway(
+        GATEWAY,
+        &hq,
+        &format!("batch_messages_max = 20\nwait_seconds = 1\n{source}"),
+        CONFIG,
+    );
     service.restart();
     let (mut killed, mut fleets) = (0, 0);
     let begun = Instant::now();

@@ -15,7 +15,7 @@ use crate::{DEVICE_SIM, GATEWAY};
 
 pub(crate) const TIME: Duration = Duration::from_secs(60);
 /// A batch of two messages and a dead letter needs so many requests.
-pub(crate) const BATCH_REQUESTS: u32 = 8;
+pub(crate) const BATCH_REQUESTS: u32 = 7;
 pub(crate) const DEAD: &str = "DEV.DEAD.LETTER.QUEUE";
 
 pub(crate) struct World {

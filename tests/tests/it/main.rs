@@ -47,6 +47,7 @@ mod runmqsc;
 mod secrets;
 mod services;
 mod simulator;
+mod slow_link;
 mod start_errors;
 mod tools;
 mod trigger_monitor;

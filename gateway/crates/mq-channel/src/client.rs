@@ -163,6 +163,8 @@ struct Shared {
     outbound: Outbound,
     events: VecDeque<ClientEvent>,
     calls: u64,
+    /// Gets that were sent behind the open call, in order.
+    pipelined: VecDeque<(CallId, Form)>,
     /// When what is awaited must be there.
     deadline: Option<Instant>,
     /// Seconds between signs of life while an MQGET waits.
@@ -186,6 +188,7 @@ impl ClientConnection {
             outbound,
             events: VecDeque::new(),
             calls: 0,
+            pipelined: VecDeque::new(),
             deadline: Some(now + config.handshake_timeout),
             heartbeat_s: 0,
             splits_messages: true,
@@ -206,6 +209,21 @@ impl ClientConnection {
         self.shared.heard = now;
         self.shared.deadline = form.patience(self.shared.config.reply_timeout).map(|patience| now + patience);
         self.state = State::Calling { agreed, call, form };
+        Ok(call)
+    }
+
+    /// Sends a non-waiting MQGET without awaiting the replies to earlier ones. Replies arrive in call order. IBM does not
+    /// document this use of the protocol.
+    pub fn pipeline_get(&mut self, now: Instant, request: Request) -> Result<CallId, OwnerError> {
+        if !matches!(&request, Request::Get { gmo, .. } if !gmo.options.contains(mq_wire::GetOptions::WAIT)) {
+            return Err(OwnerError::CallNotPossible("in a pipeline, which takes only gets that do not wait"));
+        }
+        let State::Calling { agreed, .. } = self.state else { return self.call(now, request) };
+        let (form, message) = self.ask(request, agreed, PutAnswer::Awaited)?;
+        self.shared.outbound.call(Address::PLAIN, &message);
+        self.shared.calls += 1;
+        let call = CallId { conversation: 0, number: self.shared.calls };
+        self.shared.pipelined.push_back((call, form));
         Ok(call)
     }
 

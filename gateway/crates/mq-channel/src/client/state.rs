@@ -129,7 +129,12 @@ impl State {
                     shared.outbound.control(Address::PLAIN, SegmentType::STATUS, END_FLAGS, &[]);
                     return Ok(Self::Closed);
                 }
-                Ok(Self::Connected { agreed })
+                let Some((call, form)) = shared.pipelined.pop_front() else {
+                    return Ok(Self::Connected { agreed });
+                };
+                shared.deadline = Some(shared.heard + shared.config.reply_timeout);
+                shared.partial_bytes = 0;
+                Ok(Self::Calling { agreed, call, form })
             }
             (state, _) => Err(unexpected(segment, state.name())),
         }

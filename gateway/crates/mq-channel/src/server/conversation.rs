@@ -85,6 +85,8 @@ struct Calling {
     heartbeat: Option<Heartbeat>,
     /// How a commit goes on whose unit of work has to be backed out.
     backing_out: Option<BackingOut>,
+    /// It is an MQGET that does not wait, so a client may send further gets before the reply.
+    may_pipeline: bool,
 }
 
 /// The end of a unit of work in which a put has failed that was not answered.
@@ -177,6 +179,10 @@ impl Conversation {
                 if self.held.len() == 1 {
                     self.open_further_puts(around);
                 }
+                Ok(())
+            }
+            State::Calling(calling) if calling.may_pipeline && segment_type == SegmentType::MQGET => {
+                self.held.push_back(arrived);
                 Ok(())
             }
             State::Dead(reason) if is_call => {
@@ -350,9 +356,12 @@ impl Conversation {
             }
             _ => None,
         };
+        let may_pipeline = !around.agreed.is_shared()
+            && matches!(&request, Request::Get { gmo, .. } if !gmo.options.contains(GetOptions::WAIT));
         let call = self.emit(request, around);
         let to = Address::of(&arrived.header);
-        self.state = State::Calling(Box::new(Calling { call, to, form, heartbeat, backing_out }));
+        self.state =
+            State::Calling(Box::new(Calling { call, to, form, heartbeat, backing_out, may_pipeline }));
         Ok(())
     }
 
@@ -415,7 +424,14 @@ impl Conversation {
         if backing_out == Some(BackingOut::BeforeDisconnect) && done {
             let call = self.emit(Request::Disconnect, around);
             let backing_out = Some(BackingOut::Disconnect);
-            self.state = State::Calling(Box::new(Calling { call, to, form, heartbeat: None, backing_out }));
+            self.state = State::Calling(Box::new(Calling {
+                call,
+                to,
+                form,
+                heartbeat: None,
+                backing_out,
+                may_pipeline: false,
+            }));
             return Ok(());
         }
         let is_over = (form.is_disconnect() && done) || (form.is_connect() && !done);

@@ -69,34 +69,48 @@ impl Connection {
     ) -> Result<Option<Got>, ClientError> {
         let gmo = self.checked("MQGET", check::gmo(gmo, self.terms.fap_level))?;
         let md = with_own_ccsid(md);
-        match self.call(Request::Get { handle, md, gmo, buffer_length }).await {
-            Ok(Reply::Get { reason, md, gmo, total_length, data, .. }) => {
-                if reason != Reason::TRUNCATED_MSG_FAILED {
-                    return Ok(Some(Got { reason, md, gmo, total_length, data }));
-                }
-                // A longer buffer would not help: no longer one is ever asked for.
-                if total_length > self.terms.max_msg_length {
-                    let (length, max) = (total_length as usize, self.terms.max_msg_length);
-                    return Err(ClientError::TooLongForChannel { length, max });
-                }
-                let start = Box::new(Got { reason, md, gmo, total_length, data });
-                Err(ClientError::TooLongForBuffer { total_length, start })
-            }
-            Ok(_) => Err(self.unexpected()),
-            Err(ClientError::Call { reason: Reason::NO_MSG_AVAILABLE, .. }) => Ok(None),
-            Err(error) => Err(error),
-        }
+        let reply = self.call(Request::Get { handle, md, gmo, buffer_length }).await;
+        self.got(reply)
+    }
+
+    /// Sends `count` identical gets in one write, then reads their outcomes in order. `gmo` must not wait. A message may follow
+    /// an empty outcome. The outer error means that the connection broke.
+    ///
+    /// IBM does not document several open calls on a conversation, so a queue manager may close the channel. Keep `count` small
+    /// enough for the requests, about 600 bytes each, to fit the socket buffers.
+    pub async fn get_pipelined(
+        &mut self,
+        handle: i32,
+        md: Mqmd,
+        gmo: Mqgmo,
+        buffer_length: u32,
+        count: usize,
+    ) -> Result<Vec<Result<Option<Got>, ClientError>>, ClientError> {
+        let gmo = self.checked("MQGET", check::gmo(gmo, self.terms.fap_level))?;
+        let request = Request::Get { handle, md: with_own_ccsid(md), gmo, buffer_length };
+        let replies = self.pipeline(request, count).await?;
+        Ok(replies.into_iter().map(|reply| self.got(reply)).collect())
     }
 
     /// Gets a message of any length. Starts with a small buffer and retries with a larger one after 2080. The total wait does
     /// not exceed that of `gmo`. If another application takes the message between attempts, the next one is returned. A browse
     /// that fails with 2080 does not move the cursor.
     pub async fn get_whole(&mut self, handle: i32, md: Mqmd, gmo: Mqgmo) -> Result<Option<Got>, ClientError> {
+        self.get_growing(handle, md, gmo, FIRST_BUFFER_BYTES).await
+    }
+
+    /// Like [`get_whole`](Self::get_whole), but starts with `buffer_length`. A caller that knows the usual length of its
+    /// messages saves the round trip of the retry.
+    pub async fn get_growing(
+        &mut self,
+        handle: i32,
+        md: Mqmd,
+        mut gmo: Mqgmo,
+        mut buffer_length: u32,
+    ) -> Result<Option<Got>, ClientError> {
         let interval =
             u64::try_from(gmo.wait_interval).ok().filter(|_| gmo.options.contains(GetOptions::WAIT));
         let until = interval.map(|milliseconds| now() + Duration::from_millis(milliseconds));
-        let mut gmo = gmo;
-        let mut buffer_length = FIRST_BUFFER_BYTES;
         loop {
             match self.get(handle, md.clone(), gmo.clone(), buffer_length).await {
                 Err(ClientError::TooLongForBuffer { total_length, .. }) if total_length > buffer_length => {
@@ -167,6 +181,27 @@ impl Connection {
             self.flush_end().await;
         }
         outcome
+    }
+
+    /// Interprets the reply to an MQGET.
+    fn got(&mut self, reply: Result<Reply, ClientError>) -> Result<Option<Got>, ClientError> {
+        match reply {
+            Ok(Reply::Get { reason, md, gmo, total_length, data, .. }) => {
+                if reason != Reason::TRUNCATED_MSG_FAILED {
+                    return Ok(Some(Got { reason, md, gmo, total_length, data }));
+                }
+                // A longer buffer would not help: no longer one is ever asked for.
+                if total_length > self.terms.max_msg_length {
+                    let (length, max) = (total_length as usize, self.terms.max_msg_length);
+                    return Err(ClientError::TooLongForChannel { length, max });
+                }
+                let start = Box::new(Got { reason, md, gmo, total_length, data });
+                Err(ClientError::TooLongForBuffer { total_length, start })
+            }
+            Ok(_) => Err(self.unexpected()),
+            Err(ClientError::Call { reason: Reason::NO_MSG_AVAILABLE, .. }) => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
     /// A call that ends a unit of work. Its warnings are about that unit of work: it was not done as asked (2003), or

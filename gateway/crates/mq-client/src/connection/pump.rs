@@ -18,7 +18,43 @@ impl Connection {
     /// One call: what the queue manager answered unless that is a failure.
     pub(super) async fn call(&mut self, request: Request) -> Result<Reply, ClientError> {
         let name = request.name();
-        match self.exchange(name, request).await? {
+        let event = self.exchange(name, request).await?;
+        self.reply(name, event)
+    }
+
+    /// Sends a get `count` times in one write, then reads all replies.
+    pub(super) async fn pipeline(
+        &mut self,
+        request: Request,
+        count: usize,
+    ) -> Result<Vec<Result<Reply, ClientError>>, ClientError> {
+        let call = request.name();
+        self.begin(call).await?;
+        for request in std::iter::repeat_n(request, count) {
+            self.machine.pipeline_get(now(), request).map_err(|error| not_made(call, error))?;
+            self.gather_output();
+        }
+        self.usable = false;
+        let mut events = Vec::with_capacity(count);
+        while events.len() < count {
+            let event = match self.ended.take() {
+                None => self.next_event().await,
+                Some(source) => Err(source),
+            };
+            events.push(event.map_err(|source| ClientError::Broken { call, source })?);
+        }
+        self.usable = true;
+        Ok(events.into_iter().map(|event| self.reply(call, event)).collect())
+    }
+
+    fn gather_output(&mut self) {
+        while let Some(bytes) = self.machine.poll_output() {
+            self.gathered.extend_from_slice(&bytes);
+        }
+    }
+
+    fn reply(&mut self, name: &'static str, event: ClientEvent) -> Result<Reply, ClientError> {
+        match event {
             ClientEvent::Reply { reply, .. } => match reply.outcome() {
                 (CompCode::FAILED, reason) => Err(ClientError::Call { call: name, reason }),
                 _ => Ok(reply),

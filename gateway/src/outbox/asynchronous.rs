@@ -1,0 +1,70 @@
+//! Puts a whole batch in one round trip, with asynchronous puts and MQSTAT.
+//!
+//! MQSTAT reports counts, not which put failed. Unless every put is accounted for, the unit of work is backed out and the
+//! caller repeats the batch with synchronous puts, which handle each refusal.
+
+use std::time::Duration;
+
+use mq_wire::PutOptions;
+use mqe::outbox::EntryKind;
+
+use super::{Open, entry};
+use crate::clock;
+use crate::core::NextEntry;
+use crate::remote::{Failed, RemoteSettings};
+use crate::source::SourceControl;
+
+/// Bytes of puts that are sent in one write.
+const GATHERED_BYTES_MAX: usize = 64 * 1024;
+
+impl Open {
+    /// Returns whether all entries are now in the unit of work. If not, the unit of work is empty.
+    pub(super) async fn put_asynchronously(
+        &mut self,
+        settings: &RemoteSettings,
+        control: &SourceControl,
+        batch: &[NextEntry],
+    ) -> Result<bool, Failed> {
+        // MQSTAT costs as much as one synchronous put.
+        if batch.len() < 2 || !self.link.connection.terms().unanswered_puts {
+            return Ok(false);
+        }
+        let mut messages = Vec::with_capacity(batch.len());
+        for next in batch {
+            let Ok(entry) = entry(next.body.clone()).await else { return Ok(false) };
+            match (entry.kind, entry.message.to_mq_with_properties(clock::now().wall_ms)) {
+                (EntryKind::Put | EntryKind::Report, Some(message)) => messages.push((entry, message)),
+                // Dead letters and expired messages take more than a put.
+                _ => return Ok(false),
+            }
+        }
+        self.link.connection.gather_puts(GATHERED_BYTES_MAX);
+        let (mut unanswered, mut refused) = (0, false);
+        for (entry, message) in messages {
+            control.stepped(Duration::ZERO);
+            match self.put1(settings, &entry, message, PutOptions::ASYNC_RESPONSE).await {
+                Ok(put) => unanswered += i64::from(!put.answered),
+                Err(Failed::Refused(..) | Failed::Unit(..)) => {
+                    refused = true;
+                    break;
+                }
+                Err(failed) => return Err(failed),
+            }
+        }
+        // Also after a refusal: MQSTAT resets the counts for the next batch.
+        let is_complete = match self.link.connection.stat().await.map_err(Failed::from) {
+            Ok(puts) => {
+                !refused
+                    && puts.failures == 0
+                    && i64::from(puts.successes) + i64::from(puts.warnings) == unanswered
+            }
+            Err(Failed::Refused(..)) => false,
+            Err(failed) => return Err(failed),
+        };
+        if !is_complete {
+            tracing::debug!(source = settings.name, "repeating a batch with synchronous puts");
+            self.link.connection.back().await?;
+        }
+        Ok(is_complete)
+    }
+}

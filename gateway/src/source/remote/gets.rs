@@ -1,0 +1,106 @@
+//! Sizes a remote source's MQGETs from what earlier ones returned: the buffer length, and how many are pipelined.
+
+/// The initial and smallest buffer.
+const BUFFER_BYTES_MIN: u32 = 4096;
+/// The buffer shrinks to the longest message of each run of this many.
+const MESSAGES_BEFORE_SHRINKING: u32 = 200;
+/// The requests of a pipeline must fit the socket buffers, because no reply is read until all are written.
+const WINDOW_MAX: usize = 64;
+/// Commits after which pipelining is tried again, in case the error had another cause.
+const COMMITS_BEFORE_PIPELINING: u32 = 1000;
+
+/// The buffer length and the pipeline window of one source. Survives reconnects.
+#[derive(Debug)]
+pub(super) struct GetSizes {
+    buffer_bytes: u32,
+    /// The longest message of the current run, and the length of the run.
+    recent: (u32, u32),
+    pipelines: bool,
+    /// Commits to go until the fallback to single gets ends.
+    fallback_commits: u32,
+    window: usize,
+    /// Every get of the last pipeline returned a message.
+    has_backlog: bool,
+}
+
+impl GetSizes {
+    pub(super) fn new(pipelines: bool) -> Self {
+        Self {
+            buffer_bytes: BUFFER_BYTES_MIN,
+            recent: (0, 0),
+            pipelines,
+            fallback_commits: 0,
+            window: WINDOW_MAX,
+            has_backlog: false,
+        }
+    }
+
+    pub(super) fn buffer_bytes(&self) -> u32 {
+        self.buffer_bytes
+    }
+
+    /// Returns how many gets to send at once, so that their messages fit both limits. Below two, use a single get. At the start
+    /// of a batch (`is_first`) a pipeline pays only if messages are likely to be waiting.
+    pub(super) fn window(&self, is_first: bool, messages_max: usize, bytes_max: usize) -> usize {
+        if !self.pipelines || self.fallback_commits > 0 || is_first && !self.has_backlog {
+            return 1;
+        }
+        self.window.min(messages_max).min(bytes_max / self.buffer_bytes as usize)
+    }
+
+    /// Records the length of a message.
+    pub(super) fn saw(&mut self, length: u32) {
+        let (longest, count) = (self.recent.0.max(length), self.recent.1 + 1);
+        if count == MESSAGES_BEFORE_SHRINKING {
+            (self.buffer_bytes, self.recent) = (longest.max(BUFFER_BYTES_MIN), (0, 0));
+        } else {
+            (self.buffer_bytes, self.recent) = (self.buffer_bytes.max(length), (longest, count));
+        }
+    }
+
+    /// Adapts the window, so that a nearly empty queue is not sent dozens of gets for each message.
+    pub(super) fn pipelined(&mut self, sent: usize, found: usize) {
+        self.has_backlog = found == sent;
+        self.window = (if self.has_backlog { self.window * 4 } else { found * 2 }).clamp(2, WINDOW_MAX);
+    }
+
+    /// Uses single gets for a while, after an error in a pipeline.
+    pub(super) fn fall_back(&mut self) {
+        (self.fallback_commits, self.has_backlog) = (COMMITS_BEFORE_PIPELINING, false);
+    }
+
+    pub(super) fn committed(&mut self) {
+        self.fallback_commits = self.fallback_commits.saturating_sub(1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_buffer_keeps_the_longest_recent_length() {
+        let mut sizes = GetSizes::new(false);
+        sizes.saw(100_000);
+        (1..MESSAGES_BEFORE_SHRINKING).for_each(|_| sizes.saw(5000));
+        assert_eq!(sizes.buffer_bytes(), 100_000);
+        (0..MESSAGES_BEFORE_SHRINKING).for_each(|_| sizes.saw(5000));
+        assert_eq!(sizes.buffer_bytes(), 5000);
+    }
+
+    #[test]
+    fn the_window_follows_the_backlog_and_respects_limits_and_errors() {
+        assert_eq!(GetSizes::new(false).window(false, 50, usize::MAX), 1);
+        let mut sizes = GetSizes::new(true);
+        assert_eq!([true, false].map(|is_first| sizes.window(is_first, 50, usize::MAX)), [1, 50]);
+        assert_eq!(sizes.window(false, 50, 3 * 4096), 3);
+        sizes.pipelined(50, 0);
+        assert_eq!(sizes.window(false, 50, usize::MAX), 2);
+        sizes.pipelined(2, 2);
+        assert_eq!(sizes.window(true, 50, usize::MAX), 8);
+        sizes.fall_back();
+        assert_eq!(sizes.window(false, 50, usize::MAX), 1);
+        (0..COMMITS_BEFORE_PIPELINING).for_each(|_| sizes.committed());
+        assert_eq!(sizes.window(false, 50, usize::MAX), 8);
+    }
+}
