@@ -3,6 +3,7 @@
 mod admin;
 mod check;
 mod demo;
+mod gen_certs;
 mod groups;
 mod http;
 mod init;
@@ -57,6 +58,8 @@ enum Command {
     Demo(demo::DemoArgs),
     /// Write an annotated configuration file and an example MQSC script
     Init(init::InitArgs),
+    /// Create a CA and certificates for trying TLS
+    GenCerts(gen_certs::GenCertsArgs),
     /// Validate the configuration and MQSC scripts without applying them
     Check(check::CheckArgs),
     /// Apply configuration changes to the running service
@@ -165,6 +168,7 @@ fn dispatch(registry: Registry) -> ExitCode {
         Command::Run(args) => run::run(&args, registry),
         Command::Demo(args) => demo::run(&args),
         Command::Init(args) => init::run(&args),
+        Command::GenCerts(args) => gen_certs::run(&args),
         Command::Check(args) => check::run(&args, &registry),
         Command::Reload(args) => admin::reload::run(&args),
         Command::Status(args) => admin::status::run(&args),

@@ -1,6 +1,7 @@
 //! Listeners, the accept loop and bounded socket I/O. The protocol state machines interpret the bytes.
 
 mod descriptors;
+mod tls;
 
 use std::io;
 use std::net::SocketAddr;
@@ -9,7 +10,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
-use mq_client::{ClientError, ConnectOptions, Connection};
+use mq_client::{ClientError, ConnectOptions, Connection, TlsOptions};
+use mqe_tls::{Acceptor, TlsError};
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use tokio::io::{AsyncWriteExt, Interest, Ready};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -19,6 +21,7 @@ use tokio_util::task::TaskTracker;
 
 use descriptors::Slot;
 pub(crate) use descriptors::{DESCRIPTORS, Use};
+pub(crate) use tls::Certificates;
 
 use crate::clock;
 
@@ -52,11 +55,19 @@ const READ_WHILE_WRITING_BYTES_MAX: usize = 1024 * 1024;
 
 /// Connects to a queue manager.
 pub(crate) async fn connect(options: &ConnectOptions) -> Result<Connection, ClientError> {
+    connect_with(options, None).await
+}
+
+/// Connects to a queue manager, over TLS if `tls` is given.
+pub(crate) async fn connect_with(
+    options: &ConnectOptions,
+    tls: Option<&TlsOptions>,
+) -> Result<Connection, ClientError> {
     #[cfg(test)]
     if turmoil::in_simulation() {
         return crate::tests::simulation::connect(options).await;
     }
-    Connection::connect(options).await
+    Connection::connect_with(options, tls).await
 }
 
 /// Listens on an address; the error says what to do.
@@ -236,31 +247,38 @@ impl Listener {
 #[derive(Debug)]
 pub(crate) enum Stream {
     Tcp(TcpStream),
+    /// Boxed, so that plain connections are no larger for it.
+    Tls(Box<mqe_tls::Stream>),
     #[cfg(test)]
     Simulated(crate::tests::simulation::Stream),
 }
 
 impl Stream {
+    fn socket(&self) -> Option<&TcpStream> {
+        match self {
+            Self::Tcp(stream) => Some(stream),
+            Self::Tls(stream) => Some(stream.socket()),
+            #[cfg(test)]
+            Self::Simulated(_) => None,
+        }
+    }
+
     /// Requests and answers are small and awaited: nothing may wait for more bytes. A client that vanished without a word
     /// (power, network) holds its unit of work: probes find out, since a server may not send heartbeats to every client.
     fn set_up(&self) -> io::Result<()> {
-        match self {
-            Self::Tcp(stream) => {
-                stream.set_nodelay(true)?;
-                let keepalive = TcpKeepalive::new()
-                    .with_time(KEEPALIVE_AFTER)
-                    .with_interval(KEEPALIVE_EVERY)
-                    .with_retries(KEEPALIVE_PROBES);
-                SockRef::from(stream).set_tcp_keepalive(&keepalive)
-            }
-            #[cfg(test)]
-            Self::Simulated(_) => Ok(()),
-        }
+        let Some(stream) = self.socket() else { return Ok(()) };
+        stream.set_nodelay(true)?;
+        let keepalive = TcpKeepalive::new()
+            .with_time(KEEPALIVE_AFTER)
+            .with_interval(KEEPALIVE_EVERY)
+            .with_retries(KEEPALIVE_PROBES);
+        SockRef::from(stream).set_tcp_keepalive(&keepalive)
     }
 
     async fn ready(&mut self, interest: Interest) -> io::Result<Ready> {
         match self {
             Self::Tcp(stream) => stream.ready(interest).await,
+            Self::Tls(stream) => stream.ready(interest).await,
             #[cfg(test)]
             Self::Simulated(stream) => stream.ready(interest).await,
         }
@@ -280,6 +298,7 @@ impl Stream {
                 });
                 short.map_or(outcome, Ok)
             }
+            Self::Tls(stream) => stream.try_read_buf(buffer),
             #[cfg(test)]
             Self::Simulated(stream) => stream.try_read_buf(buffer),
         }
@@ -288,6 +307,7 @@ impl Stream {
     fn try_write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match self {
             Self::Tcp(stream) => stream.try_write(bytes),
+            Self::Tls(stream) => stream.try_write_vectored(&[io::IoSlice::new(bytes)]),
             #[cfg(test)]
             Self::Simulated(stream) => stream.try_write(bytes),
         }
@@ -296,6 +316,7 @@ impl Stream {
     async fn shutdown(&mut self) -> io::Result<()> {
         match self {
             Self::Tcp(stream) => stream.shutdown().await,
+            Self::Tls(stream) => stream.shutdown().await,
             #[cfg(test)]
             Self::Simulated(stream) => stream.shutdown().await,
         }
@@ -332,6 +353,35 @@ impl Pipe {
         Self { _slot: DESCRIPTORS.take(Use::Own), ..Self::new(stream) }
     }
 
+    /// Returns the TLS session, if there is one.
+    pub(crate) fn tls(&self) -> Option<&mqe_tls::Stream> {
+        if let Stream::Tls(stream) = &self.stream { Some(stream) } else { None }
+    }
+
+    /// Waits for the first byte without consuming it, and returns whether it starts a TLS handshake. Returns `None` if the
+    /// peer closes first.
+    pub(crate) async fn starts_with_tls(&mut self) -> io::Result<Option<bool>> {
+        let Stream::Tcp(stream) = &self.stream else { return Ok(Some(false)) };
+        let mut first = [0];
+        let peeked = stream.peek(&mut first).await;
+        self.ended = !matches!(peeked, Ok(1..));
+        Ok((peeked? > 0).then(|| mqe_tls::is_handshake(first[0])))
+    }
+
+    /// Runs the server's end of a TLS handshake.
+    pub(crate) async fn accept_tls(self, acceptor: &Acceptor, timeout: Duration) -> Result<Self, TlsError> {
+        self.start_tls(|socket| tls::accept(acceptor.clone(), socket, timeout)).await
+    }
+
+    /// Runs a TLS handshake on a connection that has not been used yet.
+    pub(crate) async fn start_tls<F: Future<Output = Result<mqe_tls::Stream, TlsError>>>(
+        self,
+        handshake: impl FnOnce(TcpStream) -> F,
+    ) -> Result<Self, TlsError> {
+        let Stream::Tcp(socket) = self.stream else { return Err(TlsError::NotTls) };
+        Ok(Self { stream: Stream::Tls(Box::new(handshake(socket).await?)), heard: true, ..self })
+    }
+
     /// Counts a finished connection that its peer closed without sending a byte, and returns whether it was one.
     pub(crate) fn count_if_empty(&self) -> bool {
         let is_empty = self.ended && !self.heard;
@@ -343,7 +393,7 @@ impl Pipe {
     pub(crate) fn keep_alive(&self, seconds: Option<i32>) -> io::Result<()> {
         /// The most that Linux takes (tcp(7), TCP_KEEPIDLE).
         const SECONDS_MAX: u32 = 32_767;
-        let (Stream::Tcp(stream), Some(seconds @ 1..)) = (&self.stream, seconds) else { return Ok(()) };
+        let (Some(stream), Some(seconds @ 1..)) = (self.stream.socket(), seconds) else { return Ok(()) };
         let after = Duration::from_secs(seconds.unsigned_abs().min(SECONDS_MAX).into());
         SockRef::from(stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(after))
     }
@@ -373,7 +423,7 @@ impl Pipe {
     pub(crate) async fn write(&mut self, mut bytes: Bytes, stall_max: Duration) -> io::Result<()> {
         let mut deadline = clock::now().instant + stall_max;
         let mut left_then = bytes.len();
-        while bytes.has_remaining() {
+        while bytes.has_remaining() || self.tls().is_some_and(mqe_tls::Stream::has_buffered_output) {
             let reads = !self.ended && self.buffer.len() < READ_WHILE_WRITING_BYTES_MAX;
             let interest = if reads { Interest::READABLE | Interest::WRITABLE } else { Interest::WRITABLE };
             let Ok(ready) = tokio::time::timeout_at(deadline.into(), self.stream.ready(interest)).await
@@ -384,7 +434,7 @@ impl Pipe {
             let ready = ready?;
             if ready.is_writable() {
                 match self.stream.try_write(&bytes) {
-                    Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+                    Ok(0) if bytes.has_remaining() => return Err(io::ErrorKind::WriteZero.into()),
                     Ok(written) => {
                         bytes.advance(written);
                         if left_then - bytes.len() >= WRITE_BYTES_MIN {
@@ -422,7 +472,9 @@ impl Pipe {
     /// Takes in what is there.
     fn take_in(&mut self) -> io::Result<()> {
         let before = self.buffer.len();
-        self.buffer.reserve(self.read_bytes);
+        if self.tls().is_none() {
+            self.buffer.reserve(self.read_bytes);
+        }
         match self.stream.try_read_buf(&mut self.buffer) {
             Ok(read) => {
                 self.ended = read == 0;
@@ -447,9 +499,9 @@ impl Pipe {
         if self.ended {
             return;
         }
-        // A peer that is gone already does not need to be told.
-        let _ = self.stream.shutdown().await;
         let drain = async {
+            // A peer that is gone already does not need to be told.
+            let _ = self.stream.shutdown().await;
             let mut scratch = BytesMut::with_capacity(4096);
             while self.stream.ready(Interest::READABLE).await.is_ok() {
                 match self.stream.try_read_buf(&mut scratch) {

@@ -68,7 +68,7 @@ use crate::core::{
 };
 use crate::device::{self, DeviceServer};
 use crate::mq::{self, MqServer};
-use crate::net::{self, DESCRIPTORS};
+use crate::net::{self, Certificates, DESCRIPTORS};
 use crate::report::Listeners;
 use crate::settings::{Config, SourceSection};
 use crate::supervisor::Supervisor;
@@ -284,6 +284,7 @@ pub(crate) struct Service {
     programs: Arc<ConnectionCount>,
     channels: Option<Starter>,
     chain: Arc<Chain>,
+    certificates: Arc<Certificates>,
     /// Stops accepting and the listener on the transmission queue.
     intake: CancellationToken,
     /// Ends connections, those with a call in flight too.
@@ -303,6 +304,7 @@ impl Service {
         invocation: Invocation,
         sockets: Sockets,
     ) -> anyhow::Result<Self> {
+        let certificates = Arc::new(Certificates::load(config)?);
         let (source_tasks, sources) = SourceTasks::new(config, &parts, &chain, &rule)?;
         let Parts { core, identity, bodies, tasks, in_force, .. } = parts;
         let listeners = sockets.addresses()?;
@@ -397,6 +399,7 @@ impl Service {
                 tracker: tasks.tracker.clone(),
             }),
             chain,
+            certificates,
             intake,
             connections,
             last: CancellationToken::new(),
@@ -428,6 +431,7 @@ impl Service {
         }
         std::mem::take(&mut self.source_tasks).start(&self.tasks);
         let Some(sockets) = self.sockets.take() else { return Ok(()) };
+        self.tasks.spawn("certificate watcher", Arc::clone(&self.certificates).poll(self.intake.clone()));
         let mq = Arc::clone(&self.mq);
         let serve = move |accepted| mq::serve(Arc::clone(&mq), accepted);
         // Who comes while the queue manager quiesces is told so in reply to MQCONN.

@@ -15,6 +15,7 @@ mod sections;
 mod setting;
 mod source;
 mod store;
+mod tls;
 mod values;
 
 #[cfg(test)]
@@ -43,9 +44,10 @@ pub use sections::{Devices, GatewaySection, Limits, Log, Park, QueueManager};
 pub use setting::Setting;
 pub use source::SourceSection;
 pub use store::StoreSection;
+pub use tls::Tls;
 pub use values::{
-    Address, Addresses, ByteOrder, DeliveryOrder, DevicePattern, LogFormat, LogLevel, MessageContext,
-    Onboarding, PutsWhenStopped, QueuePattern, Segments, Separator, WhenFull,
+    Address, Addresses, ByteOrder, CertificateName, DeliveryOrder, DevicePattern, LogFormat, LogLevel,
+    MessageContext, Onboarding, PutsWhenStopped, QueuePattern, Segments, Separator, WhenFull,
 };
 
 pub(crate) use secret_file::SecretFile;
@@ -76,6 +78,8 @@ pub struct Config {
     pub classes: Vec<DeviceClass>,
     /// `[[peer]]`
     pub peers: Vec<PeerSection>,
+    /// `[tls]`
+    pub tls: Tls,
     /// `[store]`
     pub store: StoreSection,
     /// `[admin]`
@@ -100,6 +104,7 @@ impl Default for Config {
             devices: Devices::default(),
             classes: Vec::new(),
             peers: Vec::new(),
+            tls: Tls::default(),
             store: StoreSection::default(),
             admin: Admin::default(),
             log: Log::default(),
@@ -218,10 +223,15 @@ impl Config {
     }
 
     /// Returns the section name and address of each listener that other machines can reach. The device
-    /// listener is omitted if it requires tokens.
+    /// listener is omitted if it requires tokens or certificates, and the admin listener if it uses TLS.
     pub fn exposed(&self) -> Vec<(&'static str, SocketAddr)> {
         let reachable = self.listeners().into_iter().filter(|(_, address)| !address.ip().is_loopback());
-        reachable.filter(|(section, _)| !(*section == Devices::NAME && self.requires_tokens())).collect()
+        let is_secured = |section| match section {
+            Devices::NAME => self.requires_tokens() || self.devices.require_certificate,
+            Admin::NAME => self.admin.tls,
+            _ => false,
+        };
+        reachable.filter(|(section, _)| !is_secured(*section)).collect()
     }
 
     fn listeners(&self) -> [(&'static str, SocketAddr); 3] {
@@ -257,7 +267,6 @@ impl Config {
                 key.span(),
                 "[auth] is not supported: manage users with `mqe-gateway users` and permissions with MQSC",
             ),
-            "tls" => source.problem(key.span(), "[tls] is not supported by this version; remove the section"),
             name => self.read_single_table(name, key.span(), value, source),
         }
     }
@@ -290,6 +299,7 @@ impl Config {
             GatewaySection::NAME => self.gateway = read_section(table, source),
             Park::NAME => self.park = read_section(table, source),
             Devices::NAME => self.devices = read_section(table, source),
+            Tls::NAME => self.tls = read_section(table, source),
             StoreSection::NAME => self.store = read_section(table, source),
             Admin::NAME => self.admin = read_section(table, source),
             Log::NAME => self.log = read_section(table, source),
@@ -337,6 +347,7 @@ impl Config {
         self.contradictions_of_sources(&mut problems);
         self.contradictions_of_devices(&mut problems);
         self.contradictions_of_peers(&mut problems);
+        self.contradictions_of_tls(&mut problems);
         for (index, exit) in self.exits.iter().enumerate() {
             let name = exit.display_name();
             if self.exits[..index].iter().any(|before| before.display_name() == name) {
@@ -397,6 +408,7 @@ pub fn sections() -> &'static [(&'static str, &'static [&'static str])] {
         (GatewaySection::NAME, GatewaySection::KEYS),
         (Park::NAME, Park::KEYS),
         (Devices::NAME, Devices::KEYS),
+        (Tls::NAME, Tls::KEYS),
         (StoreSection::NAME, StoreSection::KEYS),
         (Admin::NAME, Admin::KEYS),
         (Log::NAME, Log::KEYS),

@@ -86,6 +86,7 @@ fn refusals(config: &Config, registry: &Registry) -> Vec<String> {
     let describe = |result: anyhow::Result<()>| result.err().map(|error| format!("{error:#}"));
     let mut found = Vec::new();
     found.extend(describe(crate::device::peers(config).map(drop)));
+    found.extend(describe(crate::net::Certificates::load(config).map(drop)));
     found.extend(describe(refuse_exposed(config)));
     found.extend(describe(store::tools::check_format(&config.store.directory).map_err(Into::into)));
     let known: Vec<&str> = registry.kinds().collect();

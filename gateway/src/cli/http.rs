@@ -35,6 +35,8 @@ pub(super) struct ServiceArgs {
     admin: Option<String>,
     #[command(flatten)]
     pub(super) place: Place,
+    #[command(flatten)]
+    pub(super) tls: mqe_tls::TlsArgs,
 }
 
 /// The status and body of a response. For an error, the body is the problem's detail text.
@@ -60,12 +62,12 @@ impl Answer {
 impl ServiceArgs {
     /// A service that is known already.
     pub(super) fn at(admin: String, data: &Path) -> Self {
-        Self { admin: Some(admin), place: Place::of(data) }
+        Self { admin: Some(admin), place: Place::of(data), tls: mqe_tls::TlsArgs::default() }
     }
 
     /// The service of a data directory, perhaps at another address than that says.
     pub(super) fn of(admin: Option<&str>, place: &Place) -> Self {
-        Self { admin: admin.map(str::to_owned), place: place.clone() }
+        Self { admin: admin.map(str::to_owned), place: place.clone(), tls: mqe_tls::TlsArgs::default() }
     }
 
     /// The JSON of a POST that should succeed, however long it takes.

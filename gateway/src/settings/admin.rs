@@ -1,6 +1,7 @@
 //! The `[admin]` section.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 
 use super::section::section;
 use super::sections::loopback;
@@ -10,6 +11,14 @@ section! {
     pub struct Admin, "admin" {
         /// Listen address; port 0 selects a free port.
         listen: SocketAddr = loopback(9414);
+        /// Whether the listener uses TLS.
+        tls: bool = false;
+        /// Certificate of this listener. If empty, that of `[tls]` is used.
+        cert_file: Option<PathBuf> = None;
+        /// Private key of this listener's own certificate.
+        key_file: Option<PathBuf> = None;
+        /// CAs that sign the certificates of this listener's clients.
+        client_ca_file: Option<PathBuf> = None;
         /// Maximum number of concurrent connections; further connections wait.
         connections_max: u32 = 32, in 1..=10_000;
         /// Request timeout, in seconds.

@@ -3,12 +3,13 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use mq_client::Sni;
 use mq_wire::{QMgrName, QName, UserId};
 
 use super::{
-    Address, Addresses, ByteOrder, Config, DeliveryOrder, Destinations, DevicePattern, Devices, LogFormat,
-    LogLevel, MessageContext, Onboarding, PutsWhenStopped, QueuePattern, Section, Segments, Separator,
-    WhenFull,
+    Address, Addresses, ByteOrder, CertificateName, Config, DeliveryOrder, Destinations, DevicePattern,
+    Devices, LogFormat, LogLevel, MessageContext, Onboarding, PutsWhenStopped, QueuePattern, Section,
+    Segments, Separator, WhenFull,
 };
 
 /// Bytes of a value that are shown: `listed` can have thousands of names.
@@ -20,15 +21,27 @@ impl Config {
         // The socket, and what WELCOME has promised to those who are connected.
         let Devices {
             listen,
+            tls,
+            cert_file,
+            key_file,
+            client_ca_file,
+            require_certificate,
+            certificate_name,
             heartbeat_seconds,
             window_messages_max,
             window_bytes_max,
             long_poll_seconds_max,
             ..
-        } = self.devices;
+        } = self.devices.clone();
         let Self { devices, classes, park, exits, .. } = wanted.clone();
         let devices = Devices {
             listen,
+            tls,
+            cert_file,
+            key_file,
+            client_ca_file,
+            require_certificate,
+            certificate_name,
             heartbeat_seconds,
             window_messages_max,
             window_bytes_max,
@@ -50,6 +63,7 @@ impl Config {
             devices,
             classes,
             peers,
+            tls,
             store,
             admin,
             log,
@@ -64,6 +78,7 @@ impl Config {
             of_section(devices, &new.devices),
             of_list(classes, &new.classes),
             of_list(peers, &new.peers),
+            of_section(tls, &new.tls),
             of_section(store, &new.store),
             of_section(admin, &new.admin),
             of_section(log, &new.log),
@@ -135,7 +150,7 @@ macro_rules! shown_as_displayed {
 
 shown_as_displayed! {
     bool u32 u64 SocketAddr QMgrName QName UserId Address ByteOrder DeliveryOrder DevicePattern LogFormat LogLevel
-    MessageContext Onboarding PutsWhenStopped Segments Separator WhenFull
+    MessageContext Onboarding PutsWhenStopped Segments Separator WhenFull CertificateName Sni
 }
 
 impl Shown for String {

@@ -20,6 +20,8 @@ section! {
         address_for_devices: String = String::new();
         /// File containing the secret shared by both gateways, read on every connection.
         secret_file: PathBuf = PathBuf::new();
+        /// Whether to connect over TLS, with the certificates of `[tls]`.
+        tls: bool = false;
     }
 }
 

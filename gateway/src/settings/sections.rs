@@ -3,13 +3,14 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
+use mq_client::Sni;
 use mq_wire::{QMgrName, QName, UserId};
 
 use super::class::Destinations;
 use super::section::section;
 use super::values::{
-    ByteOrder, DeliveryOrder, DevicePattern, LogFormat, LogLevel, Onboarding, QueuePattern, Segments,
-    Separator, WhenFull,
+    ByteOrder, CertificateName, DeliveryOrder, DevicePattern, LogFormat, LogLevel, Onboarding, QueuePattern,
+    Segments, Separator, WhenFull,
 };
 
 /// The lowest limit in bytes under which a message fits: its descriptor counts too, with 280 bytes or more.
@@ -30,6 +31,18 @@ section! {
         name: QMgrName = name("QM1");
         /// Listen address for MQ clients; port 0 selects a free port.
         listen: SocketAddr = loopback(1414);
+        /// Whether the MQ listeners accept TLS as well as plain connections.
+        tls: bool = false;
+        /// Whether to refuse plain connections, whatever their channel.
+        require_tls: bool = false;
+        /// The name that outgoing channels send as SNI: "channel" or "host".
+        sni: Sni = Sni::Channel;
+        /// Certificate of this listener. If empty, that of `[tls]` is used.
+        cert_file: Option<PathBuf> = None;
+        /// Private key of this listener's own certificate.
+        key_file: Option<PathBuf> = None;
+        /// CAs that sign the certificates of this listener's clients.
+        client_ca_file: Option<PathBuf> = None;
         /// MQSC scripts to apply in order at every startup, before connections are accepted.
         mqsc: Vec<PathBuf> = Vec::new();
         /// Whether startup continues, with a log entry, when a script command fails.
@@ -103,6 +116,18 @@ section! {
     pub struct Devices, "devices" {
         /// Listen address for devices; port 0 selects a free port.
         listen: SocketAddr = loopback(7414);
+        /// Whether the listener uses TLS.
+        tls: bool = false;
+        /// Certificate of this listener. If empty, that of `[tls]` is used.
+        cert_file: Option<PathBuf> = None;
+        /// Private key of this listener's own certificate.
+        key_file: Option<PathBuf> = None;
+        /// CAs that sign the certificates of this listener's clients.
+        client_ca_file: Option<PathBuf> = None;
+        /// Whether to refuse devices that present no certificate.
+        require_certificate: bool = false;
+        /// Where a device's name is in its certificate: "cn" or "san".
+        certificate_name: CertificateName = CertificateName::CommonName;
         /// How devices are created.
         onboarding: Onboarding = Onboarding::Auto;
         /// Devices to create at startup.

@@ -105,7 +105,6 @@ fn mistakes_and_what_is_said_about_them() {
         "f.toml:1:2: unknown section `zebra`; expected one of queue_manager, gateway, park, devices, store, admin, log, limits, exit, source, class, peer",
     );
     check("gateway = 1", "f.toml:1:11: `gateway` is a section: write [gateway] above its keys");
-    check("[tls]\nkey = 'x'", "f.toml:1:2: [tls] is not supported by this version; remove the section");
 }
 
 #[test]

@@ -118,6 +118,22 @@ words! {
 }
 
 words! {
+    /// Where a device's name is in its certificate.
+    pub enum CertificateName, "\"cn\" or \"san\"" {
+        /// The subject's common name.
+        CommonName = "cn";
+        /// A subject alternative name.
+        AlternativeName = "san";
+    }
+}
+
+impl Setting for mq_client::Sni {
+    fn read(value: &DeValue<'_>) -> Result<Self, String> {
+        read_text("\"channel\" or \"host\"", value)
+    }
+}
+
+words! {
     /// How to handle grouped and segmented messages, which devices do not support.
     pub enum Segments, "\"carry\" or \"refuse\"" {
         /// Pass the group and segment fields through with the message.

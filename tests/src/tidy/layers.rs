@@ -10,16 +10,28 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("mq-channel", &["mq-wire"]),
     ("mqsc", &["mq-wire"]),
     ("mqe-exits", &["mq-wire"]),
-    ("mq-client", &["mq-channel", "mq-wire"]),
+    ("mqe-tls", &[]),
+    ("mq-client", &["mq-channel", "mq-wire", "mqe-tls"]),
     // Only the batch and key types of the store.
     ("mqe", &["mq-wire", "store", "store-types"]),
     ("qmgr", &["mq-wire", "mqsc", "store"]),
-    ("mqe-device", &["mq-wire", "mqe"]),
-    ("device-sim", &["mq-client", "mq-wire", "mqe", "mqe-device"]),
+    ("mqe-device", &["mq-wire", "mqe", "mqe-tls"]),
+    ("device-sim", &["mq-client", "mq-wire", "mqe", "mqe-device", "mqe-tls"]),
     // The demo runs a fleet of simulated devices.
     (
         "mqe-gateway",
-        &["device-sim", "mq-channel", "mq-client", "mq-wire", "mqe", "mqe-exits", "mqsc", "qmgr", "store"],
+        &[
+            "device-sim",
+            "mq-channel",
+            "mq-client",
+            "mq-wire",
+            "mqe",
+            "mqe-exits",
+            "mqe-tls",
+            "mqsc",
+            "qmgr",
+            "store",
+        ],
     ),
 ];
 

@@ -11,12 +11,14 @@ use std::time::{Duration, Instant};
 
 use mq_channel::{ClientConfig, ClientConnection, ClientEvent, ClientTerms, Password};
 use mq_wire::{QMgrName, Reason};
+use mqe_tls::TlsError;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time;
 
 use crate::error::{BreakCause, ClientError};
 use crate::ids::Ids;
 use crate::options::ConnectOptions;
+use crate::tls::TlsOptions;
 use pump::now;
 use stream::Stream;
 pub use stream::Transport;
@@ -58,14 +60,26 @@ impl Connection {
     /// Connects: socket, channel, MQCONN. If the host name has several addresses, each is tried until one completes all of
     /// these steps.
     pub async fn connect(options: &ConnectOptions) -> Result<Self, ClientError> {
-        let found = within(options, lookup_host((options.host.as_str(), options.port))).await?;
-        Self::connect_any(found.collect(), options).await
+        Self::connect_with(options, None).await
     }
 
-    async fn connect_any(addresses: Vec<SocketAddr>, options: &ConnectOptions) -> Result<Self, ClientError> {
+    /// Like [`connect`](Self::connect), and over TLS if `tls` is given.
+    pub async fn connect_with(
+        options: &ConnectOptions,
+        tls: Option<&TlsOptions>,
+    ) -> Result<Self, ClientError> {
+        let found = within(options, lookup_host((options.host.as_str(), options.port))).await?;
+        Self::connect_any(found.collect(), options, tls).await
+    }
+
+    async fn connect_any(
+        addresses: Vec<SocketAddr>,
+        options: &ConnectOptions,
+        tls: Option<&TlsOptions>,
+    ) -> Result<Self, ClientError> {
         let mut failure = unreachable(options, io::ErrorKind::AddrNotAvailable.into());
         for address in addresses {
-            match Self::log_in(address, options).await {
+            match Self::log_in(address, options, tls).await {
                 Ok(connection) => return Ok(connection),
                 // An address that answered explains more than one that did not.
                 Err(error) if matches!(failure, ClientError::Unreachable { .. }) => failure = error,
@@ -77,8 +91,12 @@ impl Connection {
 
     /// Connects to one address. A password outside ASCII that is refused is tried once more as its UTF-8 bytes: a queue
     /// manager may compare the bytes with the stored password without converting them.
-    async fn log_in(address: SocketAddr, options: &ConnectOptions) -> Result<Self, ClientError> {
-        let outcome = Self::connect_to(address, options).await;
+    async fn log_in(
+        address: SocketAddr,
+        options: &ConnectOptions,
+        tls: Option<&TlsOptions>,
+    ) -> Result<Self, ClientError> {
+        let outcome = Self::connect_to(address, options, tls).await;
         let is_refused = matches!(outcome, Err(ClientError::Refused { reason: Reason::NOT_AUTHORIZED, .. }));
         let password = options.password.as_ref().map(Password::as_bytes);
         let Some(password) = password.filter(|password| is_refused && !password.is_ascii()) else {
@@ -89,16 +107,24 @@ impl Connection {
         Self::connect_to(
             address,
             &ConnectOptions { password: Some(Password::new(verbatim)), ..options.clone() },
+            tls,
         )
         .await
     }
 
-    async fn connect_to(address: SocketAddr, options: &ConnectOptions) -> Result<Self, ClientError> {
+    async fn connect_to(
+        address: SocketAddr,
+        options: &ConnectOptions,
+        tls: Option<&TlsOptions>,
+    ) -> Result<Self, ClientError> {
         let begun = now();
         let stream = within(options, TcpStream::connect(address)).await?;
         prepare(&stream).map_err(|source| unreachable(options, source))?;
         tracing::trace!(%address, channel = %options.channel, "socket connected");
-        Self::start(Stream::Tcp(stream), options, begun).await
+        let Some(tls) = tls else { return Self::start(Stream::Tcp(stream), options, begun).await };
+        let left = options.connect_timeout.saturating_sub(now() - begun);
+        let stream = Box::pin(tls.handshake(stream, &options.host, options.channel, left)).await;
+        Self::start(Stream::Tls(stream.map_err(|source| no_tls(options, source))?), options, begun).await
     }
 
     /// Connects over an existing transport. The host and port in the options are ignored.
@@ -136,6 +162,9 @@ impl Connection {
             Err(BreakCause::Protocol(source)) => {
                 connection.flush_end().await;
                 Err(ClientError::Channel { channel: options.channel, reason: source.reason(), source })
+            }
+            Err(BreakCause::Socket(ref error)) if let Some(source) = TlsError::inside(error) => {
+                Err(no_tls(options, source.clone()))
             }
             Err(source) => Err(ClientError::Broken { call: "MQCONN", source }),
         }
@@ -202,6 +231,10 @@ fn unreachable(options: &ConnectOptions, source: io::Error) -> ClientError {
     ClientError::Unreachable { host: options.host.clone(), port: options.port, source }
 }
 
+fn no_tls(options: &ConnectOptions, source: TlsError) -> ClientError {
+    ClientError::Tls { host: options.host.clone(), port: options.port, source }
+}
+
 /// Runs a step of connecting under the connect timeout.
 async fn within<T>(
     options: &ConnectOptions,
@@ -246,7 +279,7 @@ mod tests {
         tokio::select! {
             biased;
             _ = servers => {}
-            outcome = Connection::connect_any(addresses.to_vec(), &options) => panic!("gave up early: {outcome:?}"),
+            outcome = Connection::connect_any(addresses.to_vec(), &options, None) => panic!("gave up early: {outcome:?}"),
         }
     }
 }

@@ -23,6 +23,16 @@ pub enum ClientError {
         /// The operating system's error.
         source: io::Error,
     },
+    /// The TLS handshake failed, or the queue manager refused this end's certificate.
+    #[error("no TLS connection to {host}({port}): {source}; reason {}", Reason::SSL_INITIALIZATION_ERROR)]
+    Tls {
+        /// The host.
+        host: String,
+        /// The port.
+        port: u16,
+        /// What happened.
+        source: mqe_tls::TlsError,
+    },
     /// The queue manager refused the channel, or is incompatible with it.
     #[error("channel {channel} cannot be started: {source}; reason {}", explain(*reason))]
     Channel {
@@ -119,6 +129,7 @@ impl ClientError {
     pub fn reason(&self) -> Reason {
         match self {
             Self::Unreachable { .. } => Reason::HOST_NOT_AVAILABLE,
+            Self::Tls { .. } => Reason::SSL_INITIALIZATION_ERROR,
             Self::Channel { reason, .. } | Self::Refused { reason, .. } | Self::Call { reason, .. } => {
                 *reason
             }

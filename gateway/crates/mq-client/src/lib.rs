@@ -24,16 +24,20 @@
 //! The client never commits implicitly, retries a call or reconnects. If [`ClientError::is_in_doubt`] returns `true`, the
 //! caller must determine whether the last call took effect (exactly-once.md#sources).
 
+mod ccdt;
 mod check;
 mod connection;
 mod error;
 mod ids;
 mod options;
 mod results;
+mod tls;
 
+pub use ccdt::{CcdtEntry, CcdtError, read_ccdt};
 pub use connection::{Connection, Transport};
 pub use error::{BreakCause, ClientError};
 pub use options::{ConnectOptions, ParseError};
 pub use results::{Got, Inquired, Opened, Put};
+pub use tls::{Sni, TlsOptions};
 
 pub use mq_channel::{AsyncPuts, ClientTerms, OpenDefaults, Password};

@@ -6,7 +6,7 @@ use mq_channel::Password;
 use mq_wire::{ApplName, ChannelName, Chars, NameError, QMgrName};
 
 /// The port that MQ has when none is given.
-const DEFAULT_PORT: u16 = 1414;
+pub(crate) const DEFAULT_PORT: u16 = 1414;
 
 /// The options for opening a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub struct ConnectOptions {
     pub qmgr_name: QMgrName,
     /// The user name to send, if any.
     pub user: String,
-    /// The password of `user`. It is sent in clear text, because FAP 12 cannot protect it.
+    /// The password of `user`. Without TLS it is sent in clear text, because FAP 12 cannot protect it.
     pub password: Option<Password>,
     /// The name under which the queue manager shows this application.
     pub appl_name: ApplName,

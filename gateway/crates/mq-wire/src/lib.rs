@@ -36,6 +36,7 @@ mod call;
 mod segment;
 
 pub mod pcf;
+pub mod tls;
 
 #[doc(hidden)]
 pub mod fuzz;

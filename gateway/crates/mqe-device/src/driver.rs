@@ -11,6 +11,7 @@ use mq_wire::Reason;
 use mqe::device_end::{Action, Device as Machine, DeviceRecord, DeviceSettings, EndWhy, PersistToken};
 use mqe::frame::{ErrorCode, MessageHead, PutOutcome};
 use mqe::{DeviceMessage, Sequence, Uid};
+use mqe_tls::Connector;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
@@ -61,6 +62,7 @@ struct Turn {
 
 pub(super) struct Driver<S> {
     options: DeviceOptions,
+    tls: Option<Connector>,
     machine: Machine,
     store: S,
     link: Link,
@@ -93,6 +95,7 @@ pub(super) struct Driver<S> {
 impl<S: DeviceStore> Driver<S> {
     pub(super) fn new(
         options: DeviceOptions,
+        tls: Option<Connector>,
         store: S,
         commands: mpsc::Receiver<Command>,
         inbox: mpsc::UnboundedSender<Received>,
@@ -103,6 +106,7 @@ impl<S: DeviceStore> Driver<S> {
         let taken = store.content().unused().len() as u64;
         let mut driver = Self {
             options,
+            tls,
             machine,
             store,
             link: Link::Waiting(Instant::now()),
@@ -176,7 +180,12 @@ impl<S: DeviceStore> Driver<S> {
                 self.fell_back = redirected.take_if(|_| is_turn).is_some();
                 let address = redirected.unwrap_or_else(|| self.options.route.address(self.connections));
                 self.connections += 1;
-                self.link = Link::dial(address, self.suspects.clone(), self.options.connect_timeout);
+                self.link = Link::dial(
+                    address,
+                    self.tls.clone(),
+                    self.suspects.clone(),
+                    self.options.connect_timeout,
+                );
             }
             LinkEvent::Connected(address) => {
                 self.suspects.add(address);

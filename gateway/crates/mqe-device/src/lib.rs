@@ -22,6 +22,7 @@ pub use mq_wire::{QMgrName, QName, Reason};
 use mqe::device_end::DeviceState;
 pub use mqe::frame::{ErrorCode, PutOutcome};
 pub use mqe::{DeviceMessage, DeviceName, Sequence, Uid};
+pub use mqe_tls::{Connector, Files as TlsFiles};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time;
@@ -131,24 +132,34 @@ const COMMANDS_MAX: usize = 64;
 impl Device {
     /// Opens the device's store and starts to connect.
     pub async fn open(options: DeviceOptions) -> Result<Self, DeviceError> {
+        Self::open_with(options, None).await
+    }
+
+    /// Like [`Device::open`], and over TLS if `tls` is given. The gateway's certificate must name the host that is dialled.
+    pub async fn open_with(options: DeviceOptions, tls: Option<Connector>) -> Result<Self, DeviceError> {
         match options.place.clone() {
-            Place::Memory(disk) => Ok(Self::open_on(options, disk.open())),
+            Place::Memory(disk) => Ok(Self::open_on_with(options, disk.open(), tls)),
             Place::Directory(directory) => {
                 let name = options.name;
                 let opened = tokio::task::spawn_blocking(move || FileStore::open(&directory, name)).await;
                 let store = opened.unwrap_or(Err(StateError::Failed))?;
-                Ok(Self::open_on(options, store))
+                Ok(Self::open_on_with(options, store, tls))
             }
         }
     }
 
     /// Like [`Device::open`], but uses `store` and ignores `options.place`.
     pub fn open_on(options: DeviceOptions, store: impl DeviceStore) -> Self {
+        Self::open_on_with(options, store, None)
+    }
+
+    /// Like [`Device::open_with`], but uses `store` and ignores `options.place`.
+    pub fn open_on_with(options: DeviceOptions, store: impl DeviceStore, tls: Option<Connector>) -> Self {
         let (commands, commanded) = mpsc::channel(COMMANDS_MAX);
         let (handed, inbox) = mpsc::unbounded_channel();
         let (decided, outcomes) = mpsc::unbounded_channel();
         let (told, status) = watch::channel(Status::default());
-        let driver = Driver::new(options, store, commanded, handed, decided, told);
+        let driver = Driver::new(options, tls, store, commanded, handed, decided, told);
         let task = tokio::spawn(driver.run());
         Self { commands, inbox, outcomes, status, task }
     }

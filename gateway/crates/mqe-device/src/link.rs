@@ -6,20 +6,61 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::time::Duration;
 
-use bytes::{Buf, Bytes};
+use bytes::{Buf, Bytes, BytesMut};
+use mqe_tls::{Connector, TlsError};
+use tokio::io::{Interest, Ready};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{self, Instant};
 
 /// Bytes taken from the socket at once.
 const READ_BYTES_MAX: usize = 16 * 1024;
 
-type Connecting = Pin<Box<dyn Future<Output = io::Result<(TcpStream, SocketAddr)>> + Send>>;
+type Connecting = Pin<Box<dyn Future<Output = io::Result<(Socket, SocketAddr)>> + Send>>;
 
 /// The link.
 pub(super) enum Link {
     Waiting(Instant),
     Connecting(Connecting),
-    Up(TcpStream),
+    Up(Socket),
+}
+
+/// A connection, with or without TLS.
+pub(super) enum Socket {
+    Tcp(TcpStream),
+    Tls(Box<mqe_tls::Stream>),
+}
+
+impl Socket {
+    async fn open(
+        to: SocketAddr,
+        host: &str,
+        tls: Option<&Connector>,
+        timeout: Duration,
+    ) -> io::Result<Self> {
+        let stream = within(timeout, TcpStream::connect(to)).await?;
+        stream.set_nodelay(true)?;
+        Ok(match tls {
+            Some(tls) => Self::Tls(Box::new(Box::pin(tls.connect(stream, host, timeout)).await?)),
+            None => Self::Tcp(stream),
+        })
+    }
+
+    /// Waits until there is input, or room for pending output.
+    async fn ready(&self, has_output: bool) -> io::Result<Ready> {
+        let interest =
+            |writes| if writes { Interest::READABLE | Interest::WRITABLE } else { Interest::READABLE };
+        match self {
+            Self::Tcp(stream) => stream.ready(interest(has_output)).await,
+            Self::Tls(stream) => stream.ready(interest(has_output || stream.has_buffered_output())).await,
+        }
+    }
+
+    fn try_write_vectored(&mut self, pieces: &[io::IoSlice<'_>]) -> io::Result<usize> {
+        match self {
+            Self::Tcp(stream) => stream.try_write_vectored(pieces),
+            Self::Tls(stream) => stream.try_write_vectored(pieces),
+        }
+    }
 }
 
 /// What happened on it.
@@ -37,24 +78,28 @@ pub(super) enum LinkEvent {
 
 impl Link {
     /// Connects to the first address of the host that accepts, trying `suspects` last.
-    pub(super) fn dial(address: String, suspects: Suspects, timeout: Duration) -> Self {
+    pub(super) fn dial(
+        address: String,
+        tls: Option<Connector>,
+        suspects: Suspects,
+        timeout: Duration,
+    ) -> Self {
         Self::Connecting(Box::pin(async move {
             let connect = async {
                 let found = within(timeout, lookup_host(&address)).await?;
-                let mut outcome = Err(io::ErrorKind::AddrNotAvailable.into());
+                let host = address.rsplit_once(':').map_or(address.as_str(), |(host, _)| host);
+                let mut outcome: io::Result<_> = Err(io::ErrorKind::AddrNotAvailable.into());
                 for address in suspects.last(found.collect()) {
-                    outcome =
-                        within(timeout, TcpStream::connect(address)).await.map(|stream| (stream, address));
-                    if outcome.is_ok() {
-                        break;
+                    match Socket::open(address, host, tls.as_ref(), timeout).await {
+                        Ok(socket) => return Ok((socket, address)),
+                        // A failed handshake explains more than an address that did not answer.
+                        Err(_) if outcome.as_ref().is_err_and(|first| TlsError::inside(first).is_some()) => {}
+                        Err(error) => outcome = Err(error),
                     }
                 }
                 outcome
             };
-            let (stream, reached) =
-                connect.await.map_err(|error| io::Error::new(error.kind(), format!("{address}: {error}")))?;
-            stream.set_nodelay(true)?;
-            Ok((stream, reached))
+            connect.await.map_err(|error| io::Error::new(error.kind(), format!("{address}: {error}")))
         }))
     }
 
@@ -72,13 +117,17 @@ impl Link {
                 }
                 Err(error) => LinkEvent::Broken(error),
             },
-            Self::Up(stream) => {
-                let moved = tokio::select! {
-                    ready = stream.readable() => ready,
-                    ready = stream.writable(), if !out.is_empty() => match ready {
-                        Ok(()) => out.write(stream),
-                        Err(error) => Err(error),
+            Self::Up(socket) => {
+                // `ready` does not yield by itself when the socket is always ready.
+                tokio::task::coop::consume_budget().await;
+                let moved = match socket.ready(!out.is_empty()).await {
+                    Ok(ready) if ready.is_writable() => match out.write(socket) {
+                        Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(()),
+                        // The input may say why the gateway closed the connection.
+                        Err(_) if ready.is_readable() => Ok(()),
+                        written => written,
                     },
+                    ready => ready.map(drop),
                 };
                 match moved {
                     Ok(()) => LinkEvent::Moved,
@@ -89,15 +138,21 @@ impl Link {
     }
 
     /// Hands over what has come; at most one read.
-    pub(super) fn read(&self, take: impl FnOnce(&[u8])) -> io::Result<()> {
-        let Self::Up(stream) = self else { return Ok(()) };
-        let mut buffer = [0; READ_BYTES_MAX];
-        match stream.try_read(&mut buffer) {
-            Ok(0) => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the gateway closed the connection")),
-            Ok(length) => {
-                take(&buffer[..length]);
-                Ok(())
+    pub(super) fn read(&mut self, take: impl FnOnce(&[u8])) -> io::Result<()> {
+        let read = match self {
+            Self::Up(Socket::Tcp(stream)) => {
+                let mut buffer = [0; READ_BYTES_MAX];
+                stream.try_read(&mut buffer).inspect(|length| take(&buffer[..*length]))
             }
+            Self::Up(Socket::Tls(stream)) => {
+                let mut buffer = BytesMut::new();
+                stream.try_read_buf(&mut buffer).inspect(|_| take(&buffer))
+            }
+            Self::Waiting(_) | Self::Connecting(_) => return Ok(()),
+        };
+        match read {
+            Ok(0) => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the gateway closed the connection")),
+            Ok(_) => Ok(()),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(()),
             Err(error) => Err(error),
         }
@@ -157,23 +212,14 @@ impl Output {
         self.pieces.is_empty()
     }
 
-    /// Writes as much as the socket takes now.
-    fn write(&mut self, stream: &TcpStream) -> io::Result<()> {
-        while let Some(first) = self.pieces.front_mut() {
-            let slices: Vec<io::IoSlice<'_>>;
-            let written = if first.len() >= READ_BYTES_MAX {
-                stream.try_write(first)
-            } else {
-                slices = self.pieces.iter().take(64).map(|piece| io::IoSlice::new(piece)).collect();
-                stream.try_write_vectored(&slices)
-            };
-            match written {
-                Ok(length) => self.advance(length),
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
-                Err(error) => return Err(error),
-            }
+    /// Writes until nothing is left or the socket would block.
+    fn write(&mut self, socket: &mut Socket) -> io::Result<()> {
+        while !self.pieces.is_empty() {
+            let slices: Vec<_> = self.pieces.iter().take(64).map(|piece| io::IoSlice::new(piece)).collect();
+            let written = socket.try_write_vectored(&slices)?;
+            self.advance(written);
         }
-        Ok(())
+        if let Socket::Tls(stream) = socket { stream.try_flush() } else { Ok(()) }
     }
 
     fn advance(&mut self, mut length: usize) {

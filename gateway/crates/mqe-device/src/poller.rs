@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{self, Instant};
 
-use crate::{Device, DeviceError, DeviceOptions};
+use crate::{Connector, Device, DeviceError, DeviceOptions};
 
 /// What a [`Poller`] does after a poll that did not reach the gateway.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,6 +21,7 @@ pub enum AfterFailure {
 #[derive(Debug)]
 pub struct Poller {
     options: DeviceOptions,
+    tls: Option<Connector>,
     interval: Duration,
     after_failure: AfterFailure,
     due: Option<Instant>,
@@ -43,7 +44,12 @@ impl Poller {
     pub fn new(options: DeviceOptions, interval: Duration, after_failure: AfterFailure) -> Self {
         let options = DeviceOptions { get_wait: Duration::ZERO, ..options };
         let due = (!interval.is_zero()).then(Instant::now);
-        Self { options, interval, after_failure, due, trigger: Trigger::default() }
+        Self { options, tls: None, interval, after_failure, due, trigger: Trigger::default() }
+    }
+
+    /// Polls over TLS. Each poll resumes the session of the previous one if it can.
+    pub fn with_tls(self, tls: Connector) -> Self {
+        Self { tls: Some(tls), ..self }
     }
 
     /// Returns a trigger that any task or thread can use.
@@ -69,7 +75,7 @@ impl Poller {
             None => triggered.await,
         }
         self.due = Instant::now().checked_add(self.interval).filter(|_| !self.interval.is_zero());
-        let mut device = Device::open(self.options.clone()).await?;
+        let mut device = Device::open_with(self.options.clone(), self.tls.clone()).await?;
         device.until(self.options.connect_timeout, |status| status.ready || status.trouble.is_some()).await?;
         if device.status().sessions == 0 && self.after_failure == AfterFailure::Stop {
             self.due = None;

@@ -4,10 +4,10 @@ use std::io::{self, BufWriter, Write};
 
 use anyhow::Context;
 use clap::Args;
-use mq_client::{ClientError, Connection, Got};
+use mq_client::{ClientError, Got};
 use mq_wire::{CloseOptions, GetOptions, MatchOptions, Mqgmo, Mqmd, ObjectName, OpenOptions, QMgrName};
 
-use super::connect::{ConnectArgs, open_queue};
+use super::connect::{ClientArgs, open_queue};
 use super::lines::as_json;
 use crate::cli::block_on;
 
@@ -26,7 +26,7 @@ pub(in crate::cli) struct GetArgs {
     #[arg(value_name = "QMGR")]
     qmgr: Option<QMgrName>,
     #[command(flatten)]
-    connect: ConnectArgs,
+    connect: ClientArgs,
     /// Exit after this many seconds without a message
     #[arg(long, value_name = "SECS", default_value_t = 15, value_parser = clap::value_parser!(u32).range(0..=2_000_000))]
     wait: u32,
@@ -43,7 +43,7 @@ pub(in crate::cli) fn run(args: &GetArgs) -> anyhow::Result<()> {
 }
 
 async fn get_all(args: &GetArgs) -> anyhow::Result<()> {
-    let mut connection = Connection::connect(&args.connect.options("amqsget")?).await?;
+    let mut connection = args.connect.destination("amqsget")?.connect().await?;
     let handle = open_queue(&mut connection, args.queue, args.qmgr, OpenOptions::INPUT_AS_Q_DEF)
         .await
         .with_context(|| format!("cannot open {}", args.queue))?;

@@ -14,7 +14,7 @@ use mq_wire::{
 use serde_json::json;
 use tokio::io::{AsyncReadExt, BufReader};
 
-use super::connect::{ConnectArgs, open_queue};
+use super::connect::{ClientArgs, open_queue};
 use super::lines::{MESSAGE_BYTES_MAX, next_line};
 use crate::cli::{PROGRAM, block_on};
 
@@ -29,7 +29,7 @@ pub(in crate::cli) struct PutArgs {
     #[arg(value_name = "QMGR")]
     qmgr: Option<QMgrName>,
     #[command(flatten)]
-    connect: ConnectArgs,
+    connect: ClientArgs,
     /// Put the contents of this file as one message instead of reading standard input
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
@@ -55,13 +55,13 @@ pub(in crate::cli) fn run(args: &PutArgs) -> anyhow::Result<()> {
 }
 
 async fn put_all(args: &PutArgs) -> anyhow::Result<()> {
-    let options = args.connect.options("amqsput")?;
+    let destination = args.connect.destination("amqsput")?;
     let properties = args.properties()?;
     let file = match &args.file {
         Some(file) => Some(read_file(file).await?),
         None => None,
     };
-    let mut connection = Connection::connect(&options).await?;
+    let mut connection = destination.connect().await?;
     let handle = open_queue(&mut connection, args.queue, args.qmgr, OpenOptions::OUTPUT)
         .await
         .with_context(|| format!("cannot open {}", args.target()))?;

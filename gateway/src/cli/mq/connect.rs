@@ -4,8 +4,12 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 use clap::Args;
-use mq_client::{ClientError, ConnectOptions, Connection};
-use mq_wire::{Chars, CloseOptions, Mqod, ObjectName, ObjectType, OpenOptions, QMgrName, QName, Selector};
+use mq_client::{ClientError, ConnectOptions, Connection, Sni, TlsOptions, read_ccdt};
+use mq_wire::tls::{CipherSpec, PeerName};
+use mq_wire::{
+    ChannelName, Chars, CloseOptions, Mqod, ObjectName, ObjectType, OpenOptions, QMgrName, QName, Selector,
+};
+use mqe_tls::{Connector, TlsArgs};
 
 use crate::cli::http::ServiceArgs;
 use crate::cli::password::password_of;
@@ -16,7 +20,7 @@ pub(in crate::cli) const APP_CHANNEL: &str = "DEV.APP.SVRCONN";
 /// For tools that need more than an application.
 pub(in crate::cli) const ADMIN_CHANNEL: &str = "DEV.ADMIN.SVRCONN";
 
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub(in crate::cli) struct ConnectArgs {
     /// Channel and address [default: DEV.APP.SVRCONN at 127.0.0.1(1414); DEV.ADMIN.SVRCONN for administration
     /// tools]
@@ -28,40 +32,118 @@ pub(in crate::cli) struct ConnectArgs {
     /// Read the password from the first line of this file
     #[arg(long, value_name = "FILE", requires = "user")]
     password_file: Option<PathBuf>,
+    /// Read the channel, addresses and cipher spec from this JSON client channel definition table
+    #[arg(long, value_name = "FILE")]
+    ccdt: Option<PathBuf>,
+    /// Queue manager or group to look up in a table that has several
+    #[arg(long, value_name = "QMGR", requires = "ccdt")]
+    ccdt_qmgr: Option<QMgrName>,
+    /// TLS cipher spec of the channel, as in SSLCIPH [default: ANY_TLS12_OR_HIGHER]
+    #[arg(long, value_name = "SPEC")]
+    cipher: Option<CipherSpec>,
+    /// Match the queue manager's certificate against this pattern, as in SSLPEER, instead of the host name
+    #[arg(long, value_name = "DN")]
+    peer_name: Option<PeerName>,
+    /// Name to send as SNI: channel or host [default: channel]
+    #[arg(long, value_name = "NAME")]
+    sni: Option<Sni>,
 }
 
 impl ConnectArgs {
-    /// What the client needs to know.
-    pub(in crate::cli) fn options(&self, appl_name: &str) -> anyhow::Result<ConnectOptions> {
-        self.options_on(appl_name, APP_CHANNEL)
-    }
-
     /// Whether somebody has said where or as whom, and not MQSERVER alone, which is for applications.
     pub(in crate::cli) fn is_given(&self) -> bool {
-        self.user.is_some()
-            || self.connect.as_ref().is_some_and(|given| std::env::var("MQSERVER").as_ref() != Ok(given))
+        let has_tls_option = self.cipher.is_some() || self.peer_name.is_some() || self.sni.is_some();
+        self.user.is_some() || self.ccdt.is_some() || has_tls_option || self.has_connect_flag()
+    }
+
+    fn has_connect_flag(&self) -> bool {
+        self.connect.as_ref().is_some_and(|given| std::env::var("MQSERVER").as_ref() != Ok(given))
     }
 
     /// What was said, for programs that find the queue manager by MQSERVER.
     pub(in crate::cli) fn server(&self) -> Option<String> {
-        self.connect.clone().filter(|text| !text.is_empty())
+        self.connect.clone().filter(|text| !text.is_empty() && self.ccdt.is_none())
     }
 
-    /// The same, with another channel when nobody says one.
-    pub(in crate::cli) fn options_on(
+    /// Returns the addresses to try. The queue manager must be named `q_mgr` unless that is blank.
+    pub(in crate::cli) fn destination(
         &self,
+        tls: &TlsArgs,
         appl_name: &str,
-        channel: &str,
-    ) -> anyhow::Result<ConnectOptions> {
-        let text = self.server().unwrap_or_else(|| format!("{channel}/{DEFAULT_PLACE}"));
-        let mut options =
-            ConnectOptions::parse(&text).with_context(|| format!("cannot connect to {text:?}"))?;
-        options.appl_name = Chars::cut(appl_name);
-        if let Some(user) = &self.user {
-            options.user.clone_from(user);
-            options.password = Some(password_of(user, self.password_file.as_deref(), false)?);
+        default_channel: &str,
+        q_mgr: QMgrName,
+    ) -> anyhow::Result<Destination> {
+        let addresses = if let Some(table) = &self.ccdt {
+            anyhow::ensure!(!self.has_connect_flag(), "--connect and --ccdt cannot be used together");
+            let entries = read_ccdt(table, self.ccdt_qmgr.unwrap_or(q_mgr))?;
+            entries.into_iter().map(|entry| (entry.options, entry.cipher, entry.peer_name)).collect()
+        } else {
+            let text = self.server().unwrap_or_else(|| format!("{default_channel}/{DEFAULT_PLACE}"));
+            let options =
+                ConnectOptions::parse(&text).with_context(|| format!("cannot connect to {text:?}"))?;
+            vec![(options, None, None)]
+        };
+        let user = self.user.as_deref();
+        let password =
+            user.map(|user| password_of(user, self.password_file.as_deref(), false)).transpose()?;
+        let mut routes = Vec::new();
+        for (mut options, cipher, peer_name) in addresses {
+            (options.appl_name, options.qmgr_name) = (Chars::cut(appl_name), q_mgr);
+            (options.user, options.password) = (user.unwrap_or_default().to_owned(), password.clone());
+            let cipher = self.cipher.or(cipher);
+            let mut secure = None;
+            if tls.is_given() || cipher.is_some() || self.peer_name.is_some() || self.sni.is_some() {
+                let secure = secure.insert(TlsOptions::new(Connector::new(tls.files())?));
+                secure.cipher = cipher.unwrap_or(CipherSpec::ANY);
+                secure.peer_name = self.peer_name.clone().or(peer_name);
+                secure.sni = self.sni.unwrap_or_default();
+            }
+            routes.push((options, secure));
         }
-        Ok(options)
+        let first = routes.remove(0);
+        Ok(Destination { first, others: routes })
+    }
+}
+
+/// The addresses of a queue manager, in the order to try them.
+#[derive(Debug)]
+pub(in crate::cli) struct Destination {
+    first: (ConnectOptions, Option<TlsOptions>),
+    others: Vec<(ConnectOptions, Option<TlsOptions>)>,
+}
+
+impl Destination {
+    pub(in crate::cli) fn channel(&self) -> ChannelName {
+        self.first.0.channel
+    }
+
+    /// Connects to the first address that accepts. The error is that of the first one that answered.
+    pub(in crate::cli) async fn connect(&self) -> Result<Connection, ClientError> {
+        let mut outcome = Connection::connect_with(&self.first.0, self.first.1.as_ref()).await;
+        for (options, tls) in &self.others {
+            let Err(failure) = &outcome else { break };
+            let next = Connection::connect_with(options, tls.as_ref()).await;
+            if next.is_ok() || matches!(failure, ClientError::Unreachable { .. }) {
+                outcome = next;
+            }
+        }
+        outcome
+    }
+}
+
+/// Connection options of a tool that always connects through an MQ channel.
+#[derive(Debug, Args)]
+pub(in crate::cli) struct ClientArgs {
+    #[command(flatten)]
+    pub(in crate::cli) channel: ConnectArgs,
+    #[command(flatten)]
+    pub(in crate::cli) tls: TlsArgs,
+}
+
+impl ClientArgs {
+    /// Returns the addresses for an application, which accepts any queue manager.
+    pub(in crate::cli) fn destination(&self, appl_name: &str) -> anyhow::Result<Destination> {
+        self.channel.destination(&self.tls, appl_name, APP_CHANNEL, QMgrName::BLANK)
     }
 }
 
@@ -83,19 +165,22 @@ impl AdminConnectArgs {
         default_channel: &str,
         q_mgr: QMgrName,
     ) -> anyhow::Result<Connection> {
-        let mut options = self.channel.options_on(appl_name, default_channel)?;
-        options.qmgr_name = q_mgr;
+        let destination = self.channel.destination(&self.service.tls, appl_name, default_channel, q_mgr)?;
         let is_named = self.service.is_named() || self.service.place.is_on_command_line();
         if !self.channel.is_given() && (is_named || self.channel.server().is_none()) {
             match self.service.upgrade_to_mq() {
                 Ok(stream) => {
-                    return Ok(Connection::over(tokio::net::TcpStream::from_std(stream)?, &options).await?);
+                    return Ok(Connection::over(
+                        tokio::net::TcpStream::from_std(stream)?,
+                        &destination.first.0,
+                    )
+                    .await?);
                 }
                 Err(error) if is_named => return Err(error),
                 Err(_) => {}
             }
         }
-        Ok(Connection::connect(&options).await?)
+        Ok(destination.connect().await?)
     }
 }
 
@@ -130,8 +215,12 @@ mod tests {
 
     #[test]
     fn where_to_and_as_whom() {
-        let args = ConnectArgs { connect: None, user: None, password_file: None };
-        let options = args.options("amqsput").unwrap();
+        let first = |channel| {
+            Ok::<_, anyhow::Error>(
+                ClientArgs { channel, tls: TlsArgs::default() }.destination("amqsput")?.first.0,
+            )
+        };
+        let options = first(ConnectArgs::default()).unwrap();
         assert_eq!((options.channel.to_string().as_str(), options.port), ("DEV.APP.SVRCONN", 1414));
         assert_eq!((options.user.as_str(), options.password), ("", None));
 
@@ -139,13 +228,18 @@ mod tests {
         let file = folder.path().join("password");
         std::fs::write(&file, "secret\nmore\n").unwrap();
         let connect = Some("A/TCP/host(1)".to_owned());
-        let args = ConnectArgs { connect, user: Some("app".to_owned()), password_file: Some(file) };
-        let options = args.options("amqsput").unwrap();
+        let args = ConnectArgs {
+            connect,
+            user: Some("app".to_owned()),
+            password_file: Some(file),
+            ..ConnectArgs::default()
+        };
+        let options = first(args).unwrap();
         assert_eq!((options.host.as_str(), options.user.as_str()), ("host", "app"));
         assert_eq!(options.password, Some(Password::new("secret")));
 
-        let args = ConnectArgs { connect: Some("A".to_owned()), user: None, password_file: None };
-        let message = format!("{:#}", args.options("amqsput").unwrap_err());
+        let args = ConnectArgs { connect: Some("A".to_owned()), ..ConnectArgs::default() };
+        let message = format!("{:#}", first(args).unwrap_err());
         assert!(message.contains("CHANNEL/TCP/host(port)"), "{message}");
     }
 }

@@ -49,7 +49,7 @@ enum Form {
 
 pub(in crate::cli) fn run(args: &DmpmqcfgArgs) -> anyhow::Result<()> {
     let mut target = match args.client || args.connect.is_given() {
-        true => Target::connect(&args.connect, "dmpmqcfg")?,
+        true => Target::connect(&args.connect, &args.service.tls, "dmpmqcfg")?,
         false => Target::open(&args.service, Offline::open_unchanged)?,
     };
     let name = target.queue_manager(args.qmgr)?;

@@ -168,24 +168,27 @@ fn act_for_scripts(
 
 impl RunmqscArgs {
     fn command_server(&self) -> anyhow::Result<CommandServer> {
-        let mut options = self.connect.options_on("runmqsc", ADMIN_CHANNEL)?;
         let qmgr = self.qmgr.unwrap_or(QMgrName::BLANK);
         let (connected, commands) = match self.via {
             Some(via) => (via, qmgr),
             None => (qmgr, QMgrName::BLANK),
         };
-        options.qmgr_name = connected;
+        let destination = self.connect.destination(&self.service.tls, "runmqsc", ADMIN_CHANNEL, connected)?;
         let wait = Duration::from_secs(self.wait.unwrap_or(WAIT_SECONDS).into());
-        CommandServer::connect(&options, commands, wait)
+        CommandServer::connect(&destination, commands, wait)
     }
 }
 
 impl Target {
     /// The command server of the queue manager that a tool connects to.
-    pub(in crate::cli) fn connect(connect: &ConnectArgs, tool: &str) -> anyhow::Result<Self> {
-        let (options, wait) =
-            (connect.options_on(tool, ADMIN_CHANNEL)?, Duration::from_secs(WAIT_SECONDS.into()));
-        Ok(Self::CommandServer(Box::new(CommandServer::connect(&options, QMgrName::BLANK, wait)?)))
+    pub(in crate::cli) fn connect(
+        connect: &ConnectArgs,
+        tls: &mqe_tls::TlsArgs,
+        tool: &str,
+    ) -> anyhow::Result<Self> {
+        let destination = connect.destination(tls, tool, ADMIN_CHANNEL, QMgrName::BLANK)?;
+        let wait = Duration::from_secs(WAIT_SECONDS.into());
+        Ok(Self::CommandServer(Box::new(CommandServer::connect(&destination, QMgrName::BLANK, wait)?)))
     }
 
     /// The service that has the directory, or the queue manager in it, opened by `offline`.

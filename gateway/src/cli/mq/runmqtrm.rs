@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::monitor::Monitor;
 use self::program::Manner;
-use super::connect::{ADMIN_CHANNEL, ConnectArgs};
+use super::connect::{ADMIN_CHANNEL, ClientArgs};
 use crate::cli::block_on;
 use crate::remote::{Backoff, is_shutdown};
 use crate::settings::Log;
@@ -63,7 +63,7 @@ pub(in crate::cli) struct RunmqtrmArgs {
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     programs: u32,
     #[command(flatten)]
-    connect: ConnectArgs,
+    connect: ClientArgs,
 }
 
 pub(in crate::cli) fn run(args: &RunmqtrmArgs) -> ExitCode {
@@ -76,13 +76,15 @@ pub(in crate::cli) fn run(args: &RunmqtrmArgs) -> ExitCode {
 
 /// Serves one connection after the other, until it is to end.
 async fn serve(args: &RunmqtrmArgs) -> anyhow::Result<ExitCode> {
-    let mut options = args.connect.options_on("runmqtrm", ADMIN_CHANNEL)?;
-    options.qmgr_name = args.qmgr.unwrap_or(QMgrName::BLANK);
+    let ClientArgs { channel, tls } = &args.connect;
+    let destination =
+        channel.destination(tls, "runmqtrm", ADMIN_CHANNEL, args.qmgr.unwrap_or(QMgrName::BLANK))?;
     let stop = stop_by_signal()?;
     let places = Arc::new(Semaphore::new(args.programs as usize));
     let mut backoff = Backoff::new(&args.queue.to_string(), &u128::from(std::process::id()).to_le_bytes());
-    let manner = Manner { shell: args.shell, server: args.connect.server() };
-    let connect = async || Monitor::connect(&options, args.queue, manner.clone(), Arc::clone(&places)).await;
+    let manner = Manner { shell: args.shell, server: channel.server() };
+    let connect =
+        async || Monitor::connect(&destination, args.queue, manner.clone(), Arc::clone(&places)).await;
     let mut monitor = connect().await.with_context(|| format!("cannot wait on {}", args.queue))?;
     loop {
         let begun = clock::now().instant;

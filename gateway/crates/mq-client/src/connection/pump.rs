@@ -194,7 +194,11 @@ impl Connection {
         let mut gathered = (!self.gathered.is_empty()).then(|| std::mem::take(&mut self.gathered).into());
         while let Some(bytes) = gathered.take().or_else(|| self.machine.poll_output()) {
             let deadline = self.machine.poll_timeout().or(patience);
-            match within(deadline, self.stream.write_all(&bytes)).await {
+            let write = async {
+                self.stream.write_all(&bytes).await?;
+                self.stream.flush().await
+            };
+            match within(deadline, write).await {
                 None => return Err(io::Error::from(io::ErrorKind::TimedOut).into()),
                 Some(Ok(())) => {}
                 Some(Err(error)) => {

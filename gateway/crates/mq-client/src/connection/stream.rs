@@ -18,6 +18,7 @@ impl<T: AsyncRead + AsyncWrite + Debug + Send + Sync + Unpin + 'static> Transpor
 #[derive(Debug)]
 pub(super) enum Stream {
     Tcp(TcpStream),
+    Tls(mqe_tls::Stream),
     Other(Box<dyn Transport>),
 }
 
@@ -25,28 +26,25 @@ impl Stream {
     /// Reads what is there, without waiting for more; zero is the end. A socket itself is asked: the runtime learns of what
     /// came only when it next looks, and that may be after a commit was sent into a connection that had ended.
     pub(super) async fn read_now(&mut self, buffer: &mut [u8]) -> io::Result<Option<usize>> {
-        let stream = match self {
-            Self::Tcp(stream) => stream,
-            Self::Other(stream) => {
-                let mut buffer = ReadBuf::new(buffer);
-                let read =
-                    poll_fn(|cx| Poll::Ready(Pin::new(&mut **stream).poll_read(cx, &mut buffer))).await;
-                return match read {
-                    Poll::Pending => Ok(None),
-                    Poll::Ready(read) => read.map(|()| Some(buffer.filled().len())),
-                };
-            }
-        };
-        match socket2::SockRef::from(&*stream).peek(&mut [MaybeUninit::uninit()]) {
-            Ok(_) => {}
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(None),
-            Err(error) => return Err(error),
-        }
+        let mut buffer = ReadBuf::new(buffer);
         loop {
-            stream.readable().await?;
-            match stream.try_read(buffer) {
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                read => return read.map(Some),
+            let socket = match &*self {
+                Self::Tcp(socket) => Some(socket),
+                Self::Tls(stream) if !stream.has_buffered_input() => Some(stream.socket()),
+                Self::Tls(_) | Self::Other(_) => None,
+            };
+            if let Some(socket) = socket {
+                match socket2::SockRef::from(socket).peek(&mut [MaybeUninit::uninit()]) {
+                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(None),
+                    peeked => peeked?,
+                };
+                socket.readable().await?;
+            }
+            match poll_fn(|cx| Poll::Ready(self.transport().poll_read(cx, &mut buffer))).await {
+                Poll::Ready(read) => return read.map(|()| Some(buffer.filled().len())),
+                Poll::Pending if matches!(self, Self::Other(_)) => return Ok(None),
+                // A session ticket or part of a record, for example.
+                Poll::Pending => tokio::task::yield_now().await,
             }
         }
     }
@@ -54,6 +52,7 @@ impl Stream {
     fn transport(&mut self) -> Pin<&mut dyn Transport> {
         match self {
             Self::Tcp(stream) => Pin::new(stream),
+            Self::Tls(stream) => Pin::new(stream),
             Self::Other(stream) => Pin::new(&mut **stream),
         }
     }

@@ -4,8 +4,9 @@
 use std::io::Write;
 use std::time::Duration;
 
+use crate::cli::mq::connect::Destination;
 use anyhow::{Context, bail};
-use mq_client::{ConnectOptions, Connection};
+use mq_client::Connection;
 use mq_wire::pcf::{CommandId, Control, Header, Message, Parameter, ParameterId, ParameterValue};
 use mq_wire::{
     Ccsid, Chars, CloseOptions, Coding, CompCode, CorrelId, Encoding, FormatName, GetOptions, MatchOptions,
@@ -37,16 +38,20 @@ pub(in crate::cli) struct CommandServer {
 
 impl CommandServer {
     /// Connects. `q_mgr` has the command server; blank is the one connected to. Blocks.
-    pub(super) fn connect(options: &ConnectOptions, q_mgr: QMgrName, wait: Duration) -> anyhow::Result<Self> {
+    pub(super) fn connect(
+        destination: &Destination,
+        q_mgr: QMgrName,
+        wait: Duration,
+    ) -> anyhow::Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let opened = runtime.block_on(async {
-            let mut connection = Connection::connect(options).await?;
+            let mut connection = destination.connect().await?;
             let queue = |name: &str| Mqod { object_name: ObjectName(Chars::cut(name)), ..Mqod::default() };
             let commands = Mqod { object_q_mgr_name: q_mgr, ..queue(COMMAND_QUEUE) };
             let commands = connection
                 .open(commands, OpenOptions::OUTPUT | OpenOptions::FAIL_IF_QUIESCING)
                 .await
-                .with_context(|| format!("cannot open {COMMAND_QUEUE}: channel {}", options.channel))?;
+                .with_context(|| format!("cannot open {COMMAND_QUEUE}: channel {}", destination.channel()))?;
             let model = Mqod { dynamic_q_name: ObjectName(Chars::cut(REPLY_QUEUES)), ..queue(MODEL_QUEUE) };
             let answers = connection
                 .open(model, OpenOptions::INPUT_EXCLUSIVE | OpenOptions::FAIL_IF_QUIESCING)

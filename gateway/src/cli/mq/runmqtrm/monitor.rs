@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mq_client::{ClientError, ConnectOptions, Connection, Got};
+use mq_client::{ClientError, Connection, Got};
 use mq_wire::{GetOptions, Mqgmo, Mqmd, Mqod, Mqpmo, Mqtm, OpenOptions, PutOptions, QName, Reason};
 use tokio::process::Child;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::super::connect::dead_letter_queue;
 use super::program::{Manner, NotStarted, start, trigger_message};
+use crate::cli::mq::connect::Destination;
 use crate::clock;
 use crate::core::{DeadLetter, dead_letter_by};
 
@@ -39,12 +40,12 @@ pub(super) struct Monitor {
 impl Monitor {
     /// Connects, and opens the initiation queue: from then on the queue manager makes trigger messages.
     pub(super) async fn connect(
-        options: &ConnectOptions,
+        destination: &Destination,
         queue: QName,
         manner: Manner,
         places: Arc<Semaphore>,
     ) -> Result<Self, ClientError> {
-        let mut connection = Connection::connect(options).await?;
+        let mut connection = destination.connect().await?;
         let od = Mqod { object_name: queue.into(), ..Mqod::default() };
         let options =
             OpenOptions::INPUT_SHARED | OpenOptions::SAVE_ALL_CONTEXT | OpenOptions::FAIL_IF_QUIESCING;

@@ -1,0 +1,241 @@
+//! Reads a client channel definition table (CCDT) in IBM MQ's JSON format.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use mq_wire::QMgrName;
+use mq_wire::tls::{CipherSpec, PeerName};
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::options::{ConnectOptions, DEFAULT_PORT};
+
+const FILE_BYTES_MAX: u64 = 16 << 20;
+
+/// Attributes that change where or how securely a client connects, and that this client does not implement.
+const UNSUPPORTED: [&str; 5] = [
+    "/exits",
+    "/compression",
+    "/connectionManagement/localAddress",
+    "/connectionManagement/clientWeight",
+    "/transmissionSecurity/certificateLabel",
+];
+
+/// One address of a client-connection channel.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct CcdtEntry {
+    /// The channel, host, port, maximum message length and heartbeat interval. The queue manager name is left blank, because
+    /// in a table it may name a group.
+    pub options: ConnectOptions,
+    /// SSLCIPH. If it is set, the channel must use TLS.
+    pub cipher: Option<CipherSpec>,
+    /// SSLPEER.
+    pub peer_name: Option<PeerName>,
+}
+
+/// A table that cannot be used.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("the CCDT {}: {problem}", path.display())]
+pub struct CcdtError {
+    path: PathBuf,
+    problem: String,
+}
+
+#[derive(Deserialize)]
+struct Table {
+    channel: Vec<Value>,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(default, rename_all = "camelCase")]
+struct Channel {
+    name: String,
+    client_connection: ClientConnection,
+    general: General,
+    connection_management: Management,
+    transmission_security: Security,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(default)]
+struct ClientConnection {
+    connection: Vec<Address>,
+}
+
+#[derive(Deserialize)]
+struct Address {
+    host: String,
+    port: Option<std::num::NonZeroU16>,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(default, rename_all = "camelCase")]
+struct General {
+    maximum_message_length: Option<u32>,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(default, rename_all = "camelCase")]
+struct Management {
+    #[serde(alias = "heartInterval")]
+    heartbeat_interval: Option<u32>,
+}
+
+/// Unknown keys are refused here, because a misspelt one would turn TLS or the name check off.
+#[derive(Deserialize, Default)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+struct Security {
+    cipher_specification: String,
+    certificate_peer_name: String,
+    #[serde(rename = "certificateLabel")]
+    _certificate_label: String,
+}
+
+/// Returns the addresses for a queue manager in the order of the file. There is at least one. The name can be blank if
+/// the table has only one queue manager.
+pub fn read_ccdt(path: &Path, qmgr: QMgrName) -> Result<Vec<CcdtEntry>, CcdtError> {
+    let mut bytes = Vec::new();
+    let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
+    read.map_err(|error| format!("cannot read the file: {error}"))
+        .and_then(|_| parse(&bytes, qmgr))
+        .map_err(|problem| CcdtError { path: path.to_owned(), problem })
+}
+
+fn parse(bytes: &[u8], qmgr: QMgrName) -> Result<Vec<CcdtEntry>, String> {
+    if bytes.starts_with(b"AMQR") {
+        return Err("binary tables are not supported; use the JSON format".to_owned());
+    }
+    let table: Table = serde_json::from_slice(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes))
+        .map_err(|error| format!("not a JSON table: {error}"))?;
+    let mut entries = Vec::new();
+    let owner = |channel: &Value| {
+        channel["clientConnection"]["queueManager"].as_str().unwrap_or_default().trim().to_owned()
+    };
+    let owners: BTreeSet<_> = table.channel.iter().map(owner).collect();
+    if qmgr.is_blank() && owners.len() > 1 {
+        return Err(format!("it has several queue managers; name one of {owners:?}"));
+    }
+    for (index, channel) in table.channel.iter().enumerate() {
+        if qmgr.is_blank() || owner(channel) == qmgr.to_string() {
+            entries
+                .extend(addresses(channel).map_err(|problem| format!("channel {}: {problem}", index + 1))?);
+        }
+    }
+    match entries.is_empty() {
+        true if qmgr.is_blank() => Err("it defines no channel".to_owned()),
+        true => Err(format!("it defines no channel for queue manager {qmgr}")),
+        false => Ok(entries),
+    }
+}
+
+fn addresses(value: &Value) -> Result<Vec<CcdtEntry>, String> {
+    const SECTIONS: [&str; 9] = [
+        "name",
+        "type",
+        "clientConnection",
+        "compression",
+        "connectionManagement",
+        "exits",
+        "general",
+        "timestamps",
+        "transmissionSecurity",
+    ];
+    if value["type"] != "clientConnection" {
+        return Err("its type must be \"clientConnection\"".to_owned());
+    }
+    let mut keys = value.as_object().into_iter().flat_map(|object| object.keys());
+    if let Some(key) = keys.find(|key| !SECTIONS.contains(&key.as_str())) {
+        return Err(format!("unknown attribute {key:?}"));
+    }
+    if let Some(pointer) = UNSUPPORTED.iter().find(|pointer| value.pointer(pointer).is_some_and(is_set)) {
+        return Err(format!("{} is not supported; remove it", pointer[1..].replace('/', ".")));
+    }
+    let channel = Channel::deserialize(value).map_err(|error| error.to_string())?;
+    let name = channel.name.parse().map_err(|error| format!("name: {error}"))?;
+    let cipher = optional(&channel.transmission_security.cipher_specification)?;
+    let peer_name = optional(&channel.transmission_security.certificate_peer_name)?;
+    let addresses = channel.client_connection.connection;
+    if addresses.is_empty() || addresses.iter().any(|address| address.host.trim().is_empty()) {
+        return Err("clientConnection.connection needs a host".to_owned());
+    }
+    let entry = |Address { host, port }| {
+        let mut options = ConnectOptions::new(name, host.trim(), port.map_or(DEFAULT_PORT, u16::from));
+        let length = channel.general.maximum_message_length.filter(|length| *length > 0);
+        options.max_msg_length = length.unwrap_or(options.max_msg_length);
+        options.heartbeat_s = channel.connection_management.heartbeat_interval.unwrap_or(options.heartbeat_s);
+        CcdtEntry { options, cipher, peer_name: peer_name.clone() }
+    };
+    Ok(addresses.into_iter().map(entry).collect())
+}
+
+fn optional<T: std::str::FromStr<Err: ToString>>(text: &str) -> Result<Option<T>, String> {
+    (!text.trim().is_empty()).then(|| text.parse().map_err(|error: T::Err| error.to_string())).transpose()
+}
+
+/// Generated tables list every attribute, with an empty value for those that are not used.
+fn is_set(value: &Value) -> bool {
+    match value {
+        Value::Null => false,
+        Value::Bool(flag) => *flag,
+        Value::Number(number) => number.as_u64() != Some(0),
+        Value::String(text) => !text.trim().is_empty() && !text.eq_ignore_ascii_case("none"),
+        Value::Array(values) => values.iter().any(is_set),
+        Value::Object(values) => values.values().any(is_set),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn table() -> Value {
+        let channel = |name, qmgr, connection| {
+            let client = json!({ "queueManager": qmgr, "connection": connection });
+            json!({ "name": name, "type": "clientConnection", "clientConnection": client })
+        };
+        let mut secure = channel("TO.B", "B", json!([{ "host": "b1", "port": 443 }, { "host": "b2" }]));
+        secure["transmissionSecurity"] =
+            json!({ "cipherSpecification": "ANY_TLS13", "certificatePeerName": "CN=b" });
+        secure["compression"] = json!({ "header": ["none"] });
+        json!({ "channel": [channel("TO.A", "A", json!([{ "host": "a" }])), secure] })
+    }
+
+    fn read(table: &Value, qmgr: &str) -> Result<Vec<CcdtEntry>, String> {
+        parse(table.to_string().as_bytes(), qmgr.parse().unwrap_or(QMgrName::BLANK))
+    }
+
+    #[test]
+    fn addresses_are_selected_by_queue_manager() {
+        assert!(read(&table(), "").unwrap_err().contains("several queue managers"));
+        let entries = read(&table(), "B").unwrap();
+        let addresses: Vec<_> =
+            entries.iter().map(|entry| (&*entry.options.host, entry.options.port)).collect();
+        assert_eq!(addresses, [("b1", 443), ("b2", 1414)]);
+        assert_eq!(entries[1].cipher, "ANY_TLS13".parse().ok());
+        assert_eq!(entries[1].peer_name, "CN=b".parse().ok());
+        assert!(read(&table(), "C").unwrap_err().contains("no channel for queue manager C"));
+    }
+
+    #[test]
+    fn what_cannot_be_honoured_is_refused() {
+        for (key, value, expected) in [
+            ("exits", json!({ "security": { "name": "x" } }), "exits is not supported"),
+            ("transmissionSecurity", json!({ "cipherSpecification": "RC4_MD5_US" }), "not supported"),
+            ("transmissionSecurity", json!({ "cipherSpec": "ANY" }), "cipherSpec"),
+            ("transmissionsecurity", json!({}), "unknown attribute"),
+            ("clientConnection", json!({ "connection": [] }), "needs a host"),
+            ("type", json!("sender"), "clientConnection"),
+        ] {
+            let mut table = table();
+            table["channel"][1][key] = value;
+            table["channel"][1]["clientConnection"]["queueManager"] = json!("B");
+            let problem = read(&table, "B").unwrap_err();
+            assert!(problem.starts_with("channel 2: ") && problem.contains(expected), "{problem}");
+        }
+    }
+}

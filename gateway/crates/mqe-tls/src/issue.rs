@@ -1,0 +1,121 @@
+//! A small certificate authority for trials and tests. Keys are ECDSA P-256, and the CA's own key is never written.
+
+use std::fs::OpenOptions;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use rcgen::{
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, DistinguishedName,
+    DnType, ExtendedKeyUsagePurpose, IsCa, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams,
+    SerialNumber,
+};
+use time::{Duration, OffsetDateTime};
+
+use crate::Files;
+
+/// The organization in every subject.
+pub const ORGANIZATION: &str = "mqe-gateway trial";
+/// The validity of trial certificates.
+pub const DAYS: i64 = 365;
+
+/// A CA whose certificate is `ca.pem` in a directory, and which issues certificates into that directory.
+#[derive(Debug)]
+pub struct Authority {
+    issuer: CertifiedIssuer<'static, KeyPair>,
+    directory: PathBuf,
+}
+
+impl Authority {
+    /// Creates the directory and a new CA.
+    pub fn create(directory: &Path) -> io::Result<Self> {
+        let mut params = subject("mqe-gateway trial CA", Vec::new(), DAYS)?;
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        let key = KeyPair::generate().map_err(io::Error::other)?;
+        let issuer = CertifiedIssuer::self_signed(params, key).map_err(io::Error::other)?;
+        std::fs::create_dir_all(directory)?;
+        let authority = Self { issuer, directory: directory.to_owned() };
+        std::fs::write(authority.ca_file(), authority.issuer.pem())?;
+        Ok(authority)
+    }
+
+    /// Returns the path of `ca.pem`.
+    pub fn ca_file(&self) -> PathBuf {
+        self.directory.join("ca.pem")
+    }
+
+    /// Writes `server.pem` and `server.key` for localhost and these further hosts.
+    pub fn server(&self, hosts: &[String]) -> io::Result<Files> {
+        let local = ["localhost", "127.0.0.1", "::1"].map(str::to_owned);
+        self.issue("server", "localhost", [&local, hosts].concat(), DAYS)
+    }
+
+    /// Writes `NAME.pem` and `NAME.key` with the common name `NAME`.
+    pub fn client(&self, name: &str) -> io::Result<Files> {
+        self.issue(name, name, Vec::new(), DAYS)
+    }
+
+    /// Writes `STEM.pem` and `STEM.key`, and returns them with the CA file. A certificate with `hosts` is valid for servers
+    /// as well as clients. With negative `days` it has already expired.
+    pub fn issue(&self, stem: &str, common_name: &str, hosts: Vec<String>, days: i64) -> io::Result<Files> {
+        let mut params = subject(common_name, hosts, days)?;
+        params.use_authority_key_identifier_extension = true;
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+        if !params.subject_alt_names.is_empty() {
+            params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
+        }
+        let key = KeyPair::generate().map_err(io::Error::other)?;
+        let certificate = params.signed_by(&key, &self.issuer).map_err(io::Error::other)?;
+        let [cert_file, key_file] = ["pem", "key"].map(|end| self.directory.join(format!("{stem}.{end}")));
+        let mut private = OpenOptions::new();
+        #[cfg(unix)]
+        std::os::unix::fs::OpenOptionsExt::mode(&mut private, 0o600);
+        private.write(true).create(true).truncate(true);
+        private.open(&key_file)?.write_all(key.serialize_pem().as_bytes())?;
+        std::fs::write(&cert_file, certificate.pem())?;
+        Ok(Files::default().with_identity(cert_file, key_file).with_ca(self.ca_file()))
+    }
+
+    /// Writes `crl.pem`, which revokes exactly the certificates of `revoked`, and returns its path.
+    pub fn revoke(&self, revoked: &[&Files]) -> io::Result<PathBuf> {
+        let now = OffsetDateTime::now_utc();
+        let mut revoked_certs = Vec::new();
+        for files in revoked {
+            let material = files.read().and_then(|contents| contents.parse()).map_err(io::Error::other)?;
+            let own = material.identity.iter().filter_map(|identity| identity.cert.first());
+            revoked_certs.extend(own.filter_map(|der| crate::certificate::parse(der)).map(|parsed| {
+                RevokedCertParams {
+                    serial_number: SerialNumber::from_slice(parsed.raw_serial()),
+                    revocation_time: now,
+                    reason_code: None,
+                    invalidity_date: None,
+                }
+            }));
+        }
+        let params = CertificateRevocationListParams {
+            this_update: now,
+            next_update: now + Duration::days(DAYS),
+            crl_number: now.unix_timestamp().cast_unsigned().into(),
+            issuing_distribution_point: None,
+            revoked_certs,
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        let path = self.directory.join("crl.pem");
+        let pem = params.signed_by(&self.issuer).and_then(|crl| crl.pem()).map_err(io::Error::other)?;
+        std::fs::write(&path, pem)?;
+        Ok(path)
+    }
+}
+
+fn subject(common_name: &str, hosts: Vec<String>, days: i64) -> io::Result<CertificateParams> {
+    let mut params = CertificateParams::new(hosts).map_err(io::Error::other)?;
+    params.distinguished_name = DistinguishedName::new();
+    params.distinguished_name.push(DnType::OrganizationName, ORGANIZATION);
+    params.distinguished_name.push(DnType::CommonName, common_name);
+    let now = OffsetDateTime::now_utc();
+    params.not_after = now + Duration::days(days);
+    // A day early, for devices whose clocks are behind.
+    params.not_before = now.min(params.not_after) - Duration::days(1);
+    Ok(params)
+}

@@ -1,0 +1,317 @@
+//! An encrypted TCP connection.
+//!
+//! It has the readiness interface of tokio's `TcpStream`, which lets one task read while it writes and keeps no read buffer
+//! for an idle connection. `AsyncRead` and `AsyncWrite` are built on that.
+
+use std::cell::RefCell;
+use std::io::{self, BufRead, IoSlice, Write};
+use std::net::Shutdown;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::{Buf, BytesMut};
+use rustls::pki_types::CertificateDer;
+use rustls::{Connection, HandshakeKind};
+use socket2::SockRef;
+use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf, Ready};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use crate::certificate::Certificate;
+use crate::error::TlsError;
+
+const READ_BYTES_MAX: usize = 64 * 1024;
+/// How long a server keeps reading after a failed handshake. Closing with unread input would reset the connection, and the
+/// client might never see the alert.
+const LINGER: Duration = Duration::from_secs(1);
+
+thread_local! {
+    /// rustls would read only 4 KiB per system call.
+    static CIPHERTEXT: RefCell<Box<[u8]>> = RefCell::new(vec![0; READ_BYTES_MAX].into());
+}
+
+/// Returns whether a connection that starts with this byte is a TLS handshake.
+pub fn is_handshake(first_byte: u8) -> bool {
+    first_byte == u8::from(rustls::ContentType::Handshake)
+}
+
+/// The part of a stream that a revocation reaches from another task.
+#[derive(Debug)]
+pub(crate) struct Socket {
+    tcp: TcpStream,
+    is_revoked: AtomicBool,
+}
+
+impl Socket {
+    /// Fails all further reads and writes, and wakes the stream's task.
+    pub(crate) fn revoke(&self) {
+        self.is_revoked.store(true, Ordering::Release);
+        // An error means that the connection is already closed.
+        let _ = SockRef::from(&self.tcp).shutdown(Shutdown::Both);
+    }
+
+    fn check(&self) -> io::Result<()> {
+        if self.is_revoked.load(Ordering::Acquire) { Err(TlsError::revoked().into()) } else { Ok(()) }
+    }
+}
+
+impl Write for &Socket {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.tcp.try_write(bytes)
+    }
+
+    fn write_vectored(&mut self, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
+        self.tcp.try_write_vectored(pieces)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// A TLS connection after its handshake.
+///
+/// Written data may stay buffered until the stream is flushed. An end without `close_notify` is reported as a normal end,
+/// because every protocol above has its own framing.
+pub struct Stream {
+    socket: Arc<Socket>,
+    tls: Box<Connection>,
+    /// Decrypted, and not yet returned.
+    plaintext: BytesMut,
+    /// How the input ended. It is reported after the plaintext.
+    end: Option<Result<(), TlsError>>,
+}
+
+impl Stream {
+    pub(crate) async fn handshake(
+        tcp: TcpStream,
+        tls: Connection,
+        limit: Duration,
+    ) -> Result<Self, TlsError> {
+        let socket = Arc::new(Socket { tcp, is_revoked: AtomicBool::new(false) });
+        let mut stream = Self { socket, tls: Box::new(tls), plaintext: BytesMut::new(), end: None };
+        let outcome = timeout(limit, stream.negotiate()).await.map_err(|_| TlsError::TimedOut(limit))?;
+        let Err(error) = outcome else { return Ok(stream) };
+        if matches!(*stream.tls, Connection::Server(_)) {
+            let _ = timeout(LINGER, stream.linger()).await;
+        }
+        Err(TlsError::of_socket(&error))
+    }
+
+    async fn negotiate(&mut self) -> io::Result<()> {
+        loop {
+            let flushed = std::future::poll_fn(|cx| Pin::new(&mut *self).poll_flush(cx)).await;
+            match &self.end {
+                Some(Err(error)) => return Err(error.clone().into()),
+                _ if !self.tls.is_handshaking() => return flushed,
+                Some(Ok(())) => return Err(TlsError::Closed.into()),
+                // If the write failed, the input says why.
+                None => {}
+            }
+            self.socket.tcp.readable().await?;
+            self.receive().or_else(ignore_would_block)?;
+        }
+    }
+
+    async fn linger(&self) -> io::Result<()> {
+        SockRef::from(&self.socket.tcp).shutdown(Shutdown::Write)?;
+        loop {
+            self.socket.tcp.readable().await?;
+            match CIPHERTEXT.with_borrow_mut(|scratch| self.socket.tcp.try_read(scratch)) {
+                Ok(0) => return Ok(()),
+                Ok(_) => tokio::task::yield_now().await,
+                Err(error) => ignore_would_block(error)?,
+            }
+        }
+    }
+
+    /// Returns the underlying socket, for its addresses and options.
+    pub fn socket(&self) -> &TcpStream {
+        &self.socket.tcp
+    }
+
+    /// Returns the other end's verified certificate, if it presented one.
+    pub fn peer(&self) -> Option<Certificate> {
+        Certificate::parse(self.peer_chain().first()?)
+    }
+
+    /// Returns the IANA number of the negotiated cipher suite.
+    pub fn cipher_suite(&self) -> u16 {
+        self.tls.negotiated_cipher_suite().map_or(0, |suite| suite.suite().into())
+    }
+
+    /// Returns whether the handshake resumed an earlier session.
+    pub fn is_resumed(&self) -> bool {
+        self.tls.handshake_kind() == Some(HandshakeKind::Resumed)
+    }
+
+    pub(crate) fn peer_chain(&self) -> &[CertificateDer<'static>] {
+        self.tls.peer_certificates().unwrap_or_default()
+    }
+
+    pub(crate) fn weak_socket(&self) -> Weak<Socket> {
+        Arc::downgrade(&self.socket)
+    }
+
+    /// Returns whether a read would succeed without any input on the socket.
+    pub fn has_buffered_input(&self) -> bool {
+        !self.plaintext.is_empty() || self.end.is_some()
+    }
+
+    /// Returns whether written data is waiting for [`Stream::try_flush`].
+    pub fn has_buffered_output(&self) -> bool {
+        self.tls.wants_write()
+    }
+
+    /// Waits until a read or write may make progress. Cancel safe.
+    pub async fn ready(&self, interest: Interest) -> io::Result<Ready> {
+        if interest.is_readable() && self.has_buffered_input() {
+            return Ok(Ready::READABLE);
+        }
+        self.socket.tcp.ready(interest).await
+    }
+
+    /// Appends the available plaintext to `buffer` and returns its length: 0 at the end, `WouldBlock` if there is none yet.
+    pub fn try_read_buf(&mut self, buffer: &mut BytesMut) -> io::Result<usize> {
+        self.fill()?;
+        let length = self.plaintext.len();
+        buffer.unsplit(std::mem::take(&mut self.plaintext));
+        Ok(length)
+    }
+
+    /// Encrypts a prefix of `pieces` and returns its length, or fails with `WouldBlock` while earlier output is buffered.
+    pub fn try_write_vectored(&mut self, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
+        self.try_flush()?;
+        let written = self.tls.writer().write_vectored(pieces)?;
+        self.try_flush().or_else(ignore_would_block)?;
+        Ok(written)
+    }
+
+    /// Sends the buffered output, or fails with `WouldBlock` if some remains.
+    pub fn try_flush(&mut self) -> io::Result<()> {
+        self.socket.check()?;
+        while self.tls.wants_write() {
+            if self.tls.write_tls(&mut &*self.socket)? == 0 {
+                return Err(io::ErrorKind::WriteZero.into());
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes plaintext available. It succeeds without any only at the end of the input.
+    fn fill(&mut self) -> io::Result<()> {
+        self.socket.check()?;
+        if !self.has_buffered_input() {
+            self.receive()?;
+            // An alert or a key update may be due. If this fails, so does the next write.
+            let _ = self.try_flush();
+        }
+        match &self.end {
+            _ if !self.plaintext.is_empty() => Ok(()),
+            Some(end) => Ok(end.clone()?),
+            None => Err(io::ErrorKind::WouldBlock.into()),
+        }
+    }
+
+    /// Reads from the socket once, and decrypts all complete records.
+    fn receive(&mut self) -> io::Result<()> {
+        CIPHERTEXT.with_borrow_mut(|scratch| {
+            let (tcp, mut length) = (&self.socket.tcp, None);
+            // A short read has emptied the socket. Reporting `WouldBlock` saves the system call that would find that out.
+            let outcome = tcp.try_io(Interest::READABLE, || match *length.insert(tcp.try_read(scratch)?) {
+                1..READ_BYTES_MAX => Err(io::ErrorKind::WouldBlock.into()),
+                read => Ok(read),
+            });
+            match length.map_or(outcome, Ok)? {
+                0 => self.end = Some(Ok(())),
+                length => self.end = self.decrypt(&scratch[..length]).err(),
+            }
+            Ok(())
+        })
+    }
+
+    /// The error is the end of the input, orderly or not.
+    fn decrypt(&mut self, mut ciphertext: &[u8]) -> Result<(), Result<(), TlsError>> {
+        while !ciphertext.is_empty() {
+            // Reading from a slice fails only if the buffer for one handshake message is full.
+            self.tls.read_tls(&mut ciphertext).map_err(|_| Err(TlsError::oversized()))?;
+            let state = self.tls.process_new_packets();
+            let mut reader = self.tls.reader();
+            while let Ok(chunk @ [_, ..]) = reader.fill_buf() {
+                let length = chunk.len();
+                self.plaintext.reserve(length + ciphertext.len());
+                self.plaintext.extend_from_slice(chunk);
+                reader.consume(length);
+            }
+            if state.map_err(|error| Err(TlsError::of_protocol(error)))?.peer_has_closed() {
+                return Err(Ok(()));
+            }
+        }
+        Ok(())
+    }
+
+    fn poll_writing<T>(
+        &mut self,
+        cx: &mut Context<'_>,
+        mut attempt: impl FnMut(&mut Self) -> io::Result<T>,
+    ) -> Poll<io::Result<T>> {
+        loop {
+            match attempt(self) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    ready!(self.socket.tcp.poll_write_ready(cx))?;
+                }
+                outcome => return Poll::Ready(outcome),
+            }
+        }
+    }
+}
+
+fn ignore_would_block(error: io::Error) -> io::Result<()> {
+    if error.kind() == io::ErrorKind::WouldBlock { Ok(()) } else { Err(error) }
+}
+
+/// Leaves out the plaintext.
+impl std::fmt::Debug for Stream {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Stream").field(&self.socket.tcp).finish()
+    }
+}
+
+impl AsyncRead for Stream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        while let Err(error) = self.fill() {
+            ignore_would_block(error)?;
+            ready!(self.socket.tcp.poll_read_ready(cx))?;
+        }
+        let length = self.plaintext.len().min(buffer.remaining());
+        buffer.put_slice(&self.plaintext[..length]);
+        self.plaintext.advance(length);
+        if self.plaintext.is_empty() {
+            self.plaintext = BytesMut::new();
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for Stream {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.poll_writing(cx, |stream| stream.try_write_vectored(&[IoSlice::new(bytes)]))
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.poll_writing(cx, Self::try_flush)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.tls.send_close_notify();
+        ready!(self.poll_writing(cx, Self::try_flush))?;
+        Poll::Ready(SockRef::from(&self.socket.tcp).shutdown(Shutdown::Write))
+    }
+}

@@ -1,0 +1,66 @@
+//! `gen-certs`: a CA and certificates for trials.
+
+use std::collections::BTreeSet;
+use std::io::{self, Write};
+use std::path::PathBuf;
+
+use anyhow::Context;
+use clap::Args;
+use mq_wire::QMgrName;
+use mqe_tls::issue::{Authority, DAYS};
+
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  mqe-gateway gen-certs certs\n  \
+    mqe-gateway gen-certs certs --host gate.example.com --device PUMP1 --device PUMP2\n\n\
+    The CA's key is not kept, so no certificate can be added later. Use your own CA in production.")]
+pub(super) struct GenCertsArgs {
+    /// Output directory; created if missing
+    #[arg(value_name = "DIR")]
+    directory: PathBuf,
+    /// Host name or address for the server's certificate, in addition to localhost, 127.0.0.1 and ::1; can be
+    /// repeated
+    #[arg(long, value_name = "HOST")]
+    host: Vec<String>,
+    /// Device to issue a certificate for; can be repeated
+    #[arg(long, value_name = "NAME", default_values = ["DEV00001", "DEV00002", "DEV00003", "DEV00042"])]
+    device: Vec<QMgrName>,
+}
+
+pub(super) fn run(args: &GenCertsArgs) -> anyhow::Result<()> {
+    let directory = &args.directory;
+    let devices: BTreeSet<String> = args.device.iter().map(ToString::to_string).collect();
+    let fixed = ["ca", "server", "client"];
+    if let Some(name) = devices.iter().find(|name| name.contains('/') || fixed.contains(&name.as_str())) {
+        anyhow::bail!("the device name {name} cannot be used as a file name here");
+    }
+    let is_host =
+        |host: &&String| host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.:*_".contains(&byte));
+    if let Some(host) = args.host.iter().find(|host| host.is_empty() || !is_host(host)) {
+        anyhow::bail!("{host:?} is not a host name or IP address");
+    }
+    let stems = fixed.into_iter().chain(devices.iter().map(String::as_str));
+    let mut files = stems.flat_map(|stem| ["pem", "key"].map(|end| directory.join(format!("{stem}.{end}"))));
+    if let Some(file) = files.find(|file| file.symlink_metadata().is_ok()) {
+        anyhow::bail!("{} already exists, so nothing was written; choose another directory", file.display());
+    }
+    let write = || {
+        let authority = Authority::create(directory)?;
+        authority.server(&args.host)?;
+        authority.client("client")?;
+        devices.iter().try_for_each(|device| authority.client(device).map(drop))
+    };
+    write().with_context(|| format!("cannot write to {}", directory.display()))?;
+    let path = |name: &str| toml::Value::from(directory.join(name).to_string_lossy().as_ref());
+    writeln!(
+        io::stdout(),
+        "wrote ca.pem, and NAME.pem and NAME.key for server, client, {} to {} (valid for {DAYS} days)\n\n\
+         Add this to the configuration, and `tls = true` to each listener's section:\n\n\
+         [tls]\ncert_file = {}\nkey_file = {}\nclient_ca_file = {ca}\nca_file = {ca}",
+        Vec::from_iter(devices.clone()).join(", "),
+        directory.display(),
+        path("server.pem"),
+        path("server.key"),
+        ca = path("ca.pem"),
+    )?;
+    Ok(())
+}

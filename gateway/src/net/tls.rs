@@ -1,0 +1,165 @@
+//! The service's certificates, their reloading, and the threads that run handshakes.
+
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use anyhow::Context;
+use mqe_tls::{Acceptor, ClientAuth, Connector, Expiry, FileError, Files, Reload, TlsError};
+use tokio::net::TcpStream;
+use tokio::runtime::{Builder, Runtime};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::settings::{Admin, Config, Devices, QueueManager, Section};
+
+/// How often the files are checked for changes.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// The nice value that handshake threads add to the service's.
+const HANDSHAKE_NICENESS: i32 = 10;
+
+/// Handshakes cost a hundred times as much as a request, and a fleet reconnects all at once. They run at a lower priority on
+/// their own threads, so that established connections do not queue behind them.
+static HANDSHAKES: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
+    let lower_priority = || {
+        // Elsewhere the value belongs to the whole process. If this fails, handshakes merely compete on equal terms.
+        if cfg!(target_os = "linux") {
+            let _ = rustix::process::nice(HANDSHAKE_NICENESS);
+        }
+    };
+    Builder::new_multi_thread()
+        .thread_name("tls-handshake")
+        .on_thread_start(lower_priority)
+        .enable_time()
+        .build()
+});
+
+/// Runs a server's handshake. Dropping the future closes the socket.
+pub(super) async fn accept(
+    acceptor: Acceptor,
+    socket: TcpStream,
+    timeout: Duration,
+) -> Result<mqe_tls::Stream, TlsError> {
+    let handshake = async move { acceptor.accept(socket, timeout).await };
+    let Ok(runtime) = &*HANDSHAKES else { return handshake.await };
+    AbortOnDropHandle::new(runtime.spawn(handshake))
+        .await
+        .map_err(|error| TlsError::Other(error.to_string()))?
+}
+
+/// The acceptors of the listeners that use TLS, and the connector for channels and peers.
+#[derive(Debug, Default)]
+pub(crate) struct Certificates {
+    pub(crate) mq: Option<Acceptor>,
+    pub(crate) devices: Option<Acceptor>,
+    pub(crate) admin: Option<Acceptor>,
+    outbound_files: Files,
+    outbound: OnceLock<Connector>,
+    watched: Mutex<Vec<Watched>>,
+}
+
+#[derive(Debug, Clone)]
+struct Watched {
+    /// The section that uses the files.
+    user: String,
+    files: Arc<dyn Reload>,
+    /// Why the last reload failed.
+    error: Option<FileError>,
+}
+
+impl Certificates {
+    /// Loads every file that the configuration names.
+    pub(crate) fn load(config: &Config) -> anyhow::Result<Self> {
+        let loaded = Self { outbound_files: config.tls.outbound(), ..Self::default() };
+        let acceptor = |section: &str, is_required: bool| -> anyhow::Result<_> {
+            let Some(files) = config.listener_files(section) else { return Ok(None) };
+            let client_auth = if is_required { ClientAuth::Required } else { ClientAuth::Optional };
+            let acceptor = Acceptor::new(files, client_auth).with_context(|| format!("[{section}] tls"))?;
+            loaded.watch(format!("[{section}]"), acceptor.clone());
+            Ok(Some(acceptor))
+        };
+        // The channel's SSLCAUTH decides, and the channel is named only after the handshake.
+        let mq = acceptor(QueueManager::NAME, false)?;
+        let devices = acceptor(Devices::NAME, config.devices.require_certificate)?;
+        let admin = acceptor(Admin::NAME, config.admin.client_ca_file.is_some())?;
+        if config.tls.ca_file.is_some() || config.peers.iter().any(|peer| peer.tls) {
+            loaded.outbound().context("[tls]")?;
+        }
+        Ok(Self { mq, devices, admin, ..loaded })
+    }
+
+    /// Returns the connector for sender channels and peers. It is loaded on first use, which may read the system's CAs.
+    pub(crate) fn outbound(&self) -> Result<Connector, FileError> {
+        if let Some(connector) = self.outbound.get() {
+            return Ok(connector.clone());
+        }
+        let connector = Connector::new(self.outbound_files.clone())?;
+        let register = || {
+            self.watch("[tls]", connector.clone());
+            connector
+        };
+        Ok(self.outbound.get_or_init(register).clone())
+    }
+
+    /// Includes further files in reloads and in `status`.
+    pub(crate) fn watch(&self, user: impl Into<String>, files: impl Reload + 'static) {
+        self.watched().push(Watched { user: user.into(), files: Arc::new(files), error: None });
+    }
+
+    /// Reads all files again. Returns a line for each set that changed, or the errors of those that stay as they were.
+    pub(crate) async fn reload(self: &Arc<Self>) -> anyhow::Result<Vec<String>> {
+        let (this, watched) = (Arc::clone(self), self.watched().clone());
+        if watched.is_empty() {
+            return Ok(Vec::new());
+        }
+        let reload =
+            move || watched.iter().enumerate().filter_map(|(at, one)| this.reload_one(at, one)).collect();
+        let changed = crate::system::blocking(reload).await?;
+        let errors = self.errors();
+        anyhow::ensure!(errors.is_empty(), errors.join("; "));
+        Ok(changed)
+    }
+
+    fn reload_one(&self, index: usize, Watched { user, files, error: before }: &Watched) -> Option<String> {
+        let outcome = files.reload();
+        self.watched()[index].error = outcome.clone().err();
+        match outcome {
+            Ok(true) => {
+                tracing::info!(user, "certificates reloaded");
+                return Some(format!("{user}: certificates reloaded"));
+            }
+            Err(error) if before.as_ref() != Some(&error) => {
+                tracing::warn!(user, %error, "cannot reload certificates; the previous ones stay in use");
+            }
+            _ => {}
+        }
+        None
+    }
+
+    /// Reloads changed files until stopped.
+    pub(crate) async fn poll(self: Arc<Self>, stop: CancellationToken) {
+        while stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
+            // Errors are logged, and stay in `errors` until they are fixed.
+            let _ = self.reload().await;
+        }
+    }
+
+    /// Describes the files that could not be reloaded.
+    pub(crate) fn errors(&self) -> Vec<String> {
+        let describe = |Watched { user, error, .. }: &Watched| {
+            Some(format!("{user} keeps its previous certificates: {}", error.as_ref()?))
+        };
+        self.watched().iter().filter_map(describe).collect()
+    }
+
+    /// Returns the certificates in use, one for each file.
+    pub(crate) fn expiries(&self) -> Vec<Expiry> {
+        let mut all: Vec<_> = self.watched().iter().flat_map(|watched| watched.files.expiries()).collect();
+        all.sort_by_key(|expiry| (expiry.file.clone(), expiry.certificate.not_after));
+        all.dedup_by(|later, first| later.file == first.file);
+        all
+    }
+
+    fn watched(&self) -> MutexGuard<'_, Vec<Watched>> {
+        self.watched.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

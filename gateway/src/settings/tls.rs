@@ -1,0 +1,101 @@
+//! The `[tls]` section, and the files that each listener and outgoing connection uses.
+
+use std::path::PathBuf;
+
+use mqe_tls::Files;
+
+use super::section::section;
+use super::{Admin, Config, Devices, Problem, QueueManager, Section};
+
+section! {
+    /// Certificates for all listeners and outgoing connections.
+    pub struct Tls, "tls" {
+        /// The gateway's certificate and its intermediates.
+        cert_file: Option<PathBuf> = None;
+        /// The certificate's private key. If empty, it is read from cert_file.
+        key_file: Option<PathBuf> = None;
+        /// File whose first line is the password of the PKCS#12 files.
+        key_password_file: Option<PathBuf> = None;
+        /// CAs that sign the certificates of clients, devices and calling queue managers.
+        client_ca_file: Option<PathBuf> = None;
+        /// CAs that sign the certificates of the servers that the gateway connects to.
+        ca_file: Option<PathBuf> = None;
+        /// Certificate revocation lists.
+        crl_file: Option<PathBuf> = None;
+    }
+}
+
+impl Tls {
+    /// Returns the files for connections that the gateway opens.
+    pub(crate) fn outbound(&self) -> Files {
+        let mut files = Files::default();
+        files.cert.clone_from(&self.cert_file);
+        files.key.clone_from(&self.key_file);
+        files.password.clone_from(&self.key_password_file);
+        files.ca.clone_from(&self.ca_file);
+        files.crl.clone_from(&self.crl_file);
+        files
+    }
+}
+
+/// The TLS keys of a listener's section.
+struct Overrides<'a> {
+    tls: bool,
+    cert: &'a Option<PathBuf>,
+    key: &'a Option<PathBuf>,
+    client_ca: &'a Option<PathBuf>,
+}
+
+impl Config {
+    /// Returns the files of the listener in this section, if it uses TLS.
+    pub(crate) fn listener_files(&self, section: &str) -> Option<Files> {
+        let (_, own) = self.overrides().into_iter().find(|(name, own)| *name == section && own.tls)?;
+        let mut files = self.tls.outbound();
+        if own.cert.is_some() {
+            (files.cert, files.key) = (own.cert.clone(), own.key.clone());
+        }
+        // The CA of a fleet must not admit administrators.
+        let inherited = self.tls.client_ca_file.clone().filter(|_| section != Admin::NAME);
+        files.ca = own.client_ca.clone().or(inherited);
+        Some(files)
+    }
+
+    fn overrides(&self) -> [(&'static str, Overrides<'_>); 3] {
+        macro_rules! of {
+            ($section:ident) => {{
+                let own = &self.$section;
+                Overrides {
+                    tls: own.tls,
+                    cert: &own.cert_file,
+                    key: &own.key_file,
+                    client_ca: &own.client_ca_file,
+                }
+            }};
+        }
+        [(QueueManager::NAME, of!(queue_manager)), (Devices::NAME, of!(devices)), (Admin::NAME, of!(admin))]
+    }
+
+    pub(super) fn contradictions_of_tls(&self, problems: &mut Vec<Problem>) {
+        let mut check = |is_wrong: bool, section: &str, message: &str| {
+            problems.extend(is_wrong.then(|| Problem::of_values(format!("[{section}] {message}"))));
+        };
+        let has_cert = self.tls.cert_file.is_some();
+        check(self.tls.key_file.is_some() && !has_cert, Tls::NAME, "key_file needs cert_file");
+        for (section, Overrides { tls, cert, key, client_ca }) in self.overrides() {
+            let missing =
+                "tls = true needs cert_file, here or in [tls]; `mqe-gateway gen-certs` makes one for trials";
+            check(tls && cert.is_none() && !has_cert, section, missing);
+            check(key.is_some() && cert.is_none(), section, "key_file needs cert_file");
+            check(
+                !tls && (cert.is_some() || client_ca.is_some()),
+                section,
+                "names certificates, but lacks tls = true",
+            );
+        }
+        let has_client_ca = self.listener_files(Devices::NAME).is_some_and(|files| files.ca.is_some());
+        let needs = "require_certificate needs tls = true, and client_ca_file here or in [tls]";
+        check(self.devices.require_certificate && !has_client_ca, Devices::NAME, needs);
+        let QueueManager { tls, require_tls, .. } = self.queue_manager;
+        check(require_tls && !tls, QueueManager::NAME, "require_tls needs tls = true");
+    }
+}
