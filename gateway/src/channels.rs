@@ -43,6 +43,7 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 use crate::core::{Bodies, ChannelCommand, Command, ConnectionCount, CoreHandle, Lane, Stopped};
+use crate::net::{Certificates, Pipe};
 
 pub(crate) use called::serve;
 pub(crate) use doubt::{Order, resolve};
@@ -64,6 +65,11 @@ pub(crate) struct ChannelServer {
     /// The queue manager.
     pub(crate) q_mgr: QMgrName,
     pub(crate) q_mgr_id: Chars<48>,
+    /// For outgoing channels with SSLCIPH.
+    pub(crate) certificates: Arc<Certificates>,
+    pub(crate) sni: mq_client::Sni,
+    /// Whether incoming plain connections are refused, also those of clients.
+    pub(crate) requires_tls: bool,
     /// Starts exits, also those of server-connection channels.
     pub(crate) exits: ExitHost,
     /// Reads bodies.
@@ -110,6 +116,16 @@ impl AtWork {
 }
 
 impl ChannelServer {
+    /// Refuses an incoming plain connection if the configuration requires TLS.
+    pub(crate) fn check_encrypted(&self, pipe: &Pipe) -> Result<(), &'static str> {
+        if self.requires_tls && pipe.tls().is_none() {
+            return Err(
+                "AMQ9639: the connection does not use TLS, and [queue_manager] has require_tls = true",
+            );
+        }
+        Ok(())
+    }
+
     /// A channel begins.
     fn enter(&self, run: ChannelRun) -> Ends {
         let ends = Ends { quiesce: self.quiesce.child_token(), at_once: self.stop.child_token() };

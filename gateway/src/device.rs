@@ -8,6 +8,7 @@ mod mover;
 mod peer_link;
 mod policy;
 mod puts;
+mod secure;
 mod traffic;
 
 use std::sync::Arc;

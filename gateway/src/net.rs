@@ -12,6 +12,7 @@ use std::time::Duration;
 use bytes::{Buf, Bytes, BytesMut};
 use mq_client::{ClientError, ConnectOptions, Connection, TlsOptions};
 use mqe_tls::{Acceptor, TlsError};
+use qmgr::TlsSession;
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use tokio::io::{AsyncWriteExt, Interest, Ready};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -21,7 +22,7 @@ use tokio_util::task::TaskTracker;
 
 use descriptors::Slot;
 pub(crate) use descriptors::{DESCRIPTORS, Use};
-pub(crate) use tls::Certificates;
+pub(crate) use tls::{Certificates, handshake_counts};
 
 use crate::clock;
 
@@ -337,6 +338,7 @@ pub(crate) struct Pipe {
     read_bytes: usize,
     /// Whether the peer has sent anything.
     heard: bool,
+    wanted_tls: bool,
     /// After the stream, so that the socket is closed before its slot is released.
     _slot: Option<Slot>,
 }
@@ -345,7 +347,16 @@ impl Pipe {
     /// The bytes of this socket.
     pub(crate) fn new(stream: Stream) -> Self {
         let (buffer, read_bytes) = (BytesMut::new(), READ_BYTES_MIN);
-        Self { stream, buffer, ended: false, patient: false, read_bytes, heard: false, _slot: None }
+        Self {
+            stream,
+            buffer,
+            ended: false,
+            patient: false,
+            read_bytes,
+            heard: false,
+            wanted_tls: false,
+            _slot: None,
+        }
     }
 
     /// Wraps a socket that no accept loop has counted in the budget of descriptors.
@@ -358,19 +369,44 @@ impl Pipe {
         if let Stream::Tls(stream) = &self.stream { Some(stream) } else { None }
     }
 
-    /// Waits for the first byte without consuming it, and returns whether it starts a TLS handshake. Returns `None` if the
-    /// peer closes first.
-    pub(crate) async fn starts_with_tls(&mut self) -> io::Result<Option<bool>> {
-        let Stream::Tcp(stream) = &self.stream else { return Ok(Some(false)) };
-        let mut first = [0];
-        let peeked = stream.peek(&mut first).await;
-        self.ended = !matches!(peeked, Ok(1..));
-        Ok((peeked? > 0).then(|| mqe_tls::is_handshake(first[0])))
+    /// Describes the TLS session for the queue manager.
+    pub(crate) fn session(&self) -> Option<Arc<TlsSession>> {
+        let (stream, mut session) = (self.tls()?, TlsSession::default());
+        session.suite = stream.cipher_suite();
+        if let Some(certificate) = stream.peer() {
+            (session.peer, session.issuer) = (certificate.peer_name(), certificate.issuer);
+        }
+        Some(Arc::new(session))
     }
 
-    /// Runs the server's end of a TLS handshake.
-    pub(crate) async fn accept_tls(self, acceptor: &Acceptor, timeout: Duration) -> Result<Self, TlsError> {
-        self.start_tls(|socket| tls::accept(acceptor.clone(), socket, timeout)).await
+    /// Waits for the first byte without consuming it, and returns whether it starts a TLS handshake. If none comes, this logs
+    /// why and returns `None`.
+    pub(crate) async fn starts_with_tls(&mut self, limit: Duration) -> Option<bool> {
+        let Stream::Tcp(stream) = &self.stream else { return Some(false) };
+        let mut first = [0];
+        match tokio::time::timeout(limit, stream.peek(&mut first)).await {
+            Ok(Ok(1..)) => return Some(mqe_tls::is_handshake(first[0])),
+            Ok(_) => {
+                self.ended = true;
+                self.count_if_empty();
+                tracing::debug!("closed without sending anything");
+            }
+            Err(_) => {
+                tracing::info!(why = %format_args!("nothing was sent within {limit:?}"), "connection closed")
+            }
+        }
+        None
+    }
+
+    /// Whether a plain connection started with a TLS handshake.
+    pub(crate) fn wanted_tls(&self) -> bool {
+        self.wanted_tls
+    }
+
+    /// Runs the server's end of a TLS handshake. If it fails, this logs why and returns `None`.
+    pub(crate) async fn accept_tls(self, acceptor: &Acceptor, limit: Duration) -> Option<Self> {
+        let outcome = self.start_tls(|socket| tls::accept(acceptor.clone(), socket, limit)).await;
+        outcome.inspect_err(|why| tracing::info!(%why, "TLS handshake failed")).ok()
     }
 
     /// Runs a TLS handshake on a connection that has not been used yet.
@@ -478,7 +514,9 @@ impl Pipe {
         match self.stream.try_read_buf(&mut self.buffer) {
             Ok(read) => {
                 self.ended = read == 0;
-                self.heard |= read > 0;
+                if !self.heard && read > 0 {
+                    (self.heard, self.wanted_tls) = (true, mqe_tls::is_handshake(self.buffer[before]));
+                }
                 self.read_bytes = if read < READ_BYTES_MIN { READ_BYTES_MIN } else { READ_BYTES_MAX };
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}

@@ -12,7 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use definitions::definition_filter;
-pub use health::{ChannelHealth, HealthReport, StalledSource};
+pub use health::{CertificateHealth, ChannelHealth, HealthReport, StalledSource};
 pub use operation::{
     ClearedOutbox, MqscAnswer, MqscRequest, Operation, OperationReport, ParkAct, ParkedReport, RouteReport,
     SourceAct, TriggerConditionReport, TriggerPastReport, TriggerReport,

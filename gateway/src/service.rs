@@ -318,6 +318,9 @@ impl Service {
             core: core.connection(),
             q_mgr: config.queue_manager.name,
             q_mgr_id: identity.qmgr_id,
+            certificates: Arc::clone(&certificates),
+            sni: config.queue_manager.sni,
+            requires_tls: config.queue_manager.require_tls,
             bodies: bodies.clone(),
             quiesce: intake.clone(),
             stop: connections.clone(),
@@ -336,6 +339,7 @@ impl Service {
             stop: connections.clone(),
             count,
             write_stall,
+            tls: certificates.mq.clone(),
             channels: Arc::clone(&channels),
         });
         let devices = Arc::new(DeviceServer {
@@ -343,6 +347,8 @@ impl Service {
             limits: device::limits(config),
             peers: device::peers(config)?,
             traffic: device::Traffic::new(&config.limits),
+            certificates: Arc::clone(&certificates),
+            certificate_name: config.devices.certificate_name,
             handshake_timeout: handshake,
             separator: config.gateway.separator.char(),
             bodies: bodies.clone(),
@@ -358,6 +364,7 @@ impl Service {
             core: core.connection(),
             bodies: bodies.clone(),
             arrived: parts.commands,
+            certificates: Arc::clone(&certificates),
             stop: intake.clone(),
         };
         let sources = Arc::new(sources);
@@ -366,7 +373,7 @@ impl Service {
             serving: parts.serving,
             listeners,
             devices: Arc::clone(&devices.count),
-            health: Health::new(config, Arc::clone(&sources)),
+            health: Health::new(config, Arc::clone(&sources), Arc::clone(&certificates)),
             sources,
             mq_server: Arc::clone(&mq),
             tasks: tasks.clone(),
@@ -379,6 +386,7 @@ impl Service {
                 invocation,
                 core: core.connection(),
                 chain: Arc::clone(&chain),
+                certificates: Arc::clone(&certificates),
                 in_force: in_force.into(),
             }),
             started: clock::now().instant,

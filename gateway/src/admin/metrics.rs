@@ -10,7 +10,8 @@ use prometheus_client::metrics::MetricType::{self as Kind, Counter, Gauge};
 use prometheus_client::registry::{Registry, Unit};
 
 use crate::report::{
-    ChannelHealth, ClassReport, ExitReport, HealthReport, HistogramReport, SourceReport, StatusReport,
+    CertificateHealth, ChannelHealth, ClassReport, ExitReport, HealthReport, HistogramReport, SourceReport,
+    StatusReport,
 };
 
 /// What OpenMetrics asks for.
@@ -161,6 +162,23 @@ const HEALTH: &[Metric<HealthReport>] = &[
     ("mqe_connections_empty", Counter, "Connections closed before they sent a byte.", |h| {
         h.connections_empty
     }),
+    ("mqe_tls_handshakes_full", Counter, "Full TLS handshakes of MQ clients, partners and devices.", |h| {
+        h.tls_handshakes_full
+    }),
+    ("mqe_tls_handshakes_resumed", Counter, "TLS handshakes that resumed a session.", |h| {
+        h.tls_handshakes_resumed
+    }),
+    ("mqe_tls_handshakes_failed", Counter, "TLS handshakes that failed.", |h| h.tls_handshakes_failed),
+];
+
+/// Of each certificate file, with the label `file`.
+const CERTIFICATES: &[Metric<CertificateHealth>] = &[
+    ("mqe_certificate_expiry_timestamp_seconds", Gauge, "When the certificate expires, as Unix time.", |c| {
+        c.expires_s * 1_000_000
+    }),
+    ("mqe_certificate_expiring", Gauge, "1 if the certificate expires within 30 days.", |c| {
+        c.expiring.into()
+    }),
 ];
 
 /// Of each message channel, with the label `channel`.
@@ -290,6 +308,7 @@ impl Collector for Figures {
         for (name, kind, help, value) in HEALTH {
             sample(name, *kind, value(health), head(name, *kind, help, out)?)?;
         }
+        each(CERTIFICATES, &health.certificates, out, |c| vec![("file", &c.file)])?;
         each(CHANNELS, &health.channels, out, |c| vec![("channel", &c.name)])?;
         let state: Metric<ChannelHealth> =
             ("mqe_channel_state", Gauge, "1 for the channel's current state.", |_| 1);

@@ -76,6 +76,7 @@ impl Responder<'_> {
         let ChannelCall { channel: name, partner, requests, wrap, secures } =
             self.until(|machine| machine.call()).await?;
         tracing::Span::current().record("name", tracing::field::display(name));
+        self.server.check_encrypted(&self.link.pipe).map_err(ChannelError::NotEncrypted)?;
         let (partner, address) = (partner.qmgr_name, self.peer.ip());
         let context = ChannelContext { name, partner, address, calls: false };
         let mut call = PartnerCall {
@@ -88,6 +89,8 @@ impl Responder<'_> {
             exit_user: None,
         };
         let (kind, attributes) = self.definition(&call, &context).await?;
+        let tls = self.link.pipe.session();
+        qmgr::check_tls(&attributes, tls.as_deref())?;
         // A sender's exits run when it calls back.
         if kind != ObjectKind::Sender {
             self.link.serve(self.server, context, &attributes).await?;
@@ -97,7 +100,7 @@ impl Responder<'_> {
             }
             call.exit_user = self.link.exits.security_end().await?;
         }
-        match ask(&self.core, |answer| ChannelCommand::Called { call: Box::new(call), answer }).await? {
+        match ask(&self.core, |answer| ChannelCommand::Called { call: Box::new(call), tls, answer }).await? {
             CallOutcome::Accepted { run, attributes, .. } => Ok(Some(Admitted { run, name, attributes })),
             CallOutcome::CallsBack => {
                 tracing::info!(%partner, "the partner requested messages; calling it back");
@@ -114,8 +117,13 @@ impl Responder<'_> {
         context: &ChannelContext,
     ) -> Result<(ObjectKind, Attributes), ChannelError> {
         loop {
-            match ask(&self.core, |answer| ChannelCommand::LookUp { call: Box::new(call.clone()), answer })
-                .await??
+            let tls = self.link.pipe.session();
+            match ask(&self.core, |answer| ChannelCommand::LookUp {
+                call: Box::new(call.clone()),
+                tls,
+                answer,
+            })
+            .await??
             {
                 CalledChannel::Defined(kind, attributes) => return Ok((kind, attributes)),
                 CalledChannel::Automatic(definition) => {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mq_channel::message::{Call, Caller, LastBatch, SecurityTurn, SendingEnd, SendingEvent};
+use mq_client::TlsOptions;
 use mq_wire::{ChannelName, QMgrName};
 use mqe_exits::channel::ChannelContext;
 use mqsc::{Attribute, Attributes, ObjectKind};
@@ -116,15 +117,31 @@ impl Dialler<'_> {
         let Self { server, name, attributes, channel, .. } = *self;
         let local = attributes.text(Attribute::LOCLADDR).unwrap_or_default();
         let locals = address::local_addresses(local, partner.ip()).map_err(ChannelError::NoAddress)?;
-        let pipe = self.in_time(net::dial(partner, &locals)).await.map_err(ChannelError::NoAddress)?;
+        let tls = self.tls_options()?;
+        let mut pipe = self.in_time(net::dial(partner, &locals)).await.map_err(ChannelError::NoAddress)?;
+        if let Some(tls) = tls {
+            let handshake =
+                pipe.start_tls(|socket| tls.handshake(socket, &address.host, name, server.patience));
+            pipe = Box::pin(handshake).await.map_err(|error| ChannelError::Tls(error.to_string()))?;
+        }
         let mut link = Link::new(pipe, server.write_stall);
         let context = ChannelContext { name, partner: QMgrName::BLANK, address: partner.ip(), calls: true };
         link.serve(server, context, attributes).await?;
         if let Some(channel) = channel {
-            channel.tell(ChannelCommand::Binds { run: channel.run, connection: address.to_string() }).await?;
+            let (connection, tls) = (address.to_string(), link.pipe.session());
+            channel.tell(ChannelCommand::Binds { run: channel.run, connection, tls }).await?;
         }
         let call = agree(self, &mut link).await?;
         Ok((link, call))
+    }
+
+    fn tls_options(&self) -> Result<Option<TlsOptions>, ChannelError> {
+        let Some((cipher, peer_name)) = qmgr::tls_of_channel(self.attributes)? else { return Ok(None) };
+        let connector =
+            self.server.certificates.outbound().map_err(|error| ChannelError::Tls(error.to_string()))?;
+        let mut options = TlsOptions::new(connector);
+        (options.cipher, options.peer_name, options.sni) = (cipher, peer_name, self.server.sni);
+        Ok(Some(options))
     }
 
     async fn in_time<T>(&self, step: impl Future<Output = io::Result<T>>) -> Result<T, String> {

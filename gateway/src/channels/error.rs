@@ -5,7 +5,7 @@ use std::io;
 use mq_channel::message::MessageError;
 use mq_wire::{QMgrName, Reason, StatusCode};
 use mqe_exits::channel::EndedByExit;
-use qmgr::{CallRefusal, NowhereToGo};
+use qmgr::{CallRefusal, NowhereToGo, TlsRefusal};
 
 use crate::core::Stopped;
 
@@ -42,6 +42,12 @@ pub(super) enum ChannelError {
     Exit { error: EndedByExit, in_doubt: bool },
     #[error(transparent)]
     Refused(#[from] CallRefusal),
+    #[error(transparent)]
+    TlsRefused(#[from] TlsRefusal),
+    #[error("{0}")]
+    NotEncrypted(&'static str),
+    #[error("AMQ9665: no TLS connection to the partner: {0}; the channel will retry automatically")]
+    Tls(String),
     #[error("AMQ9528: the partner requested that the channel close; the channel will retry")]
     PartnerCloses,
     #[error("AMQ9528: the channel was stopped")]
@@ -87,6 +93,8 @@ impl ChannelError {
         match self {
             Self::Exit { .. } => Some(StatusCode::CLOSED_BY_EXIT),
             Self::Refused(refusal) => Some(refusal.status()),
+            Self::TlsRefused(refusal) => Some(refusal.status()),
+            Self::NotEncrypted(_) => Some(StatusCode::CIPHER_SPEC),
             Self::NotStored(_) => Some(StatusCode::CAN_NOT_STORE),
             _ => None,
         }
@@ -170,6 +178,16 @@ fn protocol(error: &MessageError) -> String {
             }
             StatusCode::CLOSED_BY_EXIT => {
                 "AMQ9496: an exit at the partner closed the channel; see the partner's log".to_owned()
+            }
+            StatusCode::CIPHER_SPEC => {
+                "AMQ9641: the partner requires another cipher spec; set the same SSLCIPH at both ends"
+                    .to_owned()
+            }
+            StatusCode::SSL_CLIENT_CERTIFICATE => {
+                "AMQ9642: the partner requires a certificate; set cert_file in [tls]".to_owned()
+            }
+            StatusCode::PEER_NAME => {
+                "AMQ9643: this end's certificate does not match the partner's SSLPEER".to_owned()
             }
             StatusCode::WRAP_VALUE => {
                 "AMQ9503: SEQWRAP differs between the two ends; set the same value at both".to_owned()

@@ -19,7 +19,7 @@ use crate::net::Pipe;
 #[derive(Debug)]
 pub(super) struct Link {
     pub(super) exits: ChannelExits,
-    pipe: Pipe,
+    pub(super) pipe: Pipe,
     write_stall: Duration,
     traffic: Traffic,
     /// As agreed; none as long as the channel is not open, and segments pass no exit.

@@ -12,13 +12,12 @@ use serde_json::json;
 
 use super::http::ServiceArgs;
 use super::mq::runmqsc::Target;
-use super::run::{Settings, refuse_exposed};
+use super::run::{Settings, exposed_by_insecure, refuse_exposed};
 use super::{PROGRAM, Said};
 use crate::core::{DEVELOPER_CHANNELS, developer_warning};
 use crate::remote::RemoteSettings;
 use crate::service::{Offline, read_script_file};
-use crate::settings::{Config, Location, Problem, QueueManager, Section, suggestion};
-use crate::users;
+use crate::settings::{Config, Location, Problem, suggestion};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  mqe-gateway check --config mqe-gateway.toml --mqsc objects.mqsc")]
@@ -114,14 +113,7 @@ fn refusals(config: &Config, registry: &Registry) -> Vec<String> {
 
 /// Returns what is unsafe about a start that `run` allows.
 fn warnings(settings: &Settings, config: &Config) -> Vec<String> {
-    let mut warnings = Vec::new();
-    let has_users = users::read(&config.store.directory).is_ok_and(|users| !users.is_empty());
-    for (section, address) in config.exposed() {
-        if config.insecure && !(has_users && section == QueueManager::NAME) {
-            warnings
-                .push(format!("[{section}] listens on non-loopback address {address} because of --insecure"));
-        }
-    }
+    let mut warnings = exposed_by_insecure(config);
     if !config.queue_manager.listen.ip().is_loopback() {
         // The objects stay in a store when dev_objects is turned off later, so the store is asked if there is one.
         let stored = || {

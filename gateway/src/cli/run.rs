@@ -11,7 +11,7 @@ use mqe_exits::Registry;
 use super::PROGRAM;
 use super::place::Place;
 use crate::service::{self, Invocation};
-use crate::settings::{Config, LogFormat, Overrides, QueueManager, Section};
+use crate::settings::{Config, Devices, LogFormat, Overrides, QueueManager, Section};
 use crate::{telemetry, users};
 
 /// Threads of the runtime at least: one that is busy must not hold up all connections.
@@ -79,6 +79,7 @@ pub(super) fn run(args: &RunArgs, registry: Registry) -> anyhow::Result<()> {
     let config = Config::load(file.as_deref(), &overrides)?;
     refuse_exposed(&config)?;
     telemetry::init_buffered(&config.log)?;
+    warn_of_exposure(&config);
     let workers =
         std::thread::available_parallelism().map_or(WORKERS_MIN, |cores| cores.get().max(WORKERS_MIN));
     tokio::runtime::Builder::new_multi_thread()
@@ -94,12 +95,12 @@ pub(super) fn run(args: &RunArgs, registry: Registry) -> anyhow::Result<()> {
 
 /// Nobody is let in from outside by mistake.
 pub(super) fn refuse_exposed(config: &Config) -> anyhow::Result<()> {
-    let has_users = !users::read(&config.store.directory)?.is_empty();
-    let exposed: Vec<String> = config
-        .exposed()
+    // Without --insecure, an MQ listener that has no users admits only certificates that a channel or record names.
+    let takes_certificates =
+        config.listener_files(QueueManager::NAME).is_some_and(|files| files.ca.is_some());
+    let exposed: Vec<String> = without_credentials(config)?
         .iter()
-        // Who connects there needs credentials.
-        .filter(|(section, _)| !(has_users && *section == QueueManager::NAME))
+        .filter(|(section, _)| !(takes_certificates && *section == QueueManager::NAME))
         .map(|(section, address)| format!("[{section}] listens on {address}"))
         .collect();
     if exposed.is_empty() || config.insecure {
@@ -107,11 +108,47 @@ pub(super) fn refuse_exposed(config: &Config) -> anyhow::Result<()> {
     }
     anyhow::bail!(
         "{}: reachable from other machines without credentials; for MQ clients, add a user with \
-         `{PROGRAM} users add USER`; for devices, set [devices] require_token = true and issue tokens \
-         with `{PROGRAM} devices enrol`; otherwise listen on a loopback address such as 127.0.0.1, or \
-         pass --insecure if the network is trusted",
+         `{PROGRAM} users add USER`, or set tls = true with a client_ca_file; for devices, set [devices] \
+         require_token = true and issue tokens with `{PROGRAM} devices enrol`, or set require_certificate = \
+         true; for [admin], set tls = true; otherwise listen on a loopback address such as 127.0.0.1, or pass \
+         --insecure if the network is trusted",
         exposed.join(", "),
     )
+}
+
+fn without_credentials(config: &Config) -> anyhow::Result<Vec<(&'static str, SocketAddr)>> {
+    let has_users = !users::read(&config.store.directory)?.is_empty();
+    let mut exposed = config.exposed();
+    exposed.retain(|(section, _)| !(has_users && *section == QueueManager::NAME));
+    Ok(exposed)
+}
+
+/// Describes what `--insecure` exposes.
+pub(super) fn exposed_by_insecure(config: &Config) -> Vec<String> {
+    let exposed = without_credentials(config).ok().filter(|_| config.insecure).unwrap_or_default();
+    let describe = |(section, address)| {
+        let risk = match section {
+            QueueManager::NAME => "anyone who can reach it can use its channels without a password",
+            Devices::NAME => "anyone who can reach it can act as a device that has no token",
+            _ => "its tokens and responses cross the network in clear text",
+        };
+        format!("[{section}] listens on non-loopback address {address} because of --insecure: {risk}")
+    };
+    exposed.into_iter().map(describe).collect()
+}
+
+fn warn_of_exposure(config: &Config) {
+    exposed_by_insecure(config).iter().for_each(|warning| tracing::warn!("{warning}"));
+    let (mq, devices) = (&config.queue_manager, &config.devices);
+    for (section, address, tls) in
+        [(QueueManager::NAME, mq.listen, mq.tls), (Devices::NAME, devices.listen, devices.tls)]
+    {
+        if !tls && !address.ip().is_loopback() {
+            tracing::warn!(
+                "[{section}] listens on {address} without TLS: credentials and messages cross the network in clear text"
+            );
+        }
+    }
 }
 
 #[cfg(test)]

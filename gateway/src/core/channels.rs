@@ -5,13 +5,14 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use mq_wire::{ChannelName, LastBatch, Luwid, QMgrName, Reason};
 use mqsc::{Name, Refusal};
 use qmgr::{
     AutoDefinition, CallOutcome, CallRefusal, CalledChannel, ChannelBatch, ChannelBound, ChannelEnding,
     ChannelLetter, ChannelMessage, ChannelRequest, ChannelRun, ChannelSummary, ConfirmedBatch, Disposal,
-    DoubtReport, NowhereToGo, PartnerCall, PingPlan, Standing, Traffic,
+    DoubtReport, NowhereToGo, PartnerCall, PingPlan, Standing, TlsSession, Traffic,
 };
 use store::{Id, Position};
 use tokio::sync::oneshot;
@@ -29,7 +30,11 @@ pub(crate) enum ChannelCommand {
     /// A channel that was asked for begins.
     Open { run: ChannelRun, answer: oneshot::Sender<Result<(), Reason>> },
     /// A partner calls: which channel is it?
-    LookUp { call: Box<PartnerCall>, answer: oneshot::Sender<Result<CalledChannel, CallRefusal>> },
+    LookUp {
+        call: Box<PartnerCall>,
+        tls: Option<Arc<TlsSession>>,
+        answer: oneshot::Sender<Result<CalledChannel, CallRefusal>>,
+    },
     /// A client asks for a channel that is not there: would it be defined?
     LookUpModel {
         channel: ChannelName,
@@ -44,9 +49,9 @@ pub(crate) enum ChannelCommand {
         answer: oneshot::Sender<Result<(), Reason>>,
     },
     /// A partner that calls has passed the security exit.
-    Called { call: Box<PartnerCall>, answer: oneshot::Sender<CallOutcome> },
+    Called { call: Box<PartnerCall>, tls: Option<Arc<TlsSession>>, answer: oneshot::Sender<CallOutcome> },
     /// The partner was reached, at this address.
-    Binds { run: ChannelRun, connection: String },
+    Binds { run: ChannelRun, connection: String, tls: Option<Arc<TlsSession>> },
     /// Both ends agree. The partner may be told where this end stands when that is on disk.
     Bound {
         run: ChannelRun,
@@ -153,8 +158,8 @@ impl Core {
         match command {
             ChannelCommand::Serve => queues.serve_channels(),
             ChannelCommand::Open { run, answer } => reply(answer, queues.open_channel(now, run, batch)),
-            ChannelCommand::LookUp { call, answer } => {
-                reply(answer, queues.called_channel(now, &call, batch, out));
+            ChannelCommand::LookUp { call, tls, answer } => {
+                reply(answer, queues.called_channel_over(now, &call, tls.as_deref(), batch, out));
             }
             ChannelCommand::LookUpModel { channel, address, exposed, answer } => {
                 reply(answer, queues.auto_definition_for_client(channel, address, exposed));
@@ -162,10 +167,13 @@ impl Core {
             ChannelCommand::Define { definition, verdict, answer } => {
                 reply(answer, queues.auto_define(now, *definition, verdict, batch, out));
             }
-            ChannelCommand::Called { call, answer } => {
-                reply(answer, queues.channel_called(now, &call, batch, out));
+            ChannelCommand::Called { call, tls, answer } => {
+                reply(answer, queues.channel_called_over(now, &call, tls, batch, out));
             }
-            ChannelCommand::Binds { run, connection } => queues.channel_binds(run, connection),
+            ChannelCommand::Binds { run, connection, tls } => {
+                queues.channel_binds(run, connection);
+                queues.channel_secured(run, tls);
+            }
             ChannelCommand::Bound { run, bound, answer } => {
                 reply(answer, (queues.channel_bound(run, bound, batch), batch.position()));
             }

@@ -28,6 +28,8 @@ use crate::report::{Operation, OperationReport, StatusReport};
 pub(crate) enum Command {
     /// An MQ client's connection asks to be served; its answers go to `out`.
     MqOpened { conn: ConnId, out: mpsc::UnboundedSender<ToMq> },
+    /// The connection that was just opened uses TLS.
+    MqSecured { conn: ConnId, session: Arc<qmgr::TlsSession> },
     /// A call of an MQ client.
     Mq { conn: ConnId, call: CallId, verb: Verb },
     /// A message that was given out has not the id that was asked for.

@@ -444,6 +444,7 @@ impl Core {
             Command::MqOpened { conn, out } => {
                 self.mq.insert(conn, out);
             }
+            Command::MqSecured { conn, session } => self.queue_manager.connection_secured(conn, session),
             Command::Mq { conn, call, verb } => {
                 if is_unawaited(&verb) {
                     turn.unawaited.insert((conn, call));

@@ -22,12 +22,14 @@ use super::lobby::Waiter;
 use super::mover;
 use super::peer_link::{Link, Peer};
 use super::puts::{self, Names};
+use super::secure;
 use super::traffic::{Flow, Later, Traffic};
 use crate::clock;
 use crate::core::{
     self, Bodies, Command, ConnectionCount, CoreHandle, Farewell, Lane, Share, Stopped, ToDevice,
 };
-use crate::net::{Accepted, Pipe};
+use crate::net::{Accepted, Certificates, Pipe};
+use crate::settings::CertificateName;
 use crate::telemetry;
 
 /// What the connections of the device listener share.
@@ -41,6 +43,9 @@ pub(crate) struct DeviceServer {
     pub(crate) traffic: Traffic,
     /// The gateways that may call here too.
     pub(crate) peers: Vec<Peer>,
+    pub(crate) certificates: Arc<Certificates>,
+    /// Where a device's name is in its certificate.
+    pub(crate) certificate_name: CertificateName,
     /// Until when HELLO must have come.
     pub(crate) handshake_timeout: Duration,
     /// Reads bodies.
@@ -95,7 +100,21 @@ pub(crate) async fn serve(server: Arc<DeviceServer>, accepted: Accepted) {
     let counted = server.count.enter();
     async {
         tracing::debug!("connected");
-        let Accepted { pipe, peer, over_limit, .. } = accepted;
+        let Accepted { mut pipe, peer, over_limit, .. } = accepted;
+        let mut waiter = server.traffic.lobby.enter(conn, over_limit.is_some());
+        if let Some(acceptor) = &server.certificates.devices {
+            // Boxed, so that the task keeps no room for it.
+            let handshake = Box::pin(secure::handshake(pipe, acceptor, server.handshake_timeout));
+            pipe = tokio::select! {
+                biased;
+                () = server.quiesce.cancelled() => return,
+                () = waiter.evicted() => return,
+                secured = handshake => match secured {
+                    Some(pipe) => pipe,
+                    None => return,
+                },
+            };
+        }
         // The core never waits for a connection. What waits here is bounded by the windows of the device's requests.
         let (out, answers) = mpsc::unbounded_channel();
         let machine = DeviceConnection::new(clock::now().instant, server.limits, server.handshake_timeout);
@@ -112,7 +131,7 @@ pub(crate) async fn serve(server: Arc<DeviceServer>, accepted: Accepted) {
             work: None,
             waiting: Vec::new(),
             held: false,
-            waiter: Some(server.traffic.lobby.enter(conn, over_limit.is_some())),
+            waiter: Some(waiter),
             flow: server.traffic.flow(),
             device: None,
             uploader: None,
@@ -145,6 +164,9 @@ pub(crate) async fn serve(server: Arc<DeviceServer>, accepted: Accepted) {
             }
             // There may be thousands, and the descriptor is needed now.
             Err(why @ Ended::Evicted) => return tracing::debug!(%why, "connection closed"),
+            Err(_) if pipe.wanted_tls() => {
+                tracing::info!("refused: the caller uses TLS, but [devices] lacks tls = true")
+            }
             Err(why) if is_empty => tracing::debug!(%why, "closed without sending anything"),
             Err(why) => tracing::info!(%why, "connection closed"),
         }
@@ -283,6 +305,19 @@ impl Connection<'_> {
         match frame {
             Frame::Hello(ref hello) if self.waiter.is_some() => {
                 (self.waiter, self.device) = (None, Some(hello.device));
+                if let Some(certificate) = self.pipe.tls().and_then(mqe_tls::Stream::peer) {
+                    self.caller.certified =
+                        secure::certified(&certificate, self.server.certificate_name, hello.device);
+                    if self.caller.certified.is_none() {
+                        tracing::info!(
+                            subject = certificate.subject,
+                            "the certificate names no device; see [devices] certificate_name"
+                        );
+                        let error =
+                            Frame::error(ErrorCode::NOT_AUTHENTICATED, 0, "the certificate names no device");
+                        return Err(self.refuse(request, &error).await);
+                    }
+                }
                 match self.flow.admit(now) {
                     Ok(turn) => self.pause(turn).await?,
                     Err(Later { why, retry_after }) => {

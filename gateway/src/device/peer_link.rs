@@ -2,7 +2,8 @@
 //!
 //! Both say PEER with their name and a nonce, on the listener for devices. From then on each frame is a length, a body and an
 //! HMAC-SHA-256 under their secret, over both PEERs, the direction, the count of the frame and its body. The first frame of
-//! each side is empty, the caller's first: a stranger who calls learns nothing to try guesses on. Nothing is encrypted.
+//! each side is empty, the caller's first: a stranger who calls learns nothing to try guesses on. Only TLS, if it is
+//! configured, encrypts the link.
 
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use hmac::{Hmac, KeyInit, Mac};
 use mq_wire::QMgrName;
 use mqe::RequestId;
 use mqe::frame::{Decoded, ErrorCode, Frame, HELLO_BYTES_MAX, LENGTH_BYTES, Splitter};
+use mqe_tls::Connector;
 use sha2::Sha256;
 
 use crate::net::{self, Pipe};
@@ -30,6 +32,7 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 pub(crate) struct Peer {
     pub(super) name: QMgrName,
     pub(super) address: String,
+    pub(super) uses_tls: bool,
     secret: SecretFile,
 }
 
@@ -38,7 +41,7 @@ pub(crate) fn peers(config: &Config) -> anyhow::Result<Vec<Peer>> {
     let peers = config.peers.iter().map(|peer| {
         let secret =
             SecretFile::open(&peer.secret_file, secret).with_context(|| format!("[[peer]] {}", peer.name))?;
-        Ok(Peer { name: peer.name, address: peer.address.clone(), secret })
+        Ok(Peer { name: peer.name, address: peer.address.clone(), uses_tls: peer.tls, secret })
     });
     peers.collect()
 }
@@ -67,11 +70,16 @@ pub(super) struct Link {
 
 impl Link {
     /// Calls each address of the peer's host, for `patience` at most, until one completes the handshake.
-    pub(super) async fn call(own: QMgrName, peer: &Peer, patience: Duration) -> anyhow::Result<(Self, Pipe)> {
+    pub(super) async fn call(
+        own: QMgrName,
+        peer: &Peer,
+        tls: Option<&Connector>,
+        patience: Duration,
+    ) -> anyhow::Result<(Self, Pipe)> {
         let found = tokio::time::timeout(patience, tokio::net::lookup_host(&peer.address)).await;
         let mut failures = Vec::new();
         for address in found.ok().context("host name resolution timed out")?? {
-            match tokio::time::timeout(patience, Self::call_at(own, peer, address)).await {
+            match tokio::time::timeout(patience, Self::call_at(own, peer, tls, address)).await {
                 Ok(Ok(linked)) => return Ok(linked),
                 Ok(Err(error)) => failures.push(format!("{address}: {error:#}")),
                 Err(_) => failures.push(format!("{address}: no response")),
@@ -83,9 +91,14 @@ impl Link {
     async fn call_at(
         own: QMgrName,
         peer: &Peer,
+        tls: Option<&Connector>,
         address: std::net::SocketAddr,
     ) -> anyhow::Result<(Self, Pipe)> {
         let (mut pipe, greeting) = (net::dial(address, &[]).await?, greeting(own)?);
+        if let Some(tls) = tls {
+            let host = peer.address.rsplit_once(':').map_or("", |(host, _)| host);
+            pipe = pipe.start_tls(|socket| tls.connect(socket, host, PATIENCE)).await?;
+        }
         pipe.write(greeting.clone(), PATIENCE).await?;
         let answer = next_frame(&mut Splitter::new(HELLO_BYTES_MAX), &mut pipe).await?;
         let answer = match Frame::decode(&answer.context("the peer closed the connection")?)?.1 {

@@ -51,6 +51,8 @@ pub(crate) struct MqServer {
     pub(crate) count: Arc<ConnectionCount>,
     /// A client that takes nothing for this long is cut.
     pub(crate) write_stall: Duration,
+    /// Set if the listeners accept TLS.
+    pub(crate) tls: Option<mqe_tls::Acceptor>,
     /// Other queue managers come to the same port.
     pub(crate) channels: Arc<ChannelServer>,
 }
@@ -94,10 +96,19 @@ pub(crate) async fn serve(server: Arc<MqServer>, accepted: Accepted) {
     let counted = server.count.enter();
     async {
         tracing::debug!("connected");
+        let Accepted { mut pipe, peer, over_limit, exposed, permit, admin } = accepted;
+        if let Some(acceptor) = server.tls.as_ref().filter(|_| !admin) {
+            let secured = Box::pin(server.stop.run_until_cancelled(secure(
+                pipe,
+                acceptor,
+                server.config.handshake_timeout,
+            )));
+            let Some(Some(secured)) = secured.await else { return };
+            pipe = secured;
+        }
         // The core never waits for a connection. The machine bounds the calls that are open, and so the answers that wait.
         let (out, answers) = mpsc::unbounded_channel();
         let machine = ServerConnection::new(Arc::clone(&server.config), clock::now().instant);
-        let Accepted { pipe, peer, over_limit, exposed, permit, admin } = accepted;
         let mut socket = Socket {
             server: &server,
             core: &core,
@@ -136,6 +147,9 @@ pub(crate) async fn serve(server: Arc<MqServer>, accepted: Accepted) {
         }
         match outcome {
             _ if pipe.count_if_empty() => tracing::debug!("closed without sending anything"),
+            _ if pipe.wanted_tls() => {
+                tracing::info!("refused: the caller uses TLS, but [queue_manager] lacks tls = true")
+            }
             Ok(()) => tracing::debug!("ended"),
             Err(Ended::Partner(_)) if let Some(limit) = over_limit => log_refusal(limit),
             Err(Ended::Partner(first)) => {
@@ -156,6 +170,11 @@ pub(crate) async fn serve(server: Arc<MqServer>, accepted: Accepted) {
     }
     .instrument(span)
     .await;
+}
+
+/// Runs a TLS handshake if the caller starts one: TLS and plain channels share a port.
+async fn secure(mut pipe: Pipe, acceptor: &mqe_tls::Acceptor, limit: Duration) -> Option<Pipe> {
+    if pipe.starts_with_tls(limit).await? { pipe.accept_tls(acceptor, limit).await } else { Some(pipe) }
 }
 
 fn log_refusal(limit: Limit) {
@@ -211,6 +230,7 @@ struct Channel {
     /// Of the queue manager.
     ccsid: mq_wire::Ccsid,
     instance: Instance,
+    tls: Option<Arc<qmgr::TlsSession>>,
 }
 
 /// What has been done beside.
@@ -353,6 +373,13 @@ impl Socket<'_> {
             log_refusal(limit);
             return Ok(self.machine.channel_refused(StatusCode::CONNECTION_LIMIT)?);
         }
+        let tls = self.pipe.session();
+        if !self.admin
+            && let Err(refusal) = self.server.channels.check_encrypted(&self.pipe)
+        {
+            tracing::warn!(peer = %self.peer, channel = %name, "refused: {refusal}");
+            return Ok(self.machine.channel_refused(StatusCode::CIPHER_SPEC)?);
+        }
         let context =
             ChannelContext { name, partner: QMgrName::BLANK, address: self.peer.ip(), calls: false };
         let mut view =
@@ -365,6 +392,10 @@ impl Socket<'_> {
             tracing::info!(peer = %self.peer, channel = %name, "refused: no such server-connection channel");
             return Ok(self.machine.channel_refused(StatusCode::NO_CHANNEL)?);
         };
+        if let Err(refusal) = qmgr::check_tls(&view.attributes, tls.as_deref()) {
+            tracing::warn!(peer = %self.peer, channel = %name, "refused: {refusal}");
+            return Ok(self.machine.channel_refused(refusal.status())?);
+        }
         if view.stopped {
             tracing::info!(peer = %self.peer, channel = %name, "refused: the channel is stopped; START CHANNEL enables it");
             return Ok(self.machine.channel_refused(StatusCode::CHANNEL_UNAVAILABLE)?);
@@ -387,7 +418,7 @@ impl Socket<'_> {
         // They cost shared sockets, and are asked for where somebody can have one.
         let reads_passwords = !self.admin && !self.server.users.is_empty();
         let (fail_delay, ccsid) = (view.fail_delay, view.ccsid);
-        self.channel = Some(Channel { name, fail_delay, reads_passwords, ccsid, instance });
+        self.channel = Some(Channel { name, fail_delay, reads_passwords, ccsid, instance, tls });
         self.machine.channel_accepted(ChannelTerms {
             max_msg_length: view.max_msg_length,
             heartbeat_s: view.heartbeat_s,
@@ -480,7 +511,7 @@ impl Socket<'_> {
     ) -> Result<(), Ended> {
         // It may have ended meanwhile.
         let Some(Pending { call, conversation, .. }) = self.pending.remove(&id) else { return Ok(()) };
-        let Some(Channel { name, fail_delay, .. }) = &self.channel else {
+        let Some(Channel { name, fail_delay, tls, .. }) = &self.channel else {
             return self.reply(call, Reply::failed(Reason::UNKNOWN_CHANNEL_NAME));
         };
         // Guesses take their time (FAILDLAY).
@@ -511,6 +542,9 @@ impl Socket<'_> {
         let conn = state.conn();
         tracing::debug!(conversation, conn = conn.0, "conversation");
         state.core.send(Lane::Control, Command::MqOpened { conn, out: self.out.clone() }).await?;
+        if let Some(session) = tls.clone() {
+            state.core.send(Lane::Control, Command::MqSecured { conn, session }).await?;
+        }
         self.conversations.insert(conversation, state);
         let kept = Kept::Connect { connection_id: self.connection_id(conn), fail_delay };
         self.pending.insert(id, Pending { call, conversation, kept, in_unit: false });

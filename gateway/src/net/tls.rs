@@ -1,5 +1,6 @@
 //! The service's certificates, their reloading, and the threads that run handshakes.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -33,13 +34,26 @@ static HANDSHAKES: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
         .build()
 });
 
+/// Handshakes of MQ clients, partners and devices: full, resumed and failed.
+static COUNTS: [AtomicU64; 3] = [const { AtomicU64::new(0) }; 3];
+
+/// Returns the numbers of full, resumed and failed handshakes.
+pub(crate) fn handshake_counts() -> [u64; 3] {
+    COUNTS.each_ref().map(|count| count.load(Ordering::Relaxed))
+}
+
 /// Runs a server's handshake. Dropping the future closes the socket.
 pub(super) async fn accept(
     acceptor: Acceptor,
     socket: TcpStream,
     timeout: Duration,
 ) -> Result<mqe_tls::Stream, TlsError> {
-    let handshake = async move { acceptor.accept(socket, timeout).await };
+    let handshake = async move {
+        let outcome = acceptor.accept(socket, timeout).await;
+        let kind = outcome.as_ref().map_or(2, |stream| usize::from(stream.is_resumed()));
+        COUNTS[kind].fetch_add(1, Ordering::Relaxed);
+        outcome
+    };
     let Ok(runtime) = &*HANDSHAKES else { return handshake.await };
     AbortOnDropHandle::new(runtime.spawn(handshake))
         .await

@@ -30,6 +30,28 @@ pub struct HealthReport {
     pub connections_refused: u64,
     /// Connections that were closed before they sent a byte, such as a load balancer's probes.
     pub connections_empty: u64,
+    /// The certificates in use, one for each file.
+    pub certificates: Vec<CertificateHealth>,
+    /// Full TLS handshakes on the MQ and device listeners.
+    pub tls_handshakes_full: u64,
+    /// TLS handshakes there that resumed a session.
+    pub tls_handshakes_resumed: u64,
+    /// TLS handshakes there that failed.
+    pub tls_handshakes_failed: u64,
+}
+
+/// The certificate that limits the life of a file: the first of a chain to expire, or the last of a CA bundle.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct CertificateHealth {
+    /// The file.
+    pub file: String,
+    /// The certificate's subject.
+    pub subject: String,
+    /// The end of its validity, in seconds since the Unix epoch.
+    pub expires_s: u64,
+    /// Whether that is less than 30 days away.
+    pub expiring: bool,
 }
 
 /// A source or outbox that makes no progress.

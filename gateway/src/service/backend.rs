@@ -184,7 +184,7 @@ impl AdminBackend for Backend {
     }
 
     async fn mqsc(&self, request: &MqscRequest, who: Who) -> Result<MqscAnswer, String> {
-        commands::run(&self.core.connection(), request, who).await
+        commands::run(&self.core.connection(), &self.reloader.certificates, request, who).await
     }
 
     async fn definitions(&self, kind: &str, name: &str) -> Result<String, String> {

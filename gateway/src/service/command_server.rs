@@ -54,6 +54,7 @@ pub(crate) struct CommandServer {
     pub(crate) bodies: Bodies,
     /// Notified when a command arrives, and when the command server is to start.
     pub(crate) arrived: Arc<Notify>,
+    pub(crate) certificates: Arc<crate::net::Certificates>,
     pub(crate) stop: CancellationToken,
 }
 
@@ -162,7 +163,14 @@ impl CommandServer {
             }
             steps.outcome()
         } else {
-            commands::execute(core, command, Some(user), Who::named("command-server", user)).await?
+            commands::execute(
+                core,
+                &self.certificates,
+                command,
+                Some(user),
+                Who::named("command-server", user),
+            )
+            .await?
         };
         if !matches!(outcome, Outcome::Failed(_)) {
             answers.remark(&remark);

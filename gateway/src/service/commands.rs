@@ -13,6 +13,7 @@ use qmgr::DisplayCursor;
 use super::move_messages::move_messages;
 use crate::audit::{Entry, Who};
 use crate::core::{Command, CoreHandle, Lane, MqscResult, Shown, Stopped};
+use crate::net::Certificates;
 use crate::report::{MqscAnswer, MqscRequest};
 
 /// Bytes of text at which an answer ends, and whoever asked goes on from there.
@@ -23,7 +24,12 @@ const GATHERED_OBJECTS: usize = 64;
 const PRINTED_OBJECTS_MAX: usize = 4;
 
 /// Does a command, and says what runmqsc shows. Nothing is told before it is on disk.
-pub(crate) async fn run(core: &CoreHandle, request: &MqscRequest, who: Who) -> Result<MqscAnswer, String> {
+pub(crate) async fn run(
+    core: &CoreHandle,
+    certificates: &Arc<Certificates>,
+    request: &MqscRequest,
+    who: Who,
+) -> Result<MqscAnswer, String> {
     let command = mqsc::read_command(&request.command).map_err(|errors| {
         let errors: Vec<_> = errors.iter().map(ToString::to_string).collect();
         errors.join("\n")
@@ -45,7 +51,7 @@ pub(crate) async fn run(core: &CoreHandle, request: &MqscRequest, who: Who) -> R
         }
         steps.outcome()
     } else {
-        execute(core, command, None, who).await?
+        execute(core, certificates, command, None, who).await?
     };
     let failed = matches!(outcome, Outcome::Failed(_));
     text.push_str(&mqsc::print_outcome(&outcome));
@@ -59,12 +65,22 @@ pub(crate) async fn run(core: &CoreHandle, request: &MqscRequest, who: Who) -> R
 /// disk.
 pub(crate) async fn execute(
     core: &CoreHandle,
+    certificates: &Arc<Certificates>,
     command: MqscCommand,
     user: Option<UserId>,
     who: Who,
 ) -> Result<Outcome, Stopped> {
     let entry = Entry::new(who, "mqsc", serde_json::json!({ "command": command.to_string() }));
-    let outcome = apply(core, command, user).await?;
+    let refreshes = command == MqscCommand::RefreshSecurity;
+    let mut outcome = apply(core, command, user).await?;
+    if refreshes
+        && !matches!(outcome, Outcome::Failed(_))
+        && let Err(error) = certificates.reload().await
+    {
+        let (name, why) = (mq_wire::QName(mq_wire::Chars::cut("SECURITY")).into(), error.to_string());
+        outcome =
+            Outcome::Failed(mqsc::Refusal::State { name, message: mqsc::Amq::KEY_REPOSITORY_ERROR, why });
+    }
     let why = || mqsc::print_outcome(&outcome).trim().to_owned();
     // Without a sync: scripts have thousands of commands, and each waits for the journal already.
     match outcome {

@@ -7,14 +7,16 @@ use std::time::{Duration, Instant};
 use mqsc::{Name, Pattern};
 
 use crate::core::{CoreHealth, redrive_queue};
-use crate::net::{self, DESCRIPTORS};
-use crate::report::{HealthReport, StalledSource, StatusReport};
+use crate::net::{self, Certificates, DESCRIPTORS};
+use crate::report::{CertificateHealth, HealthReport, StalledSource, StatusReport};
 use crate::settings::Config;
 use crate::source::{SourceKind, Sources};
 use crate::{clock, telemetry};
 
 /// How long a counter that has risen stays a problem.
 const RECENT: Duration = Duration::from_secs(300);
+/// How many days before its expiry a certificate becomes a problem.
+const EXPIRY_WARNING_DAYS: i64 = 30;
 /// Channels in the report and the metrics.
 const CHANNELS_MAX: usize = 200;
 /// Problems of one kind that are listed.
@@ -23,6 +25,7 @@ const LISTED_MAX: usize = 10;
 #[derive(Debug)]
 pub(super) struct Health {
     sources: Arc<Sources>,
+    certificates: Arc<Certificates>,
     /// Whether the local source runs.
     local: bool,
     /// The queues that it reads if it does.
@@ -35,9 +38,10 @@ pub(super) struct Health {
 }
 
 impl Health {
-    pub(super) fn new(config: &Config, sources: Arc<Sources>) -> Self {
+    pub(super) fn new(config: &Config, sources: Arc<Sources>, certificates: Arc<Certificates>) -> Self {
         Self {
             sources,
+            certificates,
             local: config.gateway.local,
             transmission_queue: config.transmission_queue().to_string(),
             further: config.further(),
@@ -57,6 +61,7 @@ impl Health {
         self.check_dead_letters(dead_letter_queue, status, &mut report, &mut problems);
         self.check_undrained(&outboxes, status, &mut report, &mut problems);
         self.check_resources(&mut report, &mut problems);
+        self.check_certificates(&mut report, &mut problems);
         status.problems.extend(problems);
         report
     }
@@ -189,6 +194,29 @@ impl Health {
         }
     }
 
+    fn check_certificates(&self, report: &mut HealthReport, problems: &mut Vec<String>) {
+        [report.tls_handshakes_full, report.tls_handshakes_resumed, report.tls_handshakes_failed] =
+            net::handshake_counts();
+        problems.extend(self.certificates.errors());
+        let now_s = (clock::now().wall_ms / 1_000).cast_signed();
+        for mqe_tls::Expiry { file, certificate, .. } in self.certificates.expiries() {
+            let (file, left_s) = (file.display().to_string(), certificate.not_after - now_s);
+            let expiring = left_s < EXPIRY_WARNING_DAYS * 86_400;
+            if expiring {
+                let (subject, date) = (&certificate.subject, certificate.expiry_date());
+                let verb = if left_s < 0 { "expired" } else { "expires" };
+                problems.push(format!("the certificate {subject} {verb} on {date}: replace {file}"));
+            }
+            let expires_s = certificate.not_after.try_into().unwrap_or_default();
+            report.certificates.push(CertificateHealth {
+                file,
+                subject: certificate.subject,
+                expires_s,
+                expiring,
+            });
+        }
+    }
+
     /// Whether a counter was seen to rise within [`RECENT`].
     fn has_risen(&self, counter: &str, value: u64) -> bool {
         let now = clock::now().instant;
@@ -214,7 +242,7 @@ mod tests {
             SourceControl::new("hq", &QName::new("GATE1").unwrap(), SourceKind::Remote, Wanted::Run);
         let mut sources = Sources::default();
         sources.add(Arc::clone(&control));
-        let health = Health::new(&Config::default(), Arc::new(sources));
+        let health = Health::new(&Config::default(), Arc::new(sources), Arc::default());
         let after = async |seconds| {
             tokio::time::advance(Duration::from_secs(seconds)).await;
             let mut status = StatusReport::default();
@@ -234,7 +262,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_counter_is_a_problem_for_five_minutes_after_it_rose() {
-        let health = Health::new(&Config::default(), Arc::default());
+        let health = Health::new(&Config::default(), Arc::default(), Arc::default());
         assert!(!health.has_risen("log", 0) && health.has_risen("log", 3));
         tokio::time::advance(RECENT).await;
         assert!(!health.has_risen("log", 3) && health.has_risen("log", 4));

@@ -48,7 +48,7 @@ impl Offline {
 
     /// Does a command of MQSC. Blocks.
     pub(crate) fn mqsc(&self, request: &MqscRequest) -> Result<MqscAnswer, String> {
-        self.runtime.block_on(commands::run(&self.parts.core, request, Who::this_process()))
+        self.runtime.block_on(commands::run(&self.parts.core, &Arc::default(), request, Who::this_process()))
     }
 
     /// Definitions as commands. Blocks.

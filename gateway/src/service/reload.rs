@@ -15,6 +15,7 @@ use super::start_chain;
 use crate::audit::{Entry, Who};
 use crate::core::{Command, CoreHandle, DeviceRights, Lane, Reconfiguration};
 use crate::device;
+use crate::net::Certificates;
 use crate::remote::RemoteSettings;
 use crate::report::RemoveMode;
 use crate::settings::{Config, Devices, Overrides, Section};
@@ -33,6 +34,7 @@ pub(super) struct Reloader {
     pub(super) invocation: Invocation,
     pub(super) core: CoreHandle,
     pub(super) chain: Arc<Chain>,
+    pub(super) certificates: Arc<Certificates>,
     /// Held for the length of a reload.
     pub(super) in_force: Mutex<FromConfig>,
 }
@@ -81,7 +83,10 @@ impl Reloader {
 
     async fn follow(&self, remove: Option<RemoveMode>, extent: Extent) -> anyhow::Result<Vec<String>> {
         let mut in_force = self.in_force.lock().await;
-        let (wanted, dry_run) = (self.read()?, extent == Extent::DryRun);
+        let dry_run = extent == Extent::DryRun;
+        // First: a revocation must not wait for a mistake elsewhere to be fixed.
+        let certificates = if dry_run { Vec::new() } else { self.certificates.reload().await? };
+        let wanted = self.read()?;
         let config = Arc::new(in_force.config.reloaded(&wanted));
         anyhow::ensure!(
             config.insecure || config.exposed().iter().all(|(section, _)| *section != Devices::NAME),
@@ -91,6 +96,7 @@ impl Reloader {
         );
         // These files are read for each connection. An error in one shows here, and not only at the next connection.
         device::peers(&wanted)?;
+        Certificates::load(&wanted)?;
         for source in &wanted.sources {
             RemoteSettings::of(&wanted, source)
                 .with_context(|| format!("[[source]] {}", wanted.source_name(source)))?;
@@ -125,7 +131,7 @@ impl Reloader {
             done.iter().for_each(|line| tracing::info!(what = line, "reload"));
             later.iter().for_each(|line| tracing::warn!(what = line, "reload"));
         }
-        done.extend(later);
+        done.extend(certificates.into_iter().chain(later));
         if done.is_empty() {
             done.push("no change".to_owned());
         } else if dry_run {

@@ -301,7 +301,7 @@ pub(crate) fn refuse_compression(answer: &mut InitialData) -> ErrFlags2 {
     refused.set(ErrFlags2::MSG_COMP_LIST, offers(&answer.msg_comp_list));
     let InitialData { hdr_comp_list, msg_comp_list, .. } = InitialData::default();
     (answer.hdr_comp_list, answer.msg_comp_list) = (hdr_comp_list, msg_comp_list);
-    // Without TLS there is no key to reset.
+    // MQ's own key reset uses renegotiation, which is not supported.
     answer.ssl_key_reset = 0;
     refused
 }

@@ -148,6 +148,7 @@ messages! {
     CHANNEL_IN_USE = 9514 Error "Channel in use.";
     CHANNEL_NOT_ACTIVE = 9533 Error "Channel not active.";
     CHANNEL_EXIT_NOT_VALID = 9535 Error "User exit not valid.";
+    KEY_REPOSITORY_ERROR = 9657 Error "Certificates not loaded.";
     CHANNEL_CHECK = 9783 Information "Outcome of such a connection.";
     CHANNEL_FAILED = 9999 Error "Channel ended abnormally.";
 }

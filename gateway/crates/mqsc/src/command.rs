@@ -73,7 +73,7 @@ pub enum Command {
         /// Committed, or backed out.
         commit: bool,
     },
-    /// REFRESH SECURITY: what is known of users is read anew.
+    /// REFRESH SECURITY: users and certificates are read again.
     RefreshSecurity,
     /// SET CHLAUTH
     SetChannelAuth(SetChannelAuth),
@@ -506,10 +506,6 @@ impl Command {
             Self::NoEffect { .. } => return Effect::Never,
             Self::Start(Start { what: Runs::Service, .. })
             | Self::Stop(Stop::Other { what: Runs::Service, .. }) => return Effect::IfAllowed,
-            // Certificates come with TLS.
-            Self::SetChannelAuth(SetChannelAuth { kind: Some(ObjectKind::SslPeerMap), .. }) => {
-                return Effect::Later;
-            }
             Self::Define(define) => define.kind,
             Self::Alter(alter) => alter.kind,
             _ => return Effect::Now,

@@ -15,6 +15,7 @@
 //! | `records` | AUTHREC: records, and what they come to for a user |
 //! | `channels` | CHLAUTH: records, and which of them counts for a connection |
 //! | `connect`, `partner`, `open`, `command` | what is asked for, and the answer |
+//! | `tls` | SSLCIPH, SSLCAUTH and SSLPEER of a channel |
 //! | `refused` | what an operator is told about a refusal |
 //! | `set`, `show` | SET, DELETE and DISPLAY of both kinds of records |
 //!
@@ -33,6 +34,7 @@ mod records;
 mod refused;
 mod set;
 mod show;
+pub(crate) mod tls;
 
 use std::fmt;
 
@@ -49,6 +51,7 @@ pub(crate) use self::open::{Asked, is_system};
 pub(crate) use self::records::{Authorities, PREFIX as RECORDS};
 pub use self::refused::{Refused, RefusedCall};
 pub(crate) use self::set::recover as recover_rule;
+pub use self::tls::{TlsRefusal, TlsSession, check_tls, tls_of_channel};
 
 use crate::manager::QueueManager;
 use crate::monitoring::events::{Event, Qualifier};

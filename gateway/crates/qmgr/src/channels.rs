@@ -184,6 +184,7 @@ pub(crate) struct Run {
     /// Blank until it is known.
     pub(crate) partner: QMgrName,
     pub(crate) connection: String,
+    pub(crate) tls: Option<std::sync::Arc<crate::TlsSession>>,
     pub(crate) bound: Option<ChannelBound>,
     /// Of the batch under way.
     pub(crate) flight: Flight,

@@ -68,7 +68,10 @@ mod tests;
 
 pub use admin::display::DisplayCursor;
 pub use admin::running::{RunRequest, RunState};
-pub use authority::{Accounts, Arrival, Login, NoAccounts, Refused, RefusedCall, Rights};
+pub use authority::{
+    Accounts, Arrival, Login, NoAccounts, Refused, RefusedCall, Rights, TlsRefusal, TlsSession, check_tls,
+    tls_of_channel,
+};
 pub use channels::{
     AutoDefinition, CallOutcome, CallRefusal, CalledChannel, ChannelBatch, ChannelBound, ChannelEnding,
     ChannelLetter, ChannelMessage, ChannelProgress, ChannelRequest, ChannelRun, ChannelState, ChannelSummary,

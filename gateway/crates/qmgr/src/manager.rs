@@ -45,6 +45,8 @@ pub struct QueueManager {
     pub(crate) connections: BTreeMap<ConnId, Connection>,
     /// Those that an operator has ended, until their sockets are gone.
     pub(crate) stopped: BTreeSet<ConnId>,
+    /// The TLS sessions of client connections.
+    pub(crate) tls_sessions: BTreeMap<ConnId, std::sync::Arc<crate::TlsSession>>,
     /// Units of the owner ([`crate::local`]): what was put, what was taken.
     pub(crate) units: BTreeMap<UnitId, OwnUnit>,
     /// Messages that are off their queues, whoever holds them.
@@ -171,6 +173,7 @@ impl QueueManager {
         self.tell_account(now, conn, Some(Ending::Implicit));
         self.connections.remove(&conn);
         self.stopped.remove(&conn);
+        self.tls_sessions.remove(&conn);
         self.finish(now, batch, out);
     }
 
@@ -358,7 +361,10 @@ impl QueueManager {
             Entrance::Channel(arrival) if self.is_channel_stopped(&arrival.channel) => {
                 return Err(Reason::CHANNEL_NOT_AVAILABLE);
             }
-            Entrance::Channel(arrival) => self.admit(connect, arrival).ok_or(Reason::NOT_AUTHORIZED)?,
+            Entrance::Channel(arrival) => {
+                let tls = self.tls_sessions.get(&conn).cloned();
+                self.admit(connect, arrival, tls.as_deref()).ok_or(Reason::NOT_AUTHORIZED)?
+            }
         };
         self.connections.insert(conn, Connection::new(connect, rights, now.wall_ms));
         let connected = Connected { q_mgr: self.settings.name, id: self.settings.id, ccsid: self.ccsid() };

@@ -68,6 +68,7 @@ impl QueueManager {
             others: BTreeMap::new(),
             connections: BTreeMap::new(),
             stopped: BTreeSet::new(),
+            tls_sessions: BTreeMap::new(),
             units: BTreeMap::new(),
             held: Table::default(),
             locks: BTreeSet::new(),

@@ -118,7 +118,14 @@ async fn commands_in_messages_are_done_and_answered() {
     // The same in pieces, each of which says where the next one begins.
     let (mut request, mut shown, mut pieces) = (MqscRequest::from("display qlocal(many.*) all"), 0, 0);
     loop {
-        let answer = commands::run(&running.service.core, &request, Who::this_process()).await.unwrap();
+        let answer = commands::run(
+            &running.service.core,
+            &running.service.certificates,
+            &request,
+            Who::this_process(),
+        )
+        .await
+        .unwrap();
         (shown, pieces) = (shown + answer.text.matches("QUEUE(MANY.").count(), pieces + 1);
         request.after = answer.after;
         if request.after.is_none() {
@@ -155,15 +162,25 @@ async fn commands_in_messages_are_done_and_answered() {
     assert!(stopped.starts_with("AMQ5025I"), "{stopped}");
     let ping = Message { header: Header::command(CommandId::PING_Q_MGR), parameters: Vec::new() };
     let asked = admin.put(admin.request(), ping.encode(CODING)).await;
-    let start = commands::run(&running.service.core, &"dis qmstatus cmdserv".into(), Who::this_process())
-        .await
-        .unwrap();
+    let start = commands::run(
+        &running.service.core,
+        &running.service.certificates,
+        &"dis qmstatus cmdserv".into(),
+        Who::this_process(),
+    )
+    .await
+    .unwrap();
     assert!(start.text.contains("CMDSERV(STOPPED)"), "{}", start.text);
     assert!(
-        !commands::run(&running.service.core, &"start cmdserv".into(), Who::this_process())
-            .await
-            .unwrap()
-            .failed
+        !commands::run(
+            &running.service.core,
+            &running.service.certificates,
+            &"start cmdserv".into(),
+            Who::this_process()
+        )
+        .await
+        .unwrap()
+        .failed
     );
     assert_eq!(admin.answers(asked).await.len(), 1);
     drop(admin);
@@ -225,8 +242,14 @@ async fn a_command_in_a_message_has_the_rights_of_its_user() {
         "set authrec profile('SYSTEM.DEFAULT.MODEL.QUEUE') objtype(queue) principal('operator') authadd(get,dsp)",
         "set authrec profile('SHOP.*') objtype(queue) principal('operator') authadd(dsp,chg)",
     ] {
-        let answer =
-            commands::run(&running.service.core, &command.into(), Who::this_process()).await.unwrap();
+        let answer = commands::run(
+            &running.service.core,
+            &running.service.certificates,
+            &command.into(),
+            Who::this_process(),
+        )
+        .await
+        .unwrap();
         assert!(!answer.failed, "{command}: {}", answer.text);
     }
     let mut operator = Administrator::connect_on(&running, "OPS").await;

@@ -140,6 +140,17 @@ impl Area {
             (Proof::Newest, Some(number)) if self.former_tokens.contains_key(&number) => {
                 self.store_standing(number, standing, None, batch);
             }
+            // A certificate admits a new device as the enrolment key does.
+            (Proof::Valid, None)
+                if caller.certified.is_some()
+                    && self.may_register(&hello.device)
+                    && self.has_place_for(&hello.device) =>
+            {
+                if self.enrol(&hello.device, batch).is_err() {
+                    come_later(conn, request, "the gateway is not accepting new devices at the moment", out);
+                    return false;
+                }
+            }
             (Proof::Enrols(token), _) => {
                 let Some(number) = known.or_else(|| self.enrol(&hello.device, batch).ok()) else {
                     come_later(conn, request, "the gateway is not accepting new devices at the moment", out);
@@ -153,6 +164,10 @@ impl Area {
             _ => {}
         }
         true
+    }
+
+    fn may_register(&self, name: &DeviceName) -> bool {
+        self.settings.logins.registering.iter().any(|pattern| matches(pattern.as_bytes(), name.trimmed()))
     }
 
     fn prove(
@@ -187,8 +202,7 @@ impl Area {
                         "the token after the enrolment key is shorter than 16 bytes or contains a colon",
                     );
                 }
-                let fits = |pattern: &String| matches(pattern.as_bytes(), hello.device.trimmed());
-                if known.is_none() && !self.settings.logins.registering.iter().any(fits) {
+                if known.is_none() && !self.may_register(&hello.device) {
                     return Err("the name is not listed and matches no enrolment pattern");
                 }
                 if known.is_none() && !self.has_place_for(&hello.device) {

@@ -8,7 +8,7 @@ use mqsc::{
 use store::{Batch, Commit};
 
 use crate::admin::status::conn_name;
-use crate::authority::ObjectType;
+use crate::authority::{ObjectType, tls};
 use crate::channels::StartedBy;
 use crate::manager::QueueManager;
 use crate::mqi::verb::{ConnId, Effect, Now};
@@ -107,6 +107,7 @@ impl QueueManager {
             return Err(Refusal::Exists { kind, name });
         }
         is_whole(kind, name, &attributes)?;
+        tls::check_definition(kind, name, &attributes)?;
         self.settings.exits.check_definition(name, &attributes)?;
         match existing {
             None => {
@@ -139,6 +140,7 @@ impl QueueManager {
         let mut altered = definition.attributes.clone();
         altered.merge(attributes);
         is_whole(kind, name, &altered)?;
+        tls::check_definition(kind, name, attributes)?;
         self.settings.exits.check_definition(name, attributes)?;
         self.change(now, kind, name, force, attributes, batch, out)
     }

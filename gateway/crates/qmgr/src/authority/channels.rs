@@ -13,11 +13,13 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use mq_wire::tls::PeerName;
 use mq_wire::{ChannelName, UserId};
 use mqsc::{Attribute, Keyword, Name, ObjectKind, Value};
 
 use super::address::AddressPattern;
 use super::profile;
+use super::tls::{TlsSession, parsed};
 use crate::object::Definition;
 
 pub(crate) const PREFIX: &[u8] = b"qH";
@@ -35,6 +37,8 @@ pub(crate) struct ChannelRule {
     pub(crate) definition: Definition,
     /// ADDRESS, or each of ADDRLIST; none matches any.
     addresses: Vec<Option<AddressPattern>>,
+    /// SSLPEER and SSLCERTI. `None` matches nothing: an earlier release stored these values unchecked.
+    certificate: Option<(PeerName, Option<PeerName>)>,
 }
 
 /// What a connection shows of itself.
@@ -45,6 +49,7 @@ pub(crate) struct Shown<'a> {
     pub(crate) user: &'a str,
     /// Of message channels.
     pub(crate) q_mgr: Option<&'a str>,
+    pub(crate) tls: Option<&'a TlsSession>,
 }
 
 impl ChannelRule {
@@ -56,7 +61,9 @@ impl ChannelRule {
             None => vec![attributes.text(Attribute::ADDRESS).unwrap_or_default()],
         };
         let addresses = texts.into_iter().map(AddressPattern::read).collect::<Result<_, _>>()?;
-        Ok(Self { definition, addresses })
+        let [peer, issuer] =
+            [Attribute::SSLPEER, Attribute::SSLCERTI].map(|name| parsed(attributes, name).ok());
+        Ok(Self { addresses, certificate: peer.flatten().zip(issuer), definition })
     }
 
     pub(crate) fn kind(&self) -> ObjectKind {
@@ -87,7 +94,13 @@ impl ChannelRule {
     pub(crate) fn describe(&self) -> String {
         let (_, kind) = self.kind().type_words().unwrap_or_default();
         let mut text = format!("CHLAUTH({}) TYPE({kind})", self.definition.name);
-        for attribute in [Attribute::ADDRESS, Attribute::CLNTUSER, Attribute::QMNAME] {
+        for attribute in [
+            Attribute::SSLPEER,
+            Attribute::SSLCERTI,
+            Attribute::ADDRESS,
+            Attribute::CLNTUSER,
+            Attribute::QMNAME,
+        ] {
             match self.text(attribute) {
                 "" => {}
                 value => text.push_str(&format!(" {attribute}({value})")),
@@ -118,8 +131,8 @@ impl ChannelRule {
                 format!("SET CHLAUTH('{channel}') TYPE({kind}) USERLIST('nobody') ACTION(REPLACE)")
             }
             _ => {
-                let who =
-                    [Attribute::CLNTUSER, Attribute::QMNAME].map(|attribute| match self.text(attribute) {
+                let who = [Attribute::SSLPEER, Attribute::SSLCERTI, Attribute::CLNTUSER, Attribute::QMNAME]
+                    .map(|attribute| match self.text(attribute) {
                         "" => String::new(),
                         text => format!(" {attribute}('{text}')"),
                     });
@@ -150,7 +163,12 @@ impl ChannelRule {
             ObjectKind::QueueManagerMap => shown.q_mgr.is_some_and(|q_mgr| {
                 profile::matches_text(self.text(Attribute::QMNAME).as_bytes(), q_mgr.as_bytes())
             }),
-            // Certificates come with TLS; the others are no mappings.
+            ObjectKind::SslPeerMap => {
+                shown.tls.zip(self.certificate.as_ref()).is_some_and(|(tls, (peer, issuer))| {
+                    peer.matches(&tls.peer)
+                        && issuer.as_ref().is_none_or(|issuer| issuer.matches(&tls.issuer))
+                })
+            }
             _ => false,
         };
         who && self.is_about(shown.channel) && self.matches_address(shown.address)
@@ -160,7 +178,12 @@ impl ChannelRule {
     fn before(&self, other: &Self) -> Ordering {
         let profile = |rule: &Self| rule.definition.name.object();
         let is_generic = |rule: &Self| profile::is_generic(profile(rule).0.trimmed());
-        let rank = |rule: &Self| u8::from(rule.kind() == ObjectKind::AddressMap);
+        let rank =
+            |rule: &Self| (rule.kind() != ObjectKind::SslPeerMap, rule.kind() == ObjectKind::AddressMap);
+        let names = |rule: &Self| {
+            let (peer, issuer) = rule.certificate.as_ref()?;
+            Some((peer.specificity(), issuer.as_ref().map(PeerName::specificity)))
+        };
         let specificity = |rule: &Self| match rule.addresses.first() {
             Some(Some(pattern)) => pattern.specificity(),
             _ => Vec::new(),
@@ -173,6 +196,7 @@ impl ChannelRule {
                 let (one, two) = (profile(self), profile(other));
                 profile::by_specificity(one.0.trimmed(), two.0.trimmed())
             })
+            .then_with(|| names(other).cmp(&names(self)))
             .then_with(|| wildcards(self).cmp(&wildcards(other)))
             .then_with(|| specificity(other).cmp(&specificity(self)))
     }

@@ -9,7 +9,8 @@
 //!    Developer queue managers let in whom nobody vouches for: a client of this machine that comes by its own word alone, with a
 //!    name that nothing here knows, acts as `app`.
 //! 4. Where credentials are required, by the queue manager, the mapping, or a listener that other machines can reach, a
-//!    connection without right ones is refused.
+//!    connection without right ones is refused. For the listener's requirement, a certificate that SSLPEER or an SSLPEERMAP
+//!    record names takes their place, provided that MCAUSER gives it a user.
 //! 5. A user that is blocked is refused, and one that may not connect.
 
 use std::net::IpAddr;
@@ -21,7 +22,7 @@ use mqsc::{Attribute, Keyword, Name, ObjectKind, Space};
 use super::channels::{ChannelRule, ChannelRules, Shown};
 use super::granted::{Granted, ObjectType};
 use super::records::SELF;
-use super::{Refused, RefusedCall, Rights};
+use super::{Refused, RefusedCall, Rights, TlsSession};
 use crate::manager::QueueManager;
 use crate::mqi::verb::Connect;
 use crate::object::defaults;
@@ -120,8 +121,14 @@ impl QueueManager {
     }
 
     /// Decides, and notes what was refused.
-    pub(crate) fn admit(&mut self, connect: &Connect, arrival: &Arrival) -> Option<Rights> {
-        let Decision { user, refused, warned, .. } = self.decide_entrance(connect.user, arrival);
+    pub(crate) fn admit(
+        &mut self,
+        connect: &Connect,
+        arrival: &Arrival,
+        tls: Option<&TlsSession>,
+    ) -> Option<Rights> {
+        let Decision { user, refused, warned, .. } = self.decide_entrance(connect.user, arrival, tls);
+        let refused = self.recheck_tls(user, arrival, tls).err().or(refused);
         let is_refused = refused.is_some();
         for refused in warned.into_iter().chain(refused.map(|refused| *refused)) {
             self.refused(Refused { appl_name: connect.appl_name, ..refused });
@@ -129,9 +136,14 @@ impl QueueManager {
         (!is_refused).then_some(Rights::User(user))
     }
 
-    pub(crate) fn decide_entrance(&self, flowed: UserId, arrival: &Arrival) -> Decision<'_> {
+    pub(crate) fn decide_entrance(
+        &self,
+        flowed: UserId,
+        arrival: &Arrival,
+        tls: Option<&TlsSession>,
+    ) -> Decision<'_> {
         let mut decision = Decision::of(flowed);
-        decision.refused = self.judge(arrival, &mut decision).err();
+        decision.refused = self.judge(arrival, tls, &mut decision).err();
         decision
     }
 
@@ -142,7 +154,12 @@ impl QueueManager {
     }
 
     /// The steps of this module's text, up to the one that refuses.
-    fn judge<'a>(&'a self, arrival: &Arrival, decision: &mut Decision<'a>) -> Result<(), Box<Refused>> {
+    fn judge<'a>(
+        &'a self,
+        arrival: &Arrival,
+        tls: Option<&TlsSession>,
+        decision: &mut Decision<'a>,
+    ) -> Result<(), Box<Refused>> {
         let (flowed, address) = (decision.user, arrival.address);
         let rules = self.channel_rules();
         if let Some(rule) = rules.and_then(|rules| rules.blocked_address(address)) {
@@ -163,12 +180,16 @@ impl QueueManager {
         decision.user = vouched.unwrap_or(flowed);
         let mut checks = vec![(wanted.check, "CHCKCLNT of CONNAUTH".to_owned())];
         let text = flowed.to_string();
-        let shown = Shown { channel: arrival.channel, address, user: &text, q_mgr: None };
-        if let Some(rule) = decision.mapping(rules, &shown, arrival)? {
+        let shown = Shown { channel: arrival.channel, address, user: &text, q_mgr: None, tls };
+        let mapping = decision.mapping(rules, &shown, arrival)?;
+        if let Some(rule) = mapping {
             vouched = rule.user().or(vouched);
             let check = rule.definition.attributes.keyword(Attribute::CHCKCLNT);
             checks.extend(check.map(|check| (check, format!("CHCKCLNT of {}", rule.describe()))));
         }
+        let exposed =
+            arrival.exposed && !(vouched.is_some() && self.is_certified(arrival.channel, tls, mapping));
+        checks[0].0 = self.wanted_of_clients(exposed).check;
         let user = match arrival.exit_user.or(vouched) {
             Some(user) => user,
             None if self.is_guest(flowed, arrival) => UserId::cut(defaults::APPLICATIONS),
@@ -179,12 +200,19 @@ impl QueueManager {
         let wants =
             |check: Keyword| check == Keyword::REQUIRED || (check == Keyword::REQDADM && administrator);
         if let Some((check, of)) = checks.into_iter().find(|(check, _)| wants(*check) && !logged_in) {
-            let rule = match self.are_credentials_required(arrival.exposed) {
+            let rule = match self.are_credentials_required(exposed) {
                 true => "credentials are required because other machines can reach the listener".to_owned(),
                 false => format!("credentials are required: {of} is {check}"),
             };
-            let remedy = "connect with the name and password of a user created by `mqe-gateway users add`";
-            return Err(arrival.refused(user, rule, remedy.to_owned()));
+            let mut remedy =
+                "connect with the name and password of a user created by `mqe-gateway users add`".to_owned();
+            if let Some(tls) = tls.filter(|tls| exposed && !tls.peer.is_empty()) {
+                let (channel, peer) = (arrival.channel, tls.peer.replace('\'', "''"));
+                remedy += &format!(
+                    ", or SET CHLAUTH('{channel}') TYPE(SSLPEERMAP) SSLPEER('{peer}') MCAUSER('user')"
+                );
+            }
+            return Err(arrival.refused(user, rule, remedy));
         }
         let blocked = rules.and_then(|rules| rules.blocked_user(arrival.channel, user, administrator));
         if let Some(rule) = blocked {

@@ -4,7 +4,8 @@
 //! 2. Its messages are put as the user that the security exit names, else as MCAUSER of the mapping that counts, else as that of
 //!    the channel; without any as the queue manager itself, which no record can name.
 //! 3. Where clients need credentials because other machines can reach the listener, a mapping must name the partner or its address,
-//!    or the channel must have a security exit. Else the name of any receiver would be a way round all passwords.
+//!    its certificate must be named, or the channel must have a security exit.
+//!    Else the name of any receiver would be a way round all passwords.
 //! 4. A user that is blocked is refused.
 
 use std::net::{IpAddr, Ipv4Addr};
@@ -14,15 +15,23 @@ use mqsc::{Attribute, Name, Space};
 
 use super::channels::{ChannelRule, Shown};
 use super::connect::Decision;
-use super::{Arrival, Login, Refused};
+use super::{Arrival, Login, Refused, TlsSession};
 use crate::channels::{CallRefusal, PartnerCall};
 use crate::manager::QueueManager;
 
 impl QueueManager {
     /// As whom the messages of a partner are put; blank is the queue manager. `agent` is MCAUSER of the channel.
-    pub(crate) fn admit_partner(&mut self, call: &PartnerCall, agent: UserId) -> Result<UserId, CallRefusal> {
+    pub(crate) fn admit_partner(
+        &mut self,
+        call: &PartnerCall,
+        tls: Option<&TlsSession>,
+        agent: UserId,
+    ) -> Result<UserId, CallRefusal> {
         let mut decision = Decision::of(agent);
-        let refused = self.judge_partner(&arrival(call), &call.partner.to_string(), &mut decision).err();
+        let refused = self
+            .recheck_tls(agent, &arrival(call), tls)
+            .and_then(|()| self.judge_partner(&arrival(call), tls, &call.partner.to_string(), &mut decision))
+            .err();
         let Decision { user, warned, .. } = decision;
         let outcome = if refused.is_some() { Err(CallRefusal::Blocked) } else { Ok(user) };
         for refused in warned.into_iter().chain(refused.map(|refused| *refused)) {
@@ -32,9 +41,14 @@ impl QueueManager {
     }
 
     /// The same before the security exit has run: only a refusal is told of.
-    pub(crate) fn preview_partner(&mut self, call: &PartnerCall, agent: UserId) -> Result<(), CallRefusal> {
+    pub(crate) fn preview_partner(
+        &mut self,
+        call: &PartnerCall,
+        tls: Option<&TlsSession>,
+        agent: UserId,
+    ) -> Result<(), CallRefusal> {
         let Err(refused) =
-            self.judge_partner(&arrival(call), &call.partner.to_string(), &mut Decision::of(agent))
+            self.judge_partner(&arrival(call), tls, &call.partner.to_string(), &mut Decision::of(agent))
         else {
             return Ok(());
         };
@@ -49,7 +63,8 @@ impl QueueManager {
         if rules.and_then(|rules| rules.blocked_address(address)).is_some_and(|rule| !rule.warns()) {
             return false;
         }
-        let mapping = decision.mapping(rules, &Shown { channel, address, user: "", q_mgr: None }, &arrival);
+        let mapping =
+            decision.mapping(rules, &Shown { channel, address, user: "", q_mgr: None, tls: None }, &arrival);
         self.is_expected(&arrival, mapping.unwrap_or_default())
     }
 
@@ -65,6 +80,7 @@ impl QueueManager {
     pub(super) fn judge_partner<'a>(
         &'a self,
         arrival: &Arrival,
+        tls: Option<&TlsSession>,
         partner: &str,
         decision: &mut Decision<'a>,
     ) -> Result<(), Box<Refused>> {
@@ -73,11 +89,14 @@ impl QueueManager {
             decision.blocked(rule, arrival)?;
         }
         let Arrival { channel, address, .. } = *arrival;
-        let mapping =
-            decision.mapping(rules, &Shown { channel, address, user: "", q_mgr: Some(partner) }, arrival)?;
+        let mapping = decision.mapping(
+            rules,
+            &Shown { channel, address, user: "", q_mgr: Some(partner), tls },
+            arrival,
+        )?;
         decision.user = arrival.exit_user.or(mapping.and_then(ChannelRule::user)).unwrap_or(decision.user);
         let user = decision.user;
-        if !self.is_expected(arrival, mapping) {
+        if !self.is_expected(arrival, mapping) && !self.is_certified(channel, tls, mapping) {
             let rule = "other machines can reach the listener, and neither an active CHLAUTH record nor SCYEXIT authenticates the partner";
             let remedy = format!(
                 "SET CHLAUTH('{channel}') TYPE(QMGRMAP) QMNAME('{partner}') ADDRESS('{address}') USERSRC(CHANNEL)"

@@ -112,6 +112,7 @@ impl QueueManager {
             }
             _ => attributes.merge(&set.attributes),
         }
+        super::tls::check_definition(kind, name, &attributes)?;
         let definition = Definition {
             kind,
             name,

@@ -10,7 +10,7 @@ use super::connect::{Decision, self_name};
 use super::granted::{Granted, ObjectType};
 use super::profile;
 use super::records::{Entity, RecordKey};
-use super::{Arrival, Login};
+use super::{Arrival, Login, TlsSession};
 use crate::clock::definition_date_time;
 use crate::manager::QueueManager;
 
@@ -64,13 +64,15 @@ impl QueueManager {
             exposed,
             exit_user: None,
         };
+        let (peer, issuer) = (text(Attribute::SSLPEER).to_owned(), text(Attribute::SSLCERTI).to_owned());
+        let tls = Some(TlsSession { suite: 0, peer, issuer }).filter(|tls| !tls.peer.is_empty());
         let decision = match text(Attribute::QMNAME) {
-            "" => self.decide_entrance(UserId::cut(text(Attribute::CLNTUSER)), &arrival),
+            "" => self.decide_entrance(UserId::cut(text(Attribute::CLNTUSER)), &arrival, tls.as_ref()),
             partner => {
                 let channel = self.others.get(&(Space::Channel, name));
                 let agent = channel.and_then(|channel| channel.attributes.text(Attribute::MCAUSER));
                 let mut decision = Decision::of(UserId::cut(agent.unwrap_or_default()));
-                decision.refused = self.judge_partner(&arrival, partner, &mut decision).err();
+                decision.refused = self.judge_partner(&arrival, tls.as_ref(), partner, &mut decision).err();
                 decision
             }
         };

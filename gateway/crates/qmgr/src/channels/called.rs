@@ -1,11 +1,14 @@
 //! A partner calls: whether it is let in, and what for.
 
+use std::sync::Arc;
+
 use mq_wire::{ChannelName, QMgrName, Reason, StatusCode, UserId};
 use mqsc::{Attribute, Attributes, Name, ObjectKind, Space, Value};
 use store::Batch;
 
 use super::record::Rest;
 use super::{AutoDefinition, ChannelEnding, ChannelRequest, ChannelRun, Run, StartedBy, sends};
+use crate::TlsSession;
 use crate::manager::QueueManager;
 use crate::mqi::verb::{Effect, Now};
 
@@ -110,6 +113,18 @@ impl QueueManager {
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) -> Result<CalledChannel, CallRefusal> {
+        self.called_channel_over(now, call, None, batch, out)
+    }
+
+    /// Like [`Self::called_channel`], for a connection that may use TLS.
+    pub fn called_channel_over(
+        &mut self,
+        now: Now,
+        call: &PartnerCall,
+        tls: Option<&TlsSession>,
+        batch: &mut Batch,
+        out: &mut Vec<Effect>,
+    ) -> Result<CalledChannel, CallRefusal> {
         // It becomes part of a key, of the log and of commands that the log proposes; a blank one stands for "no partner yet".
         if call.partner.is_blank() || QMgrName::new(&call.partner.to_string()).ok() != Some(call.partner) {
             return Err(CallRefusal::Nameless);
@@ -125,7 +140,7 @@ impl QueueManager {
             let (kind, attributes) = self.defined_for(call)?;
             CalledChannel::Defined(kind, attributes)
         };
-        let admitted = self.preview_partner(call, self.agent_of(call.channel));
+        let admitted = self.preview_partner(call, tls, self.agent_of(call.channel));
         self.finish(now, batch, out);
         admitted.map(|()| found)
     }
@@ -138,7 +153,19 @@ impl QueueManager {
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) -> CallOutcome {
-        match self.accept_call(now, call, batch, out) {
+        self.channel_called_over(now, call, None, batch, out)
+    }
+
+    /// Like [`Self::channel_called`], for a connection that may use TLS.
+    pub fn channel_called_over(
+        &mut self,
+        now: Now,
+        call: &PartnerCall,
+        tls: Option<Arc<TlsSession>>,
+        batch: &mut Batch,
+        out: &mut Vec<Effect>,
+    ) -> CallOutcome {
+        match self.accept_call(now, call, tls, batch, out) {
             Ok(outcome) => outcome,
             Err(refusal) => {
                 // Why is told now.
@@ -178,11 +205,12 @@ impl QueueManager {
         &mut self,
         now: Now,
         call: &PartnerCall,
+        tls: Option<Arc<TlsSession>>,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) -> Result<CallOutcome, CallRefusal> {
         let name = Name::from(call.channel);
-        let agent = self.admit_partner(call, self.agent_of(call.channel))?;
+        let agent = self.admit_partner(call, tls.as_deref(), self.agent_of(call.channel))?;
         let (kind, attributes) = self.defined_for(call)?;
         let mut attributes = Box::new(attributes);
         if !agent.is_blank() {
@@ -222,7 +250,7 @@ impl QueueManager {
         let connection = call.connection.clone();
         let run = self.new_run(name, (kind, attributes.clone()), (sends, false), connection, now);
         if let Some(run) = self.channels.runs.get_mut(&run) {
-            run.partner = call.partner;
+            (run.partner, run.tls) = (call.partner, tls);
             // A server that was started here goes on trying: this call may be one that its requester has given up for ours.
             if let Some(tries) = tries {
                 (run.calls, run.tries) = (true, tries);

@@ -70,9 +70,11 @@ impl QueueManager {
         let runs = self.channels.runs.values().filter(|run| named(run.name));
         let runs =
             runs.filter_map(|run| display.object(kind, run.name, |attribute| self.at_work(run, attribute)));
-        let clients = self.connections.values().filter_map(|client| {
+        let clients = self.connections.iter().filter_map(|(conn, client)| {
             let name = Some(Name::from(client.from?.0)).filter(|name| named(*name))?;
-            display.object(kind, name, |attribute| of_client(client, attribute))
+            display.object(kind, name, |attribute| {
+                of_client(client, attribute).or_else(|| self.tls_sessions.get(conn)?.shown(attribute))
+            })
         });
         let mut all: Vec<DisplayedObject> = rests.chain(runs).chain(clients).collect();
         all.sort_by_key(|object| object.name);
@@ -122,7 +124,7 @@ impl QueueManager {
             Attribute::LSTMSGDA if has_sent => Value::Text(last().0),
             Attribute::LSTMSGTI if has_sent => Value::Text(last().1),
             Attribute::LSTMSGDA | Attribute::LSTMSGTI => Value::Text(String::new()),
-            _ => return None,
+            _ => return run.tls.as_ref()?.shown(attribute),
         })
     }
 

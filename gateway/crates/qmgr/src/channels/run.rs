@@ -211,6 +211,7 @@ impl QueueManager {
             attributes,
             partner: QMgrName::BLANK,
             connection,
+            tls: None,
             bound: None,
             flight: Flight::default(),
             figures: Figures { since_ms: now.wall_ms, ..Figures::default() },
