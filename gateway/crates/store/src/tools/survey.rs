@@ -363,7 +363,9 @@ impl Surveyor<'_> {
     /// A fault in a listed segment, by what the list says of the records in it.
     fn list_fault(&mut self, entry: &SegmentEntry, at: u32, what: String, lost: Vec<Lost>) {
         let lives = |lost: &Lost| {
-            (lost.place.record..).take(lost.count as usize).filter(|record| !entry.is_dead(*record)).count()
+            // A damaged header may claim billions of records. Those beyond the entry's are dead.
+            let end = lost.place.record.saturating_add(lost.count).min(entry.records);
+            (lost.place.record..end).filter(|record| !entry.is_dead(*record)).count()
         };
         let live: Vec<Lost> = lost
             .iter()
