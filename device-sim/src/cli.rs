@@ -4,6 +4,7 @@ mod fleet;
 mod json;
 mod pull;
 mod push;
+mod security;
 mod stderr;
 mod token;
 
@@ -73,6 +74,8 @@ struct DeviceArgs {
     /// Exit after this long without activity; until then the device reconnects automatically
     #[arg(long, value_name = "SECS", default_value = "15", value_parser = seconds)]
     wait: Duration,
+    #[command(flatten)]
+    tls: mqe_tls::TlsArgs,
 }
 
 impl DeviceArgs {

@@ -25,6 +25,7 @@ mod putter;
 mod report;
 mod room;
 mod shared;
+mod tls;
 mod tokens;
 mod units;
 
@@ -43,6 +44,7 @@ pub use pattern::Pattern;
 pub use payload::{Id, Label, Stream, Unreadable, Way};
 pub use report::{Latency, Report, WayReport};
 pub use shared::Progress;
+pub use tls::FleetTls;
 pub use tokens::Tokens;
 pub use units::UnitsError;
 
@@ -71,10 +73,19 @@ pub struct Fleet {
 
 impl Fleet {
     /// Prepares a new run, or takes up the one that was left unfinished in the state directory.
-    pub async fn open(mut options: FleetOptions) -> anyhow::Result<Self> {
+    pub async fn open(options: FleetOptions) -> anyhow::Result<Self> {
+        Self::open_with(options, FleetTls::default()).await
+    }
+
+    /// Like [`Fleet::open`], with TLS options.
+    pub async fn open_with(mut options: FleetOptions, tls: FleetTls) -> anyhow::Result<Self> {
         options.check()?;
+        anyhow::ensure!(
+            tls.devices.is_none() || options.faults.reconfirm == 0.0,
+            "the fault reconfirm cannot be injected into TLS connections; name the other faults one by one"
+        );
         let descriptors = limits::fit(&mut options);
-        let shared = Arc::new(Shared::open(options).await?);
+        let shared = Arc::new(Shared::open(options, tls).await?);
         shared.sample()?;
         Ok(Self { shared, descriptors })
     }

@@ -15,6 +15,7 @@ use mq_client::ConnectOptions;
 use mq_wire::{QMgrName, QName};
 use serde::Serialize;
 
+use super::security::SecurityArgs;
 use super::stderr::{self, note};
 use super::{address, seconds};
 use crate::fleet::{Direction, Faults, Fleet, FleetOptions, Latency, Pattern, Progress, Report, Tokens, Way};
@@ -128,6 +129,8 @@ pub(super) struct FleetArgs {
     /// Print the report as JSON instead of a table
     #[arg(long)]
     json: bool,
+    #[command(flatten)]
+    security: SecurityArgs,
 }
 
 /// The report as JSON.
@@ -138,9 +141,10 @@ struct JsonReport<'a> {
     connect_latency: &'a Latency,
 }
 
-pub(super) async fn run(args: Box<FleetArgs>) -> anyhow::Result<ExitCode> {
+pub(super) async fn run(mut args: Box<FleetArgs>) -> anyhow::Result<ExitCode> {
     let (file, chart, is_json) = (args.report.clone(), args.chart.clone(), args.json);
-    let fleet = Fleet::open(options(*args)).await?;
+    let tls = args.security.apply(&mut args.mq)?;
+    let fleet = Fleet::open_with(options(*args), tls).await?;
     let seed = fleet.options().seed;
     // First of all: a run that never ends can be played again too.
     match fleet.restarts() {

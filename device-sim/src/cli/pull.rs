@@ -70,7 +70,7 @@ pub(super) async fn run(args: PullArgs) -> anyhow::Result<ExitCode> {
         },
         ..options
     };
-    let mut device = Device::open(options).await?;
+    let mut device = Device::open_with(options, args.device.tls.connector()?).await?;
     let reconnects = tokio::spawn(report_reconnects(device.watch()));
     let mut printed = 0;
     let mut until = Instant::now() + args.device.wait;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use mqe::DeviceName;
-use mqe_device::{Device, DeviceError, DeviceOptions, DeviceStore, Received, Route, StateError};
+use mqe_device::{Connector, Device, DeviceError, DeviceOptions, DeviceStore, Received, Route, StateError};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::sync::Semaphore;
@@ -75,6 +75,7 @@ async fn join(mut tasks: JoinSet<anyhow::Result<Player>>, done: &AtomicU64) -> a
 struct Player {
     shared: Arc<Shared>,
     name: DeviceName,
+    connector: Option<Connector>,
     disk: Disk,
     random: StdRng,
     application: Application,
@@ -119,6 +120,7 @@ impl Player {
         application.ids = wipe_at.map(|_| HashMap::new());
         let disk = shared.disk(name, was_wiped);
         Ok(Self {
+            connector: shared.tls.connector_of(name)?,
             shared,
             name,
             disk,
@@ -171,7 +173,7 @@ impl Player {
         store.dies_after = self.wipe_at.filter(|_| aim == Aim::All).map(|at| at.saturating_sub(so_far));
         let kept = store.content().unused().len();
         self.connecting_since = Instant::now();
-        let mut device = Device::open_on(self.options(aim), store);
+        let mut device = Device::open_on_with(self.options(aim), store, self.connector.clone());
         let turn = self.work(&mut device, kept, aim).await;
         device.crash().await;
         self.set_connected(false);

@@ -20,6 +20,7 @@ use super::options::FleetOptions;
 use super::pattern::Pace;
 use super::payload::{Id, Label, Way};
 use super::room::Room;
+use super::tls::FleetTls;
 use crate::proxy::Proxy;
 
 /// How far a fleet is.
@@ -66,6 +67,7 @@ pub(super) struct Hardships {
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) options: FleetOptions,
+    pub(super) tls: FleetTls,
     /// Names the run in every payload.
     pub(super) run: u64,
     started: Instant,
@@ -90,7 +92,7 @@ pub(super) struct Shared {
 
 impl Shared {
     /// A new run, or the one that was left unfinished in the state directory.
-    pub(super) async fn open(mut options: FleetOptions) -> anyhow::Result<Self> {
+    pub(super) async fn open(mut options: FleetOptions, tls: FleetTls) -> anyhow::Result<Self> {
         let wall_us = || SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as u64;
         let (seed, begun_us) = (options.seed, wall_us());
         // Two runs of one seed are two runs.
@@ -128,6 +130,7 @@ impl Shared {
             all_put: watch::Sender::new(false),
             devices_done: watch::Sender::new(false),
             options,
+            tls,
         })
     }
 

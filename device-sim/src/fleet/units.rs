@@ -270,7 +270,8 @@ impl Units {
     }
 
     async fn try_connect(&mut self) -> Result<Open, ClientError> {
-        let mut connection = Connection::connect(&self.shared.options.mq).await?;
+        let mut connection =
+            Connection::connect_with(&self.shared.options.mq, self.shared.tls.mq.as_ref()).await?;
         let od = Mqod { object_name: self.queue.into(), ..Mqod::default() };
         let options = OpenOptions::INPUT_SHARED | OpenOptions::OUTPUT | OpenOptions::FAIL_IF_QUIESCING;
         let state = connection.open(od, options).await?.handle;
