@@ -2,9 +2,11 @@
 //!
 //! The listener limits connections, request size and request time. It gets its data from an [`AdminBackend`].
 
+mod access;
 mod api;
 mod endpoints;
 mod metrics;
+mod operators;
 mod routes;
 mod serve;
 mod token;
@@ -25,10 +27,11 @@ use crate::report::{
 pub use crate::report::Problem;
 pub(crate) use api::{Api, Call, Nothing};
 pub use endpoints::{ENDPOINTS_FILE, Endpoints, Stage, read_endpoints, write_endpoints};
+pub(crate) use operators::{Operators, Role};
 pub(crate) use routes::audited;
 #[cfg(test)]
 pub(crate) use routes::openapi;
-pub(crate) use serve::serve_with;
+pub(crate) use serve::{Access, serve_monitoring, serve_with};
 pub use serve::{AdminBounds, serve, serve_bounded};
 pub use token::{TOKEN_FILE, ensure_token, read_token};
 
@@ -57,6 +60,8 @@ pub trait AdminBackend: std::any::Any + Send + Sync {
     }
     /// Serves an authenticated operator's connection as an MQ client with every permission. The default closes it.
     fn serve_mq(&self, _stream: tokio::net::TcpStream, _peer: std::net::SocketAddr) {}
+    /// Like [`serve_mq`](Self::serve_mq), for a connection over TLS.
+    fn serve_mq_over_tls(&self, _stream: mqe_tls::Stream, _peer: std::net::SocketAddr) {}
     /// Returns store statistics.
     async fn store(&self) -> StoreReport;
     /// Writes a consistent backup of the store. Only one backup runs at a time, and it has no timeout.

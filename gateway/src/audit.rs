@@ -52,7 +52,10 @@ pub(crate) struct Entry {
 pub struct Who {
     /// `admin-api`, `command-server`, `data-directory`, `mq` or `device`.
     pub(crate) via: &'static str,
-    /// A user or a device. Behind the admin listener it is the client's own word: all operators have one token.
+    /// The named operator whose token was presented.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) operator: Option<String>,
+    /// A user or a device. Behind the admin listener it is only what the client claims.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) name: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -79,7 +82,7 @@ struct State {
 
 impl Who {
     pub(crate) fn named(via: &'static str, name: impl ToString) -> Self {
-        Self { via, name: Some(name.to_string()), address: None }
+        Self { via, operator: None, name: Some(name.to_string()), address: None }
     }
 
     /// Whoever runs this process on a data directory.

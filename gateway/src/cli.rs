@@ -10,8 +10,10 @@ mod init;
 mod links;
 mod manual;
 mod mq;
+mod operators;
 mod password;
 mod place;
+mod preflight;
 mod response;
 mod run;
 mod store;
@@ -76,7 +78,7 @@ enum Command {
     Messages(admin::messages::MessagesArgs),
     /// Show the delivery history of a message
     Trace(admin::trace::TraceArgs),
-    /// List, start, stop and pause transmission queue sources and their outboxes
+    /// List, test, start, stop and pause transmission queue sources and their outboxes
     Sources(admin::sources::SourcesArgs),
     /// Resolve an in-doubt batch on a message channel
     Channels(admin::channels::ChannelsArgs),
@@ -90,6 +92,8 @@ enum Command {
     ExplainTrigger(admin::explain_trigger::ExplainTriggerArgs),
     /// Manage queue manager users and their groups
     Users(users::UsersArgs),
+    /// Manage named tokens for the admin API
+    Operators(operators::OperatorsArgs),
     /// Check, inspect, back up, restore or salvage the message store
     Store(store::StoreArgs),
     /// Run MQSC commands to define, alter, display and delete objects
@@ -184,6 +188,7 @@ fn dispatch(registry: Registry) -> ExitCode {
         Command::Route(args) => admin::route::run(&args, &registry),
         Command::ExplainTrigger(args) => admin::explain_trigger::run(&args),
         Command::Users(args) => users::run(&args),
+        Command::Operators(args) => operators::run(&args),
         Command::Store(args) => store::run(&args),
         Command::Dmpmqcfg(args) => mq::dmpmqcfg::run(&args),
         Command::Amqsput(args) => mq::amqsput::run(&args),

@@ -54,11 +54,6 @@ const WRITE_BYTES_MIN: usize = 16 * 1024;
 /// Bytes taken in at most while we are writing.
 const READ_WHILE_WRITING_BYTES_MAX: usize = 1024 * 1024;
 
-/// Connects to a queue manager.
-pub(crate) async fn connect(options: &ConnectOptions) -> Result<Connection, ClientError> {
-    connect_with(options, None).await
-}
-
 /// Connects to a queue manager, over TLS if `tls` is given.
 pub(crate) async fn connect_with(
     options: &ConnectOptions,

@@ -1,6 +1,7 @@
 //! Code shared by remote sources and outboxes: the connection, retry backoff and the sync message.
 
 mod backoff;
+mod endpoint;
 mod letters;
 mod link;
 mod reasons;
@@ -9,6 +10,7 @@ mod sync;
 mod unit_limit;
 
 pub(crate) use backoff::Backoff;
+pub(crate) use endpoint::{Endpoint, certificate_files};
 pub(crate) use letters::{Letters, qmgr_now};
 pub(crate) use link::{Failed, Link, is_shutdown, supports_properties};
 pub(crate) use reasons::is_temporary;

@@ -6,6 +6,7 @@ mod command_server;
 mod commands;
 mod health;
 mod initiator;
+mod listeners;
 mod machinery;
 mod move_messages;
 mod offline;
@@ -59,7 +60,7 @@ use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use crate::admin::{self, AdminBackend, AdminBounds, Endpoints, Stage};
+use crate::admin::{self, Endpoints, Stage};
 use crate::channels::{AtWork, ChannelServer, Starter, exit_names};
 use crate::clock;
 use crate::core::{
@@ -306,6 +307,7 @@ impl Service {
     ) -> anyhow::Result<Self> {
         let certificates = Arc::new(Certificates::load(config)?);
         let (source_tasks, sources) = SourceTasks::new(config, &parts, &chain, &rule)?;
+        source_tasks.watch_certificates(&certificates);
         let Parts { core, identity, bodies, tasks, in_force, .. } = parts;
         let listeners = sockets.addresses()?;
         let (intake, connections) = (tasks.stopping.clone(), CancellationToken::new());
@@ -448,20 +450,7 @@ impl Service {
             net::accept((sockets.mq, net::Use::Mq), connections, self.tasks.tracker.clone(), stop, serve);
         self.tasks.spawn("MQ listener", accept);
         device::start(&self.devices, sockets.devices, &self.tasks);
-        if let Some(listener) = sockets.admin {
-            let backend: Arc<dyn AdminBackend> = Arc::<Backend>::clone(&self.backend);
-            let mut bounds = AdminBounds::from(&config.admin);
-            bounds.connections_max = bounds.connections_max.min(DESCRIPTORS.admin_connections_max());
-            let last = self.last.clone();
-            self.tasks.spawn("admin listener", async move {
-                if let Err(error) =
-                    admin::serve_with(listener, token, (backend, queries::routes), bounds, last).await
-                {
-                    tracing::error!(%error, "the admin listener stopped");
-                }
-            });
-        }
-        Ok(())
+        sockets.admin.map_or(Ok(()), |listener| self.start_admin(config, listener, token))
     }
 
     fn runs(

@@ -365,11 +365,16 @@ impl Config {
             if name == LOCAL_SOURCE || before.iter().any(|other| self.source_name(other) == name) {
                 problem(format!("two sources are named {name:?}; rename one"));
             }
-            if source.connect.0.is_empty() {
+            if source.connect.0.is_empty() && source.ccdt_file.is_none() {
                 problem(format!("source {name:?} has no address; set connect = \"CHANNEL/TCP/host(1414)\""));
             }
             let queue = |source: &SourceSection| {
-                (source.queue_manager, source.connect.clone(), self.transmission_queue_of(source))
+                (
+                    source.queue_manager,
+                    source.connect.clone(),
+                    source.ccdt_file.clone(),
+                    self.transmission_queue_of(source),
+                )
             };
             if before.iter().any(|other| queue(other) == queue(source)) {
                 let queue = self.transmission_queue_of(source);

@@ -25,7 +25,7 @@ use mq_wire::UserId;
 use qmgr::{Accounts, Login};
 use tokio::sync::Semaphore;
 
-pub(crate) use file::{USERS_FILE, User, UserTable, change, read};
+pub(crate) use file::{USERS_FILE, User, UserTable, change, read, rewrite};
 
 use crate::system;
 

@@ -1,7 +1,6 @@
 //! A router and its OpenAPI description, made together from the types of the handlers: neither can have what the other lacks. Which
 //! routes there are is for `routes`.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::extract::{DefaultBodyLimit, FromRequest, FromRequestParts, Path, Query, Request, State};
@@ -13,18 +12,17 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::routes::Shared;
+use super::operators::Role;
+use super::routes::{MQSC, Shared};
 use super::{API, AdminBackend, OPERATOR_HEADER, Problem};
 use crate::audit::Who;
 use crate::report::problem;
-
-/// Of an operator's name in the audit trail.
-const NAME_CHARS_MAX: usize = 64;
 
 /// What a handler has beside its arguments.
 pub(crate) struct Call {
     pub(crate) backend: Arc<dyn AdminBackend>,
     pub(super) who: Who,
+    pub(super) role: Role,
 }
 
 /// No parameters.
@@ -71,7 +69,7 @@ impl Api {
         operation["parameters"] =
             [self.parameters::<P>("path"), self.parameters::<Q>("query")].concat().into();
         let route = get(move |State(shared): State<Arc<Shared>>, request: Request| async move {
-            let call = Call { backend: Arc::clone(&shared.backend), who: who(&request) };
+            let call = Call::new(&shared, &request);
             let (mut parts, _) = request.into_parts();
             let path = Path::from_request_parts(&mut parts, &()).await;
             let Path(path) = path.map_err(|wrong| Problem::new(wrong.status(), wrong.body_text()))?;
@@ -82,11 +80,11 @@ impl Api {
         self.add("get", &format!("{API}{path}"), operation, route);
     }
 
-    /// An act. It is finished, and written into the audit trail, also if whoever asked hangs up.
+    /// An act, which needs the admin role. It is finished, and written into the audit trail, also if whoever asked hangs up.
     pub(crate) fn post<B, A, F>(
         &mut self,
         path: &str,
-        id: &str,
+        id: &'static str,
         summary: &str,
         bytes_max: usize,
         handler: fn(Call, B) -> F,
@@ -102,8 +100,11 @@ impl Api {
             "required": true,
             "content": { "application/json": { "schema": self.schemas.subschema_for::<B>() } },
         });
+        // The handler of MQSC decides by the command.
+        let needs_admin = (path != MQSC).then_some(id);
         let route = post(move |State(shared): State<Arc<Shared>>, request: Request| async move {
-            let call = Call { backend: Arc::clone(&shared.backend), who: who(&request) };
+            let call = Call::new(&shared, &request);
+            needs_admin.map_or(Ok(()), |act| call.require_admin(act))?;
             let body = Json::from_request(request, &()).await;
             let Json(body) = body.map_err(|wrong| Problem::new(wrong.status(), wrong.body_text()))?;
             let done = shared.tracker.spawn(handler(call, body)).await;
@@ -116,13 +117,12 @@ impl Api {
     pub(super) fn finish(mut self) -> (Router<Arc<Shared>>, Value) {
         let description = format!(
             "Within {API}, fields, routes and operations are only ever added; clients should ignore \
-             unknown ones. The {OPERATOR_HEADER} header identifies the operator in the audit trail."
+             unknown ones. The {OPERATOR_HEADER} header is recorded in the audit trail as a claimed name."
         );
-        let token =
-            json!({ "type": "http", "scheme": "bearer", "description": "admin.token in the data directory" });
+        let token = json!({ "type": "http", "scheme": "bearer", "description": "An operator's token, or admin.token in the data directory" });
         let problem = json!({
-            "description": "400, 413, 415, 422: malformed request. 401: missing or invalid token. 404: not found. \
-                 409: refused. 503: retry the request; an operation may already have been applied.",
+            "description": "400, 413, 415, 422: malformed request. 401: missing or invalid token. 403: the token is read-only. \
+                 404: not found. 409: refused. 503: retry the request; an operation may already have been applied.",
             "content": { problem::CONTENT_TYPE: { "schema": self.schemas.subschema_for::<problem::Body>() } },
         });
         let document = json!({
@@ -155,16 +155,6 @@ impl Api {
             json!({ "name": name, "in": place, "required": is_required(name), "description": description, "schema": field })
         };
         schema["properties"].as_object().into_iter().flatten().map(parameter).collect()
-    }
-}
-
-/// Who has sent a request.
-pub(super) fn who(request: &Request) -> Who {
-    let name = request.headers().get(OPERATOR_HEADER).and_then(|name| name.to_str().ok());
-    Who {
-        via: "admin-api",
-        name: name.map(|name| name.chars().take(NAME_CHARS_MAX).collect()),
-        address: request.extensions().get::<SocketAddr>().map(ToString::to_string),
     }
 }
 

@@ -1,12 +1,13 @@
 //! What can be asked, and by whom.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{Request, State};
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::get;
@@ -17,8 +18,8 @@ use serde_json::{Value, json};
 use tokio::net::TcpStream;
 use tokio_util::task::TaskTracker;
 
-use super::api::{Api, Call, Nothing, who};
-use super::token::same_token;
+use super::access::check_token;
+use super::api::{Api, Call, Nothing};
 use super::{API, AdminBackend, MQ_UPGRADE, Problem, metrics};
 use crate::audit::Entry;
 use crate::report::{
@@ -35,8 +36,7 @@ const REQUEST_BYTES_MAX: usize = 16 * 1024;
 /// An operation may list devices by the thousand.
 const OPERATION_BYTES_MAX: usize = 4 << 20;
 
-/// What needs no token.
-const OPEN: [&str; 4] = ["/healthz", "/readyz", "/metrics", "/openapi.json"];
+pub(super) const MQSC: &str = "/mqsc";
 
 /// It has no time limit: it is the copying of the whole store.
 const BACKUP: &str = "/store/backup";
@@ -44,6 +44,8 @@ const BACKUP: &str = "/store/backup";
 /// What each request needs.
 pub(crate) struct Shared {
     pub(super) token: String,
+    /// The data directory whose named operators are admitted too.
+    pub(super) operators: Option<PathBuf>,
     pub(super) backend: Arc<dyn AdminBackend>,
     pub(super) request_time_max: Duration,
     pub(super) tracker: TaskTracker,
@@ -64,6 +66,15 @@ pub(super) fn router(shared: Arc<Shared>, more: MoreRoutes) -> Router {
         .with_state(shared)
 }
 
+/// Health checks and metrics only.
+pub(super) fn monitoring_router(shared: Arc<Shared>) -> Router {
+    let mut api = Api::new();
+    monitoring(&mut api);
+    let unknown = async || Problem::not_found("this listener serves only /healthz, /readyz and /metrics");
+    let router = api.finish().0.fallback(unknown);
+    router.layer(from_fn_with_state(Arc::clone(&shared), limit_time)).with_state(shared)
+}
+
 /// The description of all routes.
 #[cfg(test)]
 pub(crate) fn openapi(more: MoreRoutes) -> Value {
@@ -73,8 +84,7 @@ pub(crate) fn openapi(more: MoreRoutes) -> Value {
 /// Adds the routes that need more of the service than [`AdminBackend`] offers.
 pub(crate) type MoreRoutes = fn(&mut Api);
 
-fn api(more: MoreRoutes) -> Api {
-    let mut api = Api::new();
+fn monitoring(api: &mut Api) {
     api.open("/healthz", "Check that the process is alive", "text/plain", get(async || "alive\n"));
     api.open(
         "/readyz",
@@ -83,6 +93,11 @@ fn api(more: MoreRoutes) -> Api {
         get(ready),
     );
     api.open("/metrics", "Get metrics in OpenMetrics format", metrics::CONTENT_TYPE, get(metrics_text));
+}
+
+fn api(more: MoreRoutes) -> Api {
+    let mut api = Api::new();
+    monitoring(&mut api);
     api.get("/status", "status", "Get the service status", |call, Nothing {}, Nothing {}| async move {
         Ok(call.backend.status().await)
     });
@@ -111,7 +126,7 @@ fn api(more: MoreRoutes) -> Api {
     api.get("/trigger", "trigger", "Explain whether a queue would trigger", trigger);
     api.get("/definitions", "definitions", "Export object definitions as MQSC", definitions);
     api.post("/operate", "operate", "Perform an administrative operation", OPERATION_BYTES_MAX, operate);
-    api.post("/mqsc", "mqsc", "Run an MQSC command", COMMAND_BYTES_MAX, mqsc);
+    api.post(MQSC, "mqsc", "Run an MQSC command", COMMAND_BYTES_MAX, mqsc);
     api.post(BACKUP, "backup", "Back up the store", REQUEST_BYTES_MAX, backup);
     more(&mut api);
     api
@@ -171,8 +186,11 @@ async fn metrics_text(State(shared): State<Arc<Shared>>) -> Response {
     ([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], metrics::text(report, health)).into_response()
 }
 
-/// Turns the connection into that of an MQ client with every permission, for tools that have the admin token.
+/// Turns the connection into that of an MQ client with every permission, for tools that have an admin token.
 async fn upgrade_to_mq(State(shared): State<Arc<Shared>>, mut request: Request) -> Result<Response, Problem> {
+    const ACT: &str = "connect-as-mq-client";
+    let call = Call::new(&shared, &request);
+    call.require_admin(ACT)?;
     let (_, protocol) = MQ_UPGRADE;
     let peer = request.extensions().get::<SocketAddr>().copied();
     let is_upgrade = request.headers().get(header::UPGRADE).is_some_and(|asked| asked == protocol);
@@ -180,15 +198,18 @@ async fn upgrade_to_mq(State(shared): State<Arc<Shared>>, mut request: Request) 
         .filter(|_| is_upgrade)
         .ok_or_else(|| Problem::malformed(format!("send `Upgrade: {protocol}`")))?;
     // Like any operation, it continues if the trail cannot be written: the line is then in the log.
-    let _ =
-        shared.backend.audit().record(Entry::new(who(&request), "connect-as-mq-client", Value::Null)).await;
+    let _ = shared.backend.audit().record(Entry::new(call.who, ACT, Value::Null)).await;
     let (upgrade, backend) = (hyper::upgrade::on(&mut request), Arc::clone(&shared.backend));
     shared.tracker.spawn(async move {
         // The client sends nothing before it has the response, so no bytes are buffered.
-        if let Some(parts) =
-            upgrade.await.ok().and_then(|upgraded| upgraded.downcast::<TokioIo<TcpStream>>().ok())
-        {
-            backend.serve_mq(parts.io.into_inner(), peer);
+        let Ok(upgraded) = upgrade.await else { return };
+        match upgraded.downcast::<TokioIo<TcpStream>>() {
+            Ok(parts) => backend.serve_mq(parts.io.into_inner(), peer),
+            Err(upgraded) => {
+                if let Ok(parts) = upgraded.downcast::<TokioIo<mqe_tls::Stream>>() {
+                    backend.serve_mq_over_tls(parts.io.into_inner(), peer);
+                }
+            }
         }
     });
     Ok((StatusCode::SWITCHING_PROTOCOLS, [(header::CONNECTION, "upgrade"), (header::UPGRADE, protocol)])
@@ -203,6 +224,7 @@ async fn messages(call: Call, of: OfDevice, query: MessageQuery) -> Result<Page<
 }
 
 async fn message(call: Call, of: OfMessage, _: Nothing) -> Result<MessageContent, Problem> {
+    call.require_admin("read-message")?;
     let content = call.backend.message(&of.device, &of.id).await;
     let message_id = content.as_ref().ok().map(|content| &content.message.message_id);
     let details = json!({ "device": of.device, "id": of.id, "message_id": message_id });
@@ -235,6 +257,11 @@ async fn definitions(call: Call, _: Nothing, of: Objects) -> Result<String, Prob
 }
 
 async fn mqsc(call: Call, request: MqscRequest) -> Result<MqscAnswer, Problem> {
+    // The backend explains a command that cannot be parsed.
+    if mqsc::read_command(&request.command).is_ok_and(|command| !matches!(command, mqsc::Command::Display(_)))
+    {
+        call.require_admin("mqsc")?;
+    }
     Ok(call.backend.mqsc(&request, call.who).await?)
 }
 
@@ -265,26 +292,6 @@ pub(crate) async fn audited<T: serde::Serialize, E: std::fmt::Display>(
 async fn unknown(request: Request) -> Problem {
     let path = request.uri().path();
     Problem::not_found(format!("no route matches {path}; the API is under {API}, see /openapi.json"))
-}
-
-async fn check_token(State(shared): State<Arc<Shared>>, request: Request, next: Next) -> Response {
-    let given = request.headers().get(header::AUTHORIZATION).map(HeaderValue::as_bytes);
-    let guess = given.and_then(|value| {
-        let (scheme, token) = value.split_at_checked(7)?;
-        scheme.eq_ignore_ascii_case(b"bearer ").then_some(token)
-    });
-    if OPEN.contains(&request.uri().path())
-        || guess.is_some_and(|guess| same_token(guess, shared.token.as_bytes()))
-    {
-        return next.run(request).await;
-    }
-    let why = if given.is_some() { "invalid token" } else { "missing token" };
-    shared.backend.audit().access(&Entry::new(who(&request), "authenticate", Value::Null).refused(why));
-    let detail = format!(
-        "{why}; send the token from admin.token in the service's data directory as `Authorization: \
-         Bearer TOKEN`"
-    );
-    ([(header::WWW_AUTHENTICATE, "Bearer")], Problem::new(StatusCode::UNAUTHORIZED, detail)).into_response()
 }
 
 async fn limit_time(

@@ -2,20 +2,25 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Router;
+use axum::http::header;
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use mqe_tls::Acceptor;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::AdminBackend;
-use super::routes::{MoreRoutes, Shared, router};
+use super::routes::{MoreRoutes, Shared, monitoring_router, router};
+use super::{AdminBackend, Problem};
 use crate::settings::Admin;
 
 /// Header fields of a request at most.
@@ -65,27 +70,56 @@ pub async fn serve_bounded(
     bounds: AdminBounds,
     stop: CancellationToken,
 ) -> io::Result<()> {
-    serve_with(listener, token, (backend, |_| {}), bounds, stop).await
+    serve_with(listener, Access { token, operators: None, tls: None }, (backend, |_| {}), bounds, stop).await;
+    Ok(())
+}
+
+/// Who may use the admin listener, and how they reach it.
+pub(crate) struct Access {
+    pub(crate) token: String,
+    /// The data directory whose named operators are admitted too.
+    pub(crate) operators: Option<PathBuf>,
+    pub(crate) tls: Option<Acceptor>,
 }
 
 /// Like [`serve_bounded`], with the backend's own routes.
 pub(crate) async fn serve_with(
     listener: TcpListener,
-    token: String,
+    Access { token, operators, tls }: Access,
     (backend, more): (Arc<dyn AdminBackend>, MoreRoutes),
-    bounds: AdminBounds,
+    AdminBounds { connections_max, request_time_max }: AdminBounds,
     stop: CancellationToken,
-) -> io::Result<()> {
+) {
     let tracker = TaskTracker::new();
-    let shared =
-        Shared { tracker: tracker.clone(), token, backend, request_time_max: bounds.request_time_max };
-    let service = TowerToHyperService::new(router(Arc::new(shared), more));
-    let places = Arc::new(Semaphore::new(bounds.connections_max.min(Semaphore::MAX_PERMITS)));
+    let shared = Shared { tracker: tracker.clone(), token, operators, backend, request_time_max };
+    accept(listener, router(Arc::new(shared), more), tls, (connections_max, tracker), stop).await;
+}
+
+/// Serves health checks and metrics, without TLS or a token.
+pub(crate) async fn serve_monitoring(
+    listener: TcpListener,
+    backend: Arc<dyn AdminBackend>,
+    AdminBounds { connections_max, request_time_max }: AdminBounds,
+    stop: CancellationToken,
+) {
+    let (tracker, token) = (TaskTracker::new(), String::new());
+    let shared = Shared { tracker: tracker.clone(), token, operators: None, backend, request_time_max };
+    accept(listener, monitoring_router(Arc::new(shared)), None, (connections_max, tracker), stop).await;
+}
+
+async fn accept(
+    listener: TcpListener,
+    router: Router,
+    tls: Option<Acceptor>,
+    (connections_max, tracker): (usize, TaskTracker),
+    stop: CancellationToken,
+) {
+    let places = Arc::new(Semaphore::new(connections_max.min(Semaphore::MAX_PERMITS)));
     loop {
         let place = tokio::select! {
             biased;
             () = stop.cancelled() => break,
-            place = Arc::clone(&places).acquire_owned() => place.map_err(io::Error::other)?,
+            place = Arc::clone(&places).acquire_owned() => place,
         };
         let accepted = tokio::select! {
             biased;
@@ -94,7 +128,7 @@ pub(crate) async fn serve_with(
         };
         match accepted {
             Ok((stream, peer)) => {
-                let connection = serve_connection(stream, peer, service.clone(), stop.clone());
+                let connection = serve_socket(stream, peer, tls.clone(), router.clone(), stop.clone());
                 tracker.spawn(async move {
                     connection.await;
                     drop(place);
@@ -110,15 +144,43 @@ pub(crate) async fn serve_with(
     if tokio::time::timeout(STOP_TIME_MAX, tracker.wait()).await.is_err() {
         tracing::info!("admin requests were interrupted by shutdown");
     }
-    Ok(())
+}
+
+async fn serve_socket(
+    socket: TcpStream,
+    peer: SocketAddr,
+    tls: Option<Acceptor>,
+    router: Router,
+    stop: CancellationToken,
+) {
+    let Some(acceptor) = tls else { return serve_connection(socket, peer, router, stop).await };
+    let mut first = [0];
+    let peeked = stop.run_until_cancelled(tokio::time::timeout(HEAD_TIME_MAX, socket.peek(&mut first))).await;
+    let Some(Ok(Ok(1))) = peeked else { return };
+    if !mqe_tls::is_handshake(first[0]) {
+        tracing::warn!(%peer, "refused an admin connection without TLS");
+        let refuse = async || {
+            let problem = Problem::malformed("this listener requires TLS; use https, or pass --ca FILE");
+            ([(header::CONNECTION, "close")], problem)
+        };
+        return serve_connection(socket, peer, Router::new().fallback(refuse), stop).await;
+    }
+    // Without it, the response to the first request may wait for the acknowledgement of the handshake.
+    let _ = socket.set_nodelay(true);
+    match stop.run_until_cancelled(acceptor.accept(socket, HEAD_TIME_MAX)).await {
+        Some(Ok(stream)) => serve_connection(stream, peer, router, stop).await,
+        Some(Err(error)) => tracing::warn!(%peer, %error, "refused an admin connection"),
+        None => {}
+    }
 }
 
 async fn serve_connection(
-    stream: TcpStream,
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     peer: SocketAddr,
-    service: TowerToHyperService<axum::Router>,
+    router: Router,
     stop: CancellationToken,
 ) {
+    let service = TowerToHyperService::new(router);
     let service = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
         request.extensions_mut().insert(peer);
         service.call(request)

@@ -51,10 +51,14 @@ pub fn read_token(data: &Path) -> io::Result<String> {
     }
 }
 
-fn make_token(data: &Path) -> io::Result<String> {
+pub(super) fn new_token() -> io::Result<String> {
     let mut bytes = [0; TOKEN_BYTES];
     crate::system::random(&mut bytes)?;
-    let token = hex::encode(bytes);
+    Ok(hex::encode(bytes))
+}
+
+fn make_token(data: &Path) -> io::Result<String> {
+    let token = new_token()?;
     // Written aside, so that a kill never leaves an empty token behind.
     let unfinished = data.join("admin.token.new");
     match fs::remove_file(&unfinished) {

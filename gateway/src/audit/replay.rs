@@ -43,6 +43,8 @@ pub(crate) struct Plan {
     pub(crate) operations: Vec<Operation>,
     /// The new groups of users, or `None` for users that were removed.
     pub(crate) users: BTreeMap<String, Option<BTreeSet<String>>>,
+    /// Operators that were removed. One that was added again is among them, because the backup has the old token.
+    pub(crate) removed_operators: BTreeSet<String>,
     /// Devices that were enrolled after the backup.
     pub(crate) to_enrol: Vec<String>,
     /// Devices that got another token after the backup.
@@ -163,6 +165,7 @@ impl Plan {
                 self.users.insert(text("user"), Some(groups));
             }
             "add-user" | "set-password" => drop(self.passwords.insert(text("user"))),
+            "remove-operator" => drop(self.removed_operators.insert(text("operator"))),
             "move-device" => drop(self.moved.insert(text("device"))),
             "abandon-move" => drop(self.moved.remove(&text("device"))),
             "mqsc" if matches!(text("command").split([' ', '(']).nth(1), Some("CHLAUTH" | "AUTHREC")) => {

@@ -1,21 +1,27 @@
 //! The client of the admin API: finds the address and token of a running service and sends requests to it.
 
-use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
+mod tls;
+
+use std::io::{ErrorKind, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
+use mq_client::Transport;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use ureq::Agent;
 use ureq::unversioned::resolver::DefaultResolver;
-use ureq::unversioned::transport::{ConnectionDetails, Connector, TcpConnector};
+use ureq::unversioned::transport::{ConnectionDetails, Connector, Either, TcpConnector};
 
+use self::tls::{AdminTls, TlsTransport};
 use super::place::Place;
 use crate::admin::{API, MQ_UPGRADE, OPERATOR_HEADER, Problem, TOKEN_FILE, read_endpoints, read_token};
 use crate::audit::login_name;
 use crate::report::{MqscAnswer, MqscRequest, Operation, OperationReport};
+use crate::settings::{Admin, Section};
 
 /// Timeout for connecting to one address.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
@@ -25,7 +31,7 @@ const READ_TIME_MAX: Duration = Duration::from_secs(60);
 const ANSWER_BYTES_MAX: u64 = 512 << 20;
 
 /// Bytes of the head of a response to an upgrade.
-const HEAD_BYTES_MAX: u64 = 16 << 10;
+const HEAD_BYTES_MAX: usize = 16 << 10;
 
 /// Where the running service is found.
 #[derive(Debug, Clone, Args)]
@@ -110,32 +116,46 @@ impl ServiceArgs {
         }
     }
 
-    /// Opens a connection to the admin listener and upgrades it to MQ's client protocol. The socket is non-blocking.
+    /// Opens a connection to the admin listener and upgrades it to MQ's client protocol.
     ///
     /// ureq cannot return the socket of an upgraded connection, so this request is written directly.
-    pub(super) fn upgrade_to_mq(&self) -> anyhow::Result<TcpStream> {
+    pub(super) async fn upgrade_to_mq(&self) -> anyhow::Result<Box<dyn Transport>> {
         let (address, token, (path, protocol)) = (self.address()?, self.token()?, MQ_UPGRADE);
-        let upgrade = || -> anyhow::Result<TcpStream> {
-            let mut stream = first_reachable(&address, |address| {
+        let tls = self.admin_tls(&address)?;
+        let upgrade = async {
+            let socket = first_reachable(&address, |address| {
                 Ok(TcpStream::connect_timeout(&address, CONNECT_TIME_MAX)?)
             })?;
-            stream.set_read_timeout(Some(READ_TIME_MAX))?;
+            socket.set_nodelay(true)?;
+            socket.set_nonblocking(true)?;
+            let socket = tokio::net::TcpStream::from_std(socket)?;
+            let mut stream: Box<dyn Transport> = match tls {
+                Some(tls) => Box::new(tls.handshake(socket).await?),
+                None => Box::new(socket),
+            };
             let request = format!(
                 "GET {API}{path} HTTP/1.1\r\nHost: {address}\r\nAuthorization: Bearer {token}\r\n{OPERATOR_HEADER}: {}\r\n\
                  Connection: upgrade\r\nUpgrade: {protocol}\r\n\r\n",
                 login_name()
             );
-            stream.write_all(request.as_bytes())?;
+            stream.write_all(request.as_bytes()).await?;
+            stream.flush().await?;
             // The service sends nothing after the head until the client has spoken.
-            let mut head = BufReader::new((&stream).take(HEAD_BYTES_MAX)).lines();
-            let status = head.next().context("the connection was closed")??;
+            let mut head = Vec::new();
+            while !head.windows(4).any(|end| end == b"\r\n\r\n") && head.len() < HEAD_BYTES_MAX {
+                anyhow::ensure!(stream.read_buf(&mut head).await? > 0, "the response was cut off");
+            }
+            let head = String::from_utf8_lossy(&head);
+            let status = head.lines().next().unwrap_or_default();
+            anyhow::ensure!(
+                !status.contains(" 403 "),
+                "the token is read-only, and this command needs the admin role"
+            );
             anyhow::ensure!(status.starts_with("HTTP/1.1 101 "), "it responded with {status:?}");
-            while !head.next().context("the response was cut off")??.is_empty() {}
-            stream.set_nodelay(true)?;
-            stream.set_nonblocking(true)?;
             Ok(stream)
         };
-        upgrade().with_context(|| {
+        let upgraded = tokio::time::timeout(READ_TIME_MAX, upgrade).await;
+        upgraded.unwrap_or_else(|elapsed| Err(elapsed.into())).with_context(|| {
             format!("cannot connect through the service at {address} (start it with `mqe-gateway run`, or locate it with --data or --admin)")
         })
     }
@@ -159,7 +179,11 @@ impl ServiceArgs {
     ) -> anyhow::Result<Answer> {
         let address = self.address()?;
         let token = self.token()?;
-        exchange((&address, &address), &token, time, method, path, body).with_context(|| {
+        let tls = self.admin_tls(&address)?;
+        let send = || exchange((&address, &address), tls, &token, time, method, path, body);
+        // The caller may be inside a runtime, and the TLS transport blocks on its own.
+        let answer = std::thread::scope(|scope| scope.spawn(send).join());
+        answer.unwrap_or_else(|panic| std::panic::resume_unwind(panic)).with_context(|| {
             format!("no response from the service at {address} (start it with `mqe-gateway run`, or locate it with --data or --admin)")
         })
     }
@@ -182,6 +206,23 @@ impl ServiceArgs {
                 Err(_) => self.place.config().unwrap_or_default().admin.listen.to_string(),
             },
         })
+    }
+
+    /// Returns the TLS options, if there are any. Without `--admin` and `--ca`, a configuration whose admin listener uses TLS
+    /// supplies that listener's own certificate as the one to trust, whatever names it has.
+    fn admin_tls(&self, address: &str) -> anyhow::Result<Option<AdminTls>> {
+        let mut files = self.tls.files();
+        let mut server = mqe_tls::Server::new(address.rsplit_once(':').map_or(address, |(host, _)| host));
+        if self.admin.is_none()
+            && files.ca.is_none()
+            && let Some(own) = self.place.config().ok().and_then(|config| config.listener_files(Admin::NAME))
+        {
+            (files.ca, files.password) = (own.cert, files.password.take().or(own.password));
+            server.is_name_checked_by_caller = true;
+        } else if !self.tls.is_given() {
+            return Ok(None);
+        }
+        Ok(Some(AdminTls { connector: mqe_tls::Connector::new(files)?, server }))
     }
 
     fn token(&self) -> anyhow::Result<String> {
@@ -229,25 +270,28 @@ fn first_reachable<T>(
 
 /// Reports every failure to connect as [`ureq::Error::Other`], to distinguish it from a failure after the request was sent.
 #[derive(Debug)]
-struct MarkConnectErrors;
+struct MarkConnectErrors(Option<AdminTls>);
 
 impl Connector for MarkConnectErrors {
-    type Out = <TcpConnector as Connector>::Out;
+    type Out = Either<<TcpConnector as Connector>::Out, TlsTransport>;
 
     fn connect(
         &self,
         details: &ConnectionDetails<'_>,
         chained: Option<()>,
     ) -> Result<Option<Self::Out>, ureq::Error> {
-        TcpConnector::default()
-            .connect(details, chained)
-            .map_err(|error| ureq::Error::Other(error.into_io().into()))
+        let connected = match &self.0 {
+            None => TcpConnector::default().connect(details, chained).map(|tcp| tcp.map(Either::A)),
+            Some(tls) => tls.transport(details).map(|tls| Some(Either::B(tls))).map_err(Into::into),
+        };
+        connected.map_err(|error| ureq::Error::Other(error.into_io().into()))
     }
 }
 
 /// Sends one request to the first of `addresses` that accepts a connection. A request is never sent twice.
 fn exchange(
     (host, addresses): (&str, impl ToSocketAddrs),
+    tls: Option<AdminTls>,
     token: &str,
     read_time: Option<Duration>,
     method: &str,
@@ -262,7 +306,7 @@ fn exchange(
         .timeout_per_read(read_time)
         .timeout_per_write(Some(READ_TIME_MAX))
         .build();
-    let agent = Agent::with_parts(config, MarkConnectErrors, DefaultResolver::default());
+    let agent = Agent::with_parts(config, MarkConnectErrors(tls), DefaultResolver::default());
     let response = first_reachable(addresses, |address| {
         let request = ureq::http::Request::builder()
             .method(method)
@@ -302,6 +346,7 @@ fn explain(error: ureq::Error) -> anyhow::Error {
 
 #[cfg(test)]
 mod tests {
+    use std::io::{BufRead, BufReader};
     use std::net::TcpListener;
     use std::thread;
 
@@ -325,7 +370,15 @@ mod tests {
     }
 
     fn post(addresses: &[SocketAddr]) -> anyhow::Result<Answer> {
-        exchange(("gateway", addresses), "token", Some(Duration::from_secs(10)), "POST", "/operate", "{}")
+        exchange(
+            ("gateway", addresses),
+            None,
+            "token",
+            Some(Duration::from_secs(10)),
+            "POST",
+            "/operate",
+            "{}",
+        )
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! `init`: the files that somebody starts from, and what an administrator of IBM MQ has to define for a gateway.
 
-mod ibm_mq;
+pub(super) mod ibm_mq;
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
@@ -34,7 +34,7 @@ pub(super) struct InitArgs {
 pub(super) fn run(args: &InitArgs) -> anyhow::Result<()> {
     if args.ibm_mq {
         let config = Config::load(args.config.as_deref(), &Overrides::default())?;
-        return Ok(io::stdout().write_all(ibm_mq::commands(&config).as_bytes())?);
+        return Ok(io::stdout().write_all(ibm_mq::commands(&config)?.as_bytes())?);
     }
     let files = [(DEFAULT_FILE, ANNOTATED), SCRIPT].map(|(name, text)| (args.directory.join(name), text));
     // All are looked at first: either both files are written or none.

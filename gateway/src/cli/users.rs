@@ -153,7 +153,7 @@ fn check_name(user: &str) -> anyhow::Result<()> {
     check_word("user", user, UserId::BLANK.as_bytes().len())
 }
 
-fn check_word(kind: &str, name: &str, length_max: usize) -> anyhow::Result<()> {
+pub(super) fn check_word(kind: &str, name: &str, length_max: usize) -> anyhow::Result<()> {
     anyhow::ensure!(
         (1..=length_max).contains(&name.len()) && name.bytes().all(|byte| byte.is_ascii_graphic()),
         "invalid {kind} name {name:?}: expected 1 to {length_max} ASCII characters without spaces"

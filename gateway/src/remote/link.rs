@@ -77,9 +77,10 @@ impl Link {
     /// Connects to the first address that answers and has the right queue manager. The error names all that were tried.
     pub(crate) async fn connect(settings: &RemoteSettings, asynchronous_puts: bool) -> Result<Self, String> {
         let mut wrong = Vec::new();
-        for address in &settings.addresses {
-            let options = ConnectOptions { asynchronous_puts, ..settings.connect_options(address) };
-            let connected = match net::connect(&options).await {
+        for address in &settings.endpoints {
+            let (options, tls) = settings.connect_options(address);
+            let options = ConnectOptions { asynchronous_puts, ..options };
+            let connected = match net::connect_with(&options, tls.as_ref()).await {
                 Ok(connection) => Self::introduced(connection, address.to_string()).await,
                 Err(error) => Err(error.to_string()),
             };
@@ -95,7 +96,8 @@ impl Link {
         Err(wrong.join("; "))
     }
 
-    async fn introduced(mut connection: Connection, address: String) -> Result<Self, String> {
+    /// Inquires who the queue manager is.
+    pub(crate) async fn introduced(mut connection: Connection, address: String) -> Result<Self, String> {
         let od = Mqod { object_type: ObjectType::Q_MGR, ..Mqod::default() };
         let asking = OpenOptions::INQUIRE | OpenOptions::FAIL_IF_QUIESCING;
         let asked = async {

@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use anyhow::Context;
-use mq_client::{ConnectOptions, Password};
+use mq_client::{ConnectOptions, Password, TlsOptions};
 use mq_wire::{ApplName, QMgrName, QName};
+use mqe_tls::Connector;
 
-use crate::settings::{Address, Config, MessageContext, PutsWhenStopped, SecretFile, SourceSection};
+use super::endpoint::{Endpoint, certificate_files};
+use crate::settings::{Config, MessageContext, PutsWhenStopped, SecretFile, SourceSection};
 
 /// How long connecting to one address may take, and any answer.
 const CONNECT_MAX: Duration = Duration::from_secs(15);
@@ -17,7 +19,9 @@ const REPLY_MAX: Duration = Duration::from_secs(60);
 pub(crate) struct RemoteSettings {
     pub(crate) name: String,
     /// Tried one after the other.
-    pub(crate) addresses: Vec<Address>,
+    pub(crate) endpoints: Vec<Endpoint>,
+    /// The certificates, if any address uses TLS.
+    pub(crate) connector: Option<Connector>,
     /// The queue manager's name; none is any.
     pub(crate) q_mgr: Option<QMgrName>,
     pub(crate) user: String,
@@ -36,13 +40,16 @@ pub(crate) struct RemoteSettings {
 }
 
 impl RemoteSettings {
-    /// From the configuration; a password file that cannot be read is an error.
+    /// From the configuration; a file that cannot be read is an error.
     pub(crate) fn of(config: &Config, source: &SourceSection) -> anyhow::Result<Self> {
         let password_file = source.password_file.as_deref().map(|file| SecretFile::open(file, first_line));
         let password = std::env::var("MQ_PASSWORD").ok().filter(|_| !source.user.is_empty());
+        let endpoints = Endpoint::all_of(source)?;
+        let uses_tls = endpoints.iter().any(|endpoint| endpoint.cipher.is_some());
         Ok(Self {
             name: config.source_name(source),
-            addresses: source.connect.0.clone(),
+            endpoints,
+            connector: uses_tls.then(|| Connector::new(certificate_files(config, source))).transpose()?,
             q_mgr: source.queue_manager,
             user: source.user.clone(),
             password: password.map(Password::new),
@@ -59,17 +66,18 @@ impl RemoteSettings {
     }
 
     /// How to connect to one of the addresses. Reads the password file again.
-    pub(super) fn connect_options(&self, address: &Address) -> ConnectOptions {
+    pub(crate) fn connect_options(&self, endpoint: &Endpoint) -> (ConnectOptions, Option<TlsOptions>) {
         let of_file = self.password_file.as_ref().map(|file| Password::new(file.current()));
-        ConnectOptions {
+        let options = ConnectOptions {
             qmgr_name: self.q_mgr.unwrap_or(QMgrName::BLANK),
             user: self.user.clone(),
             password: of_file.or_else(|| self.password.clone()),
             appl_name: ApplName::cut(crate::core::APPL_NAME),
             connect_timeout: CONNECT_MAX,
             reply_timeout: REPLY_MAX,
-            ..ConnectOptions::new(address.channel, address.host.clone(), address.port)
-        }
+            ..endpoint.options.clone()
+        };
+        (options, self.connector.as_ref().and_then(|connector| endpoint.tls(connector)))
     }
 }
 

@@ -49,6 +49,15 @@ pub(super) struct Backend {
     pub(super) started: std::time::Instant,
 }
 
+impl Backend {
+    /// Serves an upgraded admin connection as an MQ client with every permission.
+    fn serve_operator(&self, stream: Stream, peer: std::net::SocketAddr) {
+        let pipe = Pipe::own(stream);
+        let accepted = Accepted { pipe, peer, over_limit: None, admin: true, exposed: false, permit: None };
+        self.tasks.tracker.spawn(mq::serve(Arc::clone(&self.mq_server), accepted));
+    }
+}
+
 #[async_trait]
 impl AdminBackend for Backend {
     fn ready(&self) -> bool {
@@ -94,9 +103,11 @@ impl AdminBackend for Backend {
     fn serve_mq(&self, stream: tokio::net::TcpStream, peer: std::net::SocketAddr) {
         // Without it the calls are slower, but they work.
         let _ = stream.set_nodelay(true);
-        let pipe = Pipe::own(Stream::Tcp(stream));
-        let accepted = Accepted { pipe, peer, over_limit: None, admin: true, exposed: false, permit: None };
-        self.tasks.tracker.spawn(mq::serve(Arc::clone(&self.mq_server), accepted));
+        self.serve_operator(Stream::Tcp(stream), peer);
+    }
+
+    fn serve_mq_over_tls(&self, stream: mqe_tls::Stream, peer: std::net::SocketAddr) {
+        self.serve_operator(Stream::Tls(Box::new(stream)), peer);
     }
 
     async fn store(&self) -> StoreReport {

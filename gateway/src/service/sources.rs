@@ -8,6 +8,7 @@ use qmgr::Holder;
 
 use super::Parts;
 use crate::core::{BatchLimits, redrive_queue};
+use crate::net::Certificates;
 use crate::outbox::OutboxTask;
 use crate::remote::RemoteSettings;
 use crate::settings::{Config, LOCAL_SOURCE, Segments};
@@ -27,6 +28,7 @@ pub(super) struct SourceTasks {
     locals: Vec<Listener<LocalQueue>>,
     remotes: Vec<Listener<RemoteQueue>>,
     outboxes: Vec<(String, OutboxTask)>,
+    settings: Vec<Arc<RemoteSettings>>,
 }
 
 impl SourceTasks {
@@ -82,6 +84,7 @@ impl SourceTasks {
         }
         for section in &config.sources {
             let settings = Arc::new(RemoteSettings::of(config, section)?);
+            tasks.settings.push(Arc::clone(&settings));
             let wanted = if section.start { Wanted::Run } else { Wanted::Stop };
             if let (Some(bell), Some(queue)) = (parts.outboxes.get(&settings.name), settings.sync_queue) {
                 let control = SourceControl::new(&settings.name, &queue, SourceKind::Outbox, wanted);
@@ -114,6 +117,15 @@ impl SourceTasks {
         sources.add(Arc::clone(&redrive.control));
         tasks.locals.push(redrive);
         Ok((tasks, sources))
+    }
+
+    /// Includes the sources' certificates in reloads and in `status`.
+    pub(super) fn watch_certificates(&self, certificates: &Certificates) {
+        for settings in &self.settings {
+            if let Some(connector) = &settings.connector {
+                certificates.watch(format!("[[source]] {}", settings.name), connector.clone());
+            }
+        }
     }
 
     pub(super) fn start(self, tasks: &Supervisor) {

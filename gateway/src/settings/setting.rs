@@ -77,6 +77,13 @@ impl Setting for SocketAddr {
     }
 }
 
+/// An empty string means `None`.
+impl Setting for Option<SocketAddr> {
+    fn read(value: &DeValue<'_>) -> Result<Self, String> {
+        unless_empty(value, || SocketAddr::read(value))
+    }
+}
+
 impl Setting for PathBuf {
     fn read(value: &DeValue<'_>) -> Result<Self, String> {
         match value {

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use mq_client::Sni;
 use mq_wire::{QMgrName, QName};
 
 use super::section::section;
@@ -21,6 +22,27 @@ section! {
         /// File whose first line is the password, read on every connection. If empty, the MQ_PASSWORD
         /// environment variable is used.
         password_file: Option<PathBuf> = None;
+        /// JSON client channel definition table to use instead of connect. Its entries for queue_manager are
+        /// read at startup.
+        ccdt_file: Option<PathBuf> = None;
+        /// Whether to connect over TLS. A cipher spec, here or in the table, also turns TLS on.
+        tls: bool = false;
+        /// The channel's SSLCIPH. If empty, every supported cipher suite is offered.
+        cipher_spec: String = String::new();
+        /// Pattern that the queue manager's certificate must match, as in SSLPEER. If empty, the certificate
+        /// must name the host.
+        peer_name: String = String::new();
+        /// Name to send as SNI: "channel", as IBM's clients do, or "host".
+        sni: Sni = Sni::Channel;
+        /// CAs that sign the queue manager's certificate. If empty, those of `[tls]` are used, or else the
+        /// system's.
+        ca_file: Option<PathBuf> = None;
+        /// Client certificate. If empty, that of `[tls]` is used, if there is one.
+        cert_file: Option<PathBuf> = None;
+        /// Private key of this source's own certificate. If empty, it is read from cert_file.
+        key_file: Option<PathBuf> = None;
+        /// File whose first line is the password of the PKCS#12 files. If empty, that of `[tls]` is used.
+        key_password_file: Option<PathBuf> = None;
         /// Remote transmission queue to drain. If empty, the gateway name is used.
         transmission_queue: Option<QName> = None;
         /// Remote queue for the sync messages that record the last committed batch. If empty, recovery

@@ -86,28 +86,40 @@ pub(crate) fn change(
     directory: &Path,
     change: impl FnOnce(&mut UserTable) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
+    rewrite(directory, USERS_FILE, || {
+        let mut users = read(directory)?;
+        change(&mut users)?;
+        Ok((format!("{HEAD}{}", toml::to_string(&users)?), ()))
+    })
+}
+
+/// Atomically replaces a private file of the data directory with the text from `make`, which runs under a lock.
+pub(crate) fn rewrite<T>(
+    directory: &Path,
+    name: &str,
+    make: impl FnOnce() -> anyhow::Result<(String, T)>,
+) -> anyhow::Result<T> {
     // Users can be there before the first start.
     fs::DirBuilder::new()
         .recursive(true)
         .mode(0o700)
         .create(directory)
         .with_context(|| format!("cannot create {}", directory.display()))?;
-    let unfinished = directory.join("users.toml.new");
+    let unfinished = directory.join(format!("{name}.new"));
     let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&unfinished);
     let mut file = file.with_context(|| format!("cannot write {}", unfinished.display()))?;
     // Whoever else changes them waits, and then finds that its file has become the real one.
     file.lock()?;
     if !is_still_there(&file, &unfinished) {
-        anyhow::bail!("the users file was changed concurrently; try again");
+        anyhow::bail!("{name} was changed concurrently; try again");
     }
-    let mut users = read(directory)?;
-    change(&mut users)?;
+    let (text, result) = make()?;
     file.set_len(0)?;
-    file.write_all(format!("{HEAD}{}", toml::to_string(&users)?).as_bytes())?;
+    file.write_all(text.as_bytes())?;
     file.sync_all()?;
-    fs::rename(&unfinished, directory.join(USERS_FILE))?;
+    fs::rename(&unfinished, directory.join(name))?;
     File::open(directory)?.sync_all()?;
-    Ok(())
+    Ok(result)
 }
 
 fn is_still_there(file: &File, path: &Path) -> bool {

@@ -1,7 +1,8 @@
-//! `sources list|start|stop|pause|resume|drop`.
+//! `sources list|test|start|stop|pause|resume|drop`.
 
 use clap::{Args, Subcommand, ValueEnum};
 
+use crate::cli::preflight;
 use crate::cli::response::{ReportArgs, ResultArgs};
 use crate::cli::table::{bytes, table_of, time};
 use crate::report::{ClearedOutbox, Operation, SourceAct, SourceReport};
@@ -20,6 +21,8 @@ enum SourcesCommand {
     /// List sources and outboxes with their state
     #[command(after_help = "Example:\n  mqe-gateway sources list --json")]
     List(ReportArgs),
+    /// Check a source's connection, queues, permissions and limits, and print the MQSC that fixes each failure
+    Test(preflight::TestArgs),
     /// Start a source, including one that stopped after an error
     #[command(after_help = "Example:\n  mqe-gateway sources start hq")]
     Start {
@@ -74,6 +77,7 @@ enum Cleared {
 pub(in crate::cli) fn run(args: &SourcesArgs) -> anyhow::Result<()> {
     let (which, act, new_queue_manager, outbox) = match &args.command {
         SourcesCommand::List(output) => return output.print("/sources", |sources: Vec<_>| list(&sources)),
+        SourcesCommand::Test(args) => return preflight::run(args),
         SourcesCommand::Start { which, new_queue_manager, outbox } => {
             let outbox = outbox.map(|outbox| match outbox {
                 Cleared::Drained => ClearedOutbox::Drained,

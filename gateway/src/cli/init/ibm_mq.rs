@@ -1,8 +1,11 @@
 //! Prints the MQSC that prepares an IBM MQ queue manager for a gateway: objects, a channel that admits one user with its
 //! password, and that user's authorities.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use mq_wire::tls::CipherSpec;
+
+use crate::remote::{Endpoint, certificate_files};
 use crate::settings::{Config, MessageContext, SourceSection};
 
 /// The channel and the user, where the configuration names none.
@@ -16,31 +19,31 @@ const DEAD_LETTER_QUEUES: &str = "**.DEAD.LETTER.QUEUE";
 const MESSAGE_BYTES_MAX: u32 = 4_194_304;
 
 /// Returns the commands for each source of a configuration, or for a default source if it has none.
-pub(super) fn commands(config: &Config) -> String {
+pub(super) fn commands(config: &Config) -> anyhow::Result<String> {
     let example = [SourceSection::default()];
     let sources = if config.sources.is_empty() { &example[..] } else { &config.sources };
     let script = |source| {
-        let script = Script::new(config, source);
-        [script.preface(), script.queues(), script.channels(), script.authorities(), script.configuration()]
-            .join("\n")
+        let (script, endpoints) = (Script::new(config, source), Endpoint::all_of(source)?);
+        let (channels, configuration) = (script.channels(&endpoints), script.configuration());
+        Ok([script.preface(), script.queues(), channels, script.authorities(), configuration].join("\n"))
     };
-    sources.iter().map(script).collect::<Vec<_>>().join("\n")
+    Ok(sources.iter().map(script).collect::<anyhow::Result<Vec<_>>>()?.join("\n"))
 }
 
-/// The script for one source.
-struct Script<'a> {
+/// The script for one source. `sources test` prints its commands one by one, as fixes.
+pub(in crate::cli) struct Script<'a> {
     config: &'a Config,
     source: &'a SourceSection,
     /// The transmission queue.
     queue: String,
     /// The queue manager aliases that lead to it.
-    aliases: BTreeSet<String>,
+    pub(in crate::cli) aliases: BTreeSet<String>,
     /// The user, escaped for a quoted MQSC string.
     user: String,
 }
 
 impl<'a> Script<'a> {
-    fn new(config: &'a Config, source: &'a SourceSection) -> Self {
+    pub(in crate::cli) fn new(config: &'a Config, source: &'a SourceSection) -> Self {
         let queue = config.transmission_queue_of(source).to_string();
         let names = config.gateway.aliases.iter().chain([&config.gateway.name]);
         let aliases = names.map(ToString::to_string).filter(|name| *name != queue).collect();
@@ -60,62 +63,113 @@ impl<'a> Script<'a> {
     }
 
     fn queues(&self) -> String {
-        let (gateway, queue) = (self.config.gateway.name, &self.queue);
         let mut out = format!(
-            "* The transmission queue: applications put to QUEUE%DEVICE at queue manager {gateway}.\n\
-             * MAXMSGL includes a header of 428 bytes. Raise it on the queue manager, queue and channel together.\n\
-             DEFINE QLOCAL('{queue}') USAGE(XMITQ) DEFPSIST(YES) PROPCTL(ALL) MAXDEPTH(999999999) \
-             MAXMSGL({MESSAGE_BYTES_MAX}) NOREPLACE\n"
+            "* The transmission queue: applications put to QUEUE%DEVICE at queue manager {}.\n\
+             * MAXMSGL includes a header of 428 bytes. Raise it on the queue manager, queue and channel together.\n",
+            self.config.gateway.name
         );
-        for alias in &self.aliases {
-            out += &format!(
-                "DEFINE QREMOTE('{alias}') RNAME('') RQMNAME('{alias}') XMITQ('{queue}') NOREPLACE\n"
-            );
-        }
+        out += &self.define_transmission_queue();
+        out.extend(self.aliases.iter().map(|alias| self.define_alias(alias)));
         if let Some(sync) = self.source.sync_queue {
-            out += &format!(
-                "* The sync queue records which units of work were committed. Never clear it.\n\
-                 * On z/OS add INDXTYPE(CORRELID).\n\
-                 DEFINE QLOCAL('{sync}') DEFPSIST(YES) SHARE MAXDEPTH(5000) NOREPLACE\n"
-            );
+            out += "* The sync queue records which units of work were committed. Never clear it.\n\
+                    * On z/OS add INDXTYPE(CORRELID).\n";
+            out += &define_sync_queue(sync);
         }
         out
     }
 
-    fn channels(&self) -> String {
-        let user = &self.user;
-        let mut channels: BTreeSet<_> =
-            self.source.connect.0.iter().map(|address| address.channel.to_string()).collect();
+    pub(in crate::cli) fn define_transmission_queue(&self) -> String {
+        format!(
+            "DEFINE QLOCAL('{}') USAGE(XMITQ) DEFPSIST(YES) PROPCTL(ALL) MAXDEPTH(999999999) \
+             MAXMSGL({MESSAGE_BYTES_MAX}) NOREPLACE\n",
+            self.queue
+        )
+    }
+
+    pub(in crate::cli) fn define_alias(&self, alias: &str) -> String {
+        format!("DEFINE QREMOTE('{alias}') RNAME('') RQMNAME('{alias}') XMITQ('{}') NOREPLACE\n", self.queue)
+    }
+
+    fn channels(&self, endpoints: &[Endpoint]) -> String {
+        let mut channels: BTreeMap<_, _> = endpoints
+            .iter()
+            .map(|endpoint| (endpoint.options.channel.to_string(), endpoint.cipher))
+            .collect();
         if channels.is_empty() {
-            channels.insert(CHANNEL.to_owned());
+            channels.insert(CHANNEL.to_owned(), None);
         }
         let mut out = "* The channel admits only the gateway's user, with its password. To admit it from one host only, add\n\
                        * ADDRESS to the USERMAP record. DISCINT ends a connection whose host has vanished.\n"
             .to_owned();
-        for channel in channels {
+        for (channel, cipher) in channels {
+            out += match cipher {
+                Some(_) => {
+                    "* TLS needs a certificate in the queue manager's key repository, and the CA of the gateway's.\n"
+                }
+                None => {
+                    "* This channel sends the password and all messages in clear text. For TLS, set tls = true in the\n\
+                         * source and print this script again.\n"
+                }
+            };
+            out += &self.define_channel(&channel, cipher);
             out += &format!(
-                "DEFINE CHANNEL('{channel}') CHLTYPE(SVRCONN) TRPTYPE(TCP) MCAUSER('*NOACCESS') DISCINT(120) \
-                 MAXMSGL({MESSAGE_BYTES_MAX}) NOREPLACE\n\
-                 SET CHLAUTH('{channel}') TYPE(ADDRESSMAP) ADDRESS('*') USERSRC(NOACCESS) ACTION(REPLACE)\n\
-                 SET CHLAUTH('{channel}') TYPE(USERMAP) CLNTUSER('{user}') USERSRC(MAP) MCAUSER('{user}') \
-                 CHCKCLNT(REQUIRED) ACTION(REPLACE)\n"
+                "SET CHLAUTH('{channel}') TYPE(ADDRESSMAP) ADDRESS('*') USERSRC(NOACCESS) ACTION(REPLACE)\n"
             );
+            out += &self.admit(&channel);
         }
         out
     }
 
+    pub(in crate::cli) fn define_channel(&self, channel: &str, cipher: Option<CipherSpec>) -> String {
+        let tls = cipher.map_or_else(String::new, |cipher| format!("{} ", self.tls_attributes(cipher)));
+        format!(
+            "DEFINE CHANNEL('{channel}') CHLTYPE(SVRCONN) TRPTYPE(TCP) MCAUSER('*NOACCESS') DISCINT(120) \
+             MAXMSGL({MESSAGE_BYTES_MAX}) {tls}NOREPLACE\n"
+        )
+    }
+
+    pub(in crate::cli) fn tls_attributes(&self, cipher: CipherSpec) -> String {
+        let has_certificate = certificate_files(self.config, self.source).cert.is_some();
+        format!("SSLCIPH({cipher}) SSLCAUTH({})", if has_certificate { "REQUIRED" } else { "OPTIONAL" })
+    }
+
+    /// Returns the CHLAUTH record that admits the gateway's user.
+    pub(in crate::cli) fn admit(&self, channel: &str) -> String {
+        let user = &self.user;
+        format!(
+            "SET CHLAUTH('{channel}') TYPE(USERMAP) CLNTUSER('{user}') USERSRC(MAP) MCAUSER('{user}') \
+             CHCKCLNT(REQUIRED) ACTION(REPLACE)\n"
+        )
+    }
+
+    pub(in crate::cli) fn grant(&self, profile: &str, rights: &str) -> String {
+        format!(
+            "SET AUTHREC PROFILE('{profile}') OBJTYPE(QUEUE) PRINCIPAL('{}') AUTHADD({rights})\n",
+            self.user
+        )
+    }
+
+    pub(in crate::cli) fn grant_queue_manager(&self) -> String {
+        format!(
+            "SET AUTHREC OBJTYPE(QMGR) PRINCIPAL('{}') AUTHADD(CONNECT,INQ,SETALL{})\n",
+            self.user,
+            self.set_id()
+        )
+    }
+
+    /// Setting context needs the authority on both the queue manager and the queue.
+    pub(in crate::cli) fn set_id(&self) -> &'static str {
+        if self.source.context == MessageContext::SetIdentity { ",SETID" } else { "" }
+    }
+
     fn authorities(&self) -> String {
-        let Self { queue, user, .. } = self;
-        let grant = |profile: &str, rights: &str| {
-            format!("SET AUTHREC PROFILE('{profile}') OBJTYPE(QUEUE) PRINCIPAL('{user}') AUTHADD({rights})\n")
-        };
-        // Setting context needs the authority on both the queue manager and the queue.
-        let set_id = if self.source.context == MessageContext::SetIdentity { ",SETID" } else { "" };
-        let put = format!("PUT{set_id}");
-        let mut out = format!(
-            "* The gateway's own queues. It puts to the transmission queue when it releases or re-drives a message.\n\
-             SET AUTHREC OBJTYPE(QMGR) PRINCIPAL('{user}') AUTHADD(CONNECT,INQ,SETALL{set_id})\n"
-        );
+        let queue = &self.queue;
+        let grant = |profile: &str, rights: &str| self.grant(profile, rights);
+        let put = format!("PUT{}", self.set_id());
+        let mut out =
+            "* The gateway's own queues. It puts to the transmission queue when it releases or re-drives a message.\n"
+                .to_owned();
+        out += &self.grant_queue_manager();
         out += &grant(queue, &format!("GET,BROWSE,INQ,{put}"));
         out.extend(self.aliases.iter().map(|alias| grant(alias, &put)));
         out.extend(self.source.sync_queue.map(|sync| grant(&sync.to_string(), "PUT,GET,BROWSE,INQ")));
@@ -147,11 +201,17 @@ impl<'a> Script<'a> {
              *   user = \"{}\"\n\
              *   password_file = \"FILE\"\n\
              *   transmission_queue = \"{}\"\n\
-             *   sync_queue = \"{sync}\"\n",
+             *   sync_queue = \"{sync}\"\n\
+             * Then check every object and authority from the gateway's host: mqe-gateway sources test {}\n",
             user_of(self.source),
-            self.queue
+            self.queue,
+            self.config.source_name(self.source)
         )
     }
+}
+
+pub(in crate::cli) fn define_sync_queue(queue: mq_wire::QName) -> String {
+    format!("DEFINE QLOCAL('{queue}') DEFPSIST(YES) SHARE MAXDEPTH(5000) NOREPLACE\n")
 }
 
 fn user_of(source: &SourceSection) -> &str {
@@ -160,7 +220,7 @@ fn user_of(source: &SourceSection) -> &str {
 
 /// Returns the authority profiles for the `may_put` patterns. A pattern is taken over if it is a name or ends in `.*`. A
 /// wider one could cover transmission and command queues, and gives [`APPLICATION_QUEUES`] instead.
-fn application_queues(config: &Config) -> BTreeSet<String> {
+pub(in crate::cli) fn application_queues(config: &Config) -> BTreeSet<String> {
     let classes = config.classes.iter().map(|class| &class.devices).chain([&config.devices]);
     let profile = |pattern: &str| match pattern.strip_suffix(".*").unwrap_or(pattern) {
         stem if stem.contains('*') || stem.split('.').next() == Some("SYSTEM") => {
@@ -184,7 +244,7 @@ mod tests {
                     transmission_queue = 'TO.EAST'\nsync_queue = 'MY.SYNC'\n[devices]\nmay_put = ['METER.*', 'LOG']\n";
         let (config, problems) = Config::parse(Path::new("f.toml"), text);
         assert!(problems.is_empty(), "{problems:?}");
-        let commands = commands(&config);
+        let commands = commands(&config).unwrap();
         for part in [
             "DEFINE QLOCAL('TO.EAST') USAGE(XMITQ)",
             "DEFINE QREMOTE('EAST') RNAME('') RQMNAME('EAST') XMITQ('TO.EAST')",
@@ -201,6 +261,6 @@ mod tests {
             assert!(commands.contains(part), "{part} in:\n{commands}");
         }
         assert!(!commands.contains(APPLICATION_QUEUES));
-        assert!(super::commands(&Config::default()).contains("DEFINE QLOCAL('GATE1') USAGE(XMITQ)"));
+        assert!(super::commands(&Config::default()).unwrap().contains("DEFINE QLOCAL('GATE1') USAGE(XMITQ)"));
     }
 }

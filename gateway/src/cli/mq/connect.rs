@@ -168,14 +168,8 @@ impl AdminConnectArgs {
         let destination = self.channel.destination(&self.service.tls, appl_name, default_channel, q_mgr)?;
         let is_named = self.service.is_named() || self.service.place.is_on_command_line();
         if !self.channel.is_given() && (is_named || self.channel.server().is_none()) {
-            match self.service.upgrade_to_mq() {
-                Ok(stream) => {
-                    return Ok(Connection::over(
-                        tokio::net::TcpStream::from_std(stream)?,
-                        &destination.first.0,
-                    )
-                    .await?);
-                }
+            match self.service.upgrade_to_mq().await {
+                Ok(stream) => return Ok(Connection::over(stream, &destination.first.0).await?),
                 Err(error) if is_named => return Err(error),
                 Err(_) => {}
             }

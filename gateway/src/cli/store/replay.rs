@@ -22,6 +22,9 @@ pub(super) fn apply(plan: &Plan, place: &Place) -> anyhow::Result<Vec<String>> {
         directory.display()
     );
     change_users(plan, &directory)?;
+    for name in &plan.removed_operators {
+        crate::cli::operators::remove(&directory, name)?;
+    }
     let is_running = tools::is_in_use(&directory)?;
     if is_running {
         let service = ServiceArgs::of(None, place);
@@ -74,11 +77,12 @@ fn sentences(plan: &Plan, when: &str) -> Vec<String> {
     for (user, groups) in &plan.users {
         if groups.is_some() { &mut regrouped } else { &mut removed }.push(user);
     }
-    let lists: [(&str, Vec<&String>); 9] = [
+    let lists: [(&str, Vec<&String>); 10] = [
         (&format!("Devices revoked {when}"), revoked),
         (&format!("Devices disabled {when}"), disabled),
         (&format!("Devices enabled {when}"), enabled),
         ("Users removed", removed),
+        ("Operators removed", plan.removed_operators.iter().collect()),
         ("Users whose groups were set", regrouped),
         (
             "Enrol these devices again with their tokens (`devices enrol --file TOKENS`)",

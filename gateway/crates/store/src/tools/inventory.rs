@@ -38,6 +38,7 @@ const INVENTORY: &[(&str, Role)] = &[
     (bodies::DIRECTORY, Role::Store),
     (restore::RESTORED, Role::Store),
     (USERS_FILE, Role::Copied),
+    ("operators.toml", Role::Copied),
     (REPLAY_FILE, Role::Copied),
     (LOCK, Role::Derived),
     ("index", Role::Derived),

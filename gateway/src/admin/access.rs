@@ -1,0 +1,97 @@
+//! Authenticates admin requests by their bearer token, and enforces the operator's role.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use axum::extract::{Request, State};
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use serde_json::Value;
+
+use super::api::Call;
+use super::operators::{Operators, Role};
+use super::routes::Shared;
+use super::token::same_token;
+use super::{OPERATOR_HEADER, Problem};
+use crate::audit::{Entry, Who};
+use crate::system;
+
+/// Routes that need no token.
+const OPEN: [&str; 4] = ["/healthz", "/readyz", "/metrics", "/openapi.json"];
+/// Characters of a claimed name that reach the audit trail.
+const NAME_CHARS_MAX: usize = 64;
+
+/// The owner of a request's token. The data directory's own token has no name.
+#[derive(Debug, Clone)]
+struct Bearer {
+    name: Option<String>,
+    role: Role,
+}
+
+impl Call {
+    pub(super) fn new(shared: &Shared, request: &Request) -> Self {
+        let role = request.extensions().get::<Bearer>().map_or(Role::ReadOnly, |bearer| bearer.role);
+        Self { backend: Arc::clone(&shared.backend), who: who(request), role }
+    }
+
+    /// Refuses a read-only operator, and records the attempt.
+    pub(super) fn require_admin(&self, act: &str) -> Result<(), Problem> {
+        if self.role == Role::Admin {
+            return Ok(());
+        }
+        let why = "this token is read-only, and the request needs the admin role";
+        self.backend.audit().access(&Entry::new(self.who.clone(), act, Value::Null).refused(why));
+        Err(Problem::new(StatusCode::FORBIDDEN, why))
+    }
+}
+
+pub(super) async fn check_token(
+    State(shared): State<Arc<Shared>>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    if OPEN.contains(&request.uri().path()) {
+        return next.run(request).await;
+    }
+    let given = request.headers().get(header::AUTHORIZATION).map(HeaderValue::as_bytes);
+    let why = if given.is_some() { "invalid token" } else { "missing token" };
+    let guess = given.and_then(|value| {
+        let (scheme, token) = value.split_at_checked(7)?;
+        scheme.eq_ignore_ascii_case(b"bearer ").then_some(token)
+    });
+    if let Some(guess) = guess
+        && let Some(bearer) = identify(&shared, guess).await
+    {
+        request.extensions_mut().insert(bearer);
+        return next.run(request).await;
+    }
+    shared.backend.audit().access(&Entry::new(who(&request), "authenticate", Value::Null).refused(why));
+    let detail = format!(
+        "{why}; send an operator's token, or the token from admin.token in the service's data directory, as \
+         `Authorization: Bearer TOKEN`"
+    );
+    ([(header::WWW_AUTHENTICATE, "Bearer")], Problem::new(StatusCode::UNAUTHORIZED, detail)).into_response()
+}
+
+/// Reads the operators for each request, so a removal takes effect at once. While their file is invalid, none is admitted.
+async fn identify(shared: &Shared, guess: &[u8]) -> Option<Bearer> {
+    if same_token(guess, shared.token.as_bytes()) {
+        return Some(Bearer { name: None, role: Role::Admin });
+    }
+    let directory = shared.operators.clone()?;
+    let operators = system::blocking(move || Operators::read(&directory)).await.ok()?;
+    let operators =
+        operators.inspect_err(|error| tracing::warn!("operator tokens are refused: {error:#}")).ok()?;
+    operators.find(guess).map(|(name, role)| Bearer { name: Some(name.to_owned()), role })
+}
+
+fn who(request: &Request) -> Who {
+    let name = request.headers().get(OPERATOR_HEADER).and_then(|name| name.to_str().ok());
+    Who {
+        via: "admin-api",
+        operator: request.extensions().get::<Bearer>().and_then(|bearer| bearer.name.clone()),
+        name: name.map(|name| name.chars().take(NAME_CHARS_MAX).collect()),
+        address: request.extensions().get::<SocketAddr>().map(ToString::to_string),
+    }
+}

@@ -1,0 +1,108 @@
+//! `operators list|add|remove`: named tokens for the admin API. The service need not run; if it does, the next request sees the
+//! change.
+
+use std::io::{self, Write};
+use std::path::Path;
+
+use anyhow::Context;
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+
+use super::place::Place;
+use super::table::table;
+use super::users::check_word;
+use crate::admin::{Operators, Role};
+use crate::audit::{Audit, Entry, Who};
+
+const NAME_BYTES_MAX: usize = 64;
+
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  mqe-gateway operators add ann --role admin > ann.token\n  \
+                        MQE_ADMIN_TOKEN=$(cat ann.token) mqe-gateway status")]
+pub(super) struct OperatorsArgs {
+    #[command(subcommand)]
+    command: OperatorsCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum OperatorsCommand {
+    /// List operators and their roles
+    #[command(after_help = "Example:\n  mqe-gateway operators list --json")]
+    List {
+        #[command(flatten)]
+        place: Place,
+        /// Print the list as JSON
+        #[arg(long)]
+        json: bool,
+    },
+    /// Add an operator and print the token, which cannot be shown again
+    #[command(after_help = "Example:\n  mqe-gateway operators add helpdesk --role read-only")]
+    Add {
+        #[command(flatten)]
+        named: Named,
+        /// What the token allows
+        #[arg(long, value_enum)]
+        role: Role,
+    },
+    /// Remove an operator; the token stops working at once
+    #[command(after_help = "Example:\n  mqe-gateway operators remove ann")]
+    Remove(Named),
+}
+
+#[derive(Debug, Args)]
+struct Named {
+    /// Operator name, as recorded in the audit trail
+    #[arg(value_name = "NAME")]
+    name: String,
+    #[command(flatten)]
+    place: Place,
+}
+
+pub(super) fn run(args: &OperatorsArgs) -> anyhow::Result<()> {
+    match &args.command {
+        OperatorsCommand::List { place, json } => {
+            let operators = Operators::read(&place.directory()?)?;
+            let entries = operators.iter().map(|(name, role)| json!({ "operator": name, "role": role }));
+            let row = |entry: Value| {
+                ["operator", "role"].map(|key| entry[key].as_str().unwrap_or_default().to_owned()).to_vec()
+            };
+            let text = match json {
+                true => format!("{}\n", Value::from_iter(entries)),
+                false => table(&["OPERATOR", "ROLE"], &Vec::from_iter(entries.map(row))),
+            };
+            Ok(io::stdout().write_all(text.as_bytes())?)
+        }
+        OperatorsCommand::Add { named: Named { name, place }, role } => {
+            check_word("operator", name, NAME_BYTES_MAX)?;
+            let directory = place.directory()?;
+            let token = Operators::change(&directory, |operators| operators.add(name, *role))?;
+            record(&directory, "add-operator", json!({ "operator": name, "role": role }))?;
+            Ok(writeln!(io::stdout(), "{token}")?)
+        }
+        OperatorsCommand::Remove(Named { name, place }) => {
+            let directory = place.directory()?;
+            anyhow::ensure!(
+                remove(&directory, name)?,
+                "operator {name} not found in {}",
+                directory.display()
+            );
+            Ok(())
+        }
+    }
+}
+
+/// Removes an operator and records that. Returns whether the operator existed.
+pub(super) fn remove(directory: &Path, name: &str) -> anyhow::Result<bool> {
+    let exists = Operators::read(directory)?.iter().any(|(known, _)| known == name);
+    if !exists || !Operators::change(directory, |operators| Ok(operators.remove(name)))? {
+        return Ok(false);
+    }
+    record(directory, "remove-operator", json!({ "operator": name })).map(|()| true)
+}
+
+fn record(directory: &Path, act: &str, details: Value) -> anyhow::Result<()> {
+    // Only the service rotates the file, because it knows the size limit.
+    Audit::new(directory, u64::MAX)
+        .record_blocking(&Entry::new(Who::this_process(), act, details))
+        .context("the change was made, but could not be recorded in the audit trail")
+}

@@ -1,0 +1,165 @@
+//! Checks TCP, TLS, the channel and the login one by one, so that a failure names its layer.
+
+use mq_client::{ClientError, ConnectOptions, Connection, TlsOptions, Transport};
+use mq_wire::Reason;
+use mq_wire::tls::CipherSpec;
+use mqe_tls::TlsError;
+use tokio::net::TcpStream;
+
+use super::{Outcome, Preflight};
+use crate::remote::{Endpoint, Link};
+
+impl Preflight<'_> {
+    /// Opens a socket. `silence` is the outcome if nothing answers.
+    pub(super) async fn reach(&mut self, endpoint: &Endpoint, silence: Outcome) -> Option<TcpStream> {
+        let (ConnectOptions { host, port, connect_timeout, .. }, _) = self.settings.connect_options(endpoint);
+        let connected =
+            tokio::time::timeout(connect_timeout, TcpStream::connect((host.as_str(), port))).await;
+        match connected.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+            Ok(socket) => {
+                self.ok("TCP", format!("connected to {endpoint}"));
+                // Without it the checks are slower, but they work.
+                let _ = socket.set_nodelay(true);
+                Some(socket)
+            }
+            Err(error) => {
+                let fix = format!(
+                    "* Check the host name and any firewall. If the queue manager has no listener on this port:\n\
+                     DEFINE LISTENER('MQE.{port}') TRPTYPE(TCP) PORT({port}) CONTROL(QMGR) NOREPLACE\n\
+                     START LISTENER('MQE.{port}')"
+                );
+                self.report(silence, "TCP", format!("cannot reach {endpoint}: {error}"), &fix);
+                None
+            }
+        }
+    }
+
+    pub(super) async fn log_in(&mut self, endpoint: &Endpoint, socket: TcpStream) -> Option<Link> {
+        let (options, tls) = self.settings.connect_options(endpoint);
+        let mut stream = self.secure(socket, &options, tls.as_ref()).await?;
+        if let Some(trace) = &self.trace {
+            stream = Box::new(trace.record(stream));
+        }
+        let mut connected = Connection::over(stream, &options).await;
+        let is_ascii = options.password.as_ref().is_none_or(|password| password.as_bytes().is_ascii());
+        if !is_ascii && connected.as_ref().is_err_and(|error| error.reason() == Reason::NOT_AUTHORIZED) {
+            // A source tries such a password in a second encoding.
+            connected = Connection::connect_with(&options, tls.as_ref()).await;
+        }
+        let connection = connected.inspect_err(|error| self.refused(endpoint, error)).ok()?;
+        let terms = connection.terms();
+        let user = if options.user.is_empty() {
+            "without a user".to_owned()
+        } else {
+            format!("as {}", options.user)
+        };
+        self.ok("login", format!("connected {user}, protocol level {}", terms.fap_level));
+        match Link::introduced(connection, endpoint.to_string()).await {
+            Ok(link) => match self.settings.q_mgr.filter(|wanted| *wanted != link.q_mgr) {
+                None => return Some(link),
+                Some(wanted) => {
+                    let detail = format!("it is {}, not {wanted}", link.q_mgr);
+                    self.report(
+                        Outcome::Failed,
+                        "queue manager",
+                        detail,
+                        "* Correct queue_manager in the source.",
+                    );
+                }
+            },
+            Err(why) => {
+                self.report(Outcome::Failed, "queue manager", why, &self.script.grant_queue_manager())
+            }
+        }
+        None
+    }
+
+    async fn secure(
+        &mut self,
+        socket: TcpStream,
+        options: &ConnectOptions,
+        tls: Option<&TlsOptions>,
+    ) -> Option<Box<dyn Transport>> {
+        let Some(tls) = tls else {
+            let detail = "not used, so the password and all messages cross the network in clear text";
+            let fix = format!(
+                "* To use it, set tls = true in the source, and:\n{}",
+                self.alter_tls(options, CipherSpec::ANY)
+            );
+            self.report(Outcome::Warning, "TLS", detail, &fix);
+            return Some(Box::new(socket));
+        };
+        match tls.handshake(socket, &options.host, options.channel, options.connect_timeout).await {
+            Ok(stream) => {
+                let cipher = CipherSpec::of_suite(stream.cipher_suite()).unwrap_or(tls.cipher);
+                let peer = stream
+                    .peer()
+                    .map(|peer| format!(", {}, valid until {}", peer.subject, peer.expiry_date()));
+                self.ok("TLS", format!("{cipher}{}", peer.unwrap_or_default()));
+                Some(Box::new(stream))
+            }
+            Err(error) => {
+                let fix = self.tls_fix(options, tls.cipher, &error);
+                self.report(Outcome::Failed, "TLS", error, &fix);
+                None
+            }
+        }
+    }
+
+    fn alter_tls(&self, options: &ConnectOptions, cipher: CipherSpec) -> String {
+        format!(
+            "ALTER CHANNEL('{}') CHLTYPE(SVRCONN) {}",
+            options.channel,
+            self.script.tls_attributes(cipher)
+        )
+    }
+
+    fn tls_fix(&self, options: &ConnectOptions, cipher: CipherSpec, error: &TlsError) -> String {
+        if let TlsError::Certificate(_) = error {
+            return "* Set ca_file in the source to the CA of the queue manager's certificate. If that certificate does not\n\
+                    * name the host, set peer_name. If a router answered instead of the queue manager, try another sni."
+                .to_owned();
+        }
+        format!(
+            "* The queue manager's key repository needs its own certificate, and the CA of the source's cert_file.\n\
+             DISPLAY QMGR SSLKEYR CERTLABL\n{}\nREFRESH SECURITY TYPE(SSL)",
+            self.alter_tls(options, cipher)
+        )
+    }
+
+    /// Reports why the channel did not start or the login failed.
+    fn refused(&mut self, endpoint: &Endpoint, error: &ClientError) {
+        let (options, cipher) = (&endpoint.options, endpoint.cipher);
+        let channel = options.channel.to_string();
+        let (check, fix) = match (error, error.reason()) {
+            // TLS 1.3 reports a refused client certificate only after the handshake.
+            (ClientError::Tls { source, .. }, _) => {
+                ("TLS", self.tls_fix(options, cipher.unwrap_or(CipherSpec::ANY), source))
+            }
+            (_, Reason::UNKNOWN_CHANNEL_NAME) => {
+                ("channel", self.script.define_channel(&channel, cipher) + &self.script.admit(&channel))
+            }
+            (_, Reason::Q_MGR_NAME_ERROR) => {
+                ("queue manager", "* Correct queue_manager in the source.".to_owned())
+            }
+            (_, Reason::NOT_AUTHORIZED) => {
+                let advice = "* The queue manager's error log gives the cause. Check user and password_file in the source.\n\
+                              * If they are right, a CHLAUTH record blocks the user, or the user may not connect:\n";
+                ("login", [advice, &self.script.admit(&channel), &self.script.grant_queue_manager()].concat())
+            }
+            (_, Reason::CHANNEL_NOT_AVAILABLE | Reason::MAX_CONNS_LIMIT_REACHED) => {
+                let advice = "* The channel is stopped, or has too many instances. A source needs two.";
+                ("channel", format!("{advice}\nDISPLAY CHSTATUS('{channel}')\nSTART CHANNEL('{channel}')"))
+            }
+            _ => {
+                let advice = "* The channel must be a SVRCONN. If it has an SSLCIPH, set the same cipher_spec in the source;\n\
+                              * if it has none, the source must not use TLS. The queue manager's error log has more.";
+                (
+                    "channel",
+                    format!("{advice}\nDISPLAY CHANNEL('{channel}') CHLTYPE SSLCIPH SSLCAUTH SSLPEER"),
+                )
+            }
+        };
+        self.report(Outcome::Failed, check, error, &fix);
+    }
+}

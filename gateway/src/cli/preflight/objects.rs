@@ -1,0 +1,329 @@
+//! Checks the queues, permissions and limits that a source and its outbox need.
+//!
+//! Queues are only opened and inquired. The one message that is put goes to the sync queue, and is backed out.
+
+use mq_client::ClientError;
+use mq_wire::{
+    Chars, CloseOptions, CorrelId, GetOptions, MatchOptions, Mqgmo, Mqmd, Mqod, Mqpmo, ObjectName,
+    ObjectType, OpenOptions, Persistence, PutOptions, QName, Reason, Selector,
+};
+
+use super::{Outcome, Preflight};
+use crate::cli::init::ibm_mq::{application_queues, define_sync_queue};
+use crate::remote::{Endpoint, Link};
+use crate::settings::MessageContext;
+
+/// MQUS_TRANSMISSION.
+const USAGE_TRANSMISSION: i32 = 1;
+/// The put and the get of the sync message count against MAXUMSGS.
+const SYNC_MESSAGES: u32 = 2;
+/// IBM's default MAXDEPTH, which an outage of the gateway soon exceeds.
+const SHALLOW_DEPTH: i32 = 5000;
+/// No sync message has this CorrelId.
+const PROBE: CorrelId = CorrelId(*b"MQE.PREFLIGHT.PROBE.....");
+
+/// The connection is gone, so no further check can run.
+type Checked = Result<(), ClientError>;
+
+impl Preflight<'_> {
+    pub(super) async fn check_objects(&mut self, endpoint: &Endpoint, mut link: Link) {
+        let checks = async {
+            self.queue_manager(&mut link).await?;
+            self.transmission_queue(&mut link, endpoint).await?;
+            self.dead_letter_queue(&mut link).await?;
+            self.destinations(&mut link).await?;
+            self.sync_queue(&mut link).await
+        };
+        match checks.await {
+            // No unit of work is open, so MQDISC commits nothing, and its outcome does not matter.
+            Ok(()) => drop(link.connection.disconnect().await),
+            Err(error) => {
+                self.report(Outcome::Failed, "connection", error, "* See the queue manager's error log.")
+            }
+        }
+    }
+
+    async fn queue_manager(&mut self, link: &mut Link) -> Checked {
+        let od = Mqod { object_type: ObjectType::Q_MGR, ..Mqod::default() };
+        let selectors =
+            [Selector::IA_COMMAND_LEVEL, Selector::IA_CODED_CHAR_SET_ID, Selector::IA_MAX_UNCOMMITTED_MSGS];
+        let [level, ccsid, uncommitted_max] = inquire(link, od, selectors).await?;
+        self.ok(
+            "queue manager",
+            format!("{} ({}), command level {level}, CCSID {ccsid}", link.q_mgr, link.q_mgr_id),
+        );
+        let needed = self.source.batch_messages_max + SYNC_MESSAGES;
+        let detail = format!("MAXUMSGS is {uncommitted_max}, and a batch needs {needed} plus its reports");
+        let fix = format!("ALTER QMGR MAXUMSGS({})", (2 * needed).max(10_000));
+        self.expect(
+            i64::from(uncommitted_max) >= needed.into(),
+            Outcome::Warning,
+            "batch size",
+            detail,
+            &fix,
+        );
+        Ok(())
+    }
+
+    async fn transmission_queue(&mut self, link: &mut Link, endpoint: &Endpoint) -> Checked {
+        let queue = self.settings.queue;
+        let check = &format!("transmission queue {queue}");
+        let grant =
+            self.script.grant(&queue.to_string(), &format!("GET,BROWSE,INQ,PUT{}", self.script.set_id()));
+        let define = self.script.define_transmission_queue() + &grant;
+        let options = OpenOptions::BROWSE | OpenOptions::INQUIRE | OpenOptions::OUTPUT;
+        if !self.can_open(link, check, (named(queue), options), &define, &grant).await? {
+            return Ok(());
+        }
+        match try_open(link, named(queue), OpenOptions::INPUT_EXCLUSIVE).await? {
+            Ok(()) => self.ok(check, "can be opened for exclusive input"),
+            Err(error) if error.reason() == Reason::OBJECT_IN_USE => {
+                let detail = "in use, which is expected only if this gateway is running";
+                self.report(
+                    Outcome::Warning,
+                    check,
+                    detail,
+                    &format!("DISPLAY QSTATUS('{queue}') TYPE(HANDLE) ALL"),
+                );
+            }
+            Err(error) => self.report(Outcome::Failed, check, error, &grant),
+        }
+        let selectors = [
+            Selector::IA_USAGE,
+            Selector::IA_INHIBIT_GET,
+            Selector::IA_INHIBIT_PUT,
+            Selector::IA_MAX_Q_DEPTH,
+            Selector::IA_MAX_MSG_LENGTH,
+        ];
+        let [usage, no_get, no_put, depth_max, length_max] = inquire(link, named(queue), selectors).await?;
+        let alter = |attributes: &str| format!("ALTER QLOCAL('{queue}') {attributes}");
+        let is_usable = usage == USAGE_TRANSMISSION && no_get == 0 && no_put == 0;
+        let attributes = "USAGE(XMITQ) GET(ENABLED) PUT(ENABLED)";
+        let detail = format!("{} {attributes}", if is_usable { "has" } else { "must be a local queue with" });
+        self.expect(is_usable, Outcome::Failed, check, detail, &alter(attributes));
+        let detail = format!("holds {depth_max} messages while the gateway is down");
+        self.expect(
+            depth_max > SHALLOW_DEPTH,
+            Outcome::Warning,
+            check,
+            detail,
+            &alter("MAXDEPTH(999999999)"),
+        );
+        let channel_max = link.connection.max_msg_length();
+        let detail =
+            format!("the transmission queue takes {length_max} bytes, and the channel {channel_max}");
+        let fix = format!(
+            "* A message that the channel cannot carry blocks the queue.\n\
+             ALTER CHANNEL('{}') CHLTYPE(SVRCONN) MAXMSGL({length_max})",
+            endpoint.options.channel
+        );
+        self.expect(
+            i64::from(length_max) <= channel_max.into(),
+            Outcome::Warning,
+            "message length",
+            detail,
+            &fix,
+        );
+        for alias in self.script.aliases.clone() {
+            let od = Mqod {
+                object_q_mgr_name: alias.parse().unwrap_or_default(),
+                ..named(QName(Chars::cut("ANY")))
+            };
+            let grant = self.script.grant(&alias, &format!("PUT{}", self.script.set_id()));
+            let define = self.script.define_alias(&alias) + &grant;
+            self.can_open(link, &format!("alias {alias}"), (od, OpenOptions::OUTPUT), &define, &grant)
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn dead_letter_queue(&mut self, link: &mut Link) -> Checked {
+        let Some(queue) = self.settings.dead_letter_queue.or(link.dead_letter_queue) else {
+            let fix =
+                "* Or set dead_letter_queue in the source.\nALTER QMGR DEADQ('SYSTEM.DEAD.LETTER.QUEUE')";
+            self.report(Outcome::Failed, "dead-letter queue", "the queue manager has none", fix);
+            return Ok(());
+        };
+        let check = &format!("dead-letter queue {queue}");
+        let grant = self.script.grant(&queue.to_string(), "PUT,SETALL") + &self.script.grant_queue_manager();
+        let define = format!("DEFINE QLOCAL('{queue}') DEFPSIST(YES) NOREPLACE\n{grant}");
+        if self.can_open(link, check, (named(queue), OpenOptions::OUTPUT), &define, &grant).await?
+            && try_open(link, named(queue), OpenOptions::OUTPUT | OpenOptions::SET_ALL_CONTEXT)
+                .await?
+                .is_err()
+        {
+            self.report(Outcome::Warning, check, "dead letters will lose their original context", &grant);
+        }
+        Ok(())
+    }
+
+    /// Checks the queues that `may_put` names exactly.
+    async fn destinations(&mut self, link: &mut Link) -> Checked {
+        let mut options = OpenOptions::OUTPUT;
+        options.set(OpenOptions::SET_IDENTITY_CONTEXT, self.settings.context == MessageContext::SetIdentity);
+        for profile in application_queues(self.config) {
+            let check = &format!("device puts to {profile}");
+            let grant = self.script.grant(&profile, &format!("PUT{}", self.script.set_id()));
+            let Ok(queue) = QName::new(&profile) else {
+                let detail = "not checked, because may_put gives a pattern; each queue needs this authority";
+                self.report(Outcome::Warning, check, detail, &grant);
+                continue;
+            };
+            let (outcome, detail, fix) = match try_open(link, named(queue), options).await? {
+                Ok(()) => (Outcome::Ok, "can be opened".to_owned(), String::new()),
+                // may_put also covers the embedded queue manager, other sources and other devices.
+                Err(error) if error.reason() == Reason::UNKNOWN_OBJECT_NAME => (
+                    Outcome::Warning,
+                    error.to_string(),
+                    format!("DEFINE QLOCAL('{queue}') NOREPLACE\n{grant}"),
+                ),
+                Err(error) => {
+                    (Outcome::Failed, error.to_string(), grant + &self.script.grant_queue_manager())
+                }
+            };
+            self.report(outcome, check, detail, &fix);
+        }
+        Ok(())
+    }
+
+    async fn sync_queue(&mut self, link: &mut Link) -> Checked {
+        let Some(queue) = self.settings.sync_queue else {
+            let detail = "none is configured, so devices cannot put to this queue manager";
+            self.report(Outcome::Warning, "sync queue", detail, "* Set sync_queue in the source.");
+            return Ok(());
+        };
+        let check = &format!("sync queue {queue}");
+        let grant = self.script.grant(&queue.to_string(), "PUT,GET,BROWSE,INQ");
+        let options =
+            OpenOptions::INPUT_SHARED | OpenOptions::OUTPUT | OpenOptions::BROWSE | OpenOptions::INQUIRE;
+        if !self
+            .can_open(link, check, (named(queue), options), &(define_sync_queue(queue) + &grant), &grant)
+            .await?
+        {
+            return Ok(());
+        }
+        let [is_shared] = inquire(link, named(queue), [Selector::IA_SHAREABILITY]).await?;
+        let handle = link.connection.open(named(queue), options).await?.handle;
+        let probed = refusal(self.probe(link, handle).await)?;
+        link.connection.back().await?;
+        let fix = format!("ALTER QLOCAL('{queue}') SHARE PUT(ENABLED) GET(ENABLED) MAXDEPTH(5000)");
+        match probed {
+            Ok(()) if is_shared == 0 => {
+                self.report(
+                    Outcome::Failed,
+                    check,
+                    "is NOSHARE, but the source and its outbox both open it",
+                    &fix,
+                );
+            }
+            Ok(()) => self.ok(check, "a persistent test message was put and backed out"),
+            Err(error) => self.report(Outcome::Failed, check, error, &fix),
+        }
+        Ok(())
+    }
+
+    /// Puts and gets under syncpoint with each kind of call that the source is configured to use. The caller backs out.
+    async fn probe(&mut self, link: &mut Link, handle: i32) -> Checked {
+        let connection = &mut link.connection;
+        let md = Mqmd { persistence: Persistence::PERSISTENT, correl_id: PROBE, ..Mqmd::default() };
+        let pmo = |more| Mqpmo {
+            options: PutOptions::SYNCPOINT | PutOptions::NEW_MSG_ID | more,
+            ..Mqpmo::default()
+        };
+        let gmo = Mqgmo {
+            version: 2,
+            options: GetOptions::SYNCPOINT,
+            match_options: MatchOptions::CORREL_ID,
+            ..Mqgmo::default()
+        };
+        connection.put(handle, md.clone(), pmo(PutOptions::empty()), "test".into()).await?;
+        connection.get_whole(handle, md.clone(), gmo.clone()).await?;
+        if self.settings.asynchronous_puts {
+            let put =
+                connection.put(handle, md.clone(), pmo(PutOptions::ASYNC_RESPONSE), "test".into()).await?;
+            let works = !put.answered && connection.stat().await.is_ok_and(|puts| puts.successes == 1);
+            let detail = if works { "MQSTAT counted the test put" } else { "not confirmed by MQSTAT" };
+            let fix = "* Set asynchronous_puts = false in the source.";
+            self.expect(works, Outcome::Warning, "asynchronous puts", detail, fix);
+        }
+        if self.settings.pipelined_gets {
+            let outcomes = connection.get_pipelined(handle, md, gmo, 16, 3).await;
+            let error = outcomes.and_then(|all| all.into_iter().collect::<Result<Vec<_>, _>>()).err();
+            let detail =
+                error.as_ref().map_or_else(|| "three gets were answered".to_owned(), ToString::to_string);
+            let fix = "* Set pipelined_gets = false in the source.";
+            self.expect(error.is_none(), Outcome::Failed, "pipelined gets", detail, fix);
+        }
+        Ok(())
+    }
+
+    /// Reports whether an object can be opened, with `define` as the fix if it is missing and `grant` if it is forbidden.
+    async fn can_open(
+        &mut self,
+        link: &mut Link,
+        check: &str,
+        (od, options): (Mqod, OpenOptions),
+        define: &str,
+        grant: &str,
+    ) -> Result<bool, ClientError> {
+        let name = od.object_name;
+        let Err(error) = try_open(link, od, options).await? else {
+            self.ok(check, "can be opened");
+            return Ok(true);
+        };
+        let fix = match error.reason() {
+            Reason::UNKNOWN_OBJECT_NAME | Reason::UNKNOWN_REMOTE_Q_MGR => define.to_owned(),
+            Reason::NOT_AUTHORIZED => grant.to_owned(),
+            Reason::OBJECT_IN_USE => format!("ALTER QLOCAL('{name}') SHARE"),
+            _ => format!(
+                "* Compare the definition with the output of `mqe-gateway init --ibm-mq`.\nDISPLAY QUEUE('{name}') ALL"
+            ),
+        };
+        self.report(Outcome::Failed, check, error, &fix);
+        Ok(false)
+    }
+
+    /// Reports a check as passed if `holds`, and otherwise with this outcome and its fix.
+    fn expect(
+        &mut self,
+        holds: bool,
+        otherwise: Outcome,
+        check: &str,
+        detail: impl std::fmt::Display,
+        fix: &str,
+    ) {
+        if holds { self.ok(check, detail) } else { self.report(otherwise, check, detail, fix) }
+    }
+}
+
+fn named(queue: QName) -> Mqod {
+    Mqod { object_name: ObjectName::from(queue), ..Mqod::default() }
+}
+
+/// Separates a refused call, which is the inner error, from a broken connection.
+fn refusal<T>(outcome: Result<T, ClientError>) -> Result<Result<T, ClientError>, ClientError> {
+    match outcome {
+        Err(error) if error.is_broken() => Err(error),
+        outcome => Ok(outcome),
+    }
+}
+
+/// Opens an object and closes it again. The inner error is a refusal.
+async fn try_open(link: &mut Link, od: Mqod, options: OpenOptions) -> Result<Checked, ClientError> {
+    match refusal(link.connection.open(od, options).await)? {
+        Ok(opened) => link.connection.close(opened.handle, CloseOptions::empty()).await.map(|_| Ok(())),
+        Err(error) => Ok(Err(error)),
+    }
+}
+
+/// Returns integer attributes. One that does not apply to the object is negative.
+async fn inquire<const N: usize>(
+    link: &mut Link,
+    od: Mqod,
+    selectors: [Selector; N],
+) -> Result<[i32; N], ClientError> {
+    let handle = link.connection.open(od, OpenOptions::INQUIRE).await?.handle;
+    let found = link.connection.inquire(handle, selectors.to_vec(), 0).await?;
+    link.connection.close(handle, CloseOptions::empty()).await?;
+    Ok(std::array::from_fn(|index| found.ints.get(index).copied().unwrap_or(-1)))
+}

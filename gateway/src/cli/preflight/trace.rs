@@ -1,0 +1,153 @@
+//! Records the segments of a connection as text, after decryption. Segments that can carry credentials are named but not shown.
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::path::Path;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll, ready};
+use std::time::Instant;
+
+use anyhow::Context as _;
+use mq_client::Transport;
+use mq_wire::{SegmentHeader, SegmentType};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use crate::clock;
+
+const SEGMENT_BYTES_MAX: usize = 32_766;
+/// Bytes shown of a reply that is not MQ: enough to recognise HTTP or TLS.
+const FOREIGN_BYTES_MAX: usize = 16;
+const LINE_BYTES: usize = 32;
+const WITHHELD: [SegmentType; 3] = [SegmentType::USERID, SegmentType::CONAUTH_INFO, SegmentType::SECURITY];
+
+/// A trace file, or the error that ended its writing. Clones share it.
+#[derive(Debug, Clone)]
+pub(super) struct Trace {
+    file: Arc<Mutex<io::Result<File>>>,
+    begun: Instant,
+}
+
+impl Trace {
+    pub(super) fn create(path: &Path) -> anyhow::Result<Self> {
+        let file = File::create_new(path).with_context(|| format!("cannot create {}", path.display()))?;
+        let trace = Self { file: Arc::new(Mutex::new(Ok(file))), begun: clock::now().instant };
+        trace.note(&format!(
+            "mqe-gateway {}\nThis trace has the names of hosts, users and objects, but no password, key or application message.",
+            env!("CARGO_PKG_VERSION")
+        ));
+        Ok(trace)
+    }
+
+    /// Appends lines as comments.
+    pub(super) fn note(&self, text: &str) {
+        self.write(&text.lines().map(|line| format!("# {line}\n")).collect::<String>());
+    }
+
+    /// Returns a stream that passes everything on and records it.
+    pub(super) fn record(&self, stream: Box<dyn Transport>) -> impl Transport + use<> {
+        let side = |direction| Side { trace: self.clone(), direction, pending: Some(Vec::new()) };
+        Recorded { stream, sent: side("sent"), received: side("received") }
+    }
+
+    /// Returns the first write error, if there was one.
+    pub(super) fn finish(&self) -> io::Result<()> {
+        let file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
+        file.as_ref().map(drop).map_err(|error| io::Error::new(error.kind(), error.to_string()))
+    }
+
+    fn write(&self, text: &str) {
+        let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Ok(Err(error)) = file.as_mut().map(|file| file.write_all(text.as_bytes())) {
+            *file = Err(error);
+        }
+    }
+}
+
+/// One direction of a connection.
+#[derive(Debug)]
+struct Side {
+    trace: Trace,
+    direction: &'static str,
+    /// The start of the next segment, or `None` once the stream has turned out not to be MQ.
+    pending: Option<Vec<u8>>,
+}
+
+impl Side {
+    fn passed(&mut self, bytes: &[u8]) {
+        let Some(mut pending) = self.pending.take() else { return };
+        pending.extend_from_slice(bytes);
+        loop {
+            let (header, length) = match SegmentHeader::peek(&pending, SEGMENT_BYTES_MAX) {
+                Ok(Some((header, length))) if length <= pending.len() => (header, length),
+                Ok(_) => break,
+                Err(_) => {
+                    return self.show(
+                        "bytes that are not a segment",
+                        &pending[..pending.len().min(FOREIGN_BYTES_MAX)],
+                    );
+                }
+            };
+            let name = header.segment_type.name().unwrap_or("an unknown segment");
+            if WITHHELD.contains(&header.segment_type) {
+                // Even the length would tell that of the password.
+                self.show(&format!("{name} (withheld)"), &[]);
+            } else {
+                self.show(name, &pending[..length]);
+            }
+            pending.drain(..length);
+        }
+        self.pending = Some(pending);
+    }
+
+    fn show(&self, what: &str, bytes: &[u8]) {
+        let seconds = clock::now().instant.duration_since(self.trace.begun).as_secs_f64();
+        let mut text = format!("{seconds:.3} {} {what}\n", self.direction);
+        for line in bytes.chunks(LINE_BYTES) {
+            let shown = line.iter().map(|byte| if byte.is_ascii_graphic() { char::from(*byte) } else { '.' });
+            text += &format!(
+                "    {:width$}  {}\n",
+                hex::encode(line),
+                String::from_iter(shown),
+                width = 2 * LINE_BYTES
+            );
+        }
+        self.trace.write(&text);
+    }
+}
+
+#[derive(Debug)]
+struct Recorded {
+    stream: Box<dyn Transport>,
+    sent: Side,
+    received: Side,
+}
+
+impl AsyncRead for Recorded {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
+        ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?;
+        self.received.passed(&buffer.filled()[before..]);
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for Recorded {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let written = ready!(Pin::new(&mut self.stream).poll_write(cx, bytes))?;
+        self.sent.passed(&bytes[..written]);
+        Poll::Ready(Ok(written))
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}

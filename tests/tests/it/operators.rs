@@ -1,0 +1,133 @@
+//! Who may use the admin API: named operators and their roles, TLS, and the separate listener for monitoring.
+
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::process::Command;
+use std::time::Duration;
+
+use integration_tests::linked::app;
+use integration_tests::service::{Service, free_address};
+use integration_tests::wait;
+use pretty_assertions::assert_eq;
+use serde_json::Value;
+
+use crate::{GATEWAY, refused, tool};
+
+const TIME: Duration = Duration::from_secs(30);
+
+fn add(service: &Service, name: &str, role: &str) -> String {
+    tool(service, &["operators", "add", name, "--role", role]).trim().to_owned()
+}
+
+/// Returns the status of a request. A body makes it a POST.
+fn status(address: SocketAddr, token: &str, path: &str, body: &str) -> u16 {
+    let mut stream = TcpStream::connect(address).unwrap();
+    let method = if body.is_empty() { "GET" } else { "POST" };
+    let request = format!(
+        "{method} {path} HTTP/1.0\r\nAuthorization: Bearer {token}\r\nMqe-Operator: mallory\r\n\
+         Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
+        body.len()
+    );
+    stream.write_all(request.as_bytes()).unwrap();
+    let mut head = [0; 12];
+    stream.read_exact(&mut head).unwrap();
+    String::from_utf8_lossy(&head[9..]).parse().unwrap()
+}
+
+/// Returns the operator of the last audit line for an act.
+fn operator_of(service: &Service, file: &str, act: &str) -> Value {
+    wait::until(act, TIME, || {
+        let text = std::fs::read_to_string(service.data().join(file)).ok()?;
+        let mut lines = text.lines().rev().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+        lines.find(|line| line["act"] == act).map(|line| line["who"]["operator"].clone())
+    })
+}
+
+#[test]
+fn roles_are_enforced_and_audited_and_changes_need_no_restart() {
+    let service = Service::start(GATEWAY);
+    let (reader, admin) = (add(&service, "helpdesk", "read-only"), add(&service, "ann", "admin"));
+    assert_eq!(
+        tool(&service, &["operators", "list"]),
+        "OPERATOR  ROLE\nann       admin\nhelpdesk  read-only\n"
+    );
+    assert!(refused(&service, &["operators", "add", "ann", "--role", "admin"]).contains("already exists"));
+    let ask = |token: &str, path: &str, body: &str| status(service.admin(), token, path, body);
+    for (path, body, as_reader, as_admin) in [
+        ("/v1/status", "", 200, 200),
+        ("/v1/mqsc", r#"{"command":"DISPLAY QLOCAL(*)"}"#, 200, 200),
+        ("/v1/mqsc", r#"{"command":"DEFINE QLOCAL(NEW)"}"#, 403, 200),
+        ("/v1/operate", r#"{"do":"add-device","device":"PUMP7"}"#, 403, 200),
+        ("/v1/devices/PUMP7/messages", "", 200, 200),
+        ("/v1/devices/NOBODY/messages/1-1", "", 403, 404),
+        ("/v1/store/backup", r#"{"to":"relative"}"#, 403, 400),
+        ("/v1/clock/accept", "{}", 403, 409),
+        ("/v1/mq", "", 403, 400),
+    ] {
+        assert_eq!(
+            [ask(&reader, path, body), ask(&admin, path, body)],
+            [as_reader, as_admin],
+            "{path} {body}"
+        );
+    }
+    assert_eq!(operator_of(&service, "audit.jsonl", "add-device"), "ann");
+    assert_eq!(operator_of(&service, "audit-access.jsonl", "operate"), "helpdesk");
+
+    tool(&service, &["operators", "remove", "ann"]);
+    assert_eq!([ask(&admin, "/v1/status", ""), ask(&reader, "/v1/status", "")], [401, 200]);
+    for file in ["operators.toml", "audit.jsonl", "audit-access.jsonl"] {
+        let text = std::fs::read_to_string(service.data().join(file)).unwrap();
+        assert!(!text.contains(&reader) && !text.contains(&admin), "{file}");
+    }
+    std::fs::write(service.data().join("operators.toml"), "[damaged").unwrap();
+    assert_eq!(ask(&reader, "/v1/status", ""), 401);
+    assert_eq!(service.get("/status").0, 200);
+}
+
+#[test]
+fn a_restore_brings_operators_back_and_the_replay_removes_those_removed_since() {
+    let service = Service::start(GATEWAY);
+    for name in ["ann", "bob"] {
+        add(&service, name, "admin");
+    }
+    tool(&service, &["store", "backup", "backup"]);
+    tool(&service, &["operators", "remove", "bob"]);
+    let restored = Service::prepare(GATEWAY);
+    let [backup, old] =
+        [service.folder().join("backup"), service.data()].map(|path| path.display().to_string());
+    tool(&restored, &["store", "restore", &backup, "--replay", &old]);
+    assert_eq!(tool(&restored, &["operators", "list"]), "OPERATOR  ROLE\nann       admin\n");
+}
+
+#[test]
+fn the_admin_listener_requires_tls_and_the_monitoring_listener_serves_nothing_else() {
+    let monitoring = free_address();
+    let mut service = Service::prepare(GATEWAY).with_config(&format!(
+        "[tls]\ncert_file = 'own/server.pem'\nkey_file = 'own/server.key'\n\
+         [admin]\ntls = true\nclient_ca_file = 'own/ca.pem'\nmonitoring_listen = '{monitoring}'\n"
+    ));
+    for directory in ["own", "other"] {
+        let made =
+            Command::new(GATEWAY).args(["gen-certs", directory]).current_dir(service.folder()).output();
+        assert!(made.unwrap().status.success());
+    }
+    service.restart();
+    app(&service).put_one("DEV.QUEUE.1", "", "over the upgraded connection").unwrap();
+    let with =
+        |args: &[&'static str]| [args, &["--cert", "own/client.pem", "--key", "own/client.key"]].concat();
+    assert!(tool(&service, &with(&["status", "--ca", "own/ca.pem"])).contains("QM1"));
+    assert!(tool(&service, &with(&["status", "--config", "under-test.toml"])).contains("QM1"));
+    assert!(tool(&service, &with(&["amqsbcg", "DEV.QUEUE.1", "--ca", "own/ca.pem"])).contains("over the"));
+    for (args, expected) in [
+        (vec!["status"], "this listener requires TLS"),
+        (vec!["status", "--ca", "own/ca.pem"], "requires a client certificate"),
+        (with(&["status", "--ca", "other/ca.pem"]), "not signed by a trusted CA"),
+    ] {
+        let error = refused(&service, &args);
+        assert!(error.contains(expected), "{args:?}: {error}");
+    }
+
+    let token = std::fs::read_to_string(service.data().join("admin.token")).unwrap();
+    let paths = ["/healthz", "/readyz", "/metrics", "/v1/status", "/openapi.json"];
+    assert_eq!(paths.map(|path| status(monitoring, token.trim(), path, "")), [200, 200, 200, 404, 404]);
+}
