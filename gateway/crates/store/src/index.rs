@@ -1,345 +1,290 @@
-//! The derived index, in sled: entries of owners for whom memory has no room.
+//! The queue index in sled: which messages each owner has, so that a caller need not keep them in memory
+//! (store.md#the-queue-index).
 //!
-//! Nothing in it is the truth and nothing outlives a start: the journal has everything ([`crate::Store::entries`]), and a
-//! start makes it anew, so it does not matter whether the folder is missing, older, newer, damaged or swollen. It is
-//! made when the first entries come, and made anew when sled reports an error or keeps too many dead pages.
-//!
-//! Entries are packed: a key of its own for each owner would cost sled more memory than the entries themselves
-//! (measured: 200,000 small keys, 75 MB and more). No other file names sled.
+//! A row states that a record was written at a place. That never becomes false, and the ledger says which places are
+//! still live, so deleting a message does not write to the index. This file is the part that runs in the core: it buffers
+//! rows until a checkpoint is durable, and then hands them to the indexer's thread.
 
-use std::collections::HashMap;
-use std::panic::AssertUnwindSafe;
-use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+mod buffer;
+mod indexer;
+mod lookup;
+mod manifest;
+mod row;
+mod run;
+mod saved;
+mod scratch;
 
-use crate::OwnerId;
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
 
-const DIRECTORY: &str = "index";
-const TREE: &str = "cold";
-const CACHE_BYTES: u64 = 4 << 20;
-/// sled gives space back only in its flusher, so it stays on.
-const SLED_FLUSH_MS: u64 = 1000;
-/// What goes into sled at once. Sixteen of these fit into a page that is no file of its own.
-const PACK_BYTES: usize = 8 << 10;
-/// An index that takes more than this, and so many times its content, is made anew.
-const SWOLLEN_BYTES_MIN: u64 = if cfg!(test) { 1 << 20 } else { 64 << 20 };
-const SWOLLEN_FACTOR: u64 = 4;
-/// How often that is looked at, in packs.
-const LOOK_AFTER_PACKS: u64 = 64;
+pub(crate) use buffer::Buffer;
+use indexer::{Flush, Indexer, Shared, Worker};
+use lookup::Wanted;
+pub use lookup::{Candidates, Lookup};
+pub use manifest::IndexStat;
+pub(crate) use manifest::{IndexedSegment, stopped_stat};
+pub(crate) use row::Row;
+pub(crate) use saved::Saved;
+pub use scratch::ColdIndex;
 
-/// Keeps index entries of owners for whom memory has no room. Blocks; not for the core.
-#[derive(Debug, Clone)]
-pub struct ColdIndex {
-    inner: Arc<Inner>,
-}
+use crate::format::checkpoint::Checkpoint;
+use crate::journal::Segments;
+use crate::layout::Spot;
+use crate::ledger::Ledger;
+use crate::planted::{Bug, is_planted};
+use crate::table::Folder;
+use crate::{Batch, Id, Op, OwnerId, RecoveredMessage, Room, StoreError};
 
-#[derive(Debug)]
-struct Inner {
-    directory: PathBuf,
-    rebuilds: AtomicU64,
-    state: Mutex<State>,
-}
-
-#[derive(Debug, Default)]
-struct State {
-    sled: Option<Sled>,
-    /// Databases that were made, for their names.
-    made: u32,
-    /// The pack that is being filled, and its number.
-    filling: Vec<u8>,
-    number: u64,
-    places: HashMap<(u64, u32), Place>,
-    /// Bytes of each pack that are still wanted.
-    live: HashMap<u64, u64>,
-    /// No more is taken: the store is closed.
-    closed: bool,
-}
-
-#[derive(Debug)]
-struct Sled {
-    db: sled::Db,
-    packs: sled::Tree,
-    path: PathBuf,
-}
-
-/// Where a part lies.
-#[derive(Debug, Clone, Copy)]
-struct Place {
-    pack: u64,
-    offset: u32,
-    length: u32,
-    checksum: u32,
-}
-
-impl ColdIndex {
-    /// An empty index below the data directory. What an earlier start has left there is removed.
-    pub(crate) fn new(directory: &Path) -> Self {
-        let directory = directory.join(DIRECTORY);
-        remove(&directory);
-        let state = Mutex::new(State { number: 1, ..State::default() });
-        Self { inner: Arc::new(Inner { directory, rebuilds: AtomicU64::new(0), state }) }
-    }
-
-    /// Keeps a part of what the caller knows of an owner; an earlier one of the same number is replaced. False if it
-    /// cannot: then whoever has it must keep it.
-    pub fn put(&self, owner: OwnerId, part: u32, entries: &[u8]) -> bool {
-        let mut state = self.lock();
-        let Ok(length) = u32::try_from(entries.len()) else { return false };
-        if state.closed {
-            return false;
-        }
-        state.release(&(owner.0, part));
-        if !state.filling.is_empty()
-            && state.filling.len() + entries.len() > PACK_BYTES
-            && !self.write_pack(&mut state)
-        {
-            return false;
-        }
-        let offset = state.filling.len() as u32;
-        let place = Place { pack: state.number, offset, length, checksum: crc32fast::hash(entries) };
-        state.filling.extend_from_slice(entries);
-        *state.live.entry(place.pack).or_default() += u64::from(length);
-        state.places.insert((owner.0, part), place);
-        true
-    }
-
-    /// The parts from 0 on, one after the other; none if one is not there, or does not verify.
-    pub fn get(&self, owner: OwnerId, parts: u32) -> Option<Vec<u8>> {
-        let state = self.lock();
-        let mut all = Vec::new();
-        for part in 0..parts {
-            let place = state.places.get(&(owner.0, part))?;
-            let range = place.offset as usize..place.offset as usize + place.length as usize;
-            let begin = all.len();
-            if place.pack == state.number {
-                all.extend_from_slice(state.filling.get(range)?);
-            } else {
-                let packs = &state.sled.as_ref()?.packs;
-                let pack = guarded(|| packs.get(place.pack.to_be_bytes()))??;
-                all.extend_from_slice(pack.get(range)?);
-            }
-            if crc32fast::hash(&all[begin..]) != place.checksum {
-                return None;
-            }
-        }
-        Some(all)
-    }
-
-    /// The parts from 0 on are in memory again.
-    pub fn remove(&self, owner: OwnerId, parts: u32) {
-        let mut state = self.lock();
-        for part in 0..parts {
-            state.release(&(owner.0, part));
-        }
-    }
-
-    /// Times at which it was made anew.
-    pub(crate) fn rebuilds(&self) -> u64 {
-        self.inner.rebuilds.load(Ordering::Relaxed)
-    }
-
-    /// The store ends: sled lets its files go.
-    pub(crate) fn close(&self) {
-        let mut state = self.lock();
-        *state = State { closed: true, ..State::default() };
-    }
-
-    /// As after an error of sled's.
-    #[cfg(test)]
-    pub(crate) fn give_up(&self) {
-        self.make_anew(&mut self.lock());
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.inner.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Puts the pack that is full into sled, and begins another. After an error everything that was kept is void.
-    fn write_pack(&self, state: &mut State) -> bool {
-        if state.sled.is_none() {
-            state.sled = self.open(state);
-        }
-        let bytes = std::mem::take(&mut state.filling);
-        let (number, wanted) = (state.number, state.live.contains_key(&state.number));
-        state.number += 1;
-        let written = state.sled.as_ref().is_some_and(|sled| {
-            !wanted || guarded(|| sled.packs.insert(number.to_be_bytes(), bytes)).is_some()
-        });
-        if !written {
-            tracing::warn!(path = %self.inner.directory.display(), "cannot write the index; it will be rebuilt");
-            self.make_anew(state);
-        } else if number.is_multiple_of(LOOK_AFTER_PACKS) {
-            self.shrink(state);
-        }
-        written
-    }
-
-    /// What was kept is void: the journal has it.
-    fn make_anew(&self, state: &mut State) {
-        if let Some(sled) = state.sled.take() {
-            sled.end();
-        }
-        *state =
-            State { made: state.made, number: state.number + 1, closed: state.closed, ..State::default() };
-        self.inner.rebuilds.fetch_add(1, Ordering::Relaxed);
-    }
-
-    fn open(&self, state: &mut State) -> Option<Sled> {
-        state.made += 1;
-        let path = self.inner.directory.join(state.made.to_string());
-        remove(&path);
-        let config = sled::Config::new().path(&path).cache_capacity(CACHE_BYTES);
-        let config = config.flush_every_ms(Some(SLED_FLUSH_MS));
-        let db = guarded(|| config.open())?;
-        let packs = guarded(|| db.open_tree(TREE))?;
-        Some(Sled { db, packs, path })
-    }
-
-    /// Copies what is wanted into another database if this one is mostly dead pages.
-    fn shrink(&self, state: &mut State) {
-        let wanted: u64 = state.live.values().sum();
-        let size = state.sled.as_ref().and_then(|sled| guarded(|| sled.db.size_on_disk())).unwrap_or(0);
-        if size <= SWOLLEN_BYTES_MIN || size <= wanted.saturating_mul(SWOLLEN_FACTOR) {
-            return;
-        }
-        let Some(old) = state.sled.take() else { return };
-        let copied = self.open(state).filter(|new| {
-            let all = state.live.keys().filter(|pack| **pack != state.number);
-            all.map(|pack| pack.to_be_bytes()).all(|pack| {
-                let bytes = guarded(|| old.packs.get(pack)).flatten();
-                bytes.is_some_and(|bytes| guarded(|| new.packs.insert(pack, bytes)).is_some())
-            })
-        });
-        old.end();
-        self.inner.rebuilds.fetch_add(1, Ordering::Relaxed);
-        match copied {
-            Some(new) => state.sled = Some(new),
-            None => self.make_anew(state),
-        }
-    }
-}
-
-impl State {
-    /// A part is not wanted any more; with the last one its pack goes.
-    fn release(&mut self, key: &(u64, u32)) {
-        let Some(place) = self.places.remove(key) else { return };
-        let Some(live) = self.live.get_mut(&place.pack) else { return };
-        *live -= u64::from(place.length);
-        if *live > 0 {
-            return;
-        }
-        self.live.remove(&place.pack);
-        if place.pack != self.number
-            && let Some(sled) = &self.sled
-            && guarded(|| sled.packs.remove(place.pack.to_be_bytes())).is_none()
-        {
-            tracing::debug!(pack = place.pack, "cannot remove an index pack");
-        }
-    }
-}
-
-impl Sled {
-    fn end(self) {
-        let Self { db, packs, path } = self;
-        drop((packs, db));
-        remove(&path);
-    }
-}
-
-/// sled panics on some kinds of damage.
-fn guarded<T>(work: impl FnOnce() -> sled::Result<T>) -> Option<T> {
-    match std::panic::catch_unwind(AssertUnwindSafe(work)) {
-        Ok(Ok(value)) => Some(value),
-        Ok(Err(error)) => {
-            tracing::warn!(%error, "sled");
-            None
-        }
-        Err(_) => None,
-    }
-}
-
-fn remove(path: &Path) {
-    match std::fs::remove_dir_all(path) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            tracing::warn!(%error, path = %path.display(), "cannot remove the old index");
-        }
-        _ => {}
-    }
-}
+pub(crate) const DIRECTORY: &str = "index";
+/// Time between attempts to rebuild the index, or to write to it after a failure.
+const RETRY_AFTER: Duration = Duration::from_secs(if cfg!(test) { 0 } else { 5 });
 
 #[cfg(test)]
-mod tests {
-    use super::*;
+thread_local! {
+    /// Starts on this thread that found an index out of date.
+    pub(crate) static STALE_INDEXES: std::cell::Cell<u32> = const { std::cell::Cell::new(0) };
+}
 
-    fn entries(owner: u64, round: u64) -> Vec<u8> {
-        (0..40 + owner % 500).map(|at| (owner * 7 + round * 13 + at) as u8).collect()
+/// The messages of an owner that its caller does not hold in memory: all live ones with an id up to `last`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Summary {
+    /// How many there are.
+    pub messages: u64,
+    /// The bytes of their envelopes and bodies.
+    pub bytes: u64,
+    /// Their lowest id.
+    pub first: Id,
+    /// Their highest id.
+    pub last: Id,
+    /// The earliest expiry among them, in wall-clock milliseconds; 0 is never.
+    pub next_expiry_ms: u64,
+}
+
+impl Summary {
+    /// No messages.
+    pub const EMPTY: Self =
+        Self { messages: 0, bytes: 0, first: Id::from_u64(0), last: Id::from_u64(0), next_expiry_ms: 0 };
+
+    /// Adds a message.
+    pub fn add(&mut self, message: &RecoveredMessage) {
+        self.first = if self.messages == 0 { message.id } else { self.first.min(message.id) };
+        self.last = self.last.max(message.id);
+        self.messages += 1;
+        self.bytes += u64::from(message.envelope_length) + u64::from(message.body_length);
+        let expiries = [self.next_expiry_ms, message.expiry_ms];
+        self.next_expiry_ms = expiries.into_iter().filter(|at_ms| *at_ms != 0).min().unwrap_or(0);
+    }
+}
+
+/// Where the index is, and whose messages it holds.
+#[derive(Debug, Clone)]
+pub(crate) struct Setup {
+    pub(crate) folder: Arc<dyn Folder>,
+    pub(crate) owners: RangeInclusive<u64>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Index {
+    shared: Arc<Shared>,
+    worker: Worker,
+    /// Rows since the last checkpoint, which has the number before `epoch`.
+    buffer: Buffer,
+    epoch: u64,
+    /// Earlier buffers that the indexer has not published yet, with their epochs.
+    frozen: VecDeque<(u64, Arc<Buffer>)>,
+    /// The flush of the checkpoint that is being written.
+    staged: Option<Flush>,
+    /// Owners of which the caller may hold messages in memory.
+    open: HashSet<u64>,
+    /// Summaries that changed since the last checkpoint.
+    changed: HashMap<u64, Summary>,
+    /// The summaries that the start found, until the caller takes them.
+    recovered: Vec<(OwnerId, Summary)>,
+    last_retry: Option<Instant>,
+    lookups: u64,
+}
+
+/// What a start leaves for the index.
+#[derive(Debug)]
+pub(crate) struct Resumed {
+    /// `None` if the index must be rebuilt.
+    pub(crate) saved: Option<Saved>,
+    /// Rows of the records that the saved index does not have.
+    pub(crate) buffer: Buffer,
+    /// Owners of which the caller is given messages.
+    pub(crate) open: HashSet<u64>,
+}
+
+impl Index {
+    pub(crate) fn start(setup: &Setup, resumed: Resumed, has_thread: bool) -> Result<Self, StoreError> {
+        let Resumed { mut saved, buffer, open } = resumed;
+        let summaries = saved.iter_mut().flat_map(|saved| std::mem::take(&mut saved.summaries));
+        let recovered = summaries.map(|(owner, summary)| (OwnerId(owner), summary)).collect();
+        let changed =
+            saved.iter().flat_map(|saved| &saved.reopened).map(|owner| (*owner, Summary::EMPTY)).collect();
+        let indexer = Indexer::new(setup, saved);
+        Ok(Self {
+            shared: indexer.shared(),
+            worker: Worker::start(indexer, has_thread)?,
+            buffer,
+            epoch: 1,
+            frozen: VecDeque::new(),
+            staged: None,
+            open,
+            changed,
+            recovered,
+            last_retry: None,
+            lookups: 0,
+        })
     }
 
-    #[test]
-    fn what_is_put_comes_back_until_it_is_removed_or_replaced() {
-        let directory = tempfile::tempdir().unwrap();
-        let cold = ColdIndex::new(directory.path());
-        assert_eq!(cold.get(OwnerId(1), 1), None);
-        for round in 0..6 {
-            for owner in 0..600 {
-                assert!(cold.put(OwnerId(owner), 0, &entries(owner, round)));
-                if owner % 3 == 0 {
-                    assert!(cold.put(OwnerId(owner), 1, b"more"));
-                }
-                if owner % 5 == 0 {
-                    cold.remove(OwnerId(owner), 2);
-                }
+    /// Buffers the rows of a batch that is being submitted.
+    pub(crate) fn enter(&mut self, batch: &Batch) {
+        for (op, place) in batch.ops.iter().zip(&batch.places) {
+            self.buffer.add_op(op, *place);
+            if let Op::Message(_, message) = op
+                && self.buffer.is_indexed(message.owner)
+            {
+                self.open.insert(message.owner.0);
             }
         }
-        for owner in 0..600 {
-            let mut wanted = Some(entries(owner, 5)).filter(|_| owner % 5 != 0);
-            assert_eq!(cold.get(OwnerId(owner), 1), wanted, "{owner}");
-            wanted = wanted.filter(|_| owner % 3 == 0).map(|first| [first.as_slice(), b"more"].concat());
-            assert_eq!(cold.get(OwnerId(owner), 2), wanted, "{owner}");
-        }
-        assert_eq!(cold.get(OwnerId(1), 0), Some(Vec::new()));
-        cold.close();
-        assert!(!cold.put(OwnerId(1), 0, b"x"));
-        assert_eq!(cold.get(OwnerId(1), 1), None);
     }
 
-    #[test]
-    fn one_that_is_mostly_dead_pages_is_made_anew_and_nothing_is_lost() {
-        let directory = tempfile::tempdir().unwrap();
-        let cold = ColdIndex::new(directory.path());
-        let mut round = 0;
-        while cold.rebuilds() == 0 {
-            round += 1;
-            for owner in 0..100 {
-                assert!(cold.put(OwnerId(owner), 0, &vec![round as u8; 2000]));
-            }
-            assert!(round < 1000, "it does not swell");
+    /// Whether a checkpoint should be taken for the index's sake.
+    pub(crate) fn wants_checkpoint(&mut self, is_idle: bool) -> bool {
+        let published = self.shared.published().epoch;
+        self.frozen.retain(|(epoch, _)| *epoch > published);
+        let is_behind = self.shared.is_damaged.load(Ordering::Relaxed) || self.shared.published().is_unsaved;
+        if is_behind && self.frozen.is_empty() && self.last_retry.is_none_or(|at| at.elapsed() >= RETRY_AFTER)
+        {
+            self.last_retry = Some(Instant::now());
+            return true;
         }
-        for owner in 0..100 {
-            assert_eq!(cold.get(OwnerId(owner), 1).map(|entries| entries.len()), Some(2000), "{owner}");
-        }
+        is_idle && (self.buffer.has_messages() || !self.changed.is_empty())
     }
 
-    #[test]
-    fn after_an_error_everything_is_void_and_it_goes_on() {
-        let directory = tempfile::tempdir().unwrap();
-        let cold = ColdIndex::new(directory.path());
-        for owner in 0..100 {
-            assert!(cold.put(OwnerId(owner), 0, &[1; 1000]));
+    /// Prepares the flush for a checkpoint that is being taken. It includes that of an abandoned checkpoint.
+    pub(crate) fn stage(&mut self, ledger: &Ledger, position: Spot) {
+        let buffer = Arc::new(self.buffer.take());
+        self.frozen.push_back((self.epoch, Arc::clone(&buffer)));
+        let flush = Flush {
+            epoch: self.epoch,
+            checkpoint: Checkpoint { position, ..Checkpoint::default() },
+            segments: ledger.indexed_segments(),
+            buffers: vec![buffer],
+            summaries: self.changed.drain().collect(),
+            open: self.open.iter().copied().collect(),
+            rebuild_from: None,
+            has_room: true,
+        };
+        self.changed.shrink_to_fit();
+        self.open.shrink_to(2 * self.open.len());
+        self.epoch += 1;
+        self.staged = Some(flush.after(self.staged.take()));
+    }
+
+    /// Starts the staged flush, whose checkpoint is durable.
+    pub(crate) fn flush(&mut self, checkpoint: Checkpoint, segments: &Segments, room: Room) {
+        // At a close, a second checkpoint is staged before the first is durable. If it fails, nothing is flushed.
+        let Some(flush) = self.staged.take_if(|flush| flush.checkpoint.position == checkpoint.position)
+        else {
+            return;
+        };
+        let rebuild_from = self
+            .shared
+            .is_damaged
+            .swap(false, Ordering::Relaxed)
+            .then(|| checkpoint.segments.iter().filter_map(|entry| segments.get(entry.number)).collect());
+        self.worker.send(Flush { checkpoint, rebuild_from, has_room: room == Room::Enough, ..flush });
+    }
+
+    /// Waits for the flushes that were started, and closes sled.
+    pub(crate) fn stop(&mut self) {
+        self.worker.stop(&self.shared);
+    }
+
+    pub(crate) fn stat(&self) -> IndexStat {
+        let published = self.shared.published();
+        let frozen = self.frozen.iter().filter(|(epoch, _)| *epoch > published.epoch);
+        let buffered = self.buffer.len() + frozen.map(|(_, buffer)| buffer.len()).sum::<usize>();
+        let mut stat = published.stat;
+        stat.buffered_entries += buffered as u64;
+        stat.lookups = self.lookups;
+        stat
+    }
+
+    fn look_up(&mut self, wanted: Wanted) -> Option<Lookup> {
+        let published = self.shared.published();
+        let view = published.view?;
+        let frozen = self.frozen.iter().filter(|(epoch, _)| *epoch > published.epoch);
+        let buffers = frozen.map(|(_, buffer)| &**buffer).chain([&self.buffer]);
+        let buffered = buffers.flat_map(|buffer| buffer.find(wanted)).collect();
+        Some(Lookup { wanted, view, buffered, shared: Arc::clone(&self.shared), epoch: self.epoch })
+    }
+}
+
+/// The caller's access to the queue index; see [`crate::Journal::open_indexed`].
+///
+/// The index knows the batches that were submitted. Call [`Self::offloaded`] and [`Self::load`] only when all changes of
+/// that owner have been submitted.
+#[derive(Debug)]
+pub struct QueueIndex<'a> {
+    pub(crate) index: &'a mut Index,
+    pub(crate) ledger: &'a Ledger,
+}
+
+impl QueueIndex<'_> {
+    /// Returns, once, the summaries of the messages that the start left out of [`crate::Recovered::messages`].
+    pub fn take_summaries(&mut self) -> Vec<(OwnerId, Summary)> {
+        std::mem::take(&mut self.index.recovered)
+    }
+
+    /// Whether loads can be served. That is not the case until a missing index has been rebuilt.
+    pub fn is_ready(&self) -> bool {
+        self.index.shared.published().view.is_some()
+    }
+
+    /// Records that the caller holds none of an owner's messages, and that `summary` describes all of them. The caller
+    /// must [load](Self::load) them before it deletes one.
+    pub fn offloaded(&mut self, owner: OwnerId, summary: Summary) {
+        self.index.open.remove(&owner.0);
+        self.index.changed.insert(owner.0, summary);
+    }
+
+    /// Starts to load an owner's messages. If this returns `None`, or the lookup fails, use [`crate::Store::entries`].
+    ///
+    /// Until the candidates are [resolved](Self::resolve), the caller must tell [`crate::Store::compact`] that it keeps the
+    /// old places of this owner's messages.
+    pub fn load(&mut self, owner: OwnerId) -> Option<Lookup> {
+        self.index.open.insert(owner.0);
+        if !is_planted(Bug::SummaryKeptOnLoad) {
+            self.index.changed.insert(owner.0, Summary::EMPTY);
         }
-        cold.give_up();
-        assert!((0..100).all(|owner| cold.get(OwnerId(owner), 1).is_none()));
-        for owner in 0..100 {
-            assert!(cold.put(OwnerId(owner), 0, &[2; 1000]));
-        }
-        assert!((0..100).all(|owner| cold.get(OwnerId(owner), 1) == Some(vec![2; 1000])));
-        assert_eq!(cold.rebuilds(), 1);
-        // Whatever an earlier start has left, or somebody has put there, is gone with the next start.
-        std::fs::write(directory.path().join("index/1"), [0x5a; 3000]).unwrap_or_default();
-        cold.close();
-        let next = ColdIndex::new(directory.path());
-        assert!(!directory.path().join("index").exists());
-        assert_eq!(next.get(OwnerId(1), 1), None);
+        self.index.lookups += 1;
+        self.index.look_up(Wanted::Owner(owner.0))
+    }
+
+    /// Starts a search for one message. It may scan much of the index.
+    pub fn search(&mut self, id: Id) -> Option<Lookup> {
+        self.index.look_up(Wanted::Id(id))
+    }
+
+    /// Returns the candidates that are live, in the order of their ids. Messages of undecided units are among them.
+    pub fn resolve(&self, candidates: Candidates) -> Vec<RecoveredMessage> {
+        let mut messages = candidates.0;
+        messages.retain_mut(|message| {
+            message.place = self.ledger.resolve(message.id, message.place);
+            self.ledger.is_live(message.place)
+        });
+        messages.dedup_by_key(|message| message.id);
+        messages
+    }
+
+    /// Returns what the index holds.
+    pub fn stat(&self) -> IndexStat {
+        self.index.stat()
     }
 }

@@ -11,6 +11,8 @@ mod compaction;
 #[cfg(test)]
 mod crash;
 mod entries;
+#[cfg(test)]
+mod inline;
 mod reader;
 mod recover;
 mod replay;
@@ -23,6 +25,7 @@ mod upkeep;
 mod writer;
 
 use std::collections::{HashMap, VecDeque};
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -32,11 +35,11 @@ use committer::Committer;
 use compaction::Compactor;
 use reader::{Missing, Recent, Slot, Stored};
 use shared::{Job, Shared, Submitted, Taken, Work};
-use space::Space;
 use upkeep::Upkeep;
 
+pub(crate) use compaction::visit_records;
 pub use entries::EntriesTicket;
-pub(crate) use reader::Segments;
+pub(crate) use reader::{SegmentFile, Segments};
 pub use snapshot::SnapshotTicket;
 
 use crate::batch::Batch;
@@ -44,10 +47,10 @@ use crate::files::real::RealFiles;
 use crate::files::{Files, Lock, failed, still_ours};
 use crate::format::record::{self, change_places};
 use crate::head::Head;
-use crate::index::ColdIndex;
+use crate::index::{self, ColdIndex, Index, IndexStat, QueueIndex, Setup};
 use crate::layout::{Layout, Spot};
 use crate::ledger::Ledger;
-use crate::planted::{Bug, is_planted};
+use crate::table::SledFolder;
 use crate::{
     BodyFiles, BodyRef, Id, Moved, Op, OwnerId, Place, Position, Recovered, Room, SegmentStat, Stat, Store,
     StoreError, Watch,
@@ -72,7 +75,7 @@ pub struct OpenOptions {
     pub segment_bytes: u64,
     /// Bytes of the newest batches that stay in memory for reading, beside those that are not on disk yet.
     pub cache_bytes: usize,
-    /// Whether there is a derived index for what memory has no room for.
+    /// Whether the store offers [`Store::cold_index`].
     pub index: bool,
 }
 
@@ -96,7 +99,9 @@ pub struct Journal {
     segments: Arc<Segments>,
     worker: Option<Worker>,
     upkeep: Upkeep,
-    index: Option<ColdIndex>,
+    scratch: Option<ColdIndex>,
+    index: Option<Index>,
+    index_setup: Option<Setup>,
     ledger: Ledger,
     start: u32,
     nonce: u64,
@@ -147,26 +152,37 @@ impl Journal {
     /// Opens a data directory, or makes one. When this returns, the start is durable.
     pub fn open(options: OpenOptions) -> Result<(Self, Recovered), StoreError> {
         let files = Arc::new(RealFiles::new(&options.directory));
-        Self::open_on(files, options, Threads::Own)
+        Self::open_on(files, options, None, Threads::Own)
+    }
+
+    /// Like [`Journal::open`], with a [`QueueIndex`] for the messages of these owners.
+    pub fn open_indexed(
+        options: OpenOptions,
+        owners: RangeInclusive<u64>,
+    ) -> Result<(Self, Recovered), StoreError> {
+        let files = Arc::new(RealFiles::new(&options.directory));
+        let folder = Arc::new(SledFolder(options.directory.join(index::DIRECTORY)));
+        Self::open_on(files, options, Some(Setup { folder, owners }), Threads::Own)
     }
 
     /// Opens a data directory without changing it: whatever the start and the caller write stays in memory, and is
     /// gone when the journal is dropped. No service can use the directory meanwhile.
     pub fn open_unchanged(options: OpenOptions) -> Result<(Self, Recovered), StoreError> {
         let files = Arc::new(crate::files::overlay::Overlay::new(&options.directory));
-        Self::open_on(files, OpenOptions { index: false, ..options }, Threads::Own)
+        Self::open_on(files, OpenOptions { index: false, ..options }, None, Threads::Own)
     }
 
     fn open_on(
         files: Arc<dyn Files>,
         mut options: OpenOptions,
+        index_setup: Option<Setup>,
         threads: Threads,
     ) -> Result<(Self, Recovered), StoreError> {
         options.segment_bytes = options.segment_bytes.clamp(SEGMENT_BYTES_MIN, u64::from(u32::MAX / 2));
         files.make_directory("").map_err(failed(files.as_ref(), "create", ""))?;
         let lock = files.lock(LOCK).map_err(failed(files.as_ref(), "lock", LOCK))?;
         let lock = lock.ok_or_else(|| StoreError::InUse { directory: files.show("") })?;
-        Self::begin_start(files, Arc::from(lock), options, threads, None)
+        Self::begin_start(files, Arc::from(lock), options, index_setup, threads, None)
     }
 
     /// A start on a directory that we have; with a `cut` in a process that has served.
@@ -174,30 +190,23 @@ impl Journal {
         files: Arc<dyn Files>,
         lock: Arc<dyn Lock>,
         options: OpenOptions,
+        index_setup: Option<Setup>,
         threads: Threads,
         cut: Option<Spot>,
     ) -> Result<(Self, Recovered), StoreError> {
         let segment_bytes = options.segment_bytes;
-        recover::make_directories(files.as_ref())?;
-        let mut space = Space::open(&files, segment_bytes)?;
-        let version = recover::prepare_directory(files.as_ref(), lock.as_ref(), &mut space)?;
-        let nonce = getrandom::u64().map_err(|error| StoreError::Io {
-            action: "get random bits for",
-            path: files.show(""),
-            error: error.to_string(),
-        })?;
-        let is_recovery = cut.is_some();
-        let trusts_cache = is_recovery && is_planted(Bug::CutAtValid);
-        let cut = cut.filter(|_| !trusts_cache);
-        let begin = recover::Begin { segment_bytes, nonce, version, cut, is_recovery, trusts_cache };
-        let recover::Opened { writer, segments, ledger, recovered } =
-            recover::recover(&files, lock.as_ref(), space, &begin)?;
+        let (opened, nonce) = recover::open(&files, lock.as_ref(), segment_bytes, index_setup.as_ref(), cut)?;
+        let recover::Opened { writer, segments, ledger, recovered, index } = opened;
         let (start, written) = (writer.start, writer.written);
         let layout = Layout::new(segment_bytes, written, writer.records(), writer.lines_length());
         let shared = Shared::new(Arc::new(Head::new(layout)), Arc::clone(&options.watch), start);
         let shared = Arc::new(shared);
         shared.set_figures(&writer, std::iter::empty());
-        let index = options.index.then(|| ColdIndex::new(&options.directory));
+        let scratch = options.index.then(|| ColdIndex::new(&options.directory));
+        let index = index_setup.as_ref().zip(index);
+        let index = index
+            .map(|(setup, resumed)| Index::start(setup, resumed, threads == Threads::Own))
+            .transpose()?;
         let committer = Committer::new(
             (Arc::clone(&files), Arc::clone(&lock)),
             Arc::clone(&segments),
@@ -209,12 +218,14 @@ impl Journal {
             #[cfg(test)]
             Threads::Inline => (Worker::Inline(Box::new(committer)), Compactor::Inline(None)),
         };
-        let journal = Self {
+        let mut journal = Self {
             shared,
             segments,
             worker: Some(worker),
             upkeep: Upkeep::new(compactor),
+            scratch,
             index,
+            index_setup,
             ledger,
             start,
             nonce,
@@ -237,6 +248,12 @@ impl Journal {
             files,
             lock,
         };
+        if let Some(index) = &mut journal.index {
+            // The start has written this checkpoint.
+            let checkpoint = recover::take_checkpoint(&journal.ledger, (start, nonce), written, (1, 1));
+            index.stage(&journal.ledger, written);
+            index.flush(checkpoint, &journal.segments, journal.shared.room());
+        }
         Ok((journal, recovered))
     }
 
@@ -266,6 +283,9 @@ impl Journal {
         }
         for left in &batch.left {
             self.ledger.set_end(left.segment, left.offset);
+        }
+        if let Some(index) = &mut self.index {
+            index.enter(batch);
         }
     }
 
@@ -298,6 +318,9 @@ impl Journal {
         if let Some(request) = &mut snapshot {
             request.bodies = self.ledger.body_files();
         }
+        if let Some(index) = &mut self.index {
+            index.stage(&self.ledger, position);
+        }
         Taken {
             checkpoint: recover::take_checkpoint(&self.ledger, start, position, counters),
             droppable: self.ledger.wholly_dead(position.segment),
@@ -315,6 +338,9 @@ impl Journal {
             self.covered = checkpoint.position;
             self.ledger.forget(&droppable);
             self.forget_restore();
+            if let Some(index) = &mut self.index {
+                index.flush(checkpoint, &self.segments, self.shared.room());
+            }
         }
     }
 
@@ -332,7 +358,7 @@ impl Journal {
     }
 
     fn all_index_rebuilds(&self) -> u64 {
-        self.index_rebuilds + self.index.as_ref().map_or(0, ColdIndex::rebuilds)
+        self.index_rebuilds + self.index_stat().map_or(0, |stat| stat.rebuilds)
     }
 
     fn by_segment(&self) -> Vec<SegmentStat> {
@@ -343,6 +369,11 @@ impl Journal {
             last.bytes = u64::from(current.offset);
         }
         all
+    }
+
+    fn close_indexes(&mut self) {
+        self.index.iter_mut().for_each(Index::stop);
+        self.scratch.iter().for_each(ColdIndex::close);
     }
 
     /// Ends the committer, having done what was handed over.
@@ -478,7 +509,15 @@ impl Store for Journal {
     }
 
     fn cold_index(&self) -> Option<ColdIndex> {
-        self.index.clone()
+        self.scratch.clone()
+    }
+
+    fn queue_index(&mut self) -> Option<QueueIndex<'_>> {
+        Some(QueueIndex { index: self.index.as_mut()?, ledger: &self.ledger })
+    }
+
+    fn index_stat(&self) -> Option<IndexStat> {
+        self.index.as_ref().map(Index::stat)
     }
 
     fn snapshot(&mut self) -> SnapshotTicket {
@@ -498,12 +537,11 @@ impl Store for Journal {
             _ => Threads::Own,
         };
         self.worker = None;
-        if let Some(index) = &self.index {
-            index.close();
-        }
+        self.close_indexes();
         let cut = self.shared.synced();
         let (files, lock) = (Arc::clone(&self.files), Arc::clone(&self.lock));
-        let (mut next, recovered) = Self::begin_start(files, lock, self.options.clone(), threads, cut)?;
+        let (mut next, recovered) =
+            Self::begin_start(files, lock, self.options.clone(), self.index_setup.clone(), threads, cut)?;
         next.recoveries = self.recoveries + 1;
         next.index_rebuilds += self.all_index_rebuilds();
         next.checkpoints += self.checkpoints;
@@ -564,59 +602,7 @@ impl Store for Journal {
 impl Drop for Journal {
     fn drop(&mut self) {
         self.stop();
-        if let Some(index) = &self.index {
-            index.close();
-        }
-    }
-}
-
-#[cfg(test)]
-impl Journal {
-    /// Opens on other files, with the committer's turns left to the caller.
-    fn open_inline(files: Arc<dyn Files>, options: &OpenOptions) -> Result<(Self, Recovered), StoreError> {
-        Self::open_on(files, options.clone(), Threads::Inline)
-    }
-
-    /// One turn of the committer, if it has no thread.
-    fn turn_inline(&mut self) {
-        self.inline(|committer, shared| committer.turn(shared.take()));
-    }
-
-    /// What the committer does after a while without work.
-    fn idle_inline(&mut self) {
-        self.inline(|committer, _| committer.idle());
-    }
-
-    /// The committer looks whether there is room again, whenever it has last looked.
-    fn look_for_room_inline(&mut self) {
-        self.inline(|committer, _| {
-            committer.look_for_room_now();
-            Ok(())
-        });
-    }
-
-    /// As after an error of the index's.
-    fn break_index(&self) {
-        if let Some(index) = &self.index {
-            index.give_up();
-        }
-    }
-
-    /// Nothing is kept for bad times any more.
-    fn use_up_reserve_inline(&mut self) {
-        self.inline(|committer, _| {
-            committer.writer.space.use_up();
-            Ok(())
-        });
-    }
-
-    fn inline(&mut self, work: impl FnOnce(&mut Committer, &Shared) -> Result<(), StoreError>) {
-        if let Some(Worker::Inline(committer)) = &mut self.worker
-            && self.shared.failure().is_none()
-            && let Err(error) = work(committer, &self.shared)
-        {
-            self.shared.fail(error);
-        }
+        self.close_indexes();
     }
 }
 

@@ -13,6 +13,7 @@ use crate::batch::{MovedRecord, MovedWhat};
 use crate::bodies::BodyFile;
 use crate::format::checkpoint::SegmentEntry;
 use crate::format::record::{Parsed, ParsedCopy};
+use crate::index::IndexedSegment;
 use crate::planted::{Bug, is_planted};
 use crate::{Id, KeyedChange, Kill, Place, UnitId};
 
@@ -345,6 +346,24 @@ impl Ledger {
         segment.nonce = nonce;
         segment.end = entry.end;
         segment.restore(entry.records);
+    }
+
+    /// The part of a restored segment that the index covers. Its live records count as messages without being read.
+    pub(crate) fn restore_indexed(&mut self, entry: &SegmentEntry, indexed: &IndexedSegment) {
+        self.messages += u64::from(self.segment(entry.number).restore_indexed(entry, indexed));
+    }
+
+    /// Takes one record back out of [`Self::restore_indexed`], so that it can be restored as what it is.
+    pub(crate) fn unrestore(&mut self, place: Place, message_bytes: Option<u64>) {
+        self.kill_message_at(place);
+        if let Some(bytes) = message_bytes {
+            self.segment(place.segment).uncount_message(bytes);
+        }
+    }
+
+    /// All segments, as an index that is flushed now covers them.
+    pub(crate) fn indexed_segments(&self) -> Vec<IndexedSegment> {
+        self.segments.iter().map(|(number, segment)| segment.indexed(*number)).collect()
     }
 
     /// A dead message of a checkpoint's list: only its bytes count, for the share of those that live.

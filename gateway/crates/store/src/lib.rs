@@ -13,13 +13,16 @@ mod bodies;
 mod files;
 mod format;
 mod head;
+pub mod history;
 mod index;
 mod journal;
 mod layout;
 mod ledger;
 pub mod mem;
+mod packing;
 mod planted;
 mod stat;
+mod table;
 #[cfg(test)]
 mod tests;
 pub mod tools;
@@ -30,7 +33,7 @@ use bytes::Bytes;
 
 pub use batch::{Batch, Commit, KeyedChange, Kill, NewMessage, Op, Prepare, Stored};
 pub use bodies::{BODY_FILE_BYTES, BodyFile, BodyFiles};
-pub use index::ColdIndex;
+pub use index::{Candidates, ColdIndex, IndexStat, Lookup, QueueIndex, Summary};
 pub use journal::{EntriesTicket, Journal, OpenOptions, SnapshotTicket};
 pub use stat::{Histogram, SegmentStat, Stat};
 pub use store_types::{Id, IdError, OwnerId, Place, Position, UnitId};
@@ -74,8 +77,18 @@ pub trait Store: Send + Debug {
     /// ticket is.
     fn entries(&mut self, owner: OwnerId) -> EntriesTicket;
 
-    /// Where index entries may be put that memory has no room for; none if the store has no index.
+    /// Scratch space for the caller's own index entries, unless the store was opened without it.
     fn cold_index(&self) -> Option<ColdIndex>;
+
+    /// The queue index, if the store was opened with one.
+    fn queue_index(&mut self) -> Option<QueueIndex<'_>> {
+        None
+    }
+
+    /// What the queue index holds, if there is one.
+    fn index_stat(&self) -> Option<IndexStat> {
+        None
+    }
 
     /// A consistent copy of the store while it runs: the ticket is good when the next checkpoint is durable, which is
     /// due at once.
@@ -138,7 +151,8 @@ pub struct Moved {
 pub struct Recovered {
     /// The keyed state, in the order of the keys.
     pub keyed: Vec<(Vec<u8>, Bytes)>,
-    /// The live messages, in the order of their ids. Non-persistent ones are among them: the caller decides.
+    /// The live messages, in the order of their ids, except those of [`QueueIndex::take_summaries`]. Non-persistent ones
+    /// are among them: the caller decides.
     pub messages: Vec<RecoveredMessage>,
     /// The units that were prepared and not decided, in the order of their ids.
     pub prepared: Vec<PreparedUnit>,

@@ -46,11 +46,17 @@ pub(crate) enum Bug {
     FooterUnnamed,
     /// `claim-rule` off: a bad group is never damage
     NothingClaims,
+    /// The index is used without a look at its stamp.
+    IndexUnchecked,
+    /// The start does not compare the index's summaries with the journal.
+    SummariesUncounted,
+    /// A summary stays in force although its owner was loaded.
+    SummaryKeptOnLoad,
 }
 
 #[cfg(test)]
 impl Bug {
-    pub(crate) const ALL: [Self; 21] = [
+    pub(crate) const ALL: [Self; 24] = [
         Self::AckBeforeSync,
         Self::DropBeforeCheckpoint,
         Self::NoDirSync,
@@ -72,6 +78,9 @@ impl Bug {
         Self::CommitKeysUncounted,
         Self::FooterUnnamed,
         Self::NothingClaims,
+        Self::IndexUnchecked,
+        Self::SummariesUncounted,
+        Self::SummaryKeptOnLoad,
     ];
 }
 

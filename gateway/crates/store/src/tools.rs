@@ -36,4 +36,4 @@ pub use progress::{Progress, progress};
 pub use restore::{RestoreReport, restore};
 pub use salvage::{Doubt, LostPart, SalvageReport, Saved, salvage};
 pub use snapshot::Snapshot;
-pub use stat::{StoppedStat, stat};
+pub use stat::{StoppedStat, index_stat, stat};

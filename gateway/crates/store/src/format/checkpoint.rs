@@ -2,7 +2,7 @@
 
 use super::{Append, BLOCK, Cursor};
 use crate::layout::Spot;
-use crate::{Id, UnitId};
+use crate::{Id, Place, UnitId};
 
 const MAGIC: &[u8; 8] = b"MQECKPT2";
 /// Of a checkpoint of format 1, which does not say whose the segments are.
@@ -45,9 +45,35 @@ impl SegmentEntry {
         record >= self.records
             || self.dead.get(record as usize / 8).is_none_or(|byte| byte & (1 << (record % 8)) != 0)
     }
+
+    /// Counts the live records before this one.
+    pub(crate) fn live_before(&self, record: u32) -> u32 {
+        let record = record.min(self.records);
+        let whole: u32 = self.dead.iter().take(record as usize / 8).map(|byte| byte.count_zeros()).sum();
+        whole + (record & !7..record).filter(|record| !self.is_dead(*record)).count() as u32
+    }
 }
 
 impl Checkpoint {
+    pub(crate) fn segment(&self, number: u32) -> Option<&SegmentEntry> {
+        self.segments.get(self.segments.binary_search_by_key(&number, |entry| entry.number).ok()?)
+    }
+
+    pub(crate) fn is_live(&self, place: Place) -> bool {
+        self.segment(place.segment).is_some_and(|entry| !entry.is_dead(place.record))
+    }
+
+    /// Counts the live records from one segment and record up to, but excluding, another.
+    pub(crate) fn live_between(&self, from: (u32, u32), to: (u32, u32)) -> u64 {
+        let within = self.segments.iter().filter(|entry| (from.0..=to.0).contains(&entry.number));
+        let live = within.map(|entry| {
+            let first = if entry.number == from.0 { from.1 } else { 0 };
+            let end = if entry.number == to.0 { to.1 } else { entry.records };
+            u64::from(entry.live_before(end).saturating_sub(entry.live_before(first)))
+        });
+        live.sum()
+    }
+
     /// The whole file.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut payload = Vec::new();

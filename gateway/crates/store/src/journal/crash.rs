@@ -2,6 +2,9 @@
 //! several in a row; after each the journal must hold a state that its order allows, with everything acknowledged in
 //! it and nothing in part, and never take back what it has shown (store.md#how-it-is-tested).
 
+mod index;
+mod seen;
+mod state;
 mod world;
 
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -11,7 +14,9 @@ use super::{Journal, OpenOptions};
 use crate::files::sim::{Lie, Random, SimFiles};
 use crate::planted::{Bug, plant};
 use crate::{Position, Store, StoreError, Watch};
-use world::{Checked, Seen, World, body_of, state_of};
+use seen::Seen;
+use state::{body_of, state_of};
+use world::{Checked, World};
 
 /// Remembers what it was told.
 #[derive(Debug, Default)]
@@ -38,8 +43,12 @@ impl Watch for Told {
 fn run(seed: u64, lie: Option<Lie>) -> (Checked, Seen) {
     let mut world = World::new(seed);
     world.files.set_lie(lie);
+    world.caller = index::Caller::new(!seed.is_multiple_of(3));
     // A long life now and then, so that there is something to compact.
-    let steps = if seed.is_multiple_of(4) { 400 } else { 80 };
+    let mut steps = if seed.is_multiple_of(4) { 400 } else { 80 };
+    if seed % 6 == 1 {
+        (world.calmness, steps) = (10, 800);
+    }
     (world.run(steps), world.seen)
 }
 

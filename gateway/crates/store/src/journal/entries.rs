@@ -1,5 +1,5 @@
 //! The index entries of one owner, read from the segments: for whoever has let go of them and cannot get them from the
-//! derived index (store.md#the-index-and-sled). What lives is fixed in the core's turn; the reading is outside of it.
+//! derived index (store.md#the-queue-index). What lives is fixed in the core's turn; the reading is outside of it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::chain::{Chain, View};
 use super::checkpoints;
 use super::reader::{DIRECTORY, SegmentFile, Segments, Window, number_of, path_of};
-use super::replay::Replay;
+use super::replay::{Replay, is_covered};
 use super::space::Space;
 use super::writer::{From, Writer};
 use crate::bodies::{self, BodyFiles};
@@ -18,6 +18,7 @@ use crate::format::checkpoint::{Checkpoint, SegmentEntry};
 use crate::format::footer::{self, Trailer};
 use crate::format::record::{self, Head, Kind, Parsed};
 use crate::format::{VERSION, group};
+use crate::index::{Buffer, IndexedSegment, Resumed, Row, Saved, Setup};
 use crate::layout::Spot;
 use crate::ledger::Ledger;
 use crate::planted::{Bug, is_planted};
@@ -39,6 +40,51 @@ pub(crate) struct Opened {
     pub(crate) segments: Arc<Segments>,
     pub(crate) ledger: Ledger,
     pub(crate) recovered: Recovered,
+    pub(crate) index: Option<Resumed>,
+}
+
+/// How an attempt to start has ended.
+#[derive(Debug)]
+pub(crate) enum Attempt {
+    Opened(Box<Opened>),
+    /// The index's summaries disagree with the journal, so the start must be repeated without them. If the attempt has
+    /// written its start group, it counts as a start that crashed.
+    IndexIsStale {
+        has_written: bool,
+    },
+}
+
+/// Starts on a directory; with a `cut`, in a process that has served. Also returns the random bits of the new start.
+pub(crate) fn open(
+    files: &Arc<dyn Files>,
+    lock: &dyn Lock,
+    segment_bytes: u64,
+    index: Option<&Setup>,
+    cut: Option<Spot>,
+) -> Result<(Opened, u64), StoreError> {
+    make_directories(files.as_ref())?;
+    let is_recovery = cut.is_some();
+    let trusts_cache = is_recovery && is_planted(Bug::CutAtValid);
+    let (mut cut, mut reuses_index) = (cut.filter(|_| !trusts_cache), true);
+    loop {
+        let mut space = Space::open(files, segment_bytes)?;
+        let version = prepare_directory(files.as_ref(), lock, &mut space)?;
+        let nonce = getrandom::u64().map_err(|error| StoreError::Io {
+            action: "get random bits for",
+            path: files.show(""),
+            error: error.to_string(),
+        })?;
+        let index = index.cloned();
+        let begin =
+            Begin { segment_bytes, nonce, version, cut, is_recovery, trusts_cache, index, reuses_index };
+        match recover(files, lock, space, &begin)? {
+            Attempt::Opened(opened) => return Ok((*opened, nonce)),
+            // A start group that was written records the cut.
+            Attempt::IndexIsStale { has_written } => {
+                (cut, reuses_index) = (cut.filter(|_| !has_written), false)
+            }
+        }
+    }
 }
 
 /// Makes an empty store of an empty directory, or looks whether this program may read what is there. Gives the
@@ -109,6 +155,18 @@ pub(crate) struct Begin {
     pub(crate) is_recovery: bool,
     /// A planted bug: everything that verifies is taken to be on disk.
     pub(crate) trusts_cache: bool,
+    pub(crate) index: Option<Setup>,
+    pub(crate) reuses_index: bool,
+}
+
+/// Opens the index that an earlier start left, if it can be used.
+fn open_index(begin: &Begin, checkpoint: &Checkpoint) -> Option<Saved> {
+    let setup = begin.index.as_ref()?;
+    let saved = if begin.reuses_index { Saved::open(setup, checkpoint) } else { Saved::discard(setup) };
+    if let (Err(reason), false) = (&saved, checkpoint.segments.is_empty()) {
+        tracing::info!(%reason, "rebuilding the queue index from the journal");
+    }
+    saved.ok()
 }
 
 /// Reads what is there, and begins a new start behind it.
@@ -117,7 +175,7 @@ pub(crate) fn recover(
     lock: &dyn Lock,
     space: Space,
     begin: &Begin,
-) -> Result<Opened, StoreError> {
+) -> Result<Attempt, StoreError> {
     let checkpoint = checkpoints::read(files.as_ref())?;
     let p = checkpoint.position;
     let names = files.list(DIRECTORY).map_err(failed(files.as_ref(), "list", DIRECTORY))?;
@@ -134,9 +192,19 @@ pub(crate) fn recover(
         Some(last) if begin.trusts_cache => last.header.end(),
         _ => claim,
     };
+    let mut saved = open_index(begin, &checkpoint);
+    replay.buffer =
+        begin.index.as_ref().filter(|_| saved.is_some()).map(|setup| Buffer::new(setup.owners.clone()));
+    let rows = saved.as_mut().map(|saved| std::mem::take(&mut saved.rows)).unwrap_or_default();
     for entry in &checkpoint.segments {
-        load(&view, &checkpoint, entry, &mut replay)?;
+        let from = rows.partition_point(|row| row.place().segment < entry.number);
+        let to = rows.partition_point(|row| row.place().segment <= entry.number);
+        let indexed = saved.as_ref().and_then(|saved| saved.segment(entry.number));
+        load(&view, &checkpoint, entry, indexed.map(|indexed| (indexed, &rows[from..to])), &mut replay)?;
     }
+    drop(rows);
+    let is_stale =
+        |replay: &Replay| saved.as_ref().is_some_and(|saved| !replay.agrees_with(&saved.summaries));
     let mut from = From { spot: claim, checksum: checkpoint.previous };
     let mut copies = Vec::new();
     for found in &groups {
@@ -154,6 +222,9 @@ pub(crate) fn recover(
         replay.ledger.begin_start(found.header.nonce);
         apply_all(&view, &payload, first, &mut replay)?;
         replay.ledger.set_end(spot.segment, found.header.end().offset);
+    }
+    if is_stale(&replay) {
+        return Ok(Attempt::IndexIsStale { has_written: false });
     }
     let highest = present.iter().copied().chain([p.segment, claim.segment]).max().unwrap_or(0);
     let number = highest.checked_add(1).ok_or_else(|| damaged(&view, claim, "no segment number is left"))?;
@@ -181,7 +252,12 @@ pub(crate) fn recover(
     let copied = Place { segment: number, offset: group::HEADER as u32, record: 0 };
     apply_all(&view, &records.concat(), copied, &mut replay)?;
     replay.ledger.set_end(number, writer.written.offset);
+    if !records.is_empty() && is_stale(&replay) {
+        return Ok(Attempt::IndexIsStale { has_written: true });
+    }
+    let buffer = replay.buffer.take();
     let (mut ledger, mut recovered) = replay.finish();
+    let index = begin.index.as_ref().map(|setup| resume_index(setup, saved, buffer, &mut recovered));
     let checkpoint = take_checkpoint(&ledger, (start, begin.nonce), writer.written, (1, 1));
     let checkpoint = Checkpoint { previous: writer.last, ..checkpoint };
     checkpoints::write(files.as_ref(), lock, &mut writer.space, &checkpoint)
@@ -203,7 +279,24 @@ pub(crate) fn recover(
     writer.space.refill();
     writer.space.keep_for_next_start();
     recovered.restored = files.open(RESTORED).map_err(failed(files.as_ref(), "open", RESTORED))?.is_some();
-    Ok(Opened { writer, segments, ledger, recovered })
+    Ok(Attempt::Opened(Box::new(Opened { writer, segments, ledger, recovered, index })))
+}
+
+/// Leaves the messages that summaries cover out of `recovered`.
+fn resume_index(
+    setup: &Setup,
+    saved: Option<Saved>,
+    buffer: Option<Buffer>,
+    recovered: &mut Recovered,
+) -> Resumed {
+    if let Some(saved) = &saved {
+        recovered.messages.retain(|message| !is_covered(&saved.summaries, message));
+    }
+    let buffer = buffer.unwrap_or_else(|| Buffer::new(setup.owners.clone()));
+    let messages = recovered.messages.iter().chain(recovered.prepared.iter().flat_map(|unit| &unit.messages));
+    let open =
+        messages.filter(|message| buffer.is_indexed(message.owner)).map(|message| message.owner.0).collect();
+    Resumed { saved, buffer, open }
 }
 
 /// Removes the files of bodies that no live record names: those of earlier starts, since this one has written none.
@@ -257,18 +350,51 @@ fn open_segments(
     Ok(found)
 }
 
-/// Enters what lives in a segment that the checkpoint lists.
+/// Enters what lives in a segment that the checkpoint lists. `indexed` is the part that the index covers, with the rows to
+/// restore from it; the footer is read only for the rest.
 fn load(
     view: &View,
     checkpoint: &Checkpoint,
     entry: &SegmentEntry,
+    indexed: Option<(&IndexedSegment, &[Row])>,
     replay: &mut Replay,
 ) -> Result<(), StoreError> {
     let Some(segment) = view.segment(entry.number) else { return Ok(()) };
     replay.restore(entry, view.nonce_of(entry)?);
     let mut window = Window::default();
+    let mut restore = |row: &Row, replay: &mut Replay| {
+        let known = |unit: &UnitId| {
+            checkpoint.open.binary_search(unit).is_ok() || checkpoint.prepared.binary_search(unit).is_ok()
+        };
+        let (place, length, unit) = (row.place(), row.length(), row.unit().filter(known));
+        if let Some(message) = row.message().filter(|_| !row.has_file()) {
+            replay.restore_message(message, unit, length.into(), None);
+            return Ok(());
+        }
+        match record::parse(&window.record(segment, place.offset, length)?, place) {
+            Some(Parsed::Keyed(_, change)) => replay.restore_keyed(unit, change, place),
+            Some(Parsed::Prepare { unit, kills, note }) => replay.restore_prepare(unit, kills, note, place),
+            Some(Parsed::Message(message, _, name)) => {
+                replay.restore_message(message, unit, length.into(), name)
+            }
+            _ => return Err(segment.damaged(place.offset, "a live record does not match its footer entry")),
+        }
+        Ok(())
+    };
+    let mut first_record = 0;
+    if let Some((indexed, rows)) = indexed {
+        replay.ledger.restore_indexed(entry, indexed);
+        for row in rows {
+            replay.ledger.unrestore(row.place(), row.message().map(|_| row.length().into()));
+            restore(row, replay)?;
+        }
+        first_record = indexed.records;
+        if first_record >= entry.records {
+            return Ok(());
+        }
+    }
     let mut live = |place: Place, head: &Head| {
-        if place.offset >= entry.end {
+        if place.offset >= entry.end || place.record < first_record {
             return Ok(());
         }
         if entry.is_dead(place.record) {
@@ -277,26 +403,11 @@ fn load(
             }
             return Ok(());
         }
-        let known = |unit: &UnitId| {
-            checkpoint.open.binary_search(unit).is_ok() || checkpoint.prepared.binary_search(unit).is_ok()
-        };
-        let unit = head.unit.filter(known);
-        if !head.has_file()
-            && let Some(message) = head.recovered(place)
-        {
-            replay.restore_message(message, unit, u64::from(head.length), None);
-            return Ok(());
+        let row = Row::of_head(segment, place, head)?;
+        if let Some(buffer) = &mut replay.buffer {
+            buffer.add(row);
         }
-        let bytes = window.record(segment, place.offset, head.length)?;
-        match record::parse(&bytes, place) {
-            Some(Parsed::Keyed(_, change)) => replay.restore_keyed(unit, change, place),
-            Some(Parsed::Prepare { unit, kills, note }) => replay.restore_prepare(unit, kills, note, place),
-            Some(Parsed::Message(message, _, name)) => {
-                replay.restore_message(message, unit, u64::from(head.length), name);
-            }
-            _ => return Err(segment.damaged(place.offset, "a live record does not match its footer entry")),
-        }
-        Ok(())
+        restore(&row, replay)
     };
     if let Some(lines) = read_footer(segment)? {
         for ((offset, head), record) in lines.iter().zip(0..) {

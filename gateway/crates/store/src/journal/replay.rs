@@ -7,6 +7,7 @@ use bytes::Bytes;
 use crate::bodies::{BodyFile, BodyFiles, BodyName};
 use crate::format::checkpoint::SegmentEntry;
 use crate::format::record::Parsed;
+use crate::index::{Buffer, Summary};
 use crate::ledger::{Ledger, RealChange};
 use crate::planted::{Bug, is_planted};
 use crate::{Id, KeyedChange, Kill, Place, PreparedUnit, Recovered, RecoveredMessage, UnitId};
@@ -20,6 +21,10 @@ pub(crate) struct Replay {
     prepared: HashMap<UnitId, (Vec<Id>, Bytes)>,
     keyed: BTreeMap<Vec<u8>, (Bytes, Place)>,
     files: BodyFiles,
+    /// Collects rows for an index that is reused.
+    pub(crate) buffer: Option<Buffer>,
+    /// Whether a message was deleted that had not been restored.
+    has_missed_a_kill: bool,
 }
 
 /// Messages by id, in two large pieces of memory that go back to the system as a whole: a node for each would leave a
@@ -74,6 +79,11 @@ impl Messages {
     }
 }
 
+/// Whether a message is among those of its owner's summary.
+pub(crate) fn is_covered(summaries: &HashMap<u64, Summary>, message: &RecoveredMessage) -> bool {
+    summaries.get(&message.owner.0).is_some_and(|summary| message.id <= summary.last)
+}
+
 impl Replay {
     pub(crate) fn new(files: BodyFiles) -> Self {
         Self {
@@ -83,7 +93,18 @@ impl Replay {
             prepared: HashMap::new(),
             keyed: BTreeMap::new(),
             files,
+            buffer: None,
+            has_missed_a_kill: false,
         }
+    }
+
+    /// Whether the summaries and the restored messages together are exactly the live messages.
+    pub(crate) fn agrees_with(&self, summaries: &HashMap<u64, Summary>) -> bool {
+        let alive = self.messages.entries.iter().filter(|entry| entry.is_alive);
+        let restored = alive.filter(|entry| !is_covered(summaries, &entry.message)).count() as u64;
+        let summed: u64 = summaries.values().map(|summary| summary.messages).sum();
+        is_planted(Bug::SummariesUncounted)
+            || (!self.has_missed_a_kill && restored + summed == self.ledger.messages())
     }
 
     /// A segment of a checkpoint's list.
@@ -121,6 +142,9 @@ impl Replay {
 
     /// The next record of the journal, of this length.
     pub(crate) fn apply(&mut self, parsed: Parsed, place: Place, bytes: u64) {
+        if let Some(buffer) = &mut self.buffer {
+            buffer.add_parsed(&parsed, place, bytes as u32);
+        }
         let mut real = Vec::new();
         match parsed {
             Parsed::Message(entry, unit, name) => {
@@ -138,8 +162,9 @@ impl Replay {
                 if let Some(unit) = unit {
                     self.prepared.remove(&unit);
                 }
-                let kills: Vec<Kill> = kills.iter().filter_map(|id| self.leave(*id)).collect();
-                self.ledger.commit(unit, place, kills, changes, &mut real);
+                let found: Vec<Kill> = kills.iter().filter_map(|id| self.leave(*id)).collect();
+                self.has_missed_a_kill |= found.len() < kills.len();
+                self.ledger.commit(unit, place, found, changes, &mut real);
             }
             Parsed::BackOut(unit) => self.back_out(unit, Some(place)),
             Parsed::Prepare { unit, kills, note } => {

@@ -18,6 +18,8 @@ const CHECKPOINT_AFTER_MS: u64 = 60_000;
 /// Or at once when half a segment only waits for it to be dropped, but not more often than this (a seed of the simulation
 /// must mean the same whenever it runs).
 const CHECKPOINT_TO_DROP: Duration = Duration::from_millis(if cfg!(test) { 0 } else { 50 });
+/// After this long without writes, a checkpoint is taken so that the index's buffer goes to sled.
+const FLUSH_INDEX_AFTER_MS: u64 = 1_500;
 /// Without writes for so long, what is kept for them is given back.
 const IDLE_AFTER_MS: u64 = 10_000;
 /// A segment that is being written is left when so much of it is dead and nothing is written.
@@ -113,7 +115,11 @@ impl Journal {
     }
 
     pub(super) fn is_checkpoint_due(&mut self, monotonic_ms: u64) -> bool {
-        if !self.snapshots.is_empty() {
+        let is_idle =
+            self.upkeep.idle_since_ms.is_some_and(|since| monotonic_ms >= since + FLUSH_INDEX_AFTER_MS);
+        if self.index.as_mut().is_some_and(|index| index.wants_checkpoint(is_idle))
+            || !self.snapshots.is_empty()
+        {
             return true;
         }
         let bytes = self.uncovered_bytes();

@@ -2,6 +2,7 @@
 
 use crate::SegmentStat;
 use crate::format::checkpoint::SegmentEntry;
+use crate::index::IndexedSegment;
 
 #[derive(Debug, Default)]
 pub(crate) struct Segment {
@@ -68,9 +69,35 @@ impl Segment {
     /// So many records, all dead.
     pub(super) fn restore(&mut self, records: u32) {
         self.grow(records);
-        for record in 0..records {
+        self.dead[..records as usize / 8].fill(0xFF);
+        for record in records & !7..records {
             self.dead[record as usize / 8] |= 1 << (record % 8);
         }
+    }
+
+    /// Revives all live records that the index covers, as messages. Returns how many those are.
+    pub(super) fn restore_indexed(&mut self, entry: &SegmentEntry, indexed: &IndexedSegment) -> u32 {
+        let records = indexed.records.min(entry.records);
+        let whole = records as usize / 8;
+        self.dead[..whole].copy_from_slice(&entry.dead[..whole]);
+        (records & !7..records)
+            .filter(|record| !entry.is_dead(*record))
+            .for_each(|record| self.revive(record));
+        self.live = entry.live_before(records);
+        (self.live_messages, self.messages, self.message_bytes) =
+            (self.live, indexed.messages, indexed.message_bytes);
+        self.live
+    }
+
+    /// Takes back [`Self::count_message`].
+    pub(super) fn uncount_message(&mut self, bytes: u64) {
+        self.messages = self.messages.saturating_sub(1);
+        self.message_bytes = self.message_bytes.saturating_sub(bytes);
+    }
+
+    pub(super) fn indexed(&self, number: u32) -> IndexedSegment {
+        let Self { nonce, records, messages, message_bytes, .. } = *self;
+        IndexedSegment { number, nonce, records, messages, message_bytes }
     }
 
     /// A record of a restored segment lives; what it is must be said with another call.

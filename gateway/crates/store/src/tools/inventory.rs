@@ -42,6 +42,7 @@ const INVENTORY: &[(&str, Role)] = &[
     (REPLAY_FILE, Role::Copied),
     (LOCK, Role::Derived),
     ("index", Role::Derived),
+    ("history", Role::LeftOut("`trace` starts with an empty history")),
     ("endpoints.json", Role::Derived),
     (salvage::LIST, Role::Derived),
     ("admin.token", Role::LeftOut("the first start creates a new token")),

@@ -93,6 +93,11 @@ pub fn stat(directory: &Path) -> Result<StoppedStat, StoreError> {
     })
 }
 
+/// Returns what the queue index of a stopped store held after its last flush, if it has one.
+pub fn index_stat(directory: &Path) -> Option<crate::IndexStat> {
+    crate::index::stopped_stat(directory)
+}
+
 /// Refuses what this program cannot read, and what is no store.
 pub(crate) fn known_format(source: &Source, directory: &Path) -> Result<u32, StoreError> {
     let found = match source.manifest() {

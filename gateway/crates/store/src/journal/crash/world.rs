@@ -5,34 +5,20 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::super::{Journal, OpenOptions};
+use super::super::{Journal, OpenOptions, Threads};
 use super::Told;
+use super::index::{Caller, OWNERS, owner_of};
+use super::seen::Seen;
+use super::state::{State, Unit, body_of, state_of};
 use crate::bodies::BodyFile;
 use crate::files::Files;
 use crate::files::sim::{Random, SimFiles};
 use crate::tests::second_reader;
-use crate::tests::second_reader::{Held, Source};
+use crate::tests::second_reader::Source;
 use crate::{
-    Batch, Commit, Id, KeyedChange, Kill, NewMessage, OwnerId, Place, Position, Prepare, Recovered, Room,
-    Store, StoreError, UnitId, Watch,
+    Batch, Commit, Id, KeyedChange, Kill, NewMessage, Place, Position, Prepare, Recovered, Room, Store,
+    StoreError, UnitId, Watch,
 };
-
-type Changes = Vec<(Vec<u8>, Option<Vec<u8>>)>;
-
-/// What a store holds, as its user sees it.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct State {
-    pub(super) messages: BTreeSet<Id>,
-    keyed: BTreeMap<Vec<u8>, Vec<u8>>,
-    prepared: BTreeMap<UnitId, Unit>,
-}
-
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Unit {
-    messages: Vec<Id>,
-    changes: Changes,
-    kills: Vec<Id>,
-}
 
 pub(super) struct World {
     pub(super) random: Random,
@@ -44,7 +30,7 @@ pub(super) struct World {
     values: u32,
     pub(super) places: BTreeMap<Id, Place>,
     /// What the body of each is made from: a hand-over keeps it.
-    contents: BTreeMap<Id, u64>,
+    pub(super) contents: BTreeMap<Id, u64>,
     pub(super) issued: BTreeSet<Id>,
     open: BTreeMap<UnitId, Unit>,
     state: State,
@@ -53,62 +39,12 @@ pub(super) struct World {
     later: Vec<(u64, State)>,
     /// How often something happened that the test is about.
     pub(super) seen: Seen,
-}
-
-/// What has happened.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Seen {
-    pub(super) crashes: u32,
-    pub(super) recoveries: u32,
-    pub(super) moved: u32,
-    pub(super) recycled: u64,
-    pub(super) files: u32,
-    pub(super) short: u32,
-}
-
-impl Seen {
-    pub(super) fn add(&mut self, other: Self) {
-        self.crashes += other.crashes;
-        self.recoveries += other.recoveries;
-        self.moved += other.moved;
-        self.recycled += other.recycled;
-        self.files += other.files;
-        self.short += other.short;
-    }
-
-    /// Whether each of them has happened.
-    pub(super) fn is_everything(&self) -> bool {
-        let Self { crashes, recoveries, moved, recycled, files, short } = *self;
-        [crashes, recoveries, moved, files, short].iter().all(|count| *count > 0) && recycled > 0
-    }
+    pub(super) caller: Caller,
+    /// Faults are this many times rarer, so that the index gets to do more between them.
+    pub(super) calmness: u32,
 }
 
 pub(super) type Checked = Result<(), String>;
-
-pub(super) fn body_of(content: u64) -> Vec<u8> {
-    let length = (content.wrapping_mul(2_654_435_761) >> 7) % 6000;
-    format!("{content}/").into_bytes().into_iter().cycle().take(length as usize).collect()
-}
-
-pub(super) fn state_of(recovered: &Recovered) -> State {
-    let pair = |c: &KeyedChange| (c.key.clone(), c.value.as_ref().map(|v| v.to_vec()));
-    State {
-        messages: recovered.messages.iter().map(|m| m.id).collect(),
-        keyed: recovered.keyed.iter().map(|(k, v)| (k.clone(), v.to_vec())).collect(),
-        prepared: recovered
-            .prepared
-            .iter()
-            .map(|p| {
-                let unit = Unit {
-                    messages: p.messages.iter().map(|m| m.id).collect(),
-                    changes: p.changes.iter().map(pair).collect(),
-                    kills: p.kills.iter().map(|k| k.id).collect(),
-                };
-                (p.unit, unit)
-            })
-            .collect(),
-    }
-}
 
 impl World {
     pub(super) fn new(seed: u64) -> Self {
@@ -128,6 +64,8 @@ impl World {
             base: State::default(),
             later: Vec::new(),
             seen: Seen::default(),
+            caller: Caller::default(),
+            calmness: 1,
         }
     }
 
@@ -157,11 +95,13 @@ impl World {
             let watch = Arc::clone(&self.told) as Arc<dyn Watch>;
             let options =
                 OpenOptions { index: false, segment_bytes: 0, cache_bytes: 0, ..OpenOptions::new("", watch) };
-            let opened = Journal::open_inline(Arc::new(self.files.clone()), &options);
+            let opened =
+                Journal::open_on(Arc::new(self.files.clone()), options, self.caller.setup(), Threads::Inline);
             self.files.set_fuse(None);
             match opened {
-                Ok((journal, recovered)) => {
+                Ok((journal, mut recovered)) => {
                     self.journal = Some(Box::new(journal));
+                    self.expand_summaries(&mut recovered)?;
                     match before {
                         Some(Ok(held)) => self.agrees(&recovered, &held)?,
                         Some(Err(refusal)) => {
@@ -185,7 +125,9 @@ impl World {
     pub(super) fn down(&mut self) {
         self.seen.crashes += 1;
         self.batch = None;
+        self.caller.forget();
         self.journal = None;
+        self.tamper_with_index();
         if self.random.one_in(2) { self.files.kill() } else { self.files.power_loss() }
     }
 
@@ -205,46 +147,12 @@ impl World {
         self.read_all()
     }
 
-    /// Whether the second reader, which knows disk-format.md and not this code, has found the same.
-    fn agrees(&self, recovered: &Recovered, held: &Held) -> Checked {
-        let keyed = recovered.keyed.iter().map(|(key, value)| (key.clone(), value.to_vec()));
-        if keyed.collect::<BTreeMap<_, _>>() != held.keyed {
-            return Err(format!("the second reader has keys {:?}", held.keyed));
-        }
-        let mine: BTreeSet<u64> = recovered.messages.iter().map(|m| m.id.as_u64()).collect();
-        if mine != held.messages.keys().copied().collect() {
-            return Err(format!("the second reader has messages {:?}", held.messages.keys()));
-        }
-        let prepared: Vec<u64> = recovered.prepared.iter().map(|p| p.unit.0.as_u64()).collect();
-        if prepared != held.prepared.keys().copied().collect::<Vec<_>>() {
-            return Err(format!("the second reader has prepared {:?}", held.prepared.keys()));
-        }
-        for (mine, theirs) in recovered.prepared.iter().zip(held.prepared.values()) {
-            let ids: BTreeSet<u64> = mine.messages.iter().map(|m| m.id.as_u64()).collect();
-            let changes = mine.changes.iter().map(|c| (c.key.clone(), c.value.as_ref().map(|v| v.to_vec())));
-            let kills: Vec<u64> = mine.kills.iter().map(|kill| kill.id.as_u64()).collect();
-            if ids != theirs.messages.keys().copied().collect()
-                || changes.collect::<Vec<_>>() != theirs.changes
-                || kills != theirs.kills
-            {
-                return Err(format!("the second reader has another prepared unit: {theirs:?}"));
-            }
-        }
-        let all = held.messages.iter().chain(held.prepared.values().flat_map(|p| &p.messages));
-        for (id, message) in all {
-            let content = self.contents.get(&Id::from_u64(*id));
-            if content.is_none_or(|content| message.body != body_of(*content)) {
-                return Err(format!("the second reader has another body of {}", Id::from_u64(*id)));
-            }
-        }
-        Ok(())
-    }
-
     fn read_all(&mut self) -> Checked {
         let hidden = self.state.prepared.values().chain(self.open.values()).flat_map(|u| &u.messages);
         let ids: Vec<Id> = self.state.messages.iter().chain(hidden).copied().collect();
-        let entries = self.journal().entries(OwnerId(7)).read();
-        let entries = entries.map_err(|error| format!("the entries cannot be read: {error}"))?;
+        let entries: Result<Vec<_>, _> =
+            OWNERS.iter().map(|owner| self.journal().entries(*owner).read()).collect();
+        let entries = entries.map_err(|error| format!("the entries cannot be read: {error}"))?.concat();
         if entries.iter().map(|entry| entry.id).collect::<BTreeSet<_>>() != self.state.messages {
             return Err(format!("entries {entries:?} instead of {:?}", self.state.messages));
         }
@@ -303,7 +211,7 @@ impl World {
         let id = Id::new(batch.start(), batch.next_id);
         let message = NewMessage {
             unit,
-            owner: OwnerId(7),
+            owner: owner_of(id),
             order: None,
             priority: 4,
             persistent: true,
@@ -324,11 +232,27 @@ impl World {
         Kill { id, place: self.places[&id] }
     }
 
-    /// A message that no unit holds.
+    pub(super) fn live_ids(&self) -> impl Iterator<Item = Id> {
+        self.state.messages.iter().copied()
+    }
+
+    /// The messages that undecided units have written or will delete.
+    pub(super) fn undecided_ids(&self) -> impl Iterator<Item = Id> {
+        let units = self.open.values().chain(self.state.prepared.values());
+        units.flat_map(|unit| unit.messages.iter().chain(&unit.kills)).copied()
+    }
+
+    /// A message that no unit holds and that is not offloaded.
     fn free_message(&mut self) -> Option<Id> {
         let held: BTreeSet<Id> =
             self.open.values().chain(self.state.prepared.values()).flat_map(|u| &u.kills).copied().collect();
-        let free: Vec<Id> = self.state.messages.difference(&held).copied().collect();
+        let free: Vec<Id> = self
+            .state
+            .messages
+            .difference(&held)
+            .copied()
+            .filter(|id| !self.caller.is_offloaded(*id))
+            .collect();
         let index = self.random.below(free.len() as u32) as usize;
         free.get(index).copied()
     }
@@ -467,7 +391,7 @@ impl World {
         batch.commit(commit);
     }
 
-    fn submit(&mut self) {
+    pub(super) fn submit(&mut self) {
         if let Some(batch) = self.batch.take() {
             self.journal().submit(batch);
         }
@@ -479,14 +403,28 @@ impl World {
         self.journal().maintain(clock);
     }
 
+    /// Takes a checkpoint, and usually lets the index follow it.
+    fn checkpoint(&mut self) {
+        drop(self.journal().snapshot());
+        self.maintain();
+        self.journal().turn_inline();
+        if !self.random.one_in(4) {
+            self.maintain();
+        }
+    }
+
     /// Lets compaction move something. Whoever keeps places may take up the new ones or not.
     fn compact(&mut self) {
         self.with_batch(|world, batch| {
-            let World { journal, places, random, seen, .. } = world;
+            let World { journal, places, random, seen, caller, .. } = world;
             let Some(journal) = journal else { return };
             journal.compact(batch, &mut |moved| {
                 seen.moved += 1;
-                let known = random.one_in(2);
+                // An offloaded message is found through the index, unless its owner is being loaded.
+                let known = match caller.is_offloaded(moved.id) {
+                    true => !caller.loading.contains_key(&moved.owner),
+                    false => random.one_in(2),
+                };
                 if let Some(place) = places.get_mut(&moved.id).filter(|_| known) {
                     *place = moved.to;
                 }
@@ -498,6 +436,7 @@ impl World {
     /// The process goes on after a failure, without a new one.
     fn recover(&mut self) -> Checked {
         self.batch = None;
+        self.caller.forget();
         self.seen.recoveries += 1;
         if self.random.one_in(2) {
             self.files.evict();
@@ -509,7 +448,8 @@ impl World {
         let recovered = self.journal().recover();
         self.files.set_fuse(None);
         match recovered {
-            Ok(recovered) => {
+            Ok(mut recovered) => {
+                self.expand_summaries(&mut recovered)?;
                 self.compare(&recovered)?;
                 if self.files.is_stopped() {
                     self.down();
@@ -550,16 +490,18 @@ impl World {
         self.files.set_failing_syncs(self.random.below(3));
         self.up()?;
         for _ in 0..steps {
-            if self.random.one_in(12) {
+            if self.random.one_in(12 * self.calmness) {
                 self.files.set_fuse(Some(self.random.below(8)));
             }
-            if self.random.one_in(25) {
+            if self.random.one_in(25 * self.calmness) {
                 self.files.set_failing_syncs(1 + self.random.below(2));
             }
-            if self.random.one_in(60) {
+            if self.random.one_in(60 * self.calmness) {
                 self.files.set_room(Some(u64::from(self.random.below(4)) * 20_000));
             }
-            match self.random.below(18) {
+            match self.random.below(if self.caller.setup().is_some() { 24 } else { 18 }) {
+                18..22 => self.use_index()?,
+                22.. => self.checkpoint(),
                 16 | 17 => {
                     self.maintain();
                     self.compact();
@@ -577,6 +519,7 @@ impl World {
                     2 | 3 => self.compact(),
                     _ => self.maintain(),
                 },
+                _ if self.calmness > 1 && !self.random.one_in(2) => self.use_index()?,
                 _ => {
                     if self.random.one_in(3) {
                         self.submit();
@@ -593,7 +536,7 @@ impl World {
             }
             if let Some(journal) = &self.journal {
                 self.seen.short += u32::from(journal.room() == Room::Short);
-                self.seen.recycled = self.seen.recycled.max(journal.stat().recycled);
+                self.seen.recycled = self.seen.recycled.max(journal.stat().recycled as u32);
             }
             self.settle()?;
         }
@@ -613,6 +556,7 @@ impl World {
         self.journal().turn_inline();
         self.settle()?;
         self.calm();
+        self.load_all()?;
         self.read_all()?;
         while let Some((unit, content)) = self.decide() {
             self.with_batch(|world, batch| world.commit(batch, unit, content, None));
@@ -648,6 +592,18 @@ impl World {
 }
 
 impl World {
+    /// A little work without faults, and a clean stop.
+    pub(super) fn run_briefly(&mut self) {
+        let options =
+            OpenOptions { index: false, segment_bytes: 0, ..OpenOptions::new("", Arc::new(Told::default())) };
+        let opened =
+            Journal::open_on(Arc::new(self.files.clone()), options, self.caller.setup(), Threads::Inline);
+        self.journal = opened.ok().map(|(journal, _)| Box::new(journal));
+        (0..self.random.below(12)).for_each(|_| self.act());
+        self.submit();
+        self.journal.take().into_iter().for_each(|journal| drop(journal.close()));
+    }
+
     /// Random work without faults, up to a moment at which everything is claimed.
     pub(super) fn run_until_claimed(&mut self) -> Checked {
         self.up()?;

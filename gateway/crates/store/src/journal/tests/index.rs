@@ -1,24 +1,13 @@
-//! The derived index: it never changes an answer, whatever is done to its folder (store.md#the-index-and-sled).
+//! The derived index: it never changes an answer, whatever is done to its folder (store.md#the-queue-index).
 
 use std::path::Path;
 
 use super::*;
-use crate::{ColdIndex, Id, OwnerId, UnitId};
+use crate::{Id, Lookup, OwnerId, RecoveredMessage, Summary, UnitId};
 
 fn open(directory: &Path) -> (Box<Journal>, Recovered) {
     let (journal, recovered) = Journal::open(OpenOptions::new(directory, Arc::new(Told::default()))).unwrap();
     (Box::new(journal), recovered)
-}
-
-fn set(journal: &mut Journal, key: &str, value: &str) {
-    let mut batch = journal.begin();
-    let mut commit = Commit::default();
-    match value {
-        "" => commit.remove(key),
-        _ => commit.set(key, value.to_owned()),
-    }
-    batch.commit(commit);
-    journal.submit(batch);
 }
 
 fn copy(from: &Path, to: &Path) {
@@ -35,87 +24,97 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-fn text(recovered: &Recovered) -> Vec<(String, String)> {
-    let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
-    recovered.keyed.iter().map(|(key, value)| (text(key), text(value))).collect()
-}
-
-/// So many entries that sled gets some of them.
-fn fill(cold: &ColdIndex) {
-    for owner in 0..100 {
-        assert!(cold.put(OwnerId(owner), 0, &[owner as u8; 1000]));
+/// Opens with an index for owners 1 to 9, and waits until it is ready.
+fn open_indexed(directory: &Path) -> (Box<Journal>, Recovered) {
+    let options = OpenOptions::new(directory, Arc::new(Told::default()));
+    let (mut journal, recovered) = Journal::open_indexed(options, 1..=9).unwrap();
+    while !journal.queue_index().unwrap().is_ready() {
+        std::thread::yield_now();
     }
+    (Box::new(journal), recovered)
 }
 
-#[test]
-fn its_folder_deleted_damaged_or_of_another_time_changes_nothing() {
-    let directory = tempfile::tempdir().unwrap();
-    let saved = tempfile::tempdir().unwrap();
-    let index = directory.path().join("index");
-    let mut expected = std::collections::BTreeMap::new();
-    let mut copies = 0;
-    for round in 0..12 {
-        let (mut journal, recovered) = open(directory.path());
-        let wanted: Vec<_> = expected.clone().into_iter().collect();
-        assert_eq!(text(&recovered), wanted, "round {round}");
-        for number in 0..10 {
-            let key = format!("k{}", (round * 7 + number * 3) % 40);
-            let value = if number % 4 == 3 { String::new() } else { format!("{round}-{number}") };
-            set(&mut journal, &key, &value);
-            if value.is_empty() {
-                expected.remove(&key)
-            } else {
-                expected.insert(key, value)
-            };
-        }
-        fill(&journal.cold_index().unwrap());
-        if round % 2 == 0 {
-            journal.close().unwrap();
-        } else {
-            drop(journal);
-        }
-        // It goes with its store; a kill would leave it.
-        let (left, _) = open(saved.path().join("of").as_path());
-        fill(&left.cold_index().unwrap());
-        copy(&saved.path().join("of/index"), &saved.path().join(copies.to_string()));
-        drop(left);
-        copy(&saved.path().join(copies.to_string()), &index);
-        copies += 1;
-        match round % 4 {
-            0 => std::fs::remove_dir_all(&index).unwrap(),
-            // An older one.
-            1 => copy(&saved.path().join((copies / 2).to_string()), &index),
-            2 => {
-                for name in ["1/db", "1/conf", "2"] {
-                    std::fs::write(index.join(name), [0x5a; 3000]).unwrap();
-                }
-            }
-            _ => {}
-        }
+/// Adds messages for each owner, offloads all owners and closes. Returns all messages.
+fn add_and_offload(directory: &Path) -> Vec<Vec<RecoveredMessage>> {
+    let (mut journal, _) = open_indexed(directory);
+    let mut batch = journal.begin();
+    for number in 0..450 {
+        batch.message(NewMessage { owner: OwnerId(1 + number % 9), ..message(10) });
     }
-}
-
-#[test]
-fn a_newer_one_than_the_journal_changes_nothing() {
-    let directory = tempfile::tempdir().unwrap();
-    let saved = tempfile::tempdir().unwrap();
-    let (mut journal, _) = open(directory.path());
-    set(&mut journal, "k", "old");
+    journal.submit(batch);
+    let offload = |owner| {
+        let (messages, mut summary) = (journal.entries(owner).read().unwrap(), Summary::EMPTY);
+        messages.iter().for_each(|message| summary.add(message));
+        journal.queue_index().unwrap().offloaded(owner, summary);
+        messages
+    };
+    let all = (1..=9).map(OwnerId).map(offload).collect();
     journal.close().unwrap();
-    copy(directory.path(), saved.path());
-    let (mut journal, _) = open(directory.path());
-    set(&mut journal, "k", "new");
-    set(&mut journal, "only in the newer one", "x");
-    fill(&journal.cold_index().unwrap());
-    let newer = tempfile::tempdir().unwrap();
-    copy(&directory.path().join("index"), newer.path());
-    drop(journal);
-    // A backup of everything but the index comes back.
-    copy(saved.path(), directory.path());
-    copy(newer.path(), &directory.path().join("index"));
-    let (journal, recovered) = open(directory.path());
-    assert_eq!(text(&recovered), [("k".to_owned(), "old".to_owned())]);
-    assert_eq!(journal.cold_index().unwrap().get(OwnerId(1), 1), None);
+    all
+}
+
+/// Starts, and checks that every message is either recovered or summed up, and can be loaded. Returns whether the start and
+/// all loads were served by sled.
+fn check_start(directory: &Path, wanted: &[Vec<RecoveredMessage>]) -> bool {
+    let (mut journal, recovered) = open_indexed(directory);
+    let mut index = journal.queue_index().unwrap();
+    let summed: u64 = index.take_summaries().iter().map(|(_, summary)| summary.messages).sum();
+    assert_eq!(summed as usize + recovered.messages.len(), wanted.concat().len());
+    let mut is_from_sled = index.stat().was_reused && recovered.messages.is_empty();
+    for (owner, wanted) in (1..).zip(wanted) {
+        match index.load(OwnerId(owner)).and_then(Lookup::read) {
+            Some(candidates) => assert_eq!(index.resolve(candidates), *wanted),
+            None => is_from_sled = false,
+        }
+    }
+    is_from_sled
+}
+
+#[test]
+fn sled_is_reused_and_rebuilt_when_it_is_missing_foreign_or_newer() {
+    let [directory, older, other] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let index = directory.path().join("index");
+    let first = add_and_offload(directory.path());
+    copy(directory.path(), older.path());
+    let wanted = add_and_offload(directory.path());
+    add_and_offload(other.path());
+    assert!(check_start(directory.path(), &wanted));
+    copy(&index, &older.path().join("index"));
+    assert!(!check_start(older.path(), &first), "newer");
+    copy(&other.path().join("index"), &index);
+    assert!(!check_start(directory.path(), &wanted), "foreign");
+    std::fs::remove_dir_all(&index).unwrap();
+    std::fs::write(&index, "a file in its place").unwrap();
+    assert!(!check_start(directory.path(), &wanted), "missing");
+    let wanted = add_and_offload(directory.path());
+    assert!(check_start(directory.path(), &wanted));
+}
+
+#[test]
+fn damage_to_any_of_sleds_files_loses_nothing() {
+    let [original, directory] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    add_and_offload(original.path());
+    let wanted = add_and_offload(original.path());
+    let mut random = crate::files::sim::Random::new(1);
+    for _ in 0..24 {
+        copy(original.path(), directory.path());
+        let entries =
+            |folder| std::fs::read_dir(folder).into_iter().flatten().map(|entry| entry.unwrap().path());
+        let mut files: Vec<_> =
+            entries(directory.path().join("index")).flat_map(entries).filter(|path| path.is_file()).collect();
+        files.sort();
+        let file = &files[random.below(files.len() as u32) as usize];
+        let mut bytes = std::fs::read(file).unwrap();
+        let written: Vec<usize> = (0..bytes.len()).filter(|at| bytes[*at] != 0).collect();
+        let at = written[random.below(written.len() as u32) as usize];
+        match random.below(3) {
+            0 => bytes.truncate(at),
+            1 => bytes[at] ^= 0x10,
+            _ => bytes[at..].iter_mut().take(300).for_each(|byte| *byte = 0xFF),
+        }
+        std::fs::write(file, bytes).unwrap();
+        check_start(directory.path(), &wanted);
+    }
 }
 
 #[test]
@@ -132,10 +131,6 @@ fn cold_entries_are_kept_until_the_next_start() {
     assert_eq!(cold.get(two, 2), None, "a part is missing");
     cold.remove(one, 2);
     assert_eq!(cold.get(one, 1), None);
-    journal.break_index();
-    assert_eq!(cold.get(two, 1), None, "the journal has them");
-    assert!(cold.put(one, 0, b"again"));
-    assert_eq!((cold.get(one, 1), journal.stat().index_rebuilds), (Some(b"again".to_vec()), 1));
     journal.close().unwrap();
     assert!(!cold.put(one, 0, b"late"), "whoever has them must keep them");
     let (journal, _) = open(directory.path());

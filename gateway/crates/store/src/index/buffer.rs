@@ -1,0 +1,119 @@
+//! The write buffer: rows of the records that were written since the last checkpoint.
+
+use std::collections::HashMap;
+use std::ops::RangeInclusive;
+
+use super::lookup::Wanted;
+use super::row::{AT_START, Row};
+use crate::format::record::{self, Parsed};
+use crate::{Op, OwnerId, Place};
+
+#[derive(Debug)]
+pub(crate) struct Buffer {
+    owners: RangeInclusive<u64>,
+    /// Each row with the position of the previous row of its owner.
+    rows: Vec<(Row, Option<u32>)>,
+    /// The position of each owner's newest row.
+    newest: HashMap<u64, u32>,
+}
+
+impl Buffer {
+    pub(crate) fn new(owners: RangeInclusive<u64>) -> Self {
+        Self { owners, rows: Vec::new(), newest: HashMap::new() }
+    }
+
+    pub(crate) fn is_indexed(&self, owner: OwnerId) -> bool {
+        self.owners.contains(&owner.0) && owner.0 != AT_START
+    }
+
+    pub(crate) fn add(&mut self, row: Row) {
+        let owner = row.message().map(|message| message.owner).filter(|owner| self.is_indexed(*owner));
+        if let Some(OwnerId(owner)) = owner {
+            let previous = self.newest.insert(owner, self.rows.len() as u32);
+            self.rows.push((row.with_key(owner), previous));
+        }
+        if owner.is_none() || row.has_file() {
+            self.rows.push((row, None));
+        }
+    }
+
+    /// Adds the rows of an operation that is being submitted.
+    pub(super) fn add_op(&mut self, op: &Op, place: Place) {
+        match op {
+            Op::Message(stored, message) => {
+                let length = record::message_length(message) as u32;
+                self.add(Row::of_message(
+                    &message.recovered(stored),
+                    length,
+                    message.unit,
+                    message.file.is_some(),
+                ));
+            }
+            Op::Keyed(unit, change) => {
+                self.add(Row::of_record(place, record::keyed_length(change) as u32, *unit))
+            }
+            Op::Commit(commit) => {
+                for (change, place) in commit.changes.iter().zip(record::change_places(commit, place)) {
+                    self.add(Row::of_record(place, record::keyed_length(change) as u32, None));
+                }
+            }
+            Op::Prepare(prepare) => {
+                self.add(Row::of_record(place, record::prepare_length(prepare) as u32, Some(prepare.unit)));
+            }
+            Op::Moved(copies) => {
+                for (copy, to) in copies.iter().zip(record::moved_places(copies, place)) {
+                    if let Some(parsed) = record::parse(&copy.bytes, to) {
+                        self.add_parsed(&parsed, to, copy.bytes.len() as u32);
+                    }
+                }
+            }
+            Op::BackOut(..) => {}
+        }
+    }
+
+    /// Adds the rows of a record that was read.
+    pub(crate) fn add_parsed(&mut self, parsed: &Parsed, place: Place, length: u32) {
+        match parsed {
+            Parsed::Message(message, unit, file) => {
+                self.add(Row::of_message(message, length, *unit, file.is_some()))
+            }
+            Parsed::Keyed(unit, _) => self.add(Row::of_record(place, length, *unit)),
+            Parsed::Commit { changes, .. } => {
+                for (change, place) in changes {
+                    self.add(Row::of_record(*place, record::keyed_length(change) as u32, None));
+                }
+            }
+            Parsed::Prepare { unit, .. } => self.add(Row::of_record(place, length, Some(*unit))),
+            Parsed::Moved(copies) => {
+                copies.iter().for_each(|copy| self.add_parsed(&copy.parsed, copy.to, copy.bytes as u32));
+            }
+            Parsed::BackOut(_) => {}
+        }
+    }
+
+    pub(super) fn find(&self, wanted: Wanted) -> Vec<Row> {
+        let Wanted::Owner(owner) = wanted else {
+            return self.rows().filter(|row| wanted.matches(row)).collect();
+        };
+        let newest = self.newest.get(&owner).map(|at| &self.rows[*at as usize]);
+        let chain = std::iter::successors(newest, |(_, previous)| Some(&self.rows[(*previous)? as usize]));
+        chain.map(|(row, _)| *row).collect()
+    }
+
+    pub(super) fn rows(&self) -> impl Iterator<Item = Row> {
+        self.rows.iter().map(|(row, _)| *row)
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.rows.len()
+    }
+
+    /// Whether it has a message of an indexed owner.
+    pub(super) fn has_messages(&self) -> bool {
+        !self.newest.is_empty()
+    }
+
+    pub(super) fn take(&mut self) -> Self {
+        std::mem::replace(self, Self::new(self.owners.clone()))
+    }
+}

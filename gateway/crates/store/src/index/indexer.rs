@@ -1,0 +1,462 @@
+//! The indexer: writes buffered rows to sled as runs, merges runs, and rebuilds the index from the journal. It has its
+//! own thread, so no acknowledgement waits for sled.
+
+use std::collections::{BTreeMap, HashSet};
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::thread::JoinHandle;
+
+use super::manifest::{IndexStat, IndexedSegment, Manifest};
+use super::row::{AT_START, Row, join, split};
+use super::run::{self, Run};
+use super::saved::{REOPENED_NOTE, Saved};
+use super::{Buffer, Setup, Summary};
+use crate::StoreError;
+use crate::format::checkpoint::Checkpoint;
+use crate::journal::{SegmentFile, visit_records};
+use crate::table::{Folder, Table, TableError};
+
+/// Runs are merged when there are this many of similar size.
+const MERGE_RUNS: usize = if cfg!(test) { 3 } else { 6 };
+/// Larger runs are not merged with others, which bounds how long a merge delays the next flush.
+const RUN_ROWS_FULL: u64 = if cfg!(test) { 30 } else { 500_000 };
+/// sled reuses space but rarely returns it. A database above this size plus a multiple of its content is replaced.
+const SWOLLEN_BYTES: u64 = if cfg!(test) { 2_000 } else { 16 << 20 };
+const SWOLLEN_FACTOR: u64 = 6;
+
+/// The state of the store at a durable checkpoint, and the rows since the previous one.
+#[derive(Debug)]
+pub(super) struct Flush {
+    pub(super) epoch: u64,
+    pub(super) checkpoint: Checkpoint,
+    pub(super) segments: Vec<IndexedSegment>,
+    pub(super) buffers: Vec<Arc<Buffer>>,
+    /// Later ones replace earlier ones.
+    pub(super) summaries: Vec<(u64, Summary)>,
+    pub(super) open: Vec<u64>,
+    /// The checkpoint's segments, if the index must be rebuilt.
+    pub(super) rebuild_from: Option<Vec<Arc<SegmentFile>>>,
+    /// The last free space of a full disk is left to the journal.
+    pub(super) has_room: bool,
+}
+
+impl Flush {
+    /// Takes over the changes of an earlier flush that will not happen.
+    pub(super) fn after(mut self, earlier: Option<Self>) -> Self {
+        if let Some(Self { buffers, summaries, .. }) = earlier {
+            self.buffers.splice(..0, buffers);
+            self.summaries.splice(..0, summaries);
+        }
+        self
+    }
+
+    /// Where the part of the journal that it covers ends, as [`run::RunInfo::end`].
+    fn end(&self) -> u64 {
+        self.checkpoint.segments.last().map_or(0, |entry| join(entry.number, entry.records))
+    }
+
+    fn live_between(&self, from: u64, to: u64) -> u64 {
+        self.checkpoint.live_between(split(from), split(to))
+    }
+}
+
+/// What lookups read. A run stays in sled while a view has it.
+#[derive(Debug)]
+pub(super) struct View {
+    pub(super) runs: Vec<Arc<Run>>,
+    /// Sorted rows that could not be written.
+    pub(super) unsaved: Arc<Vec<Row>>,
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Published {
+    /// The buffers up to this epoch are no longer needed.
+    pub(super) epoch: u64,
+    pub(super) view: Option<Arc<View>>,
+    pub(super) is_unsaved: bool,
+    pub(super) stat: IndexStat,
+}
+
+/// What the core, the indexer and lookups share.
+#[derive(Debug)]
+pub(super) struct Shared {
+    folder: Arc<dyn Folder>,
+    published: Mutex<Published>,
+    /// The content of [`REOPENED_NOTE`], with the epoch of each load.
+    reopened: Mutex<Vec<(u64, u64)>>,
+    /// Whether the next flush must rebuild the index.
+    pub(super) is_damaged: AtomicBool,
+    is_stopping: AtomicBool,
+    pub(super) entries_read: AtomicU64,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Shared {
+    pub(super) fn published(&self) -> Published {
+        let mut published = lock(&self.published).clone();
+        published.stat.entries_read = self.entries_read.load(Ordering::Relaxed);
+        published
+    }
+
+    pub(super) fn damaged(&self, error: &TableError) {
+        if !self.is_damaged.swap(true, Ordering::Relaxed) {
+            tracing::warn!(%error, "the queue index is damaged and will be rebuilt from the journal");
+        }
+    }
+
+    pub(super) fn note_reopened(&self, owner: u64, epoch: u64) {
+        let mut reopened = lock(&self.reopened);
+        reopened.push((owner, epoch));
+        self.folder.append_note(REOPENED_NOTE, &owner.to_le_bytes());
+    }
+
+    /// Drops the loads that a durable manifest knows of.
+    fn forget_reopened(&self, saved_epoch: u64) {
+        let mut reopened = lock(&self.reopened);
+        reopened.retain(|(_, epoch)| *epoch > saved_epoch);
+        reopened.shrink_to_fit();
+        let owners: Vec<u8> = reopened.iter().flat_map(|(owner, _)| owner.to_le_bytes()).collect();
+        self.folder.write_note(REOPENED_NOTE, &owners);
+    }
+}
+
+#[derive(Debug)]
+pub(super) enum Worker {
+    Thread(mpsc::Sender<Flush>, JoinHandle<()>),
+    /// For simulations.
+    Inline(Box<Indexer>),
+    Stopped,
+}
+
+impl Worker {
+    pub(super) fn start(mut indexer: Indexer, has_thread: bool) -> Result<Self, StoreError> {
+        if !has_thread {
+            return Ok(Self::Inline(Box::new(indexer)));
+        }
+        let (sender, flushes) = mpsc::channel::<Flush>();
+        let work = move || {
+            while let Ok(mut flush) = flushes.recv() {
+                while flush.rebuild_from.is_none()
+                    && let Ok(next) = flushes.try_recv()
+                {
+                    flush = next.after(Some(flush));
+                }
+                indexer.flush(flush);
+            }
+        };
+        let thread = std::thread::Builder::new().name("store-indexer".to_owned()).spawn(work);
+        let path = "the indexer's thread".to_owned();
+        let thread =
+            thread.map_err(|error| StoreError::Io { action: "start", path, error: error.to_string() })?;
+        Ok(Self::Thread(sender, thread))
+    }
+
+    pub(super) fn send(&mut self, flush: Flush) {
+        match self {
+            // If the thread has panicked, the rows stay in the core's frozen buffers.
+            Self::Thread(sender, _) => drop(sender.send(flush)),
+            Self::Inline(indexer) => indexer.flush(flush),
+            Self::Stopped => {}
+        }
+    }
+
+    pub(super) fn stop(&mut self, shared: &Shared) {
+        shared.is_stopping.store(true, Ordering::Relaxed);
+        if let Self::Thread(sender, thread) = std::mem::replace(self, Self::Stopped) {
+            drop(sender);
+            if thread.join().is_err() {
+                tracing::error!("the indexer's thread has panicked");
+            }
+        }
+        lock(&shared.published).view = None;
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Indexer {
+    setup: Setup,
+    shared: Arc<Shared>,
+    /// Whether the runs and the unsaved rows together have every live record.
+    is_complete: bool,
+    /// The database for new runs; none after a write has failed.
+    table: Option<Arc<dyn Table>>,
+    /// Databases to delete once a newer one has a manifest.
+    old_tables: Vec<Arc<dyn Table>>,
+    entry_runs: Vec<Arc<Run>>,
+    summary_runs: Vec<Arc<Run>>,
+    /// Runs to remove once no manifest and no lookup needs them.
+    retired: Vec<Arc<Run>>,
+    unsaved: Arc<Vec<Row>>,
+    unsaved_summaries: BTreeMap<u64, Summary>,
+    stat: IndexStat,
+}
+
+impl Indexer {
+    pub(super) fn new(setup: &Setup, saved: Option<Saved>) -> Self {
+        let reopened = saved.iter().flat_map(|saved| &saved.reopened).map(|owner| (*owner, 1)).collect();
+        let shared = Shared {
+            folder: Arc::clone(&setup.folder),
+            published: Mutex::default(),
+            reopened: Mutex::new(reopened),
+            is_damaged: AtomicBool::new(saved.is_none()),
+            is_stopping: AtomicBool::new(false),
+            entries_read: AtomicU64::new(0),
+        };
+        let mut indexer = Self {
+            setup: setup.clone(),
+            shared: Arc::new(shared),
+            is_complete: saved.is_some(),
+            table: None,
+            old_tables: Vec::new(),
+            entry_runs: Vec::new(),
+            summary_runs: Vec::new(),
+            retired: Vec::new(),
+            unsaved: Arc::default(),
+            unsaved_summaries: BTreeMap::new(),
+            stat: IndexStat { was_reused: saved.is_some(), ..IndexStat::default() },
+        };
+        if let Some(Saved { table, manifest, entry_runs, summary_runs, .. }) = saved {
+            indexer.stat.position = (manifest.position.segment, manifest.position.offset);
+            (indexer.table, indexer.entry_runs, indexer.summary_runs) =
+                (Some(table), entry_runs, summary_runs);
+        }
+        indexer.publish(0, false);
+        indexer
+    }
+
+    pub(super) fn shared(&self) -> Arc<Shared> {
+        Arc::clone(&self.shared)
+    }
+
+    fn flush(&mut self, mut flush: Flush) {
+        flush.open.sort_unstable();
+        if let Some(segments) = flush.rebuild_from.take() {
+            let rebuilt = self.rebuild(&flush, &segments);
+            self.is_complete = rebuilt.is_ok();
+            if let Err(error) = rebuilt {
+                self.failed(&error);
+                self.shared.is_damaged.store(true, Ordering::Relaxed);
+            }
+        } else if self.is_complete {
+            let rows = flush.buffers.iter().flat_map(|buffer| buffer.rows());
+            let rows = self.unsaved.iter().copied().chain(rows);
+            self.unsaved = Arc::new(rows.filter(|row| flush.checkpoint.is_live(row.place())).collect());
+            self.unsaved_summaries.extend(flush.summaries.drain(..));
+        }
+        flush.buffers.clear();
+        Arc::make_mut(&mut self.unsaved).sort_unstable_by_key(Row::rank);
+        let mut is_saved = false;
+        if self.is_complete && flush.has_room {
+            match self.save(&flush) {
+                Ok(()) => (is_saved, self.stat.is_failing) = (true, false),
+                Err(error @ TableError::Read(_)) => self.shared.damaged(&error),
+                Err(error) => self.failed(&error),
+            }
+        }
+        self.publish(flush.epoch, self.is_complete && !is_saved);
+        if is_saved {
+            self.remove_retired();
+            self.stat.write_note(&*self.setup.folder);
+        }
+    }
+
+    /// sled refuses all writes after an I/O error, so the next attempt uses a new database.
+    fn failed(&mut self, error: &dyn std::error::Error) {
+        if !std::mem::replace(&mut self.stat.is_failing, true) {
+            tracing::warn!(%error, "cannot update the queue index; its entries stay in memory until that succeeds");
+        }
+        let Some(table) = self.table.take() else { return };
+        if self.entry_runs.iter().chain(&self.summary_runs).any(|run| run.is_in(&table)) {
+            self.old_tables.push(table);
+        } else {
+            table.discard();
+        }
+    }
+
+    /// Indexes the live records of all segments, and sums up the owners that are not open.
+    fn rebuild(&mut self, flush: &Flush, segments: &[Arc<SegmentFile>]) -> Result<(), StoreError> {
+        self.old_tables.extend(self.table.take());
+        self.old_tables.drain(..).for_each(|table| table.discard());
+        (self.entry_runs, self.summary_runs, self.retired) = Default::default();
+        (self.unsaved, self.unsaved_summaries) = Default::default();
+        self.stat.rebuilds += 1;
+        let open: HashSet<u64> = flush.open.iter().copied().collect();
+        let mut can_write = flush.has_room;
+        for segment in segments {
+            let Some(entry) = flush.checkpoint.segment(segment.number) else { continue };
+            let mut buffer = Buffer::new(self.setup.owners.clone());
+            visit_records(segment, Some(entry.end), |place, head| {
+                if !entry.is_dead(place.record) {
+                    buffer.add(Row::of_head(segment, place, head)?);
+                }
+                Ok(())
+            })?;
+            let closed = buffer.rows().filter(|row| row.key() != AT_START && !open.contains(&row.key()));
+            for message in closed.filter_map(|row| row.message()) {
+                self.unsaved_summaries.entry(message.owner.0).or_insert(Summary::EMPTY).add(&message);
+            }
+            Arc::make_mut(&mut self.unsaved).extend(buffer.rows());
+            if can_write && self.unsaved.len() as u64 >= RUN_ROWS_FULL {
+                Arc::make_mut(&mut self.unsaved).sort_unstable_by_key(Row::rank);
+                let written = self.write_unsaved(flush, join(entry.number, entry.records));
+                can_write = written.inspect_err(|error| self.failed(error)).is_ok();
+            }
+        }
+        Ok(())
+    }
+
+    fn save(&mut self, flush: &Flush) -> Result<(), TableError> {
+        let table = self.write_unsaved(flush, flush.end())?;
+        if !self.unsaved_summaries.is_empty() {
+            let rows =
+                self.unsaved_summaries.iter().map(|(owner, summary)| Ok(Row::of_summary(*owner, summary)));
+            self.summary_runs.push(Run::write(&table, rows, (0, 0))?);
+            self.unsaved_summaries.clear();
+        }
+        self.stat.flushes += 1;
+        // The core can drop its buffers before the merges.
+        self.publish(flush.epoch, false);
+        while !self.shared.is_stopping.load(Ordering::Relaxed)
+            && let Some(range) = self.next_merge(flush)
+        {
+            self.merge_entries(&table, range, flush)?;
+        }
+        self.merge_summaries(&table)?;
+        if table.disk_bytes() > SWOLLEN_BYTES + SWOLLEN_FACTOR * self.content_bytes() {
+            self.old_tables.extend(self.table.take());
+        }
+        self.write_manifest(flush)
+    }
+
+    /// Writes the unsaved rows as a run that ends at `end`, and returns the database.
+    fn write_unsaved(&mut self, flush: &Flush, end: u64) -> Result<Arc<dyn Table>, TableError> {
+        let table = self.table()?;
+        if !self.unsaved.is_empty() {
+            let live = flush.live_between(self.begin_of(self.entry_runs.len()), end);
+            self.entry_runs.push(Run::write(&table, self.unsaved.iter().copied().map(Ok), (end, live))?);
+            self.unsaved = Arc::default();
+        }
+        Ok(table)
+    }
+
+    /// Returns the current database. If there is none, it makes one and copies all runs into it.
+    fn table(&mut self) -> Result<Arc<dyn Table>, TableError> {
+        if let Some(table) = &self.table {
+            return Ok(Arc::clone(table));
+        }
+        let number = self.setup.folder.tables().last().map_or(1, |last| last.wrapping_add(1).max(1));
+        let table = self.setup.folder.open(number).inspect_err(|_| self.setup.folder.delete(number))?;
+        let copy = |runs: &[Arc<Run>]| -> Result<Vec<_>, _> {
+            let copies =
+                runs.iter().map(|run| Run::write(&table, run.cursor(), (run.info.end, run.info.live)));
+            copies.collect::<Result<_, TableError>>().inspect_err(|_| table.discard())
+        };
+        (self.entry_runs, self.summary_runs) = (copy(&self.entry_runs)?, copy(&self.summary_runs)?);
+        self.retired.clear();
+        Ok(Arc::clone(self.table.insert(table)))
+    }
+
+    fn write_manifest(&mut self, flush: &Flush) -> Result<(), TableError> {
+        let table = self.table()?;
+        let position = flush.checkpoint.position;
+        let manifest = Manifest {
+            nonce: flush.checkpoint.nonce,
+            position,
+            owners: self.setup.owners.clone().into_inner(),
+            segments: flush
+                .segments
+                .iter()
+                .filter(|segment| flush.checkpoint.segment(segment.number).is_some())
+                .copied()
+                .collect(),
+            entry_runs: self.entry_runs.iter().map(|run| run.info).collect(),
+            summary_runs: self.summary_runs.iter().map(|run| run.info).collect(),
+            open: flush.open.clone(),
+        };
+        manifest.write(&*table)?;
+        self.old_tables.drain(..).for_each(|table| table.discard());
+        self.shared.forget_reopened(flush.epoch);
+        self.stat.position = (position.segment, position.offset);
+        Ok(())
+    }
+
+    /// Where the part of the journal begins that the run at this position covers.
+    fn begin_of(&self, run: usize) -> u64 {
+        run.checked_sub(1).map_or(0, |before| self.entry_runs[before].info.end)
+    }
+
+    /// Chooses a run that is mostly dead, or else neighbours of which none has more than a third of their rows.
+    fn next_merge(&self, flush: &Flush) -> Option<Range<usize>> {
+        let runs = self.entry_runs.iter().enumerate();
+        let live: Vec<u64> =
+            runs.map(|(at, run)| flush.live_between(self.begin_of(at), run.info.end)).collect();
+        if let Some(at) = live.iter().zip(&self.entry_runs).position(|(live, run)| 2 * live < run.info.live) {
+            return Some(at..at + 1);
+        }
+        (0..live.len()).find_map(|from| {
+            let count = live[from..].iter().take_while(|rows| **rows < RUN_ROWS_FULL).count();
+            let small = &live[from..from + count];
+            let total: u64 = small.iter().sum();
+            (count >= MERGE_RUNS && small.iter().all(|rows| 3 * rows <= total)).then_some(from..from + count)
+        })
+    }
+
+    fn merge_entries(
+        &mut self,
+        table: &Arc<dyn Table>,
+        range: Range<usize>,
+        flush: &Flush,
+    ) -> Result<(), TableError> {
+        let end = self.entry_runs[range.end - 1].info.end;
+        let live = flush.live_between(self.begin_of(range.start), end);
+        let rows = run::merged(self.entry_runs[range.clone()].iter());
+        let rows = rows.filter(|row| row.as_ref().map_or(true, |row| flush.checkpoint.is_live(row.place())));
+        let merged = (live > 0).then(|| Run::write(table, rows, (end, live))).transpose()?;
+        self.retired.extend(self.entry_runs.splice(range, merged));
+        Ok(())
+    }
+
+    /// Keeps the summaries that a start reads within a small multiple of the number of owners.
+    fn merge_summaries(&mut self, table: &Arc<dyn Table>) -> Result<(), TableError> {
+        let [oldest, newer @ ..] = &self.summary_runs[..] else { return Ok(()) };
+        let from = match newer.iter().map(|run| run.info.rows).sum::<u64>() {
+            rows if 2 * rows > oldest.info.rows => 0,
+            _ if newer.len() >= MERGE_RUNS => 1,
+            _ => return Ok(()),
+        };
+        // An empty summary is needed only to hide an older one.
+        let is_needed =
+            |row: &Result<Row, _>| from > 0 || row.as_ref().map_or(true, |row| row.summary().messages > 0);
+        let merged = Run::write(table, run::newest(&self.summary_runs[from..]).filter(is_needed), (0, 0))?;
+        self.retired.extend(self.summary_runs.splice(from.., [merged]));
+        Ok(())
+    }
+
+    fn remove_retired(&mut self) {
+        let unused = self.retired.extract_if(.., |run| Arc::strong_count(run) == 1).collect::<Vec<_>>();
+        if let Err(error) = unused.iter().try_for_each(|run| run.remove()) {
+            self.failed(&error);
+        }
+    }
+
+    fn content_bytes(&self) -> u64 {
+        self.entry_runs.iter().chain(&self.summary_runs).map(|run| run.info.bytes).sum()
+    }
+
+    fn publish(&mut self, epoch: u64, is_unsaved: bool) {
+        self.stat.entries = self.entry_runs.iter().map(|run| run.info.rows).sum();
+        self.stat.runs = self.entry_runs.len() as u64;
+        self.stat.content_bytes = self.content_bytes();
+        self.stat.disk_bytes =
+            self.table.iter().chain(&self.old_tables).map(|table| table.disk_bytes()).sum();
+        self.stat.buffered_entries = self.unsaved.len() as u64;
+        let view = || Arc::new(View { runs: self.entry_runs.clone(), unsaved: Arc::clone(&self.unsaved) });
+        let published = Published { epoch, view: self.is_complete.then(view), is_unsaved, stat: self.stat };
+        // The old view is dropped after the lock, because that may close a database.
+        let _old = std::mem::replace(&mut *lock(&self.shared.published), published);
+    }
+}

@@ -1,0 +1,76 @@
+//! Reads an owner's entries from the index, outside of the core.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::indexer::{Shared, View};
+use super::row::{AT_START, Row};
+use crate::table::TableError;
+use crate::{Id, RecoveredMessage};
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Wanted {
+    Owner(u64),
+    Id(Id),
+}
+
+impl Wanted {
+    pub(super) fn matches(self, row: &Row) -> bool {
+        match self {
+            Self::Owner(owner) => row.key() == owner,
+            Self::Id(id) => row.key() != AT_START && row.id() == id.as_u64(),
+        }
+    }
+}
+
+/// A read of the index as it was when the lookup was made.
+#[derive(Debug)]
+pub struct Lookup {
+    pub(super) wanted: Wanted,
+    pub(super) view: Arc<View>,
+    pub(super) buffered: Vec<Row>,
+    pub(super) shared: Arc<Shared>,
+    pub(super) epoch: u64,
+}
+
+/// Messages that may be live; [`crate::QueueIndex::resolve`] says which are.
+#[derive(Debug)]
+pub struct Candidates(pub(super) Vec<RecoveredMessage>);
+
+impl Lookup {
+    /// Reads sled, and blocks. Returns `None` if the index is damaged; the store then rebuilds it.
+    pub fn read(self) -> Option<Candidates> {
+        if let Wanted::Owner(owner) = self.wanted {
+            self.shared.note_reopened(owner, self.epoch);
+        }
+        let mut rows = self.read_runs().inspect_err(|error| self.shared.damaged(error)).ok()?;
+        self.shared.entries_read.fetch_add(rows.len() as u64, Ordering::Relaxed);
+        let unsaved = match self.wanted {
+            Wanted::Owner(owner) => {
+                let rest = &self.view.unsaved[self.view.unsaved.partition_point(|row| row.key() < owner)..];
+                &rest[..rest.partition_point(|row| row.key() == owner)]
+            }
+            Wanted::Id(_) => &self.view.unsaved,
+        };
+        rows.extend(unsaved.iter().filter(|row| self.wanted.matches(row)).chain(&self.buffered));
+        let mut messages: Vec<RecoveredMessage> = rows.iter().filter_map(Row::message).collect();
+        messages.sort_by_key(|message| message.id);
+        Some(Candidates(messages))
+    }
+
+    fn read_runs(&self) -> Result<Vec<Row>, TableError> {
+        let mut rows = Vec::new();
+        for run in &self.view.runs {
+            match self.wanted {
+                Wanted::Owner(owner) => run.cursor().visit(owner, |row| rows.push(row))?,
+                Wanted::Id(id) if (run.info.first_id..=run.info.last_id).contains(&id.as_u64()) => {
+                    for row in run.cursor() {
+                        rows.extend(Some(row?).filter(|row| self.wanted.matches(row)));
+                    }
+                }
+                Wanted::Id(_) => {}
+            }
+        }
+        Ok(rows)
+    }
+}

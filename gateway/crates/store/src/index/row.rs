@@ -1,0 +1,144 @@
+//! A row of the index: what a start or a load must know of a record without reading it.
+
+use super::Summary;
+use crate::format::record::{self, Head, Parsed};
+use crate::journal::SegmentFile;
+use crate::{Id, OwnerId, Place, RecoveredMessage, StoreError, UnitId};
+
+pub(super) const WORDS: usize = 12;
+/// The key of the rows that every start reads: keyed state, prepared units, messages of owners that are not indexed, and
+/// messages with a body file.
+pub(super) const AT_START: u64 = u64::MAX;
+
+const MESSAGE: u32 = 1;
+const PERSISTENT: u32 = 2;
+const HAS_FILE: u32 = 4;
+
+/// Plain numbers, so that rows can be packed. The first is the key by which runs are sorted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Row(pub(super) [u64; WORDS]);
+
+pub(super) fn join(high: u32, low: u32) -> u64 {
+    u64::from(high) << 32 | u64::from(low)
+}
+
+pub(super) fn split(word: u64) -> (u32, u32) {
+    ((word >> 32) as u32, word as u32)
+}
+
+impl Row {
+    /// The row of a record that is not a message.
+    pub(crate) fn of_record(place: Place, length: u32, unit: Option<UnitId>) -> Self {
+        let mut words = [0; WORDS];
+        words[..4].copy_from_slice(&[
+            AT_START,
+            join(place.segment, place.record),
+            join(place.offset, length),
+            unit.map_or(0, |unit| unit.0.as_u64()),
+        ]);
+        Self(words)
+    }
+
+    pub(crate) fn of_message(
+        message: &RecoveredMessage,
+        length: u32,
+        unit: Option<UnitId>,
+        has_file: bool,
+    ) -> Self {
+        let mut row = Self::of_record(message.place, length, unit);
+        let flags =
+            MESSAGE | if message.persistent { PERSISTENT } else { 0 } | if has_file { HAS_FILE } else { 0 };
+        row.0[4..].copy_from_slice(&[
+            join(flags, message.priority.into()),
+            message.id.as_u64(),
+            message.owner.0,
+            // Most order keys are the id, and this packs them into nothing.
+            message.order ^ message.id.as_u64(),
+            message.expiry_ms,
+            join(message.envelope_length, message.body_length),
+            message.tags[0],
+            message.tags[1],
+        ]);
+        row
+    }
+
+    /// The row of a footer's line. A message with a body file is read, because only the record has its length.
+    pub(crate) fn of_head(segment: &SegmentFile, place: Place, head: &Head) -> Result<Self, StoreError> {
+        let message = match head.has_file() {
+            false => head.recovered(place),
+            true => match record::parse(&segment.record(place.offset)?, place) {
+                Some(Parsed::Message(message, ..)) => Some(message),
+                _ => None,
+            },
+        };
+        Ok(match message {
+            Some(message) => Self::of_message(&message, head.length, head.unit, head.has_file()),
+            None => Self::of_record(place, head.length, head.unit),
+        })
+    }
+
+    pub(super) fn of_summary(owner: u64, summary: &Summary) -> Self {
+        let Summary { messages, bytes, first, last, next_expiry_ms } = *summary;
+        let mut words = [0; WORDS];
+        words[..6].copy_from_slice(&[owner, messages, bytes, first.as_u64(), last.as_u64(), next_expiry_ms]);
+        Self(words)
+    }
+
+    pub(super) fn summary(&self) -> Summary {
+        let [_, messages, bytes, first, last, next_expiry_ms, ..] = self.0;
+        Summary { messages, bytes, first: Id::from_u64(first), last: Id::from_u64(last), next_expiry_ms }
+    }
+
+    pub(super) fn key(&self) -> u64 {
+        self.0[0]
+    }
+
+    pub(super) fn with_key(mut self, key: u64) -> Self {
+        self.0[0] = key;
+        self
+    }
+
+    /// The order of rows in a run: by key, then as in the journal.
+    pub(super) fn rank(&self) -> (u64, u64) {
+        (self.0[0], self.0[1])
+    }
+
+    pub(crate) fn place(&self) -> Place {
+        let (segment, record) = split(self.0[1]);
+        Place { segment, record, offset: split(self.0[2]).0 }
+    }
+
+    pub(crate) fn length(&self) -> u32 {
+        split(self.0[2]).1
+    }
+
+    pub(crate) fn unit(&self) -> Option<UnitId> {
+        (self.0[3] != 0).then(|| UnitId(Id::from_u64(self.0[3])))
+    }
+
+    pub(crate) fn has_file(&self) -> bool {
+        split(self.0[4]).0 & HAS_FILE != 0
+    }
+
+    /// 0 unless it is a message.
+    pub(super) fn id(&self) -> u64 {
+        self.0[5]
+    }
+
+    pub(crate) fn message(&self) -> Option<RecoveredMessage> {
+        let [_, _, _, _, flags, id, owner, order, expiry_ms, lengths, first_tag, second_tag] = self.0;
+        let ((flags, priority), (envelope_length, body_length)) = (split(flags), split(lengths));
+        (flags & MESSAGE != 0).then(|| RecoveredMessage {
+            id: Id::from_u64(id),
+            owner: OwnerId(owner),
+            order: order ^ id,
+            priority: priority as u8,
+            persistent: flags & PERSISTENT != 0,
+            expiry_ms,
+            tags: [first_tag, second_tag],
+            place: self.place(),
+            envelope_length,
+            body_length,
+        })
+    }
+}

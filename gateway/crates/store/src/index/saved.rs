@@ -1,0 +1,148 @@
+//! Opens the index that an earlier start left, and decides whether it belongs to this journal.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+
+use super::manifest::{IndexedSegment, Manifest};
+use super::row::{AT_START, Row};
+use super::run::{self, Run};
+use super::{Setup, Summary};
+use crate::format::checkpoint::Checkpoint;
+use crate::planted::{Bug, is_planted};
+use crate::table::{Table, TableError};
+
+/// Owners that were loaded after the manifest's checkpoint, so that their summaries no longer hold. If this note is lost,
+/// the start's count of messages does not add up and the index is rebuilt.
+pub(super) const REOPENED_NOTE: &str = "reopened";
+/// Not empty while sled is being opened. If damage crashes the process there, the next start does not try again.
+const OPENING_NOTE: &str = "opening";
+
+/// Why a start does not use the index.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Unusable {
+    #[error("there is none")]
+    Missing,
+    #[error("the previous start ended while it opened the index")]
+    Interrupted,
+    #[error("it belongs to another store, or to another state of this one")]
+    Foreign,
+    #[error("it is out of date")]
+    Stale,
+    #[error(transparent)]
+    Damaged(#[from] TableError),
+}
+
+/// An index that matches the checkpoint.
+#[derive(Debug)]
+pub(crate) struct Saved {
+    pub(super) table: Arc<dyn Table>,
+    pub(super) manifest: Manifest,
+    pub(super) entry_runs: Vec<Arc<Run>>,
+    pub(super) summary_runs: Vec<Arc<Run>>,
+    pub(super) reopened: BTreeSet<u64>,
+    /// The summaries that still hold, without the empty ones.
+    pub(crate) summaries: HashMap<u64, Summary>,
+    /// The rows of the live records that the start must restore, in the order of the journal.
+    pub(crate) rows: Vec<Row>,
+}
+
+impl Saved {
+    pub(crate) fn open(setup: &Setup, checkpoint: &Checkpoint) -> Result<Self, Unusable> {
+        let folder = &setup.folder;
+        if !folder.read_note(OPENING_NOTE).is_empty() {
+            folder.tables().into_iter().for_each(|number| folder.delete(number));
+            folder.write_note(OPENING_NOTE, b"");
+            return Err(Unusable::Interrupted);
+        }
+        folder.write_note(OPENING_NOTE, b"1");
+        let mut saved = Err(Unusable::Missing);
+        // The newest database has no manifest if the process ended while the index was copied into it.
+        for number in folder.tables().into_iter().rev() {
+            if saved.is_err() {
+                saved = Self::open_table(setup, number, checkpoint);
+                if saved.is_ok() {
+                    continue;
+                }
+            }
+            folder.delete(number);
+        }
+        folder.write_note(OPENING_NOTE, b"");
+        saved
+    }
+
+    /// Deletes an index whose summaries turned out to disagree with the journal.
+    pub(crate) fn discard(setup: &Setup) -> Result<Self, Unusable> {
+        setup.folder.tables().into_iter().for_each(|number| setup.folder.delete(number));
+        #[cfg(test)]
+        super::STALE_INDEXES.set(super::STALE_INDEXES.get() + 1);
+        Err(Unusable::Stale)
+    }
+
+    fn open_table(setup: &Setup, number: u32, checkpoint: &Checkpoint) -> Result<Self, Unusable> {
+        let table = setup.folder.open(number)?;
+        let manifest = Manifest::read(&*table)?;
+        if manifest.owners != setup.owners.clone().into_inner() || !describes(&manifest, checkpoint) {
+            return Err(Unusable::Foreign);
+        }
+        let open = |runs: &[run::RunInfo]| {
+            runs.iter().map(|info| Run::open(&table, *info)).collect::<Result<Vec<_>, _>>()
+        };
+        let (entry_runs, summary_runs) = (open(&manifest.entry_runs)?, open(&manifest.summary_runs)?);
+        let note = setup.folder.read_note(REOPENED_NOTE);
+        let reopened = note.as_chunks().0.iter().map(|owner| u64::from_le_bytes(*owner));
+        let reopened: BTreeSet<u64> = reopened.filter(|owner| setup.owners.contains(owner)).collect();
+        let mut summaries = HashMap::new();
+        for row in run::newest(&summary_runs) {
+            let row = row?;
+            if row.summary().messages > 0 && !reopened.contains(&row.key()) {
+                summaries.insert(row.key(), row.summary());
+            }
+        }
+        let mut saved =
+            Self { table, manifest, entry_runs, summary_runs, reopened, summaries, rows: Vec::new() };
+        saved.rows = saved.rows_to_restore(checkpoint)?;
+        Ok(saved)
+    }
+
+    /// The live records that no summary covers, and all that have a body file.
+    fn rows_to_restore(&self, checkpoint: &Checkpoint) -> Result<Vec<Row>, TableError> {
+        let keys: BTreeSet<u64> =
+            self.manifest.open.iter().chain(&self.reopened).copied().chain([AT_START]).collect();
+        let covered = |key| self.summaries.get(key).map_or(0, |summary| summary.last.as_u64());
+        let keys: Vec<(u64, u64)> = keys.iter().map(|key| (*key, covered(key))).collect();
+        let mut rows = Vec::new();
+        for run in &self.entry_runs {
+            let mut cursor = run.cursor();
+            for (key, covered) in
+                keys.iter().filter(|(key, covered)| *key == AT_START || run.info.last_id > *covered)
+            {
+                cursor.visit(*key, |row| {
+                    let is_wanted = *key == AT_START || (row.id() > *covered && !row.has_file());
+                    rows.extend((is_wanted && checkpoint.is_live(row.place())).then_some(row));
+                })?;
+            }
+        }
+        rows.sort_unstable_by_key(Row::place);
+        Ok(rows)
+    }
+
+    /// Returns what the index covers of a segment.
+    pub(crate) fn segment(&self, number: u32) -> Option<&IndexedSegment> {
+        find(&self.manifest, number)
+    }
+}
+
+fn find(manifest: &Manifest, number: u32) -> Option<&IndexedSegment> {
+    manifest.segments.get(manifest.segments.binary_search_by_key(&number, |segment| segment.number).ok()?)
+}
+
+/// Whether the manifest is that of this checkpoint, or of an earlier one of the same journal.
+fn describes(manifest: &Manifest, checkpoint: &Checkpoint) -> bool {
+    let older = || checkpoint.segments.iter().filter(|entry| entry.number <= manifest.position.segment);
+    let is_same = older().all(|entry| {
+        find(manifest, entry.number)
+            .is_some_and(|segment| Some(segment.nonce) == entry.nonce && segment.records <= entry.records)
+    });
+    let is_related = older().next().is_some() || manifest.nonce == checkpoint.nonce;
+    is_planted(Bug::IndexUnchecked) || (manifest.position <= checkpoint.position && is_same && is_related)
+}

@@ -1,0 +1,180 @@
+//! The queue index in the crash simulation: owners are offloaded and loaded between all other work, and the folder is
+//! lost, replaced or damaged between starts.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::world::{Checked, World};
+use crate::index::{STALE_INDEXES, Setup};
+use crate::table::sim::{Content, SimFolder};
+use crate::{Id, Lookup, OwnerId, Recovered, RecoveredMessage, Store, Summary};
+
+/// The first is not indexed.
+pub(super) const OWNERS: [OwnerId; 4] = [OwnerId(7), OwnerId(8), OwnerId(9), OwnerId(10)];
+
+pub(super) fn owner_of(id: Id) -> OwnerId {
+    OWNERS[(id.counter() / 2 % 4) as usize]
+}
+
+/// The caller's side of the index.
+#[derive(Default)]
+pub(super) struct Caller {
+    /// `None` in a run without an index.
+    folder: Option<SimFolder>,
+    older_copy: Content,
+    /// Whether the folder's summaries may be out of date through no fault of the store.
+    is_tampered: bool,
+    offloaded: BTreeMap<OwnerId, Summary>,
+    pub(super) loading: BTreeMap<OwnerId, Option<Lookup>>,
+}
+
+impl Caller {
+    pub(super) fn new(has_index: bool) -> Self {
+        Self { folder: has_index.then(SimFolder::default), ..Self::default() }
+    }
+
+    pub(super) fn setup(&self) -> Option<Setup> {
+        Some(Setup { folder: Arc::new(self.folder.clone()?), owners: 8..=10 })
+    }
+
+    /// Whether only the index knows where this message is.
+    pub(super) fn is_offloaded(&self, id: Id) -> bool {
+        self.offloaded.get(&owner_of(id)).is_some_and(|summary| id <= summary.last)
+    }
+
+    /// Forgets what the previous start left in memory.
+    pub(super) fn forget(&mut self) {
+        self.offloaded.clear();
+        self.loading.clear();
+    }
+}
+
+fn summary_of<'a>(messages: impl IntoIterator<Item = &'a RecoveredMessage>) -> Summary {
+    let mut summary = Summary::EMPTY;
+    messages.into_iter().for_each(|message| summary.add(message));
+    summary
+}
+
+impl World {
+    /// What may happen to the folder while the process is down.
+    pub(super) fn tamper_with_index(&mut self) {
+        let Some(folder) = self.caller.folder.clone() else { return };
+        folder.crash(&mut self.random);
+        let fault = self.random.below(16);
+        match fault {
+            0 => *folder.content() = Content::default(),
+            1 => *folder.content() = self.caller.older_copy.clone(),
+            2 => *folder.content() = foreign_index(self.random.below(1_000).into()),
+            3 => folder.lose_notes(),
+            4 => folder.damage(&mut self.random),
+            5..8 => self.caller.older_copy = folder.content().clone(),
+            _ => {}
+        }
+        self.caller.is_tampered |= fault < 5;
+        folder.content().writes_left = None;
+        STALE_INDEXES.set(0);
+    }
+
+    /// Checks the summaries of a start against the journal, and adds their messages to `recovered`.
+    pub(super) fn expand_summaries(&mut self, recovered: &mut Recovered) -> Checked {
+        self.caller.forget();
+        let Some(mut index) = self.journal().queue_index() else { return Ok(()) };
+        let (summaries, was_reused) = (index.take_summaries(), index.stat().was_reused);
+        match STALE_INDEXES.replace(0) {
+            0 => self.seen.index_reused += u32::from(!summaries.is_empty()),
+            _ if self.caller.is_tampered => self.seen.index_stale += 1,
+            _ => return Err("an index that nobody touched was out of date".to_owned()),
+        }
+        self.caller.is_tampered &= was_reused;
+        for (owner, summary) in summaries {
+            let mut messages = self.journal().entries(owner).read().map_err(|error| error.to_string())?;
+            messages.retain(|message| message.id <= summary.last);
+            if summary_of(&messages) != summary {
+                return Err(format!("{owner:?} has {messages:?}, not {summary:?}"));
+            }
+            if recovered.messages.iter().any(|message| messages.contains(message)) {
+                return Err(format!("a message of {summary:?} was recovered as well"));
+            }
+            recovered.messages.extend(messages);
+            self.caller.offloaded.insert(owner, summary);
+        }
+        Ok(())
+    }
+
+    pub(super) fn use_index(&mut self) -> Checked {
+        let Some(folder) = self.caller.folder.clone() else { return Ok(()) };
+        let owner = OWNERS[1 + self.random.below(3) as usize];
+        match self.random.below(24) {
+            0 => folder.content().writes_left = Some(self.random.below(6)),
+            1..4 => folder.content().writes_left = None,
+            4 => {
+                folder.damage(&mut self.random);
+                self.caller.is_tampered = true;
+            }
+            _ if self.caller.loading.contains_key(&owner) => return self.finish_load(owner),
+            5..12 if self.caller.offloaded.contains_key(&owner) => {
+                self.submit();
+                let lookup = self.journal().queue_index().unwrap().load(owner);
+                self.caller.loading.insert(owner, lookup);
+            }
+            _ => self.offload(owner),
+        }
+        Ok(())
+    }
+
+    fn offload(&mut self, owner: OwnerId) {
+        self.submit();
+        let is_busy = self.undecided_ids().any(|id| owner_of(id) == owner);
+        if let (false, Ok(messages)) = (is_busy, self.journal().entries(owner).read())
+            && let Some(mut index) = self.journal().queue_index().filter(|index| index.is_ready())
+        {
+            index.offloaded(owner, summary_of(&messages));
+            self.caller.offloaded.insert(owner, summary_of(&messages));
+        }
+    }
+
+    fn finish_load(&mut self, owner: OwnerId) -> Checked {
+        let candidates = self.caller.loading.remove(&owner).flatten().and_then(Lookup::read);
+        let mut messages = match candidates {
+            Some(candidates) => {
+                self.seen.index_loads += 1;
+                self.journal().queue_index().unwrap().resolve(candidates)
+            }
+            None => {
+                self.submit();
+                // If the disk has stopped, the next start comes first.
+                let Ok(messages) = self.journal().entries(owner).read() else { return Ok(()) };
+                messages
+            }
+        };
+        messages.retain(|message| self.caller.is_offloaded(message.id));
+        let wanted = self.live_ids().filter(|id| owner_of(*id) == owner && self.caller.is_offloaded(*id));
+        if !wanted.eq(messages.iter().map(|message| message.id)) {
+            return Err(format!("{owner:?} loaded {messages:?}"));
+        }
+        match self.caller.offloaded.remove(&owner) {
+            Some(summary) if summary == summary_of(&messages) => {}
+            summary => return Err(format!("{owner:?} loaded {messages:?}, not {summary:?}")),
+        }
+        self.places.extend(messages.iter().map(|message| (message.id, message.place)));
+        Ok(())
+    }
+
+    pub(super) fn load_all(&mut self) -> Checked {
+        self.submit();
+        for owner in self.caller.offloaded.keys().copied().collect::<BTreeSet<_>>() {
+            let lookup = self.journal().queue_index().unwrap().load(owner);
+            self.caller.loading.insert(owner, lookup);
+            self.finish_load(owner)?;
+        }
+        Ok(())
+    }
+}
+
+/// The index of another store.
+fn foreign_index(seed: u64) -> Content {
+    let mut other = World::new(seed);
+    other.caller = Caller::new(true);
+    other.run_briefly();
+    other.caller.folder.unwrap().content().clone()
+}

@@ -1,0 +1,86 @@
+//! What a store holds, in a form that can be compared.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::world::{Checked, World};
+use crate::tests::second_reader::Held;
+use crate::{Id, KeyedChange, Recovered, UnitId};
+
+type Changes = Vec<(Vec<u8>, Option<Vec<u8>>)>;
+
+/// What a store holds, as its user sees it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct State {
+    pub(super) messages: BTreeSet<Id>,
+    pub(super) keyed: BTreeMap<Vec<u8>, Vec<u8>>,
+    pub(super) prepared: BTreeMap<UnitId, Unit>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Unit {
+    pub(super) messages: Vec<Id>,
+    pub(super) changes: Changes,
+    pub(super) kills: Vec<Id>,
+}
+
+pub(super) fn body_of(content: u64) -> Vec<u8> {
+    let length = (content.wrapping_mul(2_654_435_761) >> 7) % 6000;
+    format!("{content}/").into_bytes().into_iter().cycle().take(length as usize).collect()
+}
+
+pub(super) fn state_of(recovered: &Recovered) -> State {
+    let pair = |c: &KeyedChange| (c.key.clone(), c.value.as_ref().map(|v| v.to_vec()));
+    State {
+        messages: recovered.messages.iter().map(|m| m.id).collect(),
+        keyed: recovered.keyed.iter().map(|(k, v)| (k.clone(), v.to_vec())).collect(),
+        prepared: recovered
+            .prepared
+            .iter()
+            .map(|p| {
+                let unit = Unit {
+                    messages: p.messages.iter().map(|m| m.id).collect(),
+                    changes: p.changes.iter().map(pair).collect(),
+                    kills: p.kills.iter().map(|k| k.id).collect(),
+                };
+                (p.unit, unit)
+            })
+            .collect(),
+    }
+}
+
+impl World {
+    /// Whether the second reader, which knows disk-format.md and not this code, has found the same.
+    pub(super) fn agrees(&self, recovered: &Recovered, held: &Held) -> Checked {
+        let keyed = recovered.keyed.iter().map(|(key, value)| (key.clone(), value.to_vec()));
+        if keyed.collect::<BTreeMap<_, _>>() != held.keyed {
+            return Err(format!("the second reader has keys {:?}", held.keyed));
+        }
+        let mine: BTreeSet<u64> = recovered.messages.iter().map(|m| m.id.as_u64()).collect();
+        if mine != held.messages.keys().copied().collect() {
+            return Err(format!("the second reader has messages {:?}", held.messages.keys()));
+        }
+        let prepared: Vec<u64> = recovered.prepared.iter().map(|p| p.unit.0.as_u64()).collect();
+        if prepared != held.prepared.keys().copied().collect::<Vec<_>>() {
+            return Err(format!("the second reader has prepared {:?}", held.prepared.keys()));
+        }
+        for (mine, theirs) in recovered.prepared.iter().zip(held.prepared.values()) {
+            let ids: BTreeSet<u64> = mine.messages.iter().map(|m| m.id.as_u64()).collect();
+            let changes = mine.changes.iter().map(|c| (c.key.clone(), c.value.as_ref().map(|v| v.to_vec())));
+            let kills: Vec<u64> = mine.kills.iter().map(|kill| kill.id.as_u64()).collect();
+            if ids != theirs.messages.keys().copied().collect()
+                || changes.collect::<Vec<_>>() != theirs.changes
+                || kills != theirs.kills
+            {
+                return Err(format!("the second reader has another prepared unit: {theirs:?}"));
+            }
+        }
+        let all = held.messages.iter().chain(held.prepared.values().flat_map(|p| &p.messages));
+        for (id, message) in all {
+            let content = self.contents.get(&Id::from_u64(*id));
+            if content.is_none_or(|content| message.body != body_of(*content)) {
+                return Err(format!("the second reader has another body of {}", Id::from_u64(*id)));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,173 @@
+//! sled behind two small traits, so that the crash simulation can replace it. No other file uses sled.
+
+use std::fmt::Debug;
+use std::io::Write;
+use std::panic::AssertUnwindSafe;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+const CACHE_BYTES: u64 = 2 << 20;
+/// sled reclaims space only in its flusher, so that stays on.
+const FLUSH_EVERY_MS: u64 = 1000;
+
+/// Why derived data cannot be used.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum TableError {
+    #[error("cannot read it: {0}")]
+    Read(String),
+    #[error("cannot write it: {0}")]
+    Write(String),
+}
+
+/// One database. All calls block.
+pub(crate) trait Table: Send + Sync + Debug {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, TableError>;
+    fn put(&self, key: &[u8], value: Vec<u8>) -> Result<(), TableError>;
+    fn remove(&self, key: &[u8]) -> Result<(), TableError>;
+    /// Makes all earlier changes durable.
+    fn sync(&self) -> Result<(), TableError>;
+    fn disk_bytes(&self) -> u64;
+    /// Deletes the database once nobody uses it.
+    fn discard(&self);
+}
+
+/// A folder of numbered databases, and of notes: small files that are never synced and may be lost.
+pub(crate) trait Folder: Send + Sync + Debug {
+    /// The numbers of the databases, ascending.
+    fn tables(&self) -> Vec<u32>;
+    /// Opens or creates a database.
+    fn open(&self, number: u32) -> Result<Arc<dyn Table>, TableError>;
+    fn delete(&self, number: u32);
+    /// A missing note is empty.
+    fn read_note(&self, name: &str) -> Vec<u8>;
+    fn write_note(&self, name: &str, bytes: &[u8]);
+    fn append_note(&self, name: &str, bytes: &[u8]);
+}
+
+#[derive(Debug)]
+pub(crate) struct SledFolder(pub(crate) PathBuf);
+
+impl SledFolder {
+    /// Creates the folder, but not its parent: a data directory that was removed must not come back.
+    fn create(&self) -> std::io::Result<()> {
+        if self.0.is_dir() {
+            return Ok(());
+        }
+        remove(&self.0);
+        std::fs::create_dir(&self.0)
+    }
+}
+
+impl Folder for SledFolder {
+    fn tables(&self) -> Vec<u32> {
+        let entries = std::fs::read_dir(&self.0).into_iter().flatten().flatten();
+        let mut numbers: Vec<u32> =
+            entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
+        numbers.sort_unstable();
+        numbers
+    }
+
+    fn open(&self, number: u32) -> Result<Arc<dyn Table>, TableError> {
+        self.create().map_err(|error| TableError::Write(error.to_string()))?;
+        let path = self.0.join(number.to_string());
+        let config = sled::Config::new().path(&path).cache_capacity(CACHE_BYTES);
+        let db = guarded(|| config.flush_every_ms(Some(FLUSH_EVERY_MS)).open()).map_err(TableError::Write)?;
+        Ok(Arc::new(Sled { db, folder: Removal { path, is_wanted: AtomicBool::new(false) } }))
+    }
+
+    fn delete(&self, number: u32) {
+        remove(&self.0.join(number.to_string()));
+    }
+
+    fn read_note(&self, name: &str) -> Vec<u8> {
+        std::fs::read(self.0.join(name)).unwrap_or_default()
+    }
+
+    fn write_note(&self, name: &str, bytes: &[u8]) {
+        let new = self.0.join(format!("{name}.new"));
+        let written = self.create().and_then(|()| std::fs::write(&new, bytes));
+        if let Err(error) = written.and_then(|()| std::fs::rename(&new, self.0.join(name))) {
+            tracing::debug!(%error, name, "cannot write a note of the index");
+        }
+    }
+
+    fn append_note(&self, name: &str, bytes: &[u8]) {
+        let file = std::fs::File::options().create(true).append(true).open(self.0.join(name));
+        if let Err(error) = file.and_then(|mut file| file.write_all(bytes)) {
+            tracing::debug!(%error, name, "cannot append to a note of the index");
+        }
+    }
+}
+
+/// Fields drop in order, so the database is closed before its folder is removed.
+struct Sled {
+    db: sled::Db,
+    folder: Removal,
+}
+
+impl Debug for Sled {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.folder.path.fmt(f)
+    }
+}
+
+struct Removal {
+    path: PathBuf,
+    is_wanted: AtomicBool,
+}
+
+impl Drop for Removal {
+    fn drop(&mut self) {
+        if *self.is_wanted.get_mut() {
+            remove(&self.path);
+        }
+    }
+}
+
+impl Table for Sled {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, TableError> {
+        Ok(guarded(|| self.db.get(key)).map_err(TableError::Read)?.map(|value| value.to_vec()))
+    }
+
+    fn put(&self, key: &[u8], value: Vec<u8>) -> Result<(), TableError> {
+        guarded(|| self.db.insert(key, value)).map(drop).map_err(TableError::Write)
+    }
+
+    fn remove(&self, key: &[u8]) -> Result<(), TableError> {
+        guarded(|| self.db.remove(key)).map(drop).map_err(TableError::Write)
+    }
+
+    fn sync(&self) -> Result<(), TableError> {
+        guarded(|| self.db.flush()).map(drop).map_err(TableError::Write)
+    }
+
+    fn disk_bytes(&self) -> u64 {
+        guarded(|| self.db.size_on_disk()).unwrap_or(0)
+    }
+
+    fn discard(&self) {
+        self.folder.is_wanted.store(true, Ordering::Relaxed);
+    }
+}
+
+/// sled panics on some kinds of damage.
+fn guarded<T>(work: impl FnOnce() -> sled::Result<T>) -> Result<T, String> {
+    match std::panic::catch_unwind(AssertUnwindSafe(work)) {
+        Ok(result) => result.map_err(|error| error.to_string()),
+        Err(_) => Err("sled panicked".to_owned()),
+    }
+}
+
+/// Removes a folder, or a file that is in its place.
+fn remove(path: &Path) {
+    let removed = if path.is_dir() { std::fs::remove_dir_all(path) } else { std::fs::remove_file(path) };
+    if let Err(error) = removed
+        && error.kind() != std::io::ErrorKind::NotFound
+    {
+        tracing::warn!(%error, path = %path.display(), "cannot remove derived data");
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod sim;
