@@ -28,6 +28,7 @@ mod login;
 mod moved;
 mod moving;
 mod notices;
+mod offload;
 mod onboard;
 mod owed;
 mod park;
@@ -59,12 +60,13 @@ pub use classes::{Class, Classes, Policy, WhenFull, matches};
 pub use clear::Cleared;
 pub use cold::{ColdError, ColdWork, cold_entries};
 pub use counters::{Counter, Counters, DeferredRefusals};
-pub use device::owner as owner_of;
-pub use history::{Happened, Sought, Traced};
+pub use device::{number_of as device_of_owner, owner as owner_of};
+pub use history::{Happened, HistorySearch, Sought, Traced};
 pub use intake::{Accepted, Undelivered};
 pub use login::{Caller, LoginSettings};
 pub use moving::{MoveError, MoveView, Role};
 pub use notices::{Notice, NoticeKind};
+pub use offload::{OWNERS, unsettled_owners};
 pub use onboard::OnboardError;
 pub use owed::Owed;
 pub use park::{ParkLimits, ParkedView};
@@ -265,6 +267,8 @@ pub struct Area {
     /// Devices with a purge that has not come to its end.
     clearing: BTreeSet<u32>,
     cold: cold::Cold,
+    /// None until [`Area::start_offloading`].
+    offload: Option<offload::Offload>,
     delays: defer::Delays,
     moves: moving::Moves,
     debts: owed::Debts,

@@ -1,18 +1,17 @@
-//! Entries of idle devices leave memory when all of them together take too much (store.md#the-index-and-sled).
+//! The entries of offline devices that are not in memory, and their way back (store.md#the-queue-index).
 //!
-//! What is away is with the owner, in a derived index: it is asked to keep it and to bring it by [`Area::poll_cold`].
-//! Only devices at rest are concerned: nothing in doubt, no mark, no connection, no open unit. Counts and bytes stay in
-//! memory, so a message for such a device just waits behind them; its HELLO, its expiry and its purge wait until the
-//! entries are there again. After a start all are in memory: what the owner has kept from before is of no use.
+//! Only a device at rest loses its entries: nothing in doubt, no mark, no connection, no open unit. Its counts stay in memory,
+//! so a new message just waits behind them. Its HELLO, expiry and purge wait until the entries are loaded.
 //!
-//! Each work is answered, in a turn: [`ColdWork::Evict`] by [`Area::evicted`] or [`Area::not_evicted`],
-//! [`ColdWork::Load`] by [`Area::loaded`] or [`Area::lost`].
+//! `offload` leaves entries to the store's index. Without that, they are evicted to the caller when they exceed their budget.
+//! The caller gets work from [`Area::poll_cold`], and answers [`ColdWork::Evict`] with [`Area::evicted`] or
+//! [`Area::not_evicted`], and [`ColdWork::Load`] with [`Area::loaded`] or [`Area::lost`].
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use store::{Batch, Id, RecoveredMessage};
+use store::{Batch, Id, RecoveredMessage, Summary};
 
 use super::device::{Device, Flags};
 use super::queue::{Entry, entries_from, entry_bytes};
@@ -32,6 +31,9 @@ const LEAVING_BYTES_MAX: u64 = 64 << 20;
 const AGAIN: Duration = Duration::from_secs(1);
 /// And when the owner could not keep what it was asked to, after this.
 const REFUSED: Duration = Duration::from_secs(30);
+
+/// Loads for the expiry sweep start only while fewer are outstanding, so that they do not delay logins.
+const SWEEP_LOADS_MAX: usize = 16;
 
 /// What the owner is asked to do with entries.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -88,7 +90,15 @@ pub(super) struct Cold {
     leaving_bytes: u64,
     work: VecDeque<ColdWork>,
     /// Devices that came and wait for their entries.
-    hellos: Vec<(u32, ConnId, RequestId, Hello)>,
+    hellos: BTreeMap<u32, Vec<(ConnId, RequestId, Hello)>>,
+    /// The device of each of those connections.
+    greeted: BTreeMap<ConnId, u32>,
+    /// Loads that were asked for and not answered.
+    loading: usize,
+    /// Devices that the sweep needs, because something of what is away has expired.
+    expired: BTreeSet<u32>,
+    /// How often the entries that are away were delivered, where that is not 0. The store does not know.
+    deliveries: BTreeMap<(u32, Id), u8>,
     /// Which device is looked at next.
     cursor: u32,
     /// How many were looked at since one was evicted.
@@ -126,7 +136,11 @@ impl Cold {
             leaving: BTreeMap::new(),
             leaving_bytes: 0,
             work: VecDeque::new(),
-            hellos: Vec::new(),
+            hellos: BTreeMap::new(),
+            greeted: BTreeMap::new(),
+            loading: 0,
+            expired: BTreeSet::new(),
+            deliveries: BTreeMap::new(),
             cursor: 0,
             fruitless: 0,
             next: now.instant,
@@ -174,8 +188,42 @@ impl Cold {
         if next_ms > wall_ms {
             return Some(next_ms);
         }
-        self.ask_for(number);
+        self.expired.insert(number);
         None
+    }
+
+    /// Asks at once for entries that only the sweep has needed so far.
+    pub(super) fn hurry(&mut self, number: u32) {
+        if self.expired.contains(&number) {
+            self.ask_for(number);
+        }
+    }
+
+    /// Takes over a summary that a start has found.
+    pub(super) fn adopt(&mut self, number: u32, summary: &Summary) {
+        let Summary { messages, first, last, next_expiry_ms, .. } = *summary;
+        let (count, next_ms) = (messages as usize, (next_expiry_ms != 0).then_some(next_expiry_ms));
+        self.away
+            .insert(number, Away { parts: 0, count, first, last, next_ms, clearing: false, loading: false });
+    }
+
+    /// Sums up what is away, which has this many bytes.
+    pub(super) fn summary(&self, number: u32, bytes: u64) -> Summary {
+        self.away.get(&number).map_or(Summary::EMPTY, |away| Summary {
+            messages: away.count as u64,
+            bytes,
+            first: away.first,
+            last: away.last,
+            next_expiry_ms: away.next_ms.unwrap_or(0),
+        })
+    }
+
+    fn take_hellos(&mut self, number: u32) -> Vec<(ConnId, RequestId, Hello)> {
+        let hellos = self.hellos.remove(&number).unwrap_or_default();
+        for (conn, ..) in &hellos {
+            self.greeted.remove(conn);
+        }
+        hellos
     }
 
     /// A purge takes what is away.
@@ -188,22 +236,26 @@ impl Cold {
 
     /// Whether a HELLO of this connection waits for entries.
     pub(super) fn awaits(&self, conn: ConnId) -> bool {
-        self.hellos.iter().any(|(_, other, ..)| *other == conn)
+        self.greeted.contains_key(&conn)
     }
 
     /// The connections whose HELLO waits for the entries of a device.
     pub(super) fn greeting(&self, number: u32) -> Vec<ConnId> {
-        self.hellos.iter().filter(|(of, ..)| *of == number).map(|(_, conn, ..)| *conn).collect()
+        self.hellos.get(&number).into_iter().flatten().map(|(conn, ..)| *conn).collect()
     }
 
     pub(super) fn closed(&mut self, conn: ConnId) {
-        self.hellos.retain(|(_, other, ..)| *other != conn);
+        if let Some(hellos) = self.greeted.remove(&conn).and_then(|number| self.hellos.get_mut(&number)) {
+            hellos.retain(|(other, ..)| *other != conn);
+        }
     }
 
     /// Asks for what is away, once.
     pub(super) fn ask_for(&mut self, number: u32) {
         if let Some(away) = self.away.get_mut(&number).filter(|away| !away.loading) {
             away.loading = true;
+            self.loading += 1;
+            self.expired.remove(&number);
             // What has ended is filled in when it is polled.
             let ended = Vec::new();
             self.work.push_back(ColdWork::Load { number, parts: away.parts, last: away.last, ended });
@@ -214,6 +266,13 @@ impl Cold {
 impl Area {
     /// What the owner must do with entries, in this order.
     pub fn poll_cold(&mut self) -> Option<ColdWork> {
+        if self.cold.work.is_empty()
+            && self.cold.loading < SWEEP_LOADS_MAX
+            && (self.cold.loading == 0 || !self.is_over_budget())
+            && let Some(number) = self.cold.expired.pop_first()
+        {
+            self.cold.ask_for(number);
+        }
         let mut work = self.cold.work.pop_front();
         if let Some(ColdWork::Load { number, ended, .. }) = &mut work
             && let Some(device) = self.devices.get(*number)
@@ -236,20 +295,26 @@ impl Area {
         if entries.len() != bytes || Some(crc32fast::hash(&entries)) != checksum {
             return false;
         }
+        self.drop_entries(number)
+    }
+
+    /// Drops a device's waiting entries and keeps their counts. Whether it had any.
+    pub(super) fn drop_entries(&mut self, number: u32) -> bool {
+        let Some(device) = self.devices.get_mut(number) else { return false };
         let Some((first, last)) = device.queue.first_id().zip(device.queue.last_id()) else { return false };
-        let (count, next_ms) = (device.queue.len(), device.queue.next_ms());
-        let before = device.queue.bytes();
-        device.queue = Default::default();
+        let queue = std::mem::take(&mut device.queue);
+        let delivered = queue.iter().filter(|entry| entry.deliveries() > 0);
+        self.cold.deliveries.extend(delivered.map(|entry| ((number, entry.id), entry.deliveries())));
         // The sweep goes on to look at it when its first message expires.
-        self.index.resized(before, &device.queue);
+        self.index.resized(queue.bytes(), &device.queue);
         let name = device.name;
-        self.devices.sums.evicted(&name, count);
+        self.devices.sums.evicted(&name, queue.len());
         let empty = Away { parts: 0, count: 0, first, last, next_ms: None, clearing: false, loading: false };
         let away = self.cold.away.entry(number).or_insert(empty);
-        away.parts += 1;
-        away.count += count;
+        away.parts = away.parts.saturating_add(1);
+        away.count += queue.len();
         away.last = away.last.max(last);
-        away.next_ms = [away.next_ms, next_ms].into_iter().flatten().min();
+        away.next_ms = [away.next_ms, queue.next_ms()].into_iter().flatten().min();
         true
     }
 
@@ -271,16 +336,24 @@ impl Area {
     ) -> Result<(), ColdError> {
         let Some(away) = self.cold.away.get(&number).filter(|away| away.loading) else { return Ok(()) };
         let (count, clearing) = (away.count, away.clearing);
+        let has_expired = away.next_ms.is_some_and(|at_ms| at_ms <= self.history.now_ms);
         let entries = entries_from(entries).filter(|entries| entries.len() == count);
         let Some(entries) = entries else { return Err(ColdError { number }) };
         self.cold.away.remove(&number);
+        self.cold.loading -= 1;
+        if has_expired && self.offload.is_some() {
+            self.hurry_sweep();
+        }
         if let Some(leaving) = self.cold.leaving.get_mut(&number) {
             // Its part would stand behind those that are here again.
             leaving.checksum = None;
         }
         if let Some(device) = self.devices.get_mut(number) {
             device.flags.set(Flags::RECENT, true);
+            self.index.note_resident(device);
             for entry in entries {
+                let deliveries = self.cold.deliveries.remove(&(number, entry.id));
+                let entry = deliveries.map_or(entry, |deliveries| entry.with_deliveries(deliveries));
                 if clearing {
                     device.live().clearing.get_or_insert_default().insert_counted(entry);
                 } else {
@@ -294,10 +367,7 @@ impl Area {
             self.devices.sums.loaded(&name, count);
             self.displace(number, batch);
         }
-        let hellos = std::mem::take(&mut self.cold.hellos);
-        let (ready, others) = hellos.into_iter().partition(|(of, ..)| *of == number);
-        self.cold.hellos = others;
-        for (_, conn, request, hello) in ready {
+        for (conn, request, hello) in self.cold.take_hellos(number) {
             self.hello(conn, request, &hello, batch, out);
         }
         Ok(())
@@ -308,10 +378,8 @@ impl Area {
     pub fn lost(&mut self, number: u32, out: &mut Vec<AreaEffect>) {
         let Some(away) = self.cold.away.get_mut(&number).filter(|away| away.loading) else { return };
         away.loading = false;
-        let hellos = std::mem::take(&mut self.cold.hellos);
-        let (told, others) = hellos.into_iter().partition(|(of, ..)| *of == number);
-        self.cold.hellos = others;
-        for (_, conn, request, _) in told {
+        self.cold.loading -= 1;
+        for (conn, request, _) in self.cold.take_hellos(number) {
             come_later(conn, request, "the messages for the device cannot be read now", out);
         }
     }
@@ -349,7 +417,8 @@ impl Area {
         let waits = self.cold.is_away(number);
         if waits {
             self.cold.ask_for(number);
-            self.cold.hellos.push((number, conn, request, hello.clone()));
+            self.cold.hellos.entry(number).or_default().push((conn, request, hello.clone()));
+            self.cold.greeted.insert(conn, number);
         }
         waits
     }
@@ -389,9 +458,7 @@ impl Area {
         let busy = cold.leaving.contains_key(&number) || cold.is_coming(number);
         if busy
             || self.moves.wanted.contains(&number)
-            || !device.is_known()
-            || device.access.is_retiring()
-            || !is_at_rest(device)
+            || !can_leave(device)
             || device.queue.is_empty()
             || device.flags.set(Flags::RECENT, false)
         {
@@ -409,10 +476,16 @@ impl Area {
     /// Whether too much is in memory that is not on its way out, and the owner can do with more work.
     fn may_evict(&self) -> bool {
         let Cold { leaving, leaving_bytes, .. } = &self.cold;
-        self.index.bytes().saturating_sub(*leaving_bytes) > self.settings.index_bytes_max
+        self.offload.is_none()
+            && self.index.bytes().saturating_sub(*leaving_bytes) > self.settings.index_bytes_max
             && leaving.len() < LEAVING_MAX
             && *leaving_bytes < LEAVING_BYTES_MAX
     }
+}
+
+/// Whether a device's entries may leave memory.
+pub(super) fn can_leave(device: &Device) -> bool {
+    device.is_known() && !device.access.is_retiring() && is_at_rest(device)
 }
 
 /// Nobody but new messages, expiry and purges can come to its entries.

@@ -26,7 +26,7 @@ pub fn owner(number: u32) -> OwnerId {
 }
 
 /// The device's number, if the owner is a device.
-pub(super) fn number_of(owner: OwnerId) -> Option<u32> {
+pub fn number_of(owner: OwnerId) -> Option<u32> {
     if owner.0 & DEVICE_BIT == 0 { None } else { u32::try_from(owner.0 & !DEVICE_BIT).ok() }
 }
 
@@ -74,6 +74,8 @@ impl Flags {
     pub(super) const PARKED: Self = Self(16);
     /// Its messages are not handed out. Stored with its standing.
     const PAUSED: Self = Self(32);
+    /// It is in one of the lists of devices to offload.
+    pub(super) const RESIDENT: Self = Self(64);
     /// It is being moved, or was: nothing of it is handed out or ended here. Follows from its role, and is not stored.
     pub(super) const HELD: Self = Self(128);
 

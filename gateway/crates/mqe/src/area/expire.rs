@@ -104,6 +104,11 @@ impl Area {
         self.sweep.paused_until
     }
 
+    /// Lets the sweep run now, for entries that were loaded after they expired.
+    pub(super) fn hurry_sweep(&mut self) {
+        self.sweep.next = self.sweep.next.min(self.latest);
+    }
+
     /// An operator says that the clock is right.
     pub fn resume_sweep(&mut self) {
         self.sweep.paused_until = None;

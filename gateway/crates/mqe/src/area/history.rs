@@ -1,10 +1,11 @@
-//! What happened to messages lately, for `trace`: a ring in memory. Noting an event is one write of 32 bytes; only who asks searches.
+//! What happened to messages, for `trace`. Events go to a ring in memory, from which the caller may take them to keep.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::num::NonZeroU16;
 
 use mq_wire::{MsgId, Reason};
 use store::Id;
+use store::history::Event as StoredEvent;
 
 use super::{Area, Counter};
 use crate::{DeviceName, Uid, digest};
@@ -71,7 +72,7 @@ pub(super) struct Ended {
     pub(super) reason: Option<Reason>,
 }
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Event {
     at_ms: u64,
     id: Id,
@@ -82,6 +83,78 @@ struct Event {
 }
 
 const NO_ID: Id = Id::from_u64(0);
+
+impl Event {
+    /// The numbers of kinds and counters are part of the stored history.
+    fn stored(self) -> StoredEvent {
+        let (kind, how, reason) = match self.happened {
+            Happened::Stored => (0, 0, None),
+            Happened::Parked => (1, 0, None),
+            Happened::Withdrawn => (2, 0, None),
+            Happened::HandedOut => (3, 0, None),
+            Happened::WaitsAgain => (4, 0, None),
+            Happened::Ended(how, reason) => (5, how as u64, reason),
+            Happened::Discarded(reason) => (6, 0, reason),
+        };
+        let what =
+            u64::from(self.number) << 32 | u64::from(reason.map_or(0, u16::from)) << 16 | how << 8 | kind;
+        [self.at_ms, self.id.as_u64(), self.tag, what]
+    }
+
+    fn of_stored(&[at_ms, id, tag, what]: &StoredEvent) -> Option<Self> {
+        let reason = NonZeroU16::new((what >> 16) as u16);
+        let happened = match what as u8 {
+            0 => Happened::Stored,
+            1 => Happened::Parked,
+            2 => Happened::Withdrawn,
+            3 => Happened::HandedOut,
+            4 => Happened::WaitsAgain,
+            5 => Happened::Ended(*Counter::ALL.get(usize::from((what >> 8) as u8))?, reason),
+            6 => Happened::Discarded(reason),
+            _ => return None,
+        };
+        Some(Self { at_ms, id: Id::from_u64(id), tag, number: (what >> 32) as u32, happened })
+    }
+}
+
+/// Collects the newest events of one message or one device. Offer it all events, oldest first.
+#[derive(Debug, Clone, Default)]
+pub struct HistorySearch {
+    ids: BTreeSet<Id>,
+    tag: Option<u64>,
+    device: Option<u32>,
+    found: VecDeque<Event>,
+}
+
+impl HistorySearch {
+    fn of(sought: Sought) -> Self {
+        match sought {
+            Sought::Id(id) | Sought::Uid(Uid { id, .. }) => Self { ids: [id].into(), ..Self::default() },
+            Sought::MsgId(msg_id) => Self { tag: Some(digest(&msg_id.0)), ..Self::default() },
+        }
+    }
+
+    /// Looks at an event from [`Area::take_history`].
+    pub fn offer(&mut self, event: &StoredEvent) {
+        Event::of_stored(event).into_iter().for_each(|event| self.consider(event));
+    }
+
+    fn consider(&mut self, event: Event) {
+        let is_tagged = Some(event.tag) == self.tag;
+        if is_tagged {
+            self.ids.insert(event.id);
+        }
+        if is_tagged
+            || Some(event.number) == self.device
+            || (event.id != NO_ID && self.ids.contains(&event.id))
+        {
+            if self.found.len() == TRACED_MAX {
+                self.found.pop_front();
+            }
+            self.found.push_back(event);
+        }
+    }
+}
 
 #[derive(Debug)]
 pub(super) struct History {
@@ -95,7 +168,7 @@ pub(super) struct History {
 
 impl History {
     pub(super) fn new(events_max: usize, now_ms: u64) -> Self {
-        Self { events: VecDeque::with_capacity(events_max), events_max, now_ms, since_ms: now_ms }
+        Self { events: VecDeque::new(), events_max, now_ms, since_ms: now_ms }
     }
 
     pub(super) fn first(&mut self, number: u32, id: Id, msg_id: &MsgId, happened: Happened) {
@@ -119,20 +192,9 @@ impl History {
         }
     }
 
-    fn of(&self, sought: Sought) -> Vec<Event> {
-        let (mut ids, tag) = match sought {
-            Sought::Id(id) | Sought::Uid(Uid { id, .. }) => (BTreeSet::from([id]), None),
-            Sought::MsgId(msg_id) => (BTreeSet::new(), Some(digest(&msg_id.0))),
-        };
-        let mut found: Vec<Event> = Vec::new();
-        for &event in &self.events {
-            let id = event.id;
-            if Some(event.tag) == tag || (id != NO_ID && ids.contains(&id)) {
-                ids.insert(id);
-                found.push(event);
-            }
-        }
-        found.split_off(found.len().saturating_sub(TRACED_MAX))
+    fn search(&self, mut search: HistorySearch) -> VecDeque<Event> {
+        self.events.iter().for_each(|event| search.consider(*event));
+        search.found
     }
 }
 
@@ -147,18 +209,46 @@ impl Area {
         self.history.first(0, NO_ID, msg_id, happened);
     }
 
-    /// What is remembered of a message, the oldest first.
+    /// Notes that a device's put was accepted, or refused for a reason.
+    pub fn note_put(&mut self, device: &DeviceName, msg_id: &MsgId, refused: Option<Reason>) {
+        let how = if refused.is_some() { Counter::PutRefused } else { Counter::PutTaken };
+        let number = self.devices.number(device).unwrap_or(0);
+        self.history.first(number, NO_ID, msg_id, Happened::Ended(how, refused.and_then(Happened::reason)));
+    }
+
+    /// What the ring has of a message, the oldest first.
     pub fn trace(&self, sought: Sought) -> Vec<Traced> {
+        self.finish_search(self.search_message(sought))
+    }
+
+    /// Starts a search for the events of a message.
+    pub fn search_message(&self, sought: Sought) -> HistorySearch {
+        let is_foreign = matches!(sought, Sought::Uid(_)) && self.id_sought(sought).is_none();
+        if is_foreign { HistorySearch::default() } else { HistorySearch::of(sought) }
+    }
+
+    /// Starts a search for the events of a device, if it exists.
+    pub fn search_device(&self, device: &DeviceName) -> Option<HistorySearch> {
+        Some(HistorySearch { device: Some(self.devices.number(device)?), ..HistorySearch::default() })
+    }
+
+    /// Offers a search the events in the ring, and returns what it has found, the oldest first.
+    pub fn finish_search(&self, search: HistorySearch) -> Vec<Traced> {
         let traced = |Event { at_ms, id, number, happened, .. }| Traced {
             at_ms,
             id: (id != NO_ID).then_some(id),
             device: self.name_of(number),
             happened,
         };
-        if matches!(sought, Sought::Uid(_)) && self.id_sought(sought).is_none() {
+        self.history.search(search).into_iter().map(traced).collect()
+    }
+
+    /// Empties the ring if it has at least `count` events, or is half full.
+    pub fn take_history(&mut self, count: usize) -> Vec<StoredEvent> {
+        if self.history.events.len() < count.min(self.history.events_max / 2) {
             return Vec::new();
         }
-        self.history.of(sought).into_iter().map(traced).collect()
+        self.history.events.drain(..).map(Event::stored).collect()
     }
 
     /// The id that is meant; none for a MsgId, and for a uid that another store has given.
@@ -188,11 +278,36 @@ mod tests {
         history.first(1, id, &msg_id, Happened::Stored);
         history.first(1, Id::new(1, 2), &MsgId([8; 24]), Happened::Stored);
         history.note(1, id, Happened::HandedOut);
-        assert_eq!((history.of(Sought::MsgId(msg_id)).len(), history.since_ms), (2, 5));
+        assert_eq!(
+            (history.search(HistorySearch::of(Sought::MsgId(msg_id))).len(), history.since_ms),
+            (2, 5)
+        );
         history.note(1, id, Happened::WaitsAgain);
-        assert_eq!((history.of(Sought::Id(id)).len(), history.events.len(), history.since_ms), (2, 3, 10));
+        assert_eq!(
+            (history.search(HistorySearch::of(Sought::Id(id))).len(), history.events.len(), history.since_ms),
+            (2, 3, 10)
+        );
         let mut none = History::new(0, 5);
         none.note(1, id, Happened::HandedOut);
         assert!(none.events.is_empty());
+    }
+
+    #[test]
+    fn every_kind_of_event_can_be_stored() {
+        let reason = NonZeroU16::new(2_053);
+        let plain = [
+            Happened::Stored,
+            Happened::Parked,
+            Happened::Withdrawn,
+            Happened::HandedOut,
+            Happened::WaitsAgain,
+        ];
+        let ends = Counter::ALL.iter().map(|how| Happened::Ended(*how, reason));
+        for happened in
+            plain.into_iter().chain(ends).chain([Happened::Discarded(reason), Happened::Discarded(None)])
+        {
+            let event = Event { at_ms: 5, id: Id::new(3, 4), tag: u64::MAX, number: u32::MAX, happened };
+            assert_eq!(Event::of_stored(&event.stored()), Some(event));
+        }
     }
 }

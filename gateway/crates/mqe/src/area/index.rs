@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use super::device::Device;
+use super::device::{Device, Flags};
 use super::queue::SubQueue;
 
 /// The device has nothing that expires.
@@ -20,6 +20,8 @@ pub(super) struct Index {
     due: BTreeSet<(u32, u32)>,
     /// About how many bytes the queues take.
     bytes: u64,
+    /// Devices that got entries since the last round of offloading.
+    pub(super) residents: Vec<u32>,
 }
 
 /// The second at whose beginning a message has expired.
@@ -42,6 +44,13 @@ impl Index {
     /// About how many bytes the queues take.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    /// The device has, or is about to have, entries in memory.
+    pub(super) fn note_resident(&mut self, device: &mut Device) {
+        if !device.flags.set(Flags::RESIDENT, true) {
+            self.residents.push(device.number);
+        }
     }
 
     /// A queue that took so many bytes before has changed.

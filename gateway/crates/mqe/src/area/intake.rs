@@ -294,6 +294,7 @@ impl Area {
             file: message.file.clone().filter(|file| file.length() <= message.payload.len() as u64),
         });
         self.arrivals.note(stored.id, now.wall_ms);
+        self.note_resident(number);
         let happened = if self.is_parked(number) { Happened::Parked } else { Happened::Stored };
         self.history.first(number, stored.id, &message.descriptor.msg_id, happened);
         Entry::new(stored.id, stored.place, priority, bytes as u32, expiry_ms, persistent)

@@ -69,6 +69,9 @@ impl Area {
         if displaces {
             full = self.class_full(number, bytes);
         }
+        if full.is_some() {
+            self.cold.hurry(number);
+        }
         match full {
             None => {}
             // What has expired may be among what is not in memory.

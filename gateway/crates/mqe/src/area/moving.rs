@@ -357,3 +357,8 @@ fn moving(device: &DeviceName, role: Role, peer: QMgrName) -> OnboardError {
         _ => OnboardError::Moving { device: *device, peer },
     }
 }
+
+/// Whether a stored stay holds its device's messages back. One that cannot be read fails the start elsewhere.
+pub(super) fn is_held(stored: &[u8]) -> bool {
+    Stay::from_bytes(stored).is_ok_and(|stay| stay.role.is_held())
+}

@@ -80,6 +80,7 @@ pub(super) struct Debts {
     all: BTreeMap<Id, Debt>,
     /// When each is due that the owner has not got.
     due: BTreeSet<(Instant, Id)>,
+    by_device: BTreeSet<(DeviceName, Id)>,
 }
 
 impl Debts {
@@ -100,6 +101,7 @@ impl Debts {
         commit.set(keys::owed(id), value);
         self.all.insert(id, Debt { device, owed, place: Some(place), due: Some(now), tries: 0 });
         self.due.insert((now, id));
+        self.by_device.insert((device, id));
     }
 
     /// From now on this is owed for a message, and it is due at once.
@@ -120,6 +122,7 @@ impl Debts {
         let device = device.ok_or(wrong(DecodeErrorKind::Name))?;
         self.all.insert(id, Debt { device, owed, place: None, due: Some(now), tries: 0 });
         self.due.insert((now, id));
+        self.by_device.insert((device, id));
         Ok(())
     }
 
@@ -141,6 +144,7 @@ impl Debts {
 
     fn remove(&mut self, id: Id) -> Option<Debt> {
         let debt = self.all.remove(&id)?;
+        self.by_device.remove(&(debt.device, id));
         if let Some(at) = debt.due {
             self.due.remove(&(at, id));
         }
@@ -149,8 +153,16 @@ impl Debts {
 
     /// The messages of a device.
     pub(super) fn of(&self, device: &DeviceName) -> Vec<Id> {
-        let debts = self.all.iter().filter(|(_, debt)| debt.device == *device);
-        debts.map(|(id, _)| *id).collect()
+        self.ids_of(device).collect()
+    }
+
+    pub(super) fn is_owed_for(&self, device: &DeviceName) -> bool {
+        self.ids_of(device).next().is_some()
+    }
+
+    fn ids_of(&self, device: &DeviceName) -> impl Iterator<Item = Id> {
+        let all = (*device, Id::from_u64(0))..=(*device, Id::from_u64(u64::MAX));
+        self.by_device.range(all).map(|(_, id)| *id)
     }
 
     pub(super) fn has(&self, id: Id) -> bool {

@@ -71,6 +71,12 @@ impl Entry {
         }
     }
 
+    pub(super) fn with_deliveries(mut self, deliveries: u8) -> Self {
+        self.packed =
+            self.packed & !(u32::MAX << DELIVERIES_SHIFT) | u32::from(deliveries) << DELIVERIES_SHIFT;
+        self
+    }
+
     pub(super) fn is_expired(&self, wall_ms: u64) -> bool {
         self.expiry_ms != 0 && self.expiry_ms <= wall_ms
     }

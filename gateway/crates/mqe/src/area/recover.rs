@@ -104,6 +104,7 @@ impl Area {
             resting: BTreeSet::new(),
             clearing: BTreeSet::new(),
             cold: Cold::new(now),
+            offload: None,
             delays: Delays::default(),
             moves: Default::default(),
             debts: Debts::default(),
@@ -140,6 +141,7 @@ impl Area {
         // First how many there are, so that each queue is made in one piece. No unit is open yet.
         for message in messages {
             let Some(number) = number_of(message.owner) else { continue };
+            self.note_resident(number);
             if self.debts.found(message.id, message.place) {
                 continue;
             }
@@ -222,6 +224,7 @@ impl Area {
             for message in messages {
                 let Some(number) = number_of(message.owner) else { continue };
                 let Some(device) = self.devices.get_mut(number) else { continue };
+                self.index.note_resident(device);
                 let entry = entry_of(message);
                 device.unreal += 1;
                 device.bytes += u64::from(entry.length());

@@ -1,0 +1,152 @@
+//! Leaves the queues of offline devices to the store's index (store.md#the-queue-index).
+//!
+//! The store already has every entry, so offloading only drops them from memory and gives the store a [`Summary`].
+//! `cold` keeps the counts, and loads the entries again.
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+use std::time::{Duration, Instant};
+
+use store::{OwnerId, Recovered, Summary};
+
+use super::device::{Flags, number_of, owner};
+use super::{Area, RecoverError, keys, moving};
+use crate::{DeviceName, Now};
+
+/// A device is examined in the second round after it got a message, and spared once more if it was connected meanwhile.
+const ROUND: Duration = Duration::from_secs(1);
+/// The time between rounds while the entries in memory exceed their budget.
+const SHORT_ROUND: Duration = Duration::from_millis(20);
+/// Devices that one step examines.
+const STEP_MAX: usize = 1_000;
+
+/// The owners of all devices' messages.
+pub const OWNERS: RangeInclusive<u64> = 1 << 63..=(1 << 63) + u32::MAX as u64;
+
+/// The devices that may have entries in memory, by age. The youngest are in [`super::index::Index`].
+#[derive(Debug)]
+pub(super) struct Offload {
+    next_round: Instant,
+    older: Vec<u32>,
+    due: Vec<u32>,
+}
+
+/// Returns the owners whose messages [`Area::new`] must be given, even if the store has a summary of them: those with
+/// messages in doubt, a purge, a move, or a report to send.
+pub fn unsettled_owners(recovered: &Recovered) -> BTreeSet<OwnerId> {
+    let (mut numbers, mut debtors) = (BTreeSet::new(), BTreeSet::new());
+    for (key, value) in &recovered.keyed {
+        let number = || keys::numbered(key).map(|(number, _)| number);
+        match key.get(..2) {
+            Some(keys::MARK | keys::CLEARING | keys::TOMBSTONE) => numbers.extend(number()),
+            Some(keys::STAY) if moving::is_held(value) => numbers.extend(number()),
+            Some(keys::OWED) => debtors.extend(value.get(5..)),
+            _ => {}
+        }
+    }
+    let devices =
+        recovered.keyed.iter().filter_map(|(key, value)| Some((key.strip_prefix(keys::DEVICE)?, value)));
+    let debtors = devices.filter(|(name, _)| debtors.contains(name));
+    let debtors =
+        debtors.filter_map(|(name, value)| keys::device_from(DeviceName::stored(name)?, value).ok());
+    numbers.into_iter().chain(debtors.map(|device| device.number)).map(owner).collect()
+}
+
+impl Area {
+    /// Turns offloading on, right after [`Area::new`]. `summaries` describe the messages that the store left out at the start,
+    /// which must not be those of [`unsettled_owners`]; they are kept even with [`super::NonPersistent::Lost`].
+    ///
+    /// From now on the area asks only for [`super::ColdWork::Load`], and the caller calls [`Area::offload`].
+    pub fn start_offloading(&mut self, summaries: Vec<(OwnerId, Summary)>) -> Result<(), RecoverError> {
+        self.offload = Some(Offload { next_round: self.latest + ROUND, older: Vec::new(), due: Vec::new() });
+        for (owner, summary) in summaries {
+            let Some(number) = number_of(owner) else { continue };
+            let device =
+                self.devices.get_mut(number).ok_or(RecoverError::Orphan { id: summary.first, number })?;
+            device.bytes += summary.bytes;
+            self.bytes += summary.bytes;
+            self.index.entered(device, summary.next_expiry_ms);
+            let name = device.name;
+            self.devices.sums.evicted(&name, summary.messages as usize);
+            self.cold.adopt(number, &summary);
+        }
+        Ok(())
+    }
+
+    /// When [`Area::offload`] has work.
+    pub fn next_offload(&self) -> Option<Instant> {
+        let offload = self.offload.as_ref()?;
+        match (offload.due.is_empty(), offload.older.is_empty() && self.index.residents.is_empty()) {
+            (false, _) => Some(self.latest),
+            (true, true) => None,
+            (true, false) if self.is_over_budget() => Some(offload.next_round - ROUND + SHORT_ROUND),
+            (true, false) => Some(offload.next_round),
+        }
+    }
+
+    /// Drops the entries of devices that have been offline for a few seconds, or of any offline device while memory is over
+    /// its budget. Call it only when all of the area's changes have been submitted. Returns how many devices had entries.
+    pub fn offload(&mut self, now: Now, mut offloaded: impl FnMut(OwnerId, Summary)) -> u64 {
+        let is_urgent = self.is_over_budget();
+        if self.next_offload().is_none_or(|at| at > now.instant) {
+            return 0;
+        }
+        let Some(Offload { next_round, older, due }) = &mut self.offload else { return 0 };
+        if due.is_empty() {
+            *due = std::mem::replace(older, std::mem::take(&mut self.index.residents));
+            *next_round = now.instant + ROUND;
+        }
+        let step = due.split_off(due.len().saturating_sub(STEP_MAX));
+        step.into_iter().map(|number| self.offload_device(number, now, is_urgent, &mut offloaded)).sum()
+    }
+
+    /// Offloads every device that can be, before a clean stop.
+    pub fn offload_all(&mut self, now: Now, mut offloaded: impl FnMut(OwnerId, Summary)) {
+        let Some(Offload { older, due, .. }) = &mut self.offload else { return };
+        for number in [due, older, &mut self.index.residents].map(std::mem::take).concat() {
+            self.offload_device(number, now, true, &mut offloaded);
+        }
+    }
+
+    /// Whether the entries of this owner have been asked for and have not come yet.
+    pub fn is_loading(&self, owner: OwnerId) -> bool {
+        number_of(owner).is_some_and(|number| self.cold.is_coming(number))
+    }
+
+    pub(super) fn note_resident(&mut self, number: u32) {
+        if let Some(device) = self.devices.get_mut(number) {
+            self.index.note_resident(device);
+        }
+    }
+
+    pub(super) fn is_over_budget(&self) -> bool {
+        self.index.bytes() > self.settings.index_bytes_max
+    }
+
+    fn offload_device(
+        &mut self,
+        number: u32,
+        now: Now,
+        is_urgent: bool,
+        offloaded: &mut impl FnMut(OwnerId, Summary),
+    ) -> u64 {
+        let is_sweeping = self.sweep_paused_until().is_none();
+        let Some(device) = self.devices.get_mut(number) else { return 0 };
+        let holds_nothing = device.messages() + device.clearing() == 0 && !self.cold.is_away(number);
+        // What has expired would only be loaded again for the sweep.
+        let has_expired = || is_sweeping && device.queue.next_ms().is_some_and(|at_ms| at_ms <= now.wall_ms);
+        let can_leave = super::cold::can_leave(device)
+            && !self.cold.is_coming(number)
+            && !self.moves.wanted.contains(&number)
+            && (is_urgent || !(has_expired() || device.flags.set(Flags::RECENT, false)));
+        if !(holds_nothing || can_leave) || self.debts.is_owed_for(&device.name) {
+            self.index.residents.push(number);
+            return 0;
+        }
+        device.flags.set(Flags::RESIDENT, false);
+        let (bytes, had_entries) = (device.bytes, !device.queue.is_empty());
+        self.drop_entries(number);
+        offloaded(owner(number), self.cold.summary(number, bytes));
+        had_entries.into()
+    }
+}
