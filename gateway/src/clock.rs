@@ -45,6 +45,12 @@ pub(crate) struct Moment {
     pub(crate) instant: Instant,
 }
 
+impl From<Moment> for mqe::Now {
+    fn from(Moment { wall_ms, instant }: Moment) -> Self {
+        Self { wall_ms, instant }
+    }
+}
+
 impl From<Moment> for qmgr::Now {
     fn from(Moment { wall_ms, instant }: Moment) -> Self {
         Self { wall_ms, instant }

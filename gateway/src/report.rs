@@ -2,6 +2,7 @@
 
 mod definitions;
 mod health;
+mod index;
 mod operation;
 pub(crate) mod problem;
 mod registry;
@@ -13,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use definitions::definition_filter;
 pub use health::{CertificateHealth, ChannelHealth, HealthReport, StalledSource};
+pub use index::IndexReport;
 pub use operation::{
     ClearedOutbox, MqscAnswer, MqscRequest, Operation, OperationReport, ParkAct, ParkedReport, RouteReport,
     SourceAct, TriggerConditionReport, TriggerPastReport, TriggerReport,

@@ -83,7 +83,9 @@ pub(crate) async fn run(config: Config, invocation: Invocation) -> anyhow::Resul
     budget_descriptors(&config);
     let directory = config.store.directory.clone();
     let config = Arc::new(config);
-    let (core, parts) = start_core(&config, exit_names(&invocation.registry), Journal::open).await?;
+    let (mut core, parts) =
+        start_core(&config, exit_names(&invocation.registry), offline::open_indexed).await?;
+    core.keep_history(&config).context("cannot start the message history")?;
     let registry = &invocation.registry;
     let chain = start_chain(&config, registry).await?;
     let rule = undelivered_rule(&config, registry)?;

@@ -1,254 +1,132 @@
-//! What devices and messages cost in memory, and how long a start takes, of the gateway as a process of its own:
-//! 100,000 devices that became known by a message and have none any more, then 1,000,000 messages of 256 bytes for
-//! them; each as it is after the work and again after a start with the same data. Then the time from the start of the
-//! process to `ready`, and to the first message in the hands of a device. It asserts nothing.
+//! What a backlog costs: resident memory, the time from a start to the first delivery, and disk space after a drain.
 //!
-//! Resident memory is what `/proc/PID/status` says: all of it, and of that what is of no file.
+//! `cargo bench -p integration-tests --bench memory [-- [short] [backlog] [disk]]`
 //!
-//! `cargo bench -p integration-tests --bench memory [-- [--short]]`: `--short` has a tenth of it. The data directory is
-//! in the folder for temporary files (`TMPDIR`), which must not be in memory.
+//! - `backlog`: 100,000 devices with 1 million waiting messages, and then with 10 million. It needs about 12 GB of disk.
+//! - `disk`: what is left after 1 GiB of messages was stored and drained.
+//!
+//! `short` has a tenth of each. Data is in the folder for temporary files (`TMPDIR`), which must not be in memory.
 
 #![expect(clippy::unwrap_used, reason = "a bench stops at the first surprise")]
 
-use std::thread;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-use device_sim::device::{Device, DeviceOptions};
-use integration_tests::mq::persistent;
 use integration_tests::service::Service;
+use integration_tests::swarm::{self, Lean};
 use integration_tests::wait;
-use mq_client::{ConnectOptions, Connection};
-use mq_wire::{Mqmd, Mqod, Mqpmo, PutOptions, Reason};
-use tokio::runtime::{Builder, Runtime};
 
+const GATEWAY: &str = env!("CARGO_BIN_EXE_mqe-gateway-under-test");
+const PARTS: [&str; 2] = ["backlog", "disk"];
 const BODY_BYTES: usize = 256;
-const CONNECTIONS: usize = 4;
-const UNIT: usize = 1000;
-/// In tenths of a second: longer than a first message needs to its device, and not much longer.
-const FIRST_EXPIRY: i32 = 100;
-const TIME: Duration = Duration::from_secs(240);
-/// Longer than the ten seconds over which jemalloc gives freed pages back.
-const CALM: Duration = Duration::from_secs(12);
-
-/// Resident memory, in bytes.
-#[derive(Debug, Clone, Copy)]
-struct Memory {
-    all: u64,
-    /// Of no file: heaps and stacks.
-    own: u64,
-}
+const STARTS: usize = 5;
+/// Longer than the ten seconds over which jemalloc returns freed pages, and after which the journal drops its spares.
+const REST: Duration = Duration::from_secs(15);
+const MIB: f64 = (1 << 20) as f64;
 
 fn main() {
-    let short = std::env::args().any(|arg| arg == "--short");
-    let (devices, messages) = if short { (10_000, 100_000) } else { (100_000, 1_000_000) };
-    let mut service = Service::start(env!("CARGO_BIN_EXE_mqe-gateway-under-test"));
-    if in_memory(&service) {
-        println!("{} is in memory: set TMPDIR to a folder on a disk", service.folder().display());
-        return;
-    }
-    let options = service.connect_options("DEV.APP.SVRCONN");
-    println!(
-        "{devices} devices, {messages} messages of {BODY_BYTES} bytes{}",
-        if short { ", short: not for comparison" } else { "" }
-    );
-    println!(
-        "{:<36} {:>9} {:>9} {:>14} {:>15} {:>9} {:>9}",
-        "", "RSS MiB", "anon MiB", "bytes a device", "bytes a message", "ready s", "first s"
-    );
-
-    // Once for everything that is made on first use.
-    feed(&options, 1, 1, FIRST_EXPIRY);
-    wait_for(&service, 0);
-    let empty = Memory::at_rest(&mut service);
-    print_row("empty", empty, None, None, None);
-
-    let begun = Instant::now();
-    feed(&options, devices, devices, FIRST_EXPIRY);
-    let fed = begun.elapsed();
-    wait_for(&service, 0);
-    let known = service.status()["area"]["devices"].as_u64().unwrap();
-    let idle = Memory::at_rest(&mut service);
-    let per_device = |memory: Memory| memory.above(empty, devices);
-    print_row("devices, idle", idle, Some(per_device(idle)), None, None);
-    service.stop().succeeded();
-    let times = start(&mut service, None);
-    let started = Memory::of(&mut service);
-    print_row("devices, idle, started again", started, Some(per_device(started)), None, Some(times));
-    // What a start has used and not given back yet would make messages look cheaper than they are.
-    let idle_again = Memory::at_rest(&mut service);
-    print_row("the same, at rest", idle_again, Some(per_device(idle_again)), None, None);
-
-    let begun = Instant::now();
-    feed(&options, devices, messages, -1);
-    let fed_messages = begun.elapsed();
-    wait_for(&service, messages as u64);
-    let handed_over = begun.elapsed();
-    let stored = Memory::at_rest(&mut service);
-    let per_message = |memory: Memory, idle: Memory| Some(memory.above(idle, messages));
-    print_row("messages stored", stored, None, per_message(stored, idle_again), None);
-    service.kill();
-    let times = start(&mut service, Some(devices / 2));
-    let stored_again = Memory::of(&mut service);
-    let cost = per_message(stored_again, idle_again);
-    print_row("messages, started after a kill", stored_again, None, cost, Some(times));
-    let later = Memory::at_rest(&mut service);
-    print_row("the same, at rest", later, None, per_message(later, idle_again), None);
-    service.stop().succeeded();
-    let times = start(&mut service, Some(devices / 3));
-    let stored_again = Memory::of(&mut service);
-    let cost = per_message(stored_again, idle_again);
-    print_row("messages, started after a stop", stored_again, None, cost, Some(times));
-    println!(
-        "{known} devices known; first messages put in {:.1} s, the others in {:.1} s, with their devices after {:.1} s; \
-         the store reports {} bytes of memory",
-        fed.as_secs_f64(),
-        fed_messages.as_secs_f64(),
-        handed_over.as_secs_f64(),
-        service.status()["store"]["memory_bytes"]
-    );
-}
-
-impl Memory {
-    fn of(service: &mut Service) -> Self {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", service.process().id())).unwrap();
-        let bytes = |name: &str| {
-            let line = status.lines().find_map(|line| line.strip_prefix(name)).unwrap();
-            line.trim().trim_end_matches("kB").trim().parse::<u64>().unwrap() * 1024
-        };
-        Self { all: bytes("VmRSS:"), own: bytes("RssAnon:") }
-    }
-
-    /// When it has stopped falling.
-    fn at_rest(service: &mut Service) -> Self {
-        loop {
-            let before = Self::of(service);
-            wait::pause(CALM);
-            let now = Self::of(service);
-            if now.own >= before.own {
-                return now;
-            }
+    let has = |word: &str| std::env::args().any(|arg| arg == word);
+    let is_wanted = |part: &str| has(part) || !PARTS.into_iter().any(has);
+    let part = if has("short") { 10 } else { 1 };
+    swarm::runtime().block_on(async {
+        if is_wanted("backlog") {
+            backlog(100_000 / part).await;
         }
-    }
-
-    /// What each of so many has added.
-    fn above(self, before: Self, count: usize) -> f64 {
-        (self.all as f64 - before.all as f64) / count as f64
-    }
-}
-
-fn print_row(
-    what: &str,
-    memory: Memory,
-    per_device: Option<f64>,
-    per_message: Option<f64>,
-    times: Option<(f64, Option<f64>)>,
-) {
-    let number = |value: Option<f64>, digits: usize| {
-        value.map(|value| format!("{value:.digits$}")).unwrap_or_default()
-    };
-    println!(
-        "{what:<36} {:>9.1} {:>9.1} {:>14} {:>15} {:>9} {:>9}",
-        memory.all as f64 / f64::from(1 << 20),
-        memory.own as f64 / f64::from(1 << 20),
-        number(per_device, 0),
-        number(per_message, 1),
-        number(times.map(|times| times.0), 2),
-        number(times.and_then(|times| times.1), 2)
-    );
-}
-
-/// Puts round robin to all devices, in units of work, over several connections.
-fn feed(options: &ConnectOptions, devices: usize, messages: usize, expiry: i32) {
-    let body = Bytes::from(vec![b'x'; BODY_BYTES]);
-    let body = &body;
-    thread::scope(|scope| {
-        for connection in 0..CONNECTIONS {
-            scope.spawn(move || {
-                runtime().block_on(async {
-                    let mut app = Connection::connect(options).await.unwrap();
-                    let mine = (connection..messages).step_by(CONNECTIONS);
-                    for (index, number) in mine.enumerate() {
-                        put(&mut app, number % devices, expiry, body).await;
-                        if (index + 1) % UNIT == 0 {
-                            app.commit().await.unwrap();
-                        }
-                    }
-                    app.disconnect().await.unwrap();
-                });
-            });
+        if is_wanted("disk") {
+            disk(10_000 / part).await;
         }
     });
 }
 
-async fn put(app: &mut Connection, device: usize, expiry: i32, body: &Bytes) {
-    let begun = Instant::now();
-    loop {
-        let object = Mqod {
-            object_name: format!("ORDERS%{}", name(device)).parse().unwrap(),
-            object_q_mgr_name: "GATE1".parse().unwrap(),
-            ..Mqod::default()
-        };
-        let options = Mqpmo { options: PutOptions::SYNCPOINT, ..Mqpmo::default() };
-        match app.put1(object, Mqmd { expiry, ..persistent() }, options, body.clone()).await {
-            // The gateway is behind: what this unit has put is in its way too.
-            Err(error) if error.reason() == Reason::Q_FULL => {
-                app.commit().await.unwrap();
-                wait::pause(Duration::from_millis(5));
-            }
-            put => {
-                put.unwrap();
-                return;
-            }
+async fn backlog(devices: usize) {
+    println!(
+        "{devices} offline devices, messages of {BODY_BYTES} bytes put round robin; medians of {STARTS} starts"
+    );
+    let (mut service, numbers) = (Service::start(GATEWAY), Vec::from_iter(0..devices));
+    // Each device is drained at most once, and neighbours are not drained together.
+    let mut unused = (0..devices).map(|number| number * 997 % devices);
+    let (mut stored, mut results) = (0, Vec::new());
+    for each in [10, 100] {
+        let begun = Instant::now();
+        for _ in stored..each {
+            swarm::feed(&service, &numbers, 1, BODY_BYTES).await;
         }
-        assert!(begun.elapsed() < TIME, "the transmission queue stays full");
+        let rate = ((each - stored) * devices) as f64 / begun.elapsed().as_secs_f64();
+        stored = each;
+        wait::pause(REST);
+        let [after_work, peak] =
+            [service.resident_kib(), service.process().peak_kib()].map(|kib| kib as f64 / 1024.0);
+        let mut starts = Vec::new();
+        for device in unused.by_ref().take(STARTS) {
+            service.stop().succeeded();
+            starts.push(first_delivery(&mut service, device, each).await);
+        }
+        starts.sort_by(f64::total_cmp);
+        let after_start = service.resident_kib() as f64 / 1024.0;
+        let (sled, runs) = (service.metric("mqe_sled_disk_bytes") / MIB, service.metric("mqe_sled_runs"));
+        // A kill in the middle of work: some devices have drained, and new messages are not flushed.
+        let drained: Vec<usize> = unused.by_ref().take(devices / 100).collect();
+        let begun = Instant::now();
+        swarm::drain(Lean::many(&service, &drained, 64), 50, each).await;
+        let drain_rate = (drained.len() * each) as f64 / begun.elapsed().as_secs_f64();
+        swarm::feed(&service, &drained, each, BODY_BYTES).await;
+        service.kill();
+        let after_kill = first_delivery(&mut service, drained[0], each).await;
+        let start = starts[STARTS / 2];
+        println!(
+            "  {} messages: put at {rate:.0}/s, drained from sled at {drain_rate:.0}/s; sled has {sled:.0} MiB in {runs} runs\n    \
+             resident MiB: {after_work:.0} after the puts (peak {peak:.0}), {after_start:.0} just after a start\n    \
+             seconds to the first delivery: {start:.2} after a clean stop, {after_kill:.2} after a kill",
+            each * devices
+        );
+        results.push([after_work, after_start, start, after_kill]);
     }
+    let [work, started, start, kill] = std::array::from_fn(|kind| results[1][kind] / results[0][kind]);
+    println!(
+        "  ten times the backlog: memory {work:.2} x after the puts and {started:.2} x after a start (target 2); \
+         start {start:.2} x (target 2), after a kill {kill:.2} x"
+    );
 }
 
-/// Waits until so many messages are with devices, and none is on its way there.
-fn wait_for(service: &Service, messages: u64) {
-    wait::until("the messages", TIME, || {
-        // A report looks at every device: not too often.
-        wait::pause(Duration::from_millis(250));
-        (service.depth("GATE1") == 0 && service.status()["area"]["messages"] == messages).then_some(())
-    });
-}
-
-/// Starts it with the data it had: the seconds to `ready`, and to the first message of a device.
-fn start(service: &mut Service, device: Option<usize>) -> (f64, Option<f64>) {
+/// Starts the service, and returns the seconds until a device has received and confirmed its messages.
+async fn first_delivery(service: &mut Service, device: usize, messages: usize) -> f64 {
     let begun = Instant::now();
     service.restart();
-    let ready = begun.elapsed().as_secs_f64();
-    let first = device.map(|device| {
-        runtime().block_on(async {
-            let options = DeviceOptions::new(service.devices().to_string(), name(device).parse().unwrap());
-            let mut device = Device::open(options).await.unwrap();
-            let first = device.next(TIME).await.unwrap();
-            assert!(first.is_some(), "a device has nothing");
-            let seconds = begun.elapsed().as_secs_f64();
-            device.crash().await;
-            seconds
-        })
-    });
-    (ready, first)
+    swarm::drain(Lean::many(service, &[device], 100), 1, messages).await;
+    begun.elapsed().as_secs_f64()
 }
 
-fn name(device: usize) -> String {
-    format!("DEV{device:06}")
+async fn disk(devices: usize) {
+    const EACH: usize = 105;
+    const BYTES: usize = 1024;
+    let (service, numbers) = (Service::start(GATEWAY), Vec::from_iter(0..devices));
+    let bodies = (devices * EACH * BYTES) as f64;
+    println!("{:.0} MiB of messages for {devices} devices are stored and drained", bodies / MIB);
+    let row = |when: &str| {
+        let [all, sled, history] =
+            ["", "index", "history"].map(|folder| disk_bytes(&service.data().join(folder)));
+        let (share, [store, sled, history]) =
+            ((all - history) / bodies, [all - history, sled, history].map(|bytes| bytes / MIB));
+        println!(
+            "  {when}: {store:.0} MiB, {:.1} % of the bodies, {sled:.0} MiB of it sled; history {history:.0} MiB",
+            share * 100.0
+        );
+    };
+    for _ in 0..EACH / 5 {
+        swarm::feed(&service, &numbers, 5, BYTES).await;
+    }
+    wait::pause(REST);
+    row("stored");
+    swarm::drain(Lean::many(&service, &numbers, 64), 50, EACH).await;
+    wait::pause(2 * REST);
+    row("30 s after the drain (target 10 %)");
 }
 
-fn runtime() -> Runtime {
-    Builder::new_current_thread().enable_all().build().unwrap()
-}
-
-/// Whether the data is in a file system without a disk (proc(5), `mounts`).
-fn in_memory(service: &Service) -> bool {
-    let folder = service.folder().canonicalize().unwrap();
-    let mounts = std::fs::read_to_string("/proc/mounts").unwrap();
-    let of_folder = mounts.lines().filter_map(|line| {
-        let mut words = line.split(' ').skip(1);
-        let (point, kind) = (words.next()?, words.next()?);
-        folder.starts_with(point).then_some((point.len(), kind))
-    });
-    of_folder.max().is_some_and(|(_, kind)| matches!(kind, "tmpfs" | "ramfs"))
+/// The allocated bytes of a file or folder.
+fn disk_bytes(path: &Path) -> f64 {
+    use std::os::unix::fs::MetadataExt;
+    match std::fs::read_dir(path) {
+        Ok(entries) => entries.map(|entry| disk_bytes(&entry.unwrap().path())).sum(),
+        Err(_) => path.metadata().map_or(0.0, |file| file.blocks() as f64 * 512.0),
+    }
 }

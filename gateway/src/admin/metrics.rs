@@ -138,6 +138,22 @@ const METRICS: &[Metric<StatusReport>] = &[
 ];
 
 const HEALTH: &[Metric<HealthReport>] = &[
+    ("mqe_sled_entries", Gauge, "Entries of the queue index in sled.", |h| h.index.entries),
+    ("mqe_sled_runs", Gauge, "Sorted runs of the queue index.", |h| h.index.runs),
+    ("mqe_sled_disk_bytes", Gauge, "Disk space of the queue index.", |h| h.index.disk_bytes),
+    ("mqe_sled_buffered_entries", Gauge, "Entries in the queue index's write buffer.", |h| {
+        h.index.buffered_entries
+    }),
+    ("mqe_sled_entries_read", Counter, "Entries read from sled to load devices' queues.", |h| {
+        h.index.entries_read
+    }),
+    ("mqe_sled_flushes", Counter, "Flushes of the write buffer to sled.", |h| h.index.flushes),
+    ("mqe_sled_rebuilds", Counter, "Rebuilds of the queue index from the journal.", |h| h.index.rebuilds),
+    ("mqe_history_events", Gauge, "Events in the message history.", |h| h.index.history_events),
+    ("mqe_history_disk_bytes", Gauge, "Disk space of the message history.", |h| h.index.history_disk_bytes),
+    ("mqe_history_events_dropped", Counter, "Events that could not be written to the history.", |h| {
+        h.index.history_events_dropped
+    }),
     ("mqe_dead_letter_queue_messages", Gauge, "Messages on the embedded dead-letter queue.", |h| {
         h.dead_letters
     }),

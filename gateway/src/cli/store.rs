@@ -20,8 +20,8 @@ use super::Said;
 use super::http::ServiceArgs;
 use super::place::Place;
 use crate::audit::replay::History;
-use crate::cli::response::{self, ReportArgs};
-use crate::report::{BackupReport, BackupRequest};
+use crate::cli::response::parse;
+use crate::report::{BackupReport, BackupRequest, IndexReport};
 use crate::{clock, users};
 
 #[derive(Debug, Args)]
@@ -239,13 +239,26 @@ fn stat(data: &DataArgs, admin: Option<&str>) -> anyhow::Result<()> {
     let directory = data.place.directory()?;
     if admin.is_none() {
         match shown("stat", || tools::stat(&directory)) {
-            Ok(stat) => return Ok(print(data.json, || show::stopped_json(&stat), || show::stopped(&stat))?),
+            Ok(stat) => {
+                let index = tools::index_stat(&directory).map(IndexReport::from);
+                let json = || with_index(show::stopped_json(&stat), index.as_ref());
+                return Ok(print(data.json, json, || show::stopped(&stat, index.as_ref()))?);
+            }
             Err(StoreError::InUse { .. }) => {}
             Err(error) => return Err(error.into()),
         }
     }
-    let output = ReportArgs { service: ServiceArgs::of(admin, &data.place), json: data.json };
-    output.print("/store", |report| show::running(&report))
+    let service = ServiceArgs::of(admin, &data.place);
+    let json = service.get_json("/store")?;
+    // A service of release 0.1.0 does not have this route.
+    let index = service.get_json("/store/index").ok().map(|json| parse::<IndexReport>(&json)).transpose()?;
+    let (value, report) = (parse(&json)?, parse(&json)?);
+    Ok(print(data.json, || with_index(value, index.as_ref()), || show::running(&report, index.as_ref()))?)
+}
+
+fn with_index(mut stat: Value, index: Option<&IndexReport>) -> Value {
+    stat["index"] = json!(index);
+    stat
 }
 
 fn backup(request: BackupRequest, data: &DataArgs, admin: Option<&str>) -> anyhow::Result<()> {
@@ -270,7 +283,7 @@ fn of_running(
     let text = shown("backup by the service", || {
         ServiceArgs::of(admin, place).post_and_wait("/store/backup", &request)
     })?;
-    response::parse(&text)
+    parse(&text)
 }
 
 #[cfg(test)]

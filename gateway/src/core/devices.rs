@@ -5,7 +5,7 @@ pub(super) mod moving;
 pub(super) mod registry;
 pub(super) mod rights;
 
-use mq_wire::{ApplName, ApplType, Chars, QMgrName, Reason};
+use mq_wire::{ApplName, ApplType, Chars, MsgId, QMgrName, Reason};
 use mqe::area::{Accepted, PutGone, Undelivered};
 use mqe::frame::{FRAME_BYTES_MAX, Frame, PutOutcome};
 use mqe::{ConnId, DeviceMessage, DeviceName, RequestId, Uid};
@@ -60,13 +60,14 @@ impl Core {
         let unit = turn.batch.new_unit();
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
         let mut new_token = None;
+        let mut msg_id = body.as_ref().map(|body| body.message.descriptor.msg_id).unwrap_or_default();
         let written = body.and_then(|body| {
             if let Some((token, queue)) = body.token
                 && self.tokens.add(token, device, queue, &mut commit)?
             {
                 new_token = Some(token);
             }
-            self.device_message(device, body, unit, &mut commit, turn)
+            self.device_message(device, body, &mut msg_id, (unit, &mut commit), turn)
         });
         let entry = match written {
             Ok(entry) => entry,
@@ -79,6 +80,7 @@ impl Core {
                     return false;
                 }
                 tracing::info!(%device, %sequence, %reason, "device put refused");
+                self.area.note_put(&device, &msg_id, Some(reason));
                 self.area.put_refused(conn, request, sequence, reason, batch, out);
                 return true;
             }
@@ -87,6 +89,9 @@ impl Core {
             Some(entry) => self.area.put_in_unit_with_entry(conn, sequence, entry, &mut commit),
             None => self.area.put_in_unit(conn, sequence, &mut commit),
         };
+        if decided.is_ok() {
+            self.area.note_put(&device, &msg_id, None);
+        }
         match decided {
             Ok(()) if entry.is_some() => {
                 self.make_real(commit, turn);
@@ -110,13 +115,13 @@ impl Core {
     }
 
     /// Where a device's message goes: another device of this gateway, or wherever name resolution says. Gives the entry of
-    /// an outbox for whose end the answer waits, if it does.
+    /// an outbox for whose end the answer waits, if it does. Sets `msg_id` if the queue manager generates one.
     fn device_message(
         &mut self,
         device: DeviceName,
         body: DevicePutBody,
-        unit: UnitId,
-        commit: &mut Commit,
+        msg_id: &mut MsgId,
+        (unit, commit): (UnitId, &mut Commit),
         turn: &mut Turn,
     ) -> Result<Option<Id>, Reason> {
         let user = self.authorise_put(device, &body)?;
@@ -162,7 +167,10 @@ impl Core {
         let (now, file) = (turn.qmgr_now(), message.file.clone());
         let batch = &mut turn.batch;
         match self.queue_manager.put_in_unit_with_file(now, &putter, put, file, commit, batch) {
-            Ok(_) => Ok(None),
+            Ok(put) => {
+                *msg_id = put.md.msg_id;
+                Ok(None)
+            }
             // Not a queue manager that MQ knows: perhaps a device that has not been heard of.
             Err(Reason::UNKNOWN_REMOTE_Q_MGR) if !is_ours => match DeviceName::try_from(q_mgr) {
                 Ok(other) => self.give_to_device(&other, message, unit, commit, turn).map(|()| None),

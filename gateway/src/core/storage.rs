@@ -4,6 +4,7 @@ pub(super) mod bodies;
 pub(super) mod cold;
 pub(super) mod downtime;
 pub(super) mod durable;
+pub(super) mod history;
 pub(super) mod identity;
 pub(super) mod read_first;
 pub(super) mod recovery;

@@ -27,6 +27,7 @@ use super::operator::walk::{Walk, Walks};
 use super::storage::cold::{Cold, ColdCounts};
 use super::storage::downtime::LastWrite;
 use super::storage::durable::Durable;
+use super::storage::history::PART_EVENTS;
 use super::storage::read_first::Reads;
 use super::storage::recovery::{Lasting, Machines, Made, Recoveries};
 use super::storage::space::Space;
@@ -92,6 +93,8 @@ pub(crate) struct Core {
     pub(super) walks: Walks,
     pub(super) inspector: super::operator::inspect::Inspector,
     pub(super) cold: Cold,
+    /// Whether the store could serve loads when it was last asked.
+    pub(super) index_is_ready: bool,
     pub(super) reads: Reads,
     /// Why the dead-letter queue refused the last letter, for status; none if it took it.
     pub(super) letters_refused: Option<Reason>,
@@ -186,6 +189,7 @@ impl Core {
             damaged: BTreeMap::new(),
             recoveries: Recoveries::default(),
             cold: ColdCounts::default(),
+            history: None,
             apply_us: store::Histogram::default(),
         });
         lasting.generations.change(|newest| *newest = Arc::clone(&generation));
@@ -215,6 +219,7 @@ impl Core {
             walks: Walks::new(),
             inspector: Default::default(),
             cold: Cold::default(),
+            index_is_ready: true,
             reads: Reads::new(),
             letters_refused: None,
             channels: channels::Waiting::default(),
@@ -241,7 +246,8 @@ impl Core {
             // Where somebody waits, or the committer is at work, the end of the batch before is what is waited for.
             let gathers = |turn: &&Turn| turn.mq.is_empty() && self.store.in_flight() == 0;
             let gather = turn.as_ref().filter(gathers).map(|turn| turn.begun + GATHER);
-            let timeout = [self.next_timeout(), gather].into_iter().flatten().min();
+            let offload = self.next_offload().filter(|_| turn.is_none());
+            let timeout = [self.next_timeout(), gather, offload].into_iter().flatten().min();
             // A full batch waits for the committer: what comes meanwhile waits in the lanes.
             let full = turn.as_ref().is_some_and(|turn| turn.batch.bytes() >= BATCH_BYTES_FULL);
             tokio::select! {
@@ -284,7 +290,6 @@ impl Core {
             {
                 self.compact(&mut current);
             }
-            self.begin_cold_work();
             if applied > 0 {
                 self.lasting.apply_us.add((clock::now().instant - current.now.instant).as_micros() as u64);
             }
@@ -299,7 +304,10 @@ impl Core {
     }
 
     /// Closes the store in order. May block.
-    pub(crate) fn close(self) -> anyhow::Result<()> {
+    pub(crate) fn close(mut self) -> anyhow::Result<()> {
+        self.offload_all();
+        self.record_history(1);
+        self.lasting.history.into_iter().for_each(super::storage::history::Recorder::close);
         Ok(self.store.close()?)
     }
 
@@ -369,7 +377,8 @@ impl Core {
         let newest = self.store.submit(batch);
         self.submitted = newest;
         self.give_to_links(now.instant, newest);
-        self.begin_rebuild();
+        self.tend_queues(now);
+        self.record_history(PART_EVENTS);
         self.tell_notices();
         for effect in mq {
             self.mq_effect(effect, &unawaited);
@@ -413,6 +422,7 @@ impl Core {
         }
         if maintain {
             self.maintained = now;
+            self.record_history(1);
             DESCRIPTORS.set_segments(self.store.stat().segments);
             if self.store.in_flight() == 0 || self.store.durable() != self.synced.0 {
                 self.synced = (self.store.durable(), now);

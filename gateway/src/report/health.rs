@@ -38,6 +38,8 @@ pub struct HealthReport {
     pub tls_handshakes_resumed: u64,
     /// TLS handshakes there that failed.
     pub tls_handshakes_failed: u64,
+    /// What sled holds.
+    pub index: super::IndexReport,
 }
 
 /// The certificate that limits the life of a file: the first of a chain to expire, or the last of a CA bundle.

@@ -147,7 +147,7 @@ pub struct TraceReport {
     pub held_for: Option<String>,
     /// Start of the retained history, in Unix milliseconds.
     pub history_since_ms: u64,
-    /// Maximum number of events kept in memory.
+    /// Maximum number of events that memory holds before they are written to disk.
     pub history_events_max: usize,
 }
 
@@ -157,7 +157,7 @@ pub struct TraceEvent {
     /// Time of the event, in Unix milliseconds.
     pub at_ms: u64,
     /// `stored`, `parked`, `withdrawn`, `sent`, `waits_again`, `discarded`, or the counter name of a final
-    /// outcome, such as `delivered`.
+    /// outcome, such as `delivered`, or `put_taken` and `put_refused` for a device's put.
     pub event: String,
     /// The message's id in this gateway, if it was stored for a device.
     pub id: Option<String>,

@@ -19,6 +19,11 @@ use crate::settings::Config;
 /// A way to open the journal.
 pub(super) type Open = fn(OpenOptions) -> Result<(Journal, Recovered), StoreError>;
 
+/// Opens the journal with the index of the devices' queues.
+pub(super) fn open_indexed(options: OpenOptions) -> Result<(Journal, Recovered), StoreError> {
+    Journal::open_indexed(options, mqe::area::OWNERS)
+}
+
 /// A queue manager that nobody can reach but who opened it.
 pub(crate) struct Offline {
     config: Arc<Config>,
@@ -30,7 +35,7 @@ pub(crate) struct Offline {
 impl Offline {
     /// Opens the directory: nobody else can while it is open. Blocks.
     pub(crate) fn open(config: Config) -> anyhow::Result<Self> {
-        Self::open_with(config, Journal::open)
+        Self::open_with(config, open_indexed)
     }
 
     /// The same for a command that only reads: no file of the store changes, not even after a crash.

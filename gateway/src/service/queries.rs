@@ -9,18 +9,24 @@ use serde_json::Value;
 use super::backend::Backend;
 use crate::admin::{AdminBackend, Api, Call, Nothing, audited};
 use crate::clock;
-use crate::report::{HealthReport, OperationReport, Problem};
+use crate::core::Core;
+use crate::report::{HealthReport, IndexReport, OperationReport, Problem};
 
 /// Bytes of a request without parameters.
 const EMPTY_BYTES_MAX: usize = 1_024;
 
 pub(crate) fn routes(api: &mut Api) {
     api.get("/health", "health", "Get the measurements behind the problems in status", health);
+    api.get("/store/index", "store-index", "Get what sled holds", index);
     api.post("/clock/accept", "accept-clock", "Accept a system clock jump", EMPTY_BYTES_MAX, accept_clock);
 }
 
 async fn health(call: Call, _: Nothing, _: Nothing) -> Result<HealthReport, Problem> {
     Ok(backend(&call)?.status_and_health().await.1)
+}
+
+async fn index(call: Call, _: Nothing, _: Nothing) -> Result<IndexReport, Problem> {
+    Ok(backend(&call)?.core.query(Core::index_report).await?)
 }
 
 async fn accept_clock(call: Call, _: Nothing) -> Result<OperationReport, Problem> {

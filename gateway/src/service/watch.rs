@@ -10,12 +10,12 @@ use store::Id;
 use tokio::sync::oneshot;
 
 use crate::admin::Problem;
-use crate::clock;
 use crate::core::{Command, CoreHandle, EntryWork, Found, Inspection, Lane, Listing, Stopped, read};
 use crate::report::{
     DeviceDiagnosis, DeviceQuery, DeviceReport, MessageContent, MessageQuery, MessageReport, Page,
     TraceEvent, TraceReport,
 };
+use crate::{clock, system};
 
 const PAGE_MESSAGES_MAX: usize = 1_000;
 /// A page ends when so much was read for it: a record is read and checked as a whole.
@@ -92,27 +92,50 @@ pub(super) async fn trace(core: &CoreHandle, name: &str) -> Result<TraceReport, 
     let sought = name.parse().ok().map(Sought::Id).or_else(|| Uid::from_text(name).map(Sought::Uid));
     // JMS writes a MsgId so.
     let sought = sought.or_else(|| MsgId::from_hex(name.trim_start_matches("ID:")).map(Sought::MsgId));
-    let sought = sought.ok_or_else(|| {
+    let device = DeviceName::checked(name).ok();
+    let search = core.query(move |core| core.begin_trace(sought, device)).await?.ok_or_else(|| {
         Problem::malformed(format!(
-            "invalid message id {name:?}: expected an id (such as 3-17), a uid or a MsgId (48 \
-             hexadecimal digits)"
+            "invalid message id {name:?}: expected an id (such as 3-17), a uid, a MsgId (48 \
+             hexadecimal digits) or the name of a known device"
         ))
     })?;
+    let core = &core.newest().await?;
+    let search = inspect(core, |answer| Inspection::History { search, answer }).await;
+    let search =
+        search.map_err(|_| Problem::unavailable("the message history is busy: retry the request"))?;
     let (events, (history_since_ms, history_events_max)) =
-        durably(core, |answer| Inspection::Trace { sought, answer }).await?;
-    let held_for = if events.is_empty() { holder(core, sought).await? } else { None };
+        durably(core, |answer| Inspection::Trace { search, answer }).await?;
+    let held_for = match sought.filter(|_| events.is_empty()) {
+        Some(sought) => holder(core, sought).await?.map(|name| name.to_string()),
+        None => None,
+    };
     let events = events.into_iter().map(event).collect();
     Ok(TraceReport { events, held_for, history_since_ms, history_events_max })
 }
 
-async fn holder(core: &CoreHandle, sought: Sought) -> Result<Option<String>, Stopped> {
+/// Finds the device that has a message: in memory, or else in the queue index.
+async fn holder(core: &CoreHandle, sought: Sought) -> Result<Option<DeviceName>, Stopped> {
     let mut after = None;
-    loop {
-        match core.inquire(|answer| Command::Inspect(Inspection::Holder { sought, after, answer })).await? {
-            Some((name, false)) => after = Some(name),
-            found => return Ok(found.map(|(name, _)| name.to_string())),
+    while let Some((name, has_it)) =
+        inspect(core, |answer| Inspection::Holder { sought, after, answer }).await?
+    {
+        if has_it {
+            return Ok(Some(name));
         }
+        after = Some(name);
     }
+    let lookup = inspect(core, |answer| Inspection::SearchIndex { sought, answer }).await?;
+    match system::blocking(|| lookup?.read()).await.ok().flatten() {
+        Some(candidates) => inspect(core, |answer| Inspection::IndexedHolder { candidates, answer }).await,
+        None => Ok(None),
+    }
+}
+
+async fn inspect<T>(
+    core: &CoreHandle,
+    inspection: impl FnOnce(oneshot::Sender<T>) -> Inspection,
+) -> Result<T, Stopped> {
+    core.ask(Lane::Control, |answer| Command::Inspect(inspection(answer))).await
 }
 
 fn event(Traced { at_ms, id, device, happened }: Traced) -> TraceEvent {
@@ -149,9 +172,8 @@ async fn durably<T>(
     inspection: impl FnOnce(oneshot::Sender<T>) -> Inspection,
 ) -> Result<T, Stopped> {
     let core = core.newest().await?;
-    let answer = core.ask(Lane::Control, |answer| Command::Inspect(inspection(answer))).await?;
-    let position =
-        core.ask(Lane::Control, |answer| Command::Inspect(Inspection::Position { answer })).await?;
+    let answer = inspect(&core, inspection).await?;
+    let position = inspect(&core, |answer| Inspection::Position { answer }).await?;
     core.durable(Some(position)).await.map_err(|_| Stopped)?;
     Ok(answer)
 }

@@ -1,9 +1,9 @@
 //! Two fleets in both directions, one with bodies that have files of their own, while the service is killed under them.
-//! Segments are small, so that compaction, reuse and checkpoints come between the kills; and before every second start
-//! the derived index is gone, or is an older copy: the journal is the truth.
+//! Segments are small, so that compaction, reuse and checkpoints come between the kills, and offline devices are offloaded at
+//! once. Before each start the sled folder is, in turn, kept, deleted, replaced by an older copy, and corrupted.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use integration_tests::process::Process;
@@ -39,10 +39,13 @@ struct Figures {
     recycled: u64,
     moved_bytes: u64,
     body_files: u64,
+    index_reused: u64,
+    index_rebuilds: u64,
+    entries_read: u64,
 }
 
 impl Figures {
-    fn of(store: &Value) -> Self {
+    fn of(store: &Value, index: &Value) -> Self {
         let number = |name: &str| store[name].as_u64().unwrap();
         Self {
             // That of the start is no news.
@@ -51,6 +54,9 @@ impl Figures {
             recycled: number("recycled"),
             moved_bytes: number("moved_bytes"),
             body_files: number("body_files"),
+            index_reused: u64::from(index["reused"] == true),
+            index_rebuilds: index["rebuilds"].as_u64().unwrap(),
+            entries_read: index["entries_read"].as_u64().unwrap(),
         }
     }
 
@@ -60,6 +66,9 @@ impl Figures {
         self.recycled += other.recycled;
         self.moved_bytes += other.moved_bytes;
         self.body_files += other.body_files;
+        self.index_reused += other.index_reused;
+        self.index_rebuilds += other.index_rebuilds;
+        self.entries_read += other.entries_read;
     }
 
     fn has_all(&self) -> bool {
@@ -73,7 +82,7 @@ impl Upkeep {
     fn look(&mut self, service: &Service) -> u64 {
         let status = service.status();
         let before = self.newest.body_files;
-        self.newest = Figures::of(&status["store"]);
+        self.newest = Figures::of(&status["store"], &crate::index::report(service));
         // The only one that goes down again.
         self.newest.body_files = self.newest.body_files.max(before);
         status["store"]["records"].as_u64().unwrap()
@@ -91,8 +100,8 @@ type Running = (Process, PathBuf);
 fn every_message_once_in_both_directions_through_kills() {
     let seed = Seed::new("crash_devices");
     let mut rng = seed.rng();
-    let kills: u32 = tools::count(300, 6);
-    let mut service = Service::prepare(GATEWAY).with_config(CONFIG);
+    let kills: u32 = tools::count(300, 8);
+    let mut service = Service::prepare(GATEWAY).with_config(&format!("{CONFIG}index_bytes_max = 0\n"));
     service.restart();
     let (mut killed, mut fleets) = (0, 0);
     let mut upkeep = Upkeep::default();
@@ -109,9 +118,7 @@ fn every_message_once_in_both_directions_through_kills() {
             service.kill();
             upkeep.life_ended();
             killed += 1;
-            if killed.is_multiple_of(2) {
-                lose_index(&service, &mut rng);
-            }
+            tamper_with_index(&service, killed, &mut rng);
             service.restart();
         }
         for (process, report) in running {
@@ -127,6 +134,8 @@ fn every_message_once_in_both_directions_through_kills() {
     assert!(upkeep.sums.has_all(), "{:?}", upkeep.sums);
     // A few lives may be looked at while none waits.
     assert!(killed < 100 || upkeep.sums.body_files > 0, "{:?}", upkeep.sums);
+    let Figures { index_reused, index_rebuilds, entries_read, .. } = upkeep.sums;
+    assert!(index_rebuilds > 1 && (killed < 100 || index_reused.min(entries_read) > 0), "{:?}", upkeep.sums);
     service.stop();
     assert_clean(&service.data(), service.folder());
 }
@@ -177,23 +186,31 @@ fn lives_long(service: &Service, fleets: &mut [Running], upkeep: &mut Upkeep) {
     });
 }
 
-/// Removes the index, puts back the copy that was made the last time, or puts something there that is none. Where all
-/// entries have room in memory there is no index.
-fn lose_index(service: &Service, rng: &mut StdRng) {
-    let index = service.data().join(INDEX);
-    let copy = service.folder().join("older-index");
-    if index.exists() {
-        if copy.exists() && rng.random_bool(0.5) {
-            fs::remove_dir_all(&index).unwrap();
-            fs::rename(&copy, &index).unwrap();
-            return;
-        }
-        let _ = fs::remove_dir_all(&copy);
-        copy_folder(&index, &copy);
-        fs::remove_dir_all(&index).unwrap();
+/// Keeps the sled folder, deletes it, replaces it by an older copy, or overwrites a part of each of its files.
+fn tamper_with_index(service: &Service, kill: u32, rng: &mut StdRng) {
+    let (index, older) = (service.data().join(INDEX), service.folder().join("older-index"));
+    let replace = |from, to| {
+        let _ = fs::remove_dir_all(to);
+        copy_folder(from, to);
+    };
+    fs::create_dir_all(&index).unwrap();
+    match kill % 4 {
+        1 if kill == 1 || rng.random_bool(0.7) => replace(&index, &older),
+        1 => {}
+        2 => fs::remove_dir_all(&index).unwrap(),
+        3 => replace(&older, &index),
+        _ => corrupt(&index, rng),
     }
+}
+
+fn corrupt(path: &Path, rng: &mut StdRng) {
+    if let Ok(entries) = fs::read_dir(path) {
+        return entries.for_each(|entry| corrupt(&entry.unwrap().path(), rng));
+    }
+    let mut bytes = fs::read(path).unwrap();
+    let written = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0);
     if rng.random_bool(0.5) {
-        fs::create_dir_all(index.join("1")).unwrap();
-        fs::write(index.join("1/db"), [0x5a; 3000]).unwrap();
+        bytes[rng.random_range(0..=written)..].iter_mut().take(64).for_each(|byte| *byte = rng.random());
+        fs::write(path, bytes).unwrap();
     }
 }

@@ -1,14 +1,15 @@
-//! A data directory of one moment with the index of a later one, as when half of it was restored: what the journal
-//! holds is there, and nothing of the time in between.
+//! The queues of offline devices are read from sled, and the journal decides when the two disagree.
 
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 
 use integration_tests::device::Device;
-use integration_tests::mq::Mq;
+use integration_tests::mq::{Mq, persistent};
 use integration_tests::process::folder;
 use integration_tests::service::Service;
-use mq_wire::{OpenOptions, Selector};
+use integration_tests::wait;
+use mq_wire::{Mqmd, OpenOptions, Selector};
 use pretty_assertions::assert_eq;
 use serde_json::Value;
 
@@ -78,15 +79,81 @@ fn an_index_of_a_later_moment_changes_nothing() {
     Device::new(DEVICE_SIM, service.devices(), "DEV00001", service.folder()).pull(2);
     service.stop();
     let _ = fs::remove_dir_all(early.join(INDEX));
-    if data.join(INDEX).exists() {
-        copy_folder(&data.join(INDEX), &early.join(INDEX));
-    }
-    // Whatever a later start has left there.
-    fs::create_dir_all(early.join(INDEX).join("1")).unwrap();
-    fs::write(early.join(INDEX).join("1/db"), [0x5a; 3000]).unwrap();
+    copy_folder(&data.join(INDEX), &early.join(INDEX));
 
     let expected = content(&reference);
     assert_eq!(expected["queues"][1], serde_json::json!([[11], ["one", "two"]]));
     let found = content(&early);
     assert_eq!(found, expected);
+}
+
+/// What sled holds.
+pub(crate) fn report(service: &Service) -> Value {
+    serde_json::from_str(&service.get("/store/index").1).unwrap()
+}
+
+/// Waits until this many devices have left memory and the write buffer is flushed.
+fn wait_until_flushed(service: &Service, devices: u64) {
+    wait::until("the flush", Duration::from_secs(60), || {
+        let area = service.status()["area"].clone();
+        (area["evicted_devices"] == devices && area["index_bytes"] == 0).then_some(())
+    });
+    wait::until("the flush", Duration::from_secs(60), || {
+        (report(service)["buffered_entries"] == 0).then_some(())
+    });
+}
+
+fn payloads(service: &Service, device: &str, count: usize) -> Vec<String> {
+    let messages = Device::new(DEVICE_SIM, service.devices(), device, service.folder()).pull(count);
+    messages.iter().map(|message| message["payload"].as_str().unwrap().to_owned()).collect()
+}
+
+#[test]
+fn a_default_gateway_delivers_from_sled_after_a_restart() {
+    let mut service = Service::start(GATEWAY);
+    let mut app = Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
+    put(&mut app, "ORDERS%DEV00001", "GATE1", &["one", "two", "three"]);
+    put(&mut app, "ORDERS%DEV00002", "GATE1", &["four", "five"]);
+    wait_until_flushed(&service, 2);
+    service.stop().succeeded();
+    service.restart();
+    let (area, index) = (service.status()["area"].clone(), report(&service));
+    assert_eq!(
+        [&area["messages"], &area["evicted_devices"], &area["index_bytes"]],
+        [5, 2, 0],
+        "none is in memory"
+    );
+    assert!(index["reused"] == true && index["rebuilds"] == 0 && index["entries_read"] == 0, "{index}");
+    assert_eq!(payloads(&service, "DEV00001", 3), ["one", "two", "three"]);
+    assert_eq!(service.metric("mqe_sled_entries_read_total"), 3.0);
+
+    // The confirms and the next put are only in the journal's tail.
+    let mut app = Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
+    put(&mut app, "ORDERS%DEV00002", "GATE1", &["six"]);
+    service.wait_until_handed_over();
+    service.kill();
+    service.restart();
+    assert_eq!(service.status()["area"]["messages"], 3);
+    assert_eq!(payloads(&service, "DEV00002", 3), ["four", "five", "six"]);
+    let index = report(&service);
+    assert!(
+        index["reused"] == true && index["rebuilds"] == 0 && index["entries_read"].as_u64() >= Some(2),
+        "{index}"
+    );
+    assert_eq!(service.status()["area"]["rebuilds"], 0, "no load has scanned the journal");
+}
+
+#[test]
+fn a_message_that_is_only_in_sled_expires() {
+    let mut service = Service::start(GATEWAY);
+    let mut app = Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
+    app.put_md("ORDERS%DEV00001", "GATE1", Mqmd { expiry: 50, ..persistent() }, "brief").unwrap();
+    put(&mut app, "ORDERS%DEV00001", "GATE1", &["lasting"]);
+    service.wait_until_handed_over();
+    service.stop().succeeded();
+    service.restart();
+    wait::until("the expiry", Duration::from_secs(120), || {
+        (service.status()["area"]["ends"]["expired"] == 1).then_some(())
+    });
+    assert_eq!(payloads(&service, "DEV00001", 1), ["lasting"]);
 }

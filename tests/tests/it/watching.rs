@@ -269,9 +269,31 @@ fn trace_tells_the_way_of_a_message_by_any_of_its_names() {
     has(tool(&service, &["trace", &format!("ID:{lost}")]), "dead lettered: 2085");
 
     let waiting = json(&service, "messages DEV2");
-    service.kill();
+    service.stop().succeeded();
+    service.restart();
+    let delivered = column(&message, "id").remove(0);
+    assert_eq!(column(&json(&service, &format!("trace {delivered}"))["events"], "event").len(), 5);
+
+    service.stop().succeeded();
+    fs::remove_dir_all(service.data().join("history")).unwrap();
     service.restart();
     has(tool(&service, &["trace", &column(&waiting, "id")[0]]), "the message is waiting for DEV2");
-    has(refused(&service, &["trace", &column(&message, "id")[0]]), "the in-memory history");
+    has(refused(&service, &["trace", &delivered]), "the history goes back to");
     assert_eq!(json(&service, "messages DEV2"), waiting, "with its age");
+}
+
+#[test]
+fn trace_has_the_puts_of_devices_and_survives_a_kill() {
+    let mut service = Service::start(GATEWAY);
+    Device::new(DEVICE_SIM, service.devices(), "DEV1", service.folder())
+        .push("DEV.QUEUE.1", &["up".to_owned()]);
+    let mut app = Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
+    let msg_id = app.drain("DEV.QUEUE.1")[0].md.msg_id;
+    wait::until("the event on disk", TIME, || (service.metric("mqe_history_events") == 1.0).then_some(()));
+    service.kill();
+    service.restart();
+    for name in [msg_id.to_string(), "DEV1".to_owned()] {
+        let events = json(&service, &format!("trace {name}"))["events"].clone();
+        assert_eq!([column(&events, "event"), column(&events, "device")], [["put_taken"], ["DEV1"]]);
+    }
 }

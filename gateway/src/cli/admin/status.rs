@@ -53,10 +53,9 @@ fn area_lines(a: &AreaReport) -> Lines {
         let text = format!("{devices} devices, oldest message {oldest} (`devices list --waiting`)");
         lines.push(("backlog", text));
     }
-    if a.evictions > 0 {
+    if a.evictions + a.evicted_devices > 0 {
         let memory = format!("{} of {} in memory", bytes(a.index_bytes), bytes(a.index_bytes_max));
-        let counts = format!("{} evictions, {} loads, {} rebuilds", a.evictions, a.loads, a.rebuilds);
-        let text = format!("{memory}; {} devices on disk; {counts} from the journal", a.evicted_devices);
+        let text = format!("{} queues in sled, {memory}; {} loaded so far", a.evicted_devices, a.loads);
         lines.push(("device index", text));
     }
     let ends = a.ends.iter().filter(|(_, count)| **count > 0);

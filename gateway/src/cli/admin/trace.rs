@@ -11,13 +11,12 @@ use crate::cli::table::{table_of, time, time_and_age};
 use crate::report::{TraceEvent, TraceReport};
 
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  mqe-gateway trace 1-17\n\n\
-     The service keeps the most recent events for all devices in memory ([admin] trace_events_max), so \
-     history does not survive a restart. A message's history begins when it leaves the transmission \
-     queue.\n\n\
+#[command(after_help = "Example:\n  mqe-gateway trace 1-17\n  mqe-gateway trace DEV00042\n\n\
+     A message's history begins when it leaves the transmission queue, or when a device puts it. The history \
+     is bounded by [store] history_hours_max and history_bytes_max, and a crash can drop its last seconds.\n\n\
      Exit status: 1 if the message is not found.")]
 pub(in crate::cli) struct TraceArgs {
-    /// Message id (as shown by `messages`), uid (as seen by the device) or hexadecimal MsgId
+    /// Message id (as shown by `messages`), uid (as seen by the device), hexadecimal MsgId, or a device name
     #[arg(value_name = "ID")]
     id: String,
     #[command(flatten)]
@@ -29,10 +28,7 @@ pub(in crate::cli) fn run(args: &TraceArgs) -> anyhow::Result<()> {
     let text = service.get_json(&format!("/trace/{}", path_part(id)))?;
     let report: TraceReport = response::parse(&text)?;
     let since = time_and_age(report.history_since_ms, crate::clock::now().wall_ms);
-    let reach = format!(
-        "the in-memory history holds up to {} events and goes back to {since}",
-        report.history_events_max
-    );
+    let reach = format!("the history goes back to {since}");
     let mut out = io::stdout().lock();
     if *json {
         writeln!(out, "{text}")?;

@@ -5,6 +5,7 @@
 //! fleet in this process, over real sockets; its ledger shares nothing with the gateway.
 
 mod child;
+mod sleeper;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,7 +14,6 @@ use std::time::Duration;
 use anyhow::Context;
 use device_sim::device::Counts;
 use device_sim::fleet::{self, Direction, Faults, FleetOptions, Progress, Report};
-use mq_client::ConnectOptions;
 use mq_wire::QMgrName;
 use tokio::task::JoinHandle;
 
@@ -77,6 +77,14 @@ pub(crate) async fn run(options: DemoOptions) -> anyhow::Result<bool> {
     say(format!("  after:  {}", route.ends));
 
     say(format!(
+        "{} stays offline until the end. Its {} messages are put first.",
+        sleeper::NAME,
+        sleeper::MESSAGES
+    ));
+    let entries = sleeper::fill(&service).await?;
+    say(format!("  Its queue has left memory, and sled holds {entries} entries."));
+
+    say(format!(
         "An MQ application connects as a client and puts messages for {devices} devices, all of them offline:"
     ));
     say(format!(
@@ -122,6 +130,11 @@ pub(crate) async fn run(options: DemoOptions) -> anyhow::Result<bool> {
     ));
 
     let report = fleet.task.await.context("the fleet failed")??;
+    let read = sleeper::drain(&service).await?;
+    say(format!(
+        "{} connects at last. The gateway reads its {read} entries from sled and delivers them.",
+        sleeper::NAME
+    ));
     let end: StatusReport = service.get("/status".to_owned()).await?;
     service.stop().await?;
     let left = end.area.messages;
@@ -143,8 +156,7 @@ fn fleet_options(
 ) -> anyhow::Result<FleetOptions> {
     let DemoOptions { devices, messages, size, .. } = options;
     let total = u64::from(devices) * u64::from(messages);
-    let host_port = service.mq.replace(':', "(") + ")";
-    let mq = ConnectOptions::parse(&format!("DEV.APP.SVRCONN/TCP/{host_port}"))?;
+    let mq = service.connect_options()?;
     let gateway = QMgrName::new(GATEWAY)?;
     Ok(FleetOptions {
         devices,

@@ -7,7 +7,7 @@ use store::tools::{CheckReport, Finding, RestoreReport, SalvageReport, Severity,
 use store::{Id, OwnerId, SegmentStat};
 
 use crate::cli::table::{bytes, table, time};
-use crate::report::{BackupReport, RECORD_KINDS, StoreReport};
+use crate::report::{BackupReport, IndexReport, RECORD_KINDS, StoreReport};
 
 /// More of a kind are in the JSON only.
 const SHOWN_MAX: usize = 20;
@@ -94,7 +94,7 @@ fn owners(owners: &[OwnerId]) -> Vec<u64> {
     owners.iter().map(|owner| owner.0).collect()
 }
 
-pub(super) fn stopped(stat: &StoppedStat) -> String {
+pub(super) fn stopped(stat: &StoppedStat, index: Option<&IndexReport>) -> String {
     let mut out = String::new();
     let kind = if stat.backup_ms.is_some() { "backup" } else { "stopped" };
     line!(out, "store        {} ({kind})", stat.directory);
@@ -103,6 +103,7 @@ pub(super) fn stopped(stat: &StoppedStat) -> String {
     line!(out, "transactions {} prepared, {} incomplete", stat.prepared, stat.cut_off);
     line!(out, "bodies       {} files, {}", stat.body_files, bytes(stat.body_bytes));
     line!(out, "on disk      {} in {} segments", bytes(stat.disk_bytes), stat.by_segment.len());
+    sled(&mut out, index);
     line!(out, "checkpoint   {}, the journal ends at {}", stat.checkpoint, stat.end);
     line!(out, "starts       {}", some(&stat.starts));
     kinds(&mut out, RECORD_KINDS.iter().copied().zip(stat.bytes_by_kind));
@@ -114,13 +115,29 @@ pub(super) fn stopped(stat: &StoppedStat) -> String {
 }
 
 /// The same of a running service.
-pub(super) fn running(report: &StoreReport) -> String {
+pub(super) fn running(report: &StoreReport, index: Option<&IndexReport>) -> String {
     let mut out = String::new();
     line!(out, "store        {} (running, start number {})", report.directory, report.start);
     line!(out, "messages     {}, {} live", report.messages, bytes(report.live_bytes));
     line!(out, "keys         {}", report.keys);
     line!(out, "bodies       {} files, {}", report.body_files, bytes(report.body_bytes));
     line!(out, "on disk      {} in {} segments", bytes(report.disk_bytes), report.segments);
+    sled(&mut out, index);
+    if let Some(index) = index {
+        line!(
+            out,
+            "sled use     {} entries buffered, {} read, {} rebuilds",
+            index.buffered_entries,
+            index.entries_read,
+            index.rebuilds
+        );
+        line!(
+            out,
+            "history      {} events, {} on disk",
+            index.history_events,
+            bytes(index.history_disk_bytes)
+        );
+    }
     line!(out, "checkpoints  {}, recoveries {}", report.checkpoints, report.recoveries);
     let (written, moved) = (bytes(report.written_bytes), bytes(report.moved_bytes));
     line!(out, "written      {written} in {} group commits, {moved} by compaction", report.groups);
@@ -134,6 +151,16 @@ pub(super) fn running(report: &StoreReport) -> String {
         line!(out, "\nPROBLEM: {place}; stop the service and run `store check`");
     }
     out
+}
+
+fn sled(out: &mut String, index: Option<&IndexReport>) {
+    if let Some(IndexReport { entries, runs, disk_bytes, position, .. }) = index {
+        line!(
+            out,
+            "sled index   {entries} entries in {runs} runs, {} on disk, up to {position}",
+            bytes(*disk_bytes)
+        );
+    }
 }
 
 fn kinds<'a>(out: &mut String, kinds: impl Iterator<Item = (&'a str, u64)>) {
@@ -341,7 +368,7 @@ mod tests {
         let by_segment = vec![SegmentStat { number: 3, bytes: 4096, records: 8, live: 2 }];
         let stat = StoppedStat { by_segment, starts: vec![1, 2], faults: 1, ..Default::default() };
         check_parts(
-            &stopped(&stat),
+            &stopped(&stat, None),
             &[
                 "starts       1, 2\n",
                 "SEGMENT  BYTES  RECORDS  LIVE  LIVE %\n      3   4096        8     2      25\n",
@@ -349,7 +376,7 @@ mod tests {
             ],
         );
         let report = StoreReport { short_of_room: true, start: 4, ..Default::default() };
-        check_parts(&running(&report), &["(running, start number 4)", "PROBLEM: the disk is full"]);
+        check_parts(&running(&report, None), &["(running, start number 4)", "PROBLEM: the disk is full"]);
     }
 
     #[test]

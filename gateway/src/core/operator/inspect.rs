@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use mqe::DeviceName;
-use mqe::area::{MessageState, MessageView, Sought, Traced};
-use store::{BodyRef, Id, Position};
+use mqe::area::{HistorySearch, MessageState, MessageView, Sought, Traced, device_of_owner};
+use store::{BodyRef, Candidates, Id, Lookup, Position};
 use tokio::sync::oneshot;
 
 use super::diagnose::Refusals;
@@ -27,8 +27,14 @@ pub(crate) enum Inspection {
     Devices { list: Box<Listing>, answer: oneshot::Sender<Box<Listing>> },
     /// It waits until the device's entries are in memory.
     Entries { device: DeviceName, work: EntryWork },
-    /// The events, and how far the history reaches.
-    Trace { sought: Sought, answer: oneshot::Sender<(Vec<Traced>, (u64, usize))> },
+    /// Offers a search the stored history.
+    History { search: HistorySearch, answer: oneshot::Sender<HistorySearch> },
+    /// The events that the search has found, and how far the history reaches.
+    Trace { search: HistorySearch, answer: oneshot::Sender<(Vec<Traced>, (u64, usize))> },
+    /// Starts a search of the queue index for a message.
+    SearchIndex { sought: Sought, answer: oneshot::Sender<Option<Lookup>> },
+    /// The device of the live message among the results of that search.
+    IndexedHolder { candidates: Candidates, answer: oneshot::Sender<Option<DeviceName>> },
     /// A step of the search for a message: the last name that was looked at, and whether it has it.
     Holder { sought: Sought, after: Option<DeviceName>, answer: oneshot::Sender<Option<(DeviceName, bool)>> },
     /// The position that the answers so far depend on.
@@ -71,8 +77,23 @@ impl Core {
                 self.inspector.loading.push((device, work, turn.now.instant + LOAD_TIME_MAX));
                 self.inspect_loaded(turn);
             }
-            Inspection::Trace { sought, answer } => {
-                reply(answer, (self.area.trace(sought), self.area.history_reach()));
+            Inspection::History { search, answer } => self.search_history(search, answer),
+            Inspection::Trace { search, answer } => {
+                let (since_ms, events_max) = self.area.history_reach();
+                let stored_since_ms =
+                    self.lasting.history.as_ref().and_then(|history| history.figures().0.since_ms);
+                reply(
+                    answer,
+                    (self.area.finish_search(search), (stored_since_ms.unwrap_or(since_ms), events_max)),
+                );
+            }
+            Inspection::SearchIndex { sought, answer } => {
+                let id = self.area.id_sought(sought);
+                reply(answer, self.store.queue_index().zip(id).and_then(|(mut index, id)| index.search(id)));
+            }
+            Inspection::IndexedHolder { candidates, answer } => {
+                let message = self.store.queue_index().and_then(|index| index.resolve(candidates).pop());
+                reply(answer, message.and_then(|message| self.area.name_of(device_of_owner(message.owner)?)));
             }
             Inspection::Holder { sought, after, answer } => {
                 let Some(id) = self.area.id_sought(sought) else { return reply(answer, None) };
@@ -81,6 +102,15 @@ impl Core {
             }
             Inspection::Position { answer } => reply(answer, self.position(turn)),
         }
+    }
+
+    /// Starts a search for a message, or else for a device if that exists.
+    pub(crate) fn begin_trace(
+        &self,
+        message: Option<Sought>,
+        device: Option<DeviceName>,
+    ) -> Option<HistorySearch> {
+        message.map(|sought| self.area.search_message(sought)).or_else(|| self.area.search_device(&device?))
     }
 
     /// Does what has its entries now: at once, since they may leave memory again.

@@ -4,6 +4,7 @@ use jiff::Timestamp;
 use mqe::area::{Counter, Credential, DeviceView};
 
 use crate::core::storage::cold::ColdCounts;
+use crate::core::storage::history::Recorder;
 use crate::core::turn::Core;
 use crate::report::{
     AreaReport, ChannelHealth, DeviceReport, MoveReport, QueueReport, StatusReport, StoreReport,
@@ -19,6 +20,7 @@ pub(crate) struct CoreHealth {
     pub(crate) dead_letter_queue: Option<String>,
     /// The entries in each outbox, including those of sources that are no longer configured.
     pub(crate) outboxes: Vec<(String, u64)>,
+    pub(crate) index: crate::report::IndexReport,
 }
 
 impl Core {
@@ -37,6 +39,17 @@ impl Core {
             channels: channels.collect(),
             dead_letter_queue: self.queue_manager.dead_letter_queue().map(|queue| queue.to_string()),
             outboxes: outboxes.collect(),
+            index: self.index_report(),
+        }
+    }
+
+    pub(crate) fn index_report(&self) -> crate::report::IndexReport {
+        let (history, dropped) = self.lasting.history.as_ref().map(Recorder::figures).unwrap_or_default();
+        crate::report::IndexReport {
+            history_events: history.events,
+            history_disk_bytes: history.disk_bytes,
+            history_events_dropped: dropped,
+            ..self.store.index_stat().unwrap_or_default().into()
         }
     }
 
@@ -107,6 +120,10 @@ impl Core {
             )
         }));
         report.problems.extend(self.cold.problems());
+        if self.store.index_stat().is_some_and(|index| index.is_failing) {
+            let problem = "the queue index cannot be written, so memory grows with the backlog: see the log for the reason";
+            report.problems.push(problem.to_owned());
+        }
         report.problems.extend(self.move_problems());
         report.problems.extend(self.outbox.targets().filter_map(|source| self.restored_outbox(source)));
         report.problems.extend(self.inspector.refusals.problem());

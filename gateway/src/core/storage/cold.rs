@@ -1,86 +1,75 @@
-//! Entries of idle devices on their way out of memory and back (store.md#the-index-and-sled).
+//! Offloads the queues of offline devices to the store's index, and loads them again (store.md#the-queue-index).
 //!
-//! The area says what must go and what must come. The derived index, and the journal where the index has lost something,
-//! are used on the blocking pool; what came of it is a command to the same generation. Of each kind (out, in, in from
-//! the journal) one job is under way at a time, so those who come do not wait behind those who go, and nobody behind a
-//! long read of the journal.
+//! Both start right after a batch is submitted, when the store and the area agree on every message. Reads run on the
+//! blocking pool and return as a command. One job reads sled and another the journal, so that nobody waits behind a long scan.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Instant;
 
-use bytes::Bytes;
-use mqe::area::{ColdWork, cold_entries, owner_of};
-use store::StoreError;
+use mqe::area::{ColdWork, cold_entries, owner_of, unsettled_owners};
+use store::{Candidates, Lookup, OwnerId, Recovered, RecoveredMessage, Store, StoreError, Summary};
 use tokio_util::task::TaskTracker;
 
+use crate::clock::{self, Moment};
 use crate::core::command::Command;
 use crate::core::lanes::Lane;
 use crate::core::turn::{Core, Turn};
 use crate::system;
 
 /// Devices in one job.
-const JOB_DEVICES_MAX: usize = 256;
-/// Bytes after which a job takes no more entries out.
-const JOB_BYTES_MAX: usize = 4 << 20;
-/// Devices whose entries cannot be had, as status remembers them.
+const JOB_DEVICES_MAX: usize = 64;
+/// Devices whose entries cannot be loaded, as status remembers them.
 const LOST_MAX: usize = 100;
 
-/// Entries to be kept: number, part, and they.
-type Leaving = (u32, u32, Bytes);
-
-/// Entries to be brought.
+/// Entries to load.
 #[derive(Debug, Clone)]
 pub(crate) struct Load {
     number: u32,
-    parts: u32,
     last: store::Id,
-    /// Messages that have ended and are in the store still.
+    /// Messages that have ended and are still in the store.
     ended: Vec<store::Id>,
 }
 
-/// What came of a job.
+/// The result of a job.
 #[derive(Debug)]
 pub(crate) enum ColdDone {
-    /// Whether the entries of each device are kept.
-    Evicted(Vec<(u32, bool)>),
-    /// The entries of each; none where the index has lost them.
-    Loaded(Vec<(Load, Option<Vec<u8>>)>),
-    /// Those that came from the journal.
-    Rebuilt(Load, Result<Vec<u8>, StoreError>),
+    /// What the index has for each device; none if it is missing or damaged.
+    LookedUp(Vec<(Load, Option<Candidates>)>),
+    /// What a scan of the journal found.
+    Scanned(Load, Result<Vec<RecoveredMessage>, StoreError>),
 }
 
-/// What waits, and what is under way. It belongs to one generation.
+/// The loads of one generation.
 #[derive(Debug, Default)]
 pub(in crate::core) struct Cold {
-    leaving: VecDeque<Leaving>,
-    coming: VecDeque<Load>,
-    missing: VecDeque<Load>,
-    is_evicting: bool,
-    is_loading: bool,
-    is_rebuilding: bool,
+    to_look_up: VecDeque<Load>,
+    to_scan: VecDeque<Load>,
+    is_looking_up: bool,
+    is_scanning: bool,
     jobs: TaskTracker,
-    /// Devices whose entries are nowhere, and why.
+    /// Devices whose entries cannot be loaded, and why.
     lost: BTreeMap<u32, String>,
 }
 
-/// Since the start of the process.
+/// Counts since the start of the process.
 #[derive(Debug, Default, Clone, Copy)]
 pub(in crate::core) struct ColdCounts {
-    /// Times at which the entries of a device left memory.
+    /// Times that a device's entries left memory.
     pub(in crate::core) evictions: u64,
-    /// Times at which they came back.
+    /// Times that they were loaded.
     pub(in crate::core) loads: u64,
-    /// Of these, times at which the index had lost them and the journal was read.
+    /// Loads that had to scan the journal.
     pub(in crate::core) rebuilds: u64,
 }
 
 impl Cold {
-    /// Returns when no job has the index any more. Only after the lanes have ended.
+    /// Returns when no job uses the index any more. Only after the lanes have ended.
     pub(in crate::core) async fn end(&self) {
         self.jobs.close();
         self.jobs.wait().await;
     }
 
-    /// What is wrong, for status.
+    /// Problems for status.
     pub(in crate::core) fn problems(&self) -> impl Iterator<Item = String> {
         self.lost.values().map(|what| {
             format!(
@@ -91,82 +80,108 @@ impl Cold {
     }
 }
 
+/// Takes the summaries that a start has found. The messages of devices that the area must examine are added to `recovered`
+/// instead. Blocks.
+pub(super) fn take_summaries(
+    store: &mut dyn Store,
+    recovered: &mut Recovered,
+) -> Result<Vec<(OwnerId, Summary)>, StoreError> {
+    let mut summaries = store.queue_index().map(|mut index| index.take_summaries()).unwrap_or_default();
+    let unsettled = unsettled_owners(recovered);
+    for (owner, summary) in summaries.extract_if(.., |(owner, _)| unsettled.contains(owner)) {
+        let indexed = store.queue_index().and_then(|mut index| {
+            let candidates = index.load(owner)?.read()?;
+            Some(index.resolve(candidates))
+        });
+        let messages = indexed.map_or_else(|| store.entries(owner).read(), Ok)?;
+        recovered.messages.extend(messages.into_iter().filter(|message| message.id <= summary.last));
+    }
+    if !recovered.messages.is_sorted_by_key(|message| message.id) {
+        recovered.messages.sort_by_key(|message| message.id);
+    }
+    summaries.sort_unstable_by_key(|(owner, _)| *owner);
+    Ok(summaries)
+}
+
 impl Core {
-    /// Begins what the area has asked for.
-    pub(in crate::core) fn begin_cold_work(&mut self) {
+    /// When the core must take a turn to offload. While the index is not ready, the turn for maintenance is enough.
+    pub(in crate::core) fn next_offload(&self) -> Option<Instant> {
+        self.area.next_offload().filter(|_| self.index_is_ready)
+    }
+
+    /// Starts the loads that the area has asked for, and offloads what is due. All changes must have been submitted.
+    pub(in crate::core) fn tend_queues(&mut self, now: Moment) {
         while let Some(work) = self.area.poll_cold() {
-            match work {
-                ColdWork::Evict { number, part, entries } => {
-                    self.cold.leaving.push_back((number, part, entries));
-                }
-                ColdWork::Load { number, parts, last, ended } => {
-                    self.cold.coming.push_back(Load { number, parts, last, ended });
-                }
+            if let ColdWork::Load { number, last, ended, .. } = work {
+                self.cold.to_look_up.push_back(Load { number, last, ended });
             }
         }
-        if !self.cold.is_evicting && !self.cold.leaving.is_empty() {
-            self.evict();
+        if !self.cold.is_looking_up && !self.cold.to_look_up.is_empty() {
+            self.look_up();
         }
-        if !self.cold.is_loading && !self.cold.coming.is_empty() {
-            self.load();
+        if !self.cold.is_scanning
+            && let Some(load) = self.cold.to_scan.pop_front()
+        {
+            self.cold.is_scanning = true;
+            let ticket = self.store.entries(owner_of(load.number));
+            self.job(
+                || ticket.read(),
+                |read| ColdDone::Scanned(load, read.unwrap_or(Err(StoreError::Stopped))),
+            );
+        }
+        if self.area.next_offload().is_some_and(|at| at <= now.instant) {
+            let mut index = self.store.queue_index();
+            self.index_is_ready = index.as_ref().is_none_or(store::QueueIndex::is_ready);
+            if self.index_is_ready {
+                let offloaded =
+                    |owner, summary| index.iter_mut().for_each(|index| index.offloaded(owner, summary));
+                self.lasting.cold.evictions += self.area.offload(now.into(), offloaded);
+            }
         }
     }
 
-    /// Begins to read the journal for who is not in the index any more. Where the batch has just been handed over:
-    /// what the store knows now is all that became of the messages.
-    pub(in crate::core) fn begin_rebuild(&mut self) {
-        if self.cold.is_rebuilding {
-            return;
+    /// Offloads all devices before a clean stop, so that the next start reads none of their entries.
+    pub(in crate::core) fn offload_all(&mut self) {
+        if let Some(mut index) = self.store.queue_index() {
+            self.area.offload_all(clock::now().into(), |owner, summary| index.offloaded(owner, summary));
         }
-        let Some(load) = self.cold.missing.pop_front() else { return };
-        self.cold.is_rebuilding = true;
-        let ticket = self.store.entries(owner_of(load.number));
-        let ended = load.ended.clone();
-        let read = move || Ok(cold_entries(&ticket.read()?, load.last, &ended));
-        self.job(read, move |entries| ColdDone::Rebuilt(load, entries.unwrap_or(Err(StoreError::Stopped))));
     }
 
-    /// What came of a job.
+    /// Takes up the result of a job.
     pub(in crate::core) fn cold_done(&mut self, done: ColdDone, turn: &mut Turn) {
+        // The next job starts when this turn is submitted.
+        turn.hurry = true;
         match done {
-            ColdDone::Evicted(outcomes) => {
-                self.cold.is_evicting = false;
-                for (number, kept) in outcomes {
-                    if !kept {
-                        self.area.not_evicted(number);
-                    } else if self.area.evicted(number) {
-                        self.lasting.cold.evictions += 1;
+            ColdDone::LookedUp(outcomes) => {
+                self.cold.is_looking_up = false;
+                for (load, candidates) in outcomes {
+                    let found =
+                        self.store.queue_index().zip(candidates).map(|(index, found)| index.resolve(found));
+                    if found.is_none_or(|messages| self.loaded(&load, &messages, turn).is_err()) {
+                        self.cold.to_scan.push_back(load);
                     }
                 }
             }
-            ColdDone::Loaded(outcomes) => {
-                self.cold.is_loading = false;
-                for (load, entries) in outcomes {
-                    let loaded =
-                        entries.is_some_and(|entries| self.loaded(load.number, &entries, turn).is_ok());
-                    if !loaded {
-                        self.cold.missing.push_back(load);
-                    }
-                }
-            }
-            ColdDone::Rebuilt(load, entries) => {
-                self.cold.is_rebuilding = false;
-                let loaded = entries.map_err(|error| error.to_string());
-                let loaded = loaded.and_then(|entries| self.loaded(load.number, &entries, turn));
-                match loaded {
+            ColdDone::Scanned(load, messages) => {
+                self.cold.is_scanning = false;
+                let messages = messages.map_err(|error| error.to_string());
+                match messages.and_then(|messages| self.loaded(&load, &messages, turn)) {
                     Ok(()) => self.lasting.cold.rebuilds += 1,
                     Err(why) => self.lost(load.number, &why, turn),
                 }
+                // The index may have been rebuilt meanwhile.
+                self.cold.to_look_up.append(&mut self.cold.to_scan);
             }
         }
     }
 
-    fn loaded(&mut self, number: u32, entries: &[u8], turn: &mut Turn) -> Result<(), String> {
+    fn loaded(&mut self, load: &Load, messages: &[RecoveredMessage], turn: &mut Turn) -> Result<(), String> {
+        let entries = cold_entries(messages, load.last, &load.ended);
         self.area
-            .loaded(number, entries, &mut turn.batch, &mut turn.area)
+            .loaded(load.number, &entries, &mut turn.batch, &mut turn.area)
             .map_err(|error| error.to_string())?;
         self.lasting.cold.loads += 1;
-        self.cold.lost.remove(&number);
+        self.cold.lost.remove(&load.number);
         Ok(())
     }
 
@@ -174,7 +189,7 @@ impl Core {
         let device = self.area.name_of(number).map_or_else(|| number.to_string(), |name| name.to_string());
         let what = format!("cannot load the messages waiting for device {device}: {why}");
         let lost = &mut self.cold.lost;
-        // Told once: the device comes again and again.
+        // Logged once, because the device keeps reconnecting.
         if lost.len() < LOST_MAX && !lost.contains_key(&number) {
             tracing::error!("{what}");
             lost.insert(number, what);
@@ -182,60 +197,20 @@ impl Core {
         self.area.lost(number, &mut turn.area);
     }
 
-    fn evict(&mut self) {
-        let Some(index) = self.store.cold_index() else {
-            for (number, ..) in self.cold.leaving.drain(..) {
-                self.area.not_evicted(number);
-            }
-            return;
-        };
-        let mut entries: Vec<Leaving> = Vec::new();
-        let mut bytes = 0;
-        while entries.len() < JOB_DEVICES_MAX
-            && bytes < JOB_BYTES_MAX
-            && let Some(leaving) = self.cold.leaving.pop_front()
-        {
-            bytes += leaving.2.len();
-            entries.push(leaving);
-        }
-        let numbers: Vec<u32> = entries.iter().map(|(number, ..)| *number).collect();
-        self.cold.is_evicting = true;
-        let put = move || {
-            let put =
-                |(number, part, entries): Leaving| (number, index.put(owner_of(number), part, &entries));
-            entries.into_iter().map(put).collect()
-        };
-        self.job(put, |kept| {
-            let none = || numbers.into_iter().map(|number| (number, false)).collect();
-            ColdDone::Evicted(kept.unwrap_or_else(none))
+    fn look_up(&mut self) {
+        let count = self.cold.to_look_up.len().min(JOB_DEVICES_MAX);
+        let loads: Vec<Load> = self.cold.to_look_up.drain(..count).collect();
+        let Some(mut index) = self.store.queue_index() else { return self.cold.to_scan.extend(loads) };
+        let lookups: Vec<_> = loads.iter().map(|load| index.load(owner_of(load.number))).collect();
+        self.cold.is_looking_up = true;
+        let read = || lookups.into_iter().map(|lookup| lookup.and_then(Lookup::read)).collect::<Vec<_>>();
+        self.job(read, |found| {
+            let found = found.into_iter().flatten().chain(std::iter::repeat_with(|| None));
+            ColdDone::LookedUp(loads.into_iter().zip(found).collect())
         });
     }
 
-    fn load(&mut self) {
-        let count = self.cold.coming.len().min(JOB_DEVICES_MAX);
-        let loads: Vec<Load> = self.cold.coming.drain(..count).collect();
-        let Some(index) = self.store.cold_index() else {
-            return self.cold.missing.extend(loads);
-        };
-        let asked = loads.clone();
-        self.cold.is_loading = true;
-        let get = move || {
-            let get = |load: Load| {
-                let owner = owner_of(load.number);
-                let entries = index.get(owner, load.parts);
-                // Before anybody knows that they were here, so that they cannot have gone again meanwhile.
-                index.remove(owner, load.parts);
-                (load, entries)
-            };
-            loads.into_iter().map(get).collect()
-        };
-        self.job(get, |entries| {
-            let none = || asked.into_iter().map(|load| (load, None)).collect();
-            ColdDone::Loaded(entries.unwrap_or_else(none))
-        });
-    }
-
-    /// Does this on the blocking pool, and has a command made of it; of none, if it panicked.
+    /// Runs `work` on the blocking pool and turns its result into a command. The result is none if it panicked.
     fn job<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | `gW` | wall-clock milliseconds of a recent write, big-endian |
 
-use store::{Batch, Commit, Recovered};
+use store::{Batch, Commit, OwnerId, Recovered, Summary};
 
 use crate::core::operator::status::time;
 
@@ -23,18 +23,25 @@ pub(in crate::core) struct LastWrite(u64);
 
 impl LastWrite {
     /// Reads the stored time, and logs a large difference from `now_ms`.
-    pub(in crate::core) fn recover(recovered: &Recovered, now_ms: u64) -> Self {
+    pub(in crate::core) fn recover(
+        recovered: &Recovered,
+        summaries: &[(OwnerId, Summary)],
+        now_ms: u64,
+    ) -> Self {
         let value = recovered.keyed.iter().find(|(key, _)| key == KEY);
         let Some(last_ms) = value.and_then(|(_, value)| value[..].try_into().ok()).map(u64::from_be_bytes)
         else {
             return Self(0);
         };
         if now_ms.abs_diff(last_ms) >= GAP_MS_MIN {
-            let passed = |message: &&store::RecoveredMessage| (last_ms..=now_ms).contains(&message.expiry_ms);
+            let gap = last_ms..=now_ms;
             tracing::warn!(
                 last_write = time(last_ms),
                 gap_hours = (now_ms as i64 - last_ms as i64) / 3_600_000,
-                expired_messages = recovered.messages.iter().filter(passed).count(),
+                expired_messages =
+                    recovered.messages.iter().filter(|message| gap.contains(&message.expiry_ms)).count(),
+                offline_devices_with_expired_messages =
+                    summaries.iter().filter(|(_, summary)| gap.contains(&summary.next_expiry_ms)).count(),
                 "the system time differs greatly from the store's last write; the gap counts towards \
                  expiry, age limits and park time"
             );

@@ -17,9 +17,10 @@ use qmgr::QueueManager;
 use rustix::io::Errno;
 use store::{Batch, Commit, Id, Position, Recovered, Store, StoreError, Watch};
 
-use super::cold::ColdCounts;
+use super::cold::{ColdCounts, take_summaries};
 use super::downtime::LastWrite;
 use super::durable::Durable;
+use super::history::Recorder;
 use crate::clock::{self, Moment};
 use crate::core::Identity;
 use crate::core::delivery::outbox::Targets;
@@ -89,16 +90,18 @@ impl Made {
     /// thread.
     pub(in crate::core) fn of(
         mut store: Box<dyn Store>,
-        recovered: Recovered,
+        mut recovered: Recovered,
         machinery: &dyn Machinery,
     ) -> anyhow::Result<Self> {
+        let summaries = take_summaries(&mut *store, &mut recovered)?;
+        let last_write = LastWrite::recover(&recovered, &summaries, clock::now().wall_ms);
         let mut batch = store.begin();
         let mut machines = machinery.machines(&recovered, clock::now(), &mut batch)?;
+        machines.area.start_offloading(summaries)?;
         machines.end_lost_waits(&mut batch);
         let remotes = Remotes::recover(&recovered, &mut machines.area)?;
         let tokens = Tokens::recover(&recovered);
         let targets = Targets::recover(&recovered);
-        let last_write = LastWrite::recover(&recovered, clock::now().wall_ms);
         drop(recovered);
         let first = store.submit(batch);
         Ok(Self { store, machines, tokens, remotes, targets, last_write, first })
@@ -135,6 +138,8 @@ pub(in crate::core) struct Lasting {
     pub(in crate::core) damaged: BTreeMap<Id, String>,
     pub(in crate::core) recoveries: Recoveries,
     pub(in crate::core) cold: ColdCounts,
+    /// None if the history is kept only in memory.
+    pub(in crate::core) history: Option<Recorder>,
     /// How long turns took in which commands were applied.
     pub(in crate::core) apply_us: store::Histogram,
 }

@@ -53,7 +53,8 @@ impl Core {
         let (queue_manager, area, outbox) = (&mut self.queue_manager, &mut self.area, &mut self.outbox);
         let mut dispatch = |moved: &Moved| match moved.owner {
             owner if is_outbox(owner) => outbox.moved(moved),
-            OwnerId(owner) if owner & OF_AREA != 0 => area.moved(moved),
+            // The store itself finds an offloaded message at its new place, unless a load has already looked.
+            OwnerId(owner) if owner & OF_AREA != 0 => area.moved(moved) || !area.is_loading(moved.owner),
             _ => queue_manager.moved(moved),
         };
         let before = turn.batch.bytes();

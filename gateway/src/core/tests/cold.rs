@@ -1,13 +1,11 @@
-//! Entries of devices leave memory under a budget of nothing, into the index of a real journal, and come back: every
-//! message once, and in order.
+//! With a memory budget of nothing, the queues of offline devices are offloaded at once. They come back complete and in order.
 
 use std::path::Path;
 use std::time::Duration;
 
 use mqe::RequestId;
-use mqe::area::owner_of;
 use mqe::frame::{ErrorCode, Frame, Hello};
-use store::{ColdIndex, Journal, Store};
+use store::{Journal, Store};
 use tokio::task::JoinHandle;
 
 use super::recovery::App;
@@ -31,7 +29,6 @@ const NO_MEMORY: TestMachinery = TestMachinery {
 /// A core that serves, and where its devices' entries go.
 struct Cold {
     root: CoreHandle,
-    index: ColdIndex,
     core: JoinHandle<anyhow::Result<Core>>,
     told: u64,
 }
@@ -40,30 +37,28 @@ impl Cold {
     async fn start(
         store: Box<dyn Store>,
         recovered: Recovered,
-        index: ColdIndex,
         announcer: Arc<Announcer>,
         durable: crate::core::Durable,
     ) -> Self {
         let wiring = Wiring { machinery: Arc::new(NO_MEMORY), ..wiring(announcer) };
         let (core, _) = Core::start(store, recovered, durable, wiring).await.unwrap();
         let root = core.handle();
-        Self { root, index, core: tokio::spawn(core.serve()), told: 0 }
+        Self { root, core: tokio::spawn(core.serve()), told: 0 }
     }
 
     async fn on_journal(directory: &Path) -> Self {
         let (announcer, durable) = Announcer::new();
         let options = store::OpenOptions::new(directory, Arc::<Announcer>::clone(&announcer));
-        let (journal, recovered) = Journal::open(options).unwrap();
-        let index = journal.cold_index().unwrap();
-        Self::start(Box::new(journal), recovered, index, announcer, durable).await
+        let (journal, recovered) = Journal::open_indexed(options, mqe::area::OWNERS).unwrap();
+        Self::start(Box::new(journal), recovered, announcer, durable).await
     }
 
-    /// On a store that fails; the index is that of a journal that must live as long.
-    async fn on_faulty(index: ColdIndex) -> (Self, Arc<Disk>) {
+    /// On a store that fails and has no index, so that loads scan it.
+    async fn on_faulty() -> (Self, Arc<Disk>) {
         let (announcer, durable) = Announcer::new();
-        let (store, recovered, disk) = Faulty::with_index(Arc::clone(&announcer), Some(index.clone()));
+        let (store, recovered, disk) = Faulty::new(Arc::clone(&announcer));
         tokio::spawn(Arc::clone(&disk).run());
-        (Self::start(Box::new(store), recovered, index, announcer, durable).await, disk)
+        (Self::start(Box::new(store), recovered, announcer, durable).await, disk)
     }
 
     async fn close(self) {
@@ -229,22 +224,16 @@ async fn who_comes_gets_everything_once_and_in_order() {
     cold.evicted(5).await;
     assert_eq!(take_all(&cold, 1).await, [0, 5, 10]);
     assert_eq!(take_all(&cold, 2).await, [1, 6, 11, 15, 16]);
-    // The index has lost one, and one part of another.
     cold.tell([4]).await;
     cold.evicted(3).await;
-    // The numbers of devices are given in the order in which they were first named.
-    cold.index.remove(owner_of(3), 1);
-    cold.index.remove(owner_of(4), 1);
     cold.tell([3]).await;
     assert_eq!(take_all(&cold, 3).await, [2, 7, 12, 18]);
     assert_eq!(take_all(&cold, 4).await, [3, 8, 13, 17]);
     let status = cold.status().await;
-    assert_eq!((status.area.rebuilds, status.area.loads, status.problems), (2, 4, Vec::new()));
+    assert_eq!((status.area.rebuilds, status.area.loads, status.problems), (0, 4, Vec::new()));
     assert_eq!((status.area.evicted_devices, status.area.messages), (1, 3));
     assert!(status.area.evictions >= 7);
-    assert_eq!(cold.index.get(owner_of(1), 1), None, "what came back is not kept");
     cold.close().await;
-    // Another start: what was kept before is of no use to it.
     let cold = Cold::on_journal(directory.path()).await;
     cold.evicted(1).await;
     assert_eq!(take_all(&cold, 5).await, [4, 9, 14]);
@@ -256,10 +245,7 @@ async fn who_comes_gets_everything_once_and_in_order() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_recovery_in_between_changes_nothing() {
-    let directory = tempfile::tempdir().unwrap();
-    let options = store::OpenOptions::new(directory.path(), Announcer::new().0);
-    let (journal, _) = Journal::open(options).unwrap();
-    let (mut cold, disk) = Cold::on_faulty(journal.cold_index().unwrap()).await;
+    let (mut cold, disk) = Cold::on_faulty().await;
     cold.tell(1..=3).await;
     cold.tell([1, 2]).await;
     let before = cold.evicted(3).await.area.evictions;
@@ -289,19 +275,15 @@ async fn a_recovery_in_between_changes_nothing() {
     assert_eq!(take_all(&cold, 1).await, [0, 3]);
     assert_eq!(take_all(&cold, 2).await, [1, 4]);
     assert_eq!(take_all(&cold, 3).await, [2]);
-    assert_eq!(cold.status().await.area.rebuilds, 0);
     cold.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_cannot_be_found_waits_and_others_go_on() {
-    let directory = tempfile::tempdir().unwrap();
-    let options = store::OpenOptions::new(directory.path(), Announcer::new().0);
-    let (journal, _) = Journal::open(options).unwrap();
-    let (mut cold, disk) = Cold::on_faulty(journal.cold_index().unwrap()).await;
+    let (mut cold, disk) = Cold::on_faulty().await;
     cold.tell(1..=2).await;
     cold.evicted(2).await;
-    cold.index.remove(owner_of(1), 1);
+    assert_eq!(take_all(&cold, 2).await, [1]);
     disk.forget(true);
     for _ in 0..2 {
         assert_eq!(Dev::connect(&cold.root, 1).await.map(drop), Err(ErrorCode::LATER));
@@ -311,29 +293,53 @@ async fn who_cannot_be_found_waits_and_others_go_on() {
         matches!(&problems[..], [one] if one.contains("cannot load the messages waiting for device DEV1")),
         "{problems:?}"
     );
-    assert_eq!(take_all(&cold, 2).await, [1]);
+    assert_eq!(take_all(&cold, 2).await, [0; 0], "other devices are served");
     // What comes for it waits behind them.
     cold.tell([1]).await;
     disk.forget(false);
     assert_eq!(take_all(&cold, 1).await, [0, 2]);
     let status = cold.status().await;
-    assert_eq!((status.area.rebuilds, status.problems), (1, Vec::new()));
+    assert_eq!((status.area.rebuilds, status.problems), (2, Vec::new()));
     cold.close().await;
 }
 
-/// A store without an index keeps everything in memory.
-#[tokio::test]
-async fn without_an_index_nothing_leaves() {
-    let (announcer, durable) = Announcer::new();
-    let (store, recovered, disk) = Faulty::new(Arc::clone(&announcer));
-    tokio::spawn(Arc::clone(&disk).run());
+/// A power cut can lose the note that a device was loaded, while its mark is durable.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_message_in_doubt_stays_so_although_the_index_has_a_summary_of_it() {
     let directory = tempfile::tempdir().unwrap();
-    let (journal, _) = Journal::open(store::OpenOptions::new(directory.path(), Announcer::new().0)).unwrap();
-    let index = journal.cold_index().unwrap();
-    let mut cold = Cold::start(Box::new(store), recovered, index, announcer, durable).await;
-    cold.tell([1, 1]).await;
-    assert_eq!(take_all(&cold, 1).await, [0, 1]);
+    let mut cold = Cold::on_journal(directory.path()).await;
+    cold.tell([1, 1, 1]).await;
+    cold.close().await;
+    let (index, older) = (directory.path().join("index"), directory.path().join("older"));
+    std::fs::rename(&index, &older).unwrap();
+    let cold = Cold::on_journal(directory.path()).await;
+    let mut dev = Dev::connect(&cold.root, 1).await.unwrap();
+    dev.ask(Frame::Get { messages: 1, bytes: 1 << 20, wait_ms: 0 }).await;
+    assert!(matches!(dev.answer().await, ToDevice::Message { .. }));
+    dev.close().await;
+    cold.close().await;
+    std::fs::remove_dir_all(&index).unwrap();
+    std::fs::rename(&older, &index).unwrap();
+    let cold = Cold::on_journal(directory.path()).await;
+    assert!(cold.root.query(Core::index_report).await.unwrap().reused);
     let area = cold.status().await.area;
-    assert_eq!((area.evictions, area.evicted_devices), (0, 0));
+    assert_eq!((area.messages, area.in_doubt), (3, 1));
+    assert_eq!(take_all(&cold, 1).await, [0, 1, 2]);
+    cold.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_count_of_deliveries_survives_offloading() {
+    let (mut cold, _) = Cold::on_faulty().await;
+    cold.tell([1]).await;
+    for wanted in 1..=2 {
+        cold.evicted(1).await;
+        let mut dev = Dev::connect(&cold.root, 1).await.unwrap();
+        dev.ask(Frame::Get { messages: 1, bytes: 1 << 20, wait_ms: 0 }).await;
+        let ToDevice::Message { head, .. } = dev.answer().await else { panic!("no message") };
+        assert_eq!(head.deliveries, wanted);
+        dev.ask(Frame::Release(head.uid)).await;
+        dev.close().await;
+    }
     cold.close().await;
 }

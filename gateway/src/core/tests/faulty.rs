@@ -18,8 +18,6 @@ use crate::core::storage::durable::Announcer;
 #[derive(Debug)]
 pub(crate) struct Faulty {
     inner: MemStore,
-    /// Of another store: it goes on over recoveries.
-    cold: Option<ColdIndex>,
     disk: Arc<Disk>,
 }
 
@@ -51,16 +49,9 @@ struct State {
 
 impl Faulty {
     pub(crate) fn new(announcer: Arc<Announcer>) -> (Self, Recovered, Arc<Disk>) {
-        Self::with_index(announcer, None)
-    }
-
-    pub(crate) fn with_index(
-        announcer: Arc<Announcer>,
-        cold: Option<ColdIndex>,
-    ) -> (Self, Recovered, Arc<Disk>) {
         let disk = Arc::new(Disk::new(Arc::clone(&announcer)));
         let (faulty, recovered) = Self::start(&disk, announcer);
-        (Self { cold, ..faulty }, recovered, disk)
+        (faulty, recovered, disk)
     }
 
     /// The start of a process on a disk: what an earlier one had not synced is gone.
@@ -68,7 +59,7 @@ impl Faulty {
         let mut state = disk.state();
         state.announcer = announcer;
         let (inner, recovered) = state.start();
-        (Self { inner, cold: None, disk: Arc::clone(disk) }, recovered)
+        (Self { inner, disk: Arc::clone(disk) }, recovered)
     }
 }
 
@@ -296,7 +287,7 @@ impl Store for Faulty {
     }
 
     fn cold_index(&self) -> Option<ColdIndex> {
-        self.cold.clone()
+        None
     }
 
     fn snapshot(&mut self) -> SnapshotTicket {

@@ -48,6 +48,12 @@ impl Service {
         Self::spawn(self.directory, [self.mq, self.devices, self.admin]).await
     }
 
+    /// How an application connects to it.
+    pub(super) fn connect_options(&self) -> anyhow::Result<mq_client::ConnectOptions> {
+        let host_port = self.mq.replace(':', "(") + ")";
+        Ok(mq_client::ConnectOptions::parse(&format!("DEV.APP.SVRCONN/TCP/{host_port}"))?)
+    }
+
     /// Gets a route of the admin API.
     pub(super) async fn get<T: serde::de::DeserializeOwned>(&self, route: String) -> anyhow::Result<T> {
         let service = ServiceArgs::at(self.admin.clone(), &data(&self.directory));

@@ -297,7 +297,7 @@ mod tests {
         }
     }
 
-    /// store.md#the-index-and-sled: what a message takes beside the indexes by MsgId and CorrelId.
+    /// store.md#the-queue-index: what a message takes beside the indexes by MsgId and CorrelId.
     #[test]
     fn an_entry_takes_little_more_than_itself() {
         let mut chunks = Chunks::default();

@@ -1,0 +1,135 @@
+//! Writes the area's events to the message history, and searches it, on a thread of its own (store.md#message-history).
+//!
+//! The core never waits for that thread. If it falls behind, events are dropped and counted.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use mqe::area::HistorySearch;
+use store::Room;
+use store::history::{Event, History, HistoryStat};
+use tokio::sync::oneshot;
+
+use crate::clock;
+use crate::core::turn::{Core, reply};
+use crate::settings::Config;
+
+/// Events are handed over in parts of this size, or else once a second.
+pub(in crate::core) const PART_EVENTS: usize = 32_768;
+/// Parts that may wait for the thread.
+const PARTS_MAX: usize = 16;
+const PRUNE_EVERY: Duration = Duration::from_secs(60);
+
+#[derive(Debug)]
+enum Work {
+    Append(Vec<Event>),
+    Search(HistorySearch, oneshot::Sender<HistorySearch>),
+}
+
+#[derive(Debug, Default)]
+struct Figures {
+    stat: Mutex<HistoryStat>,
+    dropped: AtomicU64,
+}
+
+/// The core's end of the thread.
+#[derive(Debug)]
+pub(crate) struct Recorder {
+    work: SyncSender<Work>,
+    thread: JoinHandle<()>,
+    figures: Arc<Figures>,
+}
+
+impl Recorder {
+    fn start(config: &Config) -> std::io::Result<Self> {
+        let (work, queue) = sync_channel(PARTS_MAX);
+        let (store, figures) = (config.store.clone(), Arc::<Figures>::default());
+        let shared = Arc::clone(&figures);
+        let thread = std::thread::Builder::new().name("history".to_owned()).spawn(move || {
+            let age_max = Duration::from_secs(u64::from(store.history_hours_max) * 3_600);
+            serve(History::open(&store.directory, age_max, store.history_bytes_max), &queue, &shared);
+        })?;
+        Ok(Self { work, thread, figures })
+    }
+
+    /// Returns what the history holds, and how many events were dropped.
+    pub(in crate::core) fn figures(&self) -> (HistoryStat, u64) {
+        let stat = *self.figures.stat.lock().unwrap_or_else(PoisonError::into_inner);
+        (stat, self.figures.dropped.load(Ordering::Relaxed))
+    }
+
+    /// Waits until everything is written. Blocks.
+    pub(in crate::core) fn close(self) {
+        drop(self.work);
+        if self.thread.join().is_err() {
+            tracing::error!("the history's thread has panicked");
+        }
+    }
+}
+
+fn serve(mut history: History, queue: &Receiver<Work>, figures: &Figures) {
+    let mut is_failing = false;
+    let update = |history: &mut History| {
+        let now_ms = clock::now().wall_ms;
+        history.prune(now_ms);
+        *figures.stat.lock().unwrap_or_else(PoisonError::into_inner) = history.stat(now_ms);
+    };
+    loop {
+        update(&mut history);
+        match queue.recv_timeout(PRUNE_EVERY) {
+            Ok(Work::Append(events)) => match history.append(&events) {
+                Ok(()) => is_failing = false,
+                Err(error) => {
+                    figures.dropped.fetch_add(events.len() as u64, Ordering::Relaxed);
+                    if !std::mem::replace(&mut is_failing, true) {
+                        tracing::warn!(%error, "dropping events of the message history");
+                    }
+                }
+            },
+            Ok(Work::Search(mut search, answer)) if !answer.is_closed() => {
+                history.scan(clock::now().wall_ms, |event| search.offer(event));
+                reply(answer, search);
+            }
+            Ok(Work::Search(..)) | Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) => return,
+        }
+    }
+}
+
+impl Core {
+    /// Keeps the history on disk from now on, unless the configuration turns that off.
+    pub(crate) fn keep_history(&mut self, config: &Config) -> std::io::Result<()> {
+        let is_wanted = config.store.history_bytes_max > 0 && config.admin.trace_events_max > 0;
+        self.lasting.history = is_wanted.then(|| Recorder::start(config)).transpose()?;
+        Ok(())
+    }
+
+    /// Hands the buffered events to the thread if there are at least `count`. On a full disk they stay in memory.
+    pub(in crate::core) fn record_history(&mut self, count: usize) {
+        let Some(recorder) = self.lasting.history.as_ref().filter(|_| self.store.room() == Room::Enough)
+        else {
+            return;
+        };
+        let events = self.area.take_history(count);
+        let taken = events.len() as u64;
+        if taken > 0 && recorder.work.try_send(Work::Append(events)).is_err() {
+            recorder.figures.dropped.fetch_add(taken, Ordering::Relaxed);
+        }
+    }
+
+    /// Offers a search all events so far. The answer is dropped if the thread is too far behind.
+    pub(in crate::core) fn search_history(
+        &mut self,
+        search: HistorySearch,
+        answer: oneshot::Sender<HistorySearch>,
+    ) {
+        self.record_history(1);
+        match &self.lasting.history {
+            Some(recorder) => drop(recorder.work.try_send(Work::Search(search, answer))),
+            None => reply(answer, search),
+        }
+    }
+}
