@@ -46,7 +46,7 @@ impl Application {
     }
 
     async fn put_units(&self) -> Result<(), ClientError> {
-        let mut connection = net::connect_with(&options(), None).await?;
+        let mut connection = net::connect(&options()).await?;
         while !self.is_done() {
             let count = (1 + context::roll(UNIT_MAX) as u32).min(self.messages + 1 - self.next.get());
             let first = self.next.replace(self.next.get() + count);
@@ -95,7 +95,7 @@ impl Application {
     }
 
     async fn get_units(&self) -> Result<(), ClientError> {
-        let mut connection = net::connect_with(&options(), None).await?;
+        let mut connection = net::connect(&options()).await?;
         let od = Mqod { object_name: "DEV.QUEUE.1".parse().unwrap(), ..Mqod::default() };
         let queue = connection.open(od, OpenOptions::INPUT_EXCLUSIVE).await?.handle;
         let gmo = Mqgmo {
