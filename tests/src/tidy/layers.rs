@@ -17,6 +17,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("qmgr", &["mq-wire", "mqsc", "store"]),
     ("mqe-device", &["mq-wire", "mqe", "mqe-tls"]),
     ("device-sim", &["mq-client", "mq-wire", "mqe", "mqe-device", "mqe-tls"]),
+    ("mqe-fuzz", &["mq-channel", "mq-wire", "mqe", "mqsc", "store"]),
     // The demo runs a fleet of simulated devices.
     (
         "mqe-gateway",
