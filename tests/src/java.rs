@@ -53,7 +53,14 @@ impl Java {
         self.start_with(&["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"], program, args, folder)
     }
 
-    fn start_with(&self, options: &[&str], program: &str, args: &[String], folder: &Path) -> Process {
+    /// Starts a program with these options of the JVM.
+    pub fn start_with(
+        &self,
+        options: &[impl AsRef<std::ffi::OsStr>],
+        program: &str,
+        args: &[String],
+        folder: &Path,
+    ) -> Process {
         let mut command = Command::new(&self.java);
         command.args(options).args(["-cp", &self.class_path, program]);
         command.args(args).current_dir(folder);
@@ -63,7 +70,7 @@ impl Java {
     /// Runs a program whose speed is measured, as Java runs it by default.
     #[track_caller]
     pub fn run_fast(&self, program: &str, args: &[String], folder: &Path, within: Duration) -> Finished {
-        self.start_with(&[], program, args, folder).wait(within)
+        self.start_with(&[""; 0], program, args, folder).wait(within)
     }
 
     /// Runs a program to its end.

@@ -28,6 +28,7 @@ pub mod seed;
 pub mod service;
 pub mod swarm;
 pub mod tidy;
+pub mod tls;
 pub mod tools;
 pub mod traffic;
 pub mod wait;

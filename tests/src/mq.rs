@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use mq_client::{ClientError, ConnectOptions, Connection, Got};
+use mq_client::{ClientError, ConnectOptions, Connection, Got, TlsOptions};
 use mq_wire::{
     Chars, Coding, FormatName, GetOptions, Mqdlh, Mqgmo, Mqmd, Mqod, Mqpmo, OpenOptions, Persistence,
     PutOptions, Reader, Reason, Selector,
@@ -28,8 +28,13 @@ pub fn persistent() -> Mqmd {
 impl Mq {
     /// Connects.
     pub fn connect(options: &ConnectOptions) -> Result<Self, ClientError> {
+        Self::connect_with(options, None)
+    }
+
+    /// Connects, over TLS if `tls` is given.
+    pub fn connect_with(options: &ConnectOptions, tls: Option<&TlsOptions>) -> Result<Self, ClientError> {
         let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime can be made");
-        let connection = runtime.block_on(Connection::connect(options))?;
+        let connection = runtime.block_on(Connection::connect_with(options, tls))?;
         Ok(Self { runtime, connection })
     }
 

@@ -7,11 +7,12 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use mq_client::Connection;
+use mq_client::{Connection, Transport};
 use mq_wire::{Mqod, Mqpmo, PutOptions};
 use mqe::device_end::{Action, Device, DeviceSettings, DeviceState};
+use mqe_tls::{Connector, Server};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use tokio::io::{AsyncRead, AsyncWriteExt, ReadBuf};
+use tokio::io::{AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinSet;
@@ -101,6 +102,15 @@ pub async fn drain(devices: Vec<Lean>, at_a_time: usize, messages: usize) -> Vec
     .await
 }
 
+/// Each device takes and confirms so many messages, and stays connected.
+pub async fn take(devices: Vec<Lean>, at_a_time: usize, messages: usize) -> Vec<Lean> {
+    each(devices, at_a_time, move |mut device| async move {
+        device.take(messages, || {}).await;
+        device
+    })
+    .await
+}
+
 /// All connect at once, take so many messages, and stay with a GET that waits.
 pub async fn stay(devices: Vec<Lean>, messages: usize) -> Vec<Lean> {
     let all = devices.len();
@@ -117,10 +127,7 @@ pub async fn stay(devices: Vec<Lean>, messages: usize) -> Vec<Lean> {
 /// the first one had got all.
 pub async fn race(devices: Vec<Lean>, backlog: usize) -> usize {
     let all = devices.len();
-    let connected = each(devices, all, |mut device| async move {
-        device.take(0, || {}).await;
-        device
-    });
+    let connected = take(devices, all, 0);
     let got: Arc<[AtomicUsize]> = (0..all).map(|_| AtomicUsize::new(0)).collect();
     let least = Arc::new(OnceLock::new());
     let racers =
@@ -142,7 +149,18 @@ pub async fn race(devices: Vec<Lean>, backlog: usize) -> usize {
 pub struct Lean {
     gateway: SocketAddr,
     machine: Box<Device>,
-    stream: Option<TcpStream>,
+    stream: Option<Box<dyn Transport>>,
+    /// Set if it connects over TLS.
+    pub tls: Option<Secure>,
+}
+
+/// How a client uses TLS.
+#[derive(Debug, Clone)]
+pub struct Secure {
+    /// Its certificates.
+    pub connector: Connector,
+    /// Whether it resumes sessions.
+    pub resumes: bool,
 }
 
 impl Lean {
@@ -152,16 +170,23 @@ impl Lean {
             let defaults = DeviceSettings::new(name(*number).parse().unwrap());
             let settings = DeviceSettings { receive: false, window_messages, ..defaults };
             let machine = Box::new(Device::new(Instant::now(), settings, DeviceState::default()));
-            Self { gateway: service.devices(), machine, stream: None }
+            Self { gateway: service.devices(), machine, stream: None, tls: None }
         };
         numbers.iter().map(new).collect()
+    }
+
+    /// Takes one message, and returns the time from its arrival to the response to its confirm.
+    pub async fn time_confirm(&mut self) -> Duration {
+        let arrived = OnceLock::new();
+        self.take(1, || arrived.set(Instant::now()).unwrap()).await;
+        arrived.get().unwrap().elapsed()
     }
 
     /// Connects if it has to, and returns when so many messages have come and their confirms are answered.
     async fn take(&mut self, mut messages: usize, came: impl Fn()) {
         loop {
             if self.stream.is_none() {
-                self.stream = Some(connect(self.gateway).await);
+                self.stream = Some(connect(self.gateway, self.tls.as_ref()).await);
                 self.machine.connected(Instant::now());
             }
             if messages > 0 {
@@ -197,19 +222,29 @@ impl Lean {
 
     async fn flush(&mut self) {
         let output = std::iter::from_fn(|| self.machine.poll_output()).collect::<Vec<_>>().concat();
-        self.stream.as_mut().unwrap().write_all(&output).await.unwrap();
+        let stream = self.stream.as_mut().unwrap();
+        stream.write_all(&output).await.unwrap();
+        stream.flush().await.unwrap();
     }
 }
 
 /// A connection on which nothing waits for more bytes.
-pub async fn connect(address: SocketAddr) -> TcpStream {
+pub async fn connect(address: SocketAddr, tls: Option<&Secure>) -> Box<dyn Transport> {
     let stream = TcpStream::connect(address).await.unwrap();
     stream.set_nodelay(true).unwrap();
-    stream
+    let Some(Secure { connector, resumes }) = tls else { return Box::new(stream) };
+    let server = Server::new(address.ip().to_string());
+    let handshake = async {
+        match resumes {
+            true => connector.connect(stream, &server.host, TIME).await,
+            false => connector.connect_to(stream, &server, TIME).await,
+        }
+    };
+    Box::new(Box::pin(handshake).await.unwrap())
 }
 
 /// Hands over the next bytes; false at the end. Those who wait hold no buffer.
-pub async fn read(stream: &mut TcpStream, mut take: impl FnMut(&[u8])) -> bool {
+pub async fn read(stream: &mut impl Transport, mut take: impl FnMut(&[u8])) -> bool {
     std::future::poll_fn(|cx| {
         let mut room = [const { std::mem::MaybeUninit::uninit() }; 32 * 1024];
         let mut buffer = ReadBuf::uninit(&mut room);

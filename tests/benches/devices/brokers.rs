@@ -13,9 +13,9 @@ use integration_tests::process::{self, Process};
 use integration_tests::service::free_address;
 use integration_tests::swarm::{self, PIPELINE, name};
 use integration_tests::wait;
+use mq_client::Transport;
 use tempfile::TempDir;
 use tokio::io::AsyncWriteExt;
-use tokio::net::TcpStream;
 
 /// First bytes of MQTT's packets (MQTT 3.1.1, 2.2).
 const CONNECT: u8 = 0x10;
@@ -47,8 +47,8 @@ impl Kind {
         folders.map(|folder| folder.join(self.name())).find(|file| file.is_file())
     }
 
-    /// Starts it, if it is there or may be installed.
-    pub(crate) async fn start(self, install: bool) -> Option<(Broker, (Process, TempDir))> {
+    /// Starts it, if it is there or may be installed. `more` is added to its configuration.
+    pub(crate) async fn start(self, install: bool, more: &str) -> Option<(Broker, (Process, TempDir))> {
         if install && self.program().is_none() {
             Command::new("apt-get")
                 .args(["install", "-y", "-qq", "--no-install-recommends", self.name()])
@@ -66,7 +66,7 @@ impl Kind {
             Self::Nats => format!("listen: \"{address}\"\njetstream {{ store_dir: \"{data}\" }}\n"),
         };
         let file = folder.path().join("broker.conf");
-        std::fs::write(&file, config).unwrap();
+        std::fs::write(&file, config + more).unwrap();
         let mut command = Command::new(self.program()?);
         command.arg("-c").arg(file);
         let process = Process::start(self.name(), command, folder.path());
@@ -137,8 +137,13 @@ impl Broker {
 
     /// A device connects, takes so many messages, and leaves when the broker has seen their acknowledgements.
     pub(crate) async fn drain(self, device: usize, messages: usize) {
+        self.drain_over(swarm::connect(self.address, None).await, device, messages).await;
+    }
+
+    /// The same on a connection that the caller has made.
+    pub(crate) async fn drain_over(self, stream: Box<dyn Transport>, device: usize, messages: usize) {
         let name = name(device);
-        let mut client = self.connect(&name).await;
+        let mut client = self.log_in(stream, &name).await;
         match self.kind {
             Kind::Mosquitto => {
                 for _ in 0..messages {
@@ -164,7 +169,10 @@ impl Broker {
     }
 
     async fn connect(self, name: &str) -> Client {
-        let stream = swarm::connect(self.address).await;
+        self.log_in(swarm::connect(self.address, None).await, name).await
+    }
+
+    async fn log_in(self, stream: Box<dyn Transport>, name: &str) -> Client {
         let mut client = Client { stream, input: BytesMut::new(), output: Vec::new() };
         match self.kind {
             Kind::Mosquitto => {
@@ -180,7 +188,7 @@ impl Broker {
 
 /// What is sent is gathered until the client has to wait.
 struct Client {
-    stream: TcpStream,
+    stream: Box<dyn Transport>,
     input: BytesMut,
     output: Vec<u8>,
 }
@@ -258,6 +266,7 @@ impl Client {
 
     async fn exchange(&mut self) -> bool {
         self.stream.write_all(&self.output).await.unwrap();
+        self.stream.flush().await.unwrap();
         self.output.clear();
         swarm::read(&mut self.stream, |bytes| self.input.put_slice(bytes)).await
     }

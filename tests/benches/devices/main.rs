@@ -8,6 +8,7 @@
 //! - `idle`: memory of a connected device.
 //! - `storm`: all devices at once against 50 at a time; and how evenly they are served.
 //! - `curve`: what a message costs among 1,000 to 1,000,000 registered devices.
+//! - `tls`: mutual TLS against plain connections and against mosquitto, a storm of handshakes, and memory.
 //! - `ordeal`, only if named: a fleet with all faults, the service killed five times; report and chart.
 //!
 //! `short` has a tenth of the devices. Data is in the folder for temporary files (`TMPDIR`); one in memory proves nothing.
@@ -15,6 +16,7 @@
 #![expect(clippy::unwrap_used, reason = "a bench stops at the first surprise")]
 
 mod brokers;
+mod tls;
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -27,7 +29,7 @@ use integration_tests::swarm::{self, Lean, PIPELINE, SENDERS};
 use integration_tests::{ordeal, wait};
 
 const GATEWAY: &str = env!("CARGO_BIN_EXE_mqe-gateway-under-test");
-const PARTS: [&str; 5] = ["brokers", "idle", "storm", "curve", "ordeal"];
+const PARTS: [&str; 6] = ["brokers", "idle", "storm", "curve", "tls", "ordeal"];
 /// Of a device in a round.
 const MESSAGES: usize = 10;
 const BYTES: usize = 1024;
@@ -51,6 +53,9 @@ fn main() {
         }
         if is_wanted("curve") {
             curve(1_000 / part).await;
+        }
+        if is_wanted("tls") {
+            tls::run(2_000 / part, has("install")).await;
         }
     });
     if has("ordeal") {
@@ -110,7 +115,7 @@ async fn beside_brokers(count: usize, install: bool) {
     let (service, id, mut devices) = fleet(&numbers).await;
     let mut others = Vec::new();
     for kind in [Kind::Mosquitto, Kind::Nats] {
-        let Some((broker, running)) = kind.start(install).await else {
+        let Some((broker, running)) = kind.start(install, "").await else {
             println!("  {} is not installed: give the word `install`, as root", kind.name());
             continue;
         };
@@ -159,7 +164,17 @@ async fn idle(count: usize) {
     println!("{count} devices connect at once, take a message each, and wait for more");
     let numbers = Vec::from_iter(0..count);
     let (mut service, _, devices) = fleet(&numbers).await;
-    swarm::feed(&service, &numbers, 1, BYTES).await;
+    let [calm, peak] = idle_memory(&mut service, &numbers, devices).await;
+    println!(
+        "  {calm:.1} KiB of resident memory each ({peak:.1} at the peak); {}",
+        budget(calm <= 16.0, "16 KiB")
+    );
+}
+
+/// Returns the KiB per connected device: when calm, and at the peak.
+async fn idle_memory(service: &mut Service, numbers: &[usize], devices: Vec<Lean>) -> [f64; 2] {
+    let count = numbers.len();
+    swarm::feed(service, numbers, 1, BYTES).await;
     // A new process has no freed memory in which connections could hide.
     service.stop().succeeded();
     service.restart();
@@ -168,12 +183,7 @@ async fn idle(count: usize) {
     // The allocator gives back within ten seconds what the rush has left.
     wait::pause(Duration::from_secs(12));
     assert_eq!(service.status()["device_connections"], count);
-    let [calm, peak] = [service.resident_kib(), service.process().peak_kib()]
-        .map(|kib| (kib as f64 - before) / count as f64);
-    println!(
-        "  {calm:.1} KiB of resident memory each ({peak:.1} at the peak); {}",
-        budget(calm <= 16.0, "16 KiB")
-    );
+    [service.resident_kib(), service.process().peak_kib()].map(|kib| (kib as f64 - before) / count as f64)
 }
 
 async fn storm(count: usize) {

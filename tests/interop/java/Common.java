@@ -19,6 +19,8 @@ final class Common {
         properties.put(CMQC.PORT_PROPERTY, port);
         properties.put(CMQC.CHANNEL_PROPERTY, channel);
         properties.put(CMQC.TRANSPORT_PROPERTY, CMQC.TRANSPORT_MQSERIES_CLIENT);
+        String suite = System.getProperty("suite");
+        if (suite != null) properties.put(CMQC.SSL_CIPHER_SUITE_PROPERTY, suite);
         return new MQQueueManager(queueManager, properties);
     }
 

@@ -51,6 +51,7 @@ mod services;
 mod simulator;
 mod slow_link;
 mod start_errors;
+mod tls;
 mod tools;
 mod trigger_monitor;
 mod triggering;

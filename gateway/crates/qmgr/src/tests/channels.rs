@@ -1,6 +1,7 @@
 //! Message channels: one test for each change of state, and batches with restarts at each step.
 
 mod batches;
+mod certificates;
 mod rights;
 mod states;
 mod stops;

@@ -16,7 +16,7 @@ pub(super) struct Qm {
     pub(super) qm: QueueManager,
     store: Option<MemStore>,
     pub(super) now: Now,
-    next: u64,
+    pub(super) next: u64,
     /// Answers that have not been looked at.
     pub(super) answers: BTreeMap<CallId, Answered>,
     pub(super) arrived: Vec<String>,

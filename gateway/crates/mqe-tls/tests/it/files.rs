@@ -1,0 +1,64 @@
+//! Files that load, and the errors of those that do not.
+
+use mqe_tls::{Acceptor, ClientAuth, Files, Reload};
+
+use crate::Pki;
+
+fn load(files: Files) -> Result<Acceptor, String> {
+    Acceptor::new(files, ClientAuth::Optional).map_err(|error| error.to_string())
+}
+
+#[test]
+fn one_pem_file_can_hold_the_chain_and_key_in_any_order() {
+    let pki = Pki::new();
+    let text = [pki.read("ca.pem"), "a comment\n".to_owned(), pki.read("server.key"), pki.read("server.pem")]
+        .concat();
+    let mut files = Files::default();
+    files.cert = Some(pki.write("all.pem", format!("\u{feff}{}", text.replace('\n', "\r\n"))));
+    assert_eq!(load(files).unwrap().expiries().len(), 1);
+}
+
+#[test]
+fn a_bad_key_file_is_explained_without_quoting_it() {
+    let pki = Pki::new();
+    let key = pki.read("server.key");
+    for (name, content, expected) in [
+        ("other.key", pki.read("client.key").into_bytes(), "does not match the certificate"),
+        ("cut.key", key[..key.len() - 30].into(), "damaged or incomplete"),
+        ("two.key", key.repeat(2).into(), "several private keys"),
+        ("cert.key", pki.read("server.pem").into(), "no private key"),
+        ("locked.key", key.replace("PRIVATE", "ENCRYPTED PRIVATE").into(), "openssl pkey"),
+        ("empty.key", Vec::new(), "not PEM, DER or PKCS#12"),
+        ("store.jks", vec![0xFE, 0xED, 0xFE, 0xED, 0, 0, 0, 2], "keytool -importkeystore"),
+        ("key.kdb", vec![0x37, 0x48, 6, 2], "runmqakm -keydb -convert"),
+    ] {
+        let mut files = pki.server.clone();
+        files.key = Some(pki.write(name, content));
+        let error = load(files).unwrap_err();
+        assert!(error.contains(name) && error.contains(expected), "{error}");
+        assert!(!key.lines().skip(1).any(|line| error.contains(line)), "{error}");
+    }
+}
+
+#[test]
+fn a_revocation_list_must_be_signed_by_its_ca() {
+    let (pki, other) = (Pki::new(), Pki::new());
+    let error = load(pki.server.clone().with_crl(other.ca.revoke(&[]).unwrap())).unwrap_err();
+    assert!(error.contains("not signed by the CA"), "{error}");
+    let error = load(pki.server.clone().with_crl(pki.ca.ca_file())).unwrap_err();
+    assert!(error.contains("no revocation list"), "{error}");
+}
+
+#[test]
+fn a_failed_reload_keeps_the_certificate_until_the_files_are_valid_again() {
+    let pki = Pki::new();
+    let acceptor = load(pki.server.clone()).unwrap();
+    let before = acceptor.expiries();
+    assert_eq!(acceptor.reload(), Ok(false));
+    pki.write("server.pem", "");
+    assert!(acceptor.reload().is_err() && acceptor.reload().is_err());
+    assert_eq!(acceptor.expiries(), before);
+    pki.ca.server(&[]).unwrap();
+    assert_eq!(acceptor.reload(), Ok(true));
+    assert_ne!(acceptor.expiries(), before);
+}

@@ -1,0 +1,135 @@
+//! What both ends see of good and bad handshakes, and of revocation.
+
+use std::time::Duration;
+
+use mqe_tls::{Acceptor, ClientAuth, Connector, Files, Reload, Server, Stream, TlsError};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+
+use crate::Pki;
+
+const TIME: Duration = Duration::from_secs(30);
+
+async fn sockets() -> (TcpStream, TcpStream) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    (listener.accept().await.unwrap().0, client)
+}
+
+fn ends(server: &Files, client: &Files) -> (Acceptor, Connector) {
+    (Acceptor::new(server.clone(), ClientAuth::Required).unwrap(), Connector::new(client.clone()).unwrap())
+}
+
+/// Connects and passes one byte to the client, which only then knows that it was accepted.
+async fn connect((acceptor, connector): &(Acceptor, Connector), host: &str) -> [Result<Stream, String>; 2] {
+    let (accepted, dialled) = sockets().await;
+    let server = async {
+        let mut stream = acceptor.accept(accepted, TIME).await?;
+        stream.write_u8(1).await?;
+        Ok(stream)
+    };
+    let client = async {
+        let mut stream = connector.connect(dialled, host, TIME).await?;
+        stream.read_u8().await?;
+        Ok(stream)
+    };
+    <[std::io::Result<_>; 2]>::from(tokio::join!(server, client))
+        .map(|end| end.map_err(|error| error.to_string()))
+}
+
+#[tokio::test]
+async fn data_larger_than_the_socket_buffers_arrives_and_a_second_connection_resumes() {
+    let pki = Pki::new();
+    let ends = ends(&pki.server, &pki.client);
+    let data: Vec<u8> = (0..2_000_000_u32).flat_map(u32::to_le_bytes).collect();
+    for is_resumed in [false, true] {
+        let [mut server, mut client] = connect(&ends, "localhost").await.map(Result::unwrap);
+        assert_eq!(server.is_resumed(), is_resumed);
+        assert_eq!(server.peer().unwrap().subject, "CN=client,O=mqe-gateway trial");
+        let send = async {
+            client.write_all(&data).await.unwrap();
+            client.shutdown().await.unwrap();
+        };
+        let mut received = Vec::new();
+        tokio::join!(send, server.read_to_end(&mut received)).1.unwrap();
+        assert!(received == data);
+    }
+}
+
+#[tokio::test]
+async fn a_bad_certificate_is_explained_at_both_ends() {
+    let (pki, other) = (Pki::new(), Pki::new());
+    let (server, client) = (&pki.server, &pki.client);
+    let expired = pki.ca.issue("old", "old", vec!["localhost".to_owned()], -1).unwrap();
+    let stranger = other.server.clone().with_ca(pki.ca.ca_file());
+    let anonymous = Files::default().with_ca(pki.ca.ca_file());
+    let crl = pki.ca.revoke(&[server, client]).unwrap();
+    let [strict_server, strict_client] = [server, client].map(|files| files.clone().with_crl(&crl));
+    let mut oversized = server.clone();
+    oversized.cert = Some(pki.write("long.pem", pki.read("server.pem") + &pki.read("ca.pem").repeat(200)));
+    for (server, client, host, expected) in [
+        (server, &expired, "localhost", ["expired on", "has expired"]),
+        (&expired, client, "localhost", ["has expired", "expired on"]),
+        (server, &stranger, "localhost", ["not signed by a trusted CA", "does not trust the CA"]),
+        (&stranger, client, "localhost", ["does not trust the CA", "not signed by a trusted CA"]),
+        (server, client, "elsewhere.test", ["check its names", "not valid for the host elsewhere.test"]),
+        (server, &anonymous, "localhost", ["none was sent", "requires a client certificate"]),
+        (&strict_server, client, "localhost", ["is revoked", "is revoked"]),
+        (server, &strict_client, "localhost", ["is revoked", "is revoked"]),
+        (server, &oversized, "localhost", ["larger than 64 KiB", "oversized certificate chain"]),
+        (&oversized, client, "localhost", ["oversized certificate chain", "larger than 64 KiB"]),
+    ] {
+        let errors = connect(&ends(server, client), host).await.map(Result::unwrap_err);
+        assert!(
+            errors[0].contains(expected[0]) && errors[1].contains(expected[1]),
+            "{expected:?}: {errors:#?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn plain_text_and_silence_end_a_handshake() {
+    let pki = Pki::new();
+    let (acceptor, connector) = ends(&pki.server, &pki.client);
+    let short = Duration::from_millis(50);
+    for (sent, limit, expected) in [
+        (&b"HTTP/1.0 400 Bad Request\r\n"[..], TIME, TlsError::NotTls),
+        (b"\x16\x03", short, TlsError::TimedOut(short)),
+    ] {
+        let ((accepted, mut client), (mut server, dialled)) = (sockets().await, sockets().await);
+        client.write_all(sent).await.unwrap();
+        server.write_all(sent).await.unwrap();
+        assert_eq!(acceptor.accept(accepted, limit).await.unwrap_err(), expected);
+        assert_eq!(connector.connect(dialled, "localhost", limit).await.unwrap_err(), expected);
+    }
+}
+
+#[tokio::test]
+async fn skipping_the_host_name_check_does_not_skip_the_chain() {
+    let (pki, other) = (Pki::new(), Pki::new());
+    let mut server = Server::new("elsewhere.test");
+    server.is_name_checked_by_caller = true;
+    for (files, is_trusted) in [(pki.server.clone(), true), (other.server.with_ca(pki.ca.ca_file()), false)] {
+        let ((acceptor, connector), (accepted, dialled)) = (ends(&files, &pki.client), sockets().await);
+        let (_, client) =
+            tokio::join!(acceptor.accept(accepted, TIME), connector.connect_to(dialled, &server, TIME));
+        assert_eq!(client.is_ok(), is_trusted);
+    }
+}
+
+#[tokio::test]
+async fn a_new_revocation_list_closes_only_revoked_connections_and_ends_their_resumption() {
+    let pki = Pki::new();
+    let stolen = ends(&pki.server.clone().with_crl(pki.ca.revoke(&[]).unwrap()), &pki.client);
+    let kept = (stolen.0.clone(), Connector::new(pki.ca.client("kept").unwrap()).unwrap());
+    let [mut revoked, _client] = connect(&stolen, "localhost").await.map(Result::unwrap);
+    let [mut server, mut client] = connect(&kept, "localhost").await.map(Result::unwrap);
+    pki.ca.revoke(&[&pki.client]).unwrap();
+    let (waiting, reloaded) = tokio::join!(biased; revoked.read_u8(), async { stolen.0.reload() });
+    assert_eq!(reloaded, Ok(true));
+    assert!(waiting.unwrap_err().to_string().contains("is revoked"));
+    client.write_u8(7).await.unwrap();
+    assert_eq!(server.read_u8().await.unwrap(), 7);
+    let [_, again] = connect(&stolen, "localhost").await;
+    assert!(again.unwrap_err().contains("is revoked"));
+}

@@ -1,0 +1,38 @@
+//! Certificate files, and handshakes between an acceptor and a connector on loopback.
+
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails loudly")]
+
+mod files;
+mod handshakes;
+
+use std::path::Path;
+
+use mqe_tls::Files;
+use mqe_tls::issue::Authority;
+use tempfile::TempDir;
+
+/// A CA with a server and a client.
+struct Pki {
+    folder: TempDir,
+    ca: Authority,
+    server: Files,
+    client: Files,
+}
+
+impl Pki {
+    fn new() -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let ca = Authority::create(folder.path()).unwrap();
+        Self { server: ca.server(&[]).unwrap(), client: ca.client("client").unwrap(), ca, folder }
+    }
+
+    fn read(&self, name: impl AsRef<Path>) -> String {
+        std::fs::read_to_string(self.folder.path().join(name)).unwrap()
+    }
+
+    fn write(&self, name: &str, content: impl AsRef<[u8]>) -> std::path::PathBuf {
+        let path = self.folder.path().join(name);
+        std::fs::write(&path, content).unwrap();
+        path
+    }
+}

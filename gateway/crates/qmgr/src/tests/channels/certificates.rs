@@ -1,0 +1,79 @@
+//! Certificates as credentials, where other machines can reach the listener.
+
+use std::sync::Arc;
+
+use mq_wire::Reason;
+
+use super::*;
+
+fn session(peer: &str) -> Arc<TlsSession> {
+    Arc::new(TlsSession { suite: 0x1301, peer: peer.to_owned(), issuer: "CN=Shop CA".to_owned() })
+}
+
+/// Returns the user that a client without a password acts as.
+fn arrive(qm: &mut Qm, peer: Option<&str>) -> Result<String, Reason> {
+    if let Some(peer) = peer {
+        qm.qm.connection_secured(ConnId(qm.next + 1), session(peer));
+    }
+    let (channel, address) = (name("TILLS").channel(), [10, 0, 0, 2].into());
+    let arrival = Arrival { channel, address, login: Login::None, exposed: true, exit_user: None };
+    qm.enter("app", Entrance::Channel(arrival)).map(|conn| qm.qm.connections[&conn].user.to_string())
+}
+
+#[test]
+fn a_mapped_certificate_takes_the_place_of_a_password() {
+    let mut qm = start();
+    qm.script(
+        "DEFINE CHANNEL(TILLS) CHLTYPE(SVRCONN) SSLCIPH(ANY)
+         SET AUTHREC OBJTYPE(QMGR) PRINCIPAL('till', 'boss', 'app') AUTHADD(CONNECT)
+         SET CHLAUTH(TILLS) TYPE(ADDRESSMAP) ADDRESS('10.*') MCAUSER('app')
+         SET CHLAUTH(TILLS) TYPE(SSLPEERMAP) SSLPEER('CN=till*') SSLCERTI('CN=Shop CA') MCAUSER('till')
+         SET CHLAUTH(TILLS) TYPE(SSLPEERMAP) SSLPEER('CN=till0') MCAUSER('boss')
+         SET CHLAUTH(TILLS) TYPE(SSLPEERMAP) SSLPEER('CN=till9') USERSRC(NOACCESS)
+         SET CHLAUTH(TILLS) TYPE(SSLPEERMAP) SSLPEER('CN=guest') SSLCERTI('CN=Other CA') MCAUSER('till')
+         SET CHLAUTH(TILLS) TYPE(SSLPEERMAP) SSLPEER('CN=nameless') USERSRC(CHANNEL)
+         SET CHLAUTH(TILLS) TYPE(SSLPEERMAP) SSLPEER('CN=twice') MCAUSER('till') CHCKCLNT(REQUIRED)",
+    );
+    let mut qm = qm.restart();
+    for peer in [None, Some(""), Some("CN=till9"), Some("CN=guest"), Some("CN=nameless"), Some("CN=twice")] {
+        assert_eq!(arrive(&mut qm, peer), Err(Reason::NOT_AUTHORIZED), "{peer:?}");
+    }
+    assert_eq!(arrive(&mut qm, Some("CN=till1,O=Shop")).unwrap(), "till");
+    assert_eq!(qm.statuses("TILLS) ALL", Attribute::SSLPEER), ["CN=till1,O=Shop"]);
+    assert_eq!(qm.statuses("TILLS) ALL", Attribute::SSLCERTI), ["CN=Shop CA"]);
+    assert_eq!(qm.statuses("TILLS) ALL", Attribute::SSLCIPH), ["TLS_AES_128_GCM_SHA256"]);
+    assert_eq!(arrive(&mut qm, Some("CN=till0")).unwrap(), "boss");
+    let check = qm
+        .mqsc("DISPLAY CHLAUTH(TILLS) MATCH(RUNCHECK) ADDRESS('10.0.0.2') CLNTUSER('x') SSLPEER('CN=till0')");
+    assert!(mqsc::print_outcome(&check).contains("MCAUSER(boss)"), "{check:?}");
+}
+
+#[test]
+fn a_partner_is_admitted_by_a_certificate_that_is_named() {
+    for (script, is_admitted) in [
+        ("ALTER CHANNEL(FROM.QM2) CHLTYPE(RCVR) SSLCIPH(ANY)", false),
+        ("ALTER CHANNEL(FROM.QM2) CHLTYPE(RCVR) SSLPEER('CN=qm2')", false),
+        ("ALTER CHANNEL(FROM.QM2) CHLTYPE(RCVR) SSLCIPH(ANY) SSLPEER('CN=qm3')", false),
+        ("ALTER CHANNEL(FROM.QM2) CHLTYPE(RCVR) SSLCIPH(ANY) SSLPEER('CN=qm2')", true),
+        ("SET CHLAUTH(FROM.QM2) TYPE(SSLPEERMAP) SSLPEER('CN=qm2') USERSRC(CHANNEL)", true),
+    ] {
+        let mut qm = start();
+        qm.script(script);
+        let call = PartnerCall { exposed: true, ..call("FROM.QM2", false) };
+        let tls = Some(session("CN=qm2"));
+        let outcome = qm.turn(|qm, now, batch, out| qm.channel_called_over(now, &call, tls, batch, out));
+        assert_eq!(matches!(outcome, CallOutcome::Accepted { .. }), is_admitted, "{script}");
+    }
+}
+
+#[test]
+fn values_that_could_never_match_are_refused() {
+    let mut qm = start();
+    for command in [
+        "ALTER CHANNEL(FROM.QM2) CHLTYPE(RCVR) SSLCIPH(TLS_RSA_WITH_AES_128_CBC_SHA256)",
+        "DEFINE CHANNEL(NEW) CHLTYPE(SVRCONN) SSLPEER('qm2')",
+        "SET CHLAUTH(NEW) TYPE(SSLPEERMAP) SSLPEER('XX=qm2') USERSRC(NOACCESS)",
+    ] {
+        assert!(matches!(qm.mqsc(command), Outcome::Failed(mqsc::Refusal::Attribute { .. })), "{command}");
+    }
+}

@@ -1,0 +1,32 @@
+//! TLS on the MQ and device listeners, on outgoing connections, and against other TLS implementations.
+
+mod channels;
+mod devices;
+mod foreign;
+mod rotation;
+
+use std::time::Duration;
+
+use integration_tests::service::Service;
+use integration_tests::tls::Pki;
+
+use crate::GATEWAY;
+
+const TIME: Duration = Duration::from_secs(120);
+
+/// Starts a service with TLS on both listeners. `more` continues its `[devices]` section.
+fn secured(pki: &Pki, more: &str) -> Service {
+    let config = format!("{}[queue_manager]\ntls = true\n[devices]\ntls = true\n{more}\n", pki.section());
+    let mut service = Service::prepare(GATEWAY).with_config(&config);
+    service.restart();
+    service
+}
+
+fn alter_app_channel(service: &Service, attributes: &str) {
+    service.mqsc(&format!("ALTER CHANNEL(DEV.APP.SVRCONN) CHLTYPE(SVRCONN) {attributes}"));
+}
+
+#[track_caller]
+fn assert_has(text: &str, part: &str) {
+    assert!(text.contains(part), "{part:?} is missing in:\n{text}");
+}

@@ -1,0 +1,160 @@
+//! Devices and peer gateways over TLS: logins, revocation, resumption and bad input.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+use integration_tests::linked::app;
+use integration_tests::swarm;
+use mqe_device::{Device, DeviceOptions, Status};
+use mqe_tls::Connector;
+
+use super::*;
+use crate::tool;
+
+async fn open(service: &Service, name: &str, token: &str, tls: Option<Connector>) -> Device {
+    let options = DeviceOptions::new(service.devices().to_string(), name.parse().unwrap());
+    Device::open_with(DeviceOptions { token: token.to_owned().into(), ..options }, tls).await.unwrap()
+}
+
+fn describe(status: &Status) -> String {
+    let problem = status.error.as_ref().map(ToString::to_string).or(status.trouble.clone());
+    if status.ready { "ready".to_owned() } else { problem.unwrap_or_default() }
+}
+
+/// Waits until the device is `ready`, or has a problem with this text.
+async fn expect(device: &Device, text: &str) {
+    let mut status = device.watch();
+    let seen = tokio::time::timeout(TIME, status.wait_for(|status| describe(status).contains(text))).await;
+    assert!(seen.is_ok_and(|seen| seen.is_ok()), "expected {text:?}: {:?}", device.status());
+}
+
+async fn put(device: &mut Device, data: Vec<u8>) {
+    let (queue, queue_manager) = ("DEV.QUEUE.1".parse().unwrap(), mq_wire::QMgrName::BLANK);
+    let message = mqe_device::text_message(queue, data);
+    device.put(mqe_device::NewPut { queue, queue_manager, message }).await.unwrap();
+    assert_eq!(device.flush(TIME).await.unwrap().open, 0);
+}
+
+#[test]
+fn a_certificate_or_a_token_logs_in_its_own_device() {
+    let pki = Pki::default();
+    let service = secured(&pki, "require_token = true\nonboarding = 'registered'");
+    let token = "0123456789abcdef";
+    std::fs::write(service.folder().join("tokens"), format!("DEV2 {token}\n")).unwrap();
+    tool(&service, &["devices", "enrol", "--file", "tokens"]);
+    swarm::runtime().block_on(async {
+        for (name, token, connector, expected) in [
+            ("DEV1", "", pki.connector("DEV1"), "ready"),
+            ("DEV2", token, pki.anonymous(), "ready"),
+            ("DEV1", "", pki.anonymous(), "credentials are not valid"),
+            ("DEV2", token, pki.connector("DEV1"), "credentials are not valid"),
+            ("DEV2", token, pki.connector("not a device"), "names no device"),
+            ("PUMP1", "", pki.connector("PUMP1"), "is not known"),
+        ] {
+            expect(&open(&service, name, token, Some(connector)).await, expected).await;
+        }
+    });
+}
+
+#[test]
+fn a_required_certificate_can_name_its_device_in_an_alternative_name() {
+    let pki = Pki::default();
+    let service = secured(&pki, "require_certificate = true\ncertificate_name = 'san'");
+    let files = pki.ca.issue("san", "DEV2", vec!["DEV1.fleet.test".to_owned()], 1).unwrap();
+    let connector = Connector::new(files).unwrap();
+    swarm::runtime().block_on(async {
+        for (name, connector, expected) in [
+            ("DEV1", connector.clone(), "ready"),
+            ("DEV2", connector, "credentials are not valid"),
+            ("DEV1", pki.anonymous(), "requires a client certificate"),
+        ] {
+            expect(&open(&service, name, "", Some(connector)).await, expected).await;
+        }
+    });
+}
+
+#[test]
+fn revocation_closes_live_connections_and_reconnecting_resumes() {
+    let pki = Pki::default();
+    let service = secured(&pki, "require_certificate = true");
+    let listed = pki.ca.client("DEV1").unwrap();
+    swarm::runtime().block_on(async {
+        let by_list = open(&service, "DEV1", "", Some(Connector::new(listed.clone()).unwrap())).await;
+        let by_command = open(&service, "DEV2", "", Some(pki.connector("DEV2"))).await;
+        let (options, tls) = (
+            DeviceOptions::new(service.devices().to_string(), "DEV3".parse().unwrap()),
+            pki.connector("DEV3"),
+        );
+        let first = Device::open_with(options.clone(), Some(tls.clone())).await.unwrap();
+        for device in [&by_list, &by_command, &first] {
+            expect(device, "ready").await;
+        }
+        first.close(TIME).await.unwrap();
+        let mut innocent = Device::open_with(options, Some(tls)).await.unwrap();
+        expect(&innocent, "ready").await;
+        assert_eq!(service.metric("mqe_tls_handshakes_resumed_total"), 1.0);
+
+        tool(&service, &["devices", "revoke", "DEV2"]);
+        expect(&by_command, "revoked").await;
+        // No command: the service notices the file by itself.
+        pki.ca.revoke(&[&listed]).unwrap();
+        expect(&by_list, "certificate is revoked").await;
+        put(&mut innocent, b"hello".to_vec()).await;
+        assert_eq!(innocent.status().sessions, 1);
+    });
+}
+
+#[test]
+fn plain_text_and_stalled_handshakes_are_explained_and_closed() {
+    let pki = Pki::default();
+    let (service, plain) = (secured(&pki, "[limits]\nhandshake_seconds_max = 1"), Service::start(GATEWAY));
+    swarm::runtime().block_on(async {
+        expect(&open(&service, "DEV1", "", None).await, "this port requires TLS").await;
+        expect(&open(&plain, "DEV1", "", Some(pki.anonymous())).await, "not TLS").await;
+    });
+    service.wait_until_logged("not TLS");
+    plain.wait_until_logged("[devices] lacks tls = true");
+    let stalled = [service.mq(), service.devices()].map(|address| {
+        [&b""[..], b"\x16\x03\x01"].map(|start| {
+            let mut socket = TcpStream::connect(address).unwrap();
+            socket.set_read_timeout(Some(TIME)).unwrap();
+            socket.write_all(start).unwrap();
+            socket
+        })
+    });
+    for mut socket in stalled.into_iter().flatten() {
+        assert_eq!(socket.read(&mut [0]).unwrap(), 0);
+    }
+    service.wait_until_logged("handshake did not finish within 1s");
+    service.wait_until_logged("nothing was sent within 1s");
+}
+
+#[test]
+fn a_device_follows_a_move_between_gateways_that_require_certificates() {
+    let pki = Pki::default();
+    std::fs::write(pki.file("secret"), "0123456789abcdef".repeat(2)).unwrap();
+    let (one, two) = (Service::prepare(GATEWAY), Service::prepare(GATEWAY));
+    let (at_one, at_two) = (one.devices(), two.devices());
+    let [one, two] =
+        [(one, "GATE1", "GATE2", at_two), (two, "GATE2", "GATE1", at_one)].map(|(service, own, peer, at)| {
+            let mut service = service.named("QM1", own).with_config(&format!(
+                "{}[gateway]\nname = '{own}'\n[devices]\ntls = true\nrequire_certificate = true\n\
+             [[peer]]\nname = '{peer}'\naddress = '{at}'\ntls = true\nsecret_file = '{}'",
+                pki.section(),
+                pki.file("secret").display()
+            ));
+            service.restart();
+            service
+        });
+    let long = vec![7; 3 << 20];
+    app(&one).put_one("ORDERS%DEV1", "GATE1", long.clone()).unwrap();
+    one.wait_until_handed_over();
+    tool(&one, &["devices", "move", "DEV1", "--to", "GATE2"]);
+    swarm::runtime().block_on(async {
+        let mut device = open(&one, "DEV1", "", Some(pki.connector("DEV1"))).await;
+        let received = device.next(TIME).await.unwrap().unwrap();
+        assert!(received.message.payload == long);
+        put(&mut device, long.clone()).await;
+    });
+    assert!(app(&two).drain("DEV.QUEUE.1")[0].data == long);
+}

@@ -1,0 +1,138 @@
+//! The main job over mutual TLS on every hop, while every certificate and the CA itself are replaced.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use integration_tests::{remote, swarm, tools, wait};
+use mqe_device::{Connector, Device, DeviceOptions};
+use tokio::sync::watch;
+
+use super::*;
+use crate::interop::java;
+use crate::{mqsc, tool};
+
+const DEVICES: usize = 40;
+const PER_DEVICE: usize = 40;
+const MESSAGES: usize = DEVICES * PER_DEVICE;
+const SUITE: &str = "TLS_AES_128_GCM_SHA256";
+
+fn name(number: usize) -> String {
+    format!("DEV{number:05}")
+}
+
+fn number_of(text: &str) -> usize {
+    text.split(':').next().unwrap().parse().unwrap()
+}
+
+/// Replies to every message. Even devices keep one connection, and odd ones reconnect after every fifth message. The last
+/// quarter waits for the end of the rotation.
+async fn play(
+    number: usize,
+    options: DeviceOptions,
+    tls: Connector,
+    replied: Arc<AtomicUsize>,
+    mut rotated: watch::Receiver<bool>,
+) {
+    let open = async || Device::open_with(options.clone(), Some(tls.clone())).await.unwrap();
+    let mut device = open().await;
+    for index in 0..PER_DEVICE {
+        rotated.wait_for(|done| *done || index < PER_DEVICE * 3 / 4).await.unwrap();
+        if number % 2 == 1 && index % 5 == 4 {
+            device.close(TIME).await.unwrap();
+            device = open().await;
+        }
+        let request = device.next(TIME).await.unwrap().unwrap_or_else(|| panic!("{:?}", device.status()));
+        let text = String::from_utf8(request.message.payload.to_vec()).unwrap();
+        assert_eq!(number_of(&text), number + index * DEVICES);
+        device.answer(&[request.uid], vec![request.reply(text).unwrap()]).await.unwrap();
+        replied.fetch_add(1, Ordering::Relaxed);
+    }
+    assert_eq!(device.flush(TIME).await.unwrap().open, 0);
+    assert!(device.try_next().is_none());
+    assert!(number % 2 == 1 || device.status().sessions == 1, "the rotation dropped a connection");
+    assert!(device.close(TIME).await.unwrap());
+}
+
+/// Moves everything to a new CA in the order that the manual gives.
+fn rotate(pki: &Pki, services: [&Service; 2]) -> Pki {
+    let reload = || services.map(|service| tool(service, &["reload"]));
+    let replace = |from: &str, to: &str| std::fs::rename(pki.file(from), pki.file(to)).unwrap();
+    let read = |name: &str| std::fs::read_to_string(pki.file(name)).unwrap();
+    let new = Pki::default();
+    std::os::unix::fs::symlink(new.folder(), pki.file("new")).unwrap();
+    std::fs::write(pki.file("both.pem"), read("ca.pem") + &read("new/ca.pem")).unwrap();
+    replace("both.pem", "ca.pem");
+    reload();
+    for stem in
+        (0..DEVICES).map(name).inspect(|name| drop(new.ca.client(name).unwrap())).chain(["server".to_owned()])
+    {
+        replace(&format!("new/{stem}.pem"), &format!("{stem}.pem"));
+        replace(&format!("new/{stem}.key"), &format!("{stem}.key"));
+    }
+    reload();
+    std::fs::copy(pki.file("new/ca.pem"), pki.file("only.pem")).unwrap();
+    replace("only.pem", "ca.pem");
+    reload();
+    new
+}
+
+#[test]
+fn every_message_and_reply_arrives_once_through_a_rotation() {
+    let (Some(java), Some(_)) = (java(), tools::program("openssl")) else { return };
+    let pki = Pki::default();
+    let section: String =
+        pki.section().lines().filter(|line| !line.starts_with("crl")).flat_map(|line| [line, "\n"]).collect();
+    let config =
+        format!("{section}[queue_manager]\ntls = true\nrequire_tls = true\n[gateway]\nname = 'GATEHQ'\n");
+    let mut hq = Service::prepare(GATEWAY).named("QM1", "GATEHQ").with_config(&config);
+    hq.restart();
+    mqsc(&hq, remote::DEFINITIONS);
+    alter_app_channel(&hq, "SSLCIPH(ANY_TLS13) SSLPEER('CN=java')");
+    hq.mqsc("ALTER CHANNEL(DEV.ADMIN.SVRCONN) CHLTYPE(SVRCONN) SSLCIPH(ANY_TLS13) SSLPEER('CN=localhost')");
+    let more =
+        format!("{section}[gateway]\nlocal = false\n[devices]\ntls = true\nrequire_certificate = true\n");
+    let mut gateway = remote::gateway(GATEWAY, &hq, "tls = true", &more);
+    gateway.restart();
+    let fleet = |pki: &Pki, args: String| {
+        let args: Vec<String> = args.split(' ').map(str::to_owned).collect();
+        java.start_with(&pki.java_options(SUITE, Some("java")), "Fleet", &args, hq.folder())
+    };
+    let (port, before) = (hq.mq().port(), pki.connector("DEV99999"));
+    let putter = fleet(&pki, format!("put {port} {DEVICES} {MESSAGES} 20 500"));
+
+    let (replied, (rotation_done, rotated)) = (Arc::new(AtomicUsize::new(0)), watch::channel(false));
+    let address = gateway.devices().to_string();
+    let device = |number| {
+        (number, DeviceOptions::new(&address, name(number).parse().unwrap()), pki.connector(&name(number)))
+    };
+    let (devices, progress) = (Vec::from_iter((0..DEVICES).map(device)), Arc::clone(&replied));
+    let new = std::thread::scope(|scope| {
+        let play =
+            move |(number, options, tls)| play(number, options, tls, Arc::clone(&progress), rotated.clone());
+        scope.spawn(|| swarm::runtime().block_on(swarm::each(devices, DEVICES, play)));
+        wait::until("the first replies", TIME, || {
+            (replied.load(Ordering::Relaxed) > MESSAGES / 10).then_some(())
+        });
+        let (done, new) = (rotation_done, rotate(&pki, [&hq, &gateway]));
+        done.send(true).unwrap();
+        new
+    });
+    putter.wait(TIME).succeeded();
+
+    let replies =
+        fleet(&new, format!("answers {port} DEV.QUEUE.1 {MESSAGES} 60000")).wait(TIME).succeeded().stdout;
+    let mut numbers: Vec<usize> = replies.lines().map(number_of).collect();
+    numbers.sort_unstable();
+    assert_eq!(numbers, Vec::from_iter(0..MESSAGES));
+    wait::until("an empty device store", TIME, || (gateway.status()["area"]["messages"] == 0).then_some(()));
+    for queue in ["GATE1", "DEV.QUEUE.1", "DEV.DEAD.LETTER.QUEUE", "SYSTEM.DEAD.LETTER.QUEUE"] {
+        assert_eq!(hq.depth(queue), 0, "{queue}");
+    }
+    assert!(!gateway.log().contains("RETRYING"), "the rotation interrupted the source");
+    swarm::runtime().block_on(async {
+        let options = DeviceOptions::new(&address, "DEV99999".parse().unwrap());
+        let mut stale = Device::open_with(options, Some(before)).await.unwrap();
+        stale.until(TIME, |status| status.trouble.is_some()).await.unwrap();
+        assert_has(&stale.status().trouble.unwrap(), "does not trust the CA");
+    });
+}
