@@ -156,6 +156,26 @@ mod tests {
     use super::*;
 
     #[test]
+    fn mutual_tls_needs_no_insecure_flag_and_the_flag_names_what_it_exposes() {
+        let parse = |keys: [&str; 3]| {
+            let text = format!(
+                "[tls]\ncert_file = 'c'\nclient_ca_file = 'ca'\n[queue_manager]\nlisten = '0.0.0.0:1'\n{}\n\
+                 [devices]\nlisten = '0.0.0.0:2'\n{}\n[admin]\nlisten = '0.0.0.0:3'\n{}",
+                keys[0], keys[1], keys[2]
+            );
+            Config::parse("f.toml".as_ref(), &text).0
+        };
+        let secured = ["tls = true", "tls = true\nrequire_certificate = true", "tls = true"];
+        refuse_exposed(&parse(secured)).unwrap();
+        for index in 0..3 {
+            let mut keys = secured;
+            keys[index] = "";
+            assert!(refuse_exposed(&parse(keys)).is_err(), "{keys:?}");
+        }
+        assert_eq!(exposed_by_insecure(&Config { insecure: true, ..parse([""; 3]) }).len(), 3);
+    }
+
+    #[test]
     fn a_device_listener_that_others_can_reach_needs_tokens() {
         for (line, starts) in
             [("", false), ("require_token = true", true), ("enrolment_key_file = 'key'", true)]

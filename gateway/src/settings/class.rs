@@ -171,7 +171,11 @@ impl Config {
                 )));
             }
         }
-        if self.devices.onboarding == Onboarding::Registered && !self.has_enrolment_key() {
+        let takes_certificates = self.listener_files(Devices::NAME).is_some_and(|files| files.ca.is_some());
+        if self.devices.onboarding == Onboarding::Registered
+            && !self.has_enrolment_key()
+            && !takes_certificates
+        {
             problems.push(Problem::of_values(
                 "[devices] onboarding = \"registered\" requires an enrolment_key_file in [devices] or in \
                  a class"

@@ -102,7 +102,7 @@ fn mistakes_and_what_is_said_about_them() {
     check("[device]", "f.toml:1:2: unknown section `device`, did you mean `devices`?");
     check(
         "[zebra]",
-        "f.toml:1:2: unknown section `zebra`; expected one of queue_manager, gateway, park, devices, store, admin, log, limits, exit, source, class, peer",
+        "f.toml:1:2: unknown section `zebra`; expected one of queue_manager, gateway, park, devices, tls, store, admin, log, limits, exit, source, class, peer",
     );
     check("gateway = 1", "f.toml:1:11: `gateway` is a section: write [gateway] above its keys");
 }
@@ -329,4 +329,31 @@ fn a_class_has_what_devices_says_but_for_its_own_keys_and_the_totals() {
         let (_, problems) = Config::parse(Path::new("f.toml"), &format!("{text}\n[[class]]\n{second}"));
         assert!(matches!(&problems[..], [one] if one.message.contains(expected)), "{problems:?}");
     }
+}
+
+#[test]
+fn tls_keys_that_would_have_no_effect_are_refused() {
+    for (text, expected) in [
+        ("[devices]\ntls = true", "[devices] tls = true needs cert_file"),
+        ("[admin]\ncert_file = 'c'", "[admin] names certificates, but lacks tls = true"),
+        (
+            "[devices]\ntls = true\ncert_file = 'c'\nrequire_certificate = true",
+            "[devices] require_certificate needs",
+        ),
+        ("[queue_manager]\nrequire_tls = true", "[queue_manager] require_tls needs"),
+    ] {
+        let problems = Config::parse(Path::new("f.toml"), text).0.contradictions();
+        assert!(problems.len() == 1 && problems[0].message.starts_with(expected), "{problems:?}");
+    }
+}
+
+#[test]
+fn a_listener_overrides_the_shared_certificates() {
+    let text = "[tls]\ncert_file = 'c'\nkey_file = 'k'\nclient_ca_file = 'ca'\n\
+                [devices]\ntls = true\ncert_file = 'own.p12'\n[admin]\ntls = true";
+    let config = Config::parse(Path::new("f.toml"), text).0;
+    let files = |section| config.listener_files(section).map(|files| [files.cert, files.key, files.ca]);
+    assert_eq!(files("devices"), Some([Some("own.p12".into()), None, Some("ca".into())]));
+    assert_eq!(files("admin"), Some([Some("c".into()), Some("k".into()), None]));
+    assert_eq!(files("queue_manager"), None);
 }

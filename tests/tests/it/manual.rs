@@ -82,3 +82,8 @@ fn the_trigger_example_starts_its_program() {
     let output = run(&format!("{start}{}", examples("gateway/docs/guide/triggering.md")));
     assert!(output.ends_with("printing: first order\nprinting: second order\n"), "{output}");
 }
+
+#[test]
+fn the_security_example_delivers_over_mutual_tls() {
+    assert_in_order(&run(&examples("gateway/docs/guide/security.md")), &["DEV00042", "\"a sealed order"]);
+}

@@ -18,6 +18,8 @@ use crate::error::FileError;
 
 /// Large enough for a revocation list with a million entries.
 const FILE_BYTES_MAX: u64 = 64 << 20;
+/// Leaves room for framing in a handshake message of 64 KiB.
+const CHAIN_BYTES_MAX: usize = 60 << 10;
 /// The magic numbers of JKS and JCEKS key stores.
 const JAVA_MAGIC: [[u8; 4]; 2] = [[0xFE, 0xED, 0xFE, 0xED], [0xCE; 4]];
 
@@ -124,6 +126,12 @@ fn identity(cert: &Content, key: &Content, password: &str) -> Result<Arc<Certifi
         key.invalid(format!("the key does not match the certificate in {}", cert.path.display()))
     })?;
     chain[..=own].rotate_right(1);
+    // The other end would close the connection without an alert.
+    if chain.iter().map(|der| der.len()).sum::<usize>() > CHAIN_BYTES_MAX {
+        return Err(
+            cert.invalid("the chain is larger than 60 KiB; keep only the certificate and its intermediates")
+        );
+    }
     Ok(Arc::new(CertifiedKey::new(chain, signer)))
 }
 
@@ -156,6 +164,11 @@ impl Content {
 
     fn is_pem(&self) -> bool {
         self.has("-----BEGIN ")
+    }
+
+    /// An archive starts like a PKCS#8 key, except that its version is 3.
+    fn is_pkcs12(&self) -> bool {
+        self.bytes.windows(3).take(6).any(|window| window == [0x02, 0x01, 0x03])
     }
 
     /// The library's error is not passed on, because it may quote a line of a key.
@@ -194,7 +207,9 @@ impl Content {
             self.pem_sections()?
         } else if certificate::parse(&self.bytes).is_some() {
             Vec::new()
-        } else if let Ok(key) = PrivateKeyDer::try_from(self.bytes.as_slice()) {
+        } else if let Ok(key) = PrivateKeyDer::try_from(self.bytes.as_slice())
+            && !self.is_pkcs12()
+        {
             vec![key.clone_key()]
         } else {
             let bags = self.archive(password)?.keys;
@@ -226,8 +241,10 @@ impl Content {
             p12_keystore::error::Error::MacError(_) | p12_keystore::error::Error::UnpadError => {
                 self.invalid("the PKCS#12 password is wrong or missing, or the file is damaged")
             }
-            p12_keystore::error::Error::DerError(_) => self.invalid("the file is not PEM, DER or PKCS#12"),
-            error => self.invalid(format!("cannot read the PKCS#12 file: {error}")),
+            _ if !self.is_pkcs12() => self.invalid("the file is not PEM, DER or PKCS#12"),
+            error => self.invalid(format!(
+                "cannot read the PKCS#12 file ({error}); convert it with `openssl pkcs12 -in {from} -noenc -out all.pem`"
+            )),
         })
     }
 

@@ -31,7 +31,7 @@ impl Authority {
         let mut params = subject("mqe-gateway trial CA", Vec::new(), DAYS)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let key = KeyPair::generate().map_err(io::Error::other)?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(io::Error::other)?;
         let issuer = CertifiedIssuer::self_signed(params, key).map_err(io::Error::other)?;
         std::fs::create_dir_all(directory)?;
         let authority = Self { issuer, directory: directory.to_owned() };
@@ -65,7 +65,7 @@ impl Authority {
         if !params.subject_alt_names.is_empty() {
             params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
         }
-        let key = KeyPair::generate().map_err(io::Error::other)?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(io::Error::other)?;
         let certificate = params.signed_by(&key, &self.issuer).map_err(io::Error::other)?;
         let [cert_file, key_file] = ["pem", "key"].map(|end| self.directory.join(format!("{stem}.{end}")));
         let mut private = OpenOptions::new();

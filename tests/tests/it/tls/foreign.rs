@@ -49,6 +49,7 @@ fn openssl_connects_one_way_and_mutually() {
         let ended = pki.run("openssl", &format!("s_client -connect {address} {verify} {options}"));
         (ended.status.success(), ended.stdout + &ended.stderr)
     };
+    std::fs::write(pki.file("long.pem"), std::fs::read(pki.file("ca.pem")).unwrap().repeat(200)).unwrap();
     let mutual = "-cert DEV1.pem -key DEV1.key";
     for (address, options, is_accepted, expected) in [
         (service.mq(), "-tls1_3", true, "New, TLSv1.3"),
@@ -64,8 +65,10 @@ fn openssl_connects_one_way_and_mutually() {
         let (succeeded, output) = client(address, options);
         assert!(succeeded == is_accepted && output.contains(expected), "{options}:\n{output}");
     }
+    client(service.devices(), &format!("-tls1_3 -ign_eof {mutual} -cert_chain long.pem"));
+    service.wait_until_logged("larger than 64 KiB");
     wait::until("the server's count", TIME, || {
-        (service.metric("mqe_tls_handshakes_failed_total") == 3.0).then_some(())
+        (service.metric("mqe_tls_handshakes_failed_total") == 4.0).then_some(())
     });
 }
 

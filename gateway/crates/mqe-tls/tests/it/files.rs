@@ -41,6 +41,13 @@ fn a_bad_key_file_is_explained_without_quoting_it() {
 }
 
 #[test]
+fn an_oversized_chain_is_refused() {
+    let pki = Pki::new();
+    pki.write("server.pem", pki.read("server.pem") + &pki.read("ca.pem").repeat(200));
+    assert!(load(pki.server).unwrap_err().contains("chain is larger than"));
+}
+
+#[test]
 fn a_revocation_list_must_be_signed_by_its_ca() {
     let (pki, other) = (Pki::new(), Pki::new());
     let error = load(pki.server.clone().with_crl(other.ca.revoke(&[]).unwrap())).unwrap_err();

@@ -65,8 +65,6 @@ async fn a_bad_certificate_is_explained_at_both_ends() {
     let anonymous = Files::default().with_ca(pki.ca.ca_file());
     let crl = pki.ca.revoke(&[server, client]).unwrap();
     let [strict_server, strict_client] = [server, client].map(|files| files.clone().with_crl(&crl));
-    let mut oversized = server.clone();
-    oversized.cert = Some(pki.write("long.pem", pki.read("server.pem") + &pki.read("ca.pem").repeat(200)));
     for (server, client, host, expected) in [
         (server, &expired, "localhost", ["expired on", "has expired"]),
         (&expired, client, "localhost", ["has expired", "expired on"]),
@@ -76,8 +74,6 @@ async fn a_bad_certificate_is_explained_at_both_ends() {
         (server, &anonymous, "localhost", ["none was sent", "requires a client certificate"]),
         (&strict_server, client, "localhost", ["is revoked", "is revoked"]),
         (server, &strict_client, "localhost", ["is revoked", "is revoked"]),
-        (server, &oversized, "localhost", ["larger than 64 KiB", "oversized certificate chain"]),
-        (&oversized, client, "localhost", ["oversized certificate chain", "larger than 64 KiB"]),
     ] {
         let errors = connect(&ends(server, client), host).await.map(Result::unwrap_err);
         assert!(
