@@ -158,3 +158,23 @@ fn a_device_follows_a_move_between_gateways_that_require_certificates() {
     });
     assert!(app(&two).drain("DEV.QUEUE.1")[0].data == long);
 }
+
+#[test]
+fn a_simulated_fleet_is_exact_over_mutual_tls() {
+    let pki = Pki::default();
+    let service = secured(&pki, "require_certificate = true");
+    alter_app_channel(&service, "SSLCIPH(ANY) SSLPEER('CN=app')");
+    for name in (0..=5).map(|number| format!("DEV{number:05}")).chain(["app".to_owned()]) {
+        pki.ca.client(&name).unwrap();
+    }
+    let args = format!(
+        "fleet --devices 5 --messages 10 --gateway {} --ca ca.pem --cert-dir . --mq {} --mq-cert app.pem --mq-key app.key \
+         --report fleet.json",
+        service.devices(),
+        service.server("DEV.APP.SVRCONN")
+    );
+    pki.run(crate::DEVICE_SIM, &args).succeeded();
+    let report: serde_json::Value =
+        serde_json::from_slice(&std::fs::read(pki.file("fleet.json")).unwrap()).unwrap();
+    assert_eq!(report["exact"], true);
+}

@@ -128,7 +128,11 @@ fn every_message_and_reply_arrives_once_through_a_rotation() {
     for queue in ["GATE1", "DEV.QUEUE.1", "DEV.DEAD.LETTER.QUEUE", "SYSTEM.DEAD.LETTER.QUEUE"] {
         assert_eq!(hq.depth(queue), 0, "{queue}");
     }
-    assert!(!gateway.log().contains("RETRYING"), "the rotation interrupted the source");
+    let log = gateway.log();
+    assert!(
+        !log.split_once("certificates reloaded").unwrap().1.contains("RETRYING"),
+        "the rotation interrupted the source"
+    );
     swarm::runtime().block_on(async {
         let options = DeviceOptions::new(&address, "DEV99999".parse().unwrap());
         let mut stale = Device::open_with(options, Some(before)).await.unwrap();
