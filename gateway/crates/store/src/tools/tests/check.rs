@@ -144,3 +144,22 @@ fn what_is_no_store() {
     std::fs::write(rig.data().join("format"), "3\n").unwrap();
     assert!(matches!(check(&rig.data()), Err(StoreError::Format { found: 3, .. })));
 }
+
+/// Counting such records one by one took minutes, and overflowed.
+#[test]
+fn a_valid_header_that_claims_billions_of_records_is_reported() {
+    let rig = sample(false);
+    let path = &segments(&rig.data())[0];
+    let mut bytes = std::fs::read(path).unwrap();
+    // Without a footer, the segment is read by its group headers.
+    *bytes.last_mut().unwrap() ^= 1;
+    let has_records = |block: &&mut [u8]| block.starts_with(b"MQEGRP01") && block[48..52] != [0; 4];
+    let group = bytes.chunks_mut(4096).filter(has_records).nth(1).unwrap();
+    group[48..52].copy_from_slice(&u32::MAX.to_le_bytes());
+    let checksum = crc32fast::hash(&group[..76]);
+    group[76..80].copy_from_slice(&checksum.to_le_bytes());
+    // The payload no longer verifies either, so its records count as lost.
+    group[90] ^= 1;
+    std::fs::write(path, bytes).unwrap();
+    assert_ne!(check(&rig.data()).unwrap().findings, []);
+}
