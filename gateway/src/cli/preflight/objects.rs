@@ -205,6 +205,10 @@ impl Preflight<'_> {
         let [is_shared] = inquire(link, named(queue), [Selector::IA_SHAREABILITY]).await?;
         let handle = link.connection.open(named(queue), options).await?.handle;
         let probed = refusal(self.probe(link, handle).await)?;
+        if !link.connection.is_usable() {
+            // The pipelined gets ended the channel, which is reported, and backs the test messages out.
+            return Ok(());
+        }
         link.connection.back().await?;
         let fix = format!("ALTER QLOCAL('{queue}') SHARE PUT(ENABLED) GET(ENABLED) MAXDEPTH(5000)");
         match probed {
@@ -241,7 +245,8 @@ impl Preflight<'_> {
         if self.settings.asynchronous_puts {
             let put =
                 connection.put(handle, md.clone(), pmo(PutOptions::ASYNC_RESPONSE), "test".into()).await?;
-            let works = !put.answered && connection.stat().await.is_ok_and(|puts| puts.successes == 1);
+            let works =
+                !put.answered && refusal(connection.stat().await)?.is_ok_and(|puts| puts.successes == 1);
             let detail = if works { "MQSTAT counted the test put" } else { "not confirmed by MQSTAT" };
             let fix = "* Set asynchronous_puts = false in the source.";
             self.expect(works, Outcome::Warning, "asynchronous puts", detail, fix);
