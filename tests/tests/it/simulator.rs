@@ -67,3 +67,17 @@ fn pull_reports_that_it_reconnects() {
     assert!(stderr.contains("lost the connection to the gateway, reconnecting: "), "{stderr}");
     assert!(stderr.contains("reconnected to the gateway"), "{stderr}");
 }
+
+#[test]
+fn a_fleet_keeps_its_connections_when_queues_are_briefly_full() {
+    let service = Service::start(GATEWAY);
+    for queue in ["GATE1", "DEV.QUEUE.1"] {
+        service.mqsc(&format!("ALTER QLOCAL({queue}) MAXDEPTH(25)"));
+    }
+    let server = service.server("DEV.APP.SVRCONN");
+    let args = ["fleet", "--devices", "20", "--unit", "10", "--direction", "both", "--mq", &server, "--json"];
+    let output = simulator(&service, &args).output().unwrap();
+    let report: Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(report["exact"], true, "{report:#}");
+    assert!(report.to_string().contains("\"mq_connections_lost\":0"), "{report:#}");
+}
