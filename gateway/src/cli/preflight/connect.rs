@@ -68,7 +68,7 @@ impl Preflight<'_> {
                 }
             },
             Err(why) => {
-                self.report(Outcome::Failed, "queue manager", why, &self.script.grant_queue_manager())
+                self.report(Outcome::Failed, "queue manager", why, &self.script.grant_queue_manager());
             }
         }
         None

@@ -38,7 +38,7 @@ impl Preflight<'_> {
             // No unit of work is open, so MQDISC commits nothing, and its outcome does not matter.
             Ok(()) => drop(link.connection.disconnect().await),
             Err(error) => {
-                self.report(Outcome::Failed, "connection", error, "* See the queue manager's error log.")
+                self.report(Outcome::Failed, "connection", error, "* See the queue manager's error log.");
             }
         }
     }
