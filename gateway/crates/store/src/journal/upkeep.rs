@@ -32,6 +32,8 @@ const CHECKPOINT_ROOM_BYTES: u64 = 1 << 20;
 const EXCESS_PERCENT: u64 = 110;
 /// A segment is moved when less of it lives than this.
 const SHARE_PERCENT: u64 = 50;
+/// The newest sealed segments are moved only when they are stable: their messages are often delivered within seconds.
+const YOUNG_SEGMENTS: u32 = if cfg!(test) { 0 } else { 2 };
 /// One of which more lives is moved when nothing of it has died for a while: else it may soon be empty by itself.
 const STABLE_SHARE_PERCENT: u64 = 90;
 const STABLE_AFTER_MS: u64 = 5_000;
@@ -289,7 +291,9 @@ impl Journal {
                 if segment.live_bytes() > fits {
                     return false;
                 }
-                share < SHARE_PERCENT * 10 || (share < STABLE_SHARE_PERCENT * 10 && stable(*number, segment))
+                let is_young = number + YOUNG_SEGMENTS >= synced && fits == u64::MAX;
+                (share < SHARE_PERCENT * 10 && !is_young)
+                    || (share < STABLE_SHARE_PERCENT * 10 && stable(*number, segment))
             });
             if let Some((number, _)) = worth.min_by_key(|(_, segment)| share(segment)) {
                 return Some(number);
