@@ -73,6 +73,7 @@ pub(crate) fn listen(what: &str, address: SocketAddr) -> anyhow::Result<TcpListe
         // A restart must not wait for connections of the process before it.
         socket.set_reuse_address(true)?;
         socket.set_nonblocking(true)?;
+        set_options(&socket)?;
         socket.bind(&address.into())?;
         socket.listen(BACKLOG)?;
         TcpListener::from_std(socket.into())
@@ -160,7 +161,10 @@ pub(crate) async fn accept<F, Fut>(
                 } else {
                     permit.is_none().then_some(Limit::Configured)
                 };
-                if let Err(error) = stream.set_up() {
+                // On Linux it has inherited the options of the listener.
+                if !cfg!(target_os = "linux")
+                    && let Err(error) = stream.set_up()
+                {
                     tracing::debug!(%peer, %error, "connection closed before it could be served");
                     continue;
                 }
@@ -239,6 +243,17 @@ impl Listener {
     }
 }
 
+/// Requests and answers are small and awaited: nothing may wait for more bytes. A client that vanished without a word
+/// (power, network) holds its unit of work: probes find out, since a server may not send heartbeats to every client.
+fn set_options(socket: &Socket) -> io::Result<()> {
+    socket.set_tcp_nodelay(true)?;
+    let keepalive = TcpKeepalive::new()
+        .with_time(KEEPALIVE_AFTER)
+        .with_interval(KEEPALIVE_EVERY)
+        .with_retries(KEEPALIVE_PROBES);
+    socket.set_tcp_keepalive(&keepalive)
+}
+
 /// A connected socket.
 #[derive(Debug)]
 pub(crate) enum Stream {
@@ -259,16 +274,9 @@ impl Stream {
         }
     }
 
-    /// Requests and answers are small and awaited: nothing may wait for more bytes. A client that vanished without a word
-    /// (power, network) holds its unit of work: probes find out, since a server may not send heartbeats to every client.
     fn set_up(&self) -> io::Result<()> {
         let Some(stream) = self.socket() else { return Ok(()) };
-        stream.set_nodelay(true)?;
-        let keepalive = TcpKeepalive::new()
-            .with_time(KEEPALIVE_AFTER)
-            .with_interval(KEEPALIVE_EVERY)
-            .with_retries(KEEPALIVE_PROBES);
-        SockRef::from(stream).set_tcp_keepalive(&keepalive)
+        set_options(&SockRef::from(stream))
     }
 
     async fn ready(&mut self, interest: Interest) -> io::Result<Ready> {

@@ -237,6 +237,7 @@ impl Connection<'_> {
         // Made once: each new wait takes a lock that all connections share.
         let mut stop = std::pin::pin!(self.server.stop.cancelled());
         let mut quiesce = std::pin::pin!(self.server.quiesce.cancelled());
+        let mut alarm = clock::Alarm::new();
         loop {
             self.events().await?;
             self.flush().await?;
@@ -273,8 +274,9 @@ impl Connection<'_> {
                 },
                 () = self.room.comes() => {}
                 () = evicted(&mut self.waiter) => return Err(Ended::Evicted),
-                () = clock::until(timeout) => if self.paused_until.take().is_none() {
-                    self.machine.handle_timeout(clock::now().instant);
+                () = alarm.until(timeout) => match (self.paused_until, clock::now().instant) {
+                    (None, now) => self.machine.handle_timeout(now),
+                    (Some(until), now) => self.paused_until = Some(until).filter(|until| *until > now),
                 },
             }
         }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mq_wire::{Chars, MessageFlags, QMgrName, QName, Reason};
+use mq_wire::{Chars, MessageFlags, Mqxqh, QMgrName, QName, Reader, Reason};
 use mqe::{DeviceMessage, DeviceName};
 use mqe_exits::ExitMessage;
 
@@ -57,10 +57,14 @@ pub(crate) fn delivery(
 
 /// Where the application sent it: for those who look for it.
 pub(crate) fn addressed_to(original: &ExitMessage) -> (QName, QMgrName) {
-    match original.xqh() {
-        Ok(xqh) => (xqh.remote_q_name, xqh.remote_q_mgr_name),
-        Err(_) => (QName(Chars::cut(original.origin().source())), QMgrName::BLANK),
-    }
+    // Only the names are decoded, because this runs for every message.
+    let names = || {
+        let mut reader = Reader::new(original.bytes().get(..Mqxqh::LENGTH)?, original.coding());
+        reader.struc_id("MQXQH", Mqxqh::ID).ok()?;
+        reader.field::<i32>("MQXQH", "Version").ok()?;
+        Some((reader.field("MQXQH", "RemoteQName").ok()?, reader.field("MQXQH", "RemoteQMgrName").ok()?))
+    };
+    names().unwrap_or_else(|| (QName(Chars::cut(original.origin().source())), QMgrName::BLANK))
 }
 
 /// A message that is for no device, as one that can be parked: what is to be said of it later is in it.
