@@ -169,7 +169,8 @@ impl Lean {
         let new = |number: &usize| {
             let defaults = DeviceSettings::new(name(*number).parse().unwrap());
             let settings = DeviceSettings { receive: false, window_messages, ..defaults };
-            let machine = Box::new(Device::new(Instant::now(), settings, DeviceState::default()));
+            let machine =
+                Box::new(Device::new(Instant::now(), settings, DeviceState::default()).with_early_get());
             Self { gateway: service.devices(), machine, stream: None, tls: None }
         };
         numbers.iter().map(new).collect()

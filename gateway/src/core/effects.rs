@@ -5,13 +5,14 @@ use std::collections::HashSet;
 
 use mq_wire::{PutOptions, QName};
 use mqe::area::AreaEffect;
+use mqe::frame::Frame;
 use qmgr::{CallId, ChannelRequest, ConnId, Effect, QueueManager, Refused, Reply, RunRequest, Verb};
 use store::Batch;
 
 use super::channels::ToChannels;
 use super::command::{MqReply, ToDevice, ToMq};
 use super::storage::bodies::Records;
-use super::turn::Core;
+use super::turn::{Core, Turn};
 use crate::audit::{Audit, Entry, Who};
 
 impl Core {
@@ -153,6 +154,16 @@ impl Core {
                 let body = self.store.body(uid.id, place);
                 self.dead_letter_later(device, uid, body, reason);
             }
+        }
+    }
+
+    /// Sends a WELCOME that is the only effect since `before`, if it does not depend on the open batch.
+    pub(super) fn welcome_at_once(&mut self, turn: &mut Turn, before: usize) {
+        if let [AreaEffect::Frame { needs, frame: Frame::Welcome(_), .. }] = &turn.area[before..]
+            && *needs < Some(turn.batch.position())
+            && let Some(welcome) = turn.area.pop()
+        {
+            self.area_effect(welcome);
         }
     }
 

@@ -516,6 +516,7 @@ impl Core {
                 let before = turn.area.len();
                 self.device_hello(conn, request, &hello, caller, turn);
                 self.inspector.refusals.note_answer(hello.device, conn, &turn.area[before..]);
+                self.welcome_at_once(turn, before);
             }
             Command::DevicePutsArrived { conn, puts, answer } => {
                 let now = turn.mqe_now();

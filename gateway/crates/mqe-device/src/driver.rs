@@ -461,7 +461,7 @@ fn machine(options: &DeviceOptions, store: &impl DeviceStore) -> Machine {
         handshake_timeout: options.connect_timeout,
         ..DeviceSettings::new(options.name)
     };
-    Machine::new(now(), settings, store.content().state.clone())
+    Machine::new(now(), settings, store.content().state.clone()).with_early_get()
 }
 
 async fn until(deadline: Option<Instant>) {

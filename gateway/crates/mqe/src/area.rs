@@ -255,6 +255,8 @@ pub struct Area {
     bytes: u64,
     /// The newest position at which something of any device changed.
     newest: Position,
+    /// A position at or after the last change of any device's standing; none if that is not worked out yet.
+    standings_changed: Option<Position>,
     index: index::Index,
     history: history::History,
     arrivals: times::Arrivals,

@@ -196,6 +196,7 @@ pub struct Device {
     refusals_said: BTreeSet<Uid>,
     getting: Option<RequestId>,
     want: bool,
+    gets_early: bool,
     /// Puts that are not durable here yet.
     unwritten: BTreeSet<Sequence>,
     /// Decided puts whose record is not durable here yet: they hold the credit.
@@ -231,11 +232,19 @@ impl Device {
             resuming: Vec::new(),
             refusals_said: BTreeSet::new(),
             getting: None,
+            gets_early: false,
             unwritten: BTreeSet::new(),
             settling: BTreeSet::new(),
             sent: Sequence(0),
             busy_until: None,
         }
+    }
+
+    /// Sends the first GET of a connection directly behind RESUME. They then share one round trip, and one sync of the
+    /// gateway's journal.
+    #[must_use]
+    pub fn with_early_get(self) -> Self {
+        Self { gets_early: true, ..self }
     }
 
     /// A new connection; an older one is given up, and nothing more is taken from it, read or unread (exactly-once.md#gateway-to-device).
@@ -513,6 +522,10 @@ impl Device {
         self.refusals_said = refused.iter().map(|(uid, _)| *uid).collect();
         self.phase = Phase::Resuming;
         self.send(now, &Frame::Resume { stored, refused });
+        if self.gets_early {
+            self.want |= self.settings.receive;
+            self.send_get(now);
+        }
     }
 
     fn handle_resumed(&mut self) {
@@ -522,7 +535,7 @@ impl Device {
         self.forget(&stored);
         released.into_iter().for_each(|uid| self.refusal_answered(uid));
         self.phase = Phase::Ready;
-        self.want |= self.settings.receive;
+        self.want |= self.settings.receive && self.getting.is_none();
     }
 
     fn handle_message(&mut self, head: MessageHead, envelope: Bytes, payload: Bytes) {
@@ -586,6 +599,18 @@ impl Device {
         }
     }
 
+    fn send_get(&mut self, now: Instant) {
+        if self.want && self.getting.is_none() && self.undecided.is_empty() {
+            self.want = false;
+            let frame = Frame::Get {
+                messages: self.settings.window_messages,
+                bytes: self.settings.window_bytes,
+                wait_ms: self.settings.wait_ms,
+            };
+            self.getting = Some(self.send(now, &frame));
+        }
+    }
+
     /// Sends what may be sent now.
     fn pump(&mut self, now: Instant) {
         if self.phase == Phase::Settling && self.undecided.is_empty() {
@@ -611,15 +636,7 @@ impl Device {
             let request = self.send(now, &Frame::Confirm(uids.clone()));
             self.confirming = Some((request, uids));
         }
-        if self.want && self.getting.is_none() && self.undecided.is_empty() {
-            self.want = false;
-            let frame = Frame::Get {
-                messages: self.settings.window_messages,
-                bytes: self.settings.window_bytes,
-                wait_ms: self.settings.wait_ms,
-            };
-            self.getting = Some(self.send(now, &frame));
-        }
+        self.send_get(now);
         self.send_puts(now);
     }
 

@@ -73,7 +73,7 @@ impl Device {
             handshake_timeout: CONNECT_MAX,
             ..DeviceSettings::new(DeviceName::new(&name(self.number)).unwrap())
         };
-        let mut machine = Machine::new(now(), settings, self.disk.borrow().state.clone());
+        let mut machine = Machine::new(now(), settings, self.disk.borrow().state.clone()).with_early_get();
         loop {
             let pause = match self.connection(&mut machine).await {
                 Over::Ended(Some(pause)) => pause,

@@ -98,6 +98,7 @@ impl Area {
             room: Room::Enough,
             bytes: 0,
             newest: Position::default(),
+            standings_changed: None,
             index: Index::default(),
             latest: now.instant,
             sweep: Sweep::new(now, sweep_every),

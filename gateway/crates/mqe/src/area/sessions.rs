@@ -114,6 +114,9 @@ impl Area {
 
         // Whatever became of the device, also before a restart or in a session of before.
         let newest = self.newest;
+        // For a returning device, WELCOME promises nothing new but its login, so it need not wait for other devices' writes.
+        let is_routine = known && self.moves.view(number).is_none();
+        let needs = Some(if is_routine { *self.standings_changed.get_or_insert(newest) } else { newest });
         let old = device.live().link.replace(Link {
             conn,
             session,
@@ -147,7 +150,7 @@ impl Area {
             part_bytes: 0,
             partial: None,
         });
-        out.push(AreaEffect::Frame { conn, needs: Some(newest), request, frame });
+        out.push(AreaEffect::Frame { conn, needs, request, frame });
         self.set_timer(number);
     }
 

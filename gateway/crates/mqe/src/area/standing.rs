@@ -284,6 +284,7 @@ impl Area {
         commit: &mut Commit,
     ) {
         let Some(device) = self.devices.get_mut(number) else { return };
+        self.standings_changed = None;
         device.set_standing(standing);
         device.set_record(commit);
         self.retiring.set(number, standing.access.is_retiring());

@@ -99,6 +99,8 @@ pub(super) struct Pair {
     /// Nothing can be kept any more, and what was kept cannot be read.
     pub(super) index_broken: bool,
     pub(super) evictions: usize,
+    /// Whether a device that restarts sends its first GET behind RESUME.
+    pub(super) gets_early: bool,
     /// Units that are durable or will be, and invisible: with the number of their message, and what becomes of them.
     pub(super) prepared: BTreeMap<UnitId, (u32, bool)>,
     /// Offered, and not on disk.
@@ -154,6 +156,7 @@ impl Pair {
             cold: VecDeque::new(),
             kept: BTreeMap::new(),
             index_broken: false,
+            gets_early: false,
             evictions: 0,
             prepared: BTreeMap::new(),
             undurable: Vec::new(),
@@ -497,7 +500,8 @@ impl Pair {
         side.held.clear();
         let mut state = DeviceState::default();
         Records::new(&side.file).for_each(|record| state.apply(&record));
-        side.machine = Device::new(self.time, side.settings.clone(), state);
+        let machine = Device::new(self.time, side.settings.clone(), state);
+        side.machine = if self.gets_early { machine.with_early_get() } else { machine };
     }
 
     pub(super) fn lose_device_store(&mut self, device: usize) {

@@ -58,6 +58,7 @@ impl Run {
                 settings.index_bytes_max = 0;
             }
         });
+        pair.gets_early = seed % 2 == 1;
         pair.connect(0);
         let mut dice = Dice(seed);
         let lazy = 1 + dice.roll(4);
