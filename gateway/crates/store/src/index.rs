@@ -153,10 +153,14 @@ impl Index {
         }
     }
 
-    /// Whether a checkpoint should be taken for the index's sake.
-    pub(crate) fn wants_checkpoint(&mut self, is_idle: bool) -> bool {
+    /// Drops the buffers that the indexer has published.
+    pub(crate) fn release_buffers(&mut self) {
         let published = self.shared.published().epoch;
         self.frozen.retain(|(epoch, _)| *epoch > published);
+    }
+
+    /// Whether a checkpoint should be taken for the index's sake.
+    pub(crate) fn wants_checkpoint(&mut self, is_idle: bool) -> bool {
         let is_behind = self.shared.is_damaged.load(Ordering::Relaxed) || self.shared.published().is_unsaved;
         if is_behind && self.frozen.is_empty() && self.last_retry.is_none_or(|at| at.elapsed() >= RETRY_AFTER)
         {
@@ -168,6 +172,7 @@ impl Index {
 
     /// Prepares the flush for a checkpoint that is being taken. It includes that of an abandoned checkpoint.
     pub(crate) fn stage(&mut self, ledger: &Ledger, position: Spot) {
+        self.release_buffers();
         let buffer = Arc::new(self.buffer.take());
         self.frozen.push_back((self.epoch, Arc::clone(&buffer)));
         let flush = Flush {

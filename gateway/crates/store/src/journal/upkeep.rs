@@ -9,6 +9,7 @@ use super::shared::Job;
 use super::{Journal, Spot};
 use crate::batch::{Batch, MovedRecord, MovedWhat};
 use crate::format::record::{self, Parsed};
+use crate::index::Index;
 use crate::ledger::Segment;
 use crate::{Moved, Op, Room, StoreError, UnitId};
 
@@ -109,6 +110,7 @@ impl Upkeep {
 impl Journal {
     /// Everything that is due by the clock, but for the checkpoint.
     pub(super) fn keep_up(&mut self, monotonic_ms: u64) {
+        self.index.iter_mut().for_each(Index::release_buffers);
         self.refill_budget(monotonic_ms);
         self.see_what_lives(monotonic_ms);
         self.give_back_when_idle(monotonic_ms);
@@ -119,9 +121,8 @@ impl Journal {
     pub(super) fn is_checkpoint_due(&mut self, monotonic_ms: u64) -> bool {
         let is_idle =
             self.upkeep.idle_since_ms.is_some_and(|since| monotonic_ms >= since + FLUSH_INDEX_AFTER_MS);
-        if self.index.as_mut().is_some_and(|index| index.wants_checkpoint(is_idle))
-            || !self.snapshots.is_empty()
-        {
+        let index = self.index.as_mut().filter(|_| self.shared.room() == Room::Enough);
+        if index.is_some_and(|index| index.wants_checkpoint(is_idle)) || !self.snapshots.is_empty() {
             return true;
         }
         let bytes = self.uncovered_bytes();
