@@ -395,7 +395,7 @@ impl Pipe {
                 tracing::debug!("closed without sending anything");
             }
             Err(_) => {
-                tracing::info!(why = %format_args!("nothing was sent within {limit:?}"), "connection closed")
+                tracing::info!(why = %format_args!("nothing was sent within {limit:?}"), "connection closed");
             }
         }
         None

@@ -165,7 +165,7 @@ pub(crate) async fn serve(server: Arc<DeviceServer>, accepted: Accepted) {
             // There may be thousands, and the descriptor is needed now.
             Err(why @ Ended::Evicted) => return tracing::debug!(%why, "connection closed"),
             Err(_) if pipe.wanted_tls() => {
-                tracing::info!("refused: the caller uses TLS, but [devices] lacks tls = true")
+                tracing::info!("refused: the caller uses TLS, but [devices] lacks tls = true");
             }
             Err(why) if is_empty => tracing::debug!(%why, "closed without sending anything"),
             Err(why) => tracing::info!(%why, "connection closed"),

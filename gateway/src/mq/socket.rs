@@ -148,7 +148,7 @@ pub(crate) async fn serve(server: Arc<MqServer>, accepted: Accepted) {
         match outcome {
             _ if pipe.count_if_empty() => tracing::debug!("closed without sending anything"),
             _ if pipe.wanted_tls() => {
-                tracing::info!("refused: the caller uses TLS, but [queue_manager] lacks tls = true")
+                tracing::info!("refused: the caller uses TLS, but [queue_manager] lacks tls = true");
             }
             Ok(()) => tracing::debug!("ended"),
             Err(Ended::Partner(_)) if let Some(limit) = over_limit => log_refusal(limit),

@@ -19,33 +19,20 @@ impl Config {
     /// This one with all of `wanted` that needs no restart.
     pub(crate) fn reloaded(&self, wanted: &Self) -> Self {
         // The socket, and what WELCOME has promised to those who are connected.
-        let Devices {
-            listen,
-            tls,
-            cert_file,
-            key_file,
-            client_ca_file,
-            require_certificate,
-            certificate_name,
-            heartbeat_seconds,
-            window_messages_max,
-            window_bytes_max,
-            long_poll_seconds_max,
-            ..
-        } = self.devices.clone();
+        let fixed = self.devices.clone();
         let Self { devices, classes, park, exits, .. } = wanted.clone();
         let devices = Devices {
-            listen,
-            tls,
-            cert_file,
-            key_file,
-            client_ca_file,
-            require_certificate,
-            certificate_name,
-            heartbeat_seconds,
-            window_messages_max,
-            window_bytes_max,
-            long_poll_seconds_max,
+            listen: fixed.listen,
+            tls: fixed.tls,
+            cert_file: fixed.cert_file,
+            key_file: fixed.key_file,
+            client_ca_file: fixed.client_ca_file,
+            require_certificate: fixed.require_certificate,
+            certificate_name: fixed.certificate_name,
+            heartbeat_seconds: fixed.heartbeat_seconds,
+            window_messages_max: fixed.window_messages_max,
+            window_bytes_max: fixed.window_bytes_max,
+            long_poll_seconds_max: fixed.long_poll_seconds_max,
             ..devices
         };
         Self { devices, classes, park, exits, ..self.clone() }

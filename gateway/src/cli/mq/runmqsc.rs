@@ -75,7 +75,7 @@ pub(in crate::cli) enum Target {
     /// Nowhere: they are only read.
     Verify,
     /// The service that runs, over its admin listener.
-    Running(ServiceArgs),
+    Running(Box<ServiceArgs>),
     /// A command server, over MQ.
     CommandServer(Box<CommandServer>),
     /// The queue manager of a directory whose service does not run.
@@ -197,7 +197,7 @@ impl Target {
         offline: fn(Config) -> anyhow::Result<Offline>,
     ) -> anyhow::Result<Self> {
         if service.is_named() || store::tools::is_in_use(&service.data()?).unwrap_or(false) {
-            return Ok(Self::Running(service.clone()));
+            return Ok(Self::Running(Box::new(service.clone())));
         }
         let config = service.place.config()?;
         let directory = config.store.directory.clone();

@@ -146,10 +146,10 @@ impl Area {
                     && self.may_register(&hello.device)
                     && self.has_place_for(&hello.device) =>
             {
-                if self.enrol(&hello.device, batch).is_err() {
+                let Ok(_) = self.enrol(&hello.device, batch) else {
                     come_later(conn, request, "the gateway is not accepting new devices at the moment", out);
                     return false;
-                }
+                };
             }
             (Proof::Enrols(token), _) => {
                 let Some(number) = known.or_else(|| self.enrol(&hello.device, batch).ok()) else {
