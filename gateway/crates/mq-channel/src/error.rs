@@ -182,10 +182,7 @@ fn refusal_reason(code: StatusCode) -> Reason {
         StatusCode::NO_CHANNEL => Reason::UNKNOWN_CHANNEL_NAME,
         StatusCode::CHANNEL_WRONG_TYPE => Reason::CHANNEL_CONFIG_ERROR,
         StatusCode::CONNECTION_LIMIT => Reason::MAX_CONNS_LIMIT_REACHED,
-        StatusCode::CIPHER_SPEC
-        | StatusCode::PEER_NAME
-        | StatusCode::SSL_CLIENT_CERTIFICATE
-        | StatusCode::SSL_REFRESHING => Reason(2397),
+        StatusCode::CIPHER_SPEC | StatusCode::PEER_NAME | StatusCode::SSL_REFRESHING => Reason(2397),
         StatusCode::STANDBY_Q_MGR => Reason(2543),
         StatusCode::CHANNEL_UNAVAILABLE | StatusCode::CLOSED_BY_EXIT => Reason::CHANNEL_NOT_AVAILABLE,
         StatusCode::SECURITY_FAILURE => Reason::NOT_AUTHORIZED,
