@@ -76,7 +76,7 @@ section! {
         /// Separator between the queue and device names in a destination: one of % / . _
         separator: Separator = Separator::PERCENT;
         /// Maximum number of messages moved in one transaction.
-        batch_messages_max: u32 = 100, in 1..=10_000;
+        batch_messages_max: u32 = 400, in 1..=10_000;
         /// Maximum bytes moved in one transaction; a larger message is moved on its own.
         batch_bytes_max: u64 = 4 << 20, in 4096..=1 << 30;
         /// Additional queue manager names that address the gateway.

@@ -61,7 +61,7 @@ const LOCK: &str = "lock";
 const SEGMENT_BYTES: u64 = 64 << 20;
 /// Less than this is not worth a segment.
 const SEGMENT_BYTES_MIN: u64 = 64 << 10;
-const CACHE_BYTES: usize = 2 << 20;
+const CACHE_BYTES: usize = 8 << 20;
 /// A mark follows after this time without work (store.md#records-units-and-groups).
 const MARK_AFTER: Duration = Duration::from_millis(100);
 /// How a journal is opened.
