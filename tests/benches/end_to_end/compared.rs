@@ -66,9 +66,11 @@ fn compare<S>(what: &str, turns: usize, sides: &mut [S], mut rate: impl FnMut(&m
 
 fn put_to_confirm(runtime: &Runtime, programs: &[String]) {
     let side = |program: &String| {
-        let service = Service::start(program);
         // The applications may run ahead of the transfer to the devices.
-        service.mqsc("ALTER QLOCAL(GATE1) MAXDEPTH(999999999)");
+        let mut service = Service::prepare(program).with(&["--mqsc", "deep.mqsc"]);
+        std::fs::write(service.folder().join("deep.mqsc"), "ALTER QLOCAL(GATE1) MAXDEPTH(999999999)\n")
+            .unwrap();
+        service.restart();
         let counts = fleet(runtime, &service);
         first(&Applications::at(&service), &counts);
         (service, counts)
