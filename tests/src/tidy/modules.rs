@@ -4,14 +4,14 @@ use crate::tidy::{File, Source};
 
 /// From the top down.
 const LAYERS: &[&[&str]] = &[
-    &["cli"],
+    &["cli", "config"],
     &["service"],
     &["outbox"],
     &["mq", "source", "dead_letters"],
     &["device", "channels", "remote"],
     &["core", "admin"],
     &["net", "audit", "users", "telemetry", "supervisor"],
-    &["config", "report", "clock", "system", "words"],
+    &["settings", "report", "clock", "system", "words"],
 ];
 
 fn layer(module: &str) -> Option<usize> {

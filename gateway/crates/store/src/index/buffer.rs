@@ -50,7 +50,7 @@ impl Buffer {
                 ));
             }
             Op::Keyed(unit, change) => {
-                self.add(Row::of_record(place, record::keyed_length(change) as u32, *unit))
+                self.add(Row::of_record(place, record::keyed_length(change) as u32, *unit));
             }
             Op::Commit(commit) => {
                 for (change, place) in commit.changes.iter().zip(record::change_places(commit, place)) {
@@ -75,7 +75,7 @@ impl Buffer {
     pub(crate) fn add_parsed(&mut self, parsed: &Parsed, place: Place, length: u32) {
         match parsed {
             Parsed::Message(message, unit, file) => {
-                self.add(Row::of_message(message, length, *unit, file.is_some()))
+                self.add(Row::of_message(message, length, *unit, file.is_some()));
             }
             Parsed::Keyed(unit, _) => self.add(Row::of_record(place, length, *unit)),
             Parsed::Commit { changes, .. } => {

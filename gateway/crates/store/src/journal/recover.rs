@@ -81,7 +81,7 @@ pub(crate) fn open(
             Attempt::Opened(opened) => return Ok((*opened, nonce)),
             // A start group that was written records the cut.
             Attempt::IndexIsStale { has_written } => {
-                (cut, reuses_index) = (cut.filter(|_| !has_written), false)
+                (cut, reuses_index) = (cut.filter(|_| !has_written), false);
             }
         }
     }
@@ -375,7 +375,7 @@ fn load(
             Some(Parsed::Keyed(_, change)) => replay.restore_keyed(unit, change, place),
             Some(Parsed::Prepare { unit, kills, note }) => replay.restore_prepare(unit, kills, note, place),
             Some(Parsed::Message(message, _, name)) => {
-                replay.restore_message(message, unit, length.into(), name)
+                replay.restore_message(message, unit, length.into(), name);
             }
             _ => return Err(segment.damaged(place.offset, "a live record does not match its footer entry")),
         }

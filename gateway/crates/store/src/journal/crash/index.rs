@@ -126,7 +126,7 @@ impl World {
         self.submit();
         let is_busy = self.undecided_ids().any(|id| owner_of(id) == owner);
         if let (false, Ok(messages)) = (is_busy, self.journal().entries(owner).read())
-            && let Some(mut index) = self.journal().queue_index().filter(|index| index.is_ready())
+            && let Some(mut index) = self.journal().queue_index().filter(crate::index::QueueIndex::is_ready)
         {
             index.offloaded(owner, summary_of(&messages));
             self.caller.offloaded.insert(owner, summary_of(&messages));

@@ -161,7 +161,7 @@ fn the_entries_of_an_owner_are_read_from_the_journal() {
     });
     wanted.push(real);
     let entries = rig.journal().entries(OwnerId(1)).read().unwrap();
-    let ids = |entries: &[crate::RecoveredMessage]| entries.iter().map(|e| e.id).collect::<Vec<_>>();
+    let ids = |entries: &[RecoveredMessage]| entries.iter().map(|e| e.id).collect::<Vec<_>>();
     assert_eq!(ids(&entries), wanted.iter().map(|w| w.id).collect::<Vec<_>>());
     assert!(entries.iter().zip(&wanted).all(|(entry, wanted)| entry.place == wanted.place));
     rig.journal().turn_inline();
