@@ -126,7 +126,7 @@ fn tools_channels_and_devices_connect_to_stunnel() {
         (format!("{direct} --ca qm2.pem {pem}"), "not valid for the host 127.0.0.1"),
         (format!("{direct} --ca ca.pem {pem} --peer-name CN=qm2"), "certificate is"),
         (format!("{direct} --ca qm2.pem --peer-name CN=qm2"), "requires a client certificate"),
-        (format!("{direct} --ca qm2.pem {pem} --peer-name CN=qm2 --sni host"), "error"),
+        (format!("{direct} --ca qm2.pem {pem} --peer-name CN=qm2 --sni host"), "reconnect"),
         ("--ccdt ccdt.json --ca qm2.pem --cert app.p12".to_owned(), "password is wrong or missing"),
     ] {
         let ended = pki.run(GATEWAY, &format!("amqsput DEV.QUEUE.2 --file ccdt.json {options}"));
