@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use mq_wire::{QName, Reason};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use super::DeviceArgs;
@@ -71,7 +71,8 @@ pub(super) async fn run(args: PullArgs) -> anyhow::Result<ExitCode> {
         ..options
     };
     let mut device = Device::open_with(options, args.device.tls.connector()?).await?;
-    let reconnects = tokio::spawn(report_reconnects(device.watch()));
+    let (finish, finished) = oneshot::channel();
+    let reconnects = tokio::spawn(report_reconnects(device.watch(), finished));
     let mut printed = 0;
     let mut until = Instant::now() + args.device.wait;
     while args.max.is_none_or(|max| printed < max) {
@@ -86,7 +87,8 @@ pub(super) async fn run(args: PullArgs) -> anyhow::Result<ExitCode> {
         printed += take(&args, fate, &device, batch).await?;
         until = Instant::now() + args.device.wait;
     }
-    reconnects.abort();
+    let _ = finish.send(());
+    reconnects.await?;
     let status = device.status();
     end(device, fate, fate != Fate::Stored && args.queue.is_some(), printed).await?;
     let has_enough = args.max.is_some_and(|max| printed >= max);
@@ -96,8 +98,8 @@ pub(super) async fn run(args: PullArgs) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Reports on standard error when an established connection is lost, and when it is back.
-async fn report_reconnects(mut status: watch::Receiver<Status>) {
+/// Reports on standard error when an established connection is lost, and when it is back. Changes that precede `finished` are reported.
+async fn report_reconnects(mut status: watch::Receiver<Status>, mut finished: oneshot::Receiver<()>) {
     let (mut was_ready, mut sessions) = (false, 0);
     loop {
         let now = status.borrow_and_update().clone();
@@ -108,8 +110,10 @@ async fn report_reconnects(mut status: watch::Receiver<Status>) {
             note!("device-sim: reconnected to the gateway");
         }
         (was_ready, sessions) = (now.ready, now.sessions);
-        if status.changed().await.is_err() {
-            return;
+        tokio::select! {
+            biased;
+            Ok(()) = status.changed() => {}
+            _ = &mut finished => return,
         }
     }
 }
