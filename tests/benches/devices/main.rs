@@ -150,8 +150,12 @@ async fn beside_brokers(count: usize, install: bool) {
         println!("{}", ours[step].row(&format!("{what}, gateway"), all));
         for (broker, _, theirs) in &others {
             let ratio = theirs[step].each(all)[0] / ours[step].each(all)[0];
-            let remark =
-                if broker.kind == Kind::Nats { "one round".to_owned() } else { budget(ratio >= 1.0, "1 x") };
+            let remark = match (broker.kind == Kind::Nats, what) {
+                (true, "ingest") => budget(ratio >= 1.0, "1 x") + "; one round",
+                (true, _) => "one round".to_owned(),
+                (false, "ingest") => budget(ratio >= 1.5, "1.5 x"),
+                (false, _) => budget(ratio >= 1.3, "1.3 x"),
+            };
             let row = theirs[step].row(&format!("{what}, {}", broker.kind.name()), all);
             println!("{row}; the gateway is {ratio:.2} x as fast; {remark}");
         }
