@@ -117,7 +117,8 @@ fn warnings(settings: &Settings, config: &Config) -> Vec<String> {
     if !config.queue_manager.listen.ip().is_loopback() {
         // The objects stay in a store when dev_objects is turned off later, so the store is asked if there is one.
         let stored = || {
-            let mut target = Target::open(&ServiceArgs::of(None, &settings.place), Offline::open_unchanged)?;
+            let service = ServiceArgs::of(None, &settings.place, &mqe_tls::TlsArgs::default());
+            let mut target = Target::open(&service, Offline::open_unchanged)?;
             let mut found = Vec::new();
             for channel in DEVELOPER_CHANNELS {
                 if !target.run(&format!("DISPLAY CHANNEL({channel})"), &mut io::sink())? {

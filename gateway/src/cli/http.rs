@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::Context;
 use clap::Args;
 use mq_client::Transport;
+use mqe_tls::{TlsArgs, TlsError};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use ureq::Agent;
@@ -42,7 +43,7 @@ pub(super) struct ServiceArgs {
     #[command(flatten)]
     pub(super) place: Place,
     #[command(flatten)]
-    pub(super) tls: mqe_tls::TlsArgs,
+    pub(super) tls: TlsArgs,
 }
 
 /// The status and body of a response. For an error, the body is the problem's detail text.
@@ -50,6 +51,32 @@ pub(super) struct ServiceArgs {
 pub(super) struct Answer {
     pub(super) status: u16,
     pub(super) body: String,
+}
+
+/// A service is running but this client may not use it as it is, so trying another way to connect would hide the cause.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Denied {
+    #[error("the token is read-only, and this command needs the admin role")]
+    ReadOnly,
+    #[error("the service at {0} requires TLS; pass its --config, or --ca")]
+    TlsRequired(String),
+    #[error("no TLS connection to the service at {0} (check --ca, --cert and --key)")]
+    Tls(String),
+    #[error("cannot read the service's certificate in order to trust it; pass --ca instead")]
+    OwnCertificate,
+}
+
+/// Says what to do about a failure to reach the service at `address`.
+fn unreached(error: anyhow::Error, address: &str) -> anyhow::Error {
+    if error.is::<Denied>() {
+        error
+    } else if error.downcast_ref().and_then(TlsError::inside).is_some() {
+        error.context(Denied::Tls(address.to_owned()))
+    } else {
+        error.context(format!(
+            "no response from the service at {address} (start it with `mqe-gateway run`, or locate it with --data or --admin)"
+        ))
+    }
 }
 
 impl Answer {
@@ -68,12 +95,12 @@ impl Answer {
 impl ServiceArgs {
     /// A service that is known already.
     pub(super) fn at(admin: String, data: &Path) -> Self {
-        Self { admin: Some(admin), place: Place::of(data), tls: mqe_tls::TlsArgs::default() }
+        Self { admin: Some(admin), place: Place::of(data), tls: TlsArgs::default() }
     }
 
     /// The service of a data directory, perhaps at another address than that says.
-    pub(super) fn of(admin: Option<&str>, place: &Place) -> Self {
-        Self { admin: admin.map(str::to_owned), place: place.clone(), tls: mqe_tls::TlsArgs::default() }
+    pub(super) fn of(admin: Option<&str>, place: &Place, tls: &TlsArgs) -> Self {
+        Self { admin: admin.map(str::to_owned), place: place.clone(), tls: tls.clone() }
     }
 
     /// The JSON of a POST that should succeed, however long it takes.
@@ -122,6 +149,7 @@ impl ServiceArgs {
     pub(super) async fn upgrade_to_mq(&self) -> anyhow::Result<Box<dyn Transport>> {
         let (address, token, (path, protocol)) = (self.address()?, self.token()?, MQ_UPGRADE);
         let tls = self.admin_tls(&address)?;
+        let is_plain = tls.is_none();
         let upgrade = async {
             let socket = first_reachable(&address, |address| {
                 Ok(TcpStream::connect_timeout(&address, CONNECT_TIME_MAX)?)
@@ -147,17 +175,13 @@ impl ServiceArgs {
             }
             let head = String::from_utf8_lossy(&head);
             let status = head.lines().next().unwrap_or_default();
-            anyhow::ensure!(
-                !status.contains(" 403 "),
-                "the token is read-only, and this command needs the admin role"
-            );
+            anyhow::ensure!(!status.contains(" 403 "), Denied::ReadOnly);
+            anyhow::ensure!(!(is_plain && status.contains(" 400 ")), Denied::TlsRequired(address.clone()));
             anyhow::ensure!(status.starts_with("HTTP/1.1 101 "), "it responded with {status:?}");
             Ok(stream)
         };
         let upgraded = tokio::time::timeout(READ_TIME_MAX, upgrade).await;
-        upgraded.unwrap_or_else(|elapsed| Err(elapsed.into())).with_context(|| {
-            format!("cannot connect through the service at {address} (start it with `mqe-gateway run`, or locate it with --data or --admin)")
-        })
+        upgraded.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(|error| unreached(error, &address))
     }
 
     /// Whether an address was given.
@@ -183,9 +207,9 @@ impl ServiceArgs {
         let send = || exchange((&address, &address), tls, &token, time, method, path, body);
         // The caller may be inside a runtime, and the TLS transport blocks on its own.
         let answer = std::thread::scope(|scope| scope.spawn(send).join());
-        answer.unwrap_or_else(|panic| std::panic::resume_unwind(panic)).with_context(|| {
-            format!("no response from the service at {address} (start it with `mqe-gateway run`, or locate it with --data or --admin)")
-        })
+        answer
+            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+            .map_err(|error| unreached(error, &address))
     }
 
     /// The JSON of a GET that should succeed.
@@ -219,6 +243,9 @@ impl ServiceArgs {
         {
             (files.ca, files.password) = (own.cert, files.password.take().or(own.password));
             server.is_name_checked_by_caller = true;
+            let mut trust_only = files.clone();
+            (trust_only.cert, trust_only.key) = (None, None);
+            mqe_tls::Connector::new(trust_only).context(Denied::OwnCertificate)?;
         } else if !self.tls.is_given() {
             return Ok(None);
         }
@@ -320,7 +347,9 @@ fn exchange(
             body => agent.run(request.header("Content-Type", "application/json").body(body)?),
         };
         match result {
-            Err(ureq::Error::Other(not_connected)) => Err(anyhow::anyhow!(not_connected)),
+            Err(ureq::Error::Other(not_connected)) => Err(not_connected
+                .downcast::<std::io::Error>()
+                .map_or_else(|other| anyhow::anyhow!(other), |error| (*error).into())),
             sent => Ok(sent),
         }
     })?;

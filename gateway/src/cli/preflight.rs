@@ -116,7 +116,10 @@ impl Preflight<'_> {
             Outcome::Failed => "FAILED",
         };
         let mut text = format!("{word:8} {check}: {detail}\n");
-        text.extend(fix.lines().map(|line| format!("{:9}{line}\n", "")));
+        // Not indented, so that it can be pasted: an MQSC comment starts in the first column.
+        if !fix.is_empty() {
+            text += &format!("\n{}\n\n", fix.trim_end());
+        }
         self.trace.iter().for_each(|trace| trace.note(&text));
         if self.json {
             let fix: Vec<&str> = fix.lines().collect();

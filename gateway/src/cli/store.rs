@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use clap::{Args, Subcommand};
 use jiff::Timestamp;
+use mqe_tls::TlsArgs;
 use serde_json::{Value, json};
 use store::StoreError;
 use store::tools;
@@ -52,6 +53,8 @@ enum StoreCommand {
         /// Admin address of the running service [default: from endpoints.json in the data directory]
         #[arg(long, value_name = "ADDR")]
         admin: Option<String>,
+        #[command(flatten)]
+        tls: TlsArgs,
     },
     /// Write a consistent backup of the store and users to TO; the service can keep running
     #[command(
@@ -73,6 +76,8 @@ enum StoreCommand {
         /// Admin address of the running service [default: from endpoints.json in the data directory]
         #[arg(long, value_name = "ADDR")]
         admin: Option<String>,
+        #[command(flatten)]
+        tls: TlsArgs,
     },
     /// Restore the backup in FROM to a new data directory
     #[command(
@@ -106,6 +111,8 @@ enum StoreCommand {
         since: Timestamp,
         #[command(flatten)]
         data: DataArgs,
+        #[command(flatten)]
+        tls: TlsArgs,
     },
     /// Copy the readable data of a damaged store to a new one and list saved, lost and doubtful messages
     #[command(after_help = "Example:\n  mqe-gateway store salvage /var/lib/mqe /var/lib/mqe-saved\n\n\
@@ -142,15 +149,15 @@ fn print(as_json: bool, json: impl FnOnce() -> Value, text: impl FnOnce() -> Str
 pub(super) fn run(args: &StoreArgs) -> anyhow::Result<()> {
     match &args.command {
         StoreCommand::Check(data) => check(data),
-        StoreCommand::Stat { data, admin } => stat(data, admin.as_deref()),
-        StoreCommand::Backup { to, incremental, data, admin } => {
+        StoreCommand::Stat { data, admin, tls } => stat(data, admin.as_deref(), tls),
+        StoreCommand::Backup { to, incremental, data, admin, tls } => {
             let request = BackupRequest { to: to.clone(), incremental: *incremental };
-            backup(request, data, admin.as_deref())
+            backup(request, data, admin.as_deref(), tls)
         }
         StoreCommand::Restore { from, replay, data } => restore(from, replay.as_deref(), data),
-        StoreCommand::Replay { old, since, data } => {
+        StoreCommand::Replay { old, since, data, tls } => {
             let plan = History::read(old)?.since(*since);
-            let sentences = replay::apply(&plan, &data.place)?;
+            let sentences = replay::apply(&plan, &data.place, tls)?;
             Ok(print(data.json, || json!(plan), || sentences.join("\n") + "\n")?)
         }
         StoreCommand::Salvage { from, to, json } => {
@@ -188,7 +195,8 @@ fn restore(from: &Path, old: Option<&Path>, data: &DataArgs) -> anyhow::Result<(
     }
     let (mut json, mut text) = (show::restore_json(&report), show::restore(&report));
     if let Some(plan) = plan {
-        let sentences = replay::apply(&plan, &data.place);
+        // No service is running on a new store.
+        let sentences = replay::apply(&plan, &data.place, &TlsArgs::default());
         let sentences =
             sentences.with_context(|| format!("the backup was restored, but `{command}` is still needed"))?;
         show::sentences(&mut text, "From the audit trail:", &sentences);
@@ -235,7 +243,7 @@ fn when_stopped(error: StoreError, command: &str) -> anyhow::Error {
     ))
 }
 
-fn stat(data: &DataArgs, admin: Option<&str>) -> anyhow::Result<()> {
+fn stat(data: &DataArgs, admin: Option<&str>, tls: &TlsArgs) -> anyhow::Result<()> {
     let directory = data.place.directory()?;
     if admin.is_none() {
         match shown("stat", || tools::stat(&directory)) {
@@ -248,7 +256,7 @@ fn stat(data: &DataArgs, admin: Option<&str>) -> anyhow::Result<()> {
             Err(error) => return Err(error.into()),
         }
     }
-    let service = ServiceArgs::of(admin, &data.place);
+    let service = ServiceArgs::of(admin, &data.place, tls);
     let json = service.get_json("/store")?;
     // A service of release 0.1.0 does not have this route.
     let index = service.get_json("/store/index").ok().map(|json| parse::<IndexReport>(&json)).transpose()?;
@@ -261,28 +269,24 @@ fn with_index(mut stat: Value, index: Option<&IndexReport>) -> Value {
     stat
 }
 
-fn backup(request: BackupRequest, data: &DataArgs, admin: Option<&str>) -> anyhow::Result<()> {
+fn backup(request: BackupRequest, data: &DataArgs, admin: Option<&str>, tls: &TlsArgs) -> anyhow::Result<()> {
     let directory = data.place.directory()?;
     let now_ms = clock::now().wall_ms;
     let stopped = || tools::backup(&directory, &request.to, request.incremental, now_ms);
     let report = match admin.is_none().then(|| shown("backup", stopped)) {
-        None | Some(Err(StoreError::InUse { .. })) => of_running(request, &data.place, admin)?,
+        None | Some(Err(StoreError::InUse { .. })) => {
+            of_running(request, &ServiceArgs::of(admin, &data.place, tls))?
+        }
         Some(report) => report?.into(),
     };
     Ok(print_copy(data.json, &directory, json!(report), show::backup(&report))?)
 }
 
-fn of_running(
-    mut request: BackupRequest,
-    place: &Place,
-    admin: Option<&str>,
-) -> anyhow::Result<BackupReport> {
+fn of_running(mut request: BackupRequest, service: &ServiceArgs) -> anyhow::Result<BackupReport> {
     // The service is in another directory than we are.
     request.to = std::path::absolute(&request.to).context("TO is not a valid path")?;
     let request = serde_json::to_string(&request)?;
-    let text = shown("backup by the service", || {
-        ServiceArgs::of(admin, place).post_and_wait("/store/backup", &request)
-    })?;
+    let text = shown("backup by the service", || service.post_and_wait("/store/backup", &request))?;
     parse(&text)
 }
 

@@ -95,8 +95,8 @@ pub(super) async fn trace(core: &CoreHandle, name: &str) -> Result<TraceReport, 
     let device = DeviceName::checked(name).ok();
     let search = core.query(move |core| core.begin_trace(sought, device)).await?.ok_or_else(|| {
         Problem::malformed(format!(
-            "invalid message id {name:?}: expected an id (such as 3-17), a uid, a MsgId (48 \
-             hexadecimal digits) or the name of a known device"
+            "{name:?} is neither a known device nor a message: expected a device name, an id (such as 3-17), \
+             a uid or a MsgId (48 hexadecimal digits)"
         ))
     })?;
     let core = &core.newest().await?;

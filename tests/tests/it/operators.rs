@@ -73,6 +73,12 @@ fn roles_are_enforced_and_audited_and_changes_need_no_restart() {
     assert_eq!(operator_of(&service, "audit.jsonl", "add-device"), "ann");
     assert_eq!(operator_of(&service, "audit-access.jsonl", "operate"), "helpdesk");
 
+    // Without options, the tool finds the service through the environment and must not try a channel instead.
+    let mut browse = Command::new(GATEWAY);
+    browse.args(["amqsbcg", "DEV.QUEUE.1"]).env("MQE_DATA", service.data()).env("MQE_ADMIN_TOKEN", &reader);
+    let error = String::from_utf8(browse.output().unwrap().stderr).unwrap();
+    assert!(error.contains("needs the admin role"), "{error}");
+
     tool(&service, &["operators", "remove", "ann"]);
     assert_eq!([ask(&admin, "/v1/status", ""), ask(&reader, "/v1/status", "")], [401, 200]);
     for file in ["operators.toml", "audit.jsonl", "audit-access.jsonl"] {
@@ -118,7 +124,11 @@ fn the_admin_listener_requires_tls_and_the_monitoring_listener_serves_nothing_el
     assert!(tool(&service, &with(&["status", "--ca", "own/ca.pem"])).contains("QM1"));
     assert!(tool(&service, &with(&["status", "--config", "under-test.toml"])).contains("QM1"));
     assert!(tool(&service, &with(&["amqsbcg", "DEV.QUEUE.1", "--ca", "own/ca.pem"])).contains("over the"));
+    assert!(tool(&service, &with(&["store", "stat", "--ca", "own/ca.pem"])).contains("sled"));
+    tool(&service, &with(&["store", "backup", "backup", "--ca", "own/ca.pem"]));
     for (args, expected) in [
+        (vec!["amqsbcg", "DEV.QUEUE.1"], "requires TLS"),
+        (vec!["store", "stat", "--ca", "own/ca.pem"], "check --ca, --cert and --key"),
         (vec!["status"], "this listener requires TLS"),
         (vec!["status", "--ca", "own/ca.pem"], "requires a client certificate"),
         (with(&["status", "--ca", "other/ca.pem"]), "not signed by a trusted CA"),
@@ -126,6 +136,8 @@ fn the_admin_listener_requires_tls_and_the_monitoring_listener_serves_nothing_el
         let error = refused(&service, &args);
         assert!(error.contains(expected), "{args:?}: {error}");
     }
+    std::fs::write(service.folder().join("own/server.pem"), "damaged").unwrap();
+    assert!(refused(&service, &with(&["status", "--config", "under-test.toml"])).contains("pass --ca"));
 
     let token = std::fs::read_to_string(service.data().join("admin.token")).unwrap();
     let paths = ["/healthz", "/readyz", "/metrics", "/v1/status", "/openapi.json"];

@@ -34,7 +34,7 @@ pub enum ClientError {
         source: mqe_tls::TlsError,
     },
     /// The queue manager refused the channel, or is incompatible with it.
-    #[error("channel {channel} cannot be started: {source}; reason {}", explain(*reason))]
+    #[error("channel {channel} cannot be started: {source}; reason {}", explain_refusal(*reason, source))]
     Channel {
         /// The channel.
         channel: ChannelName,
@@ -175,6 +175,17 @@ fn explain(reason: Reason) -> String {
     match reason.meaning() {
         Some(meaning) => format!("{reason}: {meaning}"),
         None => reason.to_string(),
+    }
+}
+
+/// Omits the general meaning of the reason code where it would mislead: TLS refusals have no codes of their own.
+fn explain_refusal(reason: Reason, source: &ConnectionError) -> String {
+    use StatusCode as Code;
+    match source {
+        ConnectionError::Refused(
+            Code::CIPHER_SPEC | Code::PEER_NAME | Code::SSL_CLIENT_CERTIFICATE | Code::SSL_REFRESHING,
+        ) => reason.to_string(),
+        _ => explain(reason),
     }
 }
 

@@ -111,7 +111,9 @@ fn remedy(code: ErrorCode) -> &'static str {
     match code {
         ErrorCode::INCARNATION => "; an operator must reset the device",
         ErrorCode::UNKNOWN_DEVICE => "; an operator must enrol the device",
-        ErrorCode::NOT_AUTHENTICATED => "; give the device the token that was last issued for it",
+        ErrorCode::NOT_AUTHENTICATED => {
+            "; give the device the token that was last issued for it, or its certificate"
+        }
         _ => "",
     }
 }

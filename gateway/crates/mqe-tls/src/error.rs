@@ -129,7 +129,11 @@ fn certificate_problem(error: CertificateError) -> String {
         }
         CertificateError::NotValidForNameContext { expected, mut presented } => {
             presented.truncate(8);
-            let names = if presented.is_empty() { "none".to_owned() } else { presented.join(", ") };
+            // rustls gives them in debug format, such as `DnsName("host")`.
+            let bare =
+                presented.iter().map(|name| name.split(['(', ')']).nth(1).unwrap_or(name).trim_matches('"'));
+            let names =
+                if presented.is_empty() { "none".to_owned() } else { bare.collect::<Vec<_>>().join(", ") };
             format!(
                 "is not valid for the host {}; its subject alternative names are: {}",
                 expected.to_str(),

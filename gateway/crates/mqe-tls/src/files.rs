@@ -239,7 +239,7 @@ impl Content {
                 ))
             }
             p12_keystore::error::Error::MacError(_) | p12_keystore::error::Error::UnpadError => {
-                self.invalid("the PKCS#12 password is wrong or missing, or the file is damaged")
+                self.invalid("the PKCS#12 password is wrong or missing (see key_password_file or --key-password-file), or the file is damaged")
             }
             _ if !self.is_pkcs12() => self.invalid("the file is not PEM, DER or PKCS#12"),
             error => self.invalid(format!(

@@ -194,18 +194,20 @@ impl<'a> Script<'a> {
         let address = self.source.connect.0.first();
         let connect = address.map_or_else(|| format!("{CHANNEL}/TCP/HOST(1414)"), ToString::to_string);
         let sync = self.source.sync_queue.map_or_else(String::new, |queue| queue.to_string());
+        let name = self.config.source_name(self.source);
         format!(
             "* In the gateway's configuration:\n\
              *   [[source]]\n\
+             *   name = \"{name}\"\n\
              *   connect = \"{connect}\"\n\
              *   user = \"{}\"\n\
              *   password_file = \"FILE\"\n\
              *   transmission_queue = \"{}\"\n\
              *   sync_queue = \"{sync}\"\n\
-             * Then check every object and authority from the gateway's host: mqe-gateway sources test {}\n",
+             * If the channel has an SSLCIPH, add tls = true and ca_file; with SSLCAUTH(REQUIRED), also cert_file and key_file.\n\
+             * Then check every object and authority from the gateway's host: mqe-gateway sources test {name}\n",
             user_of(self.source),
             self.queue,
-            self.config.source_name(self.source)
         )
     }
 }

@@ -11,7 +11,7 @@ use mq_wire::{
 };
 use mqe_tls::{Connector, TlsArgs};
 
-use crate::cli::http::ServiceArgs;
+use crate::cli::http::{Denied, ServiceArgs};
 use crate::cli::password::password_of;
 
 /// Where a tool connects when nobody says: a channel, and this.
@@ -170,7 +170,7 @@ impl AdminConnectArgs {
         if !self.channel.is_given() && (is_named || self.channel.server().is_none()) {
             match self.service.upgrade_to_mq().await {
                 Ok(stream) => return Ok(Connection::over(stream, &destination.first.0).await?),
-                Err(error) if is_named => return Err(error),
+                Err(error) if is_named || error.is::<Denied>() => return Err(error),
                 Err(_) => {}
             }
         }

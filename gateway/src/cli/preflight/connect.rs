@@ -153,7 +153,8 @@ impl Preflight<'_> {
             }
             _ => {
                 let advice = "* The channel must be a SVRCONN. If it has an SSLCIPH, set the same cipher_spec in the source;\n\
-                              * if it has none, the source must not use TLS. The queue manager's error log has more.";
+                              * if it has none, the source must not use TLS. SSLCAUTH(REQUIRED) needs cert_file and key_file in\n\
+                              * the source, with a subject that matches SSLPEER. The queue manager's error log has more.";
                 (
                     "channel",
                     format!("{advice}\nDISPLAY CHANNEL('{channel}') CHLTYPE SSLCIPH SSLCAUTH SSLPEER"),

@@ -14,7 +14,7 @@ use crate::report::Operation;
 use crate::users;
 
 /// Applies the plan, and returns sentences about what was done and what is left to do.
-pub(super) fn apply(plan: &Plan, place: &Place) -> anyhow::Result<Vec<String>> {
+pub(super) fn apply(plan: &Plan, place: &Place, tls: &mqe_tls::TlsArgs) -> anyhow::Result<Vec<String>> {
     let directory = place.directory()?;
     anyhow::ensure!(
         tools::is_data_directory(&directory),
@@ -27,7 +27,7 @@ pub(super) fn apply(plan: &Plan, place: &Place) -> anyhow::Result<Vec<String>> {
     }
     let is_running = tools::is_in_use(&directory)?;
     if is_running {
-        let service = ServiceArgs::of(None, place);
+        let service = ServiceArgs::of(None, place, tls);
         for operation in &plan.operations {
             // 409 is expected: the plan does not know which devices the backup has.
             let Answer { status, body } =
