@@ -149,6 +149,8 @@ pub(crate) struct Channels {
     pub(crate) runs: BTreeMap<ChannelRun, Run>,
     /// Whether the owner starts channels: not where it only looks into the directory of a stopped queue manager.
     pub(crate) served_by_owner: bool,
+    /// Whether startup has reached the point at which the channel initiator starts. Restored channels may run before that.
+    pub(crate) is_initiator_due: bool,
     last_run: u64,
     last_holder: u64,
     /// Names of LUWIDs are times, and never given twice.

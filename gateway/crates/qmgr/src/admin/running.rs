@@ -176,6 +176,7 @@ impl QueueManager {
     pub fn start_with_queue_manager(&mut self, now: Now, out: &mut Vec<Effect>) {
         self.tell(Event::new(Attribute::STRSTPEV, Reason::Q_MGR_ACTIVE));
         self.start_default_initiator(now, out);
+        self.channels.is_initiator_due = true;
         let controlled = |attributes: &Attributes| {
             attributes.is(Attribute::CONTROL, Keyword::QMGR)
                 || attributes.is(Attribute::CONTROL, Keyword::STARTONLY)

@@ -216,7 +216,7 @@ impl QueueManager {
     fn try_again(&mut self, now: Now, work: Run, batch: &mut Batch, out: &mut Vec<Effect>) {
         let Run { name, attributes, connection, tries, .. } = work;
         // Tries are the channel initiator's.
-        if !self.has_initiator() {
+        if self.channels.is_initiator_due && !self.has_initiator() {
             return self.forget_rest(name, batch);
         }
         let (tries, timer) = match tries {

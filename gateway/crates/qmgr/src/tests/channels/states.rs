@@ -208,6 +208,18 @@ fn p18_what_ran_runs_again_when_the_queue_manager_comes_back() {
 }
 
 #[test]
+fn a_restored_channel_that_fails_before_the_initiator_has_started_is_retried() {
+    let mut qm = start();
+    qm.run_channel("TO.QM2");
+    let mut qm = qm.restart();
+    qm.qm.serve_channels();
+    qm.pass(1);
+    let run = qm.started();
+    qm.end(run, ChannelEnding::Failed { in_doubt: false });
+    assert_eq!(qm.status("TO.QM2"), "RETRYING");
+}
+
+#[test]
 fn without_a_channel_initiator_nothing_is_tried_again() {
     let mut qm = start();
     let (kind, queue) = (mqsc::ObjectKind::LocalQueue, name("SYSTEM.CHANNEL.INITQ"));
