@@ -7,12 +7,10 @@ use std::{fs, io};
 use anyhow::Context;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
+use store::tools::OPERATORS_FILE;
 
 use super::token::{new_token, same_token};
 use crate::users::rewrite;
-
-/// The name of the file in the data directory.
-pub(crate) const OPERATORS_FILE: &str = "operators.toml";
 
 const HEAD: &str = "# Operators of the admin API, managed by `mqe-gateway operators`. Changes apply to the next request.\n\n";
 

@@ -69,11 +69,6 @@ impl CipherSpec {
     pub fn allows(self, suite: u16) -> bool {
         self.suites().any(|allowed| allowed == suite)
     }
-
-    /// Returns whether it allows only TLS 1.3.
-    pub fn is_tls13(self) -> bool {
-        self.suites().all(|suite| suite >> 8 == 0x13)
-    }
 }
 
 impl FromStr for CipherSpec {

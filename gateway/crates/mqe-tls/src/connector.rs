@@ -105,11 +105,6 @@ impl Connector {
         self.handshake(socket, Arc::new(config), sni, timeout).await
     }
 
-    /// Returns the rustls configuration, for libraries that open their own sockets.
-    pub fn client_config(&self) -> Arc<ClientConfig> {
-        Arc::clone(&self.client().resuming)
-    }
-
     fn client(&self) -> Arc<Client> {
         // The files may be in the middle of a replacement. An owner that wants the error calls `reload` itself.
         let _ = self.reload();

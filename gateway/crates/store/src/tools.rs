@@ -30,7 +30,7 @@ mod walk;
 
 pub use backup::{BackupReport, backup};
 pub use check::{Affected, CheckReport, Finding, Severity, check};
-pub use inventory::{REPLAY_FILE, USERS_FILE, left_out};
+pub use inventory::{OPERATORS_FILE, REPLAY_FILE, USERS_FILE, left_out};
 pub use outside::{check_format, is_data_directory, is_in_use, value_of};
 pub use progress::{Progress, progress};
 pub use restore::{RestoreReport, restore};

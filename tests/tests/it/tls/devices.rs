@@ -5,7 +5,7 @@ use std::net::TcpStream;
 
 use integration_tests::linked::app;
 use integration_tests::swarm;
-use mqe_device::{Device, DeviceOptions, Status};
+use mqe_device::{AfterFailure, Device, DeviceOptions, Poller, Status};
 use mqe_tls::Connector;
 
 use super::*;
@@ -53,6 +53,17 @@ fn a_certificate_or_a_token_logs_in_its_own_device() {
         ] {
             expect(&open(&service, name, token, Some(connector)).await, expected).await;
         }
+    });
+}
+
+#[test]
+fn a_poller_logs_in_with_its_certificate() {
+    let pki = Pki::default();
+    let service = secured(&pki, "require_certificate = true");
+    let options = DeviceOptions::new(service.devices().to_string(), "DEV1".parse().unwrap());
+    swarm::runtime().block_on(async {
+        let mut poller = Poller::new(options, TIME, AfterFailure::Stop).with_tls(pki.connector("DEV1"));
+        expect(&poller.poll().await.unwrap(), "ready").await;
     });
 }
 

@@ -11,6 +11,8 @@ use crate::{StoreError, bodies};
 
 /// The file with the users of the queue manager.
 pub const USERS_FILE: &str = "users.toml";
+/// The operators of the admin API.
+pub const OPERATORS_FILE: &str = "operators.toml";
 /// The file with operations that the next start applies before it serves anybody.
 pub const REPLAY_FILE: &str = "replay.json";
 
@@ -38,7 +40,7 @@ const INVENTORY: &[(&str, Role)] = &[
     (bodies::DIRECTORY, Role::Store),
     (restore::RESTORED, Role::Store),
     (USERS_FILE, Role::Copied),
-    ("operators.toml", Role::Copied),
+    (OPERATORS_FILE, Role::Copied),
     (REPLAY_FILE, Role::Copied),
     (LOCK, Role::Derived),
     ("index", Role::Derived),
