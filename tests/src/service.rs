@@ -352,6 +352,20 @@ impl Service {
         wait::until("an empty transmission queue", START, || (self.depth("GATE1") == 0).then_some(()));
     }
 
+    /// Makes the store allocate its bounded buffers, so that a later growth in memory means a leak: the 8 MiB cache of bodies,
+    /// and those that sled allocates at its first write to the index and to the history.
+    pub fn warm_up_store(&self) {
+        let mut app = crate::linked::app(self);
+        for _ in 0..600 {
+            app.put_one("DEV.QUEUE.3", "", "x".repeat(16 << 10)).unwrap();
+        }
+        app.put_one("WARM%DEV99999", "GATE1", "for the history").unwrap();
+        app.disconnect().unwrap();
+        for metric in ["mqe_sled_flushes_total", "mqe_sled_entries", "mqe_history_events"] {
+            wait::until(metric, Duration::from_secs(60), || (self.metric(metric) > 0.0).then_some(()));
+        }
+    }
+
     /// Resident memory in KiB.
     pub fn resident_kib(&mut self) -> u64 {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.process().id())).unwrap();

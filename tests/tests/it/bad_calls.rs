@@ -414,17 +414,9 @@ fn bad_calls_harm_nobody_else() {
             }
         });
     };
+    service.warm_up_store();
     // What the first conversations allocate once is not a leak.
     all(CONVERSATIONS / 6);
-    // Nor are the store's 8 MiB cache of bodies, and the buffers that sled allocates at its first write.
-    let mut filler = Mq::connect(&options).unwrap();
-    for _ in 0..600 {
-        filler.put_one("DEV.QUEUE.3", "", "x".repeat(16 << 10)).unwrap();
-    }
-    filler.disconnect().unwrap();
-    wait::until("a flush to sled", PATIENCE, || {
-        (service.metric("mqe_sled_flushes_total") > 0.0).then_some(())
-    });
     let before = service.resident_kib();
     let stop = AtomicBool::new(false);
     let rounds = thread::scope(|scope| {

@@ -148,6 +148,7 @@ fn bad_connections_end_and_nobody_else_notices() {
     // Both ways were used once before memory is measured.
     app.put_one("ORDERS%DEV00001", "GATE1", "first").unwrap();
     device.pull(1);
+    service.warm_up_store();
     let before = service.resident_kib();
 
     let good_device = device.start_pull(&["--max", &GOOD_MESSAGES.to_string(), "--wait", "60"]);
