@@ -438,7 +438,10 @@ fn bad_calls_harm_nobody_else() {
         answers.into_inner(),
         finished.into_inner()
     );
-    assert!(after <= before + MORE_KIB_MAX, "{before} KiB before, {after} KiB after");
+    // The allocator keeps freed pages for about a minute. A leak would stay.
+    wait::until("memory to fall", Duration::from_secs(180), || {
+        (service.resident_kib() <= before + MORE_KIB_MAX).then_some(())
+    });
     let log = service.log();
     assert!(!log.contains("panicked"), "{log}");
 }
