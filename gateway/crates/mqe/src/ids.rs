@@ -91,6 +91,64 @@ impl fmt::Debug for DeviceName {
     }
 }
 
+/// What a device calls itself: a [`DeviceName`] that may also contain `-` and `:`, as serial numbers, MAC addresses and UUIDs do.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct DeviceId([u8; 48]);
+
+/// A text is not a valid device id.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("a device name has 1 to 48 of the characters A-Z a-z 0-9 . _ % - :")]
+#[non_exhaustive]
+pub struct InvalidDeviceId;
+
+impl DeviceId {
+    /// Parses an id. The error does not repeat the text, which may be a misplaced token.
+    pub fn new(text: &str) -> Result<Self, InvalidDeviceId> {
+        let is_valid = |byte| matches!(byte, b'-' | b':') || (byte != b'/' && mq_wire::is_name_byte(byte));
+        if !(1..=48).contains(&text.len()) || !text.bytes().all(is_valid) {
+            return Err(InvalidDeviceId);
+        }
+        let mut padded = [b' '; 48];
+        padded[..text.len()].copy_from_slice(text.as_bytes());
+        Ok(Self(padded))
+    }
+
+    /// Returns the device's name in MQ, which has `_` for each `-` and `:`. The gateway admits one id for each name.
+    pub fn name(&self) -> DeviceName {
+        DeviceName(self.0.map(|byte| if matches!(byte, b'-' | b':') { b'_' } else { byte }))
+    }
+
+    /// Returns the id as text.
+    pub fn as_str(&self) -> &str {
+        std::str::from_utf8(self.0.trim_ascii_end()).unwrap_or_default()
+    }
+}
+
+impl From<DeviceName> for DeviceId {
+    fn from(name: DeviceName) -> Self {
+        Self(name.0)
+    }
+}
+
+impl FromStr for DeviceId {
+    type Err = InvalidDeviceId;
+    fn from_str(text: &str) -> Result<Self, InvalidDeviceId> {
+        Self::new(text)
+    }
+}
+
+impl fmt::Display for DeviceId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.as_str())
+    }
+}
+
+impl fmt::Debug for DeviceId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(self.as_str(), f)
+    }
+}
+
 /// Identifies a store. A restored or copied store gets a new identity (exactly-once.md#general-rules).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct StoreIdentity(pub [u8; 16]);

@@ -38,8 +38,8 @@ mod wire;
 use std::time::Instant;
 
 pub use ids::{
-    ConnId, DeviceName, Incarnation, InvalidDeviceName, RequestId, Sequence, SessionId, StoreIdentity, Uid,
-    digest,
+    ConnId, DeviceId, DeviceName, Incarnation, InvalidDeviceId, InvalidDeviceName, RequestId, Sequence,
+    SessionId, StoreIdentity, Uid, digest,
 };
 pub use message::DeviceMessage;
 pub use wire::{DecodeError, DecodeErrorKind};
