@@ -9,14 +9,15 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("store", &["store-types"]),
     ("mq-channel", &["mq-wire"]),
     ("mqsc", &["mq-wire"]),
-    ("mqe-exits", &["mq-wire"]),
-    ("mqe-tls", &[]),
-    ("mq-client", &["mq-channel", "mq-wire", "mqe-tls"]),
+    ("user-input", &[]),
+    ("mqe-exits", &["mq-wire", "user-input"]),
+    ("mqe-tls", &["user-input"]),
+    ("mq-client", &["mq-channel", "mq-wire", "mqe-tls", "user-input"]),
     // Only the batch and key types of the store.
     ("mqe", &["mq-wire", "store", "store-types"]),
     ("qmgr", &["mq-wire", "mqsc", "store"]),
     ("mqe-device", &["mq-wire", "mqe", "mqe-tls"]),
-    ("device-sim", &["mq-client", "mq-wire", "mqe", "mqe-device", "mqe-tls"]),
+    ("device-sim", &["mq-client", "mq-wire", "mqe", "mqe-device", "mqe-tls", "user-input"]),
     ("mqe-fuzz", &["mq-channel", "mq-wire", "mqe", "mqsc", "store"]),
     // The demo runs a fleet of simulated devices.
     (
@@ -32,6 +33,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "mqsc",
             "qmgr",
             "store",
+            "user-input",
         ],
     ),
 ];

@@ -1,18 +1,15 @@
 //! Reads a client channel definition table (CCDT) in IBM MQ's JSON format.
 
 use std::collections::BTreeSet;
-use std::fs::File;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use mq_wire::QMgrName;
 use mq_wire::tls::{CipherSpec, PeerName};
 use serde::Deserialize;
 use serde_json::Value;
+use user_input::Kind;
 
 use crate::options::{ConnectOptions, DEFAULT_PORT};
-
-const FILE_BYTES_MAX: u64 = 16 << 20;
 
 /// Attributes that change where or how securely a client connects, and that this client does not implement.
 const UNSUPPORTED: [&str; 5] = [
@@ -97,10 +94,9 @@ struct Security {
 /// Returns the addresses for a queue manager in the order of the file. There is at least one. The name can be blank if
 /// the table has only one queue manager.
 pub fn read_ccdt(path: &Path, qmgr: QMgrName) -> Result<Vec<CcdtEntry>, CcdtError> {
-    let mut bytes = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
-    read.map_err(|error| format!("cannot read the file: {error}"))
-        .and_then(|_| parse(&bytes, qmgr))
+    user_input::read_bytes(path, Kind::CCDT)
+        .map_err(|error| format!("cannot read the file: {error}"))
+        .and_then(|bytes| parse(&bytes, qmgr))
         .map_err(|problem| CcdtError { path: path.to_owned(), problem })
 }
 
@@ -108,8 +104,14 @@ fn parse(bytes: &[u8], qmgr: QMgrName) -> Result<Vec<CcdtEntry>, String> {
     if bytes.starts_with(b"AMQR") {
         return Err("binary tables are not supported; use the JSON format".to_owned());
     }
-    let table: Table = serde_json::from_slice(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes))
-        .map_err(|error| format!("not a JSON table: {error}"))?;
+    let text = user_input::decode(bytes, Kind::CCDT).map_err(|error| error.to_string())?;
+    // The message for a value of the wrong type would quote it, and the file may be another one, with a secret.
+    let table: Table = serde_json::from_str(&text).map_err(|error| match error.is_data() {
+        true => {
+            format!("not a JSON table: expected an object with a \"channel\" list at line {}", error.line())
+        }
+        false => format!("not a JSON table: {error}"),
+    })?;
     let mut entries = Vec::new();
     let owner = |channel: &Value| {
         channel["clientConnection"]["queueManager"].as_str().unwrap_or_default().trim().to_owned()

@@ -58,7 +58,7 @@ impl ConnectOptions {
         }
     }
 
-    /// Parses `CHANNEL/TCP/host(port)`, the format of MQSERVER. The default port is 1414.
+    /// Parses `CHANNEL/TCP/host(port)`, the format of MQSERVER. `host:port` is accepted too. The default port is 1414.
     pub fn parse(text: &str) -> Result<Self, ParseError> {
         let form = || ParseError::Form { text: text.to_owned() };
         let mut parts = text.trim().splitn(3, '/');
@@ -73,18 +73,27 @@ impl ConnectOptions {
         if !transport.eq_ignore_ascii_case("TCP") {
             return Err(ParseError::Transport { transport: transport.to_owned() });
         }
-        let (host, port) = match address.split_once('(') {
-            None => (address, DEFAULT_PORT),
-            Some((host, rest)) => {
-                let digits = rest.strip_suffix(')').ok_or_else(form)?;
-                let port = digits.parse().ok().filter(|port| *port != 0);
-                (host, port.ok_or_else(|| ParseError::Port { port: digits.to_owned() })?)
+        let (host, port) = user_input::value::host_and_port(address)
+            .filter(|(host, _)| !host.is_empty())
+            .ok_or_else(form)?;
+        let port = port.map_or(Ok(DEFAULT_PORT), |digits| {
+            let port = digits.parse().ok().filter(|port| *port != 0);
+            port.ok_or_else(|| ParseError::Port { port: digits.to_owned() })
+        })?;
+        Ok(Self::new(channel, host, port))
+    }
+
+    /// Parses addresses separated by commas. An address without a channel uses the previous one, as in CONNAME.
+    pub fn parse_list(text: &str) -> Result<Vec<Self>, ParseError> {
+        let mut channel = None;
+        let parse = |part: &'_ str| match (part.rsplit_once('/'), &channel) {
+            (None, Some(channel)) => Self::parse(&format!("{channel}/{}", part.trim())),
+            (start, _) => {
+                channel = start.map(|(start, _)| start.to_owned());
+                Self::parse(part)
             }
         };
-        if host.is_empty() || host.contains([')', ' ']) {
-            return Err(form());
-        }
-        Ok(Self::new(channel, host, port))
+        text.trim().trim_matches(['\'', '"']).split(',').map(parse).collect()
     }
 }
 
@@ -107,7 +116,7 @@ pub enum ParseError {
         transport: String,
     },
     /// The port is not a valid number.
-    #[error("invalid port {port:?}: expected a number from 1 to 65535 between the parentheses")]
+    #[error("invalid port {port:?}: expected a number from 1 to 65535")]
     Port {
         /// The port that was given.
         port: String,

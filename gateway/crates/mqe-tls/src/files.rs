@@ -1,8 +1,6 @@
 //! Reads certificates, keys and revocation lists from PEM, DER and PKCS#12 files.
 
 use std::collections::HashSet;
-use std::fs::File;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -11,13 +9,12 @@ use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::sign::CertifiedKey;
+use user_input::Kind;
 use x509_parser::prelude::{CertificateRevocationList, FromDer, X509Error};
 
 use crate::certificate::{self, Revocable};
 use crate::error::FileError;
 
-/// Large enough for a revocation list with a million entries.
-const FILE_BYTES_MAX: u64 = 64 << 20;
 /// Leaves room for framing in a handshake message of 64 KiB.
 const CHAIN_BYTES_MAX: usize = 60 << 10;
 /// The magic numbers of JKS and JCEKS key stores.
@@ -58,10 +55,11 @@ impl Files {
 
     pub(crate) fn read(&self) -> Result<Contents, FileError> {
         let read = |path: &Option<PathBuf>| path.as_deref().map(Content::read).transpose();
+        let password = |path| user_input::first_line(path).map_err(|error| unreadable(path, &error));
         Ok(Contents {
             cert: read(&self.cert)?,
             key: read(&self.key)?,
-            password: read(&self.password)?,
+            password: self.password.as_deref().map(password).transpose()?,
             ca: read(&self.ca)?,
             crl: read(&self.crl)?,
         })
@@ -73,7 +71,7 @@ impl Files {
 pub(crate) struct Contents {
     cert: Option<Content>,
     key: Option<Content>,
-    password: Option<Content>,
+    password: Option<String>,
     ca: Option<Content>,
     crl: Option<Content>,
 }
@@ -89,8 +87,7 @@ pub(crate) struct Material {
 
 impl Contents {
     pub(crate) fn parse(&self) -> Result<Material, FileError> {
-        let password = self.password.as_ref().map(|file| String::from_utf8_lossy(&file.bytes));
-        let password = password.as_deref().and_then(|text| text.lines().next()).unwrap_or_default();
+        let password = self.password.as_deref().unwrap_or_default();
         let identity = match (&self.cert, &self.key) {
             (Some(cert), key) => Some(identity(cert, key.as_ref().unwrap_or(cert), password)?),
             (None, Some(key)) => return Err(key.invalid("a key was given without its certificate")),
@@ -109,6 +106,10 @@ impl Contents {
             self.crl.as_ref().map(|crl| crl.revocations(&authorities)).transpose()?.unwrap_or_default();
         Ok(Material { identity, authorities, roots, crls, revoked })
     }
+}
+
+fn unreadable(path: &Path, error: &user_input::ReadError) -> FileError {
+    FileError::invalid(path, format!("cannot read the file: {error}"))
 }
 
 fn identity(cert: &Content, key: &Content, password: &str) -> Result<Arc<CertifiedKey>, FileError> {
@@ -143,15 +144,22 @@ struct Content {
 
 impl Content {
     fn read(path: &Path) -> Result<Self, FileError> {
-        let mut bytes = Vec::new();
-        File::open(path)
-            .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
-            .map_err(|error| FileError::invalid(path, format!("cannot read the file: {error}")))?;
-        let content = Self { path: path.to_owned(), bytes };
-        if content.bytes.len() as u64 > FILE_BYTES_MAX {
-            return Err(content.invalid("the file is larger than 64 MiB"));
+        let mut bytes =
+            user_input::read_bytes(path, Kind::CERTIFICATES).map_err(|error| unreadable(path, &error))?;
+        // DER, PKCS#12 and other binary formats stay as they are.
+        match user_input::decode(&bytes, Kind::CERTIFICATES) {
+            Ok(text) if text.contains("-----BEGIN ") => {
+                // Pasting into a document or YAML indents the lines.
+                bytes = text.lines().flat_map(|line| [line.trim(), "\n"]).collect::<String>().into_bytes();
+            }
+            Err(error)
+                if matches!(bytes[..], [0xFF, 0xFE, ..] | [0xFE, 0xFF, ..] | [0, 0, 0xFE, 0xFF, ..]) =>
+            {
+                return Err(unreadable(path, &error));
+            }
+            _ => {}
         }
-        Ok(content)
+        Ok(Self { path: path.to_owned(), bytes })
     }
 
     fn invalid(&self, problem: impl ToString) -> FileError {
@@ -173,8 +181,7 @@ impl Content {
 
     /// The library's error is not passed on, because it may quote a line of a key.
     fn pem_sections<T: PemObject>(&self) -> Result<Vec<T>, FileError> {
-        let text = self.bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&self.bytes);
-        let sections: Result<_, _> = T::pem_slice_iter(text).collect();
+        let sections: Result<_, _> = T::pem_slice_iter(&self.bytes).collect();
         sections.map_err(|_| self.invalid("a PEM section is damaged or incomplete"))
     }
 

@@ -1,0 +1,16 @@
+//! Reads what users supply: text files, standard input, device lists and typed values.
+//!
+//! All text goes through [`decode`] or [`Lines`], which accept byte order marks, UTF-16, any line ending and Ctrl-Z, and
+//! enforce the size limit of a [`Kind`]. Errors never quote the input, because it may be a secret.
+
+#[cfg(feature = "clap")]
+pub mod args;
+mod lines;
+pub mod list;
+mod output;
+mod text;
+pub mod value;
+
+pub use lines::{Lines, stdin_lines};
+pub use output::{Capped, escape, escape_lines, is_keyword_like};
+pub use text::{Kind, ReadError, decode, first_line, read, read_bytes, read_or_stdin};

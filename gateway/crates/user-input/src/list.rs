@@ -1,0 +1,369 @@
+//! Reads a list of devices and their tokens: `NAME TOKEN` lines, or CSV as spreadsheets and inventories export it.
+//!
+//! A header row chooses the columns. Without one, a row is a name and an optional token, and anything else is ambiguous.
+//! Errors give line numbers and never quote a cell, because any cell may be a token.
+
+use std::collections::HashMap;
+use std::fmt::Display;
+
+use crate::Capped;
+
+const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
+/// The rows among which the header is sought.
+const TITLE_ROWS_MAX: usize = 30;
+const DEVICES_MAX: usize = 2_000_000;
+/// Bounds the memory for a file that is not a list.
+const LINE_BYTES_MAX: usize = 64 << 10;
+/// A last row, which an unclosed quotation mark would swallow. Decoded text has no zero byte.
+const END: &str = "\0";
+
+/// Headings in lowercase, without punctuation.
+const NAME_HEADINGS: &str = "name names device devices devicename devicenames deviceid deviceids id clientid \
+    gerät geräte gerätename geräteid appareil dispositivo nom nombre nome naam";
+/// These name the device only if no other column does.
+const OTHER_NAME_HEADINGS: &str = "serial serialnumber hostname";
+const TOKEN_HEADINGS: &str = "tokens secret password";
+const TOTALS: &str = "total totals sum count summe gesamt";
+const ADD_HEADER: &str = "add a header row that calls the columns `name` and, if there is one, `token`";
+
+/// A row of the list. It has no `Debug`, because of the token.
+#[expect(missing_debug_implementations, reason = "holds a secret")]
+pub struct Entry {
+    /// The line on which the row starts.
+    pub line: usize,
+    /// The device.
+    pub name: String,
+    /// Its token, if the row has one.
+    pub token: Option<String>,
+}
+
+/// The rows of a list.
+#[expect(missing_debug_implementations, reason = "holds secrets")]
+pub struct List {
+    /// The devices, in the order of the file.
+    pub entries: Vec<Entry>,
+    /// Says how the header row was understood, if there is one.
+    pub note: Option<String>,
+}
+
+struct Row {
+    line: usize,
+    cells: Vec<String>,
+}
+
+struct Header {
+    row: Row,
+    separator: char,
+    name: usize,
+    token: Option<usize>,
+}
+
+/// Parses decoded text. `file` is the name for errors; `is_name` validates a device name, and `check_token` a token.
+pub fn parse(
+    file: impl Display,
+    text: &str,
+    is_name: impl Fn(&str) -> bool,
+    check_token: impl Fn(&str) -> Result<(), String>,
+) -> Result<List, Capped> {
+    let at = |line: usize, problem: &str| format!("{file}:{line}: {problem}");
+    let fail = |(line, problem): (usize, String)| Capped::from_iter([at(line, &problem)]);
+    let (text, declared) = without_comments(text).map_err(fail)?;
+    let header = find_header(&text, declared, &is_name).map_err(fail)?;
+    let separator =
+        header.as_ref().map(|header| header.separator).or(declared).unwrap_or_else(|| guess(&text));
+    let (mut entries, mut problems, mut seen) = (Vec::new(), Capped::default(), HashMap::new());
+    let (mut last_line, mut has_ended) = (0, false);
+    for row in rows(&text, separator).filter(|row| header.as_ref().is_none_or(|of| row.line > of.row.line)) {
+        let line = row.line;
+        has_ended = row.cells == [END];
+        if has_ended || header.as_ref().is_some_and(|header| header.row.cells == row.cells) {
+            continue;
+        }
+        last_line = line;
+        let cells = match &header {
+            Some(header) => header.cells_of(&row),
+            None => cells_without_header(&row, separator),
+        };
+        let entry = cells.and_then(|(name, token)| {
+            if !is_name(name) {
+                return Err(format!("not a valid device name; if this is a title or heading, {ADD_HEADER}"));
+            }
+            token.map(&check_token).transpose().map_err(|problem| match header {
+                Some(_) => problem,
+                None => format!("{problem}; if the second column is not a token, {ADD_HEADER}"),
+            })?;
+            match *seen.entry(name.to_owned()).or_insert(line) {
+                first if first < line => Err(format!("the device is listed twice, first on line {first}")),
+                _ => Ok(Entry { line, name: name.to_owned(), token: token.map(str::to_owned) }),
+            }
+        });
+        match entry {
+            Ok(entry) => entries.push(entry),
+            Err(problem) => problems.push(at(line, &problem)),
+        }
+        if seen.len() > DEVICES_MAX {
+            return Err(fail((line, format!("a list can have at most {DEVICES_MAX} devices"))));
+        }
+    }
+    if !has_ended {
+        problems.push(at(last_line.max(1), "a quotation mark is not closed"));
+    }
+    if let Some((line, problem)) = stray_label(&entries, header.is_some()) {
+        problems.push(at(line, &problem));
+    }
+    if problems.count() == 0 && entries.is_empty() {
+        problems.push(format!("{file} contains no device names"));
+    }
+    let note = header.map(|Header { row, name, token, .. }| {
+        let tokens = token.map_or("no token column".to_owned(), |at| format!("tokens in column {}", at + 1));
+        format!("{file}: skipped the header on line {}: names in column {}, {tokens}", row.line, name + 1)
+    });
+    if problems.count() > 0 { Err(problems) } else { Ok(List { entries, note }) }
+}
+
+/// Blanks the comment lines and Excel's `sep=` line, whose separator is returned, and appends [`END`].
+fn without_comments(text: &str) -> Result<(String, Option<char>), (usize, String)> {
+    let (mut kept, mut declared) = (String::with_capacity(text.len() + 2), None);
+    for (number, line) in (1..).zip(text.lines()) {
+        let start = line.trim_start().trim_start_matches('"');
+        // `#` alone heads a column of row numbers.
+        let is_comment =
+            line.trim_start().strip_prefix('#').is_some_and(|rest| !rest.starts_with(SEPARATORS));
+        if line.len() > LINE_BYTES_MAX {
+            return Err((number, format!("the line is longer than {LINE_BYTES_MAX} bytes")));
+        } else if let Some(rest) = start.strip_prefix("sep=").filter(|_| number == 1) {
+            declared = rest.chars().next().filter(char::is_ascii);
+        } else if !is_comment {
+            kept.push_str(line);
+        }
+        kept.push('\n');
+    }
+    Ok((kept + END, declared))
+}
+
+/// Returns the rows that are not empty, without trailing empty cells.
+fn rows(text: &str, separator: char) -> impl Iterator<Item = Row> {
+    let mut reader = csv::ReaderBuilder::new();
+    let reader =
+        reader.delimiter(separator as u8).has_headers(false).flexible(true).from_reader(text.as_bytes());
+    // Reading valid UTF-8 from memory cannot fail.
+    reader.into_records().map_while(Result::ok).filter_map(move |record| {
+        let position = record.position()?;
+        let blank_lines =
+            text.bytes().skip(position.byte() as usize).take_while(|byte| *byte == b'\n').count();
+        let cells = record.iter().map(unquote).filter(|cell| separator != ' ' || !cell.is_empty());
+        let mut cells: Vec<String> = cells.map(str::to_owned).collect();
+        cells.truncate(cells.iter().rposition(|cell| !cell.is_empty())? + 1);
+        Some(Row { line: position.line() as usize + blank_lines, cells })
+    })
+}
+
+/// Trims a cell, and removes the quotes that CSV does not: those after a blank, single ones, and Excel's `="007"`.
+fn unquote(cell: &str) -> &str {
+    let cell = cell.trim();
+    let inside = |(open, close)| cell.strip_prefix(open)?.strip_suffix(close);
+    [("\"", '"'), ("'", '\''), ("=\"", '"')].into_iter().find_map(inside).unwrap_or(cell)
+}
+
+/// Returns the first separator that directly follows a name.
+fn guess(text: &str) -> char {
+    let after_name = |line: &str| {
+        let line = line.trim_start_matches(' ');
+        let rest = &line[line.find(|c| c == ' ' || SEPARATORS.contains(&c))?..];
+        rest.trim_start_matches(' ').chars().next().filter(|c| SEPARATORS.contains(c))
+    };
+    text.lines().find_map(after_name).unwrap_or(',')
+}
+
+fn is_one_of(words: &str, cell: &str) -> bool {
+    let heading = heading(cell);
+    words.split(' ').any(|word| word == heading)
+}
+
+fn heading(cell: &str) -> String {
+    cell.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase).collect()
+}
+
+fn has_digit(cell: &str) -> bool {
+    cell.bytes().any(|byte| byte.is_ascii_digit())
+}
+
+impl Row {
+    fn columns(&self, is_meant: impl Fn(&str) -> bool) -> Vec<usize> {
+        (0..self.cells.len()).filter(|at| is_meant(&self.cells[*at])).collect()
+    }
+
+    fn name_columns(&self) -> Vec<usize> {
+        let columns = self.columns(|cell| is_one_of(NAME_HEADINGS, cell));
+        if columns.is_empty() { self.columns(|cell| is_one_of(OTHER_NAME_HEADINGS, cell)) } else { columns }
+    }
+
+    fn token_columns(&self) -> Vec<usize> {
+        self.columns(|cell| heading(cell).ends_with("token") || is_one_of(TOKEN_HEADINGS, cell))
+    }
+
+    fn cell(&self, column: usize) -> Option<&str> {
+        self.cells.get(column).map(String::as_str).filter(|cell| !cell.is_empty())
+    }
+}
+
+/// Finds the header: of the first rows that have a heading for names, the one with the most columns.
+fn find_header(
+    text: &str,
+    declared: Option<char>,
+    is_name: impl Fn(&str) -> bool,
+) -> Result<Option<Header>, (usize, String)> {
+    let separators =
+        declared.map_or_else(|| [' ', '|', '\t', ';', ','].to_vec(), |separator| vec![separator]);
+    let candidates = separators.into_iter().flat_map(|separator| {
+        let is_header = move |row: &Row| {
+            // Blanks also separate the words of a title.
+            let is_plausible = separator != ' ' || (row.cells.len() == 2 && row.token_columns().len() == 1);
+            is_plausible && !has_digit(&row.cells[0]) && !row.name_columns().is_empty()
+        };
+        rows(text, separator).take(TITLE_ROWS_MAX).filter(is_header).map(move |row| (row, separator))
+    });
+    let best = candidates.max_by_key(|(row, _)| (row.cells.len(), std::cmp::Reverse(row.line)));
+    let Some((row, separator)) = best else { return Ok(None) };
+    let (mut names, tokens) = (row.name_columns(), row.token_columns());
+    let first = rows(text, separator).find(|other| other.line > row.line);
+    if let Some(first) = first.filter(|_| names.len() > 1) {
+        // Row numbers and descriptions are not device names.
+        let is_device = |cell: &str| is_name(cell) && cell.parse::<u64>().is_err();
+        let likely: Vec<_> =
+            names.iter().copied().filter(|at| first.cell(*at).is_some_and(is_device)).collect();
+        if likely.len() == 1 {
+            names = likely;
+        }
+    }
+    for (columns, what) in [(&names, "device name"), (&tokens, "token")] {
+        if let [one, other, ..] = columns[..] {
+            let (one, other) = (one + 1, other + 1);
+            return Err((
+                row.line,
+                format!("columns {one} and {other} could both be the {what}; rename one"),
+            ));
+        }
+    }
+    let is_data = |title: &Row| {
+        let is_device =
+            |cell| is_name(cell) && (row.cells.len() == 1 || (has_digit(cell) && title.cells.len() > 1));
+        title.cell(names[0]).is_some_and(is_device)
+    };
+    if let Some(title) = rows(text, separator).take_while(|title| title.line < row.line).find(is_data) {
+        let problem =
+            format!("this could be a device or a title, because the header is on line {}", row.line);
+        return Err((title.line, problem + "; remove it or move it below the header"));
+    }
+    Ok(Some(Header { separator, name: names[0], token: tokens.first().copied(), row }))
+}
+
+impl Header {
+    fn cells_of<'a>(&self, row: &'a Row) -> Result<(&'a str, Option<&'a str>), String> {
+        if row.cells.len() > self.row.cells.len() {
+            return Err("the row has more columns than the header".to_owned());
+        }
+        let name = row.cell(self.name).ok_or("the row has no device name")?;
+        Ok((name, self.token.and_then(|column| row.cell(column))))
+    }
+}
+
+fn cells_without_header(row: &Row, separator: char) -> Result<(&str, Option<&str>), String> {
+    let cells: Vec<&str> = match &row.cells[..] {
+        [line] => line.split([' ', '\t', ',']).filter(|word| !word.is_empty()).map(unquote).collect(),
+        // Several tabs may align the tokens.
+        cells => {
+            cells.iter().map(String::as_str).filter(|cell| separator != '\t' || !cell.is_empty()).collect()
+        }
+    };
+    match cells[..] {
+        [name] => Ok((name, None)),
+        [_, token] if row.cells.len() > 1 && is_phrase(token) => {
+            Err(format!("the second column looks like a place or description, not a token; {ADD_HEADER}"))
+        }
+        [name, token] => Ok((name, Some(token))),
+        _ => Err(format!(
+            "expected NAME or NAME TOKEN; to read a file with titles or other columns, {ADD_HEADER}"
+        )),
+    }
+}
+
+/// Whether a cell is made of words, at least one of them capitalised, as no generated token is.
+fn is_phrase(cell: &str) -> bool {
+    let is_word =
+        |part: &str| part.chars().all(char::is_alphabetic) && !part.chars().skip(1).any(char::is_uppercase);
+    let mut parts = cell.split(['-', '_', '.', '/', ' ', '@']);
+    parts.clone().all(|part| is_word(part) || part.len() <= 4)
+        && parts.any(|part| part.len() > 3 && part.starts_with(char::is_uppercase) && is_word(part))
+}
+
+/// Finds an unknown heading in the first row or a total in the last, either of which would become a device.
+fn stray_label(entries: &[Entry], has_header: bool) -> Option<(usize, String)> {
+    let [first, .., last] = entries else { return None };
+    let is_label = |entry: &Entry| entry.token.is_none() && !has_digit(&entry.name);
+    if is_label(last) && is_one_of(TOTALS, &last.name) {
+        return Some((last.line, "this looks like a total, not a device; remove the row".to_owned()));
+    }
+    let is_heading = !has_header
+        && is_label(first)
+        && first.name.starts_with(char::is_uppercase)
+        && first.name.contains(char::is_lowercase)
+        && entries[1..].iter().all(|entry| has_digit(&entry.name));
+    is_heading
+        .then(|| (first.line, "this could be a heading or a device; put the heading `name` first".to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(text: &str) -> Result<String, String> {
+        let is_name = |name: &str| !name.is_empty() && name.chars().all(char::is_alphanumeric);
+        let check = |token: &str| if token.len() < 4 { Err("too short".to_owned()) } else { Ok(()) };
+        let list = parse("f", text, is_name, check).map_err(|problems| problems.to_string())?;
+        let show = |entry: Entry| format!("{}={} ", entry.name, entry.token.unwrap_or_default());
+        Ok(list.entries.into_iter().map(show).collect())
+    }
+
+    #[test]
+    fn every_layout_gives_the_same_devices() {
+        for text in [
+            "A1 tok1\n\n# comment\n  B2\n",
+            "A1,tok1\nB2,\n",
+            "A1\t\ttok1\nB2",
+            "A1 ; tok1;;\n;;\nB2;;",
+            "\"A1\" \"tok1\"\n\"B2\"",
+            "NAME   TOKEN\nA1     tok1\nB2",
+            "sep=|\nToken|Device ID\ntok1|A1\n|B2",
+            "#TYPE Thing\n\"Name\",\"Token\"\n\"A1\",\"tok1\"\n\"B2\",\"\"",
+            "Devices\nExported 2031-01-05;;\n;;\nPlace;Name;Token\n\"Mill; east\nwing\";A1;tok1\n;;\nYard;B2;",
+            "#,ID,Name,Access token,Note\n1,7,A1,tok1,\n#,ID,Name,Access token,Note\n2,8,B2,,new",
+        ] {
+            assert_eq!(read(text).as_deref(), Ok("A1=tok1 B2= "), "{text}");
+        }
+        assert_eq!(read("A1 t;k|\"n\n").as_deref(), Ok("A1=t;k|\"n "));
+        assert_eq!(read("Device,Place\nA1,Harbour\n").as_deref(), Ok("A1= "));
+    }
+
+    #[test]
+    fn an_ambiguous_list_is_refused_by_line_without_its_cells() {
+        for (text, expected) in [
+            ("A1,Harbour-East\nB2,Harbour-West", "f:1: the second column looks like a place"),
+            ("A1,,s3cret", "f:1: expected NAME or NAME TOKEN"),
+            ("Our pumps today\nA1", "f:1: expected NAME or NAME TOKEN"),
+            ("Pump\nA1\nB2", "f:1: this could be a heading"),
+            ("A1\nName\nB2", "f:1: this could be a device or a title"),
+            ("Device,Name\nA1,s3cret", "f:1: columns 1 and 2 could both be the device name"),
+            ("Name,Old token,New token\nA1,s3cret,s3cret", "f:1: columns 2 and 3 could both be the token"),
+            ("Name,Note\nA1,\"s3cret\nB2,x", "f:2: a quotation mark is not closed"),
+            ("Name,Token\n\n\nA1,x,s3cret", "f:4: the row has more columns"),
+            ("Name,Token\n,s3cret", "f:2: the row has no device name"),
+            ("Name,Count\nA1,1\nTotal,1", "f:3: this looks like a total"),
+            ("s3cret\n# x\ns3cret", "f:3: the device is listed twice, first on line 1"),
+            ("Name\n", "f contains no device names"),
+        ] {
+            let error = read(text).unwrap_err();
+            assert!(error.starts_with(expected) && !error.contains("s3cret"), "{text}: {error}");
+        }
+    }
+}

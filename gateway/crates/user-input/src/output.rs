@@ -1,0 +1,111 @@
+//! Prints foreign text and long lists of errors safely.
+
+use std::borrow::Cow;
+use std::fmt::{self, Write};
+
+/// Errors that are shown; the rest are counted.
+const SHOWN_MAX: usize = 40;
+/// Characters that are shown of each.
+const CHARACTERS_MAX: usize = 1_000;
+
+/// Escapes the characters that could control a terminal, start a line or reorder text. The escapes are those of JSON, so a
+/// line of JSON keeps its value.
+pub fn escape(text: &str) -> Cow<'_, str> {
+    escape_except(text, &[])
+}
+
+/// Like [`escape`], but keeps line feeds and tabs.
+pub fn escape_lines(text: &str) -> Cow<'_, str> {
+    escape_except(text, &['\n', '\t'])
+}
+
+fn escape_except<'a>(text: &'a str, kept: &[char]) -> Cow<'a, str> {
+    let is_unsafe = |c: char| {
+        (c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}'))
+            && !kept.contains(&c)
+    };
+    if !text.contains(is_unsafe) {
+        return text.into();
+    }
+    let mut escaped = String::with_capacity(text.len() + 8);
+    for character in text.chars() {
+        match character {
+            _ if !is_unsafe(character) => escaped.push(character),
+            '\n' | '\r' | '\t' => escaped.extend(character.escape_default()),
+            _ => _ = write!(escaped, "\\u{:04x}", u32::from(character)),
+        }
+    }
+    escaped.into()
+}
+
+/// Returns whether an unknown word may be a mistyped keyword. Errors quote no other words, which could be a password or token
+/// from a file that was given by mistake.
+pub fn is_keyword_like(word: &str) -> bool {
+    word.len() <= 12 && word.bytes().all(|byte| byte.is_ascii_alphabetic())
+}
+
+/// The first few dozen of any number of errors. It displays one per line, then the number of the rest.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Capped {
+    shown: Vec<String>,
+    count: usize,
+}
+
+impl Capped {
+    /// Adds an error.
+    pub fn push(&mut self, error: impl fmt::Display) {
+        self.count += 1;
+        if self.shown.len() < SHOWN_MAX {
+            let mut line = error.to_string();
+            if let Some((end, _)) = line.char_indices().nth(CHARACTERS_MAX) {
+                line.replace_range(end.., "...");
+            }
+            self.shown.push(escape(&line).into_owned());
+        }
+    }
+
+    /// Returns the number of errors, including those that are not shown.
+    pub fn count(&self) -> usize {
+        self.count
+    }
+
+    /// Returns the lines to print.
+    pub fn lines(&self) -> impl Iterator<Item = String> {
+        let rest = self.count - self.shown.len();
+        self.shown.iter().cloned().chain((rest > 0).then(|| format!("and {rest} more")))
+    }
+}
+
+impl<T: fmt::Display> FromIterator<T> for Capped {
+    fn from_iter<I: IntoIterator<Item = T>>(errors: I) -> Self {
+        let mut capped = Self::default();
+        errors.into_iter().for_each(|error| capped.push(error));
+        capped
+    }
+}
+
+impl fmt::Display for Capped {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.lines().collect::<Vec<_>>().join("\n"))
+    }
+}
+
+impl std::error::Error for Capped {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn control_characters_are_escaped() {
+        assert_eq!(escape("é\x1b[1m\n\u{9b}\u{202e}"), r"é\u001b[1m\n\u009b\u202e");
+        assert_eq!(escape_lines("a\tb\r\n"), "a\tb\\r\n");
+    }
+
+    #[test]
+    fn errors_are_capped_in_number_and_length() {
+        let errors: Capped = std::iter::repeat_n("x".repeat(5_000), 100).collect();
+        let lines: Vec<_> = errors.lines().collect();
+        assert_eq!((lines.len(), lines[0].len(), &*lines[40]), (41, 1_003, "and 60 more"));
+    }
+}
