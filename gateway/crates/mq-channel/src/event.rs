@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use mq_wire::{Ccsid, ChannelName, Chars, QMgrName};
 
+use crate::error::ConnectionError;
 use crate::request::Request;
 
 /// Names a call between [`Event::Call`] and its reply; never used twice on a connection.
@@ -40,6 +41,66 @@ pub enum Event {
     Ended,
 }
 
+/// An [`Event`], or one of those that only occur with [`ServerConnection::with_jms`](crate::ServerConnection::with_jms).
+#[expect(clippy::large_enum_variant, reason = "moved once or twice; a box would be one allocation a call")]
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum ServerEvent {
+    /// Any event but a call.
+    Basic(Event),
+    /// Like [`Event::Call`]. A conversation may have one get open for each handle, beside one other call.
+    Call {
+        /// The conversation that it belongs to.
+        conversation: u32,
+        /// To be given back with the reply.
+        call: CallId,
+        /// What is asked.
+        request: Request,
+        /// What [`Request`] cannot express.
+        details: CallDetails,
+    },
+    /// If this get still waits, answer it with 2107 now. Otherwise its usual reply follows.
+    CancelGet {
+        /// The get.
+        call: CallId,
+    },
+    /// A conversation asks to end the waiting gets of a connection with 2107. The client is told that this is done as soon as
+    /// the output is sent.
+    Interrupt {
+        /// The conversation that asks.
+        conversation: u32,
+        /// The target, as its MQCONN reply named it.
+        connection_id: [u8; 24],
+    },
+    /// Like [`Event::ConversationEnded`], because the conversation violated the protocol. The others on the socket continue.
+    ConversationFailed {
+        /// Which.
+        conversation: u32,
+        /// Why.
+        error: ConnectionError,
+    },
+}
+
+impl From<Event> for ServerEvent {
+    fn from(event: Event) -> Self {
+        Self::Basic(event)
+    }
+}
+
+/// The parts of a call that [`Request`] has no field for.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct CallDetails {
+    /// Of an open: the message selector.
+    pub selector: Option<String>,
+    /// Of a put: milliseconds before the message may be delivered.
+    pub delay_ms: u32,
+    /// Of a listener's get. Serve at most one get of a conversation's round, and answer the others with 2107.
+    pub listener_round: Option<u64>,
+    /// Of a get for the client's buffer: if the next message is persistent, leave it and answer 2033.
+    pub read_ahead: bool,
+}
+
 /// What a client says about itself when it asks for a channel.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChannelRequest {
@@ -64,7 +125,7 @@ pub struct ChannelTerms {
     pub conversations: u32,
     /// DISCINT: seconds without a call after which a conversation is ended, 0 for never.
     pub idle_s: u32,
-    /// A password may be checked, and the socket has no TLS: clients must send it in clear, which they do up to FAP 12.
+    /// A password may be checked, so clients must send it without MQ's own unpublished protection. They do so up to FAP 12.
     pub passwords_in_clear: bool,
     /// Character set of everything that is sent; none: that of the configuration.
     pub ccsid: Option<Ccsid>,

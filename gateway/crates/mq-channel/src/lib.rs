@@ -11,8 +11,8 @@
 //! ```
 //!
 //! The server end speaks two shapes of the protocol: A, one conversation in TSH segments up to FAP 12, and B,
-//! several conversations on a socket in TSHM segments from FAP 13 on, served independently; both read by MQGET. The
-//! client end speaks A.
+//! several independent conversations on a socket in TSHM segments. Both read by MQGET. With
+//! [`ServerConnection::with_jms`], B also reads by REQUEST_MSGS. The client end speaks A.
 //! What a call *does* is not known here: requests are handed over and replies brought into the form that was asked.
 
 mod characters;
@@ -30,7 +30,7 @@ mod server;
 
 pub use client::{ClientConfig, ClientConnection, ClientEvent, ClientTerms, ReservedIds};
 pub use error::{ConnectionError, OwnerError, PeerError};
-pub use event::{CallId, ChannelRequest, ChannelTerms, Event};
+pub use event::{CallDetails, CallId, ChannelRequest, ChannelTerms, Event, ServerEvent};
 pub use reply::{AsyncPuts, OpenDefaults, PutObject, Reply};
 pub use request::{Connect, Password, Request};
 pub use segments::{SegmentLengthError, bypasses_client_exits, whole_segments};

@@ -97,6 +97,8 @@ pub(crate) struct Inbound {
     shared: bool,
     /// By conversation; 0 without sharing.
     joining: BTreeMap<u32, Joining>,
+    /// Segments so far.
+    pub(crate) segments: u64,
 }
 
 impl Inbound {
@@ -107,6 +109,7 @@ impl Inbound {
             call_bytes_max: CALL_OVERHEAD_BYTES,
             shared: false,
             joining: BTreeMap::new(),
+            segments: 0,
         }
     }
 
@@ -186,6 +189,7 @@ impl Inbound {
             if self.buffer.len() < length {
                 return Ok(None);
             }
+            self.segments += 1;
             let mut body = self.buffer.split_to(length);
             let _header = body.split_to(header.length());
             if !header.segment_type.is_call() {
@@ -351,7 +355,7 @@ impl Outbound {
     pub(crate) fn call(&mut self, to: Address, message: &Message) {
         let segment_type = message.segment_type;
         let (mut head, mut data) = (&message.head[..], &message.data[..]);
-        let room = self.segment_bytes_max - to.kind.header_length();
+        let room = self.body_bytes_max(to);
         let mut flags = ControlFlags1::FIRST;
         loop {
             let (now, later) = head.split_at(head.len().min(room));
@@ -365,7 +369,19 @@ impl Outbound {
         }
     }
 
-    fn segment(&mut self, to: Address, segment_type: SegmentType, flags: ControlFlags1, parts: &[&[u8]]) {
+    /// The most bytes of a segment after its header.
+    pub(crate) fn body_bytes_max(&self, to: Address) -> usize {
+        self.segment_bytes_max - to.kind.header_length()
+    }
+
+    /// Sends one segment whose body consists of these parts.
+    pub(crate) fn segment(
+        &mut self,
+        to: Address,
+        segment_type: SegmentType,
+        flags: ControlFlags1,
+        parts: &[&[u8]],
+    ) {
         let encoding = match self.coding.order {
             ByteOrder::Little => Encoding::LITTLE,
             ByteOrder::Big => Encoding::BIG,

@@ -15,8 +15,12 @@ use crate::server::ServerConfig;
 
 /// The level of shape A; from 13 on passwords are protected in a way that is not public.
 const PLAIN_FAP_LEVEL: u8 = 12;
-/// The least level of shape B: below it clients read by REQUEST_MSGS on shared sockets.
-const SHARED_FAP_LEVEL_MIN: u8 = 13;
+/// The lowest level at which clients can read by MQGET on a shared socket.
+const SYNC_GET_FAP_LEVEL_MIN: u8 = 13;
+/// The lowest level with shared sockets.
+const SHARED_FAP_LEVEL_MIN: u8 = 9;
+/// The product ids of IBM's JMS and Jakarta Messaging clients in normal mode.
+const JMS_PRODUCTS: [&[u8]; 2] = [b"MQJM", b"MQJJ"];
 /// The lowest level that names queue manager and heartbeat; IBM's client was seen to work down to it.
 const FAP_LEVEL_MIN: u8 = 4;
 
@@ -43,8 +47,10 @@ pub(crate) enum Shape {
         /// The highest level.
         fap_level: u8,
     },
-    /// B: several conversations, TSHM segments, MQGET.
+    /// B: several conversations, TSHM segments.
     Shared {
+        /// Whether gets use MQGET. Otherwise they use REQUEST_MSGS.
+        sync_get: bool,
         /// The highest level.
         fap_level: u8,
         /// The most conversations.
@@ -55,17 +61,24 @@ pub(crate) enum Shape {
 impl Shape {
     /// What is offered. The client's first segment tells what it can do; whether a password will come is not in it, so
     /// channel and queue manager alone decide about that.
-    pub(crate) fn offer(proposal: &InitialData, fap_level_max: u8, terms: &ChannelTerms) -> Self {
+    pub(crate) fn offer(proposal: &InitialData, fap_level_max: u8, terms: &ChannelTerms, jms: bool) -> Self {
         let plain = Self::Plain { fap_level: proposal.fap_level.min(fap_level_max).min(PLAIN_FAP_LEVEL) };
         let fap_level = proposal.fap_level.min(fap_level_max);
         let wanted = u32::try_from(proposal.conv_per_socket).unwrap_or_default();
         let conversations = wanted.min(terms.conversations).min(CONVERSATIONS_MAX);
-        let reads_by_get = proposal.cap_flags_3.contains(CapFlags3::MULTIPLEX_SYNCGET);
-        let alone = terms.passwords_in_clear || terms.exit_space.is_some();
-        if alone || conversations == 0 || fap_level < SHARED_FAP_LEVEL_MIN || !reads_by_get {
+        if terms.exit_space.is_some() || conversations == 0 {
             return plain;
         }
-        Self::Shared { fap_level, conversations }
+        let sync_get = proposal.cap_flags_3.contains(CapFlags3::MULTIPLEX_SYNCGET);
+        if sync_get && fap_level >= SYNC_GET_FAP_LEVEL_MIN && !terms.passwords_in_clear {
+            return Self::Shared { sync_get, fap_level, conversations };
+        }
+        // JMS loses most features without sharing. Other clients lose little, so they keep to plain MQGET.
+        let is_jms = JMS_PRODUCTS.iter().any(|product| proposal.product_id.trimmed().starts_with(product));
+        if jms && is_jms && plain.fap_level() >= SHARED_FAP_LEVEL_MIN {
+            return Self::Shared { sync_get: false, fap_level: plain.fap_level(), conversations };
+        }
+        plain
     }
 
     fn fap_level(self) -> u8 {
@@ -83,8 +96,8 @@ impl Shape {
 
     fn cap_flags_3(self) -> CapFlags3 {
         match self {
-            Self::Plain { .. } => CAP_3,
-            Self::Shared { .. } => SHARED_CAP_3,
+            Self::Shared { sync_get: true, .. } => SHARED_CAP_3,
+            _ => CAP_3,
         }
     }
 }
@@ -149,8 +162,9 @@ pub(crate) fn first_answer(
     proposal: &InitialData,
     config: &ServerConfig,
     terms: &ChannelTerms,
+    jms: bool,
 ) -> InitialData {
-    let shape = Shape::offer(proposal, config.fap_level_max, terms);
+    let shape = Shape::offer(proposal, config.fap_level_max, terms, jms);
     let cap_3 = shape.cap_flags_3();
     let mut answer = InitialData {
         fap_level: shape.fap_level(),
@@ -201,11 +215,12 @@ pub(crate) fn second_answer(
             return Err(refuse(what, ours, theirs));
         }
     }
-    // A socket that is shared all the same would be read by REQUEST_MSGS.
-    if conversations != 0 && again.fap_level < SHARED_FAP_LEVEL_MIN {
-        return Err(refuse("FAP level", SHARED_FAP_LEVEL_MIN, again.fap_level));
+    let sync_get = conversations != 0 && offer.cap_flags_3.contains(CapFlags3::MULTIPLEX_SYNCGET);
+    let fap_level_min = if sync_get { SYNC_GET_FAP_LEVEL_MIN } else { SHARED_FAP_LEVEL_MIN };
+    if conversations != 0 && again.fap_level < fap_level_min {
+        return Err(refuse("FAP level", fap_level_min, again.fap_level));
     }
-    if conversations != 0 && !again.cap_flags_3.contains(CapFlags3::MULTIPLEX_SYNCGET) {
+    if sync_get && !again.cap_flags_3.contains(CapFlags3::MULTIPLEX_SYNCGET) {
         return Err(refuse("MULTIPLEX_SYNCGET", 1_u8, 0_u8));
     }
     if again.cap_flags_2.contains(CapFlags2::SPIREQUEST) && !offer.cap_flags_2.contains(CapFlags2::SPIREQUEST)
@@ -216,7 +231,7 @@ pub(crate) fn second_answer(
     if again.channel_name != offer.channel_name {
         return Err(PeerError::OtherChannel.into());
     }
-    let cap_3 = if conversations == 0 { CAP_3 } else { SHARED_CAP_3 };
+    let cap_3 = if sync_get { SHARED_CAP_3 } else { CAP_3 };
     let mut answer = InitialData {
         heartbeat_interval: heartbeat(again.heartbeat_interval, offer.heartbeat_interval),
         conv_per_socket: i32::try_from(conversations).unwrap_or_default(),
@@ -377,7 +392,7 @@ mod tests {
             ..java()
         };
         let config = ServerConfig::new(mq_wire::QMgrName::BLANK, mq_wire::Chars::BLANK);
-        let offer = first_answer(&everything, &config, &ChannelTerms::default());
+        let offer = first_answer(&everything, &config, &ChannelTerms::default(), false);
         assert_eq!(
             (offer.cap_flags_1.bits(), offer.cap_flags_2.bits(), offer.cap_flags_3.bits()),
             (0x26, 0x40, 0x08)
@@ -393,7 +408,7 @@ mod tests {
     #[test]
     fn channel_and_first_segment_decide_about_the_shape() {
         let check = |proposal: InitialData, fap_level_max, terms: ChannelTerms, fap_level, conversations| {
-            let shape = Shape::offer(&proposal, fap_level_max, &terms);
+            let shape = Shape::offer(&proposal, fap_level_max, &terms, false);
             assert_eq!((shape.fap_level(), shape.conversations()), (fap_level, conversations), "{terms:?}");
             let gets = shape.cap_flags_3().contains(CapFlags3::MULTIPLEX_SYNCGET);
             assert_eq!(gets, conversations != 0);

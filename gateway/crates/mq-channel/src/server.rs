@@ -9,16 +9,18 @@
 //! ```
 //!
 //! The second initial data segment determines whether the socket is shared. `open` handles the open channel, and
-//! `conversation` a single conversation. Input that is invalid in the current state closes the connection with a STATUS.
+//! `conversation` a single conversation, whose REQUEST_MSGS go to `consumers`. Input that is invalid in the current state closes the connection with a STATUS.
 //! Clients never time out, so a deadline applies before MQCONN and after MQDISC.
 //!
 //! A connection's memory is bounded. Each conversation holds at most one call being reassembled (the negotiated MAXMSGL plus 8
 //! KiB), and the caller holds one call in progress or [`UNANSWERED_BYTES_MAX`] of puts. All conversations together hold at
 //! most [`HELD_BYTES_MAX`] of calls that wait behind asynchronous puts, the input of one push, and one segment.
 
+mod consumers;
 mod conversation;
 mod form;
 mod heartbeat;
+mod identity;
 mod open;
 mod state;
 mod unanswered;
@@ -32,9 +34,10 @@ use bytes::Bytes;
 use mq_wire::{Chars, Coding, ControlFlags1, QMgrName, SegmentType, StatusCode};
 
 use crate::error::{ConnectionError, OwnerError};
-use crate::event::{CallId, ChannelTerms, Event};
+use crate::event::{CallDetails, CallId, ChannelTerms, Event, ServerEvent};
 use crate::link::{Address, Inbound, Outbound};
 use crate::reply::Reply;
+use crate::request::Request;
 use crate::security;
 use crate::server::open::Goes;
 use crate::server::state::State;
@@ -100,7 +103,9 @@ struct Shared {
     config: Arc<ServerConfig>,
     inbound: Inbound,
     outbound: Outbound,
-    events: VecDeque<Event>,
+    events: VecDeque<ServerEvent>,
+    /// See [`ServerConnection::with_jms`].
+    jms: bool,
     calls: u64,
     /// Whether the socket is shared.
     shared: bool,
@@ -120,6 +125,7 @@ impl ServerConnection {
             inbound: Inbound::new(),
             outbound: Outbound::new(config.coding),
             events: VecDeque::new(),
+            jms: false,
             calls: 0,
             shared: false,
             has_exits: false,
@@ -129,6 +135,14 @@ impl ServerConnection {
             config,
         };
         Self { shared, state: State::Start }
+    }
+
+    /// Also serves what IBM's JMS client needs: listeners, read-ahead, selectors, delivery delay, interrupted gets, and shared
+    /// sockets with passwords. The owner must use [`Self::poll_server_event`] instead of [`Self::poll_event`].
+    #[must_use]
+    pub fn with_jms(mut self) -> Self {
+        self.shared.jms = true;
+        self
     }
 
     /// Whether everything is said: when all output is sent, close the socket.
@@ -185,7 +199,7 @@ impl ServerConnection {
         match state {
             State::Closed => Ok(()),
             State::Open(open) if open.is_over() => {
-                self.shared.events.push_back(Event::Ended);
+                self.shared.events.push_back(Event::Ended.into());
                 Ok(())
             }
             other => Err(ConnectionError::Closed(other.name())),
@@ -204,7 +218,7 @@ impl ServerConnection {
             Ok(Goes::On) => Ok(()),
             Ok(Goes::Ended) => {
                 self.close();
-                self.shared.events.push_back(Event::Ended);
+                self.shared.events.push_back(Event::Ended.into());
                 Ok(())
             }
             Err(error) => Err(self.fail(error)),
@@ -222,6 +236,17 @@ impl ServerConnection {
 
     /// The next event.
     pub fn poll_event(&mut self) -> Option<Event> {
+        std::iter::from_fn(|| self.poll_server_event()).find_map(|event| match event {
+            ServerEvent::Basic(event) => Some(event),
+            ServerEvent::Call { conversation, call, request, .. } => {
+                Some(Event::Call { conversation, call, request })
+            }
+            _ => None,
+        })
+    }
+
+    /// The next event, including those of [`Self::with_jms`].
+    pub fn poll_server_event(&mut self) -> Option<ServerEvent> {
         self.shared.events.pop_front()
     }
 
@@ -269,6 +294,11 @@ impl ServerConnection {
     pub fn close_with(&mut self, code: StatusCode) {
         self.shared.refuse(code);
         self.close();
+    }
+
+    /// The number of segments received so far.
+    pub fn segments_received(&self) -> u64 {
+        self.shared.inbound.segments
     }
 
     /// Bytes of the longest segment that the client takes.
@@ -335,8 +365,11 @@ impl ServerConnection {
 }
 
 impl Shared {
-    fn next_call(&mut self) -> u64 {
+    /// Hands a call to the owner.
+    fn call(&mut self, conversation: u32, request: Request, details: CallDetails) -> CallId {
         self.calls += 1;
-        self.calls
+        let call = CallId { conversation, number: self.calls };
+        self.events.push_back(ServerEvent::Call { conversation, call, request, details });
+        call
     }
 }

@@ -25,7 +25,10 @@ pub use connect::{ConnectBody, ConnectOptionsPart, Fcno};
 pub use get::{GetBody, GetReplyBody};
 pub use open::{Fopa, OpenBody};
 pub use put::{Put1Body, Put1ReplyBody, PutBody, PutReplyBody};
-pub use spi::{Lpoo, SpiBody, SpiCall, SpiCapability, SpiHeader, SpiOpen, SpiQuery, SpiReserve, SpiVerb};
+pub use spi::{
+    Lpoo, SpiBody, SpiCall, SpiCapability, SpiHeader, SpiNotify, SpiOpen, SpiPut, SpiQuery, SpiReserve,
+    SpiVerb,
+};
 pub use stat::{Mqsts, StatBody};
 
 /// What stands behind the API header of a call or a reply.

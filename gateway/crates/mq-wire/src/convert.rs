@@ -317,7 +317,14 @@ impl Walk<'_> {
                 self.describe(Described { format, encoding: to.encoding, ccsid: to.ccsid });
                 return Ok(());
             }
-            between.text(rest, &mut converted)?;
+            // A byte order mark belongs to the UTF-16 form, not to the text.
+            let mark = match from.encoding.byte_order() {
+                ByteOrder::Big => [0xFE, 0xFF],
+                ByteOrder::Little => [0xFF, 0xFE],
+            };
+            let leaves_utf_16 = from.ccsid.is_utf_16() && !to.ccsid.is_utf_16();
+            between
+                .text(rest.strip_prefix(&mark).filter(|_| leaves_utf_16).unwrap_or(rest), &mut converted)?;
         } else if is_command && from.ccsid == Ccsid::EMBEDDED {
             let between = Between::embedded(from, to, newline)?;
             pcf::message(rest, &Strings { between: &between, default: None }, &mut converted)?;

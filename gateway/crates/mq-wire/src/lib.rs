@@ -47,7 +47,8 @@ pub use body::Body;
 pub use call::{
     ApiHeader, AttributesBody, Call, CloseBody, ConnectBody, ConnectOptionsPart, Fcno, Fopa, GetBody,
     GetReplyBody, InquireBody, Lpoo, Mqsts, OpenBody, Put1Body, Put1ReplyBody, PutBody, PutReplyBody,
-    SpiBody, SpiCall, SpiCapability, SpiHeader, SpiOpen, SpiQuery, SpiReserve, SpiVerb, StatBody,
+    SpiBody, SpiCall, SpiCapability, SpiHeader, SpiNotify, SpiOpen, SpiPut, SpiQuery, SpiReserve, SpiVerb,
+    StatBody,
 };
 pub use ccsid::{
     Converter, EbcdicNewline, InvalidText, UnknownCcsid, decode_field, decode_text, encode_field,
@@ -79,8 +80,9 @@ pub use rfh2::{
     rfh2_of, without_properties,
 };
 pub use segment::{
-    CapFlags1, CapFlags2, CapFlags3, ConnAuth, ControlFlags1, ControlFlags2, ErrFlags1, ErrFlags2,
-    InitialData, LastBatch, Msh, Ping, Reset, Resync, SegmentHeader, SegmentKind, SegmentType, SocketAction,
+    AsyncMessage, CapFlags1, CapFlags2, CapFlags3, ConnAuth, ControlFlags1, ControlFlags2, ErrFlags1,
+    ErrFlags2, InitialData, LastBatch, MessageSelection, Msh, Notification, NotificationCode, Ping,
+    RequestFlags, RequestMessages, Reset, Resync, SegmentHeader, SegmentKind, SegmentType, SocketAction,
     SocketActionType, Status, StatusCode, UserIdData, encode_segment,
 };
 pub use tm::Mqtm;

@@ -4,6 +4,7 @@
 //! segments of one call is left to the channel.
 
 mod conn_auth;
+mod consume;
 mod initial_data;
 mod message;
 mod socket_action;
@@ -16,6 +17,9 @@ use bytes::BytesMut;
 use crate::codec::{ByteOrder, Ccsid, Coding, DecodeError, DecodeErrorKind, Encoding, Reader, Writer};
 
 pub use conn_auth::ConnAuth;
+pub use consume::{
+    AsyncMessage, MessageSelection, Notification, NotificationCode, RequestFlags, RequestMessages,
+};
 pub use initial_data::{CapFlags1, CapFlags2, CapFlags3, ErrFlags1, ErrFlags2, InitialData};
 pub use message::{LastBatch, Msh, Ping, Reset, Resync};
 pub use socket_action::{SocketAction, SocketActionType};

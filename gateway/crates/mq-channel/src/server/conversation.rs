@@ -10,26 +10,29 @@
 //! ```
 //!
 //! One call is open at a time, or several puts whose answers the client does not wait for (`Putting`, in the place of
-//! `Calling`). What it sends behind these is held until they are done and counted.
+//! `Calling`). What it sends behind these is held until they are done and counted. The gets of
+//! [`Consumers`] are open beside all of these.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use mq_wire::{
-    Body, Coding, CompCode, ConnAuth, ControlFlags1, GetOptions, Reason, SegmentType, UserIdData, field_text,
+    Body, CompCode, ControlFlags1, GetOptions, Notification, Reader, Reason, RequestMessages, SegmentHeader,
+    SegmentType,
 };
 
+use super::consumers::Consumers;
 use super::form::{self, Asked, Form};
 use super::heartbeat::Heartbeat;
+use super::identity::{Identity, is_identity};
 use super::unanswered::Unanswered;
 use super::{Shared, xa};
-use crate::characters::{decode_credential, password_ccsid};
 use crate::error::{ConnectionError, OwnerError, PeerError};
-use crate::event::{CallId, Event};
+use crate::event::{CallDetails, CallId, ServerEvent};
 use crate::link::{Address, Arrived, CALL_OVERHEAD_BYTES, Message};
 use crate::negotiate::Agreed;
 use crate::reply::{AsyncPuts, PutObject, Reply};
-use crate::request::{Password, Request};
+use crate::request::Request;
 
 /// What a conversation sees of its connection.
 pub(crate) struct Around<'a> {
@@ -51,6 +54,9 @@ pub(crate) struct Conversation {
     unit_failed: bool,
     /// By handle: objects open for output, for MQSTAT.
     objects: BTreeMap<i32, PutObject>,
+    /// All open handles.
+    handles: BTreeSet<i32>,
+    consumers: Consumers,
     /// Runs until MQCONN and after MQDISC.
     deadline: Option<Instant>,
 }
@@ -100,15 +106,6 @@ enum BackingOut {
     Disconnect,
 }
 
-/// What a client says about its user before MQCONN.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Identity {
-    user: String,
-    password: Option<Password>,
-    /// CONAUTH_INFO has come: it counts more than USERID.
-    authenticated: bool,
-}
-
 impl Conversation {
     /// A conversation that begins; until `deadline` it has to be connected.
     pub(crate) fn new(id: u32, identity: Identity, deadline: Instant) -> Self {
@@ -119,6 +116,8 @@ impl Conversation {
             puts: AsyncPuts::default(),
             unit_failed: false,
             objects: BTreeMap::new(),
+            handles: BTreeSet::new(),
+            consumers: Consumers::new(id),
             deadline: Some(deadline),
         }
     }
@@ -166,6 +165,9 @@ impl Conversation {
     ) -> Result<(), ConnectionError> {
         let segment_type = arrived.header.segment_type;
         let is_call = segment_type.is_call() && !segment_type.is_reply();
+        let consumes = around.shared.jms
+            && around.agreed.is_shared()
+            && matches!(segment_type, SegmentType::REQUEST_MSGS | SegmentType::NOTIFICATION);
         match &mut self.state {
             State::Identifying(identity) if !is_call => {
                 if identity.handle(&arrived, around)? {
@@ -174,7 +176,7 @@ impl Conversation {
                 Ok(())
             }
             State::Identifying(_) | State::Connected { .. } if is_call => self.called(&arrived, around),
-            State::Putting(_) if is_call => {
+            State::Putting(_) if is_call || consumes => {
                 self.held.push_back(arrived);
                 if self.held.len() == 1 {
                     self.open_further_puts(around);
@@ -185,6 +187,15 @@ impl Conversation {
                 self.held.push_back(arrived);
                 Ok(())
             }
+            _ if consumes => self.consume(&arrived, around),
+            // The get that is to be interrupted may be this conversation's open call.
+            State::Calling(_) if segment_type == SegmentType::SPI => match self.read(&arrived, around)? {
+                Asked::Interrupt(target, reply) => {
+                    self.interrupt(target, &reply, &arrived, around);
+                    Ok(())
+                }
+                _ => Err(unexpected(segment_type, self.name())),
+            },
             State::Dead(reason) if is_call => {
                 let message = form::refused(segment_type, 0, *reason, around.shared.outbound.coding());
                 around.shared.outbound.call(Address::of(&arrived.header), &message);
@@ -214,6 +225,11 @@ impl Conversation {
         uid: &mut Identity,
         around: &mut Around<'_>,
     ) -> Result<(), ConnectionError> {
+        if self.consumers.owns(call) {
+            self.consumers.reply(call, reply, around);
+            self.touch(around.now);
+            return Ok(());
+        }
         match std::mem::replace(&mut self.state, State::Disconnected) {
             State::Calling(calling) if calling.call == call => self.replied(*calling, reply, around)?,
             State::Putting(mut puts) => {
@@ -244,9 +260,23 @@ impl Conversation {
         Ok(())
     }
 
-    /// Whether the client waits for the answer to what is open.
-    pub(crate) fn is_awaited(&self) -> bool {
-        !matches!(self.state, State::Putting(_))
+    /// Whether the client waits for the answer to a call.
+    pub(crate) fn is_awaited(&self, call: CallId) -> bool {
+        !matches!(self.state, State::Putting(_)) || self.consumers.owns(call)
+    }
+
+    /// Gives up after a protocol violation, and fails the calls for which the client waits.
+    pub(crate) fn fail(&mut self, violation: &SegmentHeader, shared: &mut Shared) {
+        let (reason, out) = (Reason::CONNECTION_BROKEN, shared.outbound.coding());
+        if let State::Calling(calling) = std::mem::replace(&mut self.state, State::Dead(reason)) {
+            shared.outbound.call(calling.to, &calling.form.failed(reason, out));
+        }
+        if violation.segment_type.is_call() && !violation.segment_type.is_reply() {
+            shared
+                .outbound
+                .call(Address::of(violation), &form::refused(violation.segment_type, 0, reason, out));
+        }
+        self.give_up(reason);
     }
 
     /// It was not connected in time, nothing was asked for the channel's disconnect interval, or the owner ends it.
@@ -254,7 +284,7 @@ impl Conversation {
     pub(crate) fn give_up(&mut self, reason: Reason) {
         self.state = State::Dead(reason);
         self.held.clear();
-        self.objects.clear();
+        self.forget_handles();
         self.deadline = None;
     }
 
@@ -280,7 +310,7 @@ impl Conversation {
     /// When it has been idle for so long.
     pub(crate) fn idle_at(&self, idle: Option<Duration>) -> Option<Instant> {
         match self.state {
-            State::Connected { since } => idle.map(|idle| since + idle),
+            State::Connected { since } if self.consumers.is_idle() => idle.map(|idle| since + idle),
             _ => None,
         }
     }
@@ -303,6 +333,52 @@ impl Conversation {
         }
     }
 
+    /// Handles a REQUEST_MSGS or NOTIFICATION.
+    fn consume(&mut self, arrived: &Arrived, around: &mut Around<'_>) -> Result<(), ConnectionError> {
+        let Arrived { header, body, .. } = arrived;
+        let reader = &mut Reader::new(body, header.coding());
+        let malformed = |error| PeerError::Decode { segment: header.segment_type, error };
+        let confirm =
+            header.control_flags_1.contains(ControlFlags1::CONFIRM_REQUEST).then(|| Address::of(header));
+        self.touch(around.now);
+        if header.segment_type == SegmentType::NOTIFICATION {
+            self.consumers.notified(Notification::decode(reader).map_err(malformed)?, confirm, around);
+            return Ok(());
+        }
+        let request = RequestMessages::decode(reader).map_err(malformed)?;
+        if self.handles.contains(&request.handle) {
+            self.consumers.request(request, confirm, around);
+        } else {
+            let reason = if let State::Dead(reason) = self.state { reason } else { Reason::HOBJ_ERROR };
+            self.consumers.refuse(&request, confirm, reason, around.shared);
+        }
+        Ok(())
+    }
+
+    fn interrupt(
+        &self,
+        connection_id: [u8; 24],
+        reply: &Message,
+        arrived: &Arrived,
+        around: &mut Around<'_>,
+    ) {
+        around.shared.events.push_back(ServerEvent::Interrupt { conversation: self.id, connection_id });
+        around.shared.outbound.call(Address::of(&arrived.header), reply);
+    }
+
+    /// Restarts the disconnect interval.
+    fn touch(&mut self, now: Instant) {
+        if let State::Connected { since } = &mut self.state {
+            *since = now;
+        }
+    }
+
+    fn forget_handles(&mut self) {
+        self.objects.clear();
+        self.handles.clear();
+        self.consumers.close_all();
+    }
+
     /// A call has come and none is open.
     fn called(&mut self, arrived: &Arrived, around: &mut Around<'_>) -> Result<(), ConnectionError> {
         let segment_type = arrived.header.segment_type;
@@ -315,10 +391,14 @@ impl Conversation {
             let state = if identity.is_some() { "before MQCONN" } else { "after MQCONN" };
             return Err(unexpected(segment_type, state));
         }
-        let (mut request, form) = match self.read(arrived, around)? {
+        let (mut request, mut form) = match self.read(arrived, around)? {
             Asked::Owner(request, form) => (request, form),
             Asked::Refused(form, reason) => {
                 self.refused(form, reason, Address::of(&arrived.header), around);
+                return Ok(());
+            }
+            Asked::Interrupt(target, reply) => {
+                self.interrupt(target, &reply, arrived, around);
                 return Ok(());
             }
             Asked::Answered(message) => {
@@ -329,9 +409,10 @@ impl Conversation {
                 return Ok(());
             }
         };
+        let details = form.take_details();
         if form.silent().is_some() {
             let mut puts = Unanswered::default();
-            puts.add(self.emit(request, around), form, arrived.body.len());
+            puts.add(around.shared.call(self.id, request, details), form, arrived.body.len());
             self.state = State::Putting(puts);
             self.open_further_puts(around);
             return Ok(());
@@ -358,7 +439,7 @@ impl Conversation {
         };
         let may_pipeline = !around.agreed.is_shared()
             && matches!(&request, Request::Get { gmo, .. } if !gmo.options.contains(GetOptions::WAIT));
-        let call = self.emit(request, around);
+        let call = around.shared.call(self.id, request, details);
         let to = Address::of(&arrived.header);
         self.state =
             State::Calling(Box::new(Calling { call, to, form, heartbeat, backing_out, may_pipeline }));
@@ -373,7 +454,7 @@ impl Conversation {
             && let Ok(Asked::Owner(request, form)) = self.read(next, around)
             && form.silent().is_some()
         {
-            let call = self.emit(request, around);
+            let call = around.shared.call(self.id, request, CallDetails::default());
             if let State::Putting(puts) = &mut self.state {
                 puts.add(call, form, next.body.len());
             }
@@ -390,7 +471,7 @@ impl Conversation {
             return form::cut(arrived, around.agreed, out).ok_or(too_long.into());
         }
         match Body::decode(&arrived.header, &arrived.body, around.agreed.fap_level) {
-            Ok(Body::Call(api, body)) => Ok(form::ask(arrived, api, body, around.agreed, out)?),
+            Ok(Body::Call(api, body)) => Ok(form::ask(arrived, api, body, around.agreed, around.shared)?),
             Ok(_) => Err(unexpected(segment_type, self.name())),
             Err(error) => match form::reason_of(&error) {
                 Some(reason) if segment_type == SegmentType::MQOPEN => {
@@ -422,7 +503,7 @@ impl Conversation {
         let Calling { to, form, backing_out, .. } = calling;
         let done = reply.outcome().0 != CompCode::FAILED;
         if backing_out == Some(BackingOut::BeforeDisconnect) && done {
-            let call = self.emit(Request::Disconnect, around);
+            let call = around.shared.call(self.id, Request::Disconnect, CallDetails::default());
             let backing_out = Some(BackingOut::Disconnect);
             self.state = State::Calling(Box::new(Calling {
                 call,
@@ -438,7 +519,7 @@ impl Conversation {
         if form.is_commit() || form.is_back() || form.is_disconnect() {
             self.unit_failed &= !done;
         }
-        self.remember(&form, &reply);
+        self.remember(&form, &reply, around);
         let message = self.message(form, backing_out.is_some(), reply, around)?;
         around.shared.outbound.call(to, &message);
         if is_over {
@@ -469,18 +550,22 @@ impl Conversation {
         form.answer(reply, out)
     }
 
-    /// Keeps the names of objects for MQSTAT, while they are open.
-    fn remember(&mut self, form: &Form, reply: &Reply) {
-        if let (Some(asked), Reply::Open { cc, handle, od, .. }) = (form.opens_for_output(), reply)
+    /// Tracks the open handles, and their objects' names for MQSTAT.
+    fn remember(&mut self, form: &Form, reply: &Reply, around: &mut Around<'_>) {
+        if let Reply::Open { cc, handle, od, .. } = reply
             && *cc != CompCode::FAILED
         {
-            self.objects.insert(*handle, PutObject::new(asked, Some(od)));
+            self.handles.insert(*handle);
+            self.objects
+                .extend(form.opens_for_output().map(|asked| (*handle, PutObject::new(asked, Some(od)))));
         }
         // A warning (2241, 2242) closes it as well.
         if let Some(handle) = form.closes()
             && reply.outcome().0 != CompCode::FAILED
         {
             self.objects.remove(&handle);
+            self.handles.remove(&handle);
+            self.consumers.close(handle, around);
         }
     }
 
@@ -494,76 +579,11 @@ impl Conversation {
         self.unit_failed |= in_unit && cc == CompCode::FAILED;
     }
 
-    fn emit(&self, request: Request, around: &mut Around<'_>) -> CallId {
-        let call = CallId { conversation: self.id, number: around.shared.next_call() };
-        around.shared.events.push_back(Event::Call { conversation: self.id, call, request });
-        call
-    }
-
     fn disconnected(&mut self, around: &Around<'_>) {
         self.state = State::Disconnected;
-        self.objects.clear();
+        self.forget_handles();
         self.deadline = Some(around.now + around.shared.config.handshake_timeout);
     }
-}
-
-impl Identity {
-    /// True if it is what the client says for all conversations of the socket.
-    fn handle(&mut self, arrived: &Arrived, around: &mut Around<'_>) -> Result<bool, ConnectionError> {
-        let segment = arrived.header.segment_type;
-        let body = Body::decode(&arrived.header, &arrived.body, around.agreed.fap_level)
-            .map_err(|error| PeerError::Decode { segment, error })?;
-        match body {
-            // No answer is sent.
-            Body::UserId(uid) => {
-                self.user_id(&uid);
-                Ok(true)
-            }
-            Body::ConnAuth(caut) => {
-                self.conn_auth(&caut, arrived.header.coding());
-                // Consent is a header without a body; whether the password is right is said in reply to MQCONN.
-                let to = Address::of(&arrived.header);
-                around.shared.outbound.control(to, SegmentType::STATUS, ControlFlags1::empty(), &[]);
-                Ok(false)
-            }
-            _ if segment == SegmentType::SECURITY => {
-                let data = crate::security::decode(arrived)?;
-                if around.shared.has_exits {
-                    around.shared.events.push_back(Event::Security(data));
-                } else {
-                    // Nobody here has anything to say to the client's exit.
-                    let to = Address::of(&arrived.header);
-                    around.shared.outbound.control(to, SegmentType::STATUS, ControlFlags1::empty(), &[]);
-                }
-                Ok(false)
-            }
-            _ => Err(unexpected(segment, "before MQCONN")),
-        }
-    }
-
-    fn user_id(&mut self, uid: &UserIdData) {
-        if self.authenticated {
-            return;
-        }
-        let user =
-            if uid.long_user_id.is_blank() { uid.user_id.trimmed() } else { uid.long_user_id.trimmed() };
-        self.user = field_text(user).into_owned();
-        // Compatibility mode: a short password in clear.
-        let password = field_text(uid.password.0.trimmed());
-        self.password = (!password.is_empty()).then(|| Password::new(password.as_bytes()));
-    }
-
-    fn conn_auth(&mut self, caut: &ConnAuth, coding: Coding) {
-        self.authenticated = true;
-        self.user = decode_credential(&caut.user_id, coding.ccsid).into_owned();
-        let password = decode_credential(caut.password_in_clear(), password_ccsid(coding.ccsid));
-        self.password = (!password.is_empty()).then(|| Password::new(password.as_bytes()));
-    }
-}
-
-/// What a client says about its user.
-fn is_identity(segment: SegmentType) -> bool {
-    matches!(segment, SegmentType::USERID | SegmentType::CONAUTH_INFO)
 }
 
 pub(crate) fn unexpected(segment: SegmentType, state: &'static str) -> ConnectionError {

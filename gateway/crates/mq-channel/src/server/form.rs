@@ -12,6 +12,7 @@ use mq_wire::{
     SpiHeader, SpiOpen, SpiQuery, StatBody,
 };
 
+use crate::event::CallDetails;
 use crate::link::Message;
 use crate::negotiate::Agreed;
 use crate::request::Request;
@@ -30,6 +31,8 @@ pub(crate) enum Asked {
     Refused(Form, Reason),
     /// For nobody but the machine: this is the answer.
     Answered(Message),
+    /// SPI NOTIFY: the connection whose waiting get is to end, and the answer.
+    Interrupt([u8; 24], Message),
 }
 
 /// How a call was asked.
@@ -41,6 +44,7 @@ pub(crate) struct Form {
     body: FormBody,
     /// Of a put that is not answered.
     silent: Option<Silent>,
+    details: CallDetails,
 }
 
 /// A put that the client does not wait for.
@@ -59,6 +63,11 @@ enum FormBody {
     SpiReserve {
         header: SpiHeader,
         wanted: u32,
+    },
+    SpiPut {
+        header: SpiHeader,
+        md: i32,
+        pmo: i32,
     },
     Put {
         md: i32,
@@ -87,6 +96,11 @@ enum FormBody {
 }
 
 impl Form {
+    /// Takes the parts of the call that its request cannot hold.
+    pub(crate) fn take_details(&mut self) -> CallDetails {
+        std::mem::take(&mut self.details)
+    }
+
     /// Whether it is MQCONN.
     pub(crate) fn is_connect(&self) -> bool {
         matches!(self.body, FormBody::Connect(_))

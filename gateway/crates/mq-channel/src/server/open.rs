@@ -12,10 +12,11 @@ use mq_wire::{
 };
 
 use super::Shared;
-use super::conversation::{Around, Conversation, Identity, unexpected};
+use super::conversation::{Around, Conversation, unexpected};
 use super::heartbeat::SocketHeartbeat;
+use super::identity::Identity;
 use crate::error::{ConnectionError, PeerError};
-use crate::event::{CallId, ChannelTerms, Event};
+use crate::event::{CallId, ChannelTerms, Event, ServerEvent};
 use crate::link::{Address, Arrived};
 use crate::negotiate::Agreed;
 use crate::reply::Reply;
@@ -100,18 +101,39 @@ impl Open {
                 return self.action(&arrived, now, shared);
             }
             SegmentType::STATUS => return self.status(&arrived),
-            _ => {
-                let id = arrived.header.conversation_id;
-                let Some(conversation) =
-                    self.conversations.get_mut(&id).filter(|_| kind != SegmentKind::Tshc)
-                else {
-                    return Err(PeerError::Conversation(id).into());
-                };
-                let mut around = Around { agreed: &self.agreed, now, shared };
-                conversation.handle(arrived, &mut self.uid, &mut around)
-            }
+            _ => self.converse(arrived, now, shared),
         }
         .map(|()| Goes::On)
+    }
+
+    /// Passes a segment to its conversation. With JMS, a violation ends only that conversation if others use the socket.
+    fn converse(
+        &mut self,
+        arrived: Arrived,
+        now: Instant,
+        shared: &mut Shared,
+    ) -> Result<(), ConnectionError> {
+        let header = arrived.header;
+        let id = header.conversation_id;
+        let isolates = shared.jms
+            && header.kind == SegmentKind::Tshm
+            && self.conversations.iter().any(|(other, found)| *other != id && found.is_alive());
+        let Some(conversation) = self.conversations.get_mut(&id).filter(|_| header.kind != SegmentKind::Tshc)
+        else {
+            // A listener's thread may still send after its conversation has ended.
+            return if isolates { Ok(()) } else { Err(PeerError::Conversation(id).into()) };
+        };
+        let mut around = Around { agreed: &self.agreed, now, shared };
+        match conversation.handle(arrived, &mut self.uid, &mut around) {
+            Err(error @ ConnectionError::Peer(_)) if isolates => {
+                if conversation.is_alive() {
+                    shared.events.push_back(ServerEvent::ConversationFailed { conversation: id, error });
+                }
+                conversation.fail(&header, shared);
+                Ok(())
+            }
+            outcome => outcome,
+        }
     }
 
     /// The owner answers a call.
@@ -130,7 +152,7 @@ impl Open {
 
     /// Whether the client waits for the answer to a call.
     pub(crate) fn is_awaited(&self, call: CallId) -> bool {
-        self.conversations.get(&call.conversation).is_none_or(Conversation::is_awaited)
+        self.conversations.get(&call.conversation).is_none_or(|found| found.is_awaited(call))
     }
 
     /// The queue manager stops. Says whether a status should follow: without sharing a client that was just answered
@@ -195,7 +217,7 @@ impl Open {
             return Ok(Goes::Ended);
         }
         let events = ended.into_iter().chain(given_up);
-        shared.events.extend(events.map(|conversation| Event::ConversationEnded { conversation }));
+        shared.events.extend(events.map(|conversation| Event::ConversationEnded { conversation }.into()));
         if !self.conversations.values().any(Conversation::is_alive) && !self.is_over() {
             return Err(ConnectionError::Idle);
         }
@@ -256,7 +278,7 @@ impl Open {
                     return Err(PeerError::Conversation(id).into());
                 }
                 shared.inbound.forget(id);
-                shared.events.push_back(Event::ConversationEnded { conversation: id });
+                shared.events.push_back(Event::ConversationEnded { conversation: id }.into());
                 if !self.conversations.is_empty() {
                     return Ok(Goes::On);
                 }

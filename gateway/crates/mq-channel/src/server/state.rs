@@ -85,7 +85,7 @@ impl State {
     /// The client has ended in order.
     pub(crate) fn ended(shared: &mut Shared) -> Self {
         shared.deadline = None;
-        shared.events.push_back(Event::Ended);
+        shared.events.push_back(Event::Ended.into());
         Self::Closed
     }
 
@@ -95,7 +95,7 @@ impl State {
             let coding = Coding { ccsid, ..shared.outbound.coding() };
             shared.outbound.set_coding(coding);
         }
-        let offer = negotiate::first_answer(proposal, &shared.config, &terms);
+        let offer = negotiate::first_answer(proposal, &shared.config, &terms, shared.jms);
         // The client changes over with its second initial data.
         shared.inbound.share(offer.conv_per_socket != 0);
         let body = negotiate::encode(&offer, shared.outbound.coding());
@@ -106,12 +106,15 @@ impl State {
     fn proposed(arrived: &Arrived, shared: &mut Shared) -> Result<Self, ConnectionError> {
         let proposal = initial_data(arrived)?;
         negotiate::check_initiator(&proposal)?;
-        shared.events.push_back(Event::ChannelRequested(ChannelRequest {
-            channel: proposal.channel_name,
-            qmgr_name: proposal.q_mgr_name,
-            product_id: proposal.product_id,
-            fap_level: proposal.fap_level,
-        }));
+        shared.events.push_back(
+            Event::ChannelRequested(ChannelRequest {
+                channel: proposal.channel_name,
+                qmgr_name: proposal.q_mgr_name,
+                product_id: proposal.product_id,
+                fap_level: proposal.fap_level,
+            })
+            .into(),
+        );
         Ok(Self::Deciding { proposal })
     }
 

@@ -1,5 +1,6 @@
 //! A shared socket: conversations that come and go and do not hold each other up, heartbeats, puts without answers.
 
+mod consumers;
 mod late;
 
 use std::sync::Arc;

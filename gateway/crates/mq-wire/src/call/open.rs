@@ -12,7 +12,7 @@ const TITLE: &str = "MQOPEN";
 pub struct OpenBody {
     /// What to open; the reply has the resolved names.
     pub od: Mqod,
-    /// Object and response records of a distribution list.
+    /// Object and response records of a distribution list, and the descriptor's strings.
     pub records: Bytes,
     /// How to open it.
     pub options: OpenOptions,
@@ -53,11 +53,17 @@ impl OpenBody {
     }
 }
 
-/// The object and response records behind an object descriptor.
+/// The object and response records behind an object descriptor, and the strings that directly follow it.
 pub(super) fn od_records(reader: &mut Reader<'_>, body: &Bytes, od: &Mqod) -> Result<Bytes, DecodeError> {
     let records = records_length(reader, Mqod::TITLE, od.recs_present, 96, od.object_rec_offset)?;
     let responses = records_length(reader, Mqod::TITLE, od.recs_present, 8, od.response_rec_offset)?;
-    take_slice(reader, body, Mqod::TITLE, "ObjectRecords", records.saturating_add(responses))
+    let mut length = records.saturating_add(responses);
+    for string in [od.object_string, od.selection_string] {
+        if string.offset as usize == Mqod::length(od.version).saturating_add(length) {
+            length += (string.length as usize).next_multiple_of(4);
+        }
+    }
+    take_slice(reader, body, Mqod::TITLE, "ObjectRecords", length)
 }
 
 sized_struct! {

@@ -1,7 +1,9 @@
 //! SPI, the verbs behind MQI calls: QUERY, OPEN and RESERVE. The other
-//! verbs are kept as bytes.
+//! verbs are kept as bytes, from which [`SpiPut`] and [`SpiNotify`] can be decoded.
 
+mod notify;
 mod open;
+mod put;
 mod query;
 mod reserve;
 
@@ -10,7 +12,9 @@ use bytes::Bytes;
 use super::take_slice;
 use crate::{Coding, DecodeError, DecodeErrorKind, Reader, Writer};
 
+pub use notify::SpiNotify;
 pub use open::{Lpoo, SpiOpen};
+pub use put::SpiPut;
 pub use query::{SpiCapability, SpiQuery};
 pub use reserve::SpiReserve;
 
@@ -26,7 +30,7 @@ constants! {
         SYNCPOINT = 5, "not known";
         RESERVE = 6, "reserve message identifiers";
         SUBSCRIBE = 7, "subscribe";
-        NOTIFY = 11, "not known";
+        NOTIFY = 11, "end a waiting get";
         OPEN = 12, "open a queue";
     }
 }

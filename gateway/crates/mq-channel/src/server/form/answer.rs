@@ -4,7 +4,7 @@ use bytes::{Bytes, BytesMut};
 use mq_wire::{
     ApiHeader, AttributesBody, Call, Coding, CompCode, Fopa, GetReplyBody, InquireBody, Mqgmo, Mqmd, Mqod,
     Mqpmo, Mqsts, MsgId, OpenBody, Put1ReplyBody, PutReplyBody, Reason, SegmentType, SpiBody, SpiCall,
-    SpiCapability, SpiHeader, SpiOpen, SpiQuery, SpiReserve, SpiVerb, StatBody, Writer,
+    SpiCapability, SpiHeader, SpiNotify, SpiOpen, SpiPut, SpiQuery, SpiReserve, SpiVerb, StatBody, Writer,
 };
 
 use super::{Form, FormBody};
@@ -34,6 +34,10 @@ impl Form {
             (FormBody::SpiOpen(header, open), Reply::Open { handle: opened, od, defaults, .. }) => {
                 handle = opened;
                 spi_open_reply(header, *open, *od, defaults)
+            }
+            (FormBody::SpiPut { header, md: md_version, pmo: pmo_version }, Reply::Put { md, pmo, .. }) => {
+                let PutReplyBody { md, pmo, .. } = put_reply(md, md_version, pmo, pmo_version, 0);
+                spi_reply(header, out, |writer| SpiPut::encode_reply(&md, &pmo, writer))
             }
             (FormBody::Put { md: md_version, pmo: pmo_version, data_length }, Reply::Put { md, pmo, .. }) => {
                 Call::PutReply(Box::new(put_reply(md, md_version, pmo, pmo_version, data_length)))
@@ -122,6 +126,18 @@ impl Form {
         let body = encode(&call, out);
         message_with(self.segment_type, CompCode::OK, Reason::NONE, self.handle, &body, Bytes::new(), out)
     }
+}
+
+/// The answer to SPI NOTIFY.
+pub(super) fn notified(header: SpiHeader, out: Coding) -> Message {
+    let body = encode(&spi_reply(header, out, SpiNotify::encode_reply), out);
+    message_with(SegmentType::SPI, CompCode::OK, Reason::NONE, 0, &body, Bytes::new(), out)
+}
+
+fn spi_reply(header: SpiHeader, out: Coding, write: impl FnOnce(&mut Writer<'_>)) -> Call {
+    let mut bytes = BytesMut::new();
+    write(&mut Writer::new(&mut bytes, out));
+    Call::Spi(Box::new(SpiBody { header, call: SpiCall::Opaque(bytes.freeze()) }))
 }
 
 /// A failure that is no more than an API header.

@@ -1,16 +1,20 @@
 //! A call as a request of the owner, and what its answer needs of it: one function a call.
 
+use bytes::Bytes;
 use mq_wire::{
-    ApiHeader, AttributesBody, Call, Coding, ConnectBody, GetBody, GetOptions, InquireBody, Mqod, Mqpmo,
-    OpenBody, Put1Body, PutBody, Reason, SegmentType, SpiBody, SpiCall, SpiReserve, StatBody,
+    ApiHeader, AttributesBody, Call, Ccsid, ConnectBody, GetBody, GetOptions, InquireBody, Mqod, Mqpmo,
+    OpenBody, Put1Body, PutBody, Reader, Reason, SegmentType, SpiBody, SpiCall, SpiHeader, SpiNotify, SpiPut,
+    SpiReserve, SpiVerb, StatBody, decode_text,
 };
 
-use super::{Asked, Form, FormBody, Silent, options, refused};
+use super::{Asked, Form, FormBody, Silent, answer, options, refused};
 use crate::characters;
 use crate::error::PeerError;
+use crate::event::CallDetails;
 use crate::link::Arrived;
 use crate::negotiate::Agreed;
 use crate::request::{Connect, Request};
+use crate::server::Shared;
 
 /// More attributes than there are; a count from outside must not become an allocation.
 const ATTRIBUTES_MAX: u32 = 32_768;
@@ -22,11 +26,12 @@ struct Read {
     silent: Option<Silent>,
     /// Why it is no call of the owner's.
     refusal: Option<Reason>,
+    details: CallDetails,
 }
 
 impl Read {
     fn of(request: Request, body: FormBody) -> Self {
-        Self { request, body, silent: None, refusal: None }
+        Self { request, body, silent: None, refusal: None, details: CallDetails::default() }
     }
 
     fn refused(self, refusal: Option<Reason>) -> Self {
@@ -36,6 +41,24 @@ impl Read {
     fn silent(self, silent: Option<Silent>) -> Self {
         Self { silent, ..self }
     }
+
+    /// Adds the selection string of an open. `from_od` returns the call's bytes from an offset that counts from the MQOD.
+    fn selecting(mut self, from_od: impl FnOnce(usize) -> Option<Bytes>) -> Self {
+        let Request::Open { od, .. } = &self.request else { return self };
+        let string = od.selection_string;
+        if od.version < 4 || string.length == 0 {
+            return self;
+        }
+        let bytes = from_od(string.offset as usize);
+        let text = bytes.as_ref().and_then(|bytes| {
+            let bytes = bytes.get(..string.length as usize)?;
+            let ccsid = Some(Ccsid(string.ccsid.cast_signed())).filter(|ccsid| ccsid.is_known());
+            decode_text(bytes, ccsid.unwrap_or(Ccsid::UTF_8))
+        });
+        self.details.selector = text.map(|text| text.trim_end_matches('\0').to_owned());
+        let unreadable = self.details.selector.is_none().then_some(Reason::SELECTION_STRING_ERROR);
+        Self { refusal: self.refusal.or(unreadable), ..self }
+    }
 }
 
 /// Reads a call.
@@ -44,13 +67,17 @@ pub(crate) fn ask(
     api: ApiHeader,
     call: Call,
     agreed: &Agreed,
-    out: Coding,
+    shared: &Shared,
 ) -> Result<Asked, PeerError> {
+    let out = shared.outbound.coding();
     let segment_type = arrived.header.segment_type;
     let handle = api.object_handle;
     let not_served = || refused(segment_type, handle, Reason::FUNCTION_NOT_SUPPORTED, out);
     let read = match call {
         Call::Connect(body) => connect(body),
+        Call::Open(body) if shared.jms => {
+            open(body).selecting(|offset| rest(&arrived.body, ApiHeader::LENGTH + offset))
+        }
         Call::Open(body) => open(body),
         Call::Close(body) => Read::of(Request::Close { handle, options: body.options }, FormBody::Close),
         Call::Put(body) => put(arrived, handle, *body, agreed),
@@ -59,11 +86,21 @@ pub(crate) fn ask(
         Call::Inquire(body) => inquire(handle, body),
         Call::Attributes(body) => set(arrived, handle, body),
         Call::Stat(body) => stat(body),
-        Call::Spi(body) => match spi(*body) {
+        Call::Spi(body) => match spi(arrived, handle, *body, agreed, shared.jms) {
             Spi::Owner(read) => *read,
             Spi::Machine(body) => {
-                let form = Form { segment_type, handle, name: "SPI QUERY", body, silent: None };
+                let form = Form {
+                    segment_type,
+                    handle,
+                    name: "SPI QUERY",
+                    body,
+                    silent: None,
+                    details: CallDetails::default(),
+                };
                 return Ok(Asked::Answered(form.capabilities(out)));
+            }
+            Spi::Notify(header, notify) => {
+                return Ok(Asked::Interrupt(notify.connection_id, answer::notified(header, out)));
             }
             Spi::NotServed => return Ok(Asked::Answered(not_served())),
         },
@@ -77,8 +114,8 @@ pub(crate) fn ask(
         Call::Opaque(_) if segment_type.name().is_some() => return Ok(Asked::Answered(not_served())),
         _ => return Err(PeerError::Unknown(segment_type)),
     };
-    let Read { request, body, silent, refusal } = read;
-    let form = Form { segment_type, handle, name: request.name(), body, silent };
+    let Read { request, body, silent, refusal, details } = read;
+    let form = Form { segment_type, handle, name: request.name(), body, silent, details };
     Ok(match refusal {
         Some(reason) => Asked::Refused(form, reason),
         None => Asked::Owner(request, form),
@@ -178,17 +215,35 @@ enum Spi {
     Owner(Box<Read>),
     /// QUERY.
     Machine(FormBody),
+    Notify(SpiHeader, SpiNotify),
     NotServed,
 }
 
-fn spi(body: SpiBody) -> Spi {
+fn spi(arrived: &Arrived, handle: i32, body: SpiBody, agreed: &Agreed, jms: bool) -> Spi {
+    let coding = arrived.header.coding();
     match body.call {
         SpiCall::Open(open) => {
             let refusal = no_list(&open.od);
             let request =
                 Request::Open { od: Box::new(open.od.clone()), options: options::of_spi_open(&open.lpoo) };
-            let form = FormBody::SpiOpen(body.header, open);
-            Spi::Owner(Box::new(Read::of(request, form).refused(refusal)))
+            let (strings, od_length) = (open.tail.clone(), Mqod::length(open.od.version));
+            let read = Read::of(request, FormBody::SpiOpen(body.header, open)).refused(refusal);
+            let from_od = |offset: usize| rest(&strings, offset.checked_sub(od_length)?);
+            Spi::Owner(Box::new(if jms { read.selecting(from_od) } else { read }))
+        }
+        SpiCall::Opaque(bytes) if jms && body.header.verb == SpiVerb::NOTIFY => {
+            let notify = SpiNotify::decode(&mut Reader::new(&bytes, coding));
+            notify.map_or(Spi::NotServed, |notify| Spi::Notify(body.header, notify))
+        }
+        SpiCall::Opaque(bytes) if jms && body.header.verb == SpiVerb::PUT => {
+            // The SPI's own options, such as deferred messages, are not implemented.
+            let Ok(SpiPut { md, pmo, options: 0, delay_ms, data }) = SpiPut::decode(&bytes, coding) else {
+                return Spi::NotServed;
+            };
+            let form = FormBody::SpiPut { header: body.header, md: md.version, pmo: pmo.version };
+            let mut read = put(arrived, handle, PutBody { md, pmo, records: Bytes::new(), data }, agreed);
+            (read.body, read.details.delay_ms) = (form, delay_ms);
+            Spi::Owner(Box::new(read))
         }
         SpiCall::Query(query) => Spi::Machine(FormBody::SpiQuery(body.header, query)),
         SpiCall::Reserve(SpiReserve::Request { id_length: 24, wanted }) => {
@@ -197,6 +252,10 @@ fn spi(body: SpiBody) -> Spi {
         }
         _ => Spi::NotServed,
     }
+}
+
+fn rest(bytes: &Bytes, offset: usize) -> Option<Bytes> {
+    (offset <= bytes.len()).then(|| bytes.slice(offset..))
 }
 
 /// Distribution lists are not served: a descriptor with records is not valid. Older versions have none.

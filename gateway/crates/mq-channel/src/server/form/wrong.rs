@@ -3,6 +3,7 @@
 use mq_wire::{ApiHeader, Coding, DecodeError, Mqgmo, Mqmd, Mqod, Mqpmo, Mqsts, Reader, Reason, SegmentType};
 
 use super::{Asked, Form, FormBody, Silent, refused};
+use crate::event::CallDetails;
 use crate::link::{Arrived, Message};
 use crate::negotiate::Agreed;
 
@@ -63,5 +64,8 @@ pub(crate) fn cut(arrived: &Arrived, agreed: &Agreed, out: Coding) -> Option<Ask
         _ => FormBody::Put { md, pmo, data_length: 0 },
     };
     let silent = Silent::of(agreed, options);
-    Some(Asked::Refused(Form { segment_type, handle, name, body, silent }, reason))
+    Some(Asked::Refused(
+        Form { segment_type, handle, name, body, silent, details: CallDetails::default() },
+        reason,
+    ))
 }

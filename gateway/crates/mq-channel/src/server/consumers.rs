@@ -1,0 +1,413 @@
+//! Asynchronous consumption: turns a conversation's REQUEST_MSGS into gets for the owner, and the replies into ASYNC_MESSAGE.
+//!
+//! Each handle has at most one request and one open get. Three rules keep messages from being lost in the client:
+//!
+//! - A client may repeat a request while a message is on its way, and silently drops a second one. Messages that it had not seen
+//!   when it asked therefore count against the request's credit.
+//! - All handles share one unit of work, so a commit for one message would also commit any other that is still buffered in the client.
+//!   The listeners of a conversation therefore take turns: their gets form a *round* of which the owner serves one, and after a
+//!   message under syncpoint the next round waits until that listener asks again.
+//! - For the same reason, read-ahead takes only non-persistent messages outside syncpoint.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use bytes::{Bytes, BytesMut};
+use mq_wire::{
+    AsyncMessage, ControlFlags1, GetOptions, MatchOptions, MessageSelection, Mqgmo, Mqmd, Notification,
+    NotificationCode, Persistence, Reason, RequestFlags, RequestMessages, SegmentType, Writer,
+};
+
+use super::Shared;
+use super::conversation::Around;
+use crate::event::{CallDetails, CallId, ServerEvent};
+use crate::link::Address;
+use crate::reply::Reply;
+use crate::request::Request;
+
+/// The most credit that is honoured, which bounds what a client that does not read can have in flight.
+const CREDIT_BYTES_MAX: u32 = 1 << 20;
+/// Clients accept ASYNC_MESSAGE only with this RequestId.
+const ASYNC_REQUEST_ID: u32 = 1;
+const BROWSE: GetOptions =
+    GetOptions::BROWSE_FIRST.union(GetOptions::BROWSE_NEXT).union(GetOptions::BROWSE_MSG_UNDER_CURSOR);
+
+/// The consumers of one conversation.
+#[derive(Debug, Default)]
+pub(super) struct Consumers {
+    conversation: u32,
+    by_handle: BTreeMap<i32, Consumer>,
+    /// Gets of closed handles whose replies are still to come.
+    abandoned: BTreeSet<CallId>,
+    /// The number of the last message sent.
+    global_index: u32,
+    listeners: Listeners,
+}
+
+/// The state that the listeners of a conversation share.
+#[derive(Debug, Default)]
+struct Listeners {
+    started: bool,
+    round: u64,
+    /// A get of this round was served or cancelled by the owner. The next round starts when all its gets have returned.
+    round_is_ending: bool,
+    /// The listener that is processing a message under syncpoint.
+    busy: Option<i32>,
+    /// The listener that comes last in the next round.
+    last_served: i32,
+    /// The answer to a stop, which must follow all messages that are on their way.
+    confirm: Option<(Address, Notification)>,
+}
+
+#[derive(Debug, Default)]
+struct Consumer {
+    selection: MessageSelection,
+    demand: Option<Demand>,
+    get: Option<OpenGet>,
+    index: u32,
+    /// The global index and cost of each message that the client may not have seen yet.
+    unseen: VecDeque<(u32, u32)>,
+}
+
+/// What is left of a request.
+#[derive(Debug, Clone, Copy)]
+struct Demand {
+    options: GetOptions,
+    wait_interval: i32,
+    buffer_length: u32,
+    credit: u32,
+    is_listener: bool,
+    /// The application already has a message, so further ones only fill the client's buffer.
+    is_ahead: bool,
+    /// Where CHECK_MSG goes when the request is complete.
+    confirm: Option<Address>,
+}
+
+#[derive(Debug)]
+struct OpenGet {
+    call: CallId,
+    demand: Demand,
+    selection_index: u16,
+    md_version: i32,
+    /// Its request was replaced or withdrawn, so only a message is still of interest.
+    is_cancelled: bool,
+}
+
+impl Consumers {
+    pub(super) fn new(conversation: u32) -> Self {
+        Self { conversation, ..Self::default() }
+    }
+
+    /// Returns whether a call is a get of a consumer.
+    pub(super) fn owns(&self, call: CallId) -> bool {
+        self.abandoned.contains(&call) || self.gets().any(|get| get.call == call)
+    }
+
+    /// Returns whether no get is open.
+    pub(super) fn is_idle(&self) -> bool {
+        self.gets().next().is_none()
+    }
+
+    /// Forgets a closed handle.
+    pub(super) fn close(&mut self, handle: i32, around: &mut Around<'_>) {
+        let Some(mut consumer) = self.by_handle.remove(&handle) else { return };
+        consumer.end_demand(handle, around.shared);
+        self.abandoned.extend(consumer.get.map(|get| get.call));
+        self.listeners.busy.take_if(|busy| *busy == handle);
+        self.advance(around);
+    }
+
+    /// Forgets all handles.
+    pub(super) fn close_all(&mut self) {
+        let consumers = std::mem::take(&mut self.by_handle);
+        self.abandoned.extend(consumers.into_values().filter_map(|consumer| Some(consumer.get?.call)));
+    }
+
+    /// Answers a request that cannot be served.
+    pub(super) fn refuse(
+        &mut self,
+        request: &RequestMessages,
+        confirm: Option<Address>,
+        reason: Reason,
+        shared: &mut Shared,
+    ) {
+        let known = self.by_handle.get(&request.handle).map(|consumer| &consumer.selection);
+        let selection = request.selection.as_ref().or(known).cloned().unwrap_or_default();
+        let head = AsyncMessage {
+            handle: request.handle,
+            index: 1,
+            selection_index: selection.index,
+            reason,
+            md: Mqmd { version: selection.md.version, ..Mqmd::default() },
+            ..AsyncMessage::default()
+        };
+        self.send(head, &[], shared);
+        complete(request.handle, confirm, shared);
+    }
+
+    /// Handles a REQUEST_MSGS for an open handle.
+    pub(super) fn request(
+        &mut self,
+        request: RequestMessages,
+        confirm: Option<Address>,
+        around: &mut Around<'_>,
+    ) {
+        let RequestMessages { handle, requested_bytes, mut options, flags, global_index, .. } = request;
+        let is_listener = !flags.contains(RequestFlags::GET);
+        if options.contains(GetOptions::BROWSE_FIRST | GetOptions::BROWSE_NEXT) {
+            // Together they mean that the first message is followed by the next ones. A new handle starts at the top anyway.
+            options.remove(if is_listener { GetOptions::BROWSE_FIRST } else { GetOptions::BROWSE_NEXT });
+        }
+        let consumer = self.by_handle.entry(handle).or_default();
+        consumer.withdraw(handle, around.shared);
+        if let Some(selection) = request.selection {
+            consumer.selection = selection;
+        }
+        // The indexes wrap around.
+        consumer.unseen.retain(|(index, _)| index.wrapping_sub(global_index).cast_signed() > 0);
+        let in_flight = consumer.unseen.iter().fold(0_u32, |sum, (_, cost)| sum.saturating_add(*cost));
+        let is_waiting = in_flight == 0
+            && (flags.intersects(RequestFlags::GET | RequestFlags::LISTENER_IDLE)
+                || options.contains(GetOptions::WAIT));
+        consumer.demand = Some(Demand {
+            options,
+            wait_interval: request.wait_interval,
+            buffer_length: request.max_msg_length.min(around.agreed.max_msg_length),
+            credit: requested_bytes.min(CREDIT_BYTES_MAX).saturating_sub(in_flight),
+            is_listener,
+            is_ahead: requested_bytes > 1 && !is_waiting && !options.intersects(BROWSE),
+            confirm,
+        });
+        self.listeners.busy.take_if(|busy| *busy == handle && in_flight == 0);
+        self.advance(around);
+    }
+
+    /// Handles a NOTIFICATION.
+    pub(super) fn notified(&mut self, note: Notification, confirm: Option<Address>, around: &mut Around<'_>) {
+        let mut withdraw = |wanted: &dyn Fn(i32) -> bool| {
+            for (handle, consumer) in &mut self.by_handle {
+                if wanted(*handle) && consumer.is_listener() {
+                    consumer.withdraw(*handle, around.shared);
+                }
+            }
+        };
+        let code = match note.code {
+            NotificationCode::CONN_STATE => {
+                self.listeners.started = note.value == Notification::STARTED;
+                if !self.listeners.started {
+                    // The client repeats its requests when it starts again.
+                    withdraw(&|_| true);
+                }
+                NotificationCode::CONN_STATE_REPLY
+            }
+            NotificationCode::Q_STATE => {
+                withdraw(&|handle| handle == note.handle);
+                NotificationCode::Q_STATE_REPLY
+            }
+            NotificationCode::TXN_ALLOWED if note.value == self.global_index => {
+                self.listeners.busy = None;
+                note.code
+            }
+            // Others, such as the end of a reconnection, are for information.
+            other => other,
+        };
+        if let Some(to) = confirm
+            && let Some((to, earlier)) = self.listeners.confirm.replace((to, Notification { code, ..note }))
+        {
+            notify(to, earlier, around.shared);
+        }
+        self.advance(around);
+    }
+
+    /// Handles the owner's reply to a get.
+    pub(super) fn reply(&mut self, call: CallId, reply: Reply, around: &mut Around<'_>) {
+        self.abandoned.remove(&call);
+        let found = self.by_handle.iter_mut().find_map(|(handle, consumer)| {
+            Some((*handle, consumer.get.take_if(|get| get.call == call)?, consumer))
+        });
+        let Some((handle, get, consumer)) = found else { return };
+        let (mut head, data) = answer(reply, &get);
+        let Demand { is_listener, is_ahead, options, .. } = get.demand;
+        let is_message = data.is_some();
+        let is_whole = is_message && head.reason != Reason::TRUNCATED_MSG_FAILED;
+        let lost_turn = is_listener && head.reason == Reason::XWAIT_CANCELED && !get.is_cancelled;
+        self.listeners.round_is_ending |= lost_turn || (is_listener && is_message);
+        let is_wanted = match head.reason {
+            _ if is_whole => true,
+            Reason::NO_MSG_AVAILABLE => false,
+            _ => !get.is_cancelled && !is_ahead && !lost_turn,
+        };
+        if is_wanted {
+            let data = data.unwrap_or_default();
+            let in_unit = is_whole
+                && (options.contains(GetOptions::SYNCPOINT)
+                    || options.contains(GetOptions::SYNCPOINT_IF_PERSISTENT)
+                        && head.md.persistence == Persistence::PERSISTENT);
+            if is_listener {
+                self.listeners.last_served = handle;
+                self.listeners.busy = in_unit.then_some(handle).or(self.listeners.busy);
+            }
+            let cost = (data.len() + Mqmd::length(head.md.version)) as u32;
+            consumer.sent(self.global_index.wrapping_add(1), cost, is_whole && !in_unit);
+            (head.handle, head.index) = (handle, consumer.index);
+            self.send(head, &data, around.shared);
+        } else if !get.is_cancelled && !lost_turn {
+            consumer.end_demand(handle, around.shared);
+        }
+        self.advance(around);
+    }
+
+    fn gets(&self) -> impl Iterator<Item = &OpenGet> {
+        self.by_handle.values().filter_map(|consumer| consumer.get.as_ref())
+    }
+
+    /// Completes the requests that are used up, and starts the gets that may start.
+    fn advance(&mut self, around: &mut Around<'_>) {
+        let is_listening = self.gets().any(|get| get.demand.is_listener);
+        let is_cancelling = self.gets().any(|get| get.is_cancelled && get.demand.is_listener);
+        let listeners = &mut self.listeners;
+        if let Some((to, note)) = listeners.confirm.take_if(|_| !is_cancelling) {
+            notify(to, note, around.shared);
+        }
+        if listeners.round_is_ending && !is_listening {
+            (listeners.round, listeners.round_is_ending) = (listeners.round + 1, false);
+        }
+        let may_listen = listeners.started && !listeners.round_is_ending && listeners.busy.is_none();
+        let mut waiting: Vec<_> =
+            self.by_handle.iter_mut().filter(|(_, found)| found.get.is_none()).collect();
+        let served = waiting.partition_point(|(handle, _)| **handle <= listeners.last_served);
+        waiting.rotate_left(served);
+        for (handle, consumer) in waiting {
+            let Some(demand) = consumer.demand else { continue };
+            let is_used_up =
+                demand.credit == 0 || (demand.is_ahead && demand.options.contains(GetOptions::SYNCPOINT));
+            if is_used_up {
+                consumer.end_demand(*handle, around.shared);
+            } else if may_listen || !demand.is_listener {
+                let details = CallDetails {
+                    listener_round: demand.is_listener.then_some(listeners.round),
+                    read_ahead: demand.is_ahead,
+                    ..CallDetails::default()
+                };
+                let request = demand.get(*handle, &consumer.selection);
+                let call = around.shared.call(self.conversation, request, details);
+                let (selection_index, md_version) = (consumer.selection.index, consumer.selection.md.version);
+                consumer.get =
+                    Some(OpenGet { call, demand, selection_index, md_version, is_cancelled: false });
+            } else {
+                complete(
+                    *handle,
+                    consumer.demand.as_mut().and_then(|kept| kept.confirm.take()),
+                    around.shared,
+                );
+            }
+        }
+    }
+
+    /// Sends a message in as many segments as it needs. Each is padded to a multiple of four bytes.
+    fn send(&mut self, mut head: AsyncMessage, mut data: &[u8], shared: &mut Shared) {
+        self.global_index = self.global_index.wrapping_add(1);
+        head.global_index = self.global_index;
+        let to = Address::conversation(self.conversation, ASYNC_REQUEST_ID);
+        let room = (shared.outbound.body_bytes_max(to) - AsyncMessage::HEAD_BYTES_MAX) & !3;
+        let mut flags = ControlFlags1::FIRST;
+        for number in 0_usize.. {
+            let part;
+            (part, data) = data.split_at(data.len().min(room));
+            flags.set(ControlFlags1::LAST, data.is_empty());
+            let mut bytes = BytesMut::with_capacity(AsyncMessage::HEAD_BYTES_MAX);
+            // Index 0 marks the first segment, so it must not come round again.
+            let index = u16::try_from(number).unwrap_or(u16::MAX);
+            head.encode(index, part.len() as u32, &mut Writer::new(&mut bytes, shared.outbound.coding()));
+            let padding = &[0; 3][..part.len().next_multiple_of(4) - part.len()];
+            shared.outbound.segment(to, SegmentType::ASYNC_MESSAGE, flags, &[&bytes, part, padding]);
+            if data.is_empty() {
+                break;
+            }
+            flags = ControlFlags1::empty();
+        }
+    }
+}
+
+impl Consumer {
+    fn is_listener(&self) -> bool {
+        self.demand.or(self.get.as_ref().map(|get| get.demand)).is_some_and(|demand| demand.is_listener)
+    }
+
+    /// Ends the current request, and cancels its get.
+    fn withdraw(&mut self, handle: i32, shared: &mut Shared) {
+        self.end_demand(handle, shared);
+        if let Some(get) = self.get.as_mut().filter(|get| !get.is_cancelled) {
+            get.is_cancelled = true;
+            shared.events.push_back(ServerEvent::CancelGet { call: get.call });
+        }
+    }
+
+    fn end_demand(&mut self, handle: i32, shared: &mut Shared) {
+        complete(handle, self.demand.take().and_then(|demand| demand.confirm), shared);
+    }
+
+    /// Charges a message to the current request, which may be newer than its get.
+    fn sent(&mut self, global_index: u32, cost: u32, more_may_follow: bool) {
+        self.index = self.index.wrapping_add(1);
+        let cost = if more_may_follow { cost } else { u32::MAX };
+        self.unseen.push_back((global_index, cost));
+        if let Some(demand) = &mut self.demand {
+            demand.credit = demand.credit.saturating_sub(cost);
+            demand.is_ahead = !demand.options.intersects(BROWSE);
+            if demand.options.contains(GetOptions::BROWSE_FIRST)
+                && !demand.options.contains(GetOptions::UNMARKED_BROWSE_MSG)
+            {
+                demand.options = (demand.options - GetOptions::BROWSE_FIRST) | GetOptions::BROWSE_NEXT;
+            }
+        }
+    }
+}
+
+impl Demand {
+    fn get(&self, handle: i32, selection: &MessageSelection) -> Request {
+        let mut gmo = Mqgmo {
+            version: 3,
+            options: self.options,
+            wait_interval: self.wait_interval,
+            match_options: selection.match_options,
+            msg_token: selection.token,
+            ..Mqgmo::default()
+        };
+        if self.confirm.is_some() || self.is_ahead {
+            gmo.options.remove(GetOptions::WAIT);
+        } else if self.is_listener && !selection.match_options.contains(MatchOptions::MSG_TOKEN) {
+            (gmo.options, gmo.wait_interval) = (gmo.options | GetOptions::WAIT, -1);
+        }
+        Request::Get { handle, md: selection.md.clone(), gmo, buffer_length: self.buffer_length }
+    }
+}
+
+/// Converts a reply. There is no data if the get failed.
+fn answer(reply: Reply, get: &OpenGet) -> (AsyncMessage, Option<Bytes>) {
+    let mut head = AsyncMessage {
+        selection_index: get.selection_index,
+        reason: reply.outcome().1,
+        ..AsyncMessage::default()
+    };
+    let mut found = None;
+    if let Reply::Get { md, gmo, total_length, data, .. } = reply {
+        (head.md, head.token, head.queue) = (md, gmo.msg_token, gmo.resolved_q_name);
+        (head.delivered_length, head.whole_length) = (data.len() as u32, total_length);
+        found = Some(data);
+    }
+    head.md.version = get.md_version;
+    (head, found)
+}
+
+/// Tells a client that waits for it that nothing more will come for its request.
+fn complete(handle: i32, confirm: Option<Address>, shared: &mut Shared) {
+    if let Some(to) = confirm {
+        notify(to, Notification { handle, code: NotificationCode::CHECK_MSG, value: 0 }, shared);
+    }
+}
+
+fn notify(to: Address, note: Notification, shared: &mut Shared) {
+    let mut body = BytesMut::new();
+    note.encode(&mut Writer::new(&mut body, shared.outbound.coding()));
+    shared.outbound.control(to, SegmentType::NOTIFICATION, ControlFlags1::FIRST, &body);
+}

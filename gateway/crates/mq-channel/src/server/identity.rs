@@ -1,0 +1,82 @@
+//! The user name and password that a client sends before MQCONN.
+
+use mq_wire::{Body, Coding, ConnAuth, ControlFlags1, SegmentType, UserIdData, field_text};
+
+use super::conversation::{Around, unexpected};
+use crate::characters::{decode_credential, password_ccsid};
+use crate::error::{ConnectionError, PeerError};
+use crate::event::Event;
+use crate::link::{Address, Arrived};
+use crate::request::Password;
+
+/// What a client says about its user before MQCONN.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Identity {
+    pub(super) user: String,
+    pub(super) password: Option<Password>,
+    /// CONAUTH_INFO has come: it counts more than USERID.
+    authenticated: bool,
+}
+
+impl Identity {
+    /// True if it is what the client says for all conversations of the socket.
+    pub(super) fn handle(
+        &mut self,
+        arrived: &Arrived,
+        around: &mut Around<'_>,
+    ) -> Result<bool, ConnectionError> {
+        let segment = arrived.header.segment_type;
+        let body = Body::decode(&arrived.header, &arrived.body, around.agreed.fap_level)
+            .map_err(|error| PeerError::Decode { segment, error })?;
+        match body {
+            // No answer is sent.
+            Body::UserId(uid) => {
+                self.user_id(&uid);
+                Ok(true)
+            }
+            Body::ConnAuth(caut) => {
+                self.conn_auth(&caut, arrived.header.coding());
+                // Consent is a header without a body; whether the password is right is said in reply to MQCONN.
+                let to = Address::of(&arrived.header);
+                around.shared.outbound.control(to, SegmentType::STATUS, ControlFlags1::empty(), &[]);
+                Ok(false)
+            }
+            _ if segment == SegmentType::SECURITY => {
+                let data = crate::security::decode(arrived)?;
+                if around.shared.has_exits {
+                    around.shared.events.push_back(Event::Security(data).into());
+                } else {
+                    // Nobody here has anything to say to the client's exit.
+                    let to = Address::of(&arrived.header);
+                    around.shared.outbound.control(to, SegmentType::STATUS, ControlFlags1::empty(), &[]);
+                }
+                Ok(false)
+            }
+            _ => Err(unexpected(segment, "before MQCONN")),
+        }
+    }
+
+    fn user_id(&mut self, uid: &UserIdData) {
+        if self.authenticated {
+            return;
+        }
+        let user =
+            if uid.long_user_id.is_blank() { uid.user_id.trimmed() } else { uid.long_user_id.trimmed() };
+        self.user = field_text(user).into_owned();
+        // Compatibility mode: a short password in clear.
+        let password = field_text(uid.password.0.trimmed());
+        self.password = (!password.is_empty()).then(|| Password::new(password.as_bytes()));
+    }
+
+    fn conn_auth(&mut self, caut: &ConnAuth, coding: Coding) {
+        self.authenticated = true;
+        self.user = decode_credential(&caut.user_id, coding.ccsid).into_owned();
+        let password = decode_credential(caut.password_in_clear(), password_ccsid(coding.ccsid));
+        self.password = (!password.is_empty()).then(|| Password::new(password.as_bytes()));
+    }
+}
+
+/// What a client says about its user.
+pub(super) fn is_identity(segment: SegmentType) -> bool {
+    matches!(segment, SegmentType::USERID | SegmentType::CONAUTH_INFO)
+}

@@ -1,0 +1,192 @@
+//! REQUEST_MSGS: the races and violations that a real client shows only by chance, or never.
+
+use mq_channel::{CallDetails, ServerEvent};
+use mq_wire::{Persistence, encode_segment};
+
+use super::*;
+
+const WAIT: u32 = 0x1;
+const SYNCPOINT: u32 = 0x2;
+const GET: u32 = 0x8;
+const LISTENER: u32 = 0x1;
+
+/// What the server sent to a consumer.
+#[derive(Debug, PartialEq)]
+enum Seen {
+    /// Handle and reason code.
+    Message(u32, u32),
+    /// The code.
+    Notification(u32),
+}
+const CHECK_MSG: Seen = Seen::Notification(11);
+
+impl Socket {
+    /// Conversations 1 and 3; the first has the handles 1 and 2.
+    fn for_jms() -> Self {
+        let mut socket = Self::connected(ChannelTerms::default());
+        socket.server = socket.server.with_jms();
+        socket.start(3);
+        socket.connect(3);
+        for handle in [1, 2] {
+            socket.call(1, SegmentType::MQOPEN, Call::Open(Box::default()));
+            let (_, call, _) = socket.asked();
+            let (od, defaults) = (Box::default(), OpenDefaults::default());
+            socket.reply(call, Reply::Open { cc: CompCode::OK, reason: Reason::NONE, handle, od, defaults });
+            socket.answer(1);
+        }
+        socket
+    }
+
+    fn words(&mut self, conversation: u32, segment_type: SegmentType, confirm: bool, words: &[u32]) {
+        let mut header = SegmentHeader::new(SegmentKind::Tshm, segment_type);
+        header.conversation_id = conversation;
+        header.control_flags_1.set(mq_wire::ControlFlags1::CONFIRM_REQUEST, confirm);
+        let (body, mut out): (Vec<u8>, _) =
+            (words.iter().flat_map(|word| word.to_le_bytes()).collect(), Default::default());
+        encode_segment(&header, &body, &mut out);
+        self.send(&out).unwrap();
+    }
+
+    /// Asks for one message, having seen so many.
+    fn request(
+        &mut self,
+        conversation: u32,
+        handle: u32,
+        (options, flags): (u32, u32),
+        seen: u32,
+        confirm: bool,
+    ) {
+        let words = [1, handle, 0, 1, 4096, options, 1000, 0, flags, seen];
+        self.words(conversation, SegmentType::REQUEST_MSGS, confirm, &words);
+    }
+
+    fn set_state(&mut self, state: u32, confirm: bool) {
+        self.words(1, SegmentType::NOTIFICATION, confirm, &[1, u32::MAX, 3, state]);
+    }
+
+    /// The gets that the owner is asked for; other events are dropped.
+    fn gets(&mut self) -> Vec<(CallId, i32, CallDetails)> {
+        let get = |event| match event {
+            ServerEvent::Call { call, request: Request::Get { handle, .. }, details, .. } => {
+                Some((call, handle, details))
+            }
+            _ => None,
+        };
+        std::iter::from_fn(|| self.server.poll_server_event()).filter_map(get).collect()
+    }
+
+    fn deliver(&mut self, call: CallId) {
+        let (md, gmo) = (Mqmd { persistence: Persistence::PERSISTENT, ..Mqmd::default() }, Mqgmo::default());
+        let data = Bytes::from_static(b"hello");
+        self.reply(
+            call,
+            Reply::Get { cc: CompCode::OK, reason: Reason::NONE, md, gmo, total_length: 5, data },
+        );
+    }
+
+    fn seen(&mut self) -> Vec<Seen> {
+        let read = |bytes: Bytes| {
+            let word = |index: usize| u32::from_le_bytes(bytes[36 + 4 * index..][..4].try_into().unwrap());
+            assert_eq!(bytes.len() % 4, 0);
+            match SegmentType(bytes[17]) {
+                SegmentType::ASYNC_MESSAGE => Seen::Message(word(1), word(6)),
+                _ => Seen::Notification(word(2)),
+            }
+        };
+        std::iter::from_fn(|| self.server.poll_output()).map(read).collect()
+    }
+}
+
+#[test]
+fn a_message_that_crosses_a_repeated_request_is_the_only_one() {
+    for is_sent_before in [true, false] {
+        let mut socket = Socket::for_jms();
+        socket.request(1, 1, (WAIT, GET), 0, false);
+        let call = socket.gets()[0].0;
+        if is_sent_before {
+            socket.deliver(call);
+        }
+        socket.request(1, 1, (WAIT, GET), 0, true);
+        if !is_sent_before {
+            socket.deliver(call);
+        }
+        assert_eq!((socket.seen(), socket.gets()), (vec![Seen::Message(1, 0), CHECK_MSG], vec![]));
+    }
+}
+
+#[test]
+fn a_listener_that_does_not_ask_again_holds_one_message_and_blocks_its_siblings() {
+    let mut socket = Socket::for_jms();
+    socket.set_state(2, false);
+    for handle in [1, 2] {
+        socket.request(1, handle, (SYNCPOINT, LISTENER), 0, false);
+    }
+    let round = socket.gets();
+    socket.reply(round[1].0, Reply::failed(Reason::XWAIT_CANCELED));
+    socket.deliver(round[0].0);
+    assert_eq!((socket.seen(), socket.gets()), (vec![Seen::Message(1, 0)], vec![]));
+    socket.request(1, 1, (SYNCPOINT, LISTENER), 1, false);
+    let next: Vec<_> =
+        socket.gets().into_iter().map(|(_, handle, details)| (handle, details.listener_round)).collect();
+    assert_eq!(next, [(2, Some(1)), (1, Some(1))], "the other listener comes first");
+}
+
+#[test]
+fn a_stop_is_confirmed_after_the_message_that_was_on_its_way() {
+    let mut socket = Socket::for_jms();
+    socket.set_state(2, false);
+    socket.request(1, 1, (SYNCPOINT, LISTENER), 0, false);
+    let call = socket.gets()[0].0;
+    socket.set_state(0, true);
+    assert!(
+        matches!(socket.server.poll_server_event(), Some(ServerEvent::CancelGet { call: found }) if found == call)
+    );
+    assert_eq!(socket.seen(), []);
+    socket.deliver(call);
+    assert_eq!(socket.seen(), [Seen::Message(1, 0), Seen::Notification(4)]);
+}
+
+#[test]
+fn the_handle_of_another_conversation_is_refused() {
+    let mut socket = Socket::for_jms();
+    socket.request(3, 1, (WAIT, GET), 0, true);
+    assert_eq!((socket.seen(), socket.gets()), (vec![Seen::Message(1, 2019), CHECK_MSG], vec![]));
+}
+
+#[test]
+fn a_violation_ends_only_its_conversation() {
+    for segment_type in [SegmentType::REQUEST_MSGS, SegmentType::NOTIFICATION, SegmentType::PING] {
+        let mut socket = Socket::for_jms();
+        socket.words(1, segment_type, false, &[1]);
+        let event = socket.server.poll_server_event();
+        assert!(matches!(event, Some(ServerEvent::ConversationFailed { conversation: 1, .. })), "{event:?}");
+        socket.request(1, 1, (WAIT, GET), 0, true);
+        assert_eq!(socket.seen(), [Seen::Message(1, 2009), CHECK_MSG]);
+        socket.commit(3);
+    }
+}
+
+#[test]
+fn a_selector_reaches_the_owner_whole_or_is_refused() {
+    let mut socket = Socket::for_jms();
+    let mut open = |offset, text: &[u8]| {
+        let selection_string =
+            mq_wire::Mqcharv { offset, length: text.len() as u32, ccsid: 1208, ..Default::default() };
+        let od = Mqod { version: 4, selection_string, ..Mqod::default() };
+        let records = if offset == 400 { Bytes::copy_from_slice(text) } else { Bytes::new() };
+        socket.call(
+            3,
+            SegmentType::MQOPEN,
+            Call::Open(Box::new(OpenBody { od, records, ..OpenBody::default() })),
+        );
+        let Some(ServerEvent::Call { call, details, .. }) = socket.server.poll_server_event() else {
+            return Err(socket.answer(3).2);
+        };
+        socket.reply(call, Reply::failed(Reason::SELECTOR_SYNTAX_ERROR));
+        socket.answer(3);
+        Ok(details.selector.unwrap())
+    };
+    assert_eq!(open(400, b"n >= 100"), Ok("n >= 100".to_owned()));
+    assert_eq!(open(400, b"s = '\xFF\xFF'"), Err(Reason::SELECTION_STRING_ERROR));
+    assert_eq!(open(u32::MAX, b"n >= 100"), Err(Reason::SELECTION_STRING_ERROR));
+}
