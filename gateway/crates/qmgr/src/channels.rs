@@ -17,6 +17,7 @@
 
 mod auto_definition;
 mod called;
+mod client;
 mod display;
 mod exit_names;
 mod operate;
@@ -44,6 +45,7 @@ use crate::mqi::verb::ConnId;
 
 pub use auto_definition::AutoDefinition;
 pub use called::{CallOutcome, CallRefusal, CalledChannel, PartnerCall};
+pub use client::ClientSocket;
 pub use display::ChannelSummary;
 pub use exit_names::ExitNames;
 pub use operate::{DoubtReport, PingPlan};

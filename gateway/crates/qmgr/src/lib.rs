@@ -12,6 +12,8 @@
 //! ```text
 //! QueueManager::new(settings, &Recovered, now, &mut Batch) -> Result<Self, StartError>
 //!   .apply(now, conn, call, verb, &mut batch, &mut out)       .closed(now, conn, &mut batch, &mut out)
+//!   .apply_with(now, conn, call, verb, CallExtras, ..)        .cancel_get(conn, call, ..) .interrupt(by, conn, ..)
+//!   .next_scan() -> Option<Scan>                              .scanned(now, Scan, &mut batch, &mut out)
 //!   .mismatched(now, conn, call, get, found, record, ..)
 //!   .poll_timeout() -> Option<Instant>                        .handle_timeout(now, &mut batch, &mut out)
 //!   .record_read(now, conn, call, record, ..)                 .expired_read(now, Id, record, &mut batch, &mut out)
@@ -38,6 +40,7 @@
 //! | `mqi` | The MQI calls, units of work and waiting gets |
 //! | `queue` | A local queue: its index, expiry and clearing |
 //! | `message` | Envelopes, headers, context, groups, segments and reports |
+//! | `selector` | Parsing and evaluating message selectors |
 //! | `object` | Definitions, default objects and name resolution |
 //! | `admin` | MQSC and PCF commands, listeners and services |
 //! | `authority` | Authentication and permissions |
@@ -59,6 +62,7 @@ mod monitoring;
 mod mqi;
 mod object;
 mod queue;
+mod selector;
 mod settings;
 mod start;
 mod trigger;
@@ -75,8 +79,8 @@ pub use authority::{
 pub use channels::{
     AutoDefinition, CallOutcome, CallRefusal, CalledChannel, ChannelBatch, ChannelBound, ChannelEnding,
     ChannelLetter, ChannelMessage, ChannelProgress, ChannelRequest, ChannelRun, ChannelState, ChannelSummary,
-    ConfirmedBatch, Disposal, DoubtReport, ExitNames, NowhereToGo, PartnerCall, PingPlan, Standing,
-    StartedBy, Traffic, UndeliveredCounts,
+    ClientSocket, ConfirmedBatch, Disposal, DoubtReport, ExitNames, NowhereToGo, PartnerCall, PingPlan,
+    Standing, StartedBy, Traffic, UndeliveredCounts,
 };
 pub use clock::put_date_time;
 pub use error::{RecordError, StartError};
@@ -85,13 +89,15 @@ pub use manager::QueueManager;
 pub use message::report::{ReportKind, ReportMessage, Undelivered, report_message};
 pub use monitoring::events::{Event, Qualifier};
 pub use mqi::mismatch::Mismatch;
+pub use mqi::scan::{Scan, ScannedMessage};
 pub use mqi::verb::{
-    CallId, ConnId, Connect, Connected, Context, Effect, Entrance, GetRequest, Got, IdCheck, Inquired,
-    NotGot, Now, OpenRequest, Opened, Part, Properties, Put1Request, PutDone, PutRequest, QueueDefaults,
-    ReadFirst, Reply, SetRequest, Verb,
+    CallExtras, CallId, ConnId, Connect, Connected, Context, Effect, Entrance, GetRequest, Got, IdCheck,
+    Inquired, NotGot, Now, OpenRequest, Opened, Part, Properties, Put1Request, PutDone, PutRequest,
+    QueueDefaults, ReadFirst, Reply, SetRequest, Verb,
 };
 pub use object::defaults::DEVICES;
 pub use object::route::{RouteExplanation, RouteOutcome};
+pub use selector::{MessageSelector, SelectorError};
 pub use settings::{Limits, Settings};
 pub use trigger::initiator::NotTriggered;
 pub use trigger::{

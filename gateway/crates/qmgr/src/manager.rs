@@ -17,12 +17,14 @@ use crate::monitoring::events::{Event, Qualifier, Subject, Told};
 use crate::monitoring::statistics::{Ending, Statistics};
 use crate::mqi::connection::Connection;
 use crate::mqi::read_first::Reading;
-use crate::mqi::verb::{CallId, ConnId, Connect, Connected, Effect, Entrance, Now, Reply, Verb};
+use crate::mqi::scan::Scans;
+use crate::mqi::verb::{CallExtras, CallId, ConnId, Connect, Connected, Effect, Entrance, Now, Reply, Verb};
 use crate::mqi::waiting::{Turn, Waiter};
 use crate::object::resolve::Resolver;
 use crate::object::{Definition, key};
 use crate::queue::ages::Ages;
 use crate::queue::clearing::Clearing;
+use crate::queue::delayed::Delayed;
 use crate::queue::hash::hash;
 use crate::queue::held::Table;
 use crate::queue::special::Specials;
@@ -47,6 +49,8 @@ pub struct QueueManager {
     pub(crate) stopped: BTreeSet<ConnId>,
     /// The TLS sessions of client connections.
     pub(crate) tls_sessions: BTreeMap<ConnId, std::sync::Arc<crate::TlsSession>>,
+    /// The sockets of client connections.
+    pub(crate) client_sockets: BTreeMap<ConnId, std::sync::Arc<crate::ClientSocket>>,
     /// Units of the owner ([`crate::local`]): what was put, what was taken.
     pub(crate) units: BTreeMap<UnitId, OwnUnit>,
     /// Messages that are off their queues, whoever holds them.
@@ -64,6 +68,8 @@ pub struct QueueManager {
     /// Bases of ids given to clients by this start.
     pub(crate) reserved: u32,
     pub(crate) expired: Expired,
+    pub(crate) delayed: Delayed,
+    pub(crate) scans: Scans,
     /// Gets that took a message whose record is being read.
     pub(crate) reading: BTreeMap<(ConnId, CallId), Reading>,
     /// When the first co-operative mark on a queue ends.
@@ -127,7 +133,23 @@ impl QueueManager {
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) {
+        self.apply_with(now, conn, call, verb, CallExtras::default(), batch, out);
+    }
+
+    /// Like [`Self::apply`], with the features of JMS.
+    #[expect(clippy::too_many_arguments, reason = "a call, and where its effects go")]
+    pub fn apply_with(
+        &mut self,
+        now: Now,
+        conn: ConnId,
+        call: CallId,
+        verb: Verb,
+        extras: CallExtras,
+        batch: &mut Batch,
+        out: &mut Vec<Effect>,
+    ) {
         self.clean(batch);
+        let delay_ms = extras.delay_ms;
         let (subject, counted) = (Subject::of(&verb), self.counted(conn, &verb));
         let done = match verb {
             Verb::Connect(connect) => self.connect(now, conn, &connect),
@@ -135,13 +157,15 @@ impl QueueManager {
             _ if !self.connections.contains_key(&conn) => Err(Reason::HCONN_ERROR),
             Verb::Disconnect => Ok(self.disconnect(now, conn, batch, out)),
             _ if self.stopping => Err(Reason::Q_MGR_STOPPING),
-            Verb::Open(request) => self.open(now, conn, *request, batch),
+            Verb::Open(request) => self.open(now, conn, *request, extras.selector, batch),
             Verb::Close { handle, options } => self.close(now, (conn, handle), options, batch, out),
-            Verb::Put(request) => self.put(now, conn, (*request, None), batch, out),
-            Verb::PutFile(request, file) => self.put(now, conn, (*request, Some(file)), batch, out),
-            Verb::Put1(request) => self.put1(now, conn, (*request, None), batch, out),
-            Verb::Put1File(request, file) => self.put1(now, conn, (*request, Some(file)), batch, out),
-            Verb::Get(request) => match self.get(now, conn, call, &request, None, batch, out) {
+            Verb::Put(request) => self.put(now, conn, (*request, None), delay_ms, batch, out),
+            Verb::PutFile(request, file) => self.put(now, conn, (*request, Some(file)), delay_ms, batch, out),
+            Verb::Put1(request) => self.put1(now, conn, (*request, None), delay_ms, batch, out),
+            Verb::Put1File(request, file) => {
+                self.put1(now, conn, (*request, Some(file)), delay_ms, batch, out)
+            }
+            Verb::Get(request) => match self.get(now, conn, call, (&request, &extras), None, batch, out) {
                 Ok(None) => return self.finish(now, batch, out),
                 Ok(Some(answer)) => Ok(answer),
                 Err(reason) => Err(reason),
@@ -174,6 +198,7 @@ impl QueueManager {
         self.connections.remove(&conn);
         self.stopped.remove(&conn);
         self.tls_sessions.remove(&conn);
+        self.client_sockets.remove(&conn);
         self.finish(now, batch, out);
     }
 
@@ -187,7 +212,7 @@ impl QueueManager {
         let triggers = (!self.triggers.is_idle()).then_some(self.triggers.started);
         let Statistics { due, accounts_due, .. } = self.statistics;
         let others = [events, triggers, due, accounts_due, channel];
-        [wait, marks, self.sweep.at, self.clear_at].into_iter().chain(others).flatten().min()
+        [wait, marks, self.sweep.at, self.clear_at, self.delayed.at].into_iter().chain(others).flatten().min()
     }
 
     /// Ends waits and marks whose time is over, and goes on with the expiry sweep and with what is being cleared.
@@ -195,7 +220,11 @@ impl QueueManager {
         while let Some((_, number, turn)) =
             self.deadlines.first().copied().filter(|(at, ..)| *at <= now.instant)
         {
-            self.end_wait(number, turn, Reason::NO_MSG_AVAILABLE, out);
+            self.deadlines.pop_first();
+            self.wait_is_over(number, turn, out);
+        }
+        if self.delayed.at.is_some_and(|at| at <= now.instant) {
+            self.release_due(now, batch, out);
         }
         self.end_marks(now, batch, out);
         self.tell_counted(now);

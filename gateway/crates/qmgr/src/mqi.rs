@@ -11,6 +11,7 @@ pub(super) mod offer;
 pub(super) mod open;
 pub(super) mod put;
 pub(super) mod read_first;
+pub(super) mod scan;
 pub(super) mod set;
 pub(super) mod unit;
 pub(super) mod verb;

@@ -2,10 +2,12 @@
 
 pub(super) mod ages;
 pub(super) mod clearing;
+pub(super) mod delayed;
 pub(super) mod hash;
 pub(super) mod held;
 pub(super) mod index;
 pub(super) mod moved;
+pub(super) mod selection;
 pub(super) mod special;
 pub(super) mod sweep;
 
@@ -19,11 +21,12 @@ use store::{Batch, Commit, Id, OwnerId, Place, Position};
 
 use crate::monitoring::figures::Figures;
 use crate::monitoring::statistics::QueueStatistics;
-use crate::mqi::marks::{Marks, Owner};
+use crate::mqi::marks::{Marks, Owner, Who};
 use crate::mqi::verb::Now;
 use crate::mqi::waiting::Waiting;
 use crate::object::{Definition, Facts, key};
 use crate::queue::index::{Entry, Flags, Index, Key, Want};
+use crate::queue::selection::Selection;
 use crate::queue::special::Specials;
 use crate::trigger::Past;
 
@@ -74,6 +77,10 @@ pub(crate) struct Local {
     pub(crate) uncommitted_gets: u64,
     /// Messages that handles have browsed and locked: off the index, but on the queue.
     pub(crate) locked: Counts,
+    /// Messages whose delivery delay is not over: off the index, but on the queue.
+    pub(crate) delayed: u64,
+    /// The handles that have a selector.
+    pub(crate) selections: BTreeMap<Who, Selection>,
     /// Marks of browsing.
     pub(crate) marks: Marks,
     /// When the first of them ends, as the queue manager knows it.
@@ -126,7 +133,7 @@ impl Counts {
 impl Local {
     /// CURDEPTH: a get in a unit of work counts at once, a put too.
     pub(crate) fn depth(&self) -> u64 {
-        self.index.len() as u64 + self.uncommitted_puts.all() + self.locked.all()
+        self.index.len() as u64 + self.uncommitted_puts.all() + self.locked.all() + self.delayed
     }
 
     /// As [`Self::depth`], of messages with this priority and higher ones, on a queue in the order of priority.
@@ -138,6 +145,7 @@ impl Local {
     /// A message is at this place.
     pub(crate) fn insert(&mut self, key: Key, entry: Entry, specials: &Specials) {
         self.index.insert(key, entry, specials.of(&entry));
+        self.selections.values_mut().for_each(|selection| selection.inserted(key));
         if !self.marks.is_empty() {
             self.marks.comes(key);
         }
@@ -148,6 +156,7 @@ impl Local {
         if !self.marks.is_empty() {
             self.marks.goes(key);
         }
+        self.selections.values_mut().for_each(|selection| selection.removed(key));
         self.index.remove(key)
     }
 

@@ -17,12 +17,14 @@ use crate::local::Holder;
 use crate::manager::QueueManager;
 use crate::monitoring::asked::Asked;
 use crate::monitoring::statistics::Statistics;
+use crate::mqi::scan::Scans;
 use crate::mqi::verb::Now;
 use crate::object::defaults;
 use crate::object::{Definition, Dynamic, LastDecoded, is_other, key};
 use crate::queue::ages::Ages;
 use crate::queue::clearing;
 use crate::queue::clearing::Clearing;
+use crate::queue::delayed::Delayed;
 use crate::queue::held::{Held, Table};
 use crate::queue::index::{Entry, Flags};
 use crate::queue::special::{Special, Specials};
@@ -69,6 +71,7 @@ impl QueueManager {
             connections: BTreeMap::new(),
             stopped: BTreeSet::new(),
             tls_sessions: BTreeMap::new(),
+            client_sockets: BTreeMap::new(),
             units: BTreeMap::new(),
             held: Table::default(),
             locks: BTreeSet::new(),
@@ -80,6 +83,8 @@ impl QueueManager {
             unique: 0,
             reserved: 0,
             expired: Expired::default(),
+            delayed: Delayed::default(),
+            scans: Scans::default(),
             reading: BTreeMap::new(),
             marks_end: BTreeSet::new(),
             specials: Specials::default(),
@@ -119,7 +124,7 @@ impl QueueManager {
         manager.channels.begin(batch.start());
         let in_doubt = manager.channels.in_doubt();
         manager.take_messages(
-            recovered,
+            (now, recovered),
             &read.backouts,
             &read.specials,
             &read.clearing,
@@ -166,7 +171,7 @@ impl QueueManager {
 
     fn take_messages(
         &mut self,
-        recovered: &Recovered,
+        (now, recovered): (Now, &Recovered),
         backouts: &BTreeMap<u64, u16>,
         specials: &BTreeMap<u64, Special>,
         clearing: &BTreeMap<u64, Id>,
@@ -207,6 +212,10 @@ impl QueueManager {
                 local.uncommitted_gets += 1;
                 let id = self.held.add(Held { queue: number, key, entry });
                 self.locks.insert((*holder, id));
+                continue;
+            }
+            if let Some(due_ms) = self.specials.due_after(&entry, now) {
+                self.delay(now, Held { queue: number, key, entry }, due_ms);
                 continue;
             }
             local.insert(key, entry, &self.specials);

@@ -15,6 +15,7 @@ mod files;
 mod groups;
 mod harness;
 mod initiators;
+mod jms;
 mod ledger;
 mod locks;
 mod messages;

@@ -164,6 +164,7 @@ impl Object {
         let Some(mut local) = self.local.take() else { return };
         // Marks are of places, which are others now.
         local.marks = Marks::default();
+        local.selections.values_mut().for_each(|selection| selection.reset());
         let index = std::mem::take(&mut local.index);
         for (key, entry) in index.behind(None) {
             local.index.insert(self.key(entry.priority, key.order), *entry, specials.of(entry));

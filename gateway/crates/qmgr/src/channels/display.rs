@@ -10,7 +10,6 @@ use super::{ChannelState, End, Run, UndeliveredCounts, sends};
 use crate::clock::definition_date_time;
 use crate::manager::QueueManager;
 use crate::monitoring::tally::Tally;
-use crate::mqi::connection::Connection;
 
 /// All channels at a glance.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -70,10 +69,9 @@ impl QueueManager {
         let runs = self.channels.runs.values().filter(|run| named(run.name));
         let runs =
             runs.filter_map(|run| display.object(kind, run.name, |attribute| self.at_work(run, attribute)));
-        let clients = self.connections.iter().filter_map(|(conn, client)| {
-            let name = Some(Name::from(client.from?.0)).filter(|name| named(*name))?;
-            display.object(kind, name, |attribute| {
-                of_client(client, attribute).or_else(|| self.tls_sessions.get(conn)?.shown(attribute))
+        let clients = self.client_instances().filter(|client| named(client.name)).filter_map(|client| {
+            display.object(kind, client.name, |attribute| {
+                client.shown(attribute).or_else(|| self.tls_sessions.get(&client.conn)?.shown(attribute))
             })
         });
         let mut all: Vec<DisplayedObject> = rests.chain(runs).chain(clients).collect();
@@ -210,24 +208,6 @@ impl Run {
     }
 }
 
-/// An instance of a server-connection channel. The queue manager knows no sockets: each conversation is one.
-fn of_client(client: &Connection, attribute: Attribute) -> Option<Value> {
-    Some(match attribute {
-        Attribute::CURRENT => Value::Flag(true),
-        Attribute::STATUS | Attribute::MCASTAT => Value::Keyword(Keyword::RUNNING),
-        Attribute::SUBSTATE => {
-            Value::Keyword(if client.waits.is_empty() { Keyword::RECEIVE } else { Keyword::MQGET })
-        }
-        Attribute::CONNAME => Value::Text(client.from?.1.to_string()),
-        Attribute::CHLTYPE => channel_type(ObjectKind::ServerConnection)?,
-        Attribute::MCAUSER => Value::Text(client.user.to_string()),
-        Attribute::RAPPLTAG => Value::Text(client.appl_name.to_string()),
-        Attribute::CURSHCNV => count(1),
-        Attribute::STOPREQ => yes_no(client.quiescing),
-        _ => return None,
-    })
-}
-
 fn batch(of: Option<LastBatch>, attribute: Attribute) -> Value {
     let LastBatch { luwid: id, sequence } = of.unwrap_or_default();
     match attribute {
@@ -246,15 +226,15 @@ fn transmission_queue(kind: ObjectKind, attributes: &Attributes) -> Option<Value
     })
 }
 
-fn channel_type(kind: ObjectKind) -> Option<Value> {
+pub(super) fn channel_type(kind: ObjectKind) -> Option<Value> {
     let (_, word) = kind.type_words()?;
     Keyword::from_word(word).map(Value::Keyword)
 }
 
-fn count(number: u64) -> Value {
+pub(super) fn count(number: u64) -> Value {
     Value::Int(i32::try_from(number).unwrap_or(i32::MAX))
 }
 
-fn yes_no(yes: bool) -> Value {
+pub(super) fn yes_no(yes: bool) -> Value {
     Value::Keyword(if yes { Keyword::YES } else { Keyword::NO })
 }

@@ -59,7 +59,7 @@ impl QueueManager {
             Some(ChannelProgress {
                 name,
                 state: state.map_or(Keyword::INACTIVE, ChannelState::keyword),
-                waiting: local.map_or(0, Local::depth),
+                waiting: local.map_or(0, |local: &Local| local.depth() - local.delayed),
                 stalled: is_stuck || state == Some(ChannelState::Paused),
             })
         });

@@ -249,7 +249,7 @@ impl QueueManager {
             _ => return Err(Reason::XMIT_Q_USAGE_ERROR),
         }
         let od = Mqod { object_name: queue, ..Mqod::default() };
-        self.open(now, conn, OpenRequest { od, options: OpenOptions::INPUT_EXCLUSIVE }, batch)?;
+        self.open(now, conn, OpenRequest { od, options: OpenOptions::INPUT_EXCLUSIVE }, None, batch)?;
         self.channels.served.insert(number, run);
         if let Some(work) = self.channels.runs.get_mut(&run) {
             work.queue = Some(number);

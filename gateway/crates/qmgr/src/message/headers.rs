@@ -33,6 +33,11 @@ impl Headers {
         found
     }
 
+    /// Returns whether data of this format starts with a header.
+    pub(crate) fn is_announced_by(format: FormatName) -> bool {
+        [FormatName::DEAD_LETTER_HEADER, FormatName::XMIT_Q_HEADER].contains(&format) || is_variable(format)
+    }
+
     fn next(self, data: &[u8]) -> Option<Self> {
         let rest = data.get(self.length..)?;
         let coding = Coding::of_header(self.encoding, self.ccsid, rest);

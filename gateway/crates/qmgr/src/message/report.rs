@@ -339,6 +339,7 @@ fn describe(
     let segment = md.msg_flags.contains(MessageFlags::SEGMENT);
     let pass_msg_id = md.report.contains(ReportOptions::PASS_MSG_ID);
     let pass_correl_id = md.report.contains(ReportOptions::PASS_CORREL_ID);
+    let has_data = md.report.contains(kind.options()[1]);
     let (put_date, put_time) = put_date_time(now.wall_ms);
     Mqmd {
         version: 2,
@@ -348,7 +349,8 @@ fn describe(
         feedback: kind.feedback(),
         encoding: md.encoding,
         ccsid: md.ccsid,
-        format: md.format,
+        // A format that promises a header would make the empty report unreadable for JMS.
+        format: if has_data || !Headers::is_announced_by(md.format) { md.format } else { FormatName::NONE },
         priority: md.priority,
         persistence: md.persistence,
         msg_id: if pass_msg_id { md.msg_id } else { new_msg_id },

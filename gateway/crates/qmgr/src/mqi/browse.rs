@@ -73,7 +73,9 @@ impl QueueManager {
         let keeps = match outcome {
             Outcome::Failed(_) => true,
             Outcome::Got { got, .. } if got.reason == Reason::TRUNCATED_MSG_FAILED => true,
-            Outcome::Nothing => !matches!(plan.which, Which::BrowseFirst | Which::BrowseNext),
+            Outcome::Nothing | Outcome::NeedsScan => {
+                !matches!(plan.which, Which::BrowseFirst | Which::BrowseNext)
+            }
             Outcome::Got { .. } | Outcome::Read { .. } => !plan.browses(),
         };
         let there = |(key, id): &(Key, Id)| {

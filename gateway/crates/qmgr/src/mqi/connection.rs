@@ -32,6 +32,8 @@ pub(crate) struct Connection {
     pub(crate) unit: Unit,
     /// Its gets that wait, by queue and turn.
     pub(crate) waits: BTreeSet<(u64, Turn)>,
+    /// The first round in which its listeners may still be served.
+    pub(crate) listener_round: u64,
     /// It is to end soon: calls that ask to fail then do (2202).
     pub(crate) quiescing: bool,
     pub(crate) account: Account,
@@ -185,6 +187,7 @@ impl Connection {
             next_handle: 1,
             unit: Unit::default(),
             waits: BTreeSet::new(),
+            listener_round: 0,
             quiescing: false,
             account: Account::new(connected_ms),
         }

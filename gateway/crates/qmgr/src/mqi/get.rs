@@ -6,14 +6,18 @@ mod options;
 use std::time::Duration;
 
 use mq_wire::{CompCode, GetOptions, MatchOptions, Mqgmo, MsgToken, OpenOptions, Reason};
-use store::{Batch, Position};
+use store::{Batch, Id, Position};
 
 pub(crate) use self::logical::Progress;
 use crate::error::reason;
 use crate::manager::{Answer, QueueManager, done};
 use crate::mqi::connection::{Route, Target};
 use crate::mqi::marks::Owner;
-use crate::mqi::verb::{CallId, ConnId, Effect, GetRequest, Got, IdCheck, NotGot, Now, ReadFirst, Reply};
+use crate::mqi::scan::Search;
+use crate::mqi::verb::{
+    CallExtras, CallId, ConnId, Effect, GetRequest, Got, IdCheck, NotGot, Now, ReadFirst, Reply,
+};
+use crate::mqi::waiting::Waiter;
 use crate::queue::index::{Key, Want};
 use crate::queue::needs;
 
@@ -37,6 +41,11 @@ pub(crate) struct Plan {
     pub(crate) after: Option<Key>,
     /// Only what is not marked for these.
     pub(crate) unmarked_for: Vec<Owner>,
+    /// Set if the handle's selector applies: the newest message that has to be examined before the get can finish.
+    pub(crate) horizon: Option<Id>,
+    /// See [`CallExtras`].
+    pub(crate) listener_round: Option<u64>,
+    pub(crate) read_ahead: bool,
 }
 
 /// Which message, and whether it stays.
@@ -95,7 +104,12 @@ impl Plan {
 
     /// Whether the message that it can have need not be the one that comes.
     pub(crate) fn looks_around(&self) -> bool {
-        !self.want.select().1 || !self.unmarked_for.is_empty()
+        !self.want.select().1 || !self.unmarked_for.is_empty() || self.horizon.is_some()
+    }
+
+    /// Whether it waits if there is no message.
+    pub(crate) fn waits(&self) -> bool {
+        self.has(GetOptions::WAIT) && self.gmo.wait_interval != 0 && !self.which.under_cursor()
     }
 }
 
@@ -111,6 +125,8 @@ pub(crate) enum Outcome {
         needs: Option<Position>,
     },
     Nothing,
+    /// Messages have to be examined for the selector first.
+    NeedsScan,
     Failed(Reason),
 }
 
@@ -122,13 +138,14 @@ impl QueueManager {
         now: Now,
         conn: ConnId,
         call: CallId,
-        request: &GetRequest,
+        (request, extras): (&GetRequest, &CallExtras),
         after: Option<Key>,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) -> Result<Option<Answer>, Reason> {
         let mut plan = self.plan(conn, request)?;
         plan.after = plan.after.max(after);
+        (plan.listener_round, plan.read_ahead) = (extras.listener_round, extras.read_ahead);
         if plan.which == Which::Unlock {
             let locked = self.unlock_browsed(now, (conn, plan.handle), batch, out);
             let reply = Reply::Plain { cc: CompCode::WARNING, reason: Reason::NO_MSG_LOCKED };
@@ -147,12 +164,23 @@ impl QueueManager {
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) -> Result<Option<Answer>, Reason> {
+        let round = self.connections.get(&conn).map(|connection| connection.listener_round);
+        if plan.listener_round.is_some() && plan.listener_round < round {
+            return Ok(Some(Answer::now(Reply::NotGot(Box::new(NotGot {
+                reason: Reason::XWAIT_CANCELED,
+                gmo: plan.gmo,
+            })))));
+        }
         self.end_marks_of(now, plan.queue, batch, out);
         let locked = self.show_locked(now, conn, &plan);
         let outcome = self.attempt(now, conn, call, &plan, batch);
         if !locked.is_empty() {
             self.settle_lock(now, conn, &plan, locked, &outcome, batch, out);
         }
+        if matches!(outcome, Outcome::Got { .. } | Outcome::Read { .. }) {
+            self.end_round(conn, &plan, out);
+        }
+        let needs_scan = matches!(outcome, Outcome::NeedsScan);
         match outcome {
             Outcome::Got { got, needs } => {
                 if plan.gmo.options.intersects(options::UNMARK) {
@@ -162,14 +190,13 @@ impl QueueManager {
             }
             Outcome::Read { first, needs } => return Ok(Some(Answer::at(needs, Reply::ReadFirst(first)))),
             Outcome::Failed(reason) => return Err(reason),
-            Outcome::Nothing => {}
+            Outcome::Nothing | Outcome::NeedsScan => {}
         }
         let under_cursor = plan.which.under_cursor();
-        let interval = plan.gmo.wait_interval;
-        if plan.has(GetOptions::WAIT) && interval != 0 && !under_cursor {
-            let ms = u64::try_from(interval).ok();
+        if plan.waits() || needs_scan {
+            let ms = u64::try_from(plan.gmo.wait_interval).ok().filter(|_| plan.waits());
             let deadline = ms.and_then(|ms| now.instant.checked_add(Duration::from_millis(ms)));
-            self.wait(conn, call, plan, deadline);
+            self.wait(Waiter { conn, call, plan, deadline }, needs_scan);
             return Ok(None);
         }
         let reason = if under_cursor { Reason::NO_MSG_UNDER_CURSOR } else { Reason::NO_MSG_AVAILABLE };
@@ -224,6 +251,16 @@ impl QueueManager {
         } else {
             want.ready = logical::ready(gmo.options);
         }
+        let selections = self.directory.local(route.used).map(|local| &local.selections);
+        let selection =
+            selections.and_then(|all| all.get(&(conn, request.handle))).filter(|_| !which.under_cursor());
+        if let Some(Want { msg_id, correl_id, .. }) = selection.map(|selection| selection.ids) {
+            for (wanted, required) in [(&mut want.msg_id, msg_id), (&mut want.correl_id, correl_id)] {
+                if required.is_some_and(|required| *wanted.get_or_insert(required) != required) {
+                    want.at = Some(NOWHERE);
+                }
+            }
+        }
         let mut unmarked_for = Vec::new();
         if gmo.options.contains(GetOptions::UNMARKED_BROWSE_MSG) {
             unmarked_for.push(Owner::Handle((conn, request.handle)));
@@ -244,6 +281,9 @@ impl QueueManager {
             must,
             after,
             unmarked_for,
+            horizon: selection.map(|_| self.highest_id),
+            listener_round: None,
+            read_ahead: false,
         })
     }
 
@@ -293,17 +333,22 @@ impl QueueManager {
         };
         let mut expired = Vec::new();
         let found = match (plan.which.under_cursor(), cursor) {
-            (true, None) => None,
+            (true, None) => Search::Nothing,
             (true, at) => {
                 let want = Want { at, ..plan.want };
-                local.find(&want, &plan.unmarked_for, None, now.wall_ms, &mut expired)
+                let found = local.find(&want, &plan.unmarked_for, None, now.wall_ms, &mut expired);
+                found.map_or(Search::Nothing, Search::Found)
             }
-            _ => local.find(&plan.want, &plan.unmarked_for, plan.after, now.wall_ms, &mut expired),
+            _ => local.select((conn, plan.handle), plan, now.wall_ms, &mut expired),
         };
         self.expired.take(plan.queue, local, &expired);
         match found {
-            Some(key) => self.hand_out(now, conn, call, plan, key, batch),
-            None => Outcome::Nothing,
+            Search::Found(key) => self.hand_out(now, conn, call, plan, key, batch),
+            Search::Nothing => Outcome::Nothing,
+            Search::NeedsScan => {
+                self.scans.want(plan.queue, (conn, plan.handle));
+                Outcome::NeedsScan
+            }
         }
     }
 

@@ -62,6 +62,7 @@ impl QueueManager {
         batch: &mut Batch,
     ) -> Outcome {
         let found = match self.found(plan, key) {
+            Ok(Some(found)) if plan.read_ahead && found.entry.persistent() => return Outcome::Nothing,
             Ok(Some(found)) => found,
             Ok(None) => return Outcome::Nothing,
             Err(reason) => return Outcome::Failed(reason),

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use store::{Batch, Commit, Id, NewMessage};
 
 use crate::manager::{Answer, QueueManager, failed};
-use crate::mqi::verb::{CallId, ConnId, Effect, GetRequest, Got, Now};
+use crate::mqi::verb::{CallExtras, CallId, ConnId, Effect, GetRequest, Got, Now};
 use crate::queue::held::Held;
 use crate::queue::index::{Entry, Flags, Key};
 use crate::queue::owner;
@@ -43,11 +43,12 @@ impl QueueManager {
         if got.taken && !self.give_back(now, conn, ids, batch, out) {
             self.store_again(now, (queue, key), &got, record, batch, out);
         }
-        let answer = match self.get(now, conn, call, &request, Some(key), batch, out) {
-            Ok(None) => return self.finish(now, batch, out),
-            Ok(Some(answer)) => answer,
-            Err(reason) => Answer::now(failed(reason)),
-        };
+        let answer =
+            match self.get(now, conn, call, (&request, &CallExtras::default()), Some(key), batch, out) {
+                Ok(None) => return self.finish(now, batch, out),
+                Ok(Some(answer)) => answer,
+                Err(reason) => Answer::now(failed(reason)),
+            };
         out.push(Effect::Answer { conn, call, needs: answer.needs, reply: answer.reply });
         self.finish(now, batch, out);
     }

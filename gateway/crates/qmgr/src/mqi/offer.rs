@@ -1,24 +1,25 @@
 //! Messages that come, and gets that wait for them: who is given what, and what ends a wait.
 
-use std::time::Instant;
-
 use mq_wire::{GroupId, Reason};
 use store::{Batch, Position};
 
 use crate::manager::{QueueManager, failed};
 use crate::mqi::connection::{Route, Target};
 use crate::mqi::get::{Outcome, Plan};
-use crate::mqi::verb::{CallId, ConnId, Effect, Now, Reply};
+use crate::mqi::verb::{CallId, ConnId, Effect, NotGot, Now, Reply};
 use crate::mqi::waiting::{Candidate, Turn, Waiter};
 use crate::queue::held::Held;
 use crate::queue::index::{Entry, Key};
 
 impl QueueManager {
-    pub(crate) fn wait(&mut self, conn: ConnId, call: CallId, plan: Plan, deadline: Option<Instant>) {
+    pub(crate) fn wait(&mut self, waiter: Waiter, needs_scan: bool) {
         self.next_turn += 1;
-        let (turn, queue) = (self.next_turn, plan.queue);
+        let (turn, queue, conn, deadline) = (self.next_turn, waiter.plan.queue, waiter.conn, waiter.deadline);
         let Some(local) = self.directory.local_mut(queue) else { return };
-        local.waiting.add(turn, Waiter { conn, call, plan, deadline });
+        local.waiting.add(turn, waiter);
+        if needs_scan {
+            local.waiting.waits_for_scan(turn);
+        }
         if let Some(deadline) = deadline {
             self.deadlines.insert((deadline, queue, turn));
         }
@@ -49,7 +50,10 @@ impl QueueManager {
                 local.changed = position;
                 entry.batch = u32::try_from(position.batch).unwrap_or(Entry::LATE);
             }
-            placed.extend(self.place(now, Held { queue, key, entry }));
+            match self.specials.due_after(&entry, now) {
+                Some(due_ms) => self.delay(now, Held { queue, key, entry }, due_ms),
+                None => placed.extend(self.place(now, Held { queue, key, entry })),
+            }
         }
         self.offer(now, placed, batch, out);
     }
@@ -130,7 +134,7 @@ impl QueueManager {
     }
 
     /// Serves one who waits, with the message at a place or with what is first.
-    fn wake(
+    pub(crate) fn wake(
         &mut self,
         now: Now,
         queue: u64,
@@ -149,13 +153,68 @@ impl QueueManager {
             None => self.attempt(now, conn, call, &plan, batch),
         };
         let (needs, reply) = match outcome {
+            // It only waited for a scan.
+            Outcome::Nothing if !plan.waits() => {
+                return self.end_wait(queue, turn, Reason::NO_MSG_AVAILABLE, out);
+            }
             Outcome::Nothing => return,
+            Outcome::NeedsScan => {
+                if let Some(local) = self.directory.local_mut(queue) {
+                    local.waiting.waits_for_scan(turn);
+                }
+                return;
+            }
             Outcome::Got { got, needs } => (needs, Reply::Got(got)),
             Outcome::Read { first, needs } => (needs, Reply::ReadFirst(first)),
             Outcome::Failed(reason) => (None, failed(reason)),
         };
         self.remove_wait(queue, turn);
+        if !matches!(reply, Reply::Plain { .. }) {
+            self.end_round(conn, &plan, out);
+        }
         out.push(Effect::Answer { conn, call, needs, reply });
+    }
+
+    /// A listener was served, so the other gets of its round end.
+    pub(crate) fn end_round(&mut self, conn: ConnId, plan: &Plan, out: &mut Vec<Effect>) {
+        if let Some((connection, round)) = self.connections.get_mut(&conn).zip(plan.listener_round) {
+            connection.listener_round = round.saturating_add(1);
+            self.cancel_waits(conn, |waiter| waiter.plan.listener_round.is_some(), out);
+        }
+    }
+
+    /// Ends a get with 2107 if it still waits.
+    pub fn cancel_get(&mut self, conn: ConnId, call: CallId, out: &mut Vec<Effect>) {
+        self.cancel_waits(conn, |waiter| waiter.call == call, out);
+    }
+
+    /// Ends the waiting gets of `target` with 2107. Connection ids are easy to guess, so `by` must act as the same user.
+    pub fn interrupt(&mut self, by: ConnId, target: ConnId, out: &mut Vec<Effect>) {
+        let user = |conn| self.connections.get(&conn).map(|connection| connection.user);
+        if user(by) == user(target) {
+            self.cancel_waits(target, |_| true, out);
+        }
+    }
+
+    fn cancel_waits(&mut self, conn: ConnId, which: impl Fn(&Waiter) -> bool, out: &mut Vec<Effect>) {
+        let waits = self.connections.get(&conn).map(|connection| connection.waits.clone());
+        for (queue, turn) in waits.into_iter().flatten() {
+            if self.directory.local(queue).and_then(|local| local.waiting.get(turn)).is_some_and(&which)
+                && let Some(Waiter { call, plan, .. }) = self.remove_wait(queue, turn)
+            {
+                let reply = Reply::NotGot(Box::new(NotGot { reason: Reason::XWAIT_CANCELED, gmo: plan.gmo }));
+                out.push(Effect::Answer { conn, call, needs: None, reply });
+            }
+        }
+    }
+
+    /// Handles the end of a wait interval. A get with a selector first finishes examining the messages that are on the queue.
+    pub(crate) fn wait_is_over(&mut self, queue: u64, turn: Turn, out: &mut Vec<Effect>) {
+        let newest = self.highest_id;
+        if !self.directory.local_mut(queue).is_some_and(|local| local.waiting.finish_scan_first(turn, newest))
+        {
+            self.end_wait(queue, turn, Reason::NO_MSG_AVAILABLE, out);
+        }
     }
 
     fn remove_wait(&mut self, queue: u64, turn: Turn) -> Option<Waiter> {

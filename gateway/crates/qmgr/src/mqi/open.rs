@@ -13,11 +13,15 @@ use crate::authority::{Asked, ObjectType as Protected, is_system, self_name};
 use crate::error::reason;
 use crate::manager::{Answer, QueueManager, done, written};
 use crate::mqi::connection::{Handle, Route, Target};
+use crate::mqi::marks::Who;
 use crate::mqi::put::check_no_list;
 use crate::mqi::verb::{ConnId, Effect, Now, OpenRequest, Opened, QueueDefaults, Reply, Rights};
 use crate::object::resolve::{How, Resolution};
 use crate::object::{Definition, Dynamic};
 use crate::queue::Object;
+use crate::queue::index::Want;
+use crate::queue::selection::Selection;
+use crate::selector::MessageSelector;
 use crate::trigger::TriggerEvent;
 
 const INPUT: OpenOptions =
@@ -44,9 +48,13 @@ impl QueueManager {
         now: Now,
         conn: ConnId,
         request: OpenRequest,
+        selector: Option<Arc<MessageSelector>>,
         batch: &mut Batch,
     ) -> Result<Answer, Reason> {
         let OpenRequest { mut od, options } = request;
+        if od.object_type == ObjectType::TOPIC {
+            return Err(Reason::FUNCTION_NOT_SUPPORTED);
+        }
         check_options(options)?;
         self.check_quiescing(conn, options.contains(OpenOptions::FAIL_IF_QUIESCING))?;
         let connection = self.connections.get(&conn).ok_or(Reason::HCONN_ERROR)?;
@@ -58,7 +66,7 @@ impl QueueManager {
             return Err(Reason::RECS_PRESENT_ERROR);
         }
         check_no_list(&od)?;
-        check_no_selector(&od, options)?;
+        check_selector(&od, options, selector.is_some())?;
         match od.object_type {
             ObjectType::Q => {}
             ObjectType::Q_MGR => return self.open_queue_manager(conn, od, options),
@@ -89,10 +97,20 @@ impl QueueManager {
         let input = self.begin_use(&route, options)?;
         describe(&mut od, &route, options, self.directory.get(route.used), self.settings.name);
         let defaults = self.directory.get(route.first).map(queue_defaults);
-        let target = Target::Queue(Arc::new(route));
+        let understood =
+            self.directory.get(route.first).map_or(options, |object| with_read_ahead(options, object));
+        let selection = selector.filter(|selector| !selector.is_always_true()).map(|selector| {
+            let msg_id = selector.required_msg_id().map(|id| self.tag(&id.0));
+            let correl_id = selector.required_correl_id().map(|id| self.tag(&id.0));
+            Selection::new(selector, Want { msg_id, correl_id, ..Want::default() })
+        });
+        let (queue, target) = (route.used, Target::Queue(Arc::new(route)));
         let connection = self.connections.get_mut(&conn).ok_or(Reason::HCONN_ERROR)?;
         let handle = connection.add(Handle { input, made, ..Handle::new(options, target) });
-        let opened = Opened { handle, od, options, defaults };
+        if let Some((local, selection)) = self.directory.local_mut(queue).zip(selection) {
+            local.selections.insert((conn, handle), selection);
+        }
+        let opened = Opened { handle, od, options: understood, defaults };
         Ok(Answer::at(needs, Reply::Opened(Box::new(opened))))
     }
 
@@ -183,9 +201,10 @@ impl QueueManager {
     }
 
     /// The other end of [`Self::begin_use`].
-    fn end_use(&mut self, handle: &Handle) {
+    fn end_use(&mut self, who: Who, handle: &Handle) {
         let Target::Queue(route) = &handle.target else { return };
         let Some(local) = self.directory.local_mut(route.used) else { return };
+        local.selections.remove(&who);
         local.open = local.open.saturating_sub(1);
         if handle.options.contains(OpenOptions::OUTPUT) {
             local.open_output = local.open_output.saturating_sub(1);
@@ -386,7 +405,7 @@ impl QueueManager {
         }
         let Some(connection) = self.connections.get_mut(&conn) else { return };
         if let Some(handle) = connection.handles.remove(&number) {
-            self.end_use(&handle);
+            self.end_use((conn, number), &handle);
             self.end_browsing(now, (conn, number), &handle, batch, out);
         }
     }
@@ -402,7 +421,7 @@ impl QueueManager {
     pub(crate) fn close_all(&mut self, now: Now, conn: ConnId, batch: &mut Batch, out: &mut Vec<Effect>) {
         let Some(connection) = self.connections.get_mut(&conn) else { return };
         for (number, handle) in std::mem::take(&mut connection.handles) {
-            self.end_use(&handle);
+            self.end_use((conn, number), &handle);
             self.end_browsing(now, (conn, number), &handle, batch, out);
             self.drop_made(now, &handle, batch, out);
         }
@@ -423,6 +442,7 @@ impl QueueManager {
         out: &mut Vec<Effect>,
     ) {
         self.end_waits_on(number, Reason::Q_DELETED, out);
+        self.undelay_all(number);
         let Some(object) = self.directory.remove(number) else { return };
         self.arrived.remove(&number);
         let durable = object.definition.dynamic != Dynamic::Temporary;
@@ -496,13 +516,25 @@ fn check_options(options: OpenOptions) -> Result<(), Reason> {
     if fits { Ok(()) } else { Err(Reason::OPTIONS_ERROR) }
 }
 
-/// Refuses a selection string: selectors are not implemented (2551), and are valid only for reading a queue (2516).
-pub(crate) fn check_no_selector(od: &Mqod, options: OpenOptions) -> Result<(), Reason> {
-    if od.version < 4 || od.selection_string.length == 0 {
-        return Ok(());
-    }
+/// Refuses a selection string on anything but a queue that is read (2516), and one that the owner did not parse (2551).
+pub(crate) fn check_selector(od: &Mqod, options: OpenOptions, is_parsed: bool) -> Result<(), Reason> {
     let reads = od.object_type == ObjectType::Q && options.intersects(INPUT | OpenOptions::BROWSE);
-    Err(if reads { Reason::SELECTION_NOT_AVAILABLE } else { reason::SELECTOR_INVALID_FOR_TYPE })
+    match (od.version >= 4 && od.selection_string.length > 0, reads, is_parsed) {
+        (true, false, _) => Err(reason::SELECTOR_INVALID_FOR_TYPE),
+        (true, true, false) => Err(Reason::SELECTION_NOT_AVAILABLE),
+        _ => Ok(()),
+    }
+}
+
+/// Applies DEFREADA to the options.
+fn with_read_ahead(options: OpenOptions, object: &Object) -> OpenOptions {
+    match object.definition.attributes.keyword(Attribute::DEFREADA) {
+        Some(Keyword::DISABLED) => (options - OpenOptions::READ_AHEAD) | OpenOptions::NO_READ_AHEAD,
+        Some(Keyword::YES) if !options.contains(OpenOptions::NO_READ_AHEAD) => {
+            options | OpenOptions::READ_AHEAD
+        }
+        _ => options,
+    }
 }
 
 /// What the definition that was named says about puts and gets.

@@ -16,7 +16,7 @@ use crate::manager::{Answer, QueueManager};
 use crate::message::context::{Sender, check_context, choose, given_back};
 use crate::message::order::PutOrder;
 use crate::mqi::connection::{Route, Target};
-use crate::mqi::open::check_no_selector;
+use crate::mqi::open::check_selector;
 use crate::mqi::verb::{ConnId, Context, Effect, Now, Properties, Put1Request, PutDone, PutRequest, Reply};
 
 /// What MQPUT and MQPUT1 have in common.
@@ -31,6 +31,7 @@ struct Put {
     kept: Option<Box<PutOrder>>,
     /// Whether it is MQPUT1.
     one: bool,
+    delay_ms: u32,
 }
 
 impl QueueManager {
@@ -39,6 +40,7 @@ impl QueueManager {
         now: Now,
         conn: ConnId,
         (request, file): (PutRequest, Option<BodyFile>),
+        delay_ms: u32,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) -> Result<Answer, Reason> {
@@ -53,7 +55,7 @@ impl QueueManager {
         check_context(handle, pmo.options)?;
         let (route, kept) = (route.clone(), handle.put_order.clone());
         let (in_unit, begun) = (pmo.options.contains(PutOptions::SYNCPOINT), kept.is_some());
-        let put = Put { md, pmo, body, properties, file, passed, kept, one: false };
+        let put = Put { md, pmo, body, properties, file, passed, kept, one: false, delay_ms };
         let (answer, order) = self.put_by(now, conn, &route, put, batch, out)?;
         if let Some(connection) = self.connections.get_mut(&conn) {
             if in_unit && (begun || order.is_some()) {
@@ -71,6 +73,7 @@ impl QueueManager {
         now: Now,
         conn: ConnId,
         (request, file): (Put1Request, Option<BodyFile>),
+        delay_ms: u32,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) -> Result<Answer, Reason> {
@@ -78,12 +81,14 @@ impl QueueManager {
         let rights = self.connections.get(&conn).ok_or(Reason::HCONN_ERROR)?.rights;
         check_options(Call::Put1, &pmo)?;
         self.check_quiescing(conn, pmo.options.contains(PutOptions::FAIL_IF_QUIESCING))?;
-        if od.object_type != ObjectType::Q {
-            return Err(Reason::OBJECT_TYPE_ERROR);
+        match od.object_type {
+            ObjectType::Q => {}
+            ObjectType::TOPIC => return Err(Reason::FUNCTION_NOT_SUPPORTED),
+            _ => return Err(Reason::OBJECT_TYPE_ERROR),
         }
         check_no_list(&od)?;
         let mut options = OpenOptions::OUTPUT;
-        check_no_selector(&od, options)?;
+        check_selector(&od, options, false)?;
         for (put, open) in [
             (PutOptions::SET_ALL_CONTEXT, OpenOptions::SET_ALL_CONTEXT),
             (PutOptions::SET_IDENTITY_CONTEXT, OpenOptions::SET_IDENTITY_CONTEXT),
@@ -95,7 +100,7 @@ impl QueueManager {
         }
         let route = self.route(&od, options, rights)?;
         self.check_not_model(&route)?;
-        let put = Put { md, pmo, body, properties, file, passed, kept: None, one: true };
+        let put = Put { md, pmo, body, properties, file, passed, kept: None, one: true, delay_ms };
         self.put_by(now, conn, &route, put, batch, out).map(|(answer, _)| answer)
     }
 
@@ -115,7 +120,7 @@ impl QueueManager {
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) -> Result<(Answer, Option<Box<PutOrder>>), Reason> {
-        let Put { md, pmo, body, properties, file, passed, kept, one } = put;
+        let Put { md, pmo, body, properties, file, passed, kept, one, delay_ms } = put;
         let length = u32::try_from(body.len()).unwrap_or(u32::MAX);
         let options = pmo.options;
         self.check_quiescing(conn, options.contains(PutOptions::FAIL_IF_QUIESCING))?;
@@ -142,6 +147,9 @@ impl QueueManager {
             properties,
         };
         let mut prepared = self.prepare(now, &sender, route, message, batch.start())?;
+        if delay_ms > 0 {
+            prepared.due_ms = now.wall_ms + u64::from(delay_ms);
+        }
         if in_unit && unit_messages + prepared.messages(route.remote) > messages_max {
             return Err(Reason::SYNCPOINT_LIMIT_REACHED);
         }

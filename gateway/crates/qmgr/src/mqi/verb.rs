@@ -1,5 +1,6 @@
 //! What crosses the seam between a connection and the queue manager: verbs in, effects out.
 
+use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -14,6 +15,7 @@ pub(crate) use crate::authority::Rights;
 use crate::authority::{Arrival, Refused};
 use crate::channels::ChannelRequest;
 use crate::queue::special::Special;
+use crate::selector::MessageSelector;
 
 /// The time, as the owner's clock says it.
 #[derive(Debug, Clone, Copy)]
@@ -90,6 +92,20 @@ impl Verb {
             (verb, _) => verb,
         }
     }
+}
+
+/// The parts of a call that [`Verb`] has no field for.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct CallExtras {
+    /// Of an open: the parsed selection string. The owner must then run [scans](crate::QueueManager::next_scan).
+    pub selector: Option<Arc<MessageSelector>>,
+    /// Of a put: milliseconds before the message may be delivered.
+    pub delay_ms: u32,
+    /// Of a listener's get. At most one get of a connection's round is served; the others end with 2107. Rounds count up.
+    pub listener_round: Option<u64>,
+    /// Of a get for a client's buffer: it finds nothing if the next message is persistent.
+    pub read_ahead: bool,
 }
 
 /// MQCONN.
@@ -338,7 +354,7 @@ pub struct Opened {
     pub handle: i32,
     /// The descriptor as it goes back.
     pub od: Mqod,
-    /// The options as they were understood.
+    /// The options as they were understood. The queue's DEFREADA may set or override the read-ahead option.
     pub options: OpenOptions,
     /// What the definition says about puts and gets; none for what is not a queue.
     pub defaults: Option<QueueDefaults>,

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use mq_wire::GroupId;
+use store::Id;
 
 use crate::mqi::get::Plan;
 use crate::mqi::verb::{CallId, ConnId};
@@ -32,6 +33,8 @@ pub(crate) struct Waiting {
     browsers: BTreeSet<(Select, Turn)>,
     /// Those of both for whom a message that comes may make another one fit: they look anew.
     looking: BTreeSet<(Select, Turn)>,
+    /// Those that continue when the queue's next scan ends.
+    scanning: BTreeSet<Turn>,
 }
 
 /// One who waits and may be served.
@@ -69,7 +72,22 @@ impl Waiting {
         for set in [&mut self.takers, &mut self.browsers, &mut self.looking] {
             set.remove(&(select, turn));
         }
+        self.scanning.remove(&turn);
         Some(waiter)
+    }
+
+    pub(crate) fn waits_for_scan(&mut self, turn: Turn) {
+        self.scanning.insert(turn);
+    }
+
+    pub(crate) fn take_scanning(&mut self) -> BTreeSet<Turn> {
+        std::mem::take(&mut self.scanning)
+    }
+
+    /// If a get waits for a scan, makes it end when the messages up to `newest` have been examined, and returns true.
+    pub(crate) fn finish_scan_first(&mut self, turn: Turn, newest: Id) -> bool {
+        let waiter = self.waiters.get_mut(&turn).filter(|_| self.scanning.contains(&turn));
+        waiter.map(|Waiter { plan, .. }| (plan.gmo.wait_interval, plan.horizon) = (0, Some(newest))).is_some()
     }
 
     pub(crate) fn get(&self, turn: Turn) -> Option<&Waiter> {

@@ -138,6 +138,7 @@ impl QueueManager {
         }
         // The highest id there is: no message of this start is newer, and those of earlier ones are older.
         let up_to = self.highest_id.max(Id::new(batch.start(), 0));
+        self.undelay_all(number);
         // Of an empty queue nothing is written, and nobody may wait for that.
         if let Some(local) = self.directory.local_mut(number).filter(|local| local.index.len() > 0) {
             local.changed = batch.position();

@@ -391,7 +391,8 @@ impl Index {
             && want.ready.is_none_or(|ready| found.is_none() || self.groups.is_ready(key, ready))
     }
 
-    fn next(&mut self, want: &Want, after: Option<Key>) -> Option<Key> {
+    /// The first message behind `after` that fits, expired or not.
+    pub(crate) fn next(&mut self, want: &Want, after: Option<Key>) -> Option<Key> {
         if let Some(key) = want.at {
             let behind = after.is_none_or(|after| after < key);
             return self.get(key).filter(|entry| behind && self.fits(want, key, entry)).map(|_| key);

@@ -1,11 +1,12 @@
 //! What few messages have beside their entry in the index: reports that are wanted of them, a place in a group or
-//! in a segmented message, properties in front of their data. Kept apart, so that all others cost nothing.
+//! in a segmented message, properties in front of their data, a delivery delay. Kept apart, so that all others cost nothing.
 //!
 //! For a message that survives a restart it is keyed state, written in the unit that makes the message real and
 //! removed with its death. The record, 11 bytes, or 63 with a group: version (u8, 1), report options (u32), properties
 //! (u32 length, u8 1 if one of them has a name that MQRFH2 readers of old know), group (u8: 0 none, 1 follows): GroupId
 //! (24 bytes), MsgSeqNumber, Offset, MsgFlags, OriginalLength, CodedCharSetId, Encoding, Feedback if it is a report,
-//! else 0 (i32 each). Little-endian. What is shorter is damaged, and so is another value where 0 or 1 belongs; what
+//! else 0 (i32 each). A delayed message has 8 more bytes: its due time (u64, milliseconds since 1970). Little-endian.
+//! What is shorter is damaged, and so is another value where 0 or 1 belongs; what
 //! stands behind it was appended later and is passed over.
 
 use std::collections::BTreeMap;
@@ -16,7 +17,7 @@ use store::{Commit, Id};
 
 use crate::error::RecordError;
 use crate::message::report::ReportKind;
-use crate::mqi::verb::Properties;
+use crate::mqi::verb::{Now, Properties};
 use crate::object::key;
 use crate::queue::index::{Entry, Flags};
 
@@ -29,6 +30,8 @@ pub(crate) struct Special {
     pub(crate) properties: Properties,
     /// Where it belongs.
     pub(crate) group: Option<Grouped>,
+    /// Wall clock milliseconds before which it is not delivered; 0 without a delay.
+    pub(crate) due_ms: u64,
 }
 
 /// What the second version of the descriptor says of a message in a group, and of a segment.
@@ -49,7 +52,7 @@ pub(crate) struct Grouped {
 
 impl Special {
     /// What is special about a message, if anything is.
-    pub(crate) fn of(md: &Mqmd, properties: Properties) -> Option<Self> {
+    pub(crate) fn of(md: &Mqmd, properties: Properties, due_ms: u64) -> Option<Self> {
         let mut report = md.report;
         if !ReportKind::Delivery.is_wanted(md) {
             report.remove(ReportOptions::COD_WITH_FULL_DATA);
@@ -58,10 +61,10 @@ impl Special {
             report.remove(ReportOptions::EXPIRATION_WITH_FULL_DATA);
         }
         let wanted = ReportOptions::COD_WITH_FULL_DATA | ReportOptions::EXPIRATION_WITH_FULL_DATA;
-        let special = Self { report, properties, group: Grouped::of(md) };
+        let special = Self { report, properties, group: Grouped::of(md), due_ms };
         let plain =
             !report.intersects(wanted) && properties == Properties::default() && special.group.is_none();
-        (!plain).then_some(special)
+        (!plain || due_ms > 0).then_some(special)
     }
 
     /// What the entry says of it.
@@ -90,6 +93,9 @@ impl Special {
             out.put_i32_le(group.ccsid.0);
             out.put_i32_le(group.encoding.0);
             out.put_i32_le(group.feedback.map_or(0, |feedback| feedback.0));
+        }
+        if self.due_ms > 0 {
+            out.put_u64_le(self.due_ms);
         }
         out.freeze()
     }
@@ -126,7 +132,9 @@ impl Special {
                 feedback: Some(Feedback(number(59)?.cast_signed())).filter(|feedback| feedback.0 != 0),
             }),
         };
-        Some(Self { report: ReportOptions::from_bits_retain(number(1)?), properties, group })
+        let due = value.get(if group.is_some() { 63 } else { 11 }..).and_then(<[u8]>::first_chunk);
+        let due_ms = due.copied().map_or(0, u64::from_le_bytes);
+        Some(Self { report: ReportOptions::from_bits_retain(number(1)?), properties, group, due_ms })
     }
 }
 
@@ -178,6 +186,11 @@ impl Specials {
         if entry.flags.contains(Flags::SPECIAL) { self.get(entry.id) } else { None }
     }
 
+    /// The due time of a message whose delivery delay is not over.
+    pub(crate) fn due_after(&self, entry: &Entry, now: Now) -> Option<u64> {
+        self.of(entry).map(|special| special.due_ms).filter(|due_ms| *due_ms > now.wall_ms)
+    }
+
     /// The message is gone for good.
     pub(crate) fn forget(&mut self, entry: &Entry) {
         if entry.flags.contains(Flags::SPECIAL) {
@@ -215,7 +228,7 @@ mod tests {
         let report = Grouped { feedback: Some(Feedback::COA), ..group };
         for (group, length) in [(None, 11), (Some(group), 63), (Some(report), 63)] {
             let properties = Properties { length: 40, compatible: true };
-            let special = Special { report: ReportOptions::COD_WITH_DATA, properties, group };
+            let special = Special { report: ReportOptions::COD_WITH_DATA, properties, group, due_ms: 0 };
             let record = special.encode();
             assert_eq!((Special::decode(b"qs", &record).unwrap(), record.len()), (special, length));
             assert_eq!(Special::decode(b"qs", &[&record[..], b"later"].concat()).unwrap(), special);
@@ -235,11 +248,11 @@ mod tests {
     #[test]
     fn most_messages_are_not_special() {
         let plain = Mqmd { version: 2, report: ReportOptions::COA, ..Mqmd::default() };
-        assert_eq!(Special::of(&plain, Properties::default()), None);
+        assert_eq!(Special::of(&plain, Properties::default(), 0), None);
         let grouped = Mqmd { msg_flags: MessageFlags::LAST_MSG_IN_GROUP, ..plain.clone() };
-        let flags = Special::of(&grouped, Properties::default()).unwrap().flags();
+        let flags = Special::of(&grouped, Properties::default(), 0).unwrap().flags();
         assert!(flags.contains(Flags::GROUPED) && !flags.contains(Flags::COD));
         let reported = Mqmd { report: ReportOptions::COD_WITH_DATA, ..plain };
-        assert!(Special::of(&reported, Properties::default()).unwrap().flags().contains(Flags::COD));
+        assert!(Special::of(&reported, Properties::default(), 0).unwrap().flags().contains(Flags::COD));
     }
 }

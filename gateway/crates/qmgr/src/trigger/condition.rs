@@ -246,14 +246,14 @@ impl Object {
         priority >= self.facts.trigger.priority
     }
 
-    /// Messages on the queue that count for triggering: uncommitted puts do, uncommitted gets do not.
+    /// Messages on the queue that count for triggering: uncommitted puts do, uncommitted gets and delayed messages do not.
     pub(crate) fn counted(&self) -> u64 {
         let Some(local) = self.local.as_deref() else { return 0 };
         match self.facts.trigger.priority {
-            0 => local.depth(),
+            0 => local.depth() - local.delayed,
             _ if self.facts.fifo => {
                 if self.counts(0) {
-                    local.depth()
+                    local.depth() - local.delayed
                 } else {
                     0
                 }

@@ -64,6 +64,8 @@ pub(crate) struct Prepared {
     parts: Parts,
     file: Option<BodyFile>,
     properties: Properties,
+    /// See [`Special::due_ms`].
+    pub(crate) due_ms: u64,
 }
 
 #[derive(Debug)]
@@ -144,7 +146,7 @@ impl QueueManager {
         let parts = self.fit(route, &md, body, headers, start)?;
         let reason = [left, exceeds, checked.warning].into_iter().find(|reason| *reason != Reason::NONE);
         let reason = reason.unwrap_or(Reason::NONE);
-        let prepared = Prepared { md, reason, order: next, parts, file, properties };
+        let prepared = Prepared { md, reason, order: next, parts, file, properties, due_ms: 0 };
         self.check_room(now, route, &prepared)?;
         Ok(prepared)
     }
@@ -165,22 +167,33 @@ impl QueueManager {
         // Of what the header in front hides, only that a report on expiry is wanted counts on a transmission queue.
         let special = match route.remote {
             true => prepared.md.report.contains(ReportOptions::EXPIRATION),
-            false => Special::of(&prepared.md, properties).is_some(),
+            false => Special::of(&prepared.md, properties, 0).is_some(),
         };
-        let joined = prepared.is_cut() || arrival || special;
+        let joined = prepared.is_cut() || arrival || special || prepared.due_ms > 0;
         let survives = prepared.is_persistent() || self.is_class_high(route.used);
         let own = (unit.is_none() && joined && survives).then(|| batch.new_unit());
         let unit = unit.or(own);
         let mut held = Vec::with_capacity(prepared.messages(route.remote));
         let messages = prepared.parts() as u64;
         let counted = self.counted_before(now, route.used).filter(|_| match &prepared.parts {
+            // It triggers when it is due.
+            _ if prepared.due_ms > 0 => false,
             Parts::Whole(data) => !is_dead_trigger_of(route.queue, &prepared.md, data),
             Parts::Segments(_) => true,
         });
-        let Prepared { md, parts, file, properties, .. } = prepared;
+        let Prepared { md, parts, file, properties, due_ms, .. } = prepared;
         match parts {
             Parts::Whole(data) => {
-                held.push(self.write_one(now, route, &md, data.clone(), file, properties, unit, batch)?);
+                held.push(self.write_one(
+                    now,
+                    route,
+                    &md,
+                    data.clone(),
+                    file,
+                    (properties, due_ms),
+                    unit,
+                    batch,
+                )?);
                 if arrival {
                     self.report(now, ReportKind::Arrival, (&md, &data), md.expiry, unit, batch, &mut held);
                 }
@@ -195,7 +208,7 @@ impl QueueManager {
                         &md,
                         data.clone(),
                         None,
-                        properties,
+                        (properties, due_ms),
                         unit,
                         batch,
                     )?);
@@ -238,7 +251,7 @@ impl QueueManager {
         md: &Mqmd,
         data: Bytes,
         file: Option<BodyFile>,
-        properties: Properties,
+        (properties, due_ms): (Properties, u64),
         unit: Option<UnitId>,
         batch: &mut Batch,
     ) -> Result<Held, Reason> {
@@ -253,7 +266,7 @@ impl QueueManager {
             Some((outer, data)) => (outer, data.clone()),
             None => (md, data),
         };
-        let special = Special::of(stored_md, properties);
+        let special = Special::of(stored_md, properties, due_ms);
         let tags = [self.tag(&stored_md.msg_id.0), self.tag(&stored_md.correl_id.0)];
         let expiry_ms = expiry_ms(now, md.expiry);
         let priority = md.priority.clamp(0, PRIORITY_MAX) as u8;

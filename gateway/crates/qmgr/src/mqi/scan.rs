@@ -1,0 +1,160 @@
+//! Gets with a selector. Properties are not in memory, so a get that meets an unexamined message waits for a *scan*: the owner
+//! reads a bounded number of messages elsewhere, evaluates the selectors and reports back.
+//!
+//! A queue has one scan at a time, shared by all its waiting gets, so a new message is read once however many selectors wait for it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use mq_wire::{Coding, Mqmd, Reader};
+use store::{Batch, Id, Place};
+
+use crate::manager::QueueManager;
+use crate::mqi::get::Plan;
+use crate::mqi::marks::Who;
+use crate::mqi::verb::{Effect, Now};
+use crate::queue::Local;
+use crate::queue::index::Key;
+use crate::selector::{Fields, MessageSelector};
+
+/// Messages in one scan. Each get has an equal share, but at least [`SHARE_MIN`].
+const MESSAGES_MAX: usize = 512;
+const SHARE_MIN: usize = 8;
+
+/// Messages to read and evaluate. Give it back to [`QueueManager::scanned`], even if reading fails.
+#[derive(Debug)]
+pub struct Scan {
+    queue: u64,
+    messages: Vec<ScannedMessage>,
+}
+
+/// A message of a [`Scan`].
+#[derive(Debug)]
+pub struct ScannedMessage {
+    /// Its id in the store.
+    pub id: Id,
+    /// Where it lies.
+    pub place: Place,
+    /// Bytes of its data.
+    pub body_length: u32,
+    key: Key,
+    backouts: u16,
+    /// The handles that ask, their selectors, and the results.
+    selectors: Vec<(Who, Arc<MessageSelector>, bool)>,
+}
+
+impl Scan {
+    /// The messages, in queue order. One that is not evaluated matches no selector.
+    pub fn messages(&mut self) -> &mut [ScannedMessage] {
+        &mut self.messages
+    }
+}
+
+impl ScannedMessage {
+    /// Evaluates the selectors on the message's record.
+    pub fn evaluate(&mut self, envelope: &[u8], body: &[u8]) {
+        let Ok(md) = Mqmd::decode(&mut Reader::new(envelope, Coding::NATIVE)) else { return };
+        let fields = Fields::new(Mqmd { backout_count: self.backouts.into(), ..md }, body);
+        for (_, selector, matches) in &mut self.selectors {
+            *matches = selector.matches(&fields);
+        }
+    }
+}
+
+/// The queues whose gets need a scan, and those that have one.
+#[derive(Debug, Default)]
+pub(crate) struct Scans {
+    /// The handles that need one, by queue.
+    wanted: BTreeMap<u64, BTreeSet<Who>>,
+    running: BTreeSet<u64>,
+}
+
+impl Scans {
+    pub(crate) fn want(&mut self, queue: u64, who: Who) {
+        self.wanted.entry(queue).or_default().insert(who);
+    }
+}
+
+/// The result of looking for a message.
+pub(crate) enum Search {
+    Found(Key),
+    Nothing,
+    /// The next candidate has not been examined.
+    NeedsScan,
+}
+
+impl Local {
+    /// Finds the first message that fits the plan and the handle's selector, jumping over those that the selector rejected.
+    ///
+    /// Unexamined messages that are newer than the plan are left out at first. Otherwise a steady stream of them would keep the
+    /// get from ever finishing.
+    pub(crate) fn select(&mut self, who: Who, plan: &Plan, wall_ms: u64, expired: &mut Vec<Key>) -> Search {
+        let (mut after, mut has_skipped) = (plan.after, false);
+        while let Some(key) = self.find(&plan.want, &plan.unmarked_for, after, wall_ms, expired) {
+            let (Some(selection), Some(horizon)) = (self.selections.get(&who), plan.horizon) else {
+                return Search::Found(key);
+            };
+            let possible = selection.possible_from(key);
+            if possible.key != key {
+                after = possible.key.before();
+            } else if possible.is_match {
+                return Search::Found(key);
+            } else if self.index.get(key).is_some_and(|entry| entry.id <= horizon) {
+                return Search::NeedsScan;
+            } else {
+                (after, has_skipped) = (Some(Key { order: u64::MAX, ..key }), true);
+            }
+        }
+        if has_skipped && plan.waits() { Search::NeedsScan } else { Search::Nothing }
+    }
+}
+
+impl QueueManager {
+    /// Returns a scan that the owner must run. Call it until it returns `None`, whenever the messages put so far can be read.
+    pub fn next_scan(&mut self) -> Option<Scan> {
+        let Scans { wanted, running } = &mut self.scans;
+        loop {
+            let queue = *wanted.keys().find(|queue| !running.contains(queue))?;
+            let handles = wanted.remove(&queue)?;
+            let Some(Local { selections, index, .. }) = self.directory.local_mut(queue) else { continue };
+            let share = (MESSAGES_MAX / handles.len()).max(SHARE_MIN);
+            let mut messages = BTreeMap::new();
+            for who in handles {
+                let Some(selection) = selections.get_mut(&who) else { continue };
+                for key in selection.next_to_scan(index, share) {
+                    let Some(entry) = index.get(key) else { continue };
+                    let message = messages.entry(key).or_insert_with(|| ScannedMessage {
+                        id: entry.id,
+                        place: entry.place,
+                        body_length: entry.body_length,
+                        key,
+                        backouts: entry.backouts,
+                        selectors: Vec::new(),
+                    });
+                    message.selectors.push((who, Arc::clone(&selection.selector), false));
+                }
+            }
+            // Even an empty scan runs, because its end is what lets the gets continue.
+            running.insert(queue);
+            return Some(Scan { queue, messages: messages.into_values().collect() });
+        }
+    }
+
+    /// Records the results of a scan, and continues the gets that waited for one.
+    pub fn scanned(&mut self, now: Now, scan: Scan, batch: &mut Batch, out: &mut Vec<Effect>) {
+        let Scan { queue, messages } = scan;
+        self.scans.running.remove(&queue);
+        let Some(local) = self.directory.local_mut(queue) else { return };
+        for ScannedMessage { key, selectors, .. } in messages {
+            for (who, _, matches) in selectors {
+                if let Some(selection) = local.selections.get_mut(&who) {
+                    selection.examined(key, matches);
+                }
+            }
+        }
+        for turn in local.waiting.take_scanning() {
+            self.wake(now, queue, turn, None, batch, out);
+        }
+        self.finish(now, batch, out);
+    }
+}

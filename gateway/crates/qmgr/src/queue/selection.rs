@@ -1,0 +1,96 @@
+//! What a handle with a selector knows about the messages of its queue, so that it examines each of them only once.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::queue::index::{Index, Key, Want};
+use crate::selector::MessageSelector;
+
+/// The priority classes of [`Key`].
+const CLASSES: usize = 10;
+
+/// A selector and its results. A message at or before `reached` that is in neither set does not match.
+#[derive(Debug)]
+pub(crate) struct Selection {
+    pub(crate) selector: Arc<MessageSelector>,
+    /// The identifiers that the selector requires. Only messages with them are examined.
+    pub(crate) ids: Want,
+    /// For each class, the order of the last message that was given to a scan.
+    reached: [Option<u64>; CLASSES],
+    /// Messages that are being scanned, or that were committed or backed out after the scan had passed their place.
+    unknown: BTreeSet<Key>,
+    matching: BTreeSet<Key>,
+}
+
+/// The first place at which a message may match.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Possible {
+    pub(crate) key: Key,
+    pub(crate) is_match: bool,
+}
+
+impl Selection {
+    pub(crate) fn new(selector: Arc<MessageSelector>, ids: Want) -> Self {
+        Self { selector, ids, reached: [None; CLASSES], unknown: BTreeSet::new(), matching: BTreeSet::new() }
+    }
+
+    /// Forgets all results, because the places of the messages have changed.
+    pub(crate) fn reset(&mut self) {
+        *self = Self::new(Arc::clone(&self.selector), self.ids);
+    }
+
+    pub(crate) fn inserted(&mut self, key: Key) {
+        if self.reached(key.class).is_some_and(|reached| key.order <= reached) {
+            self.matching.remove(&key);
+            self.unknown.insert(key);
+        }
+    }
+
+    pub(crate) fn removed(&mut self, key: Key) {
+        self.unknown.remove(&key);
+        self.matching.remove(&key);
+    }
+
+    /// Returns the first place from `key` on that is not known to be rejected. It is in the same class.
+    pub(crate) fn possible_from(&self, key: Key) -> Possible {
+        let Some(reached) = self.reached(key.class).filter(|reached| key.order <= *reached) else {
+            return Possible { key, is_match: false };
+        };
+        let end = Key { order: reached + 1, ..key };
+        let first = |set: &BTreeSet<Key>| set.range(key..end).next().copied().unwrap_or(end);
+        let (matching, unknown) = (first(&self.matching), first(&self.unknown));
+        Possible { key: matching.min(unknown), is_match: matching < unknown }
+    }
+
+    /// Returns the messages to examine next, in queue order, and counts them as being scanned.
+    pub(crate) fn next_to_scan(&mut self, index: &mut Index, messages_max: usize) -> Vec<Key> {
+        self.unknown.retain(|key| index.get(*key).is_some());
+        let mut keys = Vec::new();
+        for class in 0..CLASSES as u8 {
+            let start = Key { class, order: 0 };
+            let known = self.unknown.range(start..=Key { class, order: u64::MAX });
+            keys.extend(known.take(messages_max - keys.len()));
+            let mut after = self.reached(class).map_or(start.before(), |order| Some(Key { class, order }));
+            while keys.len() < messages_max
+                && let Some(key) = index.next(&self.ids, after).filter(|key| key.class == class)
+            {
+                self.reached[usize::from(class)] = Some(key.order);
+                self.unknown.insert(key);
+                keys.push(key);
+                after = Some(key);
+            }
+        }
+        keys
+    }
+
+    /// Records the result for a message, unless it has left the queue meanwhile.
+    pub(crate) fn examined(&mut self, key: Key, matches: bool) {
+        if self.unknown.remove(&key) && matches {
+            self.matching.insert(key);
+        }
+    }
+
+    fn reached(&self, class: u8) -> Option<u64> {
+        *self.reached.get(usize::from(class))?
+    }
+}

@@ -1,0 +1,130 @@
+//! Evaluates an expression by the rules of JMS: a missing value makes a result unknown, and comparing unlike types is false.
+
+use std::cmp::Ordering;
+
+use super::fields::Field;
+use super::parse::{Comparison, Expr, Operator};
+
+/// A value. `None` stands for both NULL and unknown.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) enum Value {
+    Bool(bool),
+    Integer(i64),
+    Float(f64),
+    Text(String),
+    /// A byte string, which equals nothing.
+    Opaque,
+}
+
+type Lookup<'a> = &'a dyn Fn(&Field) -> Option<Value>;
+
+impl Expr {
+    /// Evaluates a condition; `None` is unknown.
+    pub(super) fn truth(&self, lookup: Lookup<'_>) -> Option<bool> {
+        match self.value(lookup)? {
+            Value::Bool(truth) => Some(truth),
+            _ => None,
+        }
+    }
+
+    fn value(&self, lookup: Lookup<'_>) -> Option<Value> {
+        let truth = match self {
+            Self::Literal(value) => return Some(value.clone()),
+            Self::Field(field) => return lookup(field),
+            Self::Arithmetic(first, rest) => {
+                let step =
+                    |left, (operator, right): &(Operator, Self)| operator.apply(&left, &right.value(lookup)?);
+                return rest.iter().try_fold(first.value(lookup)?, step);
+            }
+            Self::Not(operand) => !operand.truth(lookup)?,
+            Self::And(terms) => decide(false, terms.iter().map(|term| term.truth(lookup)))?,
+            Self::Or(terms) => decide(true, terms.iter().map(|term| term.truth(lookup)))?,
+            Self::Compare(comparison, sides) => {
+                comparison.holds(&sides[0].value(lookup)?, &sides[1].value(lookup)?)
+            }
+            Self::Between { negated, operands } => {
+                let [value, low, high] = operands.each_ref().map(|operand| operand.value(lookup));
+                let tests = match negated {
+                    false => [(Comparison::GreaterOrEqual, low), (Comparison::LessOrEqual, high)],
+                    true => [(Comparison::Less, low), (Comparison::Greater, high)],
+                };
+                let results =
+                    tests.map(|(comparison, bound)| Some(comparison.holds(value.as_ref()?, &bound?)));
+                decide(*negated, results.into_iter())?
+            }
+            Self::In(field, list) => matches!(lookup(field)?, Value::Text(text) if list.contains(&text)),
+            Self::Like(field, pattern) => {
+                matches!(lookup(field)?, Value::Text(text) if pattern.matches(&text))
+            }
+            Self::IsNull(field) => lookup(field).is_none(),
+        };
+        Some(Value::Bool(truth))
+    }
+}
+
+/// AND if `decisive` is false, OR if it is true: one decisive term settles the result, even if others are unknown.
+fn decide(decisive: bool, terms: impl Iterator<Item = Option<bool>>) -> Option<bool> {
+    let mut result = Some(!decisive);
+    for term in terms {
+        match term {
+            Some(truth) if truth == decisive => return term,
+            Some(_) => {}
+            None => result = None,
+        }
+    }
+    result
+}
+
+impl Comparison {
+    fn holds(self, left: &Value, right: &Value) -> bool {
+        let order = match (left, right) {
+            (Value::Text(_), Value::Text(_)) | (Value::Bool(_), Value::Bool(_)) => {
+                return if left == right { self == Self::Equal } else { self == Self::NotEqual };
+            }
+            (Value::Integer(left), Value::Integer(right)) => Some(left.cmp(right)),
+            _ => match left.float().zip(right.float()) {
+                Some((left, right)) => left.partial_cmp(&right),
+                None => return false,
+            },
+        };
+        match self {
+            Self::Equal => order.is_some_and(Ordering::is_eq),
+            Self::NotEqual => order.is_none_or(Ordering::is_ne),
+            Self::Less => order.is_some_and(Ordering::is_lt),
+            Self::LessOrEqual => order.is_some_and(Ordering::is_le),
+            Self::Greater => order.is_some_and(Ordering::is_gt),
+            Self::GreaterOrEqual => order.is_some_and(Ordering::is_ge),
+        }
+    }
+}
+
+impl Operator {
+    /// Computes as Java does with long and double. An integer division by zero is unknown.
+    fn apply(self, left: &Value, right: &Value) -> Option<Value> {
+        if let (Value::Integer(left), Value::Integer(right)) = (left, right) {
+            return Some(Value::Integer(match self {
+                Self::Add => left.wrapping_add(*right),
+                Self::Subtract => left.wrapping_sub(*right),
+                Self::Multiply => left.wrapping_mul(*right),
+                Self::Divide => (*right != 0).then(|| left.wrapping_div(*right))?,
+            }));
+        }
+        let (left, right) = (left.float()?, right.float()?);
+        Some(Value::Float(match self {
+            Self::Add => left + right,
+            Self::Subtract => left - right,
+            Self::Multiply => left * right,
+            Self::Divide => left / right,
+        }))
+    }
+}
+
+impl Value {
+    fn float(&self) -> Option<f64> {
+        match self {
+            Self::Integer(number) => Some(*number as f64),
+            Self::Float(number) => Some(*number),
+            _ => None,
+        }
+    }
+}

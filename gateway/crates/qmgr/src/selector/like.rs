@@ -1,0 +1,62 @@
+//! LIKE patterns, matched without backtracking: the parts between `%` have fixed lengths, so the first occurrence of each will do.
+
+/// The longest part with a `_` between two `%`. Searching for one costs its length for each character of the text.
+const SEARCHED_CHARS_MAX: usize = 128;
+
+/// The characters between two `%`; `None` is `_`.
+type Part = Vec<Option<char>>;
+
+#[derive(Debug, Clone)]
+pub(super) struct Pattern {
+    /// One more than there are `%`.
+    parts: Vec<Part>,
+}
+
+impl Pattern {
+    /// Parses a pattern. The error says what was expected.
+    pub(super) fn new(text: &str, escape: Option<char>) -> Result<Self, &'static str> {
+        let (mut parts, mut part, mut chars) = (Vec::new(), Part::new(), text.chars());
+        while let Some(c) = chars.next() {
+            match c {
+                _ if Some(c) == escape => {
+                    part.push(Some(chars.next().ok_or("a character after the escape")?))
+                }
+                '%' => parts.push(std::mem::take(&mut part)),
+                '_' => part.push(None),
+                _ => part.push(Some(c)),
+            }
+        }
+        if parts.iter().skip(1).any(|part| part.len() > SEARCHED_CHARS_MAX && part.contains(&None)) {
+            return Err("at most 128 characters between two % if one of them is _");
+        }
+        parts.push(part);
+        Ok(Self { parts })
+    }
+
+    pub(super) fn matches(&self, text: &str) -> bool {
+        let Some((first, others)) = self.parts.split_first() else { return false };
+        let Some(rest) = after(first, text) else { return false };
+        let Some((last, inner)) = others.split_last() else { return rest.is_empty() };
+        let Some(rest) = inner.iter().try_fold(rest, |rest, part| search(part, rest)) else { return false };
+        let mut end = rest.chars().rev();
+        last.iter().rev().all(|wanted| fits(*wanted, end.next()))
+    }
+}
+
+/// Returns the text after the part, if it starts with it.
+fn after<'a>(part: &Part, text: &'a str) -> Option<&'a str> {
+    let mut chars = text.chars();
+    part.iter().all(|wanted| fits(*wanted, chars.next())).then_some(chars.as_str())
+}
+
+/// Returns the text after the first occurrence of the part.
+fn search<'a>(part: &Part, text: &'a str) -> Option<&'a str> {
+    match part.iter().copied().collect::<Option<String>>() {
+        Some(literal) => text.split_once(&literal).map(|(_, rest)| rest),
+        None => text.char_indices().find_map(|(at, _)| after(part, &text[at..])),
+    }
+}
+
+fn fits(wanted: Option<char>, found: Option<char>) -> bool {
+    found.is_some() && (wanted.is_none() || wanted == found)
+}

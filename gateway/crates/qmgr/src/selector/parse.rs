@@ -1,0 +1,314 @@
+//! A recursive-descent parser for selectors. It refuses operands whose type can never fit, such as `'a' + 1`.
+
+use std::collections::BTreeSet;
+
+use super::evaluate::Value;
+use super::fields::Field;
+use super::like::Pattern;
+use super::token::{Token, tokens};
+use super::{DEPTH_MAX, SelectorError};
+
+#[derive(Debug, Clone)]
+pub(super) enum Expr {
+    Literal(Value),
+    Field(Field),
+    Not(Box<Expr>),
+    /// Chains are flat, so that a long one does not count as deep.
+    And(Vec<Expr>),
+    Or(Vec<Expr>),
+    Compare(Comparison, Box<[Expr; 2]>),
+    /// The value, the lower and the upper bound. NOT BETWEEN is not the negation if the types differ.
+    Between {
+        negated: bool,
+        operands: Box<[Expr; 3]>,
+    },
+    In(Field, BTreeSet<String>),
+    Like(Field, Pattern),
+    IsNull(Field),
+    /// The first operand, then each operator with its right operand.
+    Arithmetic(Box<Expr>, Vec<(Operator, Expr)>),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Comparison {
+    Equal,
+    NotEqual,
+    Less,
+    LessOrEqual,
+    Greater,
+    GreaterOrEqual,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Operator {
+    Add,
+    Subtract,
+    Multiply,
+    Divide,
+}
+
+const COMPARISONS: [(&str, Comparison); 6] = [
+    ("=", Comparison::Equal),
+    ("<>", Comparison::NotEqual),
+    ("<", Comparison::Less),
+    ("<=", Comparison::LessOrEqual),
+    (">", Comparison::Greater),
+    (">=", Comparison::GreaterOrEqual),
+];
+
+type Parsed = Result<Expr, SelectorError>;
+
+/// Parses a whole selector.
+pub(super) fn condition(text: &str) -> Parsed {
+    let mut parser = Parser { tokens: tokens(text)?, at: 0, end: text.len(), depth: 0 };
+    if parser.tokens.is_empty() {
+        return Ok(Expr::Literal(Value::Bool(true)));
+    }
+    let condition = parser.or()?;
+    if parser.peek().is_some() {
+        return Err(parser.expected("AND, OR or the end"));
+    }
+    parser.boolean(0, condition)
+}
+
+struct Parser<'a> {
+    tokens: Vec<(usize, Token<'a>)>,
+    at: usize,
+    /// The length of the text.
+    end: usize,
+    depth: usize,
+}
+
+impl<'a> Parser<'a> {
+    fn or(&mut self) -> Parsed {
+        self.chain("OR", Self::and, Expr::Or)
+    }
+
+    fn and(&mut self) -> Parsed {
+        self.chain("AND", Self::not, Expr::And)
+    }
+
+    fn chain(
+        &mut self,
+        word: &'static str,
+        term: fn(&mut Self) -> Parsed,
+        join: fn(Vec<Expr>) -> Expr,
+    ) -> Parsed {
+        let (start, first) = (self.at, term(self)?);
+        if self.peek() != Some(&Token::Symbol(word)) {
+            return Ok(first);
+        }
+        let mut terms = vec![self.boolean(start, first)?];
+        while self.take(word) {
+            let (start, next) = (self.at, term(self)?);
+            terms.push(self.boolean(start, next)?);
+        }
+        Ok(join(terms))
+    }
+
+    fn not(&mut self) -> Parsed {
+        if !self.take("NOT") {
+            return self.predicate();
+        }
+        let (start, operand) = (self.at, self.nested(Self::not)?);
+        Ok(Expr::Not(Box::new(self.boolean(start, operand)?)))
+    }
+
+    fn predicate(&mut self) -> Parsed {
+        let (start, left) = (self.at, self.sum()?);
+        if let Some(comparison) = self.take_one_of(&COMPARISONS) {
+            let sides = match comparison {
+                Comparison::Equal | Comparison::NotEqual => {
+                    let right = self.sum()?;
+                    [left.compared_with(&right), right.compared_with(&left)]
+                }
+                _ => [self.numeric(start, left)?, self.operand(Self::sum)?],
+            };
+            return Ok(Expr::Compare(comparison, Box::new(sides)));
+        }
+        let is = self.take("IS");
+        let negated = self.take("NOT");
+        let predicate = if is {
+            self.require("NULL")?;
+            Expr::IsNull(self.field(start, left)?)
+        } else if self.take("BETWEEN") {
+            let (value, low) = (self.numeric(start, left)?, self.operand(Self::sum)?);
+            self.require("AND")?;
+            return Ok(Expr::Between { negated, operands: Box::new([value, low, self.operand(Self::sum)?]) });
+        } else if self.take("IN") {
+            let field = self.field(start, left)?;
+            let list = self.list()?.into_iter().map(|text| field.canonical(text)).collect();
+            Expr::In(field, list)
+        } else if self.take("LIKE") {
+            Expr::Like(self.field(start, left)?, self.pattern()?)
+        } else if negated {
+            return Err(self.expected("BETWEEN, IN or LIKE"));
+        } else {
+            left
+        };
+        Ok(if negated { Expr::Not(Box::new(predicate)) } else { predicate })
+    }
+
+    fn list(&mut self) -> Result<Vec<String>, SelectorError> {
+        self.require("(")?;
+        let mut list = vec![self.string()?];
+        while self.take(",") {
+            list.push(self.string()?);
+        }
+        self.require(")")?;
+        Ok(list)
+    }
+
+    fn pattern(&mut self) -> Result<Pattern, SelectorError> {
+        let (start, text) = (self.at, self.string()?);
+        let mut escape = None;
+        if self.take("ESCAPE") {
+            let [single] = self.string()?.chars().collect::<Vec<_>>()[..] else {
+                return Err(self.expected_at(self.at - 1, "one escape character"));
+            };
+            escape = Some(single);
+        }
+        Pattern::new(&text, escape).map_err(|expected| self.expected_at(start, expected))
+    }
+
+    fn sum(&mut self) -> Parsed {
+        self.arithmetic(&[("+", Operator::Add), ("-", Operator::Subtract)], Self::product)
+    }
+
+    fn product(&mut self) -> Parsed {
+        self.arithmetic(&[("*", Operator::Multiply), ("/", Operator::Divide)], Self::signed)
+    }
+
+    fn arithmetic(
+        &mut self,
+        operators: &[(&'static str, Operator)],
+        term: fn(&mut Self) -> Parsed,
+    ) -> Parsed {
+        let (start, first) = (self.at, term(self)?);
+        let mut rest = Vec::new();
+        while let Some(operator) = self.take_one_of(operators) {
+            rest.push((operator, self.operand(term)?));
+        }
+        if rest.is_empty() {
+            Ok(first)
+        } else {
+            Ok(Expr::Arithmetic(Box::new(self.numeric(start, first)?), rest))
+        }
+    }
+
+    fn signed(&mut self) -> Parsed {
+        let Some(sign) = self.take_one_of(&[("+", 1), ("-", -1)]) else { return self.primary() };
+        if sign < 0 && self.peek() == Some(&Token::Integer(i64::MIN.unsigned_abs())) {
+            self.at += 1;
+            return Ok(Expr::Literal(Value::Integer(i64::MIN)));
+        }
+        let operand = self.nested(|parser| parser.operand(Self::signed))?;
+        Ok(Expr::Arithmetic(
+            Box::new(Expr::Literal(Value::Integer(sign))),
+            vec![(Operator::Multiply, operand)],
+        ))
+    }
+
+    fn primary(&mut self) -> Parsed {
+        if self.take("(") {
+            let inner = self.nested(Self::or)?;
+            self.require(")")?;
+            return Ok(inner);
+        }
+        let primary = match self.peek() {
+            Some(Token::Symbol(word @ ("TRUE" | "FALSE"))) => Expr::Literal(Value::Bool(*word == "TRUE")),
+            Some(Token::Text(text)) => Expr::Literal(Value::Text(text.clone())),
+            Some(Token::Float(number)) => Expr::Literal(Value::Float(*number)),
+            Some(Token::Integer(number)) => Expr::Literal(Value::Integer(
+                i64::try_from(*number).map_err(|_| self.expected("a number in the range of a long"))?,
+            )),
+            Some(Token::Name(name)) => Expr::Field(
+                Field::named(name).ok_or_else(|| self.expected("a property or a supported header"))?,
+            ),
+            _ => return Err(self.expected("a name or a literal")),
+        };
+        self.at += 1;
+        Ok(primary)
+    }
+
+    fn nested(&mut self, parse: impl FnOnce(&mut Self) -> Parsed) -> Parsed {
+        if self.depth == DEPTH_MAX {
+            return Err(SelectorError::TooDeep);
+        }
+        self.depth += 1;
+        let parsed = parse(self);
+        self.depth -= 1;
+        parsed
+    }
+
+    /// Parses a numeric operand.
+    fn operand(&mut self, parse: fn(&mut Self) -> Parsed) -> Parsed {
+        let (start, operand) = (self.at, parse(self)?);
+        self.numeric(start, operand)
+    }
+
+    fn numeric(&self, start: usize, expr: Expr) -> Parsed {
+        let fits = expr.is_number() || matches!(expr, Expr::Field(_));
+        if fits { Ok(expr) } else { Err(self.expected_at(start, "a number")) }
+    }
+
+    fn boolean(&self, start: usize, expr: Expr) -> Parsed {
+        let fits = !expr.is_number() && !matches!(expr, Expr::Literal(Value::Text(_)));
+        if fits { Ok(expr) } else { Err(self.expected_at(start, "a condition")) }
+    }
+
+    fn field(&self, start: usize, expr: Expr) -> Result<Field, SelectorError> {
+        if let Expr::Field(field) = expr { Ok(field) } else { Err(self.expected_at(start, "a name")) }
+    }
+
+    fn string(&mut self) -> Result<String, SelectorError> {
+        let Some(Token::Text(text)) = self.peek().cloned() else { return Err(self.expected("a string")) };
+        self.at += 1;
+        Ok(text)
+    }
+
+    fn peek(&self) -> Option<&Token<'a>> {
+        self.tokens.get(self.at).map(|(_, token)| token)
+    }
+
+    fn take(&mut self, symbol: &'static str) -> bool {
+        let found = self.peek() == Some(&Token::Symbol(symbol));
+        self.at += usize::from(found);
+        found
+    }
+
+    fn take_one_of<T: Copy>(&mut self, choices: &[(&'static str, T)]) -> Option<T> {
+        choices.iter().find(|(symbol, _)| self.take(symbol)).map(|(_, choice)| *choice)
+    }
+
+    fn require(&mut self, symbol: &'static str) -> Result<(), SelectorError> {
+        if self.take(symbol) { Ok(()) } else { Err(self.expected(symbol)) }
+    }
+
+    fn expected(&self, expected: &'static str) -> SelectorError {
+        self.expected_at(self.at, expected)
+    }
+
+    fn expected_at(&self, token: usize, expected: &'static str) -> SelectorError {
+        SelectorError::Syntax {
+            offset: self.tokens.get(token).map_or(self.end, |(offset, _)| *offset),
+            expected,
+        }
+    }
+}
+
+impl Expr {
+    fn is_number(&self) -> bool {
+        matches!(self, Self::Arithmetic(..) | Self::Literal(Value::Integer(_) | Value::Float(_)))
+    }
+
+    /// Returns this side of an equality, in the spelling that the field on the other side uses.
+    fn compared_with(&self, other: &Self) -> Self {
+        match (self, other) {
+            (Self::Literal(Value::Text(text)), Self::Field(field)) => {
+                Self::Literal(Value::Text(field.canonical(text.clone())))
+            }
+            _ => self.clone(),
+        }
+    }
+}
