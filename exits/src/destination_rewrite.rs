@@ -11,6 +11,19 @@ pub use rewrite::{Destination, Outcome, Part, rewrite, split};
 
 use crate::{DataOptions, Direction, ExitContext, ExitError, ExitMessage, ExitResponse, ReceiveExit};
 
+/// Starts a device part that is the device's exact name. Neither device names nor class names contain `/`.
+pub const EXACT_MARK: &str = "//";
+
+/// Returns the queue name that addresses a device's queue and that JMS reads unchanged, or `None` if there is none.
+///
+/// JMS decodes `%` and two hexadecimal digits in a queue name, so `ORDERS%DEV1` is written `ORDERS%//DEV1`. The result may be
+/// longer than the 48 characters of a queue name.
+pub fn jms_safe_address(queue: &str, separator: char, device: &str) -> Option<String> {
+    let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    let addresses = ["", EXACT_MARK].map(|mark| format!("{queue}{separator}{mark}{device}"));
+    addresses.into_iter().find(|address| !address.split('%').skip(1).any(is_escape))
+}
+
 /// Options for rewriting names.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RewriteOptions {
@@ -134,6 +147,8 @@ impl RewriteOptions {
 /// | `on_error` | `fail`, `pass` | For a malformed name: undelivered (2085 for the queue part, 2086 for the device part), or passed unchanged |
 ///
 /// `ORDERS%/pumps` and `ORDERS%@pumps` address a whole class: both become queue `ORDERS` at `/pumps`.
+///
+/// `ORDERS%//DEV00042` is the form for JMS (see [`jms_safe_address`]). It names the device exactly, without prefix or suffix.
 ///
 /// A device's put is also rewritten, so that devices can address each other in the same way. This applies only if the put
 /// names the gateway or no queue manager, regardless of `only_if_qmgr`. Queue names at other queue managers are left alone.

@@ -36,8 +36,8 @@ pub use context::{Direction, ExitContext, ExitUserArea, InitContext, Origin};
 pub use decompress::Decompress;
 pub use destination_from::DestinationFrom;
 pub use destination_rewrite::{
-    Destination, DestinationRewrite, OnError, OnlyIfQMgr, Order, Outcome, Part, RewriteOptions, rewrite,
-    split,
+    Destination, DestinationRewrite, EXACT_MARK, OnError, OnlyIfQMgr, Order, Outcome, Part, RewriteOptions,
+    jms_safe_address, rewrite, split,
 };
 pub use error::{ExitError, STOPPED_BY_MSG_EXIT};
 pub use exit::{ExitResponse, ReceiveExit};

@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use mq_wire::{QMgrName, is_name_byte};
 
-use super::{OnlyIfQMgr, Order, RewriteOptions};
+use super::{EXACT_MARK, OnlyIfQMgr, Order, RewriteOptions};
 
 /// Offsets in MQXQH.
 const VERSION: Range<usize> = 4..8;
@@ -151,7 +151,12 @@ pub fn split(
     }
     let mut suffix = encoded(&options.suffix);
     // A class is no device: it gets neither prefix nor suffix, and `@`, which names do not have, becomes `/`.
+    let exact = device.strip_prefix(&encoded(EXACT_MARK)[..]).filter(|name| !name.is_empty());
     let device = match device.split_first() {
+        _ if exact.is_some() => {
+            (prefix, suffix) = (Vec::new(), Vec::new());
+            &device[EXACT_MARK.len()..]
+        }
         Some((mark, class)) if !class.is_empty() && matches!(charset.decode(*mark), Some(b'/' | b'@')) => {
             (prefix, suffix) = (encoded("/"), Vec::new());
             class

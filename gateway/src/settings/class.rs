@@ -39,11 +39,6 @@ impl Section for DeviceClass {
         "user",
         "may_put",
         "may_reply_to",
-        "topics",
-        "qos",
-        "qos_min",
-        "routes",
-        "topic_properties",
     ];
 
     fn set(&mut self, key: &str, value: &DeValue<'_>) -> Result<(), String> {
@@ -176,7 +171,7 @@ impl Config {
                 )));
             }
         }
-        let takes_certificates = self.device_listeners().any(|(section, ..)| self.has_client_ca(section));
+        let takes_certificates = self.listener_files(Devices::NAME).is_some_and(|files| files.ca.is_some());
         if self.devices.onboarding == Onboarding::Registered
             && !self.has_enrolment_key()
             && !takes_certificates

@@ -1,13 +1,11 @@
 //! Where a device may put, and where it may have replies and reports sent. These rules hold for every
 //! destination; the embedded queue manager then also asks its authority records.
 
-use std::sync::Arc;
-
 use mq_wire::{QMgrName, QName, UserId};
 use mqe::DeviceName;
 use mqe::area::matches;
 
-use crate::settings::{Config, Destinations, Devices, Route, TopicStyle};
+use crate::settings::{Config, Destinations, Devices};
 
 /// The rights of all devices.
 #[derive(Debug)]
@@ -24,30 +22,7 @@ pub(crate) struct Rules {
     pub(crate) user: UserId,
     may_put: Vec<Destinations>,
     may_reply_to: Vec<Destinations>,
-    pub(crate) separator: char,
-    pub(crate) topics: Arc<TopicRules>,
-}
-
-/// The MQTT settings of a class. A connection keeps those with which it began.
-#[derive(Debug)]
-pub(crate) struct TopicRules {
-    pub(crate) style: TopicStyle,
-    pub(crate) qos: u8,
-    pub(crate) qos_min: u8,
-    pub(crate) routes: Vec<Route>,
-    pub(crate) topic_properties: bool,
-}
-
-impl TopicRules {
-    fn of(devices: &Devices) -> Arc<Self> {
-        Arc::new(Self {
-            style: devices.topics,
-            qos: devices.qos as u8,
-            qos_min: devices.qos_min as u8,
-            routes: devices.routes.clone(),
-            topic_properties: devices.topic_properties,
-        })
-    }
+    separator: char,
 }
 
 /// Where a queue is.
@@ -68,7 +43,6 @@ impl DeviceRights {
             may_put: devices.may_put.clone(),
             may_reply_to: devices.may_reply_to.clone(),
             separator: config.gateway.separator.char(),
-            topics: TopicRules::of(devices),
         };
         Self {
             classes: config.classes.iter().map(|class| rules(&class.devices)).collect(),
@@ -93,15 +67,21 @@ impl Rules {
             return Ok(());
         }
         let queue = queue.to_string();
-        match (at, queue.split_once(self.separator)) {
+        match (at, self.split(&queue)) {
             (At::Gateway(_), Some((_, owner))) if owner.as_bytes() == device.trimmed() => Ok(()),
             _ => self.allows(&self.may_reply_to, "may_reply_to", &queue, at),
         }
     }
 
+    /// Splits an address into queue and device.
+    fn split<'a>(&self, address: &'a str) -> Option<(&'a str, &'a str)> {
+        let (queue, device) = address.split_once(self.separator)?;
+        Some((queue, device.strip_prefix(mqe_exits::EXACT_MARK).unwrap_or(device)))
+    }
+
     fn allows(&self, patterns: &[Destinations], key: &str, queue: &str, at: At) -> Result<(), String> {
         let (At::Home(q_mgr) | At::Gateway(q_mgr) | At::Other(q_mgr)) = at;
-        let (q_mgr, parts) = (q_mgr.to_string(), queue.split_once(self.separator));
+        let (q_mgr, parts) = (q_mgr.to_string(), self.split(queue));
         let (queue, q_mgr) = parts.filter(|_| matches!(at, At::Gateway(_))).unwrap_or((queue, &q_mgr));
         let fits = |pattern: &Destinations| {
             let there = |wanted: &String| matches(wanted.as_bytes(), q_mgr.as_bytes());
@@ -153,7 +133,6 @@ mod tests {
                 may_put: patterns.clone(),
                 may_reply_to: patterns,
                 separator: '%',
-                topics: TopicRules::of(&Devices::default()),
             };
             let (device, queue) = ("DEV1".parse().unwrap(), QName::new(queue).unwrap());
             assert_eq!(rules.may_put(&queue, at).is_ok(), expected, "{pattern} {queue} {at:?}");
