@@ -4,7 +4,7 @@
 //!
 //! | Module | Purpose |
 //! |---|---|
-//! | `socket` | the task's event loop |
+//! | `socket` | the task's event loop, admission, and the events of JMS consumers |
 //! | `conversation` | per-conversation state |
 //! | `convert` | converts protocol requests to queue manager calls, and results to replies |
 //! | `deliver` | completes a reply: waits for durability, reads and converts the message |

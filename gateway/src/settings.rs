@@ -9,7 +9,6 @@ mod class;
 mod nearest;
 mod peer;
 mod problem;
-mod protocols;
 mod secret_file;
 mod section;
 mod sections;
@@ -40,8 +39,6 @@ pub use class::{Destinations, DeviceClass};
 pub use nearest::{nearest, suggestion};
 pub use peer::PeerSection;
 pub use problem::{Location, Problem, Problems, Source};
-pub(crate) use protocols::is_topic_filter;
-pub use protocols::{Http, Mqtt, QueueAddress, Route};
 pub use section::Section;
 pub use sections::{Devices, GatewaySection, Limits, Log, Park, QueueManager};
 pub use setting::Setting;
@@ -50,7 +47,7 @@ pub use store::StoreSection;
 pub use tls::Tls;
 pub use values::{
     Address, Addresses, ByteOrder, CertificateName, DeliveryOrder, DevicePattern, LogFormat, LogLevel,
-    MessageContext, Onboarding, PutsWhenStopped, QueuePattern, Segments, Separator, TopicStyle, WhenFull,
+    MessageContext, Onboarding, PutsWhenStopped, QueuePattern, Segments, Separator, WhenFull,
 };
 
 pub(crate) use secret_file::SecretFile;
@@ -77,10 +74,6 @@ pub struct Config {
     pub park: Park,
     /// `[devices]`
     pub devices: Devices,
-    /// `[mqtt]`
-    pub mqtt: Mqtt,
-    /// `[http]`
-    pub http: Http,
     /// `[[class]]`, in matching order.
     pub classes: Vec<DeviceClass>,
     /// `[[peer]]`
@@ -109,8 +102,6 @@ impl Default for Config {
             exits: vec![default_exit()],
             park: Park::default(),
             devices: Devices::default(),
-            mqtt: Mqtt::default(),
-            http: Http::default(),
             classes: Vec::new(),
             peers: Vec::new(),
             tls: Tls::default(),
@@ -138,10 +129,6 @@ pub struct Overrides {
     pub listen_mq: Option<SocketAddr>,
     /// Listen address for devices.
     pub listen_devices: Option<SocketAddr>,
-    /// Listen address for MQTT devices.
-    pub listen_mqtt: Option<SocketAddr>,
-    /// Listen address for HTTP devices and WebSocket.
-    pub listen_http: Option<SocketAddr>,
     /// Listen address for the admin API.
     pub listen_admin: Option<SocketAddr>,
     /// The log format.
@@ -226,9 +213,10 @@ impl Config {
 
     /// Returns the effective onboarding mode, which is never [`Onboarding::Auto`].
     pub fn onboarding(&self) -> Onboarding {
-        let is_local = self.device_listeners().all(|(_, address, _)| address.ip().is_loopback());
         match self.devices.onboarding {
-            Onboarding::Auto if is_local && self.queue_manager.dev_objects => Onboarding::Pattern,
+            Onboarding::Auto if self.devices.listen.ip().is_loopback() && self.queue_manager.dev_objects => {
+                Onboarding::Pattern
+            }
             Onboarding::Auto => Onboarding::Registered,
             chosen => chosen,
         }
@@ -239,17 +227,19 @@ impl Config {
     pub fn exposed(&self) -> Vec<(&'static str, SocketAddr)> {
         let reachable = self.listeners().into_iter().filter(|(_, address)| !address.ip().is_loopback());
         let is_secured = |section| match section {
-            _ if Self::is_for_devices(section) => self.requires_tokens() || self.devices.require_certificate,
+            Devices::NAME => self.requires_tokens() || self.devices.require_certificate,
             Admin::NAME => self.admin.tls,
             _ => false,
         };
         reachable.filter(|(section, _)| !is_secured(*section)).collect()
     }
 
-    fn listeners(&self) -> Vec<(&'static str, SocketAddr)> {
-        let devices = self.device_listeners().map(|(section, address, _)| (section, address));
-        let mq = std::iter::once((QueueManager::NAME, self.queue_manager.listen));
-        mq.chain(devices).chain([(Admin::NAME, self.admin.listen)]).collect()
+    fn listeners(&self) -> [(&'static str, SocketAddr); 3] {
+        [
+            (QueueManager::NAME, self.queue_manager.listen),
+            (Devices::NAME, self.devices.listen),
+            (Admin::NAME, self.admin.listen),
+        ]
     }
 
     fn read(file: &Path) -> (Self, Vec<Problem>) {
@@ -309,8 +299,6 @@ impl Config {
             GatewaySection::NAME => self.gateway = read_section(table, source),
             Park::NAME => self.park = read_section(table, source),
             Devices::NAME => self.devices = read_section(table, source),
-            Mqtt::NAME => self.mqtt = read_section(table, source),
-            Http::NAME => self.http = read_section(table, source),
             Tls::NAME => self.tls = read_section(table, source),
             StoreSection::NAME => self.store = read_section(table, source),
             Admin::NAME => self.admin = read_section(table, source),
@@ -330,8 +318,6 @@ impl Config {
         self.queue_manager.dev_objects &= !no_dev_objects;
         self.queue_manager.listen = overrides.listen_mq.unwrap_or(self.queue_manager.listen);
         self.devices.listen = overrides.listen_devices.unwrap_or(self.devices.listen);
-        self.mqtt.listen = overrides.listen_mqtt.or(self.mqtt.listen);
-        self.http.listen = overrides.listen_http.or(self.http.listen);
         self.admin.listen = overrides.listen_admin.unwrap_or(self.admin.listen);
         self.log.format = overrides.log_format.unwrap_or(self.log.format);
         self.insecure |= overrides.insecure;
@@ -427,8 +413,6 @@ pub fn sections() -> &'static [(&'static str, &'static [&'static str])] {
         (GatewaySection::NAME, GatewaySection::KEYS),
         (Park::NAME, Park::KEYS),
         (Devices::NAME, Devices::KEYS),
-        (Mqtt::NAME, Mqtt::KEYS),
-        (Http::NAME, Http::KEYS),
         (Tls::NAME, Tls::KEYS),
         (StoreSection::NAME, StoreSection::KEYS),
         (Admin::NAME, Admin::KEYS),

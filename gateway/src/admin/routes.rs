@@ -133,9 +133,9 @@ fn api(more: MoreRoutes) -> Api {
 }
 
 #[derive(Deserialize, JsonSchema)]
-pub(crate) struct OfDevice {
+struct OfDevice {
     /// Device name.
-    pub(crate) device: String,
+    device: String,
 }
 
 #[derive(Deserialize, JsonSchema)]

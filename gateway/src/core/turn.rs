@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use mq_wire::Reason;
 use mqe::area::{Area, AreaEffect, PutCheck};
 use mqe::outbox::Outbox;
-use qmgr::{CallId, ConnId, Effect, QueueManager};
+use qmgr::{CallExtras, CallId, ConnId, Effect, QueueManager};
 use store::{Batch, Id, Place, Position, Store, StoreError};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -19,7 +19,6 @@ use super::delivery::outbox::{NextBatch, Targets};
 use super::delivery::remote::Remotes;
 use super::delivery::tokens::Tokens;
 use super::devices::moving::Links;
-use super::effects::is_unawaited;
 use super::handle::{CoreHandle, Generation};
 use super::lanes::{self, LaneSender, Lanes};
 use super::newest;
@@ -129,7 +128,7 @@ pub(super) struct Turn {
     /// The same, of entries of outboxes.
     pub(super) outbox: Vec<OutboxAnswer>,
     /// Puts whose clients do not wait: what is answered next waits for the disk.
-    unawaited: HashSet<(ConnId, CallId)>,
+    pub(super) unawaited: HashSet<(ConnId, CallId)>,
     /// When it began.
     begun: Instant,
     /// Something in it may be waited for, or counts on being written soon; else it may gather for a while.
@@ -399,6 +398,7 @@ impl Core {
         self.give_batches(outbox, position);
         self.give_inspected();
         self.begin_reads();
+        self.begin_scans();
     }
 
     fn next_timeout(&self) -> Option<Instant> {
@@ -444,6 +444,7 @@ impl Core {
         turn.hurry |= !matches!(
             command,
             Command::Mq { .. }
+                | Command::Jms(_)
                 | Command::Lock { .. }
                 | Command::HandOver { .. }
                 | Command::Show { .. }
@@ -455,12 +456,8 @@ impl Core {
                 self.mq.insert(conn, out);
             }
             Command::MqSecured { conn, session } => self.queue_manager.connection_secured(conn, session),
-            Command::Mq { conn, call, verb } => {
-                if is_unawaited(&verb) {
-                    turn.unawaited.insert((conn, call));
-                }
-                self.mq_call(conn, call, verb, turn);
-            }
+            Command::Mq { conn, call, verb } => self.mq_call(conn, call, verb, CallExtras::default(), turn),
+            Command::Jms(command) => self.jms_command(command, turn),
             Command::MqMismatched { conn, call, found } => {
                 let now = turn.qmgr_now();
                 self.queue_manager.mismatched(now, conn, call, *found, &mut turn.batch, &mut turn.mq);
@@ -512,8 +509,12 @@ impl Core {
                 self.devices.insert(conn, out);
             }
             Command::Device { conn, request, frame } => self.device_request(conn, request, frame, turn),
-            Command::DeviceHello { conn, login } => self.device_hello(conn, *login, turn),
-            Command::Hosted(command) => self.hosted_command(command, turn),
+            Command::DeviceHello { conn, request, hello, caller } => {
+                let before = turn.area.len();
+                self.device_hello(conn, request, &hello, caller, turn);
+                self.inspector.refusals.note_answer(hello.device, conn, &turn.area[before..]);
+                self.welcome_at_once(turn, before);
+            }
             Command::DevicePutsArrived { conn, puts, answer } => {
                 let now = turn.mqe_now();
                 let check = |(request, sequence)| {

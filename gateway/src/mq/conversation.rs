@@ -96,8 +96,8 @@ impl Conversation {
     }
 
     /// What has to be on disk before an answer leaves: what was put before without one, too.
-    pub(super) fn needs(&mut self, needs: Option<Position>) -> Option<Position> {
-        self.unanswered.take().max(needs)
+    pub(super) fn needs(&self, needs: Option<Position>) -> Option<Position> {
+        self.unanswered.max(needs)
     }
 }
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use mq_channel as channel;
 use mq_wire::{
-    Ccsid, CompCode, Described, Encoding, FormatName, GetOptions, Mqmd, Mqod, Persistence, PropertyControl,
-    Reason,
+    Ccsid, CompCode, Described, Encoding, FormatName, GetOptions, Mqmd, Mqod, OpenOptions, Persistence,
+    PropertyControl, Reason,
 };
 use qmgr::{Got, Verb};
 use store::Record;
@@ -53,7 +53,7 @@ pub(super) fn verb(
     Ok(match request {
         Request::Connect(_) | Request::Stat { .. } => return Err(Reason::FUNCTION_NOT_SUPPORTED),
         Request::Open { od, options } => {
-            let save_context = options.contains(mq_wire::OpenOptions::SAVE_ALL_CONTEXT);
+            let save_context = options.contains(OpenOptions::SAVE_ALL_CONTEXT);
             (Verb::Open(Box::new(qmgr::OpenRequest { od: *od, options })), Kept::Open { save_context })
         }
         Request::Close { handle, options } => (Verb::Close { handle, options }, Kept::Close { handle }),
@@ -129,7 +129,7 @@ pub(super) fn reply(reply: qmgr::Reply, kept: &Kept) -> channel::Reply {
             reason: Reason::NONE,
             handle: opened.handle,
             od: Box::new(opened.od),
-            defaults: open_defaults(opened.defaults),
+            defaults: open_defaults(opened.defaults, opened.options),
         },
         qmgr::Reply::Put(done) => match kept {
             Kept::Put1 { od } => channel::Reply::Put1 {
@@ -175,15 +175,20 @@ fn nothing_got(request: &qmgr::GetRequest, cc: CompCode, reason: Reason) -> chan
 }
 
 /// What a queue says about puts and gets; what is no queue says nothing of it.
-fn open_defaults(queue: Option<qmgr::QueueDefaults>) -> channel::OpenDefaults {
+fn open_defaults(queue: Option<qmgr::QueueDefaults>, options: OpenOptions) -> channel::OpenDefaults {
     let defaults = queue.map(|queue| channel::OpenDefaults {
         persistence: if queue.persistent { Persistence::PERSISTENT } else { Persistence::NOT_PERSISTENT },
         put_response: queue.put_response,
         property_control: queue.property_control,
         ..channel::OpenDefaults::default()
     });
-    // Read-ahead 2 (disabled) keeps clients on MQGET.
-    channel::OpenDefaults { read_ahead: 2, ..defaults.unwrap_or_default() }
+    // MQREADA_DISABLED, MQREADA_YES and MQREADA_NO.
+    let read_ahead = if options.contains(OpenOptions::NO_READ_AHEAD) {
+        2
+    } else {
+        options.contains(OpenOptions::READ_AHEAD).into()
+    };
+    channel::OpenDefaults { read_ahead, ..defaults.unwrap_or_default() }
 }
 
 /// What the data of a put begins with: the properties, and whether they are such as PROPCTL(COMPAT) delivers.

@@ -1,19 +1,22 @@
 //! The task that serves one MQ client socket. It drives the channel state machine and holds a core connection
 //! for each conversation.
 
+mod admit;
+mod jms;
+
 use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use mq_channel::message::FirstSegment;
-use mq_channel::{ChannelRequest, ChannelTerms, Event, Reply, Request, ServerConfig, ServerConnection};
-use mq_wire::{ChannelName, Chars, QMgrName, Reason, StatusCode, UserId};
-use mqe_exits::channel::{ChannelContext, EndedByExit};
-use mqsc::Attribute;
-use qmgr::{Arrival, CallId, Entrance, Login, Verb};
+use mq_channel::{CallDetails, Event, Reply, Request, ServerConfig, ServerConnection, ServerEvent};
+use mq_wire::{ChannelName, Reason, StatusCode, UserId};
+use mqe_exits::channel::EndedByExit;
+use qmgr::{CallExtras, CallId, ClientSocket, Login, Verb};
 use store::BodyFile;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -27,7 +30,7 @@ use super::works::Works;
 use crate::channels::instances::Instance;
 use crate::channels::{self, ChannelServer};
 use crate::clock;
-use crate::core::{self, Bodies, Command, ConnectionCount, CoreHandle, Lane, Stopped, ToMq};
+use crate::core::{self, Bodies, Command, ConnectionCount, CoreHandle, JmsCommand, Lane, Stopped, ToMq};
 use crate::net::{Accepted, DESCRIPTORS, Limit, Pipe};
 use crate::telemetry;
 use crate::users::Users;
@@ -108,7 +111,7 @@ pub(crate) async fn serve(server: Arc<MqServer>, accepted: Accepted) {
         }
         // The core never waits for a connection. The machine bounds the calls that are open, and so the answers that wait.
         let (out, answers) = mpsc::unbounded_channel();
-        let machine = ServerConnection::new(Arc::clone(&server.config), clock::now().instant);
+        let machine = ServerConnection::new(Arc::clone(&server.config), clock::now().instant).with_jms();
         let mut socket = Socket {
             server: &server,
             core: &core,
@@ -231,6 +234,8 @@ struct Channel {
     ccsid: mq_wire::Ccsid,
     instance: Instance,
     tls: Option<Arc<qmgr::TlsSession>>,
+    /// The counters that DISPLAY CHSTATUS shows.
+    status: Arc<ClientSocket>,
 }
 
 /// What has been done beside.
@@ -239,7 +244,12 @@ enum Worked {
     /// An answer is ready.
     Delivered { id: CallId, pending: Pending, delivered: Delivered },
     /// The end of a long message is in a file, so that the core can be asked to put it.
-    Written { id: CallId, verb: Box<Verb>, file: Result<Option<BodyFile>, store::StoreError> },
+    Written {
+        id: CallId,
+        verb: Box<Verb>,
+        extras: Option<CallExtras>,
+        file: Result<Option<BodyFile>, store::StoreError>,
+    },
     /// Who wants to connect is known.
     LoggedIn { id: CallId, connect: Box<mq_channel::Connect>, user: UserId, login: Login },
 }
@@ -252,7 +262,7 @@ impl Socket<'_> {
         let mut quiescing = false;
         let mut alarm = clock::Alarm::new();
         loop {
-            while let Some(event) = self.machine.poll_event() {
+            while let Some(event) = self.machine.poll_server_event() {
                 self.event(event).await?;
             }
             self.flush().await?;
@@ -285,6 +295,10 @@ impl Socket<'_> {
                             bytes = exits.received(bytes, self.machine.segment_bytes_max()).await?;
                         }
                         let outcome = self.machine.handle_bytes(clock::now().instant, &bytes);
+                        if let Some(Channel { status, .. }) = &self.channel {
+                            status.bytes_received.fetch_add(bytes.len() as u64, Ordering::Relaxed);
+                            status.segments_received.store(self.machine.segments_received(), Ordering::Relaxed);
+                        }
                         if let Err(error) = outcome {
                             // The machine may have a last word for the peer.
                             self.flush().await?;
@@ -332,103 +346,59 @@ impl Socket<'_> {
     }
 
     async fn flush(&mut self) -> Result<(), Ended> {
-        let machine = &mut self.machine;
+        let (machine, status) = (&mut self.machine, self.channel.as_ref().map(|channel| &channel.status));
+        let segment_bytes_max = machine.segment_bytes_max();
+        let next = || {
+            let segment = machine.poll_output()?;
+            if let Some(status) = status {
+                status.bytes_sent.fetch_add(segment.len() as u64, Ordering::Relaxed);
+                status.segments_sent.fetch_add(1, Ordering::Relaxed);
+            }
+            Some(segment)
+        };
         if let Some(exits) = &self.exits {
             let mut said = BytesMut::new();
-            said.extend(std::iter::from_fn(|| machine.poll_output()));
-            let bytes = exits.to_send(said, machine.segment_bytes_max()).await?;
+            said.extend(std::iter::from_fn(next));
+            let bytes = exits.to_send(said, segment_bytes_max).await?;
             return Ok(self.pipe.write(bytes, self.server.write_stall).await?);
         }
-        Ok(self.pipe.write_from(|| machine.poll_output(), self.server.write_stall).await?)
+        Ok(self.pipe.write_from(next, self.server.write_stall).await?)
     }
 
-    async fn event(&mut self, event: Event) -> Result<(), Ended> {
+    async fn event(&mut self, event: ServerEvent) -> Result<(), Ended> {
         match event {
-            Event::ChannelRequested(request) => Box::pin(self.channel(request)).await,
-            Event::Security(message) => {
+            ServerEvent::Call { conversation, call, request, details } => {
+                self.call(conversation, call, request, details).await?;
+            }
+            ServerEvent::CancelGet { call } => self.cancel_get(call).await?,
+            ServerEvent::Interrupt { conversation, connection_id } => {
+                self.interrupt(conversation, connection_id).await?;
+            }
+            ServerEvent::Basic(Event::ChannelRequested(request)) => Box::pin(self.channel(request)).await?,
+            ServerEvent::Basic(Event::Security(message)) => {
                 if let Some(socket) = &self.exits {
                     let answer = socket.exits.security_message(message).await?;
                     self.machine.security_reply(answer.as_deref());
                 }
-                Ok(())
             }
-            Event::Call { conversation, call, request } => self.call(conversation, call, request).await,
-            Event::ConversationEnded { conversation } => {
-                self.pending.retain(|_, pending| pending.conversation != conversation);
-                if let Some(conversation) = self.conversations.remove(&conversation) {
-                    conversation.end().await;
-                }
-                Ok(())
+            ServerEvent::Basic(Event::ConversationEnded { conversation }) => {
+                self.end_conversation(conversation).await
             }
-            Event::Ended => {
-                self.ended = true;
-                Ok(())
+            ServerEvent::ConversationFailed { conversation, error } => {
+                tracing::info!(conversation, why = %error, "conversation closed");
+                self.end_conversation(conversation).await;
             }
+            ServerEvent::Basic(Event::Ended) => self.ended = true,
+            _ => tracing::error!("the channel reported an event that is not handled"),
         }
+        Ok(())
     }
 
-    async fn channel(&mut self, request: ChannelRequest) -> Result<(), Ended> {
-        let name = request.channel;
-        if let Some(limit) = self.over_limit {
-            log_refusal(limit);
-            return Ok(self.machine.channel_refused(StatusCode::CONNECTION_LIMIT)?);
+    async fn end_conversation(&mut self, conversation: u32) {
+        self.pending.retain(|_, pending| pending.conversation != conversation);
+        if let Some(conversation) = self.conversations.remove(&conversation) {
+            conversation.end().await;
         }
-        let tls = self.pipe.session();
-        if !self.admin
-            && let Err(refusal) = self.server.channels.check_encrypted(&self.pipe)
-        {
-            tracing::warn!(peer = %self.peer, channel = %name, "refused: {refusal}");
-            return Ok(self.machine.channel_refused(StatusCode::CIPHER_SPEC)?);
-        }
-        let context =
-            ChannelContext { name, partner: QMgrName::BLANK, address: self.peer.ip(), calls: false };
-        let mut view =
-            if self.admin { Some(core::ChannelTerms::for_admin()) } else { self.core.channel(name).await? };
-        if view.is_none() && self.server.channels.define_for_client(self.core, &context, self.exposed).await?
-        {
-            view = self.core.channel(name).await?;
-        }
-        let Some(view) = view else {
-            tracing::info!(peer = %self.peer, channel = %name, "refused: no such server-connection channel");
-            return Ok(self.machine.channel_refused(StatusCode::NO_CHANNEL)?);
-        };
-        if let Err(refusal) = qmgr::check_tls(&view.attributes, tls.as_deref()) {
-            tracing::warn!(peer = %self.peer, channel = %name, "refused: {refusal}");
-            return Ok(self.machine.channel_refused(refusal.status())?);
-        }
-        if view.stopped {
-            tracing::info!(peer = %self.peer, channel = %name, "refused: the channel is stopped; START CHANNEL enables it");
-            return Ok(self.machine.channel_refused(StatusCode::CHANNEL_UNAVAILABLE)?);
-        }
-        let (all_max, client_max) = (view.instances_max, view.instances_of_client_max);
-        let instance = match self.server.channels.clients.enter(name, self.peer.ip(), all_max, client_max) {
-            Ok(instance) => instance,
-            Err(full) => {
-                // MQRC 2537 to the client; 2025 would be about connections of the queue manager.
-                tracing::warn!(peer = %self.peer, channel = %name, "refused: {full}");
-                return Ok(self.machine.channel_refused(StatusCode::CHANNEL_UNAVAILABLE)?);
-            }
-        };
-        tracing::debug!(channel = %name, product = %request.product_id, "channel");
-        self.pipe.keep_alive(view.attributes.int(Attribute::KAINT))?;
-        let exits =
-            self.server.channels.exits.start(context, channels::named_exits(&view.attributes)).await?;
-        self.exits = (!exits.is_empty()).then(|| Box::new(SocketExits::new(exits)));
-        self.server.users.refresh();
-        // They cost shared sockets, and are asked for where somebody can have one.
-        let reads_passwords = !self.admin && !self.server.users.is_empty();
-        let (fail_delay, ccsid) = (view.fail_delay, view.ccsid);
-        self.channel = Some(Channel { name, fail_delay, reads_passwords, ccsid, instance, tls });
-        self.machine.channel_accepted(ChannelTerms {
-            max_msg_length: view.max_msg_length,
-            heartbeat_s: view.heartbeat_s,
-            conversations: view.conversations,
-            idle_s: view.idle_s,
-            passwords_in_clear: reads_passwords,
-            ccsid: Some(view.ccsid),
-            exit_space: self.exits.as_ref().map(|socket| socket.exits.space()),
-        })?;
-        Ok(())
     }
 
     async fn call(
@@ -436,7 +406,12 @@ impl Socket<'_> {
         conversation: u32,
         call: mq_channel::CallId,
         request: Request,
+        details: CallDetails,
     ) -> Result<(), Ended> {
+        if let Some(Channel { status, .. }) = &self.channel {
+            status.calls.fetch_add(1, Ordering::Relaxed);
+            status.last_call_ms.store(clock::now().wall_ms, Ordering::Relaxed);
+        }
         let id = CallId(self.next_call);
         self.next_call += 1;
         if let Request::Connect(connect) = request {
@@ -470,7 +445,8 @@ impl Socket<'_> {
             return Ok(());
         }
         let passed = |handle: i32| state.passed(handle);
-        let (verb, kept) = match convert::verb(request, passed) {
+        let converted = convert::verb(request, passed).and_then(|verb| Ok((verb, jms::extras(details)?)));
+        let ((verb, kept), extras) = match converted {
             Ok(converted) => converted,
             Err(reason) => return self.reply(call, Reply::failed(reason)),
         };
@@ -484,71 +460,32 @@ impl Socket<'_> {
                     Some(data) => core::write_long(&core, data).await,
                     None => Ok(None),
                 };
-                Worked::Written { id, verb, file }
+                Worked::Written { id, verb, extras, file }
             });
             return Ok(());
         }
-        self.send(id, conversation, verb).await
+        self.send(id, conversation, verb, extras).await
     }
 
     /// Asks the core.
-    async fn send(&mut self, id: CallId, conversation: u32, verb: Verb) -> Result<(), Ended> {
+    async fn send(
+        &mut self,
+        id: CallId,
+        conversation: u32,
+        verb: Verb,
+        extras: Option<CallExtras>,
+    ) -> Result<(), Ended> {
         let Some(state) = self.conversations.get(&conversation) else { return Ok(()) };
         let lane = match verb {
             Verb::Commit | Verb::Back | Verb::Disconnect | Verb::Close { .. } => Lane::Complete,
             _ => Lane::Intake,
         };
-        Ok(state.core.send(lane, Command::Mq { conn: state.conn(), call: id, verb }).await?)
-    }
-
-    /// MQCONN: the core knows who may.
-    async fn connect(
-        &mut self,
-        id: CallId,
-        connect: mq_channel::Connect,
-        user: UserId,
-        login: Login,
-    ) -> Result<(), Ended> {
-        // It may have ended meanwhile.
-        let Some(Pending { call, conversation, .. }) = self.pending.remove(&id) else { return Ok(()) };
-        let Some(Channel { name, fail_delay, tls, .. }) = &self.channel else {
-            return self.reply(call, Reply::failed(Reason::UNKNOWN_CHANNEL_NAME));
+        let (conn, call) = (state.conn(), id);
+        let command = match extras {
+            Some(extras) => Command::Jms(JmsCommand::Call { conn, call, verb, extras }),
+            None => Command::Mq { conn, call, verb },
         };
-        // Guesses take their time (FAILDLAY).
-        let guessed = matches!(login, Login::Wrong | Login::Unknown);
-        let fail_delay = if guessed { *fail_delay } else { Duration::ZERO };
-        let exit_user = match &self.exits {
-            Some(socket) => socket.exits.security_end().await?,
-            None => None,
-        };
-        let arrival =
-            Arrival { channel: *name, address: self.peer.ip(), login, exposed: self.exposed, exit_user };
-        let verb = Verb::Connect(Box::new(qmgr::Connect {
-            // A star before the name: any queue manager will do.
-            q_mgr: match connect.qmgr_name.trimmed().first() {
-                Some(b'*') => QMgrName::BLANK,
-                _ => connect.qmgr_name,
-            },
-            user,
-            appl_name: connect.appl_name,
-            appl_type: connect.appl_type,
-            entrance: if self.admin {
-                Entrance::Owner(qmgr::Rights::Admin)
-            } else {
-                Entrance::Channel(arrival)
-            },
-        }));
-        let state = Conversation::new(self.core.connection());
-        let conn = state.conn();
-        tracing::debug!(conversation, conn = conn.0, "conversation");
-        state.core.send(Lane::Control, Command::MqOpened { conn, out: self.out.clone() }).await?;
-        if let Some(session) = tls.clone() {
-            state.core.send(Lane::Control, Command::MqSecured { conn, session }).await?;
-        }
-        self.conversations.insert(conversation, state);
-        let kept = Kept::Connect { connection_id: self.connection_id(conn), fail_delay };
-        self.pending.insert(id, Pending { call, conversation, kept, in_unit: false });
-        self.send(id, conversation, verb).await
+        Ok(state.core.send(lane, command).await?)
     }
 
     /// The core has answered.
@@ -593,11 +530,11 @@ impl Socket<'_> {
         match worked {
             Worked::Delivered { id, pending, delivered } => self.delivered(id, pending, delivered).await,
             Worked::LoggedIn { id, connect, user, login } => self.connect(id, *connect, user, login).await,
-            Worked::Written { id, verb, file } => {
+            Worked::Written { id, verb, extras, file } => {
                 let Some(pending) = self.pending.get(&id) else { return Ok(()) };
                 let (call, conversation) = (pending.call, pending.conversation);
                 match file {
-                    Ok(file) => self.send(id, conversation, verb.with_file(file)).await,
+                    Ok(file) => self.send(id, conversation, verb.with_file(file), extras).await,
                     Err(error) => {
                         tracing::warn!(%error, "cannot accept a large message now");
                         self.pending.remove(&id);
@@ -656,15 +593,5 @@ impl Socket<'_> {
         let now = clock::now().instant;
         self.quiet_since = now;
         Ok(self.machine.reply(now, call, reply)?)
-    }
-
-    /// `AMQC`, the queue manager's name, and the number of the connection.
-    fn connection_id(&self, conn: qmgr::ConnId) -> [u8; 24] {
-        let mut id = [0; 24];
-        id[..4].copy_from_slice(b"AMQC");
-        id[4..16]
-            .copy_from_slice(&Chars::<12>::cut(&self.server.config.qmgr_name.to_string()).as_bytes()[..]);
-        id[16..].copy_from_slice(&conn.0.to_be_bytes());
-        id
     }
 }

@@ -5,7 +5,7 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::Poll;
 
-/// Futures that are waited for together. There is at most one for each conversation.
+/// Futures that are waited for together. There is at most one for each open call.
 pub(super) struct Works<T> {
     under_way: Vec<Pin<Box<dyn Future<Output = T> + Send>>>,
 }

@@ -86,8 +86,8 @@ pub(in crate::cli) enum RegistryCommand {
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Selection {
     /// Device names
-    #[arg(value_name = "D", required_unless_present = "file", conflicts_with = "file", value_parser = mqe::DeviceId::new)]
-    names: Vec<mqe::DeviceId>,
+    #[arg(value_name = "D", required_unless_present = "file", conflicts_with = "file", value_parser = DeviceName::checked)]
+    names: Vec<DeviceName>,
     /// Read devices from a file (- for standard input): one NAME, NAME TOKEN or NAME,TOKEN per line, or the
     /// output of `devices list --json`
     #[arg(long, value_name = "FILE")]

@@ -7,9 +7,10 @@
 use mq_wire::{Chars, OpenOptions, PutOptions, QMgrName, QName, Reason};
 use mqe::outbox::{EntryKind, OutboxEntry};
 use mqe::{DeviceMessage, DeviceName};
-use qmgr::{CallId, ConnId, RouteOutcome, Verb};
+use qmgr::{CallExtras, CallId, ConnId, RouteOutcome, Verb};
 use store::UnitId;
 
+use crate::core::effects::is_unawaited;
 use crate::core::turn::{Core, Turn};
 
 const QUEUE: &str = "SYSTEM.MQE.REDRIVE.QUEUE";
@@ -21,7 +22,17 @@ pub(crate) fn redrive_queue() -> QName {
 
 impl Core {
     /// Applies a call of an MQ client.
-    pub(in crate::core) fn mq_call(&mut self, conn: ConnId, call: CallId, verb: Verb, turn: &mut Turn) {
+    pub(in crate::core) fn mq_call(
+        &mut self,
+        conn: ConnId,
+        call: CallId,
+        verb: Verb,
+        extras: CallExtras,
+        turn: &mut Turn,
+    ) {
+        if is_unawaited(&verb) {
+            turn.unawaited.insert((conn, call));
+        }
         let passes_context = match &verb {
             Verb::Put1(put) | Verb::Put1File(put, _) => {
                 put.pmo.options.contains(PutOptions::PASS_ALL_CONTEXT).then_some(&put.od)
@@ -35,7 +46,7 @@ impl Core {
         });
         let (now, manager) = (turn.qmgr_now(), &mut self.queue_manager);
         if !diverted {
-            return manager.apply(now, conn, call, verb, &mut turn.batch, &mut turn.mq);
+            return manager.apply_with(now, conn, call, verb, extras, &mut turn.batch, &mut turn.mq);
         }
         if manager.explain_route(redrive_queue(), QMgrName::BLANK).outcome
             == RouteOutcome::Refused(Reason::UNKNOWN_OBJECT_NAME)
@@ -50,7 +61,7 @@ impl Core {
             }
         }
         manager.divert(Some(redrive_queue()));
-        manager.apply(now, conn, call, verb, &mut turn.batch, &mut turn.mq);
+        manager.apply_with(now, conn, call, verb, extras, &mut turn.batch, &mut turn.mq);
         manager.divert(None);
     }
 

@@ -1,0 +1,75 @@
+//! The commands that JMS adds to plain MQI calls, and the job that reads messages for selectors.
+
+use std::sync::Arc;
+
+use qmgr::{CallExtras, CallId, ClientSocket, ConnId, Scan, Verb};
+use store::BodyRef;
+use tokio::sync::oneshot;
+
+use super::command::Command;
+use super::lanes::Lane;
+use super::storage::bodies::Bodies;
+use super::turn::{Core, Turn, reply};
+use crate::system;
+
+/// A command of an MQ client's connection, or of a scan for it.
+#[derive(Debug)]
+pub(crate) enum JmsCommand {
+    /// The connection that was just opened is a conversation on this socket.
+    Attached { conn: ConnId, socket: Arc<ClientSocket> },
+    /// A call with a selector, a delivery delay or the rules of a consumer.
+    Call { conn: ConnId, call: CallId, verb: Verb, extras: CallExtras },
+    /// Ends a get if it still waits.
+    CancelGet { conn: ConnId, call: CallId },
+    /// Ends the waiting gets of `target`.
+    Interrupt { by: ConnId, target: ConnId, answer: oneshot::Sender<()> },
+    /// A scan has finished.
+    Scanned(Scan),
+}
+
+impl Core {
+    pub(super) fn jms_command(&mut self, command: JmsCommand, turn: &mut Turn) {
+        let (now, manager) = (turn.qmgr_now(), &mut self.queue_manager);
+        match command {
+            JmsCommand::Attached { conn, socket } => manager.connection_attached(conn, socket),
+            JmsCommand::Call { conn, call, verb, extras } => self.mq_call(conn, call, verb, extras, turn),
+            JmsCommand::CancelGet { conn, call } => manager.cancel_get(conn, call, &mut turn.mq),
+            JmsCommand::Interrupt { by, target, answer } => {
+                manager.interrupt(by, target, &mut turn.mq);
+                reply(answer, ());
+            }
+            JmsCommand::Scanned(scan) => manager.scanned(now, scan, &mut turn.batch, &mut turn.mq),
+        }
+    }
+
+    /// Starts the scans that gets wait for. All messages must have been submitted to the store.
+    pub(super) fn begin_scans(&mut self) {
+        while let Some(mut scan) = self.queue_manager.next_scan() {
+            let records =
+                scan.messages().iter().map(|message| self.store.body(message.id, message.place)).collect();
+            let (sender, bodies) = (self.sender(), self.wiring.bodies.clone());
+            self.wiring.tasks.spawn_job("selector scan", async move {
+                if let Some(scan) = evaluate(scan, records, &bodies).await {
+                    // If the service stops, so do the gets.
+                    let _ = sender.send(Lane::Intake, Command::Jms(JmsCommand::Scanned(scan))).await;
+                }
+            });
+        }
+    }
+}
+
+/// Reads and evaluates one message at a time on the blocking pool, because neither the disk nor a selector has a small bound.
+async fn evaluate(mut scan: Scan, records: Vec<BodyRef>, bodies: &Bodies) -> Option<Scan> {
+    let longest = scan.messages().iter().map(|message| message.body_length).max().unwrap_or_default();
+    let _share = bodies.share(longest as usize).await;
+    let evaluated = system::blocking(move || {
+        for (message, record) in scan.messages().iter_mut().zip(records) {
+            match record.read() {
+                Ok(record) => message.evaluate(&record.envelope, &record.body),
+                Err(error) => tracing::error!(%error, "cannot read a message for a selector"),
+            }
+        }
+        scan
+    });
+    evaluated.await.inspect_err(|error| tracing::error!(%error, "a selector scan failed")).ok()
+}

@@ -1,0 +1,150 @@
+//! Admits a client: first its channel, then each MQCONN.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use mq_channel::{ChannelRequest, ChannelTerms, Reply};
+use mq_wire::{Chars, QMgrName, Reason, StatusCode, UserId};
+use mqe_exits::channel::ChannelContext;
+use mqsc::Attribute;
+use qmgr::{Arrival, CallId, ClientSocket, Entrance, Login, Verb};
+
+use super::{Channel, Ended, Socket, log_refusal};
+use crate::core::{self, Command, JmsCommand, Lane};
+use crate::mq::conversation::Conversation;
+use crate::mq::convert::{Kept, Pending};
+use crate::mq::exits::SocketExits;
+use crate::{channels, clock};
+
+impl Socket<'_> {
+    pub(super) async fn channel(&mut self, request: ChannelRequest) -> Result<(), Ended> {
+        let name = request.channel;
+        if let Some(limit) = self.over_limit {
+            log_refusal(limit);
+            return Ok(self.machine.channel_refused(StatusCode::CONNECTION_LIMIT)?);
+        }
+        let tls = self.pipe.session();
+        if !self.admin
+            && let Err(refusal) = self.server.channels.check_encrypted(&self.pipe)
+        {
+            tracing::warn!(peer = %self.peer, channel = %name, "refused: {refusal}");
+            return Ok(self.machine.channel_refused(StatusCode::CIPHER_SPEC)?);
+        }
+        let context =
+            ChannelContext { name, partner: QMgrName::BLANK, address: self.peer.ip(), calls: false };
+        let mut view =
+            if self.admin { Some(core::ChannelTerms::for_admin()) } else { self.core.channel(name).await? };
+        if view.is_none() && self.server.channels.define_for_client(self.core, &context, self.exposed).await?
+        {
+            view = self.core.channel(name).await?;
+        }
+        let Some(view) = view else {
+            tracing::info!(peer = %self.peer, channel = %name, "refused: no such server-connection channel");
+            return Ok(self.machine.channel_refused(StatusCode::NO_CHANNEL)?);
+        };
+        if let Err(refusal) = qmgr::check_tls(&view.attributes, tls.as_deref()) {
+            tracing::warn!(peer = %self.peer, channel = %name, "refused: {refusal}");
+            return Ok(self.machine.channel_refused(refusal.status())?);
+        }
+        if view.stopped {
+            tracing::info!(peer = %self.peer, channel = %name, "refused: the channel is stopped; START CHANNEL enables it");
+            return Ok(self.machine.channel_refused(StatusCode::CHANNEL_UNAVAILABLE)?);
+        }
+        let (all_max, client_max) = (view.instances_max, view.instances_of_client_max);
+        let instance = match self.server.channels.clients.enter(name, self.peer.ip(), all_max, client_max) {
+            Ok(instance) => instance,
+            Err(full) => {
+                // MQRC 2537 to the client; 2025 would be about connections of the queue manager.
+                tracing::warn!(peer = %self.peer, channel = %name, "refused: {full}");
+                return Ok(self.machine.channel_refused(StatusCode::CHANNEL_UNAVAILABLE)?);
+            }
+        };
+        tracing::debug!(channel = %name, product = %request.product_id, "channel");
+        self.pipe.keep_alive(view.attributes.int(Attribute::KAINT))?;
+        let exits =
+            self.server.channels.exits.start(context, channels::named_exits(&view.attributes)).await?;
+        self.exits = (!exits.is_empty()).then(|| Box::new(SocketExits::new(exits)));
+        self.server.users.refresh();
+        // Readable passwords limit the protocol level, so they are only asked for if there are users.
+        let reads_passwords = !self.admin && !self.server.users.is_empty();
+        let (fail_delay, ccsid) = (view.fail_delay, view.ccsid);
+        let mut status = ClientSocket::default();
+        status.job = u64::from(std::process::id()) << 32 | self.core.conn().0 & u64::from(u32::MAX);
+        (status.started_ms, status.product) = (clock::now().wall_ms, request.product_id);
+        status.conversations_max = view.conversations;
+        let status = Arc::new(status);
+        self.channel = Some(Channel { name, fail_delay, reads_passwords, ccsid, instance, tls, status });
+        self.machine.channel_accepted(ChannelTerms {
+            max_msg_length: view.max_msg_length,
+            heartbeat_s: view.heartbeat_s,
+            conversations: view.conversations,
+            idle_s: view.idle_s,
+            passwords_in_clear: reads_passwords,
+            ccsid: Some(view.ccsid),
+            exit_space: self.exits.as_ref().map(|socket| socket.exits.space()),
+        })?;
+        Ok(())
+    }
+
+    /// MQCONN: the core knows who may.
+    pub(super) async fn connect(
+        &mut self,
+        id: CallId,
+        connect: mq_channel::Connect,
+        user: UserId,
+        login: Login,
+    ) -> Result<(), Ended> {
+        // It may have ended meanwhile.
+        let Some(Pending { call, conversation, .. }) = self.pending.remove(&id) else { return Ok(()) };
+        let Some(Channel { name, fail_delay, tls, status, .. }) = &self.channel else {
+            return self.reply(call, Reply::failed(Reason::UNKNOWN_CHANNEL_NAME));
+        };
+        // Guesses take their time (FAILDLAY).
+        let guessed = matches!(login, Login::Wrong | Login::Unknown);
+        let fail_delay = if guessed { *fail_delay } else { Duration::ZERO };
+        let exit_user = match &self.exits {
+            Some(socket) => socket.exits.security_end().await?,
+            None => None,
+        };
+        let arrival =
+            Arrival { channel: *name, address: self.peer.ip(), login, exposed: self.exposed, exit_user };
+        let verb = Verb::Connect(Box::new(qmgr::Connect {
+            // A star before the name: any queue manager will do.
+            q_mgr: match connect.qmgr_name.trimmed().first() {
+                Some(b'*') => QMgrName::BLANK,
+                _ => connect.qmgr_name,
+            },
+            user,
+            appl_name: connect.appl_name,
+            appl_type: connect.appl_type,
+            entrance: if self.admin {
+                Entrance::Owner(qmgr::Rights::Admin)
+            } else {
+                Entrance::Channel(arrival)
+            },
+        }));
+        let state = Conversation::new(self.core.connection());
+        let conn = state.conn();
+        tracing::debug!(conversation, conn = conn.0, "conversation");
+        state.core.send(Lane::Control, Command::MqOpened { conn, out: self.out.clone() }).await?;
+        let attached = JmsCommand::Attached { conn, socket: Arc::clone(status) };
+        state.core.send(Lane::Control, Command::Jms(attached)).await?;
+        if let Some(session) = tls.clone() {
+            state.core.send(Lane::Control, Command::MqSecured { conn, session }).await?;
+        }
+        self.conversations.insert(conversation, state);
+        let kept = Kept::Connect { connection_id: self.connection_id(conn), fail_delay };
+        self.pending.insert(id, Pending { call, conversation, kept, in_unit: false });
+        self.send(id, conversation, verb, None).await
+    }
+
+    /// `AMQC`, the queue manager's name, and the number of the connection.
+    pub(super) fn connection_id(&self, conn: qmgr::ConnId) -> [u8; 24] {
+        let mut id = [0; 24];
+        id[..4].copy_from_slice(b"AMQC");
+        id[4..16]
+            .copy_from_slice(&Chars::<12>::cut(&self.server.config.qmgr_name.to_string()).as_bytes()[..]);
+        id[16..].copy_from_slice(&conn.0.to_be_bytes());
+        id
+    }
+}
