@@ -7,11 +7,8 @@ use std::time::Duration;
 use crate::process::{Finished, Process};
 use crate::tools;
 
-/// The version of `com.ibm.mq:com.ibm.mq.allclient` that the wire protocol was watched with.
+/// The version of IBM's clients that the wire protocol was watched with.
 const VERSION: &str = "9.4.1.0";
-/// Folders of the repository with what the classes need.
-const FOLDERS: &[&str] =
-    &["com/ibm/mq/com.ibm.mq.allclient/9.4.1.0", "javax/jms", "org/bouncycastle", "org/json/json"];
 /// Compiling the programs.
 const COMPILE: Duration = Duration::from_secs(120);
 
@@ -25,24 +22,21 @@ pub struct Java {
 impl Java {
     /// Compiles the programs into a folder; `None` after a sentence if Java or the classes are missing.
     pub fn prepare(folder: &Path) -> Option<Self> {
+        let jars = client_jars("com.ibm.mq.allclient", "javax/jms")?;
+        Self::compile(folder, &interop().join("java"), &jars, &["-nowarn"])
+    }
+
+    /// Compiles the sources of a folder into `folder/classes`.
+    pub(crate) fn compile(folder: &Path, sources: &Path, jars: &[PathBuf], options: &[&str]) -> Option<Self> {
         let (java, javac) = (tools::program("java")?, tools::program("javac")?);
-        let jars = jars();
-        if !jars.iter().any(|jar| jar.ends_with(format!("com.ibm.mq.allclient-{VERSION}.jar"))) {
-            tools::missing(&format!(
-                "IBM's classes are not in the Maven repository: \
-                 mvn dependency:get -Dartifact=com.ibm.mq:com.ibm.mq.allclient:{VERSION}"
-            ));
-            return None;
-        }
         let classes = folder.join("classes");
         std::fs::create_dir_all(&classes).unwrap();
         let mut entries: Vec<String> = jars.iter().map(|jar| jar.display().to_string()).collect();
         entries.push(classes.display().to_string());
         let class_path = entries.join(":");
-        let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("interop/java");
         let mut command = Command::new(javac);
-        command.args(["-nowarn", "-cp", &class_path, "-d"]).arg(&classes);
-        command.args(files(&sources, "java"));
+        command.args(options).args(["-encoding", "UTF-8", "-cp", &class_path, "-d"]).arg(&classes);
+        command.args(files(sources, "java"));
         Process::run("javac", command, folder, COMPILE).succeeded();
         Some(Self { java, class_path })
     }
@@ -80,9 +74,23 @@ impl Java {
     }
 }
 
-fn jars() -> Vec<PathBuf> {
+/// The folder of the programs in other languages.
+pub(crate) fn interop() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("interop")
+}
+
+/// Returns one of IBM's clients and what it needs from the local Maven repository, or `None` after a message.
+pub(crate) fn client_jars(artifact: &str, api: &str) -> Option<Vec<PathBuf>> {
     let home = std::env::var_os("HOME").map(PathBuf::from).unwrap_or_default();
-    FOLDERS.iter().flat_map(|folder| files(&home.join(".m2/repository").join(folder), "jar")).collect()
+    let jars = |folder: &str| files(&home.join(".m2/repository").join(folder), "jar");
+    let client = jars(&format!("com/ibm/mq/{artifact}/{VERSION}"));
+    if client.is_empty() {
+        tools::missing(&format!(
+            "IBM's classes are not in the Maven repository: mvn dependency:get -Dartifact=com.ibm.mq:{artifact}:{VERSION}"
+        ));
+        return None;
+    }
+    Some([client, jars(api), jars("org/bouncycastle"), jars("org/json/json")].concat())
 }
 
 /// All files with an extension, in folders below too.

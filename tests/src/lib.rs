@@ -14,6 +14,7 @@ pub mod disk;
 pub mod exits;
 pub mod frames;
 pub mod java;
+pub mod jms;
 pub mod ledger;
 pub mod linked;
 pub mod mq;

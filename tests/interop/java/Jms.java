@@ -1,6 +1,5 @@
 // Poison messages and selectors with IBM's classes for JMS. Arguments: PORT [USER PASSWORD].
 
-import com.ibm.mq.MQException;
 import com.ibm.mq.jms.MQConnectionFactory;
 import com.ibm.msg.client.wmq.WMQConstants;
 import java.util.Objects;
@@ -10,7 +9,6 @@ import javax.jms.Message;
 import javax.jms.MessageConsumer;
 import javax.jms.MessageProducer;
 import javax.jms.Queue;
-import javax.jms.QueueBrowser;
 import javax.jms.Session;
 
 final class Jms {
@@ -30,7 +28,7 @@ final class Jms {
             Session session = connection.createSession(true, Session.SESSION_TRANSACTED);
             poison(session, "DEV.QUEUE.1", "DEV.QUEUE.3");
             poison(session, "DEV.QUEUE.2", "DEV.DEAD.LETTER.QUEUE");
-            selectors(session, hasUser);
+            selectors(session);
         }
         System.out.println("all checks passed");
     }
@@ -58,25 +56,13 @@ final class Jms {
         }
     }
 
-    /** A selector either selects or is refused with 2551; it never delivers another message. */
-    private static void selectors(Session session, boolean clientSelects) throws JMSException {
+    private static void selectors(Session session) throws JMSException {
         Queue queue = session.createQueue("DEV.QUEUE.3");
         send(session, queue, "red");
         String id = send(session, queue, "green").getJMSMessageID();
         same("green", take(session, queue, "JMSMessageID='" + id + "'").getStringProperty("k"));
-        if (clientSelects) {
-            send(session, queue, "blue");
-            same("blue", take(session, queue, "k='blue'").getStringProperty("k"));
-        } else {
-            for (String selector : new String[] {"k='blue'", "1=0", "JMSCorrelationID='bob'", "k='b' OR k='bl'"}) {
-                same(2551, reason(() -> take(session, queue, selector)));
-                same(2551, reason(() -> {
-                    try (QueueBrowser browser = session.createBrowser(queue, selector)) {
-                        browser.getEnumeration().hasMoreElements();
-                    }
-                }));
-            }
-        }
+        send(session, queue, "blue");
+        same("blue", take(session, queue, "k='blue'").getStringProperty("k"));
         Message reply = session.createTextMessage("reply");
         reply.setJMSCorrelationID(id);
         send(session, queue, reply, "reply");
@@ -102,21 +88,6 @@ final class Jms {
             Message message = consumer.receive(WAIT_MS);
             session.commit();
             return message;
-        }
-    }
-
-    private interface Call {
-        void run() throws JMSException;
-    }
-
-    /** The MQ reason code with which a call fails; 0 if it succeeds. */
-    private static int reason(Call call) throws JMSException {
-        try {
-            call.run();
-            return 0;
-        } catch (JMSException e) {
-            if (e.getLinkedException() instanceof MQException) return ((MQException) e.getLinkedException()).getReason();
-            throw e;
         }
     }
 

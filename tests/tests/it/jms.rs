@@ -1,35 +1,200 @@
-//! IBM's classes for JMS against the service: poison messages and selectors. The checks are in `interop/java/Jms.java`.
+//! IBM's JMS clients against the service. The checks themselves are the Java programs in `interop`.
 
+mod spring;
+
+use std::path::Path;
+use std::sync::OnceLock;
 use std::time::Duration;
 
+use integration_tests::device::Device;
+use integration_tests::java::Java;
+use integration_tests::jms::{self, Api};
 use integration_tests::service::Service;
+use integration_tests::tls::Pki;
+use integration_tests::tools;
 
 use crate::interop::java;
-use crate::{GATEWAY, mqsc, user};
+use crate::{DEVICE_SIM, GATEWAY, mqsc, user};
 
-fn play(service: &Service, login: &[&str]) {
+const TIME: Duration = Duration::from_secs(600);
+const PASSWORD: &str = "longer-than-twelve-characters";
+const ALL_CHECKS: &[&str] = &["Sending", "Selecting", "Consuming"];
+
+fn client(api: Api) -> Option<&'static Java> {
+    static CLIENTS: [OnceLock<Option<Java>>; 2] = [OnceLock::new(), OnceLock::new()];
+    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("jms-{api:?}"));
+    CLIENTS[api as usize].get_or_init(|| api.compile(&folder, &["jms"], Vec::new())).as_ref()
+}
+
+/// Adds a user, which makes the client read with REQUEST_MSGS instead of MQGET, and returns the options to log in.
+fn log_in(service: &Service) -> Vec<String> {
+    user(service, "add", "app", PASSWORD);
+    vec!["-Duser=app".to_owned(), format!("-Dpassword={PASSWORD}")]
+}
+
+#[track_caller]
+fn run(java: &Java, service: &Service, mut options: Vec<String>, program: &str, args: &[&str]) -> String {
+    options.extend([format!("-Dport={}", service.mq().port()), "-XX:TieredStopAtLevel=1".to_owned()]);
+    let args: Vec<_> = args.iter().map(ToString::to_string).collect();
+    java.start_with(&options, program, &args, service.folder()).wait(TIME).succeeded().stdout
+}
+
+fn check_all(api: Api, with_user: bool, with_tls: bool) {
+    let (Some(java), Some(_)) = (client(api), tools::program("openssl")) else { return };
+    let pki = Pki::default();
+    let service = jms::service(GATEWAY, &format!("{}[queue_manager]\ntls = {with_tls}\n", pki.section()));
+    let mut options = if with_user { log_in(&service) } else { Vec::new() };
+    if with_tls {
+        service.mqsc(
+            "ALTER CHANNEL(DEV.APP.SVRCONN) CHLTYPE(SVRCONN) SSLCIPH(ANY_TLS13_OR_HIGHER) SSLCAUTH(OPTIONAL)",
+        );
+        options.extend(pki.java_options("TLS_AES_256_GCM_SHA384", None));
+    }
+    run(java, &service, options, "Checks", ALL_CHECKS);
+}
+
+#[test]
+fn javax_without_users() {
+    check_all(Api::Javax, false, false);
+}
+
+#[test]
+fn javax_with_a_password_over_tls() {
+    check_all(Api::Javax, true, true);
+}
+
+#[test]
+fn jakarta_without_users_over_tls() {
+    check_all(Api::Jakarta, false, true);
+}
+
+#[test]
+fn jakarta_with_a_password() {
+    check_all(Api::Jakarta, true, false);
+}
+
+/// The client then opens a socket for each session, and interrupts a receive through another socket.
+#[test]
+fn a_receive_is_interrupted_with_one_conversation_on_a_socket() {
+    let Some(java) = client(Api::Javax) else { return };
+    let service = jms::service(GATEWAY, "");
+    service.mqsc("ALTER CHANNEL(DEV.APP.SVRCONN) CHLTYPE(SVRCONN) SHARECNV(1)");
+    run(java, &service, Vec::new(), "Checks", &["Consuming.closingEndsAWaitingReceive"]);
+    run(java, &service, log_in(&service), "Checks", &["Consuming.closingEndsAWaitingReceive"]);
+}
+
+#[test]
+fn monitors_get_the_status_that_they_ask_for() {
+    let Some(java) = client(Api::Javax) else { return };
+    run(java, &jms::service(GATEWAY, ""), Vec::new(), "Checks", &["Monitor"]);
+}
+
+#[test]
+fn the_joram_tests_pass_except_for_topics_and_two_in_the_client() {
+    let service = jms::service(GATEWAY, "");
+    let Some(joram) = jms::maven_class_path("joram", service.folder()) else { return };
+    let Some(java) = Api::Javax.compile(service.folder(), &["jms", "joram"], joram) else { return };
+    let output = run(&java, &service, log_in(&service), "Joram", &[]);
+    let failed: Vec<_> = output.lines().filter_map(|line| line.strip_prefix("fail ")).collect();
+    let (topics, others): (Vec<&str>, _) =
+        failed.into_iter().partition(|line| line.split('.').next().unwrap().contains("Topic"));
+    let others: Vec<_> = others.iter().map(|line| line.split(':').next().unwrap()).collect();
+    let in_the_client = [
+        // The client writes a temporary reply-to queue as an ordinary queue URI, and reads that back.
+        "MessageHeaderTest.testJMSReplyTo_2",
+        // The client throws JMSCC1084 for the null session pool before it calls the queue manager.
+        "UnifiedSessionTest.testCreateDurableConnectionConsumerOnQueueConnection",
+    ];
+    assert_eq!(others, in_the_client, "{output}");
+    assert_eq!((output.lines().filter(|line| line.starts_with("pass ")).count(), topics.len()), (184, 10));
+}
+
+#[test]
+fn a_reply_reaches_every_kind_of_device_name() {
+    let Some(java) = client(Api::Javax) else { return };
+    let service = jms::service(GATEWAY, "[devices]\nonboarding = \"open\"\n");
+    let long = "D".repeat(39);
+    let names = [
+        "DEV00042",
+        "4711",
+        "PUMP1",
+        "D",
+        "1",
+        "DX",
+        "fe",
+        "A%41",
+        "A%",
+        "%",
+        "%%",
+        ".",
+        "_.x",
+        &long,
+        &format!("DE{long}"),
+    ];
+    let devices = names.map(|name| Device::new(DEVICE_SIM, service.devices(), name, service.folder()));
+    for device in &devices {
+        device
+            .start_push("DEV.QUEUE.1", &[device.name().to_owned()], &["--reply-to", "ANSWERS"])
+            .wait(TIME)
+            .succeeded();
+    }
+    run(java, &service, Vec::new(), "Checks", &["Devices.replyToAll"]);
+    for device in &devices {
+        let reply = &device.pull(1)[0];
+        assert_eq!(
+            (reply["queue"].as_str(), reply["payload"].as_str()),
+            (Some("ANSWERS"), Some(device.name()))
+        );
+    }
+}
+
+#[test]
+fn the_plain_reply_address_can_be_kept() {
+    for (setting, expected) in [(true, "ANSWERS%//DEV00042"), (false, "ANSWERS%DEV00042")] {
+        let service = jms::service(GATEWAY, &format!("[gateway]\njms_safe_reply_to = {setting}\n"));
+        let device = Device::new(DEVICE_SIM, service.devices(), "DEV00042", service.folder());
+        device
+            .start_push("DEV.QUEUE.1", &["request".to_owned()], &["--reply-to", "ANSWERS"])
+            .wait(TIME)
+            .succeeded();
+        let mut application =
+            integration_tests::mq::Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
+        assert_eq!(application.drain("DEV.QUEUE.1")[0].md.reply_to_q.to_string(), expected);
+    }
+}
+
+#[test]
+fn delayed_messages_for_a_device_survive_a_kill() {
+    let Some(java) = client(Api::Javax) else { return };
+    let mut service = Service::start(GATEWAY);
+    run(java, &service, Vec::new(), "Checks", &["Devices.sendDelayed"]);
+    service.kill();
+    service.restart();
+    let mut pulled = Device::new(DEVICE_SIM, service.devices(), "DEV00042", service.folder()).pull(2);
+    pulled.sort_by_key(|message| message["payload"].to_string());
+    assert_eq!([&pulled[0]["payload"], &pulled[1]["payload"]], ["delay 0", "delay 1000"]);
+    assert_eq!(service.depth("GATE1"), 1, "the third still waits on the transmission queue");
+}
+
+/// Without shared conversations the client runs in migration mode, in which it evaluates selectors itself and sends at most
+/// twelve characters of a password.
+#[test]
+fn poison_messages_are_moved_in_every_mode() {
     let Some(java) = java() else { return };
-    mqsc(
-        service,
-        "ALTER QLOCAL(DEV.QUEUE.1) BOTHRESH(2) BOQNAME(DEV.QUEUE.3)\nALTER QLOCAL(DEV.QUEUE.2) BOTHRESH(2)",
-    );
-    let mut args = vec![service.mq().port().to_string()];
-    args.extend(login.iter().map(ToString::to_string));
-    let ended = java.run("Jms", &args, service.folder(), Duration::from_secs(120)).succeeded();
-    assert!(ended.stdout.contains("all checks passed"), "{}", ended.stdout);
-}
-
-/// The client runs in normal mode and leaves selectors to the queue manager.
-#[test]
-fn poison_messages_are_moved_and_selectors_refused() {
-    play(&Service::start(GATEWAY), &[]);
-}
-
-/// The client runs in migration mode and evaluates selectors itself.
-#[test]
-fn with_a_user_poison_messages_are_moved_and_selectors_work() {
-    let service = Service::start(GATEWAY);
-    // Migration mode sends at most twelve characters of a password.
-    user(&service, "add", "app", "twelve-chars");
-    play(&service, &["app", "twelve-chars"]);
+    for (login, shared) in [(&[][..], 10), (&["app", "twelve-chars"], 10), (&["app", "twelve-chars"], 0)] {
+        let service = Service::start(GATEWAY);
+        if let [name, password] = login {
+            user(&service, "add", name, password);
+        }
+        mqsc(
+            &service,
+            &format!(
+                "ALTER QLOCAL(DEV.QUEUE.1) BOTHRESH(2) BOQNAME(DEV.QUEUE.3)\nALTER QLOCAL(DEV.QUEUE.2) BOTHRESH(2)\n\
+                 ALTER CHANNEL(DEV.APP.SVRCONN) CHLTYPE(SVRCONN) SHARECNV({shared})"
+            ),
+        );
+        let port = service.mq().port().to_string();
+        let output = run(java, &service, Vec::new(), "Jms", &[&[port.as_str()], login].concat());
+        assert!(output.contains("all checks passed"), "{output}");
+    }
 }

@@ -1,0 +1,89 @@
+//! Compiles the JMS programs of `interop` for either of IBM's JMS clients, and starts a gateway with their queues.
+
+use std::fmt::Write;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use crate::java::{self, Java};
+use crate::process::Process;
+use crate::service::Service;
+use crate::tools;
+
+/// Queues named `DEV.JMS.n`; each check takes new ones.
+const QUEUES: usize = 250;
+/// Maven may have to download first.
+const MAVEN: Duration = Duration::from_secs(900);
+
+/// One of IBM's two JMS clients.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Api {
+    /// JMS 2.0, for which the programs are written.
+    Javax,
+    /// Jakarta Messaging 3, which differs only in its package names.
+    Jakarta,
+}
+
+impl Api {
+    /// Compiles these folders of `interop` into `folder`, with further jars. Warnings are errors. Returns `None` after a message if
+    /// Java or the client is missing.
+    pub fn compile(self, folder: &Path, sources: &[&str], mut jars: Vec<PathBuf>) -> Option<Java> {
+        let (client, renamed): (_, &[_]) = match self {
+            Self::Javax => (java::client_jars("com.ibm.mq.allclient", "javax/jms")?, &[]),
+            Self::Jakarta => (
+                java::client_jars("com.ibm.mq.jakarta.client", "jakarta/jms")?,
+                &[
+                    ("javax.jms", "jakarta.jms"),
+                    ("ibm.mq.jms", "ibm.mq.jakarta.jms"),
+                    ("client.wmq", "client.jakarta.wmq"),
+                ],
+            ),
+        };
+        jars.extend(client);
+        // Resources are copied too, so the sources lie on the class path.
+        let copies = folder.join("classes");
+        std::fs::create_dir_all(&copies).unwrap();
+        for file in sources.iter().flat_map(|name| std::fs::read_dir(java::interop().join(name)).unwrap()) {
+            let file = file.unwrap();
+            let text = std::fs::read_to_string(file.path()).unwrap();
+            let text = renamed.iter().fold(text, |text, (from, to)| text.replace(from, to));
+            std::fs::write(copies.join(file.file_name()), text).unwrap();
+        }
+        // The excluded warnings are about the jars of others.
+        Java::compile(folder, &copies, &jars, &["-Xlint:all,-path,-classfile,-processing", "-Werror"])
+    }
+}
+
+/// Starts a gateway with this configuration and the queues of the checks.
+pub fn service(program: &str, config: &str) -> Service {
+    let service = Service::prepare(program).with_config(config);
+    let (file, mut script) = (service.folder().join("queues.mqsc"), String::new());
+    (1..=QUEUES)
+        .for_each(|number| writeln!(script, "DEFINE QLOCAL(DEV.JMS.{number}) MAXDEPTH(999999)").unwrap());
+    std::fs::write(&file, script).unwrap();
+    let mut service = service.with(&["--mqsc", &file.display().to_string()]);
+    service.restart();
+    service
+}
+
+/// Runs Maven on a project. Returns `None` after a message if Maven is missing.
+#[track_caller]
+pub fn maven(project: &Path, args: &[&str], log_folder: &Path) -> Option<()> {
+    let mut command = Command::new(tools::program("mvn")?);
+    command.args(["--batch-mode", "--quiet", "--file"]).arg(project.join("pom.xml")).args(args);
+    command.env(
+        "MAVEN_OPTS",
+        format!("{} -XX:TieredStopAtLevel=1", std::env::var("MAVEN_OPTS").unwrap_or_default()),
+    );
+    let ended = Process::run("mvn", command, log_folder, MAVEN);
+    assert!(ended.status.success(), "{}{}", ended.stdout, ended.stderr);
+    Some(())
+}
+
+/// Returns the dependencies of a project in `interop`, which Maven fetches if necessary.
+pub fn maven_class_path(project: &str, folder: &Path) -> Option<Vec<PathBuf>> {
+    let file = folder.join("class-path");
+    let output = format!("-Dmdep.outputFile={}", file.display());
+    maven(&java::interop().join(project), &["dependency:build-classpath", &output], folder)?;
+    Some(std::env::split_paths(&std::fs::read_to_string(file).unwrap()).collect())
+}

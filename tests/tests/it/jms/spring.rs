@@ -1,0 +1,68 @@
+//! The Spring Boot example, with a device that answers and a gateway that is killed in both directions.
+
+use std::collections::BTreeSet;
+use std::process::Command;
+
+use integration_tests::process::Process;
+
+use super::*;
+
+const ORDERS: usize = 300;
+
+/// Reads the application's log until it has reported `count` different orders after this prefix.
+fn read_until(application: &mut Process, prefix: &str, seen: &mut BTreeSet<String>, count: usize) {
+    while seen.len() < count {
+        let line = application.line(TIME).expect("the application ended");
+        seen.extend(line.split_once(prefix).map(|(_, order)| order.to_owned()));
+    }
+}
+
+#[test]
+fn the_example_loses_nothing_in_a_kill_and_shuts_down() {
+    let mut service = Service::start(GATEWAY);
+    let example = Path::new(env!("CARGO_MANIFEST_DIR")).join("../gateway/examples/spring-boot");
+    let (Some(java), Some(())) =
+        (tools::program("java"), jms::maven(&example, &["package"], service.folder()))
+    else {
+        return;
+    };
+    user(&service, "add", "app", PASSWORD);
+    let mut command = Command::new(java);
+    command
+        .current_dir(service.folder())
+        .args(["-XX:TieredStopAtLevel=1", "-jar"])
+        .arg(example.join("target/orders-1.jar"));
+    command.args([
+        format!("--ibm.mq.connName=127.0.0.1({})", service.mq().port()),
+        format!("--ibm.mq.password={PASSWORD}"),
+        format!("--orders.count={ORDERS}"),
+    ]);
+    // A listener that cannot be stopped would hold the shutdown for longer than the test waits.
+    command.args(["--ibm.mq.user=app", "--spring.lifecycle.timeout-per-shutdown-phase=1h"]);
+    let mut application = Process::start("spring", command, service.folder());
+
+    let mut sent = BTreeSet::new();
+    read_until(&mut application, ": sent: ", &mut sent, 20);
+    service.kill();
+    service.restart();
+    read_until(&mut application, ": sent: ", &mut sent, ORDERS);
+
+    service.wait_until_handed_over();
+    let device = Device::new(DEVICE_SIM, service.devices(), "DEV00042", service.folder());
+    let waiting = service.status()["area"]["messages"].as_u64().unwrap();
+    let orders = device.pull(waiting as usize);
+    let orders: Vec<_> = orders.iter().map(|order| order["payload"].as_str().unwrap().to_owned()).collect();
+    assert_eq!(orders.iter().cloned().collect::<BTreeSet<_>>(), sent);
+
+    let mut replies = BTreeSet::new();
+    let pushing = device.start_push("DEV.QUEUE.1", &orders, &[]);
+    read_until(&mut application, ": reply: ", &mut replies, 20);
+    service.kill();
+    service.restart();
+    pushing.wait(TIME).succeeded();
+    read_until(&mut application, ": reply: ", &mut replies, ORDERS);
+    assert_eq!(replies, sent);
+
+    application.terminate();
+    application.wait(Duration::from_secs(60));
+}
