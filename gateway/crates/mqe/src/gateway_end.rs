@@ -14,11 +14,10 @@ use std::time::{Duration, Instant};
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::frame::{
-    Decoded, ErrorCode, Frame, FrameError, HELLO_BYTES_MAX, Hello, LENGTH_BYTES, Limits, MessageHead,
-    Splitter,
+    Decoded, ErrorCode, Frame, FrameError, HELLO_BYTES_MAX, LENGTH_BYTES, Limits, MessageHead, Splitter,
 };
 use crate::parts::Cutter;
-use crate::{DecodeError, DeviceId, RequestId, Uid};
+use crate::{DecodeError, RequestId, Uid};
 
 /// Output beyond which nothing more is read.
 const OUTPUT_BYTES_MAX: usize = 256 * 1024;
@@ -85,7 +84,6 @@ pub struct DeviceConnection {
     /// The newest PING that was not answered: one PONG answers all.
     pong: Option<RequestId>,
     ended: Option<EndReason>,
-    id: Option<DeviceId>,
 }
 
 impl DeviceConnection {
@@ -102,7 +100,6 @@ impl DeviceConnection {
             output_bytes: 0,
             pong: None,
             ended: None,
-            id: None,
         }
     }
 
@@ -157,9 +154,6 @@ impl DeviceConnection {
             };
             match Frame::decode(&bytes) {
                 Ok((request, Decoded::Frame(frame))) => {
-                    if let Frame::Hello(_) = frame {
-                        self.id = Hello::id_in(&bytes);
-                    }
                     if let Some(event) = self.handle_frame(request, frame) {
                         return Some(event);
                     }
@@ -175,11 +169,6 @@ impl DeviceConnection {
             }
         }
         self.ended.take().map(DeviceEvent::Ended)
-    }
-
-    /// The id in the last HELLO, whose event has only the name that it maps to.
-    pub fn id(&self) -> Option<DeviceId> {
-        self.id
     }
 
     /// Whether the owner may read more from the socket.
