@@ -48,7 +48,7 @@ fn segment(bytes: &[u8]) {
 fn serve(stream: &[u8]) {
     let now = Instant::now();
     let config = ServerConfig::new("QM1".parse().unwrap(), Chars::cut("QM1_ID"));
-    let mut server = ServerConnection::new(Arc::new(config), now);
+    let mut server = ServerConnection::new(Arc::new(config), now).with_jms();
     for piece in stream.chunks(97) {
         let mut open = server.handle_bytes(now, piece).is_ok();
         while let Some(event) = server.poll_event() {

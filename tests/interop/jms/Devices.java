@@ -1,7 +1,10 @@
 // Steps of tests in which devices or a restart take part.
 
+import java.util.concurrent.CompletableFuture;
+import javax.jms.Connection;
 import javax.jms.JMSConsumer;
 import javax.jms.JMSContext;
+import javax.jms.JMSException;
 import javax.jms.Message;
 
 final class Devices {
@@ -15,6 +18,16 @@ final class Devices {
                 context.createProducer().send(request.getJMSReplyTo(), request.getBody(String.class));
             }
         }
+    }
+
+    /** Listens until the gateway shuts down. */
+    public static void listenUntilShutdown() throws Exception {
+        CompletableFuture<JMSException> failure = new CompletableFuture<>();
+        Connection connection = Rig.connect();
+        connection.setExceptionListener(failure::complete);
+        connection.createSession().createConsumer(Rig.queue("")).setMessageListener(message -> { });
+        System.out.println("listening");
+        failure.get();
     }
 
     /** Sends to one device with a delay of an hour, with one of a second, and without one. */

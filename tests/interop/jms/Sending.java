@@ -62,9 +62,9 @@ final class Sending {
     }
 
     public static void delayedMessagesWaitForTheirTime() throws Exception {
-        Queue queue = Rig.queue("");
+        Queue queue = Rig.queue("?putAsyncAllowed=1");
         try (JMSContext context = Rig.factory().createContext(); Connection connection = Rig.connect()) {
-            context.createProducer().setDeliveryDelay(3_600_000).setProperty("n", 0).send(queue, "next hour");
+            context.createProducer().setDeliveryDelay(3_600_000).setProperty("n", 0).send(queue, new byte[2_000_000]);
             Session session = connection.createSession();
             MessageProducer producer = session.createProducer(queue);
             producer.setDeliveryDelay(300);

@@ -84,6 +84,19 @@ fn a_receive_is_interrupted_with_one_conversation_on_a_socket() {
 }
 
 #[test]
+fn a_listener_hears_of_a_shutdown_and_does_not_hold_it_up() {
+    let Some(java) = client(Api::Javax) else { return };
+    let mut service = jms::service(GATEWAY, "");
+    let (options, args) =
+        ([format!("-Dport={}", service.mq().port())], ["Devices.listenUntilShutdown".to_owned()]);
+    let mut application = java.start_with(&options, "Checks", &args, service.folder());
+    assert_eq!(application.line(TIME).as_deref(), Some("listening"));
+    let log = service.stop().succeeded().stderr;
+    assert!(!log.contains("grace period expired"), "{log}");
+    application.wait(TIME).succeeded();
+}
+
+#[test]
 fn monitors_get_the_status_that_they_ask_for() {
     let Some(java) = client(Api::Javax) else { return };
     run(java, &jms::service(GATEWAY, ""), Vec::new(), "Checks", &["Monitor"]);

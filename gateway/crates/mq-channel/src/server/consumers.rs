@@ -10,6 +10,7 @@
 //! - For the same reason, read-ahead takes only non-persistent messages outside syncpoint.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use mq_wire::{
@@ -28,6 +29,8 @@ use crate::request::Request;
 const CREDIT_BYTES_MAX: u32 = 1 << 20;
 /// Clients accept ASYNC_MESSAGE only with this RequestId.
 const ASYNC_REQUEST_ID: u32 = 1;
+/// The pause after a listener's get has failed. Clients repeat such a request at once.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const BROWSE: GetOptions =
     GetOptions::BROWSE_FIRST.union(GetOptions::BROWSE_NEXT).union(GetOptions::BROWSE_MSG_UNDER_CURSOR);
 
@@ -63,6 +66,8 @@ struct Consumer {
     selection: MessageSelection,
     demand: Option<Demand>,
     get: Option<OpenGet>,
+    /// When a listener whose get has failed may try again.
+    retry_at: Option<Instant>,
     index: u32,
     /// The global index and cost of each message that the client may not have seen yet.
     unseen: VecDeque<(u32, u32)>,
@@ -102,9 +107,20 @@ impl Consumers {
         self.abandoned.contains(&call) || self.gets().any(|get| get.call == call)
     }
 
-    /// Returns whether no get is open.
+    /// Returns whether no get is open or due.
     pub(super) fn is_idle(&self) -> bool {
-        self.gets().next().is_none()
+        self.gets().next().is_none() && self.poll_timeout().is_none()
+    }
+
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+        self.by_handle.values().filter_map(|consumer| consumer.retry_at).min()
+    }
+
+    pub(super) fn handle_timeout(&mut self, around: &mut Around<'_>) {
+        for consumer in self.by_handle.values_mut() {
+            consumer.retry_at.take_if(|at| *at <= around.now);
+        }
+        self.advance(around);
     }
 
     /// Forgets a closed handle.
@@ -231,9 +247,18 @@ impl Consumers {
         let is_whole = is_message && head.reason != Reason::TRUNCATED_MSG_FAILED;
         let lost_turn = is_listener && head.reason == Reason::XWAIT_CANCELED && !get.is_cancelled;
         self.listeners.round_is_ending |= lost_turn || (is_listener && is_message);
+        let has_failed =
+            !is_message && ![Reason::NO_MSG_AVAILABLE, Reason::XWAIT_CANCELED].contains(&head.reason);
+        if is_listener && has_failed {
+            consumer.retry_at = Some(around.now + RETRY_PAUSE);
+        }
         let is_wanted = match head.reason {
             _ if is_whole => true,
             Reason::NO_MSG_AVAILABLE => false,
+            // A client that is told never asks again, and does not tell the application. So the request stays.
+            Reason::GET_INHIBITED if is_listener => return self.advance(around),
+            // A client that is told keeps asking, which would hold up the shutdown. It notices when the socket closes.
+            Reason::Q_MGR_QUIESCING if is_listener => false,
             _ => !get.is_cancelled && !is_ahead && !lost_turn,
         };
         if is_wanted {
@@ -282,7 +307,7 @@ impl Consumers {
                 demand.credit == 0 || (demand.is_ahead && demand.options.contains(GetOptions::SYNCPOINT));
             if is_used_up {
                 consumer.end_demand(*handle, around.shared);
-            } else if may_listen || !demand.is_listener {
+            } else if !demand.is_listener || (may_listen && consumer.retry_at.is_none()) {
                 let details = CallDetails {
                     listener_round: demand.is_listener.then_some(listeners.round),
                     read_ahead: demand.is_ahead,

@@ -56,7 +56,7 @@ pub(crate) struct Conversation {
     objects: BTreeMap<i32, PutObject>,
     /// All open handles.
     handles: BTreeSet<i32>,
-    consumers: Consumers,
+    pub(super) consumers: Consumers,
     /// Runs until MQCONN and after MQDISC.
     deadline: Option<Instant>,
 }

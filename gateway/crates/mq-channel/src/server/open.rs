@@ -169,7 +169,9 @@ impl Open {
     pub(crate) fn poll_timeout(&self, heard: Instant) -> Option<Instant> {
         let conversations = self.conversations.values().flat_map(|conversation| {
             let (idle_at, beat) = (conversation.idle_at(self.idle), conversation.heartbeat_at(heard));
-            [conversation.deadline(), idle_at, beat].into_iter().flatten()
+            [conversation.deadline(), idle_at, beat, conversation.consumers.poll_timeout()]
+                .into_iter()
+                .flatten()
         });
         let socket = self.heartbeat.as_ref().map(|heartbeat| heartbeat.poll_timeout(heard));
         conversations.chain(socket).chain(self.deadline).min()
@@ -205,6 +207,7 @@ impl Open {
                 conversation.give_up(Reason::CONNECTION_BROKEN);
                 given_up.push(*id);
             }
+            conversation.consumers.handle_timeout(&mut Around { agreed: &self.agreed, now, shared });
             if let Some(heartbeat) = conversation.heartbeat() {
                 heartbeat.handle_timeout(now, heard, &mut shared.outbound)?;
             }

@@ -34,7 +34,7 @@ fn config(file: &str) -> Arc<ServerConfig> {
 /// Feeds a server until it has enough; every request is answered.
 fn feed<'a>(config: &Arc<ServerConfig>, segments: impl IntoIterator<Item = &'a [u8]>) {
     let now = Instant::now();
-    let mut server = ServerConnection::new(Arc::clone(config), now);
+    let mut server = ServerConnection::new(Arc::clone(config), now).with_jms();
     for bytes in segments {
         let outcome = server.handle_bytes(now, bytes);
         while let Some(event) = server.poll_event() {

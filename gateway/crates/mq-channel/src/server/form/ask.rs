@@ -242,7 +242,8 @@ fn spi(arrived: &Arrived, handle: i32, body: SpiBody, agreed: &Agreed, jms: bool
             };
             let form = FormBody::SpiPut { header: body.header, md: md.version, pmo: pmo.version };
             let mut read = put(arrived, handle, PutBody { md, pmo, records: Bytes::new(), data }, agreed);
-            (read.body, read.details.delay_ms) = (form, delay_ms);
+            // The client waits for the reply even with MQPMO_ASYNC_RESPONSE.
+            (read.body, read.silent, read.details.delay_ms) = (form, None, delay_ms);
             Spi::Owner(Box::new(read))
         }
         SpiCall::Query(query) => Spi::Machine(FormBody::SpiQuery(body.header, query)),

@@ -190,3 +190,17 @@ fn a_selector_reaches_the_owner_whole_or_is_refused() {
     assert_eq!(open(400, b"s = '\xFF\xFF'"), Err(Reason::SELECTION_STRING_ERROR));
     assert_eq!(open(u32::MAX, b"n >= 100"), Err(Reason::SELECTION_STRING_ERROR));
 }
+
+#[test]
+fn a_listener_outlasts_get_disabled() {
+    let mut socket = Socket::for_jms();
+    socket.set_state(2, false);
+    socket.request(1, 1, (SYNCPOINT, LISTENER), 0, false);
+    let call = socket.gets()[0].0;
+    socket.reply(call, Reply::failed(Reason::GET_INHIBITED));
+    assert_eq!((socket.seen(), socket.gets()), (vec![], vec![]));
+    socket.server.handle_timeout(socket.server.poll_timeout().unwrap()).unwrap();
+    let call = socket.gets()[0].0;
+    socket.deliver(call);
+    assert_eq!(socket.seen(), [Seen::Message(1, 0)]);
+}
