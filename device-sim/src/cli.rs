@@ -14,7 +14,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use mqe::DeviceName;
 use tracing_subscriber::EnvFilter;
 
@@ -79,6 +79,11 @@ struct DeviceArgs {
 }
 
 impl DeviceArgs {
+    /// How long to wait for the gateway. `--wait 0` must still leave time to connect.
+    fn patience(&self) -> Duration {
+        if self.wait.is_zero() { Duration::from_secs(5) } else { self.wait }
+    }
+
     fn options(&self) -> anyhow::Result<DeviceOptions> {
         let place = match &self.state {
             Some(directory) => Place::Directory(directory.clone()),
@@ -91,7 +96,9 @@ impl DeviceArgs {
 
 /// Runs the program that was called with these words. Standard output, standard error and the exit status are its own.
 pub(crate) fn main() -> ExitCode {
-    let cli = match Cli::try_parse() {
+    let cli = match user_input::args::parse(Cli::command(), std::env::args_os())
+        .and_then(|matches| Cli::from_arg_matches(&matches))
+    {
         Ok(cli) => cli,
         Err(error) => {
             let is_error = error.use_stderr();
@@ -152,20 +159,25 @@ fn explain(error: &anyhow::Error) -> String {
 
 /// `host:port`.
 fn address(text: &str) -> Result<String, String> {
-    let form = || format!("{text:?} is not host:port");
-    let (host, port) = text.rsplit_once(':').ok_or_else(form)?;
-    let is_port = port.parse::<u16>().is_ok_and(|port| port != 0);
-    if host.is_empty() || !is_port {
+    let form = || format!("{text:?} is not host:port, as in 127.0.0.1:7414");
+    let (host, port) =
+        user_input::value::host_and_port(text).filter(|(host, _)| !host.is_empty()).ok_or_else(form)?;
+    let port = port.and_then(|port| port.parse::<u16>().ok()).filter(|port| *port != 0).ok_or_else(form)?;
+    // Another scheme would mean another protocol, or TLS.
+    if text.contains("://") && !text.starts_with("tcp://") {
         return Err(form());
     }
-    text.to_socket_addrs().map_err(|error| format!("{text:?}: {error}"))?;
-    Ok(text.to_owned())
+    let address = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
+    address.to_socket_addrs().map_err(|error| format!("{text:?}: {error}"))?;
+    Ok(address)
 }
 
-/// Seconds, with a fraction if wanted.
+/// Seconds, or a duration with its unit.
 fn seconds(text: &str) -> Result<Duration, String> {
-    let number: f64 = text.parse().map_err(|_| format!("{text:?} is not a number of seconds"))?;
-    Duration::try_from_secs_f64(number).map_err(|_| format!("{text:?} is not a number of seconds"))
+    let number = text.parse().ok().and_then(|number| Duration::try_from_secs_f64(number).ok());
+    number
+        .or_else(|| user_input::value::duration(text, Duration::from_secs(1)))
+        .ok_or_else(|| format!("{text:?} is not a number of seconds, or a duration such as 5m"))
 }
 
 #[cfg(test)]

@@ -7,7 +7,8 @@ use crate::{DataOptions, Direction, ExitContext, ExitError, ExitMessage, ExitRes
 
 /// `access-list`: restricts who may send to whom.
 ///
-/// Each option is a list of names separated by `|`. In a name, `*` matches any characters.
+/// Each option is a list of names separated by `|`. In a name, `*` matches any characters. An entry that no name can match is
+/// an error.
 ///
 /// | Option | Checks |
 /// |---|---|
@@ -37,14 +38,16 @@ impl AccessList {
     /// Creates the exit from its data string.
     pub fn from_data(data: &str) -> Result<Self, ExitError> {
         let mut options = DataOptions::parse(data)?;
-        let mut lists = |kind: &str| {
-            let mut list = |verb: &str| {
-                let value = options.take(&format!("{verb}_{kind}"))?;
-                Some(value.split('|').map(str::to_owned).collect::<Vec<_>>())
-            };
-            Lists { allow: list("allow"), deny: list("deny").unwrap_or_default() }
+        let mut lists = |kind: &str, check| {
+            let mut list = |verb: &str| options.take_patterns(&format!("{verb}_{kind}"), check);
+            Ok::<_, ExitError>(Lists { allow: list("allow")?, deny: list("deny")?.unwrap_or_default() })
         };
-        let list = Self { queues: lists("queues"), devices: lists("devices"), users: lists("users") };
+        let list = Self {
+            queues: lists("queues", name_pattern)?,
+            // As in a device id.
+            devices: lists("devices", |pattern| name_pattern(&pattern.replace(['-', ':'], "_")))?,
+            users: lists("users", user_pattern)?,
+        };
         options.finish(&[
             "allow_queues",
             "deny_queues",
@@ -62,6 +65,23 @@ impl Lists {
         let on = |list: &[String]| list.iter().any(|pattern| matches(pattern, name));
         !on(&self.deny) && self.allow.as_deref().is_none_or(on)
     }
+}
+
+/// Checks a pattern for the names of queues, queue managers or devices.
+pub(crate) fn name_pattern(pattern: &str) -> Result<String, &'static str> {
+    let fixed = pattern.replace('*', "");
+    let fits = !pattern.is_empty() && fixed.len() <= 48 && fixed.bytes().all(mq_wire::is_name_byte);
+    fits.then(|| pattern.to_owned())
+        .ok_or("names have 1 to 48 of A-Z a-z 0-9 . / _ %, and only * is a wildcard")
+}
+
+/// An empty pattern matches messages without a user.
+fn user_pattern(pattern: &str) -> Result<String, &'static str> {
+    let fits = pattern.replace('*', "").len() <= 12
+        && !pattern.starts_with('\'')
+        && pattern.bytes().all(|byte| byte.is_ascii_graphic() && !b"\",;?[]".contains(&byte));
+    fits.then(|| pattern.to_owned())
+        .ok_or("a message's user has at most 12 ASCII characters, and only * is a wildcard")
 }
 
 /// Whether a name fits a pattern in which `*` stands for any characters.
@@ -98,6 +118,22 @@ impl ReceiveExit for AccessList {
 
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn entries_are_trimmed_and_those_that_can_never_match_are_refused() {
+        let read = AccessList::from_data;
+        assert_eq!(read("deny_devices='A-1 | B*'").unwrap(), read("deny_devices=A_1|B*").unwrap());
+        for data in [
+            "deny_queues=\"A,B\"",
+            "deny_queues=A;B",
+            "deny_queues=A?",
+            "deny_queues=",
+            "deny_queues=“A”",
+            "deny_users=thirteen.long",
+        ] {
+            assert!(read(data).unwrap_err().to_string().contains("can never match"), "{data}");
+        }
+    }
+
     use mq_wire::Chars;
 
     use super::*;

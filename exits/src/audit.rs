@@ -47,7 +47,8 @@ impl Audit {
     /// Creates the exit from its data string.
     pub fn from_data(data: &str) -> Result<Self, ExitError> {
         let mut options = DataOptions::parse(data)?;
-        let file = options.take("file").map(PathBuf::from);
+        let file = options.take("file").map(|file| user_input::value::path(file.as_ref()));
+        let file = file.transpose().map_err(|why| ExitError::option("file", why))?;
         let max_bytes = options.take_number("max_bytes", 4096, 1 << 40)?.unwrap_or(64 << 20);
         options.finish(&["file", "max_bytes"])?;
         Ok(Self { file, max_bytes, open: Mutex::default() })

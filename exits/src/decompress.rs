@@ -42,7 +42,7 @@ impl Decompress {
         let formats = [("gzip", Format::Gzip), ("zlib", Format::Zlib), ("deflate", Format::Deflate)];
         let exit = Self {
             format: options.take_choice("format", &formats)?,
-            max: options.take_number("max", 1, 104_857_600)?.unwrap_or(4_194_304),
+            max: options.take_amount("max", "bytes", 1, 104_857_600)?.unwrap_or(4_194_304),
             fail: options.take_choice("other", &[("pass", false), ("fail", true)])?,
         };
         options.finish(&["format", "max", "other"])?;

@@ -40,7 +40,9 @@ impl Place {
     fn parse(option: &str, text: &str) -> Result<Self, ExitError> {
         let wrong = |why: &str| ExitError::option(option, why);
         match text.split_once(':') {
-            Some(("property", name)) if !name.is_empty() => Ok(Self::Property(name.to_owned())),
+            Some(("property", name)) if !name.is_empty() && !name.contains([' ', '"', '\'', '*', '|']) => {
+                Ok(Self::Property(name.to_owned()))
+            }
             Some(("json", pointer)) if pointer.starts_with('/') => Ok(Self::Json(pointer.to_owned())),
             Some(("bytes", range)) => {
                 let parts = range
@@ -110,12 +112,17 @@ impl DestinationFrom {
         let device = device.ok_or_else(|| {
             ExitError::option("device", "is required: specify where in the message the device name is")
         })?;
-        let affix = |options: &mut DataOptions, option: &str| options.take(option).unwrap_or_default();
+        let affix = |options: &mut DataOptions, option: &str| match options.take(option) {
+            Some(text) if !text.is_empty() => QMgrName::new(&text)
+                .map(|_| text)
+                .map_err(|error| ExitError::option(option, error.to_string())),
+            _ => Ok(String::new()),
+        };
         let exit = Self {
             device,
             queue,
-            prefix: affix(&mut options, "prefix"),
-            suffix: affix(&mut options, "suffix"),
+            prefix: affix(&mut options, "prefix")?,
+            suffix: affix(&mut options, "suffix")?,
             pass: options.take_choice("on_missing", &[("fail", false), ("pass", true)])?,
         };
         options.finish(&["device", "queue", "prefix", "suffix", "on_missing"])?;

@@ -1,6 +1,6 @@
 //! The user data string of an exit as options: `sep=% prefix=DEV only_if_qmgr="GATE1|GATE2"`.
 //!
-//! Options are separated by blanks or commas; a value with one of these stands in double quotes. An exit may
+//! Options are separated by blanks or commas; a value with one of these stands in double or single quotes. An exit may
 //! interpret its data string as it likes; this is the form that the shipped ones share.
 
 use crate::ExitError;
@@ -22,9 +22,9 @@ impl DataOptions {
                 let word = rest.split(is_separator).next().unwrap_or(rest);
                 return Err(ExitError::option(word, "is not followed by = and a value"));
             };
-            let (value, after) = match after.strip_prefix('"') {
-                Some(quoted) => quoted
-                    .split_once('"')
+            let (value, after) = match after.chars().next().filter(|first| matches!(first, '"' | '\'')) {
+                Some(quote) => after[1..]
+                    .split_once(quote)
                     .filter(|(_, after)| after.is_empty() || after.starts_with(is_separator))
                     .ok_or_else(|| {
                         ExitError::option(option, "has text after the closing quote, or no closing quote")
@@ -48,8 +48,20 @@ impl DataOptions {
 
     /// Removes an option and parses its value as a number, if present.
     pub fn take_number(&mut self, option: &str, min: u64, max: u64) -> Result<Option<u64>, ExitError> {
+        self.take_amount(option, option, min, max)
+    }
+
+    /// Like [`DataOptions::take_number`], for a number of `"bytes"` or `"seconds"`, which may be written as `4MB` or `5m`.
+    pub fn take_amount(
+        &mut self,
+        option: &str,
+        unit: &str,
+        min: u64,
+        max: u64,
+    ) -> Result<Option<u64>, ExitError> {
         let Some(value) = self.take(option) else { return Ok(None) };
-        let number = value.parse().ok().filter(|number| (min..=max).contains(number));
+        let number = value.parse().ok().or_else(|| user_input::value::integer_for(unit, &value));
+        let number = number.filter(|number| (min..=max).contains(number));
         number
             .map(Some)
             .ok_or_else(|| ExitError::option(option, format!("must be a number from {min} to {max}")))
@@ -60,11 +72,26 @@ impl DataOptions {
         let words = || choices.iter().map(|(word, _)| *word).collect::<Vec<_>>().join(", ");
         let chosen = match self.take(option) {
             None => choices.first(),
-            Some(value) => choices.iter().find(|(word, _)| *word == value),
+            Some(value) => choices.iter().find(|(word, _)| word.eq_ignore_ascii_case(&value)),
         };
         chosen
             .map(|(_, choice)| *choice)
             .ok_or_else(|| ExitError::option(option, format!("must be one of {}", words())))
+    }
+
+    /// Removes an option and returns its `|`-separated patterns. `check` normalises one, or says why it can never match.
+    pub(crate) fn take_patterns(
+        &mut self,
+        option: &str,
+        check: fn(&str) -> Result<String, &'static str>,
+    ) -> Result<Option<Vec<String>>, ExitError> {
+        let checked = |pattern: &str| {
+            let pattern = pattern.trim();
+            let wrong =
+                |why| format!("has {pattern:?}, which can never match: {why}; separate entries with |");
+            check(pattern).map_err(|why| ExitError::option(option, wrong(why)))
+        };
+        self.take(option).map(|list| list.split('|').map(checked).collect()).transpose()
     }
 
     /// Fails if any option is left. Call this after taking all known options.

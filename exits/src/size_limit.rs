@@ -21,7 +21,7 @@ impl SizeLimit {
     /// Creates the exit from its data string.
     pub fn from_data(data: &str) -> Result<Self, ExitError> {
         let mut options = DataOptions::parse(data)?;
-        let max = options.take_number("max", 0, 104_857_600)?;
+        let max = options.take_amount("max", "bytes", 0, 104_857_600)?;
         options.finish(&["max"])?;
         let max =
             max.ok_or_else(|| ExitError::option("max", "is required: the maximum message size in bytes"))?;

@@ -29,6 +29,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use mqe_exits::Registry;
+use user_input::Capped;
 
 use mq::instead::Instead;
 
@@ -100,13 +101,23 @@ enum Command {
     Runmqsc(mq::runmqsc::RunmqscArgs),
     /// Export a queue manager's object definitions as MQSC
     Dmpmqcfg(mq::dmpmqcfg::DmpmqcfgArgs),
+    /// Grant or revoke authority on an object
+    Setmqaut(mq::authority::SetArgs),
+    /// Show the authority that a user or group has on an object
+    Dspmqaut(mq::authority::DisplayArgs),
+    /// List authority records
+    Dmpmqaut(mq::authority::DumpArgs),
     /// Put each line of standard input as a message
+    #[command(alias = "amqsputc")]
     Amqsput(mq::amqsput::PutArgs),
     /// Get messages from a queue and print one per line
+    #[command(alias = "amqsgetc")]
     Amqsget(mq::amqsget::GetArgs),
     /// Browse messages and show their descriptors, headers and data
+    #[command(alias = "amqsbcgc")]
     Amqsbcg(mq::amqsbcg::BrowseArgs),
     /// Run a trigger monitor, which starts programs in response to trigger messages
+    #[command(alias = "runmqtmc")]
     Runmqtrm(mq::runmqtrm::RunmqtrmArgs),
     /// Run a dead-letter handler, which retries, forwards or discards messages by rule
     Runmqdlq(mq::runmqdlq::RunmqdlqArgs),
@@ -130,13 +141,17 @@ enum Command {
     Endmqm(mq::instead::InsteadArgs),
     #[command(hide = true, about = "Not needed with mqe-gateway; prints the equivalent")]
     Runmqchi(mq::instead::InsteadArgs),
+    #[command(hide = true, about = "Not needed with mqe-gateway; prints the equivalent")]
+    Runmqlsr(mq::instead::InsteadArgs),
+    #[command(hide = true, about = "Not needed with mqe-gateway; prints the equivalent")]
+    Dltmqm(mq::instead::InsteadArgs),
 }
 
 impl Cli {
     /// What was said, to the program or to the command that it was called by.
     fn parse_args(args: Vec<OsString>) -> Result<Self, clap::Error> {
         let (mut command, args) = links::command_line(definition(), args);
-        let matches = command.try_get_matches_from_mut(args)?;
+        let matches = user_input::args::parse(command.clone(), mq::authority::protect_removals(args))?;
         Self::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
     }
 }
@@ -191,6 +206,11 @@ fn dispatch(registry: Registry) -> ExitCode {
         Command::Operators(args) => operators::run(&args),
         Command::Store(args) => store::run(&args),
         Command::Dmpmqcfg(args) => mq::dmpmqcfg::run(&args),
+        Command::Setmqaut(args) => mq::authority::set(&args),
+        Command::Dspmqaut(args) => mq::authority::display(&args),
+        Command::Dmpmqaut(args) => mq::authority::dump(&args),
+        Command::Runmqlsr(_) => mq::instead::run(Instead::Runmqlsr),
+        Command::Dltmqm(_) => mq::instead::run(Instead::Dltmqm),
         Command::Amqsput(args) => mq::amqsput::run(&args),
         Command::Amqsget(args) => mq::amqsget::run(&args),
         Command::Amqsbcg(args) => mq::amqsbcg::run(&args),
@@ -230,6 +250,11 @@ fn report(error: &anyhow::Error) -> ExitCode {
     if let Some(Problems(problems)) = error.downcast_ref() {
         for problem in problems {
             telemetry::print_error(format_args!("{PROGRAM}: {problem}"));
+        }
+    } else if let Some(errors) = error.downcast_ref::<Capped>() {
+        let context = error.chain().take_while(|cause| !cause.is::<Capped>()).map(ToString::to_string);
+        for line in errors.lines().chain(context) {
+            telemetry::print_error(format_args!("{PROGRAM}: {line}"));
         }
     } else if error.downcast_ref::<Said>().is_none() {
         telemetry::print_error(format_args!("{PROGRAM}: {}", one_line(&chain(error))));

@@ -12,7 +12,7 @@ mod watch;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use definitions::definition_filter;
+pub(crate) use definitions::{definition_filter, full_type_name};
 pub use health::{CertificateHealth, ChannelHealth, HealthReport, StalledSource};
 pub use index::IndexReport;
 pub use operation::{

@@ -434,7 +434,7 @@ impl Service {
         // Before the scripts: what they stop must have been started.
         let started = self.core.send(Lane::Control, Command::StartWithQueueManager).await;
         started.map_err(|_| anyhow::anyhow!("the core stopped"))?;
-        scripts::apply(&self.core, &config.queue_manager.mqsc, config.queue_manager.mqsc_continue).await?;
+        scripts::apply(&self.core, &config.queue_manager).await?;
         let directory = &config.store.directory;
         startup::before_serving(&self.core, directory).await?;
         let token = admin::ensure_token(directory)?;

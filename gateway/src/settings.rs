@@ -159,7 +159,7 @@ impl Config {
         let mut source = Source::new(file, text);
         let (table, errors) = DeTable::parse_recoverable(text);
         for error in errors {
-            source.problem(error.span().unwrap_or_default(), error.message());
+            source.syntax_error(error.span().unwrap_or_default(), error.message());
         }
         let mut config = Self::default();
         let mut tables: Vec<_> = table.get_ref().iter().collect();
@@ -168,9 +168,7 @@ impl Config {
         for (key, value) in tables {
             config.read_table(key, value, &mut source);
         }
-        // In the order of the file, which tables do not keep.
-        source.problems.sort_by_key(|problem| problem.place.as_ref().map(|place| (place.line, place.column)));
-        (config, source.problems)
+        (config, source.finish())
     }
 
     /// Returns the transmission queue that the gateway drains.
@@ -243,7 +241,7 @@ impl Config {
     }
 
     fn read(file: &Path) -> (Self, Vec<Problem>) {
-        match std::fs::read_to_string(file) {
+        match user_input::read(file, user_input::Kind::CONFIGURATION) {
             Ok(text) => Self::parse(file, &text),
             Err(error) => {
                 let message = format!("cannot read the configuration {}: {error}", file.display());

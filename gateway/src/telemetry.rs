@@ -7,7 +7,9 @@ use std::io::{IsTerminal, Write, stderr};
 use std::sync::OnceLock;
 
 use tracing::level_filters::LevelFilter;
+use tracing_subscriber::field::MakeExt;
 use tracing_subscriber::fmt::MakeWriter;
+use tracing_subscriber::fmt::format::{Writer, debug_fn};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer};
@@ -50,7 +52,7 @@ pub(crate) fn init_buffered(log: &Log) -> anyhow::Result<()> {
 
 /// Writes a line to standard error, after what was logged so far. Never panics, and never blocks a long-running command.
 pub(crate) fn print_error(line: std::fmt::Arguments<'_>) {
-    let line = format!("{line}\n");
+    let line = format!("{}\n", user_input::escape_lines(&line.to_string()));
     // There is nowhere left to report a failure.
     let _ = match BUFFERED.get() {
         Some((output, _)) => output.writer().write_all(line.as_bytes()),
@@ -84,11 +86,25 @@ where
     let limit = limit.filter(|_| filter.max_level_hint().is_some_and(|level| level <= LevelFilter::INFO));
     let lines = tracing_subscriber::fmt::layer().with_writer(writer).log_internal_errors(false);
     let lines = match log.format {
-        LogFormat::Text => lines.with_ansi(stderr().is_terminal()).boxed(),
+        LogFormat::Text => {
+            lines.with_ansi(stderr().is_terminal()).fmt_fields(debug_fn(field).delimited(" ")).boxed()
+        }
         LogFormat::Json => lines.json().flatten_event(true).boxed(),
     };
     let installed = tracing_subscriber::registry().with(lines).with(limit).with(filter).try_init();
     installed.map_err(|error| anyhow::anyhow!("logging is already initialised: {error}"))
+}
+
+/// Writes a field of a text log. Its value may come from a device or an application, so it is escaped.
+fn field(
+    writer: &mut Writer<'_>,
+    field: &tracing::field::Field,
+    value: &dyn std::fmt::Debug,
+) -> std::fmt::Result {
+    if field.name() != "message" {
+        write!(writer, "{field}=")?;
+    }
+    writer.write_str(&user_input::escape(&format!("{value:?}")))
 }
 
 /// The span of an MQ client's connection.

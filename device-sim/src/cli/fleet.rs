@@ -293,13 +293,15 @@ fn rate(text: &str) -> Result<Pattern, &'static str> {
 }
 
 fn tokens(file: &str) -> Result<Tokens, String> {
-    std::fs::read_to_string(file).map_err(|error| error.to_string())?.parse()
+    let text = user_input::read(&user_input::value::path(Path::new(file))?, user_input::Kind::LIST);
+    Tokens::parse(file, &text.map_err(|error| error.to_string())?)
 }
 
 /// A file to be written at the end: a mistake in its name should not cost a whole run.
 fn output(file: &str) -> Result<PathBuf, String> {
-    match Path::new(file).parent().filter(|folder| !folder.as_os_str().is_empty() && !folder.is_dir()) {
+    let file = user_input::value::path(Path::new(file))?;
+    match file.parent().filter(|folder| !folder.as_os_str().is_empty() && !folder.is_dir()) {
         Some(folder) => Err(format!("directory {} does not exist", folder.display())),
-        None => Ok(file.into()),
+        None => Ok(file),
     }
 }

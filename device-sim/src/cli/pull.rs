@@ -61,6 +61,7 @@ pub(super) async fn run(args: PullArgs) -> anyhow::Result<ExitCode> {
     let options = DeviceOptions {
         intake: if fate == Fate::Stored { Intake::Store } else { Intake::Ask },
         // What is stored for other queues stays there: it is no reason to stop.
+        get_wait: if args.device.wait.is_zero() { Duration::ZERO } else { options.get_wait },
         take_max: args.max.filter(|_| args.queue.is_none()),
         unused_max: if args.queue.is_some() { usize::MAX } else { options.unused_max },
         window_messages: match (args.max, args.queue) {
@@ -77,7 +78,12 @@ pub(super) async fn run(args: PullArgs) -> anyhow::Result<ExitCode> {
     let mut until = Instant::now() + args.device.wait;
     while args.max.is_none_or(|max| printed < max) {
         let wait = until.saturating_duration_since(Instant::now());
-        let Some(first) = device.next(wait).await? else { break };
+        let next = if args.device.wait.is_zero() {
+            waiting(&mut device, args.device.patience()).await?
+        } else {
+            device.next(wait).await?
+        };
+        let Some(first) = next else { break };
         let left = args.max.map_or(u64::MAX, |max| max - printed);
         let mut batch = vec![first];
         while batch.len() < BATCH && (batch.len() as u64) < left {
@@ -96,6 +102,21 @@ pub(super) async fn run(args: PullArgs) -> anyhow::Result<ExitCode> {
         anyhow::bail!("{printed} messages were printed before the gateway became unreachable: {why}");
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// For `--wait 0`: returns the next message until the gateway has no more, or cannot be reached.
+async fn waiting(device: &mut Device, patience: Duration) -> Result<Option<Received>, DeviceError> {
+    let mut status = device.watch();
+    let is_drained =
+        async move { status.wait_for(|status| status.empty > 0 || status.trouble.is_some()).await.map(drop) };
+    tokio::select! {
+        biased;
+        next = device.next(patience) => return next,
+        _ = is_drained => {}
+    }
+    // The last messages may not have been stored yet.
+    device.settle(SETTLE_OTHERS).await?;
+    Ok(device.try_next())
 }
 
 /// Reports on standard error when an established connection is lost, and when it is back. Changes that precede `finished` are reported.
@@ -148,7 +169,7 @@ async fn take(
     }
     let mut out = std::io::stdout().lock();
     for line in &lines {
-        writeln!(out, "{line}")?;
+        writeln!(out, "{}", user_input::escape(line))?;
     }
     out.flush()?;
     drop(out);
@@ -186,14 +207,8 @@ async fn end(device: Device, fate: Fate, has_others: bool, printed: u64) -> anyh
 
 /// A reason code by number or name.
 fn reason(text: &str) -> Result<Reason, String> {
-    let named = || {
-        let wanted = text.trim_start_matches("MQRC_");
-        Reason::ALL.iter().copied().find(|reason| {
-            reason.name().is_some_and(|name| name.trim_start_matches("MQRC_").eq_ignore_ascii_case(wanted))
-        })
-    };
     let number = text.parse().ok().filter(|number| (1..=9_999).contains(number)).map(Reason);
     number
-        .or_else(named)
+        .or_else(|| Reason::from_name(text))
         .ok_or_else(|| format!("{text:?} is not an MQ reason code; examples are 2110 and MQRC_FORMAT_ERROR"))
 }

@@ -9,14 +9,13 @@ use clap::Args;
 use mq_wire::{MsgType, Persistence, QMgrName, QName};
 use mqe::DeviceMessage;
 use mqe::frame::PutOutcome;
-use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
+use user_input::Kind;
 
 use super::DeviceArgs;
 use super::stderr::note;
 use crate::device::{Device, DeviceOptions, Flushed, Intake, NewPut, text_message};
 
-/// The longest line.
-const LINE_BYTES_MAX: u64 = 4 * 1024 * 1024;
+const LINE: Kind = Kind::MESSAGE.at_most_mib(4);
 /// Puts that may be open before more lines are read.
 const OPEN_MAX: usize = 256;
 
@@ -63,23 +62,24 @@ pub(super) async fn run(args: PushArgs) -> anyhow::Result<ExitCode> {
         note!("device-sim: {older} messages from an earlier run are in the outbox and will be sent first");
     }
     let mut told = Told::default();
-    let mut input = BufReader::new(tokio::io::stdin());
+    let mut input = user_input::stdin_lines(LINE)?;
     let mut lines = 0_u64;
-    while let Some(line) = next_line(&mut input).await? {
+    while let Some(line) = input.recv().await.transpose().context("cannot read a line of standard input")? {
         lines += 1;
         for _ in 0..args.count {
             device.put(put_of(&args, &line)).await?;
             told.put += 1;
         }
         if device.status().open_puts >= OPEN_MAX {
-            let waited = device.until(args.device.wait, |status| status.open_puts < OPEN_MAX / 2).await?;
+            let waited =
+                device.until(args.device.patience(), |status| status.open_puts < OPEN_MAX / 2).await?;
             if !waited {
                 note!("device-sim: stopped reading after {lines} lines because the outbox is not draining");
                 break;
             }
         }
     }
-    told.add(device.flush(args.device.wait).await?);
+    told.add(device.flush(args.device.patience()).await?);
     let status = device.status();
     device.close(Duration::ZERO).await?;
     writeln!(
@@ -133,23 +133,6 @@ fn put_of(args: &PushArgs, line: &[u8]) -> NewPut {
         md.msg_type = MsgType::REQUEST;
     }
     NewPut { queue, queue_manager, message }
-}
-
-/// A line without its end.
-async fn next_line(input: &mut BufReader<impl AsyncRead + Unpin>) -> anyhow::Result<Option<Vec<u8>>> {
-    let mut line = Vec::new();
-    let read = input.take(LINE_BYTES_MAX + 2).read_until(b'\n', &mut line).await;
-    if read.context("cannot read standard input")? == 0 {
-        return Ok(None);
-    }
-    if line.last() == Some(&b'\n') {
-        line.pop();
-        if line.last() == Some(&b'\r') {
-            line.pop();
-        }
-    }
-    anyhow::ensure!(line.len() as u64 <= LINE_BYTES_MAX, "a line is longer than {LINE_BYTES_MAX} bytes");
-    Ok(Some(line))
 }
 
 /// `QUEUE[@QMGR]`.

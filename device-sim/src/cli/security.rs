@@ -73,10 +73,9 @@ impl SecurityArgs {
 impl MqArgs {
     fn password(&self) -> anyhow::Result<Option<String>> {
         let Some(file) = &self.mq_password_file else { return Ok(std::env::var("MQ_PASSWORD").ok()) };
-        let text =
-            std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
-        let line = text.lines().next().filter(|line| !line.is_empty());
-        Ok(Some(line.with_context(|| format!("the first line of {} is empty", file.display()))?.to_owned()))
+        let line = user_input::first_line(file).with_context(|| format!("cannot read {}", file.display()))?;
+        anyhow::ensure!(!line.is_empty(), "the first line of {} is empty", file.display());
+        Ok(Some(line))
     }
 
     fn tls(&self, mut files: Files) -> anyhow::Result<Option<TlsOptions>> {

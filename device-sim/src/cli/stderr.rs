@@ -53,7 +53,7 @@ macro_rules! note {
 pub(super) use note;
 
 pub(super) fn line(text: String) {
-    let _ = JOBS.try_send(Job::Write((text + "\n").into_bytes()));
+    let _ = JOBS.try_send(Job::Write(format!("{}\n", user_input::escape_lines(&text)).into_bytes()));
 }
 
 /// Waits a bounded time for buffered lines to be written.

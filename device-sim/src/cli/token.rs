@@ -4,29 +4,32 @@ use std::path::Path;
 
 use anyhow::Context;
 use bytes::Bytes;
-use mqe::DeviceName;
+use mqe::{DeviceId, DeviceName};
+use user_input::Kind;
+
+use crate::fleet::Tokens;
 
 /// The token for HELLO; empty if there is none.
 pub(super) fn read(device: DeviceName, file: Option<&Path>) -> anyhow::Result<Bytes> {
     let Some(file) = file else {
         return Ok(std::env::var_os("MQE_DEVICE_TOKEN").unwrap_or_default().into_encoded_bytes().into());
     };
-    let text = std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
-    let token = find(&device.to_string(), &text).with_context(|| {
+    let text =
+        user_input::read(file, Kind::LIST).with_context(|| format!("cannot read {}", file.display()))?;
+    // One word is a token; anything else is a list.
+    let alone = text.trim();
+    if !alone.is_empty() && !alone.contains(|c: char| c.is_whitespace() || c == ',') && !names(alone, device)
+    {
+        return Ok(alone.to_owned().into());
+    }
+    let token = Tokens::parse(file.display(), &text).map_err(anyhow::Error::msg)?.of(device);
+    token.with_context(|| {
         format!("{} contains neither a single token nor a line `{device} TOKEN`", file.display())
-    })?;
-    Ok(token.to_owned().into())
+    })
 }
 
-fn find<'a>(device: &str, text: &'a str) -> Option<&'a str> {
-    let words = |text: &'a str| {
-        text.split([' ', '\t', '\r', '\n', ',']).filter(|word| !word.is_empty()).collect::<Vec<_>>()
-    };
-    if let [token] = words(text)[..] {
-        return Some(token);
-    }
-    text.lines().find_map(|line| match words(line)[..] {
-        [name, token] if name == device => Some(token),
-        _ => None,
-    })
+/// Whether the text is a row for this device with a separator that a token may also contain.
+fn names(text: &str, device: DeviceName) -> bool {
+    let name = text.split_once([';', '|']).and_then(|(name, _)| DeviceId::new(name.trim_matches('"')).ok());
+    name.is_some_and(|id| id.name() == device)
 }

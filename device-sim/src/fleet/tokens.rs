@@ -5,14 +5,27 @@ use std::fmt;
 use std::str::FromStr;
 
 use bytes::Bytes;
-use mqe::DeviceName;
+use mqe::{DeviceId, DeviceName};
+use user_input::list::Entry;
 
-/// Tokens by device. As text: a name and a token on each line; empty lines and those that begin with `#` are skipped.
+/// Tokens by device. As text: `NAME TOKEN` lines, or CSV with a name and a token column.
 #[derive(Clone, Default)]
 pub struct Tokens(HashMap<DeviceName, Bytes>);
 
 impl Tokens {
-    pub(super) fn of(&self, device: DeviceName) -> Option<Bytes> {
+    /// Parses a device list. An error names the line and never repeats it: it may hold a secret.
+    pub(crate) fn parse(file: impl fmt::Display, text: &str) -> Result<Self, String> {
+        let device = |name: &str| Some(DeviceId::new(name).ok()?.name());
+        let list =
+            user_input::list::parse(&file, text, device, |_| Ok(())).map_err(|errors| errors.to_string())?;
+        let pair = |entry: Entry| match device(&entry.name).zip(entry.token) {
+            Some((device, token)) => Ok((device, token.into())),
+            None => Err(format!("{file}: line {} is not of the form NAME TOKEN", entry.line)),
+        };
+        list.entries.into_iter().map(pair).collect::<Result<_, _>>().map(Self)
+    }
+
+    pub(crate) fn of(&self, device: DeviceName) -> Option<Bytes> {
         self.0.get(&device).cloned()
     }
 
@@ -24,19 +37,9 @@ impl Tokens {
 impl FromStr for Tokens {
     type Err = String;
 
-    /// An error names the line and never repeats it: it may hold a secret.
     fn from_str(text: &str) -> Result<Self, String> {
-        let mut tokens = HashMap::new();
-        for (number, line) in (1..).zip(text.lines().map(str::trim)) {
-            if line.is_empty() || line.starts_with('#') {
-                continue;
-            }
-            let wrong = || format!("line {number} is not of the form NAME TOKEN");
-            let words = line.split([' ', '\t', ',']).filter(|word| !word.is_empty());
-            let [name, token] = words.collect::<Vec<_>>()[..] else { return Err(wrong()) };
-            tokens.insert(name.parse().map_err(|_| wrong())?, Bytes::from(token.to_owned()));
-        }
-        Ok(Self(tokens))
+        let has_rows = text.lines().map(str::trim).any(|line| !line.is_empty() && !line.starts_with('#'));
+        if has_rows { Self::parse("tokens", text) } else { Ok(Self::default()) }
     }
 }
 

@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 
 use super::{ChannelContext, ChannelExit, SecurityExit, SecurityResponse};
-use crate::access_list::matches;
+use crate::access_list::{matches, name_pattern};
 use crate::{DataOptions, ExitError};
 
 /// `allow-partners`: a security exit that admits only listed partners.
@@ -16,8 +16,8 @@ use crate::{DataOptions, ExitError};
 /// every list that is given. The queue manager name is reported by the partner and not verified, and a client has none.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AllowPartners {
-    q_mgrs: Option<String>,
-    addresses: Option<String>,
+    q_mgrs: Option<Vec<String>>,
+    addresses: Option<Vec<String>>,
 }
 
 impl AllowPartners {
@@ -27,7 +27,8 @@ impl AllowPartners {
     /// Creates the exit from SCYDATA.
     pub fn from_data(data: &str) -> Result<Self, ExitError> {
         let mut options = DataOptions::parse(data)?;
-        let (q_mgrs, addresses) = (options.take("qmgr"), options.take("from"));
+        let (q_mgrs, addresses) =
+            (options.take_patterns("qmgr", name_pattern)?, options.take_patterns("from", address_pattern)?);
         options.finish(&["qmgr", "from"])?;
         if q_mgrs.is_none() && addresses.is_none() {
             return Err(ExitError::option(
@@ -37,6 +38,21 @@ impl AllowPartners {
         }
         Ok(Self { q_mgrs, addresses })
     }
+}
+
+/// Returns the pattern in the form in which addresses are printed.
+fn address_pattern(pattern: &str) -> Result<String, &'static str> {
+    if let Ok(address) = pattern.parse::<std::net::IpAddr>() {
+        return Ok(address.to_canonical().to_string());
+    }
+    let is_v4_part = |part: &str| part == "*" || part.replace('*', "").parse::<u8>().is_ok();
+    let fits = match pattern.contains(':') {
+        true => pattern.bytes().all(|byte| byte.is_ascii_hexdigit() || b":*".contains(&byte)),
+        false => pattern.split('.').count() <= 4 && pattern.split('.').all(is_v4_part),
+    };
+    (fits && pattern.contains('*'))
+        .then(|| pattern.to_ascii_lowercase())
+        .ok_or("write an IP address such as 10.1.2.3 or 10.1.*")
 }
 
 impl ChannelExit for AllowPartners {}
@@ -51,10 +67,11 @@ impl SecurityExit for AllowPartners {
         let (partner, address) = (channel.partner.to_string(), channel.address.to_canonical().to_string());
         for (list, name) in [(&self.q_mgrs, partner), (&self.addresses, address)] {
             if let Some(list) = list
-                && !list.split('|').any(|pattern| matches(pattern, &name))
+                && !list.iter().any(|pattern| matches(pattern, &name))
             {
                 return Ok(SecurityResponse::CloseChannel(format!(
-                    "{name:?} does not match {list} in SCYDATA"
+                    "{name:?} does not match {} in SCYDATA",
+                    list.join("|")
                 )));
             }
         }

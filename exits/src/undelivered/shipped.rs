@@ -58,8 +58,8 @@ impl Compat {
     /// Creates the rule from its data string.
     pub fn from_data(data: &str) -> Result<Self, ExitError> {
         let mut options = DataOptions::parse(data)?;
-        let first = options.take_number("first", 1, 3600)?.unwrap_or(1);
-        let max = options.take_number("max", 1, 86_400)?.unwrap_or(300);
+        let first = options.take_amount("first", "seconds", 1, 3600)?.unwrap_or(1);
+        let max = options.take_amount("max", "seconds", 1, 86_400)?.unwrap_or(300);
         let tries = options.take_number("tries", 1, 1_000_000)?.unwrap_or(10);
         options.finish(&["first", "max", "tries"])?;
         Ok(Self { first: Duration::from_secs(first), max: Duration::from_secs(max), tries: tries as u32 })

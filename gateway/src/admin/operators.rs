@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::{fs, io};
 
 use anyhow::Context;
 use serde::{Deserialize, Serialize};
@@ -39,8 +38,8 @@ impl Operators {
     /// Reads the operators of a data directory. There are none if the file is missing.
     pub(crate) fn read(directory: &Path) -> anyhow::Result<Self> {
         let file = directory.join(OPERATORS_FILE);
-        let text = match fs::read_to_string(&file) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
+        let text = match user_input::read(&file, user_input::Kind::ACCOUNTS) {
+            Err(error) if error.is_not_found() => return Ok(Self::default()),
             text => text.with_context(|| format!("cannot read {}", file.display()))?,
         };
         let advice = "repair the file, or remove it and add the operators again";
@@ -113,6 +112,8 @@ fn digest(token: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

@@ -5,6 +5,8 @@ use std::io::{self, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
+use user_input::ReadError;
+
 /// The name of the admin token file in the data directory.
 pub const TOKEN_FILE: &str = "admin.token";
 
@@ -28,25 +30,33 @@ pub fn ensure_token(data: &Path) -> io::Result<String> {
 /// Reads the data directory's admin token.
 pub fn read_token(data: &Path) -> io::Result<String> {
     let file = data.join(TOKEN_FILE);
-    let (bytes, metadata) =
-        fs::read(&file).and_then(|bytes| Ok((bytes, fs::metadata(&file)?))).map_err(|error| {
-            if error.kind() == io::ErrorKind::NotFound {
-                return error;
-            }
+    let text = match user_input::read(&file, user_input::Kind::SECRET) {
+        Err(ReadError::Io(error)) if error.kind() == io::ErrorKind::NotFound => return Err(error),
+        Err(ReadError::Io(error)) => {
             let advice = "make the file readable by this user, or remove it and restart the service";
-            io::Error::new(error.kind(), format!("cannot read {}: {error}; {advice}", file.display()))
-        })?;
+            return Err(io::Error::new(
+                error.kind(),
+                format!("cannot read {}: {error}; {advice}", file.display()),
+            ));
+        }
+        text => text,
+    };
+    let cause = text.as_ref().err().map(|error| format!(" ({error})")).unwrap_or_default();
+    let metadata = fs::metadata(&file)?;
     if metadata.permissions().mode() & 0o077 != 0 {
         tracing::warn!(file = %file.display(), "the admin token is readable by other users; chmod 600 it, or remove it and restart the \
              service");
     }
-    match String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').trim() {
+    match text.unwrap_or_default().trim() {
         token if !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic()) => {
             Ok(token.to_owned())
         }
         _ => Err(io::Error::new(
             io::ErrorKind::InvalidData,
-            format!("{} is empty or damaged; restart the service to generate a new token", file.display()),
+            format!(
+                "{} is empty or damaged{cause}; restart the service to generate a new token",
+                file.display()
+            ),
         )),
     }
 }

@@ -11,6 +11,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use store::tools::REPLAY_FILE;
+use user_input::Kind;
 
 use super::{ACTS_FILE, OLD_FILES};
 use crate::report::{Intake, Operation};
@@ -83,16 +84,28 @@ impl History {
         }
         let mut lines_read = 0;
         for file in &files {
-            let bytes = fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
-            let text = String::from_utf8_lossy(&bytes);
-            for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines()) {
+            let failed = || format!("cannot read {}", file.display());
+            let mut bytes = user_input::read_bytes(file, Kind::AUDIT).with_context(failed)?;
+            // A crash can leave zeros in a file, which must cost only their own line.
+            if bytes.starts_with(b"{\"") {
+                bytes.iter_mut().filter(|byte| **byte == 0).for_each(|byte| *byte = b'?');
+            }
+            let text = user_input::decode(&bytes, Kind::AUDIT).with_context(failed)?;
+            for (number, line) in (1..).zip(text.lines()) {
                 match serde_json::from_str(line) {
                     Ok(line) => {
                         lines_read += 1;
                         history.add(line);
                     }
                     Err(_) if line.trim().is_empty() => {}
-                    Err(_) => history.unreadable.push(format!("{}:{number}", file.display())),
+                    Err(_) => {
+                        anyhow::ensure!(
+                            history.unreadable.len() < 10_000,
+                            "{} is not an audit trail: too many lines are not JSON",
+                            file.display()
+                        );
+                        history.unreadable.push(format!("{}:{number}", file.display()));
+                    }
                 }
             }
         }

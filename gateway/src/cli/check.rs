@@ -1,13 +1,14 @@
 //! `check`: all that would keep `run` from starting with the same options, as far as that shows without listening or
 //! applying scripts. It changes nothing.
 
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
 use mqe_exits::Registry;
-use mqsc::{Effect, Script};
+use mqsc::{Effect, Located, Unmatchable};
 use serde_json::json;
 
 use super::http::ServiceArgs;
@@ -17,7 +18,11 @@ use super::{PROGRAM, Said};
 use crate::core::{DEVELOPER_CHANNELS, developer_warning};
 use crate::remote::RemoteSettings;
 use crate::service::{Offline, read_script_file};
-use crate::settings::{Config, Location, Problem, suggestion};
+use crate::settings::{Config, Location, Problem, QueueManager, suggestion};
+
+/// The errors and the different notes of a script that are shown; the rest are counted.
+const ERRORS_MAX: usize = 40;
+const NOTES_MAX: usize = 250;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  mqe-gateway check --config mqe-gateway.toml --mqsc objects.mqsc")]
@@ -75,7 +80,7 @@ fn check(args: &CheckArgs, registry: &Registry) -> Findings {
     });
     findings.notes.extend(warnings.into_iter().map(Problem::of_values));
     for script in &config.queue_manager.mqsc {
-        check_script(script, config.queue_manager.services, &mut findings);
+        check_script(script, &config.queue_manager, &mut findings);
     }
     findings
 }
@@ -133,39 +138,58 @@ fn warnings(settings: &Settings, config: &Config) -> Vec<String> {
     warnings
 }
 
-fn check_script(file: &Path, services: bool, findings: &mut Findings) {
-    let script = match read_script_file(file) {
-        Ok(script) => script,
-        Err(error) => return findings.problems.push(Problem::of_values(format!("{error:#}"))),
+fn check_script(file: &Path, config: &QueueManager, findings: &mut Findings) {
+    let (mut commands, mut errors, mut notes) = (0, 0, 0);
+    let mut noted = BTreeSet::new();
+    let read = read_script_file(file, config.name, |located| {
+        commands += 1;
+        for error in located.command.as_ref().err().into_iter().flatten() {
+            errors += 1;
+            if errors <= ERRORS_MAX {
+                findings.problems.push(at(
+                    file,
+                    error.place,
+                    format!("{}: {}", error.mistake.amq(), error.mistake),
+                ));
+            }
+        }
+        // A dump repeats the same attributes for every object.
+        for note in notes_on(&located, config.services) {
+            if noted.len() == NOTES_MAX && !noted.contains(&note) {
+                notes += 1;
+            } else if noted.insert(note.clone()) {
+                findings.notes.push(at(file, located.place, note));
+            }
+        }
+    });
+    let more = |count: usize| {
+        (count > 0).then(|| Problem::of_values(format!("{}: and {count} more", file.display())))
     };
-    let before = findings.problems.len();
-    for error in script.errors() {
-        let message = format!("{}: {}", error.mistake.amq(), error.mistake);
-        findings.problems.push(at(file, error.place, message));
+    findings.problems.extend(more(errors.saturating_sub(ERRORS_MAX)));
+    findings.notes.extend(more(notes));
+    match read {
+        Ok(()) => findings.read.push(format!("{}: {commands} commands, {}", file.display(), verdict(errors))),
+        Err(error) => findings.problems.push(Problem::of_values(format!("{error:#}"))),
     }
-    note_effects(file, &script, services, &mut findings.notes);
-    let verdict = verdict(findings.problems.len() - before);
-    findings.read.push(format!("{}: {} commands, {verdict}", file.display(), script.commands.len()));
 }
 
-/// Attributes that are kept and shown but do nothing yet.
-fn note_effects(file: &Path, script: &Script, services: bool, notes: &mut Vec<Problem>) {
-    for located in &script.commands {
-        let Ok(command) = &located.command else { continue };
-        for (attribute, effect) in command.without_effect() {
-            let when = match effect {
-                Effect::Later => "in this version",
-                Effect::IfAllowed if services => continue,
-                Effect::IfAllowed => "without services = true in [queue_manager]",
-                _ => "here",
-            };
-            notes.push(at(
-                file,
-                located.place,
-                format!("{attribute} is stored and displayed, but has no effect {when}"),
-            ));
-        }
-    }
+/// Returns what is accepted in a command but has no effect.
+fn notes_on(located: &Located, services: bool) -> Vec<String> {
+    let Ok(command) = &located.command else { return Vec::new() };
+    let attributes = command.rows_without_effect().filter_map(|row| {
+        let when = match row.effect() {
+            Effect::Later => "in this version",
+            Effect::IfAllowed if services => return None,
+            Effect::IfAllowed => "without services = true in [queue_manager]",
+            _ => "here",
+        };
+        Some(format!("{} is stored and displayed, but has no effect {when}", row.word()))
+    });
+    let rule = Unmatchable::in_command(command).map(|found| format!("accepted, not enforced: {found}"));
+    let insert = located
+        .unfilled_insert()
+        .map(|insert| format!("{insert} is an insert, and only +QMNAME+ is filled in"));
+    attributes.chain(rule).chain(insert).collect()
 }
 
 fn at(file: &Path, place: mqsc::Place, message: String) -> Problem {

@@ -18,7 +18,10 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Store", &["store"]),
     (
         "MQ tools",
-        &["runmqsc", "dmpmqcfg", "amqsput", "amqsget", "amqsbcg", "runmqtrm", "runmqdlq", "dspmq", "mqrc"],
+        &[
+            "runmqsc", "dmpmqcfg", "setmqaut", "dspmqaut", "dmpmqaut", "amqsput", "amqsget", "amqsbcg",
+            "runmqtrm", "runmqdlq", "dspmq", "mqrc",
+        ],
     ),
     ("Shell integration", &["install-links", "completions", "man"]),
 ];

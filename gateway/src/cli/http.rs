@@ -121,7 +121,7 @@ impl ServiceArgs {
             return Ok(writeln!(out, "{}", serde_json::to_string(&report)?)?);
         }
         for done in report.done {
-            writeln!(out, "{done}")?;
+            writeln!(out, "{}", user_input::escape(&done))?;
         }
         Ok(())
     }
@@ -224,7 +224,17 @@ impl ServiceArgs {
 
     fn address(&self) -> anyhow::Result<String> {
         Ok(match &self.admin {
-            Some(address) => address.clone(),
+            Some(address) => match user_input::value::host_and_port(address) {
+                Some((host, Some(port)))
+                    if !host.is_empty() && !host.contains(':') && !address.starts_with("https:") =>
+                {
+                    format!("{host}:{port}")
+                }
+                Some((_, Some(_))) if address.starts_with('[') => address.clone(),
+                _ => anyhow::bail!(
+                    "--admin {address:?} is not host:port, as in 127.0.0.1:9414; for https, add --tls"
+                ),
+            },
             None => match read_endpoints(&self.data()?) {
                 Ok(endpoints) => endpoints.listeners.admin,
                 Err(_) => self.place.config().unwrap_or_default().admin.listen.to_string(),

@@ -10,8 +10,10 @@ use clap::{Args, Command};
 use crate::cli::PROGRAM;
 
 /// Commands that IBM MQ has under these names.
-const NAMES: &[&str] =
-    &["runmqsc", "amqsput", "amqsget", "amqsbcg", "runmqtrm", "mqrc", "runmqdlq", "dspmq", "dmpmqcfg"];
+const NAMES: &[&str] = &[
+    "runmqsc", "amqsput", "amqsget", "amqsbcg", "runmqtrm", "mqrc", "runmqdlq", "dspmq", "dmpmqcfg",
+    "setmqaut", "dspmqaut", "dmpmqaut",
+];
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  mqe-gateway install-links /usr/local/bin\n  amqsget DEV.QUEUE.1")]

@@ -3,6 +3,7 @@
 pub(super) mod amqsbcg;
 pub(super) mod amqsget;
 pub(super) mod amqsput;
+pub(super) mod authority;
 pub(super) mod connect;
 pub(super) mod dmpmqcfg;
 pub(super) mod dspmq;

@@ -1,5 +1,6 @@
 //! Reads a password from a file, the environment or the terminal. Never from the command line, which other users can see.
 
+use std::io::IsTerminal;
 use std::path::Path;
 
 use anyhow::Context;
@@ -14,9 +15,8 @@ const LENGTH_MAX: usize = 256;
 /// Returns the first line of `file`, else the environment variable, else prompts. A new password (`is_new`) is prompted for twice.
 pub(super) fn password_of(user: &str, file: Option<&Path>, is_new: bool) -> anyhow::Result<Password> {
     let password = if let Some(file) = file {
-        let text = std::fs::read_to_string(file)
-            .with_context(|| format!("cannot read the password file {}", file.display()))?;
-        text.lines().next().unwrap_or_default().to_owned()
+        user_input::first_line(file)
+            .with_context(|| format!("cannot read the password file {}", file.display()))?
     } else if let Ok(password) = std::env::var(VARIABLE) {
         password
     } else {
@@ -31,6 +31,18 @@ pub(super) fn password_of(user: &str, file: Option<&Path>, is_new: bool) -> anyh
         }
         typed
     };
+    checked(user, password)
+}
+
+/// Like [`password_of`], but takes the first line of redirected standard input instead of prompting, as IBM MQ's `-u` does.
+pub(super) fn password_or_first_line(user: &str, file: Option<&Path>) -> anyhow::Result<Password> {
+    if file.is_some() || std::env::var_os(VARIABLE).is_some() || std::io::stdin().is_terminal() {
+        return password_of(user, file, false);
+    }
+    checked(user, user_input::first_line_of_stdin().context("cannot read the password from standard input")?)
+}
+
+fn checked(user: &str, password: String) -> anyhow::Result<Password> {
     anyhow::ensure!(!password.is_empty(), "the password of {user} is empty");
     anyhow::ensure!(password.len() <= LENGTH_MAX, "a password has at most {LENGTH_MAX} bytes");
     Ok(Password::new(password))

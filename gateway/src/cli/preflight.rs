@@ -128,6 +128,6 @@ impl Preflight<'_> {
                 + "\n";
         }
         // The exit status reports the result even if nobody reads the output.
-        let _ = io::stdout().write_all(text.as_bytes());
+        let _ = io::stdout().write_all(user_input::escape_lines(&text).as_bytes());
     }
 }

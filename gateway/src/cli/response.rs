@@ -45,7 +45,7 @@ impl ReportArgs {
     ) -> anyhow::Result<()> {
         let json = self.service.get_json(path)?;
         let text = if self.json { json + "\n" } else { layout(parse(&json)?) };
-        Ok(io::stdout().write_all(text.as_bytes())?)
+        Ok(io::stdout().write_all(user_input::escape_lines(&text).as_bytes())?)
     }
 }
 

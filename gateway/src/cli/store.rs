@@ -143,7 +143,11 @@ struct DataArgs {
 /// Prints a report as JSON or as text.
 fn print(as_json: bool, json: impl FnOnce() -> Value, text: impl FnOnce() -> String) -> io::Result<()> {
     let mut out = io::stdout();
-    if as_json { writeln!(out, "{:#}", json()) } else { out.write_all(text().as_bytes()) }
+    if as_json {
+        writeln!(out, "{:#}", json())
+    } else {
+        out.write_all(user_input::escape_lines(&text()).as_bytes())
+    }
 }
 
 pub(super) fn run(args: &StoreArgs) -> anyhow::Result<()> {

@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use jiff::Timestamp;
+use user_input::escape;
 
 /// Lays rows out below a heading. Columns whose rows are all numbers go to the right.
 pub(super) fn table(heading: &[&str], rows: &[Vec<String>]) -> String {
@@ -28,7 +29,9 @@ impl<'a> Table<'a> {
 
     pub(super) fn rows(&mut self, rows: &[Vec<String>]) -> String {
         let (heading, columns, is_first) = (self.heading, self.heading.len(), self.widths.is_empty());
-        let cell = |row: &[String], column: usize| row.get(column).cloned().unwrap_or_default();
+        let cell = |row: &[String], column: usize| {
+            row.get(column).map(|cell| escape(cell).into_owned()).unwrap_or_default()
+        };
         let width = |column: usize| {
             let widest = rows.iter().map(|row| cell(row, column).chars().count()).max();
             widest
@@ -62,10 +65,7 @@ impl<'a> Table<'a> {
 /// Names and values below each other. Values may be a stranger's: none does anything to a terminal.
 pub(super) fn pairs(lines: &[(&str, String)]) -> String {
     let width = lines.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
-    lines
-        .iter()
-        .map(|(name, value)| format!("{name:<width$}  {}\n", value.replace(char::is_control, ".")))
-        .collect()
+    lines.iter().map(|(name, value)| format!("{name:<width$}  {}\n", escape(value))).collect()
 }
 
 /// How long ago something was, in its two largest units.

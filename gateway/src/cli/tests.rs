@@ -53,7 +53,7 @@ fn what_is_not() {
         ("amqsput Q --password secret", "--password"),
         ("amqsbcg Q --id 0", "hexadecimal"),
         ("mqrc", "<CODE|NAME>"),
-        ("dspmq -o default", "-o"),
+        ("dspmq -o nativeha", "-o"),
         ("install-links", "<DIR>"),
     ] {
         let args = std::iter::once(PROGRAM).chain(line.split(' '));

@@ -145,7 +145,8 @@ fn apply(args: &UsersArgs) -> anyhow::Result<()> {
 }
 
 fn find<'a>(users: &'a mut UserTable, user: &str, directory: &Path) -> anyhow::Result<&'a mut User> {
-    users.get_mut(user).with_context(|| format!("user {user} not found in {}", directory.display()))
+    let near = crate::settings::suggestion(user, users.keys().map(String::as_str));
+    users.get_mut(user).with_context(|| format!("user {user} not found in {}{near}", directory.display()))
 }
 
 /// Message descriptors have room for so many characters, and MQSC for no others.
@@ -163,6 +164,9 @@ pub(super) fn check_word(kind: &str, name: &str, length_max: usize) -> anyhow::R
 
 fn check_groups(groups: &[String]) -> anyhow::Result<BTreeSet<String>> {
     groups.iter().try_for_each(|group| check_word("group", group, 64))?;
+    if let Some(list) = groups.iter().find(|group| group.contains([',', ';', '|']) && !group.contains('=')) {
+        anyhow::bail!("invalid group name {list:?}: give each group as an argument of its own");
+    }
     Ok(groups.iter().cloned().collect())
 }
 

@@ -4,6 +4,7 @@ pub(super) mod diagnose;
 pub(super) mod exposure;
 pub(super) mod inspect;
 pub(super) mod listing;
+mod near_miss;
 pub(super) mod operate;
 pub(super) mod status;
 pub(super) mod walk;

@@ -452,7 +452,7 @@ impl<W: Write> Handler<W> {
 
     fn foresee(&mut self, letter: &Letter, what: &str) -> std::io::Result<()> {
         let Mqdlh { reason, dest_q_name, dest_q_mgr_name, .. } = letter.header;
-        let queue = format!("{dest_q_name} at {dest_q_mgr_name}");
+        let queue = user_input::escape(&format!("{dest_q_name} at {dest_q_mgr_name}")).into_owned();
         if !self.settings.is_re_drive {
             writeln!(self.out, "message {} for {queue}, reason {}: {what}", letter.md.msg_id, reason.0)?;
         }

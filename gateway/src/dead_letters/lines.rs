@@ -18,7 +18,7 @@ pub(super) struct Entry {
 impl Entry {
     /// Where the character at an index stands in the table.
     pub(super) fn place(&self, index: usize) -> Place {
-        let piece = self.pieces.iter().rev().find(|(start, _)| *start <= index);
+        let piece = self.pieces[..self.pieces.partition_point(|(start, _)| *start <= index)].last();
         let (start, place) = piece.copied().unwrap_or((index, Place { line: 1, column: 1 }));
         Place { column: place.column + (index - start) as u32, ..place }
     }

@@ -49,7 +49,7 @@ impl Field {
         fn find<T: Copy>(all: &[T], name: &str, of: fn(T) -> (Option<&'static str>, i32)) -> Option<i32> {
             all.iter().map(|code| of(*code)).find(|(known, _)| *known == Some(name)).map(|(_, number)| number)
         }
-        let reason = || find(Reason::ALL, name, |code| (code.name(), code.0));
+        let reason = || Reason::from_name(name).filter(|_| name.starts_with("MQRC")).map(|reason| reason.0);
         let feedback = || find(Feedback::ALL, name, |code| (code.name(), code.0));
         match self {
             // Each may hold what the other names.
@@ -75,9 +75,23 @@ impl Pattern {
     pub(super) fn of(word: &Word, field: Field, length: usize) -> Result<Self, String> {
         let Some(value) = &word.value else { return Err("a value is required".to_owned()) };
         if length == 0 {
-            return number_pattern(&value.text, field);
+            return match number_pattern(&value.text, field)? {
+                Self::Number(2..) if field == Field::Persistence => {
+                    Err("this can never match: a message is MQPER_PERSISTENT or MQPER_NOT_PERSISTENT"
+                        .to_owned())
+                }
+                pattern => Ok(pattern),
+            };
         }
         text_allowed(value, "?*")?;
+        let is_name =
+            matches!(field, Field::DestQName | Field::DestQMgrName | Field::ReplyToQ | Field::ReplyToQMgr);
+        let is_foreign = |c: &char| !"*?".contains(*c) && !u8::try_from(*c).is_ok_and(mq_wire::is_name_byte);
+        if let Some(found) = value.text.trim_end().chars().find(is_foreign).filter(|_| is_name) {
+            return Err(format!(
+                "this can never match: names do not contain {found:?}; give one name or pattern per rule"
+            ));
+        }
         let characters = value.text.chars().filter(|c| *c != '*').count();
         if characters > length {
             return Err(format!("the value has {characters} characters, but the limit is {length}"));
@@ -122,6 +136,9 @@ fn number_pattern(text: &str, field: Field) -> Result<Pattern, String> {
 pub(super) fn text_allowed(value: &Value, more: &str) -> Result<(), String> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "./_%".contains(c) || more.contains(c);
     match value.text.chars().find(|c| !value.quoted && !is_allowed(*c)) {
+        Some('"' | '‘' | '“') => {
+            Err("a value must be quoted with plain single quotation marks".to_owned())
+        }
         Some(other) => Err(format!("a value that contains {other:?} must be quoted")),
         None => Ok(()),
     }

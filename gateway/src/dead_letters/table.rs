@@ -1,5 +1,6 @@
 //! A rules table: control data and rules, or all that is wrong with it.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use mq_wire::{QMgrName, QName};
@@ -85,9 +86,8 @@ fn is_control(word: &Word) -> bool {
 
 /// A keyword that comes twice; the first one counts until it is put right.
 fn given_twice(words: &[Word]) -> impl Iterator<Item = Mistake> {
-    let is_second =
-        |(at, word): &(usize, &Word)| words[..*at].iter().any(|other| other.keyword == word.keyword);
-    words.iter().enumerate().filter(is_second).map(|(_, word)| word.mistake("specified twice"))
+    let mut seen = BTreeSet::new();
+    words.iter().filter(move |word| !seen.insert(&word.keyword)).map(|word| word.mistake("specified twice"))
 }
 
 fn read_control(begin: Place, words: &[Word]) -> Result<Control, Vec<Mistake>> {

@@ -14,7 +14,7 @@ pub(crate) struct Mistake {
 impl std::fmt::Display for Mistake {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}:{}: ", self.place.line, self.place.column)?;
-        if let Some(word) = &self.word {
+        if let Some(word) = self.word.as_ref().filter(|word| user_input::is_keyword_like(word)) {
             write!(f, "{word}: ")?;
         }
         f.write_str(&self.why)

@@ -82,5 +82,10 @@ impl RemoteSettings {
 }
 
 fn first_line(bytes: &[u8]) -> anyhow::Result<&[u8]> {
-    Ok(std::str::from_utf8(bytes)?.lines().next().unwrap_or_default().as_bytes())
+    Ok(std::str::from_utf8(bytes)
+        .context("it is not UTF-8 text; save it as UTF-8")?
+        .lines()
+        .next()
+        .unwrap_or_default()
+        .as_bytes())
 }

@@ -3,6 +3,23 @@
 use mq_wire::{Chars, QName};
 use mqsc::{Kinds, ObjectKind, Pattern, Space};
 
+/// Expands the abbreviations of object types that IBM MQ's control commands accept.
+pub(crate) fn full_type_name(name: &str) -> &str {
+    const SHORT: [(&str, &str); 10] = [
+        ("q", "queue"),
+        ("chl", "channel"),
+        ("clcn", "clntconn"),
+        ("comm", "comminfo"),
+        ("lstr", "listener"),
+        ("nl", "namelist"),
+        ("prcs", "process"),
+        ("rqmn", "rqmname"),
+        ("srvc", "service"),
+        ("top", "topic"),
+    ];
+    SHORT.iter().find(|(short, _)| short.eq_ignore_ascii_case(name)).map_or(name, |(_, full)| full)
+}
+
 /// Builds the object filter for `dmpmqcfg -t TYPE -n NAME`.
 pub(crate) fn definition_filter(kind: &str, name: &str) -> Result<(Kinds, Pattern), String> {
     let spaces: &[(&str, &[Space])] = &[
@@ -22,6 +39,7 @@ pub(crate) fn definition_filter(kind: &str, name: &str) -> Result<(Kinds, Patter
         ("chlauth", &[Space::ChannelAuth]),
         ("authrec", &[Space::Authority]),
     ];
+    let kind = full_type_name(kind);
     let found = spaces.iter().find(|(word, _)| word.eq_ignore_ascii_case(kind)).ok_or_else(|| {
         let words: Vec<_> = spaces.iter().map(|(word, _)| *word).collect();
         format!("unknown object type {kind:?}; expected one of {}", words.join(", "))

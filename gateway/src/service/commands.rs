@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use mq_wire::UserId;
+use mqe_exits::channel::AllowPartners;
 use mqsc::{
-    Attribute, Attributes, Command as MqscCommand, Display, DisplayedObject, Effect, Keyword, Kinds,
-    ObjectKind, Outcome, Pattern, Show,
+    Alter, Attribute, Attributes, Command as MqscCommand, Define, Display, DisplayedObject, Effect, Keyword,
+    Kinds, Mistake, ObjectKind, Outcome, Pattern, Refusal, Show, Unmatchable,
 };
 
 use qmgr::DisplayCursor;
@@ -34,6 +35,10 @@ pub(crate) async fn run(
         let errors: Vec<_> = errors.iter().map(ToString::to_string).collect();
         errors.join("\n")
     })?;
+    if let Some(mistake) = wrong_exit_data(&command) {
+        let amq = mistake.amq().with_letter();
+        return Ok(MqscAnswer { text: format!("{amq}: {mistake}.\n"), failed: true, after: None });
+    }
     let after = request.after.as_deref().map(str::parse).transpose()?;
     let (remark, mut text) = (remark(core, &command), String::new());
     let outcome = if let MqscCommand::Display(display) = command {
@@ -58,7 +63,37 @@ pub(crate) async fn run(
     if !failed {
         text.push_str(&remark);
     }
+    let missing = match outcome {
+        Outcome::Failed(Refusal::NotFound { kind, name }) => Some((Kinds::of(&[kind]), name)),
+        Outcome::Failed(Refusal::NoneFound { kinds, pattern: Pattern::Specific(name) }) => {
+            Some((kinds, name))
+        }
+        _ => None,
+    };
+    if let Some((kinds, name)) = missing
+        && let Ok(Some(other)) = core.query(move |core| core.object_in_other_case(kinds, name)).await
+    {
+        text.push_str(&format!(
+            "Did you mean '{other}'? Names are case-sensitive, and folded to upper case unless quoted.\n"
+        ));
+    }
     Ok(MqscAnswer { text, failed, after: None })
+}
+
+/// Checks the list of `allow-partners` when it is defined, and not only when a partner is turned away by it.
+pub(super) fn wrong_exit_data(command: &MqscCommand) -> Option<Mistake> {
+    let (MqscCommand::Define(Define { attributes, .. }) | MqscCommand::Alter(Alter { attributes, .. })) =
+        command
+    else {
+        return None;
+    };
+    let data = attributes
+        .text(Attribute::SCYDATA)
+        .filter(|_| attributes.text(Attribute::SCYEXIT) == Some(AllowPartners::KIND))?;
+    let why = "allow-partners needs qmgr=NAMES or from=ADDRESSES that can match, separated by |, as in 'qmgr=SHOP*|HQ from=10.1.*'";
+    AllowPartners::from_data(data)
+        .is_err()
+        .then(|| Mistake::Conflict { word: Attribute::SCYDATA.to_string(), why })
 }
 
 /// Does a command that is no DISPLAY, with the rights of its user; without one it is an administrator's. When this returns it is on
@@ -78,8 +113,7 @@ pub(crate) async fn execute(
         && let Err(error) = certificates.reload().await
     {
         let (name, why) = (mq_wire::QName(mq_wire::Chars::cut("SECURITY")).into(), error.to_string());
-        outcome =
-            Outcome::Failed(mqsc::Refusal::State { name, message: mqsc::Amq::KEY_REPOSITORY_ERROR, why });
+        outcome = Outcome::Failed(Refusal::State { name, message: mqsc::Amq::KEY_REPOSITORY_ERROR, why });
     }
     let why = || mqsc::print_outcome(&outcome).trim().to_owned();
     // Without a sync: scripts have thousands of commands, and each waits for the journal already.
@@ -215,11 +249,12 @@ pub(crate) fn remark(core: &CoreHandle, command: &MqscCommand) -> String {
     if let Some(why) = why(command.effect()) {
         return format!("Accepted, not enforced: {why}.\n");
     }
-    let mut text = String::new();
-    let without = command.without_effect();
+    let unmatchable =
+        Unmatchable::in_command(command).map(|found| format!("Accepted, not enforced: {found}.\n"));
+    let mut text = unmatchable.unwrap_or_default();
     for effect in [Effect::Never, Effect::Later, Effect::IfAllowed] {
-        let words = without.iter().filter(|(_, found)| *found == effect);
-        let words: Vec<_> = words.map(|(attribute, _)| attribute.word()).collect();
+        let words: Vec<_> =
+            command.rows_without_effect().filter(|row| row.effect() == effect).map(mqsc::Row::word).collect();
         if let Some(why) = why(effect).filter(|_| !words.is_empty()) {
             text.push_str(&format!("Accepted, not enforced, as {why}: {}.\n", words.join(", ")));
         }

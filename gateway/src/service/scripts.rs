@@ -1,58 +1,76 @@
 //! MQSC scripts at the start: all are read and checked first, then applied in the order given.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::sync::Arc;
 
 use anyhow::Context;
-use mqsc::{Command as MqscCommand, Outcome, Refusal, Script};
+use mq_wire::QMgrName;
+use mqsc::{Command as MqscCommand, Located, Outcome, Refusal, Script, SyntaxError};
+use user_input::{Capped, Kind};
 
 use super::commands;
 use crate::core::{Command, CoreHandle, Lane};
+use crate::settings::QueueManager;
 
 /// Commands that go to the core together.
 const STEP_COMMANDS_MAX: usize = 256;
+/// Bounds the memory for a script of many short commands.
+const COMMANDS_MAX: u32 = 500_000;
 
 /// Applies the scripts. An error anywhere: nothing is applied. An object that exists already is a warning; another
-/// failure ends the start unless `go_on`.
-pub(crate) async fn apply(core: &CoreHandle, files: &[PathBuf], go_on: bool) -> anyhow::Result<()> {
-    let mut scripts = Vec::with_capacity(files.len());
-    let mut mistakes = Vec::new();
-    for file in files {
-        let script = read(file)?;
-        mistakes.extend(script.errors().map(ToString::to_string));
-        scripts.push(script);
+/// failure ends the start unless `mqsc_continue` is set.
+pub(crate) async fn apply(core: &CoreHandle, config: &QueueManager) -> anyhow::Result<()> {
+    let (mut scripts, mut mistakes) = (Vec::new(), Capped::default());
+    for file in &config.mqsc {
+        let mut commands = Vec::new();
+        read(file, config.name, |located| match &located.command {
+            Ok(_) => commands.push(located),
+            Err(errors) => errors.iter().for_each(|error| mistakes.push(error)),
+        })?;
+        scripts.push(Script { name: file.display().to_string().into(), commands });
     }
-    if !mistakes.is_empty() {
-        anyhow::bail!("no script was applied:\n{}", mistakes.join("\n"));
+    if mistakes.count() > 0 {
+        return Err(mistakes).context("no script was applied");
     }
     for script in scripts {
-        run(core, script, go_on).await?;
+        run(core, script, config.mqsc_continue).await?;
     }
     Ok(())
 }
 
-/// Reads a script from a file. A YAML wrapper, such as a ConfigMap, gets one error instead of one for each of its lines.
-pub(crate) fn read(file: &Path) -> anyhow::Result<Script> {
+/// Passes each command of a startup script to `each`. A YAML wrapper, such as a ConfigMap, gets one error instead of one for each
+/// of its lines.
+pub(crate) fn read(
+    file: &Path,
+    queue_manager: QMgrName,
+    mut each: impl FnMut(Located),
+) -> anyhow::Result<()> {
     let name = file.display();
-    let text = std::fs::read(file).with_context(|| format!("cannot read the script {name}"))?;
-    let script = mqsc::read_script(&name.to_string(), &text);
-    if script.errors().next().is_some() {
-        let text = mqsc::text(&text);
-        let is_key =
-            |word: &str| word == "---" || (word.ends_with(':') && word.starts_with(char::is_alphabetic));
-        let mut first_words = text.lines().filter_map(|line| line.split_whitespace().next());
-        if first_words.find(|word| !word.starts_with('#')).is_some_and(is_key) {
-            let opens_block = |line: &str| line.trim_end().trim_end_matches(['-', '+']).ends_with(['|', '>']);
-            let begins = text
-                .lines()
-                .position(opens_block)
-                .map(|at| format!("; the script begins on line {}", at + 2));
-            anyhow::bail!(
-                "{name} is YAML, not MQSC; move the script to its own file{}",
-                begins.unwrap_or_default()
-            );
-        }
+    let text =
+        user_input::read(file, Kind::SCRIPT).with_context(|| format!("cannot read the script {name}"))?;
+    let is_key = |word: &str| word == "---" || (word.ends_with(':') && word.starts_with(char::is_alphabetic));
+    let mut first_words = text.lines().filter_map(|line| line.split_whitespace().next());
+    if first_words.find(|word| !word.starts_with('#')).is_some_and(is_key) {
+        let opens_block = |line: &str| line.trim_end().trim_end_matches(['-', '+']).ends_with(['|', '>']);
+        let begins =
+            text.lines().position(opens_block).map(|at| format!("; the script begins on line {}", at + 2));
+        anyhow::bail!(
+            "{name} is YAML, not MQSC; move the script to its own file{}",
+            begins.unwrap_or_default()
+        );
     }
-    Ok(script)
+    let script: Arc<str> = name.to_string().into();
+    for mut located in mqsc::read_commands(script.clone(), &text, Some(&queue_manager.to_string())) {
+        anyhow::ensure!(
+            located.number <= COMMANDS_MAX,
+            "{name} has more than {COMMANDS_MAX} commands, the limit for a script"
+        );
+        if let Some(mistake) = located.command.as_ref().ok().and_then(commands::wrong_exit_data) {
+            located.command = Err(vec![SyntaxError { file: script.clone(), place: located.place, mistake }]);
+        }
+        each(located);
+    }
+    Ok(())
 }
 
 async fn run(core: &CoreHandle, script: Script, go_on: bool) -> anyhow::Result<()> {

@@ -77,11 +77,12 @@ impl FromStr for Destinations {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
         let part = |part: &str| {
-            let fits =
-                !part.is_empty() && part.bytes().all(|byte| byte == b'*' || mq_wire::is_name_byte(byte));
+            let fits = !part.is_empty()
+                && part.replace('*', "").len() <= 48
+                && part.bytes().all(|byte| byte == b'*' || mq_wire::is_name_byte(byte));
             let wrong = || {
                 format!(
-                    "invalid destination {text:?}: expected QUEUE or QUEUE@QMGR, using A-Z a-z 0-9 . / _ \
+                    "invalid destination {text:?}: expected QUEUE or QUEUE@QMGR, using up to 48 of A-Z a-z 0-9 . / _ \
                      % and the wildcard *"
                 )
             };

@@ -4,7 +4,8 @@ use strsim::osa_distance as distance;
 
 /// Returns the closest known name, if at most a third of its letters differ.
 pub fn nearest<'a>(unknown: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
-    let unknown = unknown.to_lowercase().replace('-', "_");
+    // No name is nearly as long, and the distance costs by the letter.
+    let unknown = unknown[..unknown.floor_char_boundary(128)].to_lowercase().replace('-', "_");
     known
         .into_iter()
         .map(|name| (distance(&unknown, &name.to_lowercase().replace('-', "_")), name))

@@ -43,7 +43,13 @@ impl Config {
                 source.problem(table.span(), "a [[peer]] needs a name, an address and a secret_file");
             } else if let Some(wrong) = [&peer.address, peer.redirect()].iter().find(|text| !is_address(text))
             {
-                source.problem(table.span(), format!("[[peer]] {}: {wrong:?} is not host:port", peer.name));
+                source.problem(
+                    table.span(),
+                    format!(
+                        "[[peer]] {}: {wrong:?} is not host:port, as in \"gate2.example.com:7414\"",
+                        peer.name
+                    ),
+                );
             } else if self.peers.iter().any(|other| other.name == peer.name) {
                 source.problem(table.span(), format!("two peers are named {}; remove one", peer.name));
             } else {

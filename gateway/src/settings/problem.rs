@@ -4,6 +4,9 @@ use std::fmt;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
+/// Problems of a file that are located and shown.
+const PROBLEMS_MAX: usize = 40;
+
 /// An error in a configuration file, flag or environment variable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
@@ -36,7 +39,7 @@ impl fmt::Display for Problem {
         if let Some(Location { file, line, column }) = &self.place {
             write!(f, "{}:{line}:{column}: ", file.display())?;
         }
-        f.write_str(&self.message)
+        f.write_str(&user_input::escape_lines(&self.message[..self.message.floor_char_boundary(2_000)]))
     }
 }
 
@@ -52,12 +55,16 @@ pub struct Source<'a> {
     text: &'a str,
     /// The problems found so far.
     pub problems: Vec<Problem>,
+    /// The number of problems beyond [`PROBLEMS_MAX`].
+    omitted: usize,
+    /// The spans of the lines with a syntax error.
+    broken_lines: Vec<Range<usize>>,
 }
 
 impl<'a> Source<'a> {
     /// Wraps text that was read from `file`.
     pub fn new(file: &'a Path, text: &'a str) -> Self {
-        Self { file, text, problems: Vec::new() }
+        Self { file, text, problems: Vec::new(), omitted: 0, broken_lines: Vec::new() }
     }
 
     /// Returns the directory against which relative paths are resolved.
@@ -65,8 +72,51 @@ impl<'a> Source<'a> {
         self.file.parent().unwrap_or(Path::new(""))
     }
 
+    /// Records a syntax error. Nothing else is reported for its line, because that would quote it, and it may be a secret.
+    pub(super) fn syntax_error(&mut self, span: Range<usize>, message: &str) {
+        if self.problems.len() >= PROBLEMS_MAX || self.is_on_broken_line(&span) {
+            return self.problem(span, message);
+        }
+        let at = self.text.floor_char_boundary(span.start);
+        let start = self.text[..at].rfind('\n').map_or(0, |newline| newline + 1);
+        let end = self.text[at..].find('\n').map_or(self.text.len(), |newline| at + newline);
+        let pair = self.text[start..end].split('#').next().and_then(|line| line.split_once('='));
+        let number = pair.and_then(|(key, value)| user_input::value::integer_for(key, value));
+        let number =
+            number.filter(|number| pair.is_some_and(|(_, value)| value.trim() != number.to_string()));
+        self.problem(
+            span,
+            number.map_or_else(|| message.to_owned(), |number| format!("not an integer; write {number}")),
+        );
+        self.broken_lines.push(start..end + 1);
+    }
+
+    fn is_on_broken_line(&self, span: &Range<usize>) -> bool {
+        self.broken_lines.iter().any(|line| line.contains(&span.start))
+    }
+
+    /// Returns the problems in the order of the file.
+    pub(super) fn finish(mut self) -> Vec<Problem> {
+        self.problems.sort_by_key(|problem| problem.place.as_ref().map(|place| (place.line, place.column)));
+        if self.omitted > 0 {
+            self.problems.push(Problem::of_values(format!(
+                "{}: and {} more",
+                self.file.display(),
+                self.omitted
+            )));
+        }
+        self.problems
+    }
+
     /// Records a problem at the start of the span.
     pub fn problem(&mut self, span: Range<usize>, message: impl Into<String>) {
+        if self.is_on_broken_line(&span) {
+            return;
+        }
+        if self.problems.len() >= PROBLEMS_MAX {
+            self.omitted += 1;
+            return;
+        }
         let before = &self.text[..self.text.floor_char_boundary(span.start)];
         let line_start = before.rfind('\n').map_or(0, |newline| newline + 1);
         let place = Location {

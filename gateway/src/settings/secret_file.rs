@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::Context;
+use user_input::{Kind, ReadError};
 
 /// Takes the secret from the content of its file, or says what is wrong without showing it.
 type Parse = fn(&[u8]) -> anyhow::Result<&[u8]>;
@@ -43,7 +44,18 @@ impl fmt::Debug for SecretFile {
 }
 
 fn read(path: &Path, parse: Parse) -> anyhow::Result<Vec<u8>> {
-    let bytes = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
+    let bytes = user_input::read_bytes(path, Kind::SECRET)
+        .with_context(|| format!("cannot read {}", path.display()))?;
+    let bytes = match user_input::decode(&bytes, Kind::SECRET) {
+        Ok(text) => text.into_bytes(),
+        Err(error @ ReadError::Format(_))
+            if matches!(bytes[..], [0xFF, 0xFE, ..] | [0xFE, 0xFF, ..] | [0, 0, 0xFE, 0xFF, ..]) =>
+        {
+            return Err(error).with_context(|| format!("cannot read {}", path.display()));
+        }
+        // A shared secret may be random bytes.
+        Err(_) => bytes,
+    };
     Ok(parse(&bytes).with_context(|| path.display().to_string())?.to_vec())
 }
 
@@ -57,7 +69,7 @@ mod tests {
         let path = folder.path().join("secret");
         std::fs::write(&path, "first").unwrap();
         let file = SecretFile::open(&path, |bytes| Ok(bytes)).unwrap();
-        std::fs::write(&path, "second").unwrap();
+        std::fs::write(&path, b"\xff\xfes\0e\0c\0o\0n\0d\0").unwrap();
         assert_eq!(file.current(), b"second");
         std::fs::remove_file(&path).unwrap();
         assert_eq!(file.current(), b"second");

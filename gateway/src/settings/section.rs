@@ -39,10 +39,38 @@ pub(super) fn read_over<S: Section>(mut section: S, table: &DeTable<'_>, source:
         }
         match section.set(name, value.get_ref()) {
             Ok(()) => section.rebase(name, source.folder()),
-            Err(message) => source.problem(value.span(), format!("[{}] {name}: {message}", S::NAME)),
+            Err(message) => {
+                let hint =
+                    spelling(name, value.get_ref(), &message).map(|spelling| format!("; write {spelling}"));
+                source.problem(
+                    value.span(),
+                    format!("[{}] {name}: {message}{}", S::NAME, hint.unwrap_or_default()),
+                );
+            }
         }
     }
     section
+}
+
+/// Returns how to write a value of the wrong type, if its meaning is clear. `error` says which type is expected.
+fn spelling(key: &str, value: &DeValue<'_>, error: &str) -> Option<String> {
+    let text = match value {
+        DeValue::String(text) => text.to_string(),
+        DeValue::Integer(number) => number.to_string(),
+        DeValue::Float(number) => number.as_str().parse::<f64>().ok()?.to_string(),
+        _ => return None,
+    };
+    match error.strip_prefix("expected ")?.split([' ', ',']).take(2).collect::<Vec<_>>()[..] {
+        ["an", "integer"] => Some(user_input::value::integer_for(key, &text)?.to_string()),
+        ["an", "address"] => Some(format!("\"{}\"", user_input::value::listen_address(&text)?)),
+        ["a", "list"] => Some(format!("{:?}", text.split(',').map(str::trim).collect::<Vec<_>>())),
+        ["true", _] => match &*text.to_ascii_lowercase() {
+            "true" | "yes" | "on" | "enabled" | "1" => Some("true".to_owned()),
+            "false" | "no" | "off" | "disabled" | "0" => Some("false".to_owned()),
+            _ => None,
+        },
+        _ => None,
+    }
 }
 
 fn unknown_key<S: Section>(name: &str) -> String {

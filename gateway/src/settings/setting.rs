@@ -87,7 +87,7 @@ impl Setting for Option<SocketAddr> {
 impl Setting for PathBuf {
     fn read(value: &DeValue<'_>) -> Result<Self, String> {
         match value {
-            DeValue::String(text) if !text.is_empty() => Ok(Self::from(text.as_ref())),
+            DeValue::String(text) if !text.is_empty() => user_input::value::path(Path::new(text.as_ref())),
             _ => Err(mismatch("a path", value)),
         }
     }

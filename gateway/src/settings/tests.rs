@@ -29,7 +29,10 @@ fn with_a_source() -> String {
 fn mistakes_in_a_peer() {
     let peer = |address| format!("[[peer]]\nname = 'G'\naddress = '{address}'\nsecret_file = 's'\n");
     check("[[peer]]\nname = 'G'", "f.toml:1:1: a [[peer]] needs a name, an address and a secret_file");
-    check(&peer("host(7414)"), "f.toml:1:1: [[peer]] G: \"host(7414)\" is not host:port");
+    check(
+        &peer("host(7414)"),
+        "f.toml:1:1: [[peer]] G: \"host(7414)\" is not host:port, as in \"gate2.example.com:7414\"",
+    );
     check(&peer("[::1]:7414").repeat(2), "f.toml:5:1: two peers are named G; remove one");
 }
 
@@ -117,11 +120,11 @@ fn values_that_do_not_fit() {
     check(
         "[queue_manager]\nlisten = 'localhost:1414'",
         "f.toml:2:10: [queue_manager] listen: expected an address with port such as \"127.0.0.1:1414\" or \
-         \"[::1]:1414\", found the string \"localhost:1414\"",
+         \"[::1]:1414\", found the string \"localhost:1414\"; write \"127.0.0.1:1414\"",
     );
     check(
         "[queue_manager]\n\n  dev_objects = 'yes'",
-        "f.toml:3:17: [queue_manager] dev_objects: expected true or false, found the string \"yes\"",
+        "f.toml:3:17: [queue_manager] dev_objects: expected true or false, found the string \"yes\"; write true",
     );
     check(
         "[devices]\nheartbeat_seconds = 0",
@@ -133,7 +136,7 @@ fn values_that_do_not_fit() {
     );
     check(
         "[devices]\nheartbeat_seconds = '60s'",
-        "f.toml:2:21: [devices] heartbeat_seconds: expected an integer, found the string \"60s\"",
+        "f.toml:2:21: [devices] heartbeat_seconds: expected an integer, found the string \"60s\"; write 60",
     );
     check(
         "[devices]\nonboarding = 'patern'",

@@ -36,7 +36,7 @@ macro_rules! words {
         impl FromStr for $name {
             type Err = String;
             fn from_str(text: &str) -> Result<Self, String> {
-                match text {
+                match &*text.to_ascii_lowercase() {
                     $($word => Ok(Self::$variant),)+
                     _ => Err(format!(
                         "{text:?} is not one of {}{}",
@@ -286,21 +286,12 @@ pub struct Addresses(pub Vec<Address>);
 impl FromStr for Addresses {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
-        // Several hosts may follow one channel, as in CONNAME.
-        let mut addresses = Vec::new();
-        let mut channel = "";
-        for part in text.split(',').map(str::trim) {
-            let whole = match part.rsplit_once('/') {
-                Some((start, _)) => {
-                    channel = start;
-                    part.to_owned()
-                }
-                None => format!("{channel}/{part}"),
-            };
-            let options = mq_client::ConnectOptions::parse(&whole).map_err(|error| error.to_string())?;
-            addresses.push(Address { channel: options.channel, host: options.host, port: options.port });
-        }
-        Ok(Self(addresses))
+        let list = mq_client::ConnectOptions::parse_list(text).map_err(|error| error.to_string())?;
+        Ok(Self(
+            list.into_iter()
+                .map(|to| Address { channel: to.channel, host: to.host, port: to.port })
+                .collect(),
+        ))
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
+use std::io::Write;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 
@@ -57,8 +57,8 @@ pub(crate) fn read(directory: &Path) -> anyhow::Result<UserTable> {
 
 pub(super) fn read_file(file: &Path) -> anyhow::Result<UserTable> {
     let shown = file.display();
-    let text = match fs::read_to_string(file) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(UserTable::new()),
+    let text = match user_input::read(file, user_input::Kind::ACCOUNTS) {
+        Err(error) if error.is_not_found() => return Ok(UserTable::new()),
         text => text.with_context(|| format!("cannot read the users in {shown}"))?,
     };
     // The text of the line could have a hash in it.

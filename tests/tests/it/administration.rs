@@ -55,7 +55,7 @@ fn p68_a_wrong_comment_stops_no_start_without_naming_its_line() {
     assert_eq!((out.matches("AMQ8006I").count(), status), (2, 0), "{out}");
     let utf_16: Vec<u8> = "\u{feff}DEFINE QLOCAL(A)\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
     let (out, status) = runmqsc(&service, utf_16);
-    assert!(status != 0 && out.contains("UTF-16"), "{out}");
+    assert!(status == 0 && out.contains("AMQ8006I"), "{out}");
 
     let mut strict = Service::prepare(GATEWAY);
     fs::write(strict.folder().join("start.mqsc"), with_line_7("-- test")).unwrap();

@@ -33,7 +33,7 @@ fn no_output_shows_a_secret() {
     }
     configure(&service, "[gateway]\nundelivered_data = 'key=hush'");
     outputs.push(tool(&service, &["reload", "--dry-run"]));
-    fs::write(service.folder().join("list"), "PUMP1;hush-hush-hush-hush").unwrap();
+    fs::write(service.folder().join("list"), "PUMP1;hush-hush-hush-hush;hush").unwrap();
     outputs.push(refused(&service, &["devices", "enrol", "--file", "list"]));
     outputs.push(format!("{:?}", Hello { token: "hush".into(), ..Hello::new("D".parse().unwrap()) }));
     outputs.push(format!("{:?}", mqe_exits::ExitConfig::new("mine").with_data("hush")));

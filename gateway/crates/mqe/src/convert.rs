@@ -5,9 +5,12 @@
 //! back to MQ as it is (a dead letter, a report with data) has them in front again. Properties that a device has made become
 //! an MQRFH2. What cannot be read as properties is data, and stays.
 
+use std::collections::BTreeSet;
+
 use bytes::{Bytes, BytesMut};
 use mq_wire::{
-    Ccsid, Described, Encoding, Mqmd, Properties, PropertyValue, properties_length, properties_of, rfh2_of,
+    Ccsid, Described, Encoding, Mqmd, Properties, PropertyValue, Reason, check_property_name,
+    properties_length, properties_of, rfh2_of,
 };
 
 use crate::DeviceMessage;
@@ -37,8 +40,9 @@ impl DeviceMessage {
         let found = properties_of(described, &self.payload);
         let mut properties = Fields::new();
         for property in found.iter() {
-            if properties.set(&property.full_name(), value_of(&property.value)).is_err() {
-                // A name that no field can have: the device gets it all as it is.
+            let name = property.full_name();
+            if properties.get(&name).is_some() || properties.set(&name, value_of(&property.value)).is_err() {
+                // A repeated name, or one that no field can have: the device gets it all as it is.
                 return self;
             }
         }
@@ -61,6 +65,24 @@ impl DeviceMessage {
         Some(self.joined(md))
     }
 
+    /// Checks that MQ can hold every property of a device's put under its own name.
+    pub fn check_properties_for_mq(&self) -> Result<(), Reason> {
+        let (mut names, properties) = (BTreeSet::new(), flattened(&self.properties));
+        let fits = match &self.headers {
+            _ if properties.is_empty() => true,
+            // The headers are passed on instead of the fields, so they must say the same.
+            Some(RawHeaders { encoding, ccsid, bytes }) => {
+                let format = mq_wire::FormatName::RF_HEADER_2;
+                let found = properties_of(Described { format, encoding: *encoding, ccsid: *ccsid }, bytes);
+                properties.iter().all(|(name, value)| found.get(name) == Some(value))
+            }
+            None => properties.iter().all(|(name, _)| {
+                check_property_name(name).is_ok() && names.insert(name.strip_prefix("usr.").unwrap_or(name))
+            }),
+        };
+        if fits { Ok(()) } else { Err(Reason::PROPERTY_NAME_ERROR) }
+    }
+
     /// The same with another descriptor of the message.
     pub fn joined(&self, md: Mqmd) -> (Mqmd, Bytes) {
         if let Some(RawHeaders { encoding, ccsid, bytes }) = &self.headers {
@@ -71,10 +93,12 @@ impl DeviceMessage {
             return (Mqmd { format, encoding: *encoding, ccsid: *ccsid, ..md }, whole.freeze());
         }
         let mut properties = Properties::default();
-        for (name, value) in self.properties.iter() {
-            // A name or a type that MQ does not have is the device's own affair.
-            if let Some(value) = property_of(value) {
-                let _ = properties.set(name, value);
+        for (name, value) in flattened(&self.properties) {
+            // Only a dead letter or report of a message between devices gets here with such a name.
+            if check_property_name(&name).is_ok() && properties.get(&name).is_none() {
+                let _ = properties.set(&name, value);
+            } else {
+                let _ = properties.set(&format!("usr.{}_{}", escaped(&name), properties.len()), value);
             }
         }
         let (after, payload) = rfh2_of(&properties, Described::by(&md), &self.payload);
@@ -107,9 +131,37 @@ fn value_of(value: &PropertyValue) -> Value {
     }
 }
 
+/// Returns the properties with nested fields as `outer.inner`, and the elements of an array as `name_0`, `name_1` and so on.
+fn flattened(fields: &Fields) -> Vec<(String, PropertyValue)> {
+    fn add(name: String, value: &Value, all: &mut Vec<(String, PropertyValue)>) {
+        match (property_of(value), value) {
+            (Some(property), _) => all.push((name, property)),
+            (None, Value::Array(values)) => {
+                (0..).zip(values).for_each(|(at, value)| add(format!("{name}_{at}"), value, all))
+            }
+            (None, Value::Fields(inner)) => {
+                inner.iter().for_each(|(part, value)| add(format!("{name}.{part}"), value, all))
+            }
+            (None, _) => {}
+        }
+    }
+    let mut all = Vec::new();
+    fields.iter().for_each(|(name, value)| add(name.to_owned(), value, &mut all));
+    all
+}
+
+/// Returns a valid property name that resembles `name`.
+fn escaped(name: &str) -> String {
+    "_".chars()
+        .chain(name.chars().take(1_000).map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }))
+        .collect()
+}
+
+/// Returns `None` for a value that contains others.
 fn property_of(value: &Value) -> Option<PropertyValue> {
     Some(match value {
         Value::Array(values) if values.is_empty() => PropertyValue::Null,
+        Value::Fields(fields) if fields.is_empty() => PropertyValue::Null,
         Value::Boolean(value) => PropertyValue::Boolean(*value),
         Value::Byte(value) => PropertyValue::Int8(*value as i8),
         Value::Short(value) => PropertyValue::Int16(*value),
@@ -182,13 +234,25 @@ mod tests {
             message(Mqmd { format: FormatName::STRING, ..Mqmd::default() }, Bytes::from_static(b"data"));
         device.properties.set("colour", Value::Unicode("green".to_owned())).unwrap();
         device.properties.set("count", Value::Int(7)).unwrap();
-        device.properties.set("nested", Value::Fields(Fields::new())).unwrap();
+        let mut nested = Fields::new();
+        nested.set("sizes", Value::Array(vec![Value::Int(1), Value::Int(2)])).unwrap();
+        device.properties.set("nested", Value::Fields(nested)).unwrap();
+        assert_eq!(device.check_properties_for_mq(), Ok(()));
         let (md, body) = device.to_mq_with_properties(1_000).unwrap();
         assert_eq!(md.format, FormatName::RF_HEADER_2);
         let found = properties_of(Described::by(&md), &body);
         assert_eq!(found.get("colour"), Some(&PropertyValue::String("green".to_owned())));
-        assert_eq!((found.get("count"), found.len()), (Some(&PropertyValue::Int32(7)), 2));
+        assert_eq!((found.get("count"), found.len()), (Some(&PropertyValue::Int32(7)), 4));
+        assert_eq!(found.get("nested.sizes_1"), Some(&PropertyValue::Int32(2)));
         assert!(body.ends_with(b"data"));
+
+        device.properties.set("km/h", Value::Int(9)).unwrap();
+        assert_eq!(device.check_properties_for_mq(), Err(Reason::PROPERTY_NAME_ERROR));
+        let (md, dead_letter) = device.joined(device.descriptor.clone());
+        let found = properties_of(Described::by(&md), &dead_letter);
+        assert!(
+            found.iter().any(|kept| kept.name.starts_with("_km_h_") && kept.value == PropertyValue::Int32(9))
+        );
     }
 
     #[test]

@@ -256,6 +256,11 @@ impl Amq {
 }
 
 impl Amq {
+    /// Returns the message with this number, if it is one of this crate's.
+    pub fn from_number(number: u16) -> Option<Self> {
+        Some(Self(number)).filter(|message| !message.text().is_empty())
+    }
+
     /// The number alone.
     pub const fn number(self) -> u16 {
         self.0

@@ -489,15 +489,23 @@ impl Command {
     /// The attributes that it sets and that have no effect in this version: they are kept and shown, and a script's
     /// author should be told.
     pub fn without_effect(&self) -> Vec<(Attribute, Effect)> {
-        let (kind, attributes) = match self {
-            Self::Define(define) => (define.kind, &define.attributes),
-            Self::Alter(alter) => (alter.kind, &alter.attributes),
-            Self::SetChannelAuth(SetChannelAuth { kind: Some(kind), attributes, .. }) => (*kind, attributes),
-            _ => return Vec::new(),
+        self.rows_without_effect().map(|row| (row.attribute(), row.effect())).collect()
+    }
+
+    /// The rows of the attributes that [`Command::without_effect`] returns.
+    pub fn rows_without_effect(&self) -> impl Iterator<Item = &'static Row> {
+        let given = match self {
+            Self::Define(define) => Some((define.kind, &define.attributes)),
+            Self::Alter(alter) => Some((alter.kind, &alter.attributes)),
+            Self::SetChannelAuth(SetChannelAuth { kind: Some(kind), attributes, .. }) => {
+                Some((*kind, attributes))
+            }
+            _ => None,
         };
-        let effects =
-            attributes.iter().filter_map(|(attribute, _)| Some((attribute, row(kind, attribute)?.effect())));
-        effects.filter(|(_, effect)| *effect != Effect::Now).collect()
+        let rows = given
+            .into_iter()
+            .flat_map(|(kind, given)| given.iter().filter_map(move |(attribute, _)| row(kind, attribute)));
+        rows.filter(|row| row.effect() != Effect::Now)
     }
 
     /// Whether it has an effect as a whole: its object may belong to a part of MQ that is not offered.

@@ -29,7 +29,8 @@ pub struct SyntaxError {
 #[expect(missing_docs, reason = "the sentences say what the fields are")]
 pub enum Mistake {
     #[error(
-        "{word:?} is not a command; commands begin with ALTER, CLEAR, DEFINE, DELETE, DISPLAY, END, MOVE, PING, REFRESH, RESET, RESOLVE, SET, START or STOP{}",
+        "{} is not a command; commands begin with ALTER, CLEAR, DEFINE, DELETE, DISPLAY, END, MOVE, PING, REFRESH, RESET, RESOLVE, SET, START or STOP{}",
+        unless_secret(word),
         comment_hint(word)
     )]
     Verb { word: String },
@@ -39,7 +40,7 @@ pub enum Mistake {
     Noun { verb: Verb, word: String },
     #[error("{noun} needs a name in parentheses before {word:?}")]
     NameMissing { noun: &'static str, word: String },
-    #[error("{name:?} is not a valid name: {source}")]
+    #[error("{name:?} is not a valid name: {source}{}", name_hint(name))]
     Name { name: String, source: NameError },
     #[error("a generic name must have exactly one *, as its last character: {name:?}")]
     Generic { name: String },
@@ -79,6 +80,22 @@ pub enum Mistake {
     Utf16,
     #[error("the command has more than {max} characters")]
     TooLong { max: usize },
+}
+
+/// Quotes a first word, unless it may be a password or token from a file that is not a script.
+fn unless_secret(word: &str) -> String {
+    let is_keyword_like = word.len() <= 12 && !word.contains(|c: char| c.is_ascii_digit());
+    if is_keyword_like { format!("{word:?}") } else { "the first word".to_owned() }
+}
+
+fn name_hint(name: &str) -> String {
+    match crate::script::insert_in(name) {
+        Some(insert) => {
+            format!("; +{insert}+ is an insert, and only +QMNAME+ in a startup script is filled in")
+        }
+        None if name.starts_with(['"', '‘', '“']) => "; quote names with ', as in 'Orders'".to_owned(),
+        None => String::new(),
+    }
 }
 
 /// What to say of a word that begins a comment elsewhere.

@@ -39,8 +39,7 @@ pub(crate) fn parameters(verb: Verb, noun: &str, kinds: Kinds) -> Vec<&'static s
         _ => &[],
     };
     let attributes = kinds.iter().flat_map(rows).filter(|row| row.allows(verb));
-    let mut words: Vec<_> =
-        attributes.map(|row| row.attribute().word()).chain(options.iter().copied()).collect();
+    let mut words: Vec<_> = attributes.map(|row| row.word()).chain(options.iter().copied()).collect();
     words.sort_unstable();
     words.dedup();
     words

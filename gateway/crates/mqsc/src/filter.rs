@@ -191,7 +191,7 @@ fn operand_for(row: &Row, text: &str) -> Option<Operand> {
             Some((_, number)) => Operand::Number(*number),
             None => Operand::Number(text.parse().ok()?),
         },
-        ValueType::Choice(words) if !is_word(words) => return None,
+        ValueType::Choice(words) if !is_word(words) && values.read_one(text, true).is_err() => return None,
         _ => Operand::Text(text.trim_end().to_owned()),
     })
 }

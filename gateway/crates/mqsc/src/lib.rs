@@ -8,6 +8,7 @@
 //! A new attribute is a row in `table/`, a new object a kind with its rows and a noun, a new verb a line in `verb.rs`
 //! and a variant of [`Command`].
 
+mod address;
 mod amq;
 mod attributes;
 mod command;
@@ -20,6 +21,7 @@ mod parse;
 pub mod pcf;
 mod print;
 mod resolve;
+mod rule;
 mod script;
 mod secret;
 mod session;
@@ -30,6 +32,7 @@ mod value;
 mod verb;
 mod words;
 
+pub use address::AddressPattern;
 pub use amq::{Amq, Severity};
 pub use attributes::Attributes;
 pub use command::{
@@ -41,7 +44,8 @@ pub use filter::{Filter, Operand, Operator, Subject};
 pub use kind::{Kinds, ObjectKind, Space};
 pub use outcome::{DisplayedObject, Outcome, Refusal};
 pub use print::{definition, print_object, print_outcome};
-pub use script::{Located, Script, decode as text, is_utf_16, read_command, read_script};
+pub use rule::Unmatchable;
+pub use script::{Located, Script, decode as text, is_utf_16, read_command, read_commands, read_script};
 pub use session::{Session, Step};
 pub use source::Place;
 pub use table::{Effect, Row, ValueType, row, row_by_selector, rows};

@@ -119,7 +119,12 @@ fn shown(row: &Row, value: &Value) -> String {
         let items: Vec<_> = items.iter().map(|item| plain(row.values(), item, str::to_owned)).collect();
         return format!("QTIME({})", items.join(", "));
     }
-    item(row, value, |text| if text.is_empty() { " ".to_owned() } else { text.to_owned() })
+    item(row, value, |text| if text.is_empty() { " ".to_owned() } else { on_one_line(text) })
+}
+
+/// Applications choose some of the values, such as APPLTAG, and must not add lines to the output.
+fn on_one_line(text: &str) -> String {
+    text.replace('\n', "\\n")
 }
 
 /// An attribute as a script has it.
@@ -128,11 +133,11 @@ fn written(row: &Row, value: &Value) -> String {
 }
 
 fn item(row: &Row, value: &Value, text: fn(&str) -> String) -> String {
-    let word = row.attribute();
+    let word = row.word();
     match value {
         Value::Flag(true) => word.to_string(),
         Value::Flag(false) => format!("NO{word}"),
-        value => [word.word(), "(", &plain(row.values(), value, text), ")"].concat(),
+        value => [word, "(", &plain(row.values(), value, text), ")"].concat(),
     }
 }
 
@@ -141,6 +146,7 @@ fn plain(values: ValueType, value: &Value, text: fn(&str) -> String) -> String {
         Value::Int(number) => {
             values.word_of(*number).map_or_else(|| number.to_string(), |keyword| keyword.to_string())
         }
+        Value::Text(word) if matches!(values, ValueType::Choice(_)) => word.clone(),
         Value::Text(value) => text(value),
         Value::Name(name) => text(&name.to_string()),
         Value::Keyword(keyword) => keyword.to_string(),

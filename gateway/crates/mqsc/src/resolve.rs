@@ -27,6 +27,12 @@ pub(crate) fn resolve(parameters: &[Parameter]) -> Result<Command, Vec<At>> {
     command.command(parameters)
 }
 
+fn has_free_name(object: &Parameter) -> bool {
+    let is_free =
+        |name: &Word| name.quoted && !name.text.trim().is_empty() && Name::new(&name.text, 48).is_err();
+    matches!(object.values.as_deref(), Some([name]) if is_free(name))
+}
+
 struct Resolver {
     mistakes: Vec<At>,
     /// The words that have been given, in the form that both of a pair share.
@@ -87,6 +93,10 @@ impl Resolver {
         };
         (self.noun, self.kinds) = (noun.word, noun.kinds);
         match verb {
+            // A subscription's name can be any text, and only object names can be stored.
+            Verb::Define if noun.word == "SUB" && has_free_name(object) => {
+                Ok(Command::NoEffect { verb, noun: noun.word })
+            }
             Verb::Define => self.define(noun, object, rest),
             Verb::Alter => self.alter(noun, object, rest),
             Verb::Delete if noun.word == "AUTHREC" => self.authority(true, object, rest),
@@ -169,7 +179,7 @@ impl Resolver {
         let Some((attribute, positive)) = Attribute::spelt(&word) else {
             return self.wrong(keyword, self.no_parameter(verb, &keyword.text));
         };
-        let Some(row) = row(kind, attribute) else {
+        let Some(row) = row(kind, attribute).filter(|row| row.is_spelt(&word)) else {
             return self.wrong(keyword, Mistake::NotOfKind { word, kind });
         };
         if !row.allows(verb) {

@@ -3,8 +3,9 @@
 
 use std::sync::Arc;
 
-use crate::command::Command;
+use crate::command::{Alter, Command, Define};
 use crate::error::{Mistake, SyntaxError};
+use crate::kind::ObjectKind;
 use crate::parse::parse;
 use crate::resolve::resolve;
 use crate::secret;
@@ -47,17 +48,59 @@ pub fn read_script(name: &str, text: &[u8]) -> Script {
         let command = Err(vec![error(&name, place, Mistake::Utf16)]);
         return Script { name, commands: vec![Located { number, place, text: String::new(), command }] };
     }
-    let text = decode(text);
-    let mut read = Vec::new();
-    for (number, source) in (1..).zip(commands(&text)) {
-        let command = read_source(&name, &source);
-        let ended = command == Ok(Command::End);
-        read.push(Located { number, place: source.begin(), text: source.text, command });
-        if ended {
-            break;
+    let commands = read_commands(name.clone(), &decode(text), None).collect();
+    Script { name, commands }
+}
+
+/// Reads the commands of decoded text one at a time, up to and with END. With `queue_manager`, the insert `+QMNAME+` is replaced
+/// as in IBM MQ's automatic configuration, except in services, whose inserts are replaced when they start.
+pub fn read_commands<'a>(
+    name: Arc<str>,
+    text: &'a str,
+    queue_manager: Option<&'a str>,
+) -> impl Iterator<Item = Located> + 'a {
+    let mut has_ended = false;
+    (1..).zip(commands(text)).map_while(move |(number, mut source)| {
+        if has_ended {
+            return None;
         }
+        let mut command = read_source(&name, &source);
+        if let Some(queue_manager) =
+            queue_manager.filter(|_| source.text.contains(QMNAME) && !is_service(&command))
+        {
+            source.text = source.text.replace(QMNAME, queue_manager);
+            command = read_source(&name, &source);
+        }
+        has_ended = command == Ok(Command::End);
+        Some(Located { number, place: source.begin(), text: source.text, command })
+    })
+}
+
+const QMNAME: &str = "+QMNAME+";
+
+fn is_service(command: &Result<Command, Vec<SyntaxError>>) -> bool {
+    matches!(
+        command,
+        Ok(Command::Define(Define { kind: ObjectKind::Service, .. })
+            | Command::Alter(Alter { kind: ObjectKind::Service, .. }))
+    )
+}
+
+impl Located {
+    /// Returns an insert that is left in the command and will be taken literally.
+    pub fn unfilled_insert(&self) -> Option<String> {
+        insert_in(&self.text)?;
+        insert_in(&secret::hidden(&self.text))
+            .filter(|_| !is_service(&self.command))
+            .map(|insert| format!("+{insert}+"))
     }
-    Script { name, commands: read }
+}
+
+/// Returns the name of the first insert, such as `+CONNAME+`.
+pub(crate) fn insert_in(text: &str) -> Option<&str> {
+    let is_name =
+        |part: &&str| part.len() > 2 && part.bytes().all(|byte| byte.is_ascii_uppercase() || byte == b'_');
+    text.rsplit_once('+')?.0.split('+').skip(1).find(is_name)
 }
 
 /// Reads one command, as from an administrator's line or a stored definition.

@@ -67,6 +67,11 @@ impl Session {
         self.ended
     }
 
+    /// Whether the input is evidently not MQSC: it starts with a hundred syntax errors.
+    pub fn is_hopeless(&self) -> bool {
+        self.syntax_errors >= 100 && self.syntax_errors == self.read
+    }
+
     /// Whether a command waits for another line.
     pub fn is_open(&self) -> bool {
         self.reader.is_open()
@@ -161,7 +166,8 @@ fn told(source: &Source, error: &SyntaxError) -> String {
     let (amq, mistake, place) = (error.mistake.amq(), &error.mistake, error.place);
     let mut text = format!("{}: {}\n", amq.with_letter(), amq.text());
     let segment = source.text.trim();
-    if !segment.is_empty() {
+    // A line that looks nothing like MQSC may come from a file of tokens.
+    if !segment.is_empty() && (segment.contains('(') || !matches!(mistake, Mistake::Verb { .. })) {
         let shown = &segment[..segment.floor_char_boundary(SEGMENT_BYTES_MAX)];
         let more = if shown.len() < segment.len() { " ..." } else { "" };
         _ = writeln!(text, "{}{more}", secret::hidden(shown));

@@ -27,6 +27,9 @@ impl fmt::Display for Place {
     }
 }
 
+/// The rest of a line with more commands is refused as too long.
+const LINE_COMMANDS_MAX: usize = 100_000;
+
 /// More than the longest command has, whatever its characters.
 const KEPT_BYTES_MAX: usize = 256 * 1024;
 
@@ -84,11 +87,12 @@ struct Open {
 }
 
 /// The commands of a script, in order. What is behind END is there too.
-pub(crate) fn commands(script: &str) -> Vec<Source> {
+pub(crate) fn commands(script: &str) -> impl Iterator<Item = Source> {
     let mut reader = LineReader::default();
-    let mut commands: Vec<Source> = script.lines().flat_map(|line| reader.line(line)).collect();
-    commands.extend(reader.finish());
-    commands
+    script.lines().map(Some).chain([None]).flat_map(move |line| match line {
+        Some(line) => reader.line(line),
+        None => reader.finish().into_iter().collect(),
+    })
 }
 
 /// Reads line after line, and gives commands as they are complete.
@@ -111,16 +115,22 @@ impl LineReader {
             let place = Place { line: self.lines, column };
             let (command, used) = read_piece(self.open.take(), rest, place);
             match command {
+                Piece::Complete(source) if source.text.trim().is_empty() => {}
+                // Semicolons could otherwise make one line take memory without bound.
+                Piece::Complete(mut source) if complete.len() == LINE_COMMANDS_MAX => {
+                    source.text = " ".repeat(COMMAND_CHARACTERS_MAX) + ";";
+                    complete.push(source);
+                    break;
+                }
                 Piece::Complete(source) => complete.push(source),
                 Piece::Open(still) => self.open = Some(still),
             }
             column += rest[..used].chars().count() as u32;
             rest = &rest[used..];
-            if rest.trim().is_empty() {
+            if rest.trim_start().is_empty() {
                 break;
             }
         }
-        complete.retain(|source| !source.text.trim().is_empty());
         complete
     }
 
@@ -216,7 +226,7 @@ mod tests {
     use super::*;
 
     fn check(script: &str, expected: &[(&str, u32)]) {
-        let commands = commands(script);
+        let commands: Vec<_> = commands(script).collect();
         let found: Vec<_> = commands.iter().map(|c| (c.text.trim_end(), c.begin().line)).collect();
         assert_eq!(found, expected, "{script:?}");
     }
@@ -254,14 +264,14 @@ mod tests {
 
     #[test]
     fn an_open_end_is_noticed() {
-        let found = commands("A\nB +\n* nothing more");
+        let found: Vec<_> = commands("A\nB +\n* nothing more").collect();
         assert_eq!(found.iter().map(|c| c.unfinished).collect::<Vec<_>>(), [false, true]);
         assert_eq!(found[1].begin(), Place { line: 2, column: 1 });
     }
 
     #[test]
     fn places_are_those_of_the_script() {
-        let found = commands("A +\n  B('ø') C\nX; Y");
+        let found: Vec<_> = commands("A +\n  B('ø') C\nX; Y").collect();
         let place = |command: usize, text: &str| {
             let command = &found[command];
             let place = command.place(command.text.find(text).unwrap());

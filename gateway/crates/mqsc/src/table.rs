@@ -16,12 +16,13 @@ use crate::kind::{Kinds, ObjectKind};
 use crate::parse::Word;
 use crate::value::{Value, ValueError};
 use crate::verb::Verb;
-use crate::words::{Attribute, Keyword};
+use crate::words::{Added, Attribute, Keyword, is_added};
 
 /// What is known about an attribute of some kinds of objects.
 #[derive(Debug)]
 pub struct Row {
     attribute: Attribute,
+    word: &'static str,
     kinds: Kinds,
     selector: i32,
     values: ValueType,
@@ -79,7 +80,7 @@ pub enum Effect {
 /// The value that an object has when nothing else is said.
 #[derive(Debug, Clone, Copy)]
 enum Initial {
-    /// The queue manager supplies it; it cannot be set.
+    /// There is none: the queue manager supplies the value, or it is absent until it is set.
     Supplied,
     /// Blank, empty.
     Blank,
@@ -105,12 +106,27 @@ const SHOWN: &[Verb] = &[Verb::Display];
 const UNNUMBERED: i32 = 0;
 
 const fn set(kinds: Kinds, attribute: Attribute, selector: i32, values: ValueType, default: Initial) -> Row {
-    Row { attribute, kinds, selector, values, default, verbs: SET, effect: Effect::Now, secret: false }
+    Row {
+        attribute,
+        word: attribute.word(),
+        kinds,
+        selector,
+        values,
+        default,
+        verbs: SET,
+        effect: Effect::Now,
+        secret: false,
+    }
 }
 
 const fn shown(kinds: Kinds, attribute: Attribute, selector: i32, values: ValueType) -> Row {
-    let default = Initial::Supplied;
-    Row { attribute, kinds, selector, values, default, verbs: SHOWN, effect: Effect::Now, secret: false }
+    Row { verbs: SHOWN, ..set(kinds, attribute, selector, values, Initial::Supplied) }
+}
+
+/// An attribute without effect that only some platforms or versions of MQ have. An object has it only if it was given, so that
+/// a dump still loads where it is unknown.
+const fn added(kinds: Kinds, (word, attribute): Added, selector: i32, values: ValueType) -> Row {
+    Row { word, ..set(kinds, attribute, selector, values, Initial::Supplied).never() }
 }
 
 impl Row {
@@ -217,6 +233,16 @@ impl Row {
     /// The attribute.
     pub fn attribute(&self) -> Attribute {
         self.attribute
+    }
+
+    /// The attribute's name in MQSC. For attributes that are newer than [`Attribute`], it differs from the variant's.
+    pub fn word(&self) -> &'static str {
+        self.word
+    }
+
+    /// Whether a word that gives this row's variant means this row.
+    pub(crate) fn is_spelt(&self, word: &str) -> bool {
+        if is_added(self.word) || is_added(word) { self.word == word } else { true }
     }
 
     /// The number of the attribute in MQINQ, MQSET and PCF.
@@ -348,7 +374,30 @@ impl Row {
 }
 
 impl ValueType {
+    /// Choices that [`Keyword`] has no variant for, because that enum is exhaustive in a released API. They are held as text.
+    pub(crate) fn added_words(&self) -> &'static [(&'static str, i32)] {
+        match *self {
+            channel::COMPRESSION => &[("LZ4FAST", 16), ("LZ4HIGH", 32)],
+            queue_manager::SUITE_B => &[("128_BIT", 2), ("192_BIT", 4)],
+            queue_manager::EVENT_SCOPE => &[("FAILURES", 0), ("ALLCONNS", 1), ("ALLCHECKS", 2)],
+            _ => &[],
+        }
+    }
+
+    fn added_number(&self, text: &str) -> Option<i32> {
+        self.added_words().iter().find(|(word, _)| *word == text).map(|(_, number)| *number)
+    }
+
+    fn not_choice(&self, value: &str, words: &[(Keyword, i32)]) -> ValueError {
+        let added = self.added_words().iter().map(|(word, _)| *word);
+        let allowed: Vec<_> = words.iter().map(|(keyword, _)| keyword.word()).chain(added).collect();
+        ValueError::NotChoice { value: value.to_owned(), allowed: allowed.join(", ") }
+    }
+
     pub(crate) fn value_from_number(&self, number: i32) -> Result<Value, ValueError> {
+        if let Some((word, _)) = self.added_words().iter().find(|(_, known)| *known == number) {
+            return Ok(Value::Text((*word).to_owned()));
+        }
         let value = match *self {
             Self::Flag => match number {
                 0 => Value::Flag(false),
@@ -357,7 +406,7 @@ impl ValueType {
             },
             Self::Choice(words) => {
                 let found = words.iter().find(|(_, known)| *known == number);
-                let (keyword, _) = found.ok_or_else(|| not_choice(&number.to_string(), words))?;
+                let (keyword, _) = found.ok_or_else(|| self.not_choice(&number.to_string(), words))?;
                 Value::Keyword(*keyword)
             }
             _ => Value::Int(number),
@@ -377,9 +426,10 @@ impl ValueType {
             Self::Text { .. } => Value::Text(text.trim_end_matches(' ').to_owned()),
             Self::Name if text.trim().is_empty() => Value::Name(ObjectName::BLANK),
             Self::Name => Value::Name(ObjectName::new(text.trim_end())?),
+            Self::Choice(_) if self.added_number(text).is_some() => Value::Text(text.to_owned()),
             Self::Choice(words) => {
                 let found = words.iter().find(|(keyword, _)| keyword.word() == text);
-                Value::Keyword(found.ok_or_else(|| not_choice(text, words))?.0)
+                Value::Keyword(found.ok_or_else(|| self.not_choice(text, words))?.0)
             }
             Self::Flag | Self::List { .. } => return Err(ValueError::WrongType),
         };
@@ -421,8 +471,9 @@ impl ValueType {
             (Self::Name, Value::Name(name)) if name.is_valid() => Ok(()),
             (Self::Choice(words), Value::Keyword(keyword)) => {
                 let known = words.iter().any(|(known, _)| known == keyword);
-                if known { Ok(()) } else { Err(not_choice(keyword.word(), words)) }
+                if known { Ok(()) } else { Err(self.not_choice(keyword.word(), words)) }
             }
+            (Self::Choice(_), Value::Text(text)) if self.added_number(text).is_some() => Ok(()),
             (Self::Flag, Value::Flag(_)) => Ok(()),
             (Self::List { of, max }, Value::List(values)) => {
                 if values.len() > max {
@@ -438,6 +489,7 @@ impl ValueType {
         match (*self, value) {
             (_, Value::Int(number)) => Some(*number),
             (_, Value::Flag(on)) => Some(i32::from(*on)),
+            (Self::Choice(_), Value::Text(text)) => self.added_number(text),
             (Self::Choice(words), Value::Keyword(keyword)) => {
                 words.iter().find(|(known, _)| known == keyword).map(|(_, number)| *number)
             }
@@ -464,11 +516,6 @@ fn fits_a_field(text: &str, max: usize) -> Result<(), ValueError> {
     Ok(())
 }
 
-fn not_choice(value: &str, words: &[(Keyword, i32)]) -> ValueError {
-    let allowed: Vec<_> = words.iter().map(|(keyword, _)| keyword.word()).collect();
-    ValueError::NotChoice { value: value.to_owned(), allowed: allowed.join(", ") }
-}
-
 fn too_many(words: &[Word], max: usize) -> ValueError {
     let all: Vec<_> = words.iter().map(Word::value).collect();
     ValueError::TooMany { value: all.join(","), found: words.len(), max }
@@ -492,7 +539,8 @@ mod tests {
                     selectors.push(selector);
                     assert_eq!(row_by_selector(*kind, selector).map(Row::attribute), Some(row.attribute));
                 }
-                assert_eq!(row.default_value().is_some(), row.allows(Verb::Alter), "{name}");
+                let is_optional = is_added(row.word) || (*kind, row.word) == (ObjectKind::Listener, "TPNAME");
+                assert_eq!(row.default_value().is_some(), row.allows(Verb::Alter) && !is_optional, "{name}");
                 if let Some(value) = row.default_value() {
                     assert_eq!(row.check(&value), Ok(()), "{name}");
                     if let Some(number) = row.number(&value) {

@@ -98,6 +98,34 @@ words! {
     }
 }
 
+/// An attribute that [`Attribute`] has no variant for, because that enum is exhaustive in a released API. It is held under a
+/// variant that its kinds of objects do not otherwise have. Stored definitions contain that variant, so it never changes.
+pub(crate) type Added = (&'static str, Attribute);
+
+macro_rules! added {
+    ($($word:ident = $variant:ident;)+) => {
+        $(pub(crate) const $word: Added = (stringify!($word), Attribute::$variant);)+
+        const ADDED: &[Added] = &[$($word),+];
+    };
+}
+
+added! {
+    ADAPTER = MCHBINT;
+    AUTHEVSC = SUBSCOPE;
+    COMMANDS = MSGHIST;
+    LOCLNAME = GRPADDR;
+    NTBNAMES = NSUBHIST;
+    OTELPCTL = MCPROP;
+    OTELTRAC = MCAST;
+    SESSIONS = MONINT;
+    SOCKET = SUBLEVEL;
+}
+
+/// Returns whether the word names an [`Added`] attribute.
+pub(crate) fn is_added(word: &str) -> bool {
+    ADDED.iter().any(|(added, _)| *added == word)
+}
+
 /// Other spellings of attributes.
 const SYNONYMS: &[(&str, Attribute)] = &[("TARGQ", Attribute::TARGET)];
 
@@ -105,8 +133,10 @@ impl Attribute {
     /// The attribute that a word of a command names, with `false` for the negated form of a pair such as SHARE and
     /// NOSHARE. The word is upper case. Whether the attribute is such a pair is for its row to say.
     pub(crate) fn spelt(word: &str) -> Option<(Self, bool)> {
-        let synonym = SYNONYMS.iter().find(|(other, _)| *other == word).map(|(_, attribute)| *attribute);
-        if let Some(attribute) = synonym.or_else(|| Self::from_word(word)) {
+        let other = || {
+            SYNONYMS.iter().chain(ADDED).find(|(other, _)| *other == word).map(|(_, attribute)| *attribute)
+        };
+        if let Some(attribute) = Self::from_word(word).or_else(other) {
             return Some((attribute, true));
         }
         word.strip_prefix("NO").and_then(Self::from_word).map(|attribute| (attribute, false))

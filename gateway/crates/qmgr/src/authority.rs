@@ -11,7 +11,6 @@
 //! |---|---|
 //! | `granted` | authorities as a set, and which there are for which type of object |
 //! | `profile` | names with wildcards: what they are about, and which is more specific |
-//! | `address` | addresses with wildcards |
 //! | `records` | AUTHREC: records, and what they come to for a user |
 //! | `channels` | CHLAUTH: records, and which of them counts for a connection |
 //! | `connect`, `partner`, `open`, `command` | what is asked for, and the answer |
@@ -21,7 +20,6 @@
 //!
 //! Users, their groups and their passwords are the owner's ([`Accounts`]): a password never comes here.
 
-mod address;
 mod channels;
 mod command;
 mod connect;
@@ -40,7 +38,7 @@ use std::fmt;
 
 use mq_wire::pcf::ParameterId;
 use mq_wire::{Reason, UserId};
-use mqsc::Attribute;
+use mqsc::{Attribute, Keyword, Unmatchable};
 use store::Commit;
 
 pub(crate) use self::channels::{ChannelRules, PREFIX as CHANNELS};
@@ -136,6 +134,27 @@ impl QueueManager {
             self.tell(event.chars(ParameterId::CACF_APPL_NAME, refused.appl_name));
         }
         self.rules.refused.push(refused);
+    }
+
+    /// Describes the first few stored records that can never match, and counts the rest.
+    pub fn unmatchable_rules(&self) -> Vec<String> {
+        const LISTED_MAX: usize = 10;
+        let channels = self.rules.channels.by_number.values().filter_map(|rule| {
+            let found = rule.unmatchable.as_ref()?;
+            let name = rule.definition.name;
+            Some(format!("CHLAUTH({name}) is not enforced: {found}; remove it with ACTION(REMOVE)"))
+        });
+        let authorities = self.rules.authorities.iter().filter_map(|(key, _)| {
+            let of =
+                if key.entity.word() == Keyword::GROUP { Attribute::GROUP } else { Attribute::PRINCIPAL };
+            let found = Unmatchable::in_authority(key.profile, key.of.0, of, key.entity.name())?;
+            Some(format!("AUTHREC {} is not enforced: {found}; remove it with DELETE AUTHREC", key.profile))
+        });
+        let mut all = channels.chain(authorities);
+        let mut listed: Vec<String> = all.by_ref().take(LISTED_MAX).collect();
+        let rest = all.count();
+        listed.extend((rest > 0).then(|| format!("{rest} more CHLAUTH and AUTHREC records can never match")));
+        listed
     }
 
     /// The records of a new queue manager, or of one that an older version has made.

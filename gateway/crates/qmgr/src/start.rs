@@ -138,16 +138,16 @@ impl QueueManager {
         if read.defaults < defaults::VERSION {
             commit.set(key::DEFAULTS, vec![defaults::VERSION]);
             missing = defaults::objects(&manager.settings, read.defaults.max(u8::from(!first)));
-            missing.retain(|(kind, name, _)| manager.definition(*kind, *name).is_none());
+            missing.retain(|(kind, name, _)| match kind.is_queue() {
+                true => manager.directory.number(name.queue()).is_none(),
+                false => !manager.others.contains_key(&(kind.space(), *name)),
+            });
             new_rules = Some(read.defaults);
         }
         // Nobody was asked for credentials before: with developer objects that stays so.
         let default = Attributes::defaults(ObjectKind::QueueManager);
         let untouched = |of: &Attributes| of.get(Attribute::CONNAUTH) == default.get(Attribute::CONNAUTH);
-        if !first
-            && new_rules.is_some()
-            && manager.settings.dev_objects
-            && untouched(&manager.this.attributes)
+        if !first && read.defaults < 3 && manager.settings.dev_objects && untouched(&manager.this.attributes)
         {
             manager.this.attributes.set(Attribute::CONNAUTH, defaults::dev_conn_auth());
             commit.set(manager.this.key(), manager.this.encode());
@@ -325,7 +325,7 @@ impl Read {
                 Some(authority::CHANNELS) => {
                     let (number, rule) = authority::recover_rule(key, value)?;
                     read.highest_number = read.highest_number.max(number);
-                    read.rules.channels.0.insert(number, rule);
+                    read.rules.channels.insert(number, rule);
                 }
                 Some(key::NUMBER) => {
                     read.numbers_reserved = number().map_err(|_| damaged("expected a number"))?;

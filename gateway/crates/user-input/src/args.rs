@@ -40,7 +40,8 @@ fn spelling(error: &clap::Error) -> Option<String> {
     let (option, typed) = (text(ContextKind::InvalidArg)?, text(ContextKind::InvalidValue)?);
     let spelling = match option.rsplit_once('<')?.1.trim_end_matches('>') {
         "ADDR" => value::listen_address(&typed)?.to_string(),
-        unit @ ("N" | "SECS" | "MS" | "BYTES") => value::integer_for(unit, &typed)?.to_string(),
+        "TIME" => format!("{}s", value::integer_for("seconds", &typed)?),
+        unit @ ("N" | "MAX" | "SECS" | "SECONDS" | "BYTES") => value::integer_for(unit, &typed)?.to_string(),
         _ => return None,
     };
     (spelling != typed).then_some(spelling)

@@ -13,4 +13,4 @@ pub mod value;
 
 pub use lines::{Lines, stdin_lines};
 pub use output::{Capped, escape, escape_lines, is_keyword_like};
-pub use text::{Kind, ReadError, decode, first_line, read, read_bytes, read_or_stdin};
+pub use text::{Kind, ReadError, decode, first_line, first_line_of_stdin, read, read_bytes, read_or_stdin};

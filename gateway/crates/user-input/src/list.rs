@@ -5,6 +5,7 @@
 
 use std::collections::HashMap;
 use std::fmt::Display;
+use std::hash::Hash;
 
 use crate::Capped;
 
@@ -58,17 +59,18 @@ struct Header {
     token: Option<usize>,
 }
 
-/// Parses decoded text. `file` is the name for errors; `is_name` validates a device name, and `check_token` a token.
-pub fn parse(
+/// Parses decoded text. `file` is the name for errors; `device` returns what identifies a device if its name is valid, and
+/// `check_token` validates a token.
+pub fn parse<D: Hash + Eq>(
     file: impl Display,
     text: &str,
-    is_name: impl Fn(&str) -> bool,
+    device: impl Fn(&str) -> Option<D>,
     check_token: impl Fn(&str) -> Result<(), String>,
 ) -> Result<List, Capped> {
     let at = |line: usize, problem: &str| format!("{file}:{line}: {problem}");
     let fail = |(line, problem): (usize, String)| Capped::from_iter([at(line, &problem)]);
     let (text, declared) = without_comments(text).map_err(fail)?;
-    let header = find_header(&text, declared, &is_name).map_err(fail)?;
+    let header = find_header(&text, declared, |name| device(name).is_some()).map_err(fail)?;
     let separator =
         header.as_ref().map(|header| header.separator).or(declared).unwrap_or_else(|| guess(&text));
     let (mut entries, mut problems, mut seen) = (Vec::new(), Capped::default(), HashMap::new());
@@ -85,14 +87,14 @@ pub fn parse(
             None => cells_without_header(&row, separator),
         };
         let entry = cells.and_then(|(name, token)| {
-            if !is_name(name) {
+            let Some(device) = device(name) else {
                 return Err(format!("not a valid device name; if this is a title or heading, {ADD_HEADER}"));
-            }
+            };
             token.map(&check_token).transpose().map_err(|problem| match header {
                 Some(_) => problem,
                 None => format!("{problem}; if the second column is not a token, {ADD_HEADER}"),
             })?;
-            match *seen.entry(name.to_owned()).or_insert(line) {
+            match *seen.entry(device).or_insert(line) {
                 first if first < line => Err(format!("the device is listed twice, first on line {first}")),
                 _ => Ok(Entry { line, name: name.to_owned(), token: token.map(str::to_owned) }),
             }
@@ -318,9 +320,11 @@ mod tests {
     use super::*;
 
     fn read(text: &str) -> Result<String, String> {
-        let is_name = |name: &str| !name.is_empty() && name.chars().all(char::is_alphanumeric);
+        let device = |name: &str| {
+            (!name.is_empty() && name.chars().all(char::is_alphanumeric)).then(|| name.to_owned())
+        };
         let check = |token: &str| if token.len() < 4 { Err("too short".to_owned()) } else { Ok(()) };
-        let list = parse("f", text, is_name, check).map_err(|problems| problems.to_string())?;
+        let list = parse("f", text, device, check).map_err(|problems| problems.to_string())?;
         let show = |entry: Entry| format!("{}={} ", entry.name, entry.token.unwrap_or_default());
         Ok(list.entries.into_iter().map(show).collect())
     }

@@ -112,6 +112,18 @@ pub fn first_line(path: &Path) -> Result<String, ReadError> {
     Ok(read(path, Kind::SECRET)?.lines().next().unwrap_or_default().to_owned())
 }
 
+/// Reads the first line of standard input and no more, so that the rest can be read by other means.
+pub fn first_line_of_stdin() -> Result<String, ReadError> {
+    let (mut input, mut line, mut byte) = (stdin()?.take(Kind::SECRET.bytes_max), Vec::new(), [0]);
+    // In little-endian UTF-16, a zero byte completes the line feed.
+    while !line.ends_with(if line.starts_with(&[0xFF, 0xFE]) { b"\n\0" } else { b"\n" })
+        && input.read(&mut byte)? > 0
+    {
+        line.extend(byte);
+    }
+    Ok(decode(&line, Kind::SECRET)?.trim_end_matches('\n').to_owned())
+}
+
 /// Reads a file byte for byte.
 pub fn read_bytes(path: &Path, kind: Kind) -> Result<Vec<u8>, ReadError> {
     read_bounded(File::open(path)?, kind)

@@ -83,7 +83,7 @@ fn row(message: &MessageReport, now_ms: u64) -> Vec<String> {
 fn show(args: &MessagesArgs, json: &str) -> anyhow::Result<()> {
     let mut out = io::stdout().lock();
     if args.output.json {
-        return Ok(writeln!(out, "{json}")?);
+        return Ok(writeln!(out, "{}", user_input::escape_lines(json))?);
     }
     const UNREADABLE: &str = "cannot parse the message in the service's response";
     let content: MessageContent = serde_json::from_str(json).context(UNREADABLE)?;

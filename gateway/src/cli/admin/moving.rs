@@ -68,7 +68,7 @@ pub(in crate::cli) fn run(args: &MoveArgs) -> anyhow::Result<()> {
     };
     let text =
         if args.output.json { serde_json::to_string(&OperationReport { done: vec![done] })? } else { done };
-    Ok(writeln!(io::stdout(), "{text}")?)
+    Ok(writeln!(io::stdout(), "{}", user_input::escape_lines(&text))?)
 }
 
 /// A move for people.

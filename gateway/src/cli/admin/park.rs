@@ -50,7 +50,7 @@ pub(in crate::cli) fn run(args: &ParkArgs) -> anyhow::Result<()> {
             let status: StatusReport = response::parse(&service.get_json("/status")?)?;
             if parked.iter().any(|parked| parked.device == status.gateway) {
                 let explained = status.problems.iter().filter(|problem| problem.contains("park release"));
-                text.extend(explained.map(|problem| format!("\n{problem}\n")));
+                text.extend(explained.map(|problem| format!("\n{}\n", user_input::escape(problem))));
             }
             return Ok(io::stdout().write_all(text.as_bytes())?);
         }

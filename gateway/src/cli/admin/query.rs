@@ -22,5 +22,5 @@ pub(in crate::cli) fn run(args: &QueryArgs) -> anyhow::Result<()> {
         route.bytes().all(|byte| byte.is_ascii_graphic()),
         "the route must be URL-encoded: write a space as %20"
     );
-    Ok(writeln!(io::stdout(), "{}", args.service.get_json(&format!("/{route}"))?)?)
+    Ok(writeln!(io::stdout(), "{}", user_input::escape_lines(&args.service.get_json(&format!("/{route}"))?))?)
 }

@@ -2,7 +2,7 @@
 //!
 //! Tokens are made here and the service hears only their digests. Their file is written first, so that none is set and lost.
 
-use std::collections::BTreeSet;
+use std::collections::HashMap;
 use std::fs::OpenOptions;
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -10,11 +10,13 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
-use mqe::DeviceName;
+use mqe::{DeviceId, DeviceName};
+use user_input::Capped;
+use user_input::list::Entry;
 
 use crate::cli::response::ResultArgs;
 use crate::device::token_digest;
-use crate::report::{DeviceReport, DeviceToken, Intake, Operation, OperationReport, RemoveMode};
+use crate::report::{DeviceToken, Intake, Operation, OperationReport, RemoveMode};
 
 /// Devices in one request, so that it stays below what the admin listener takes.
 const REQUEST_DEVICES_MAX: usize = 100;
@@ -88,8 +90,8 @@ pub(in crate::cli) struct Selection {
     /// Device names
     #[arg(value_name = "D", required_unless_present = "file", conflicts_with = "file", value_parser = DeviceName::checked)]
     names: Vec<DeviceName>,
-    /// Read devices from a file (- for standard input): one NAME, NAME TOKEN or NAME,TOKEN per line, or the
-    /// output of `devices list --json`
+    /// Read devices from a file (- for standard input): NAME or NAME TOKEN lines, CSV whose header has a
+    /// name and optionally a token column, or the output of `devices list --json`
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
     /// Print the selected device names without changing anything
@@ -135,15 +137,12 @@ pub(in crate::cli) fn run(command: &RegistryCommand) -> anyhow::Result<()> {
 
 impl Selection {
     /// The devices that are meant; none after a dry run.
-    fn lines(&self) -> anyhow::Result<Option<Vec<Line>>> {
+    fn lines(&self, sets_tokens: bool) -> anyhow::Result<Option<Vec<Line>>> {
         let lines = match &self.file {
             Some(file) => {
-                let text = if file == Path::new("-") {
-                    io::read_to_string(io::stdin())
-                } else {
-                    std::fs::read_to_string(file)
-                };
-                parse(file, &text.with_context(|| format!("cannot read {}", file.display()))?)?
+                let text = user_input::read_or_stdin(Some(file), user_input::Kind::LIST);
+                let text = text.with_context(|| format!("cannot read {}", file.display()))?;
+                parse(file, &text, sets_tokens).context("no changes were made")?
             }
             None => self.names.iter().map(|name| (name.to_string(), None)).collect(),
         };
@@ -158,8 +157,8 @@ impl Selection {
 
     /// One device that is refused does not hold up the others.
     fn each(&self, operation: impl Fn(String) -> Operation) -> anyhow::Result<()> {
-        let Some(lines) = self.lines()? else { return Ok(()) };
-        let (count, mut report, mut failed) = (lines.len(), OperationReport::default(), Vec::new());
+        let Some(lines) = self.lines(false)? else { return Ok(()) };
+        let (count, mut report, mut failed) = (lines.len(), OperationReport::default(), Capped::default());
         for (device, _) in lines {
             match self.output.service.operated(&operation(device)) {
                 Ok(done) => self.tell(done, &mut report, &mut io::stdout())?,
@@ -168,13 +167,10 @@ impl Selection {
             }
         }
         self.finish(&report)?;
-        anyhow::ensure!(
-            failed.is_empty(),
-            "{} of {count} devices failed:\n{}",
-            failed.len(),
-            failed.join("\n")
-        );
-        Ok(())
+        match failed.count() {
+            0 => Ok(()),
+            failures => Err(failed).context(format!("{failures} of {count} devices failed")),
+        }
     }
 
     fn tell(&self, done: OperationReport, all: &mut OperationReport, to: &mut impl Write) -> io::Result<()> {
@@ -182,7 +178,7 @@ impl Selection {
             all.done.extend(done.done);
             return Ok(());
         }
-        done.done.iter().try_for_each(|line| writeln!(to, "{line}"))
+        done.done.iter().try_for_each(|line| writeln!(to, "{}", user_input::escape(line)))
     }
 
     fn finish(&self, all: &OperationReport) -> anyhow::Result<()> {
@@ -195,7 +191,7 @@ impl Selection {
 
 impl Tokens {
     fn give(&self, what: &str, operation: impl Fn(Vec<DeviceToken>) -> Operation) -> anyhow::Result<()> {
-        let Some(lines) = self.devices.lines()? else { return Ok(()) };
+        let Some(lines) = self.devices.lines(true)? else { return Ok(()) };
         let prints = self.out.is_none() && lines.iter().any(|(_, token)| token.is_none());
         anyhow::ensure!(
             !(prints && self.devices.output.json),
@@ -250,32 +246,38 @@ fn save(path: &Path, secrets: &[u8]) -> io::Result<()> {
     file.sync_all()
 }
 
-/// All lines, or all that is wrong with them.
-fn parse(file: &Path, text: &str) -> anyhow::Result<Vec<Line>> {
-    if text.starts_with('[') {
-        let list: Vec<DeviceReport> = serde_json::from_str(text)
-            .with_context(|| format!("{} is not valid output of `devices list --json`", file.display()))?;
+/// Returns the devices of a list, or everything that is wrong with it.
+fn parse(file: &Path, text: &str, sets_tokens: bool) -> anyhow::Result<Vec<Line>> {
+    #[derive(serde::Deserialize)]
+    struct Listed {
+        name: String,
+    }
+    let file = file.display();
+    if text.trim_start().starts_with('[') {
+        // The parser's message may quote a value.
+        let list: Vec<Listed> = serde_json::from_str(text).map_err(|error| {
+            anyhow::anyhow!("{file}:{}: not valid output of `devices list --json`", error.line())
+        })?;
         return Ok(list.into_iter().map(|device| (device.name, None)).collect());
     }
-    let (mut lines, mut problems, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
-    // Spreadsheets begin their files with a byte order mark.
-    for (index, line) in text.trim_start_matches('\u{feff}').lines().enumerate() {
-        let mut words = line.split([' ', '\t', ',']).filter(|word| !word.is_empty());
-        let Some(name) = words.next().filter(|name| !name.starts_with('#')) else { continue };
-        let token = words.next();
-        let mut check = || {
-            anyhow::ensure!(words.next().is_none(), "expected NAME or NAME TOKEN");
-            anyhow::ensure!(seen.insert(DeviceName::checked(name)?), "device {name} is listed twice");
-            token.map(token_digest).transpose()
-        };
-        match check() {
-            Ok(_) => lines.push((name.to_owned(), token.map(str::to_owned))),
-            Err(error) => problems.push(format!("{}:{}: {error}", file.display(), index + 1)),
+    let device = |name: &str| Some(DeviceId::new(name).ok()?.name());
+    let check_token = |token: &str| token_digest(token).map(drop).map_err(|error| error.to_string());
+    let list = user_input::list::parse(&file, text, device, check_token)?;
+    let (mut first_lines, mut shared) = (HashMap::new(), Capped::default());
+    for Entry { line, token, .. } in list.entries.iter().filter(|_| sets_tokens) {
+        let Some(token) = token else { continue };
+        let first = *first_lines.entry(token).or_insert(line);
+        if first != line {
+            shared
+                .push(format!("{file}:{line}: the same token as on line {first}; each device needs its own"));
         }
     }
-    anyhow::ensure!(problems.is_empty(), "no changes were made:\n{}", problems.join("\n"));
-    anyhow::ensure!(!lines.is_empty(), "{} contains no device names", file.display());
-    Ok(lines)
+    anyhow::ensure!(shared.count() == 0, shared);
+    list.note.iter().for_each(|note| eprintln!("{note}"));
+    if !first_lines.is_empty() {
+        eprintln!("{file}: {} of {} tokens come from the file", first_lines.len(), list.entries.len());
+    }
+    Ok(list.entries.into_iter().map(|entry| (entry.name, entry.token)).collect())
 }
 
 #[cfg(test)]
@@ -284,10 +286,16 @@ mod tests {
 
     #[test]
     fn a_list_is_read_whole_or_each_wrong_line_is_named_without_its_token() {
-        let lines = parse(Path::new("f"), "\u{feff}# depot\r\nA\r\n\r\nB,0123456789abcdef\r\n").unwrap();
+        let lines = parse(Path::new("f"), "# depot\nA\n\nB,0123456789abcdef\n", true).unwrap();
         assert_eq!(lines, [("A".to_owned(), None), ("B".to_owned(), Some("0123456789abcdef".to_owned()))]);
-        let said = parse(Path::new("f"), "A\nA\nB secret\nC;secret\nD x y\n").unwrap_err().to_string();
-        let places: Vec<&str> = said.lines().skip(1).map(|line| &line[..3]).collect();
+        let shared = "A 0123456789abcdef\nB 0123456789abcdef\n";
+        assert!(
+            parse(Path::new("f"), shared, true).unwrap_err().to_string().starts_with("f:2: the same token")
+        );
+        assert!(parse(Path::new("f"), shared, false).is_ok());
+        let said =
+            parse(Path::new("f"), "A_1\nA-1\nB secret\nC;secret\nD x y\n", true).unwrap_err().to_string();
+        let places: Vec<&str> = said.lines().map(|line| &line[..3]).collect();
         assert_eq!(places, ["f:2", "f:3", "f:4", "f:5"]);
         assert!(!said.contains("secret"), "{said}");
     }

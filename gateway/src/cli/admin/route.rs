@@ -34,7 +34,7 @@ pub(in crate::cli) fn run(args: &RouteArgs, registry: &Registry) -> anyhow::Resu
     }
     let RouteReport { steps, ends } = report;
     for (number, step) in steps.iter().enumerate() {
-        writeln!(out, "{}. {step}", number + 1)?;
+        writeln!(out, "{}. {}", number + 1, user_input::escape(step))?;
     }
-    Ok(writeln!(out, "=> {ends}")?)
+    Ok(writeln!(out, "=> {}", user_input::escape(&ends))?)
 }

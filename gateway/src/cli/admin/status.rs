@@ -28,7 +28,7 @@ fn layout(r: &StatusReport) -> String {
     if r.problems.is_empty() {
         out.push_str("no problems found\n");
     }
-    out.extend(r.problems.iter().map(|problem| format!("PROBLEM: {problem}\n")));
+    out.extend(r.problems.iter().map(|problem| format!("PROBLEM: {}\n", user_input::escape(problem))));
     out
 }
 

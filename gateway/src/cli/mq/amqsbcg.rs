@@ -1,7 +1,7 @@
 //! `amqsbcg`: looks at messages and leaves them where they are. Descriptor and headers field by field, data in hex and
 //! text.
 
-mod chain;
+pub(super) mod chain;
 pub(in crate::cli) mod dump;
 mod json;
 mod pcf;

@@ -1,15 +1,21 @@
 //! `amqsget`: messages become lines. A message leaves its queue when its line is written.
 
-use std::io::{self, BufWriter, Write};
+use std::io::{self, BufWriter, IsTerminal, Write};
 
 use anyhow::Context;
 use clap::Args;
 use mq_client::{ClientError, Got};
-use mq_wire::{CloseOptions, GetOptions, MatchOptions, Mqgmo, Mqmd, ObjectName, OpenOptions, QMgrName};
+use mq_wire::{
+    CloseOptions, Described, GetOptions, MatchOptions, Mqgmo, Mqmd, ObjectName, OpenOptions, QMgrName,
+    properties_of, without_properties,
+};
+use serde_json::Value;
 
+use super::amqsbcg::chain::PropertyShown;
 use super::connect::{ClientArgs, open_queue};
 use super::lines::as_json;
-use crate::cli::block_on;
+use crate::cli::{PROGRAM, block_on};
+use crate::telemetry::print_error;
 
 /// Messages in one unit of work.
 const UNIT_MESSAGES_MAX: u64 = 100;
@@ -43,13 +49,13 @@ pub(in crate::cli) fn run(args: &GetArgs) -> anyhow::Result<()> {
 }
 
 async fn get_all(args: &GetArgs) -> anyhow::Result<()> {
-    let mut connection = args.connect.destination("amqsget")?.connect().await?;
+    let mut connection = args.connect.destination("amqsget")?.connect_once().await?;
     let handle = open_queue(&mut connection, args.queue, args.qmgr, OpenOptions::INPUT_AS_Q_DEF)
         .await
         .with_context(|| format!("cannot open {}", args.queue))?;
     let mut out = BufWriter::new(io::stdout());
     let mut left = args.count.unwrap_or(u64::MAX);
-    let mut uncommitted = 0;
+    let (mut uncommitted, mut has_noted) = (0, false);
     while left > 0 {
         // Waiting with an open unit of work would keep from others what is printed already.
         let wait = if uncommitted == 0 { args.wait } else { 0 };
@@ -60,7 +66,11 @@ async fn get_all(args: &GetArgs) -> anyhow::Result<()> {
             .with_context(|| format!("cannot get from {}", args.queue))?;
         match got {
             Some(message) => {
-                print(args, &message, &mut out)?;
+                if print(args, &message, &mut out)? && !std::mem::replace(&mut has_noted, true) {
+                    print_error(format_args!(
+                        "{PROGRAM}: message properties are not printed; --json prints them"
+                    ));
+                }
                 left -= 1;
                 uncommitted += 1;
                 if uncommitted < UNIT_MESSAGES_MAX && left > 0 {
@@ -100,10 +110,28 @@ fn get_options(wait_seconds: u32) -> Mqgmo {
     }
 }
 
-fn print(args: &GetArgs, message: &Got, out: &mut impl Write) -> io::Result<()> {
+/// Returns whether the message had properties that were not printed.
+fn print(args: &GetArgs, message: &Got, out: &mut impl Write) -> io::Result<bool> {
+    let described = Described::by(&message.md);
+    let properties = properties_of(described, &message.data);
+    let (Described { format, encoding, ccsid }, data) = without_properties(described, &message.data);
     if args.json {
-        return writeln!(out, "{}", as_json(&message.md, &message.data));
+        let mut line = as_json(&Mqmd { format, encoding, ccsid, ..message.md.clone() }, &data);
+        for property in properties.iter() {
+            let shown = PropertyShown::of(property.full_name(), property.value.clone());
+            // A name may be repeated.
+            match &mut line["properties"][shown.name] {
+                Value::Array(values) => values.push(shown.value),
+                slot @ Value::Null => *slot = shown.value,
+                slot => *slot = Value::Array(vec![slot.take(), shown.value]),
+            }
+        }
+        writeln!(out, "{}", user_input::escape(&line.to_string()))?;
+    } else if io::stdout().is_terminal() {
+        writeln!(out, "{}", user_input::escape_lines(&String::from_utf8_lossy(&data)))?;
+    } else {
+        out.write_all(&data)?;
+        out.write_all(b"\n")?;
     }
-    out.write_all(&message.data)?;
-    out.write_all(b"\n")
+    Ok(!args.json && !properties.is_empty())
 }

@@ -1,7 +1,7 @@
 //! `amqsput`: lines become messages.
 
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::Context;
 use bytes::Bytes;
@@ -12,10 +12,9 @@ use mq_wire::{
     Properties, PropertyValue, PutOptions, QMgrName, QName, Reason, rfh2_of,
 };
 use serde_json::json;
-use tokio::io::{AsyncReadExt, BufReader};
+use user_input::Kind;
 
 use super::connect::{ClientArgs, open_queue};
-use super::lines::{MESSAGE_BYTES_MAX, next_line};
 use crate::cli::{PROGRAM, block_on};
 
 #[derive(Debug, Args)]
@@ -57,44 +56,28 @@ pub(in crate::cli) fn run(args: &PutArgs) -> anyhow::Result<()> {
 async fn put_all(args: &PutArgs) -> anyhow::Result<()> {
     let destination = args.connect.destination("amqsput")?;
     let properties = args.properties()?;
-    let file = match &args.file {
-        Some(file) => Some(read_file(file).await?),
-        None => None,
+    let read = |file: &PathBuf| {
+        user_input::read_bytes(file, Kind::MESSAGE).with_context(|| format!("cannot read {}", file.display()))
     };
-    let mut connection = destination.connect().await?;
+    let file = args.file.as_ref().map(read).transpose()?;
+    let mut connection = destination.connect_once().await?;
     let handle = open_queue(&mut connection, args.queue, args.qmgr, OpenOptions::OUTPUT)
         .await
         .with_context(|| format!("cannot open {}", args.target()))?;
     let mut putter = Putter { args, properties, connection, handle, done: 0 };
     match file {
-        Some(data) => putter.put(data).await?,
+        Some(data) => putter.put(data.into()).await?,
         None => {
-            let mut input = BufReader::new(tokio::io::stdin());
-            while let Some(line) = next_line(&mut input)
-                .await
-                .with_context(|| format!("{}, then reading the input failed", putter.total()))?
-            {
+            let mut lines = user_input::stdin_lines(Kind::MESSAGE)?;
+            while let Some(line) = lines.recv().await {
+                let line = line.with_context(|| {
+                    format!("{}, then reading a line of the input failed", putter.total())
+                })?;
                 putter.put(line.into()).await?;
             }
         }
     }
     putter.end().await
-}
-
-/// The content of a file that fits into a message.
-async fn read_file(file: &Path) -> anyhow::Result<Bytes> {
-    let mut data = Vec::new();
-    let read = async {
-        let opened = tokio::fs::File::open(file).await?;
-        opened.take(MESSAGE_BYTES_MAX + 1).read_to_end(&mut data).await
-    };
-    read.await.with_context(|| format!("cannot read {}", file.display()))?;
-    anyhow::ensure!(
-        data.len() as u64 <= MESSAGE_BYTES_MAX,
-        "{} exceeds the maximum message length of {MESSAGE_BYTES_MAX} bytes",
-        file.display()
-    );
-    Ok(data.into())
 }
 
 struct Putter<'a> {

@@ -7,12 +7,14 @@ use clap::Args;
 use mq_client::{ClientError, ConnectOptions, Connection, Sni, TlsOptions, read_ccdt};
 use mq_wire::tls::{CipherSpec, PeerName};
 use mq_wire::{
-    ChannelName, Chars, CloseOptions, Mqod, ObjectName, ObjectType, OpenOptions, QMgrName, QName, Selector,
+    ChannelName, Chars, CloseOptions, Mqod, ObjectName, ObjectType, OpenOptions, QMgrName, QName, Reason,
+    Selector,
 };
 use mqe_tls::{Connector, TlsArgs};
+use mqsc::Attribute;
 
 use crate::cli::http::{Denied, ServiceArgs};
-use crate::cli::password::password_of;
+use crate::cli::password::{password_of, password_or_first_line};
 
 /// Where a tool connects when nobody says: a channel, and this.
 const DEFAULT_PLACE: &str = "TCP/127.0.0.1(1414)";
@@ -20,17 +22,20 @@ pub(in crate::cli) const APP_CHANNEL: &str = "DEV.APP.SVRCONN";
 /// For tools that need more than an application.
 pub(in crate::cli) const ADMIN_CHANNEL: &str = "DEV.ADMIN.SVRCONN";
 
-#[derive(Debug, Default, Args)]
+#[derive(Debug, Clone, Default, Args)]
 pub(in crate::cli) struct ConnectArgs {
     /// Channel and address [default: DEV.APP.SVRCONN at 127.0.0.1(1414); DEV.ADMIN.SVRCONN for administration
     /// tools]
     #[arg(long, value_name = "CHANNEL/TCP/host(port)", env = "MQSERVER")]
     connect: Option<String>,
     /// User to connect as; the password is read from MQ_PASSWORD, --password-file or a prompt
-    #[arg(long, value_name = "USER")]
+    #[arg(long, value_name = "USER", group = "login")]
     user: Option<String>,
+    /// Like --user, but the first line of redirected standard input replaces the prompt, as in IBM MQ
+    #[arg(short = 'u', value_name = "USER", group = "login")]
+    user_of_stdin: Option<String>,
     /// Read the password from the first line of this file
-    #[arg(long, value_name = "FILE", requires = "user")]
+    #[arg(long, value_name = "FILE", requires = "login")]
     password_file: Option<PathBuf>,
     /// Read the channel, addresses and cipher spec from this JSON client channel definition table
     #[arg(long, value_name = "FILE")]
@@ -53,11 +58,38 @@ impl ConnectArgs {
     /// Whether somebody has said where or as whom, and not MQSERVER alone, which is for applications.
     pub(in crate::cli) fn is_given(&self) -> bool {
         let has_tls_option = self.cipher.is_some() || self.peer_name.is_some() || self.sni.is_some();
-        self.user.is_some() || self.ccdt.is_some() || has_tls_option || self.has_connect_flag()
+        self.user.is_some()
+            || self.user_of_stdin.is_some()
+            || self.ccdt.is_some()
+            || has_tls_option
+            || self.has_connect_flag()
     }
 
     fn has_connect_flag(&self) -> bool {
         self.connect.as_ref().is_some_and(|given| std::env::var("MQSERVER").as_ref() != Ok(given))
+    }
+
+    /// Returns these options with the channel of a `DEFINE CHANNEL ... CHLTYPE(CLNTCONN)` command.
+    pub(in crate::cli) fn with_channel(&self, definition: &str) -> anyhow::Result<Self> {
+        let channel = match mqsc::read_command(definition) {
+            Ok(mqsc::Command::Define(channel)) if channel.kind == mqsc::ObjectKind::ClientConnection => {
+                channel
+            }
+            _ => anyhow::bail!(
+                "-c takes `default` or \"DEFINE CHANNEL(NAME) CHLTYPE(CLNTCONN) CONNAME('host(port)')\""
+            ),
+        };
+        let text = |attribute| channel.attributes.text(attribute).filter(|text| !text.is_empty());
+        Ok(Self {
+            connect: Some(format!(
+                "{}/TCP/{}",
+                channel.name,
+                text(Attribute::CONNAME).context("-c needs a CONNAME")?
+            )),
+            cipher: text(Attribute::SSLCIPH).map(str::parse).transpose()?.or(self.cipher),
+            peer_name: text(Attribute::SSLPEER).map(str::parse).transpose()?.or(self.peer_name.clone()),
+            ..self.clone()
+        })
     }
 
     /// What was said, for programs that find the queue manager by MQSERVER.
@@ -79,13 +111,16 @@ impl ConnectArgs {
             entries.into_iter().map(|entry| (entry.options, entry.cipher, entry.peer_name)).collect()
         } else {
             let text = self.server().unwrap_or_else(|| format!("{default_channel}/{DEFAULT_PLACE}"));
-            let options =
-                ConnectOptions::parse(&text).with_context(|| format!("cannot connect to {text:?}"))?;
-            vec![(options, None, None)]
+            let list =
+                ConnectOptions::parse_list(&text).with_context(|| format!("cannot connect to {text:?}"))?;
+            list.into_iter().map(|options| (options, None, None)).collect::<Vec<_>>()
         };
-        let user = self.user.as_deref();
-        let password =
-            user.map(|user| password_of(user, self.password_file.as_deref(), false)).transpose()?;
+        let (user, file) =
+            (self.user.as_deref().or(self.user_of_stdin.as_deref()), self.password_file.as_deref());
+        let password = match &self.user_of_stdin {
+            Some(user) => Some(password_or_first_line(user, file)?),
+            None => user.map(|user| password_of(user, file, false)).transpose()?,
+        };
         let mut routes = Vec::new();
         for (mut options, cipher, peer_name) in addresses {
             (options.appl_name, options.qmgr_name) = (Chars::cut(appl_name), q_mgr);
@@ -117,6 +152,14 @@ impl Destination {
         self.first.0.channel
     }
 
+    /// Like [`Destination::connect`], with a hint if the channel may be unknown because of its letter case.
+    pub(in crate::cli) async fn connect_once(&self) -> anyhow::Result<Connection> {
+        self.connect().await.map_err(|error| match error.reason() {
+            Reason::UNKNOWN_CHANNEL_NAME => with_case_hint(error, &self.channel().to_string()),
+            _ => error.into(),
+        })
+    }
+
     /// Connects to the first address that accepts. The error is that of the first one that answered.
     pub(in crate::cli) async fn connect(&self) -> Result<Connection, ClientError> {
         let mut outcome = Connection::connect_with(&self.first.0, self.first.1.as_ref()).await;
@@ -143,7 +186,12 @@ pub(in crate::cli) struct ClientArgs {
 impl ClientArgs {
     /// Returns the addresses for an application, which accepts any queue manager.
     pub(in crate::cli) fn destination(&self, appl_name: &str) -> anyhow::Result<Destination> {
-        self.channel.destination(&self.tls, appl_name, APP_CHANNEL, QMgrName::BLANK)
+        let mut channel = self.channel.clone();
+        if channel.user.is_none() && channel.user_of_stdin.is_none() {
+            // As in IBM MQ's sample programs.
+            channel.user_of_stdin = std::env::var("MQSAMP_USER_ID").ok().filter(|user| !user.is_empty());
+        }
+        channel.destination(&self.tls, appl_name, APP_CHANNEL, QMgrName::BLANK)
     }
 }
 
@@ -157,6 +205,16 @@ pub(in crate::cli) struct AdminConnectArgs {
 }
 
 impl AdminConnectArgs {
+    /// Returns the addresses for connecting through an MQ channel.
+    pub(in crate::cli) fn destination(
+        &self,
+        appl_name: &str,
+        default_channel: &str,
+        q_mgr: QMgrName,
+    ) -> anyhow::Result<Destination> {
+        self.channel.destination(&self.service.tls, appl_name, default_channel, q_mgr)
+    }
+
     /// Connects to the queue manager, which must have this name unless that is blank. Without any option, and without a service in
     /// the default data directory, it uses `default_channel` on this machine.
     pub(in crate::cli) async fn connect(
@@ -165,7 +223,7 @@ impl AdminConnectArgs {
         default_channel: &str,
         q_mgr: QMgrName,
     ) -> anyhow::Result<Connection> {
-        let destination = self.channel.destination(&self.service.tls, appl_name, default_channel, q_mgr)?;
+        let destination = self.destination(appl_name, default_channel, q_mgr)?;
         let is_named = self.service.is_named() || self.service.place.is_on_command_line();
         if !self.channel.is_given() && (is_named || self.channel.server().is_none()) {
             match self.service.upgrade_to_mq().await {
@@ -174,7 +232,7 @@ impl AdminConnectArgs {
                 Err(_) => {}
             }
         }
-        Ok(destination.connect().await?)
+        destination.connect_once().await
     }
 }
 
@@ -184,10 +242,29 @@ pub(in crate::cli) async fn open_queue(
     queue: ObjectName,
     q_mgr: Option<QMgrName>,
     options: OpenOptions,
-) -> Result<i32, ClientError> {
+) -> anyhow::Result<i32> {
     let od =
         Mqod { object_name: queue, object_q_mgr_name: q_mgr.unwrap_or(QMgrName::BLANK), ..Mqod::default() };
-    Ok(connection.open(od, options | OpenOptions::FAIL_IF_QUIESCING).await?.handle)
+    let opened = connection.open(od, options | OpenOptions::FAIL_IF_QUIESCING).await;
+    Ok(opened
+        .map_err(|error| match error.reason() {
+            Reason::UNKNOWN_OBJECT_NAME => with_case_hint(error, &queue.to_string()),
+            Reason::UNKNOWN_REMOTE_Q_MGR => {
+                with_case_hint(error, &q_mgr.unwrap_or(QMgrName::BLANK).to_string())
+            }
+            _ => error.into(),
+        })?
+        .handle)
+}
+
+/// MQ names are case-sensitive, and MQSC folds those that are not quoted.
+fn with_case_hint(error: ClientError, name: &str) -> anyhow::Error {
+    let upper = name.to_ascii_uppercase();
+    if upper == name {
+        error.into()
+    } else {
+        anyhow::anyhow!("{error}; names are case-sensitive: did you mean {upper}?")
+    }
 }
 
 /// DEADQ of the queue manager, as it is now.

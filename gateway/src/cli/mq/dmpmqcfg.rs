@@ -1,14 +1,12 @@
 //! `dmpmqcfg`: the objects of a queue manager as commands of MQSC that make them again.
 
-use std::io::{self, Write};
+use std::io::{self, BufWriter, IsTerminal, Write};
 
 use anyhow::Context;
 use clap::{Args, ValueEnum};
-use mq_wire::QMgrName;
 
-use super::connect::ConnectArgs;
-use super::runmqsc::Target;
-use crate::cli::http::ServiceArgs;
+use super::authority::Record;
+use super::runmqsc::TargetArgs;
 use crate::service::Offline;
 
 #[derive(Debug, Args)]
@@ -18,10 +16,16 @@ use crate::service::Offline;
          Passwords are omitted. Running the output through runmqsc recreates the objects."
 )]
 pub(in crate::cli) struct DmpmqcfgArgs {
-    /// Expected queue manager name; the command fails if it differs [default: any]
-    #[arg(short = 'm', value_name = "QMGR")]
-    qmgr: Option<QMgrName>,
-    /// Output format: several lines per command, or one
+    /// Export all attributes; this is always done
+    #[arg(short = 'a')]
+    _all_attributes: bool,
+    /// Suppress warnings; there are none
+    #[arg(short = 'z')]
+    _silent: bool,
+    /// What to export
+    #[arg(short = 'x', value_name = "WHAT", default_value = "all")]
+    export: Export,
+    /// Output format: several lines per command, one, two, or authority records as setmqaut commands
     #[arg(short = 'o', value_name = "FORM", default_value = "mqsc")]
     form: Form,
     /// Export only objects of this type: qmgr, queue, channel, clntconn, process, namelist, listener,
@@ -31,13 +35,8 @@ pub(in crate::cli) struct DmpmqcfgArgs {
     /// Export only objects with this name; a trailing * is a wildcard
     #[arg(short = 'n', value_name = "NAME", default_value = "*")]
     name: String,
-    /// Connect as an MQ client (see --connect or MQSERVER) and use the command server
-    #[arg(short = 'c')]
-    client: bool,
     #[command(flatten)]
-    connect: ConnectArgs,
-    #[command(flatten)]
-    service: ServiceArgs,
+    target: TargetArgs,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -45,28 +44,66 @@ enum Form {
     Mqsc,
     #[value(name = "1line")]
     OneLine,
+    #[value(name = "2line")]
+    TwoLines,
+    Setmqaut,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Export {
+    All,
+    Object,
+    Authrec,
+    Chlauth,
+    Sub,
+    Policy,
+}
+
+impl Export {
+    /// Policies are not stored, so there are none to export.
+    fn includes(self, command: &str) -> bool {
+        let starts =
+            [("SET AUTHREC", Self::Authrec), ("SET CHLAUTH", Self::Chlauth), ("DEFINE SUB(", Self::Sub)];
+        let of = starts.into_iter().find(|(start, _)| command.starts_with(start));
+        self == Self::All || self == of.map_or(Self::Object, |(_, export)| export)
+    }
 }
 
 pub(in crate::cli) fn run(args: &DmpmqcfgArgs) -> anyhow::Result<()> {
-    let mut target = match args.client || args.connect.is_given() {
-        true => Target::connect(&args.connect, &args.service.tls, "dmpmqcfg")?,
-        false => Target::open(&args.service, Offline::open_unchanged)?,
-    };
-    let name = target.queue_manager(args.qmgr)?;
-    let text = target.definitions(&args.kind, &args.name)?;
+    let (mut target, name) = args.target.open("dmpmqcfg", Offline::open_unchanged)?;
+    let mut text = target.definitions(&args.kind, &args.name)?;
+    let export = if args.form == Form::Setmqaut { Export::Authrec } else { args.export };
+    let mut out = BufWriter::new(io::stdout().lock());
+    if export == Export::Authrec {
+        // With -t, the records for objects of that type.
+        let object_type = super::authority::object_type(&args.kind).ok();
+        let mut records = Record::all_in(&target.definitions("authrec", &args.name)?);
+        records.retain(|record| object_type.is_none_or(|wanted| wanted == record.object_type));
+        let show = |record: &Record| {
+            if args.form == Form::Setmqaut { record.setmqaut(&name) } else { record.mqsc.clone() }
+        };
+        text = records.iter().map(|record| show(record) + "\n").collect();
+    }
     target.close()?;
-    let mut out = io::stdout().lock();
+    if io::stdout().is_terminal() {
+        text = user_input::escape_lines(&text).into_owned();
+    }
+    if args.form == Form::Setmqaut {
+        return Ok(out.write_all(text.as_bytes()).and_then(|()| out.flush())?);
+    }
     writeln!(out, "* Objects of queue manager {name}, written by mqe-gateway {}", env!("CARGO_PKG_VERSION"))?;
-    match args.form {
-        Form::Mqsc => out.write_all(text.as_bytes())?,
-        Form::OneLine => {
-            for line in text.lines() {
-                match line.strip_suffix('+') {
-                    Some(begun) => write!(out, "{}", begun.trim_start())?,
-                    None => writeln!(out, "{}", line.trim_start())?,
-                }
-            }
+    let (mut is_first, mut is_included) = (true, true);
+    for line in text.lines() {
+        is_included = if is_first { export.includes(line) } else { is_included };
+        let begun = line.strip_suffix('+');
+        match (args.form, begun) {
+            _ if !is_included => {}
+            (Form::Mqsc, _) => writeln!(out, "{line}")?,
+            (Form::TwoLines, Some(_)) if is_first => writeln!(out, "{line}")?,
+            (_, Some(begun)) => write!(out, "{}", begun.trim_start())?,
+            (_, None) => writeln!(out, "{}", line.trim_start())?,
         }
+        is_first = begun.is_none();
     }
     out.flush().context("cannot export the definitions")
 }

@@ -27,9 +27,28 @@ pub(in crate::cli) struct DspmqArgs {
     /// Show only this queue manager
     #[arg(short = 'm', value_name = "NAME")]
     name: Option<String>,
-    /// Fields to show: status, or all (adds the gateway, data directory and addresses)
-    #[arg(short = 'o', value_name = "WHAT", value_enum, default_value_t = What::Status, hide_possible_values = true)]
-    what: What,
+    /// Fields to show: status, default, standby, installation, or all (the gateway, data directory and
+    /// addresses); can be repeated
+    #[arg(
+        short = 'o',
+        value_name = "WHAT",
+        value_enum,
+        default_value = "status",
+        hide_possible_values = true
+    )]
+    what: Vec<What>,
+    /// Show only running queue managers
+    #[arg(short = 'a')]
+    active: bool,
+    /// Also show the running instance
+    #[arg(short = 'x')]
+    instances: bool,
+    /// Show the status; it is always shown
+    #[arg(short = 's')]
+    _status: bool,
+    /// Do not translate the output; it is always English
+    #[arg(short = 'n')]
+    _untranslated: bool,
     /// Print a JSON object with all fields for each queue manager
     #[arg(long)]
     json: bool,
@@ -38,6 +57,9 @@ pub(in crate::cli) struct DspmqArgs {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum What {
     Status,
+    Default,
+    Standby,
+    Installation,
     All,
 }
 
@@ -96,12 +118,19 @@ pub(in crate::cli) fn run(args: &DspmqArgs) -> anyhow::Result<()> {
     let found = data_directories(&root)?.into_iter().map(Found::look);
     let mut found = found.collect::<anyhow::Result<Vec<_>>>()?;
     if let Some(name) = &args.name {
+        let near = crate::settings::suggestion(
+            name,
+            found.iter().map(|found| found.endpoints.queue_manager.as_str()),
+        );
         found.retain(|found| found.endpoints.queue_manager == *name);
-        anyhow::ensure!(!found.is_empty(), "queue manager {name} not found under {}", root.display());
+        anyhow::ensure!(!found.is_empty(), "queue manager {name} not found under {}{near}", root.display());
     }
     let mut out = io::stdout();
-    for found in found {
-        writeln!(out, "{}", if args.json { found.json() } else { found.line(args.what) })?;
+    for found in found.iter().filter(|found| !args.active || found.status.is_in_use()) {
+        writeln!(out, "{}", if args.json { found.json() } else { found.line(&args.what) })?;
+        if args.instances && !args.json && found.status.is_in_use() {
+            writeln!(out, "    INSTANCE({}) MODE(Active)", found.endpoints.listeners.mq)?;
+        }
     }
     Ok(())
 }
@@ -142,14 +171,24 @@ impl Found {
         Ok(Self { endpoints, status, data })
     }
 
-    fn line(&self, what: What) -> String {
+    fn line(&self, what: &[What]) -> String {
         let name = match self.endpoints.queue_manager.as_str() {
             "" => "?",
             name => name,
         };
         let name = format!("QMNAME({name})");
         let mut line = format!("{name:STATUS_COLUMN$}STATUS({})", self.status.word());
-        if what == What::All {
+        for what in what {
+            match what {
+                What::Default => line += " DEFAULT(no)",
+                What::Standby => line += " STANDBY(Not permitted)",
+                What::Installation => {
+                    line += concat!(" INSTNAME(mqe-gateway) INSTVER(", env!("CARGO_PKG_VERSION"), ")")
+                }
+                What::Status | What::All => {}
+            }
+        }
+        if what.contains(&What::All) {
             let Endpoints { gateway, listeners, .. } = &self.endpoints;
             line += &format!(" GATEWAY({gateway}) DATA({})", self.data.display());
             if self.status.is_in_use() {
@@ -201,17 +240,17 @@ mod tests {
         let (queue_manager, gateway) = ("QM1".to_owned(), "GATE1".to_owned());
         let endpoints = Endpoints { queue_manager, gateway, stage: Stage::Running, listeners };
         let mut found = Found { endpoints, status: Status::Running, data: "there".into() };
-        let line = found.line(What::Status);
+        let line = found.line(&[What::Status]);
         assert_eq!(line.find("STATUS(Running)"), Some(58));
         assert!(line.starts_with("QMNAME(QM1)  ") && line.ends_with("STATUS(Running)"), "{line}");
         let expected = "STATUS(Running) GATEWAY(GATE1) DATA(there) MQ(m:1) DEVICES(d:2) ADMIN(a:3)";
-        assert!(found.line(What::All).ends_with(expected));
+        assert!(found.line(&[What::All]).ends_with(expected));
         found.status = Status::EndedUnexpectedly;
         found.endpoints.queue_manager = "Q".repeat(48);
-        let line = found.line(What::All);
+        let line = found.line(&[What::All]);
         assert_eq!(line.find("STATUS(Ended unexpectedly)"), Some(58));
         assert!(line.ends_with(" GATEWAY(GATE1) DATA(there)"), "{line}");
         found.endpoints.queue_manager.clear();
-        assert!(found.line(What::Status).starts_with("QMNAME(?) "));
+        assert!(found.line(&[What::Status]).starts_with("QMNAME(?) "));
     }
 }

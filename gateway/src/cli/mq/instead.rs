@@ -20,6 +20,8 @@ pub(in crate::cli) enum Instead {
     Strmqm,
     Endmqm,
     Runmqchi,
+    Runmqlsr,
+    Dltmqm,
 }
 
 impl Instead {
@@ -38,6 +40,11 @@ impl Instead {
                  the service); it finishes in-flight work first, and a second SIGTERM stops it \
                  immediately"
             }
+            Self::Runmqlsr => {
+                "runmqlsr is not needed: the service listens at --listen-mq ADDR; for another port, use \
+                 DEFINE LISTENER and START LISTENER in mqe-gateway runmqsc"
+            }
+            Self::Dltmqm => "dltmqm is not needed: stop the service and delete its data directory",
             Self::Runmqchi => {
                 "runmqchi is not needed: channel initiators run in the service; SCHINIT controls whether \
                  one starts automatically, and START CHINIT INITQ(NAME) in mqe-gateway runmqsc starts \

@@ -1,33 +1,7 @@
-//! Messages as lines: what is read for amqsput, what amqsget prints.
+//! Messages as lines: what amqsget prints.
 
 use mq_wire::{Mqmd, Persistence};
 use serde_json::{Value, json};
-use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt};
-
-/// Bytes of MQ's longest message (MAXMSGL of a queue).
-pub(in crate::cli) const MESSAGE_BYTES_MAX: u64 = 104_857_600;
-
-/// The next line without its end; none at the end of the input.
-pub(in crate::cli) async fn next_line(
-    input: &mut (impl AsyncBufRead + Unpin),
-) -> anyhow::Result<Option<Vec<u8>>> {
-    let mut line = Vec::new();
-    // The end of the line may follow the longest message.
-    if input.take(MESSAGE_BYTES_MAX + 2).read_until(b'\n', &mut line).await? == 0 {
-        return Ok(None);
-    }
-    if line.last() == Some(&b'\n') {
-        line.pop();
-        if line.last() == Some(&b'\r') {
-            line.pop();
-        }
-    }
-    anyhow::ensure!(
-        line.len() as u64 <= MESSAGE_BYTES_MAX,
-        "a line exceeds the maximum message length of {MESSAGE_BYTES_MAX} bytes"
-    );
-    Ok(Some(line))
-}
 
 /// A message as an object: what identifies and describes it, and its data.
 pub(in crate::cli) fn as_json(md: &Mqmd, data: &[u8]) -> Value {
@@ -57,16 +31,6 @@ pub(in crate::cli) fn base64(bytes: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[tokio::test]
-    async fn lines() {
-        let mut input: &[u8] = b"one\r\n\ntwo\n\xff";
-        let mut found = Vec::new();
-        while let Some(line) = next_line(&mut input).await.unwrap() {
-            found.push(line);
-        }
-        assert_eq!(found, [&b"one"[..], b"", b"two", b"\xff"]);
-    }
 
     #[test]
     fn base64_of_the_standard() {

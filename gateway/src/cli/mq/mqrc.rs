@@ -2,8 +2,10 @@
 
 use std::io::{self, Write};
 
+use anyhow::Context;
 use clap::Args;
 use mq_wire::Reason;
+use mqsc::Amq;
 
 use crate::settings::suggestion;
 
@@ -11,24 +13,58 @@ use crate::settings::suggestion;
 #[command(after_help = "Example:\n  mqe-gateway mqrc 2085\n  mqe-gateway mqrc MQRC_UNKNOWN_OBJECT_NAME")]
 pub(in crate::cli) struct MqrcArgs {
     /// Reason code as a number (decimal, or hexadecimal with 0x) or a name (the MQRC_ or MQRCCF_ prefix is
-    /// optional)
-    #[arg(value_name = "CODE|NAME")]
-    code: String,
+    /// optional), or an AMQ message of runmqsc
+    #[arg(value_name = "CODE|NAME", required_unless_present_any = ["all", "first", "last"])]
+    code: Option<String>,
+    /// The argument is a reason code; this is the default
+    #[arg(short = 'r')]
+    _reason: bool,
+    /// The argument is an AMQ message, even without that prefix
+    #[arg(short = 'm', requires = "code")]
+    message: bool,
+    /// List all reason codes
+    #[arg(short = 'R', conflicts_with = "code")]
+    all: bool,
+    /// List the reason codes from this one
+    #[arg(short = 'f', value_name = "CODE", conflicts_with = "code")]
+    first: Option<i32>,
+    /// List the reason codes up to this one
+    #[arg(short = 'l', value_name = "CODE", conflicts_with = "code")]
+    last: Option<i32>,
     /// Print a JSON object
     #[arg(long)]
     json: bool,
 }
 
 pub(in crate::cli) fn run(args: &MqrcArgs) -> anyhow::Result<()> {
-    let reason = find(&args.code)?;
-    let (name, meaning) = (reason.name().unwrap_or_default(), reason.meaning().unwrap_or_default());
-    let mut out = io::stdout();
+    let Some(code) = args.code.as_deref().map(str::trim) else {
+        let range = args.first.unwrap_or(0)..=args.last.unwrap_or(i32::MAX);
+        let mut reasons: Vec<_> = Reason::ALL.iter().filter(|reason| range.contains(&reason.0)).collect();
+        reasons.sort();
+        return Ok(reasons.into_iter().try_for_each(|reason| print_reason(args, *reason))?);
+    };
+    let upper = code.to_ascii_uppercase();
+    let digits = upper.strip_prefix("AMQ").or(args.message.then_some(&upper));
+    let Some(number) =
+        digits.and_then(|digits| digits.trim_end_matches(['I', 'W', 'E', 'S', 'T']).parse().ok())
+    else {
+        return Ok(print_reason(args, find(code)?)?);
+    };
+    let message =
+        Amq::from_number(number).with_context(|| format!("AMQ{number:04} is not a message of runmqsc"))?;
+    Ok(print(args, number.into(), &message.with_letter(), message.text())?)
+}
+
+fn print_reason(args: &MqrcArgs, reason: Reason) -> io::Result<()> {
+    print(args, reason.0, reason.name().unwrap_or_default(), reason.meaning().unwrap_or_default())
+}
+
+fn print(args: &MqrcArgs, code: i32, name: &str, meaning: &str) -> io::Result<()> {
     if args.json {
-        writeln!(out, "{}", serde_json::json!({ "code": reason.0, "name": name, "meaning": meaning }))?;
+        writeln!(io::stdout(), "{}", serde_json::json!({ "code": code, "name": name, "meaning": meaning }))
     } else {
-        writeln!(out, "{:10}  0x{:08x}  {name}\n{meaning}", reason.0, reason.0)?;
+        writeln!(io::stdout(), "{code:10}  0x{code:08x}  {name}\n{meaning}")
     }
-    Ok(())
 }
 
 fn find(text: &str) -> anyhow::Result<Reason> {
@@ -45,7 +81,7 @@ fn find(text: &str) -> anyhow::Result<Reason> {
     let name = text.to_ascii_uppercase();
     let name = unprefixed(&name).unwrap_or(&name);
     let short = |reason: &Reason| reason.name().and_then(unprefixed);
-    Reason::ALL.iter().copied().find(|reason| short(reason) == Some(name)).ok_or_else(|| {
+    Reason::from_name(text).ok_or_else(|| {
         let near = suggestion(name, Reason::ALL.iter().filter_map(short));
         anyhow::anyhow!("unknown reason code name {text:?}{near}")
     })

@@ -1,6 +1,6 @@
 //! `runmqdlq`: the dead-letter handler. It tries dead letters again, forwards or discards them, as a rules table says.
 
-use std::io::{self, LineWriter, Read, Write};
+use std::io::{self, LineWriter, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -8,6 +8,7 @@ use anyhow::Context;
 use clap::Args;
 use mq_client::Connection;
 use mq_wire::{QMgrName, QName};
+use user_input::{Capped, Kind};
 
 use super::connect::{ADMIN_CHANNEL, AdminConnectArgs, dead_letter_queue};
 use crate::cli::block_on;
@@ -48,6 +49,9 @@ pub(in crate::cli) struct RunmqdlqArgs {
     /// Rules table file [default: standard input]
     #[arg(short = 'f', long, value_name = "FILE")]
     file: Option<PathBuf>,
+    /// Connect as an MQ client (see --connect or MQSERVER)
+    #[arg(short = 'c')]
+    client: bool,
     /// Show the rule and action for each message without changing anything
     #[arg(long)]
     dry_run: bool,
@@ -82,25 +86,21 @@ pub(in crate::cli) fn run(args: &RunmqdlqArgs) -> ExitCode {
 }
 
 fn read_table(args: &RunmqdlqArgs) -> anyhow::Result<Table> {
-    let mut text = Vec::new();
-    match &args.file {
-        Some(file) => {
-            text = std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
-        }
-        None => _ = io::stdin().read_to_end(&mut text).context("cannot read the rules")?,
-    }
     let source = args.file.as_ref().map_or_else(|| "rules".to_owned(), |file| file.display().to_string());
-    Table::read(&String::from_utf8_lossy(&text)).map_err(|mistakes| {
-        for mistake in &mistakes {
-            telemetry::print_error(format_args!("{source}:{mistake}"));
-        }
+    let text = user_input::read_or_stdin(args.file.as_deref(), Kind::RULES);
+    Table::read(&text.with_context(|| format!("cannot read {source}"))?).map_err(|mistakes| {
+        let errors: Capped = mistakes.iter().map(|mistake| format!("{source}:{mistake}")).collect();
+        errors.lines().for_each(|line| telemetry::print_error(format_args!("{line}")));
         anyhow::anyhow!("the rules table has errors: {}; no messages were processed", mistakes.len())
     })
 }
 
 async fn handle(args: &RunmqdlqArgs, table: Table) -> anyhow::Result<Totals> {
     let q_mgr = args.qmgr.or(table.control.q_mgr).unwrap_or(QMgrName::BLANK);
-    let connection = args.connect.connect("runmqdlq", ADMIN_CHANNEL, q_mgr).await?;
+    let connection = match args.client {
+        true => args.connect.destination("runmqdlq", ADMIN_CHANNEL, q_mgr)?.connect().await?,
+        false => args.connect.connect("runmqdlq", ADMIN_CHANNEL, q_mgr).await?,
+    };
     let queue = args.queue.or(table.control.queue);
     let settings = Settings { table, dry_run: args.dry_run, is_re_drive: false, only: None, rate_max: None };
     if args.dry_run {

@@ -13,6 +13,7 @@ use clap::Args;
 use mq_wire::QMgrName;
 use mqe_exits::Registry;
 use mqsc::{Session, Step};
+use user_input::escape_lines;
 
 use command_server::CommandServer;
 use input::Input;
@@ -111,6 +112,13 @@ fn session(args: RunmqscArgs) -> anyhow::Result<u8> {
         let Some(line) = input.line(session.is_open())? else { break };
         let steps = session.line(&line);
         act(&mut session, &mut target, steps, &mut out)?;
+        if session.is_hopeless() {
+            target.close()?;
+            anyhow::bail!(
+                "{} does not look like MQSC: stopped after 100 syntax errors and no valid command",
+                input.name()
+            );
+        }
     }
     let steps = session.finish();
     act(&mut session, &mut target, steps, &mut out)?;
@@ -130,7 +138,7 @@ fn act(
 ) -> anyhow::Result<()> {
     for step in steps {
         match step {
-            Step::Print(text) => out.write_all(text.as_bytes())?,
+            Step::Print(text) => out.write_all(escape_lines(&text).as_bytes())?,
             Step::Do { text, .. } => {
                 let failed = target.run(&text, out)?;
                 session.answered(failed);
@@ -179,18 +187,53 @@ impl RunmqscArgs {
     }
 }
 
-impl Target {
-    /// The command server of the queue manager that a tool connects to.
-    pub(in crate::cli) fn connect(
-        connect: &ConnectArgs,
-        tls: &mqe_tls::TlsArgs,
-        tool: &str,
-    ) -> anyhow::Result<Self> {
-        let destination = connect.destination(tls, tool, ADMIN_CHANNEL, QMgrName::BLANK)?;
-        let wait = Duration::from_secs(WAIT_SECONDS.into());
-        Ok(Self::CommandServer(Box::new(CommandServer::connect(&destination, QMgrName::BLANK, wait)?)))
-    }
+/// The queue manager that `dmpmqcfg` and the authority commands work on.
+#[derive(Debug, Args)]
+pub(in crate::cli) struct TargetArgs {
+    /// Expected queue manager name; the command fails if it differs [default: any]
+    #[arg(short = 'm', value_name = "QMGR")]
+    qmgr: Option<QMgrName>,
+    /// Connect as an MQ client and use the command server: see --connect or MQSERVER, or give a DEFINE CHANNEL
+    /// command for a CLNTCONN
+    #[arg(short = 'c', value_name = "CHANNEL", num_args = 0..=1, default_missing_value = "default")]
+    client: Option<String>,
+    /// Connect as an MQ client and route the commands to this remote queue manager
+    #[arg(short = 'r', value_name = "QMGR")]
+    remote: Option<QMgrName>,
+    /// Seconds to wait for each response of a command server
+    #[arg(short = 'w', value_name = "SECS", default_value_t = WAIT_SECONDS)]
+    wait: u32,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    service: ServiceArgs,
+}
 
+impl TargetArgs {
+    /// Returns the target and its queue manager's name. `offline` opens the store of a stopped service.
+    pub(in crate::cli) fn open(
+        &self,
+        tool: &str,
+        offline: fn(Config) -> anyhow::Result<Offline>,
+    ) -> anyhow::Result<(Target, String)> {
+        let mut target = if self.client.is_some() || self.remote.is_some() || self.connect.is_given() {
+            let definition = self.client.as_deref().filter(|client| !client.eq_ignore_ascii_case("default"));
+            let connect = definition
+                .map_or_else(|| Ok(self.connect.clone()), |text| self.connect.with_channel(text))?;
+            let via = self.remote.and(self.qmgr).unwrap_or(QMgrName::BLANK);
+            let destination = connect.destination(&self.service.tls, tool, ADMIN_CHANNEL, via)?;
+            let (remote, wait) =
+                (self.remote.unwrap_or(QMgrName::BLANK), Duration::from_secs(self.wait.into()));
+            Target::CommandServer(Box::new(CommandServer::connect(&destination, remote, wait)?))
+        } else {
+            Target::open(&self.service, offline)?
+        };
+        let name = target.queue_manager(self.remote.or(self.qmgr))?;
+        Ok((target, name))
+    }
+}
+
+impl Target {
     /// The service that has the directory, or the queue manager in it, opened by `offline`.
     pub(in crate::cli) fn open(
         service: &ServiceArgs,
@@ -281,7 +324,7 @@ impl Target {
                 Self::Running(service) => service.mqsc(&request)?,
                 Self::Stopped(offline) => offline.mqsc(&request).map_err(anyhow::Error::msg)?,
             };
-            out.write_all(text.as_bytes())?;
+            out.write_all(escape_lines(&text).as_bytes())?;
             if after.is_none() {
                 return Ok(failed);
             }

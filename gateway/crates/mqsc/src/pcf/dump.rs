@@ -39,7 +39,7 @@ pub fn definition_in(kind: ObjectKind, answer: &Message) -> Option<String> {
         match value::read(row, &parameter.value) {
             Ok(value) => attributes.set(row.attribute(), value),
             Err(_) if row.allows(Verb::Alter) || row.allows(Verb::Set) => {
-                text += &format!("* {} is left out: its value is not known here\n", row.attribute());
+                text += &format!("* {} is left out: its value is not known here\n", row.word());
             }
             Err(_) => {}
         }

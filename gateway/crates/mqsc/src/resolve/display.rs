@@ -152,7 +152,10 @@ impl Resolver {
 
     fn attribute_of(&self, kinds: Kinds, word: &str) -> Option<Attribute> {
         let (attribute, _) = Attribute::spelt(word).filter(|(_, positive)| *positive)?;
-        kinds.iter().any(|kind| row(kind, attribute).is_some()).then_some(attribute)
+        kinds
+            .iter()
+            .any(|kind| row(kind, attribute).is_some_and(|row| row.is_spelt(word)))
+            .then_some(attribute)
     }
 
     /// An attribute to show, or a word that stands for several.

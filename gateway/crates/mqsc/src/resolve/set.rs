@@ -8,6 +8,7 @@ use crate::command::{Command, Name, RecordAction, SetAuthority, SetChannelAuth};
 use crate::error::Mistake;
 use crate::kind::{Kinds, ObjectKind};
 use crate::parse::{Parameter, Word};
+use crate::rule::Unmatchable;
 use crate::table::row;
 use crate::value::Value;
 use crate::verb::{Noun, Verb};
@@ -58,7 +59,26 @@ impl Resolver {
             let why = "addresses are blocked before the channel is known: the profile must be *";
             return self.hopeless(&object.keyword, Mistake::Conflict { word: name, why });
         }
-        Ok(Command::SetChannelAuth(SetChannelAuth { kind, profile, action, attributes }))
+        self.matchable(
+            Command::SetChannelAuth(SetChannelAuth { kind, profile, action, attributes }),
+            object,
+            rest,
+        )
+    }
+
+    /// Refuses a record that can never match.
+    fn matchable(
+        &mut self,
+        command: Command,
+        object: &Parameter,
+        rest: &[Parameter],
+    ) -> Result<Command, Hopeless> {
+        let found =
+            Unmatchable::in_command(&command).filter(|found| found.is_refused && self.mistakes.is_empty());
+        let Some(found) = found else { return Ok(command) };
+        let word = found.attribute.map_or("PROFILE", Attribute::word);
+        let blamed = rest.iter().find(|parameter| parameter.keyword.value() == word).unwrap_or(object);
+        self.hopeless(&blamed.keyword, Mistake::Conflict { word: found.subject(), why: found.why })
     }
 
     /// What identifies a record must be there, and what must go with it.
@@ -109,7 +129,13 @@ impl Resolver {
                 "PROFILE" => {
                     self.once(&parameter.keyword, &word);
                     let Some(value) = self.one(parameter) else { return Err(Hopeless) };
-                    profile = Some(self.profile(value, 48)?);
+                    // A record of an earlier release may be spelt in capitals, and must be removable.
+                    let is_class = !delete && value.text.eq_ignore_ascii_case("@class");
+                    profile = Some(if is_class {
+                        Name::checked(ObjectName(Chars::cut("@class")))
+                    } else {
+                        self.profile(value, 48)?
+                    });
                 }
                 "AUTHADD" | "AUTHRMV" if delete => self.unknown(verb, parameter),
                 _ => self.attribute(Verb::Set, ObjectKind::AuthorityRecord, parameter, &mut attributes),
@@ -129,7 +155,7 @@ impl Resolver {
         if !delete && !attributes.contains(Attribute::AUTHADD) && !attributes.contains(Attribute::AUTHRMV) {
             return self.missing(object, Attribute::AUTHADD.word());
         }
-        Ok(Command::SetAuthority(SetAuthority { profile, delete, attributes }))
+        self.matchable(Command::SetAuthority(SetAuthority { profile, delete, attributes }), object, rest)
     }
 
     /// A name that may have wildcards in it.

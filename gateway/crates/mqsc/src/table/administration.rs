@@ -4,9 +4,9 @@ use Attribute::*;
 use Initial::{Blank, Int, Word};
 use ValueType::{Choice, List, Name};
 
-use super::{Attribute, Initial, Row, ValueType, int, set, shown, text};
+use super::{Attribute, Initial, Row, ValueType, added, int, set, shown, text};
 use crate::kind::{Kinds, ObjectKind};
-use crate::words::Keyword as K;
+use crate::words::{ADAPTER, COMMANDS, Keyword as K, LOCLNAME, NTBNAMES, SESSIONS, SOCKET};
 
 const P: Kinds = Kinds::of(&[ObjectKind::Process]);
 const N: Kinds = Kinds::of(&[ObjectKind::Namelist]);
@@ -42,13 +42,20 @@ pub(super) static NAMELIST: &[Row] = &[
 ];
 
 pub(super) static LISTENER: &[Row] = &[
+    added(L, ADAPTER, 1519, int(0, MAX)),
     shown(L, ALTDATE, 2027, text(12)),
     shown(L, ALTTIME, 2028, text(8)),
     set(L, BACKLOG, 1602, int(0, MAX), Int(0)),
+    added(L, COMMANDS, 1520, int(0, MAX)),
     set(L, CONTROL, 1601, START_CONTROL, Word(K::MANUAL)),
     set(L, DESCR, 3555, text(64), Blank),
     set(L, IPADDR, 3552, text(48), Blank),
+    added(L, LOCLNAME, 3521, text(48)),
+    added(L, NTBNAMES, 1513, int(0, MAX)),
     set(L, PORT, 1522, int(0, 65_535), Int(0)),
+    added(L, SESSIONS, 1518, int(0, MAX)),
+    added(L, SOCKET, 1521, int(0, MAX)),
+    added(L, ("TPNAME", TPNAME), 3504, text(64)),
     set(L, TRPTYPE, 1501, Choice(&[(K::TCP, 2), (K::LU62, 1), (K::NETBIOS, 3), (K::SPX, 4)]), Word(K::TCP)),
 ];
 

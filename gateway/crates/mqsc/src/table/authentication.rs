@@ -81,8 +81,8 @@ pub(super) static AUTHORITY: &[Row] = &[
     shown(AUTHORITY_SHOWN, AUTHLIST, 1115, AUTHORITIES),
     set(AUTHORITY_RECORD, AUTHADD, 1116, AUTHORITIES, Blank),
     set(AUTHORITY_RECORD, AUTHRMV, 1117, AUTHORITIES, Blank),
-    set(AUTHORITY_SHOWN, GROUP, 3066, List { of: &text(64), max: 256 }, Blank),
-    set(AUTHORITY_SHOWN, PRINCIPAL, 3065, List { of: &text(64), max: 256 }, Blank),
+    set(AUTHORITY_SHOWN, GROUP, 3066, List { of: &text(1024), max: 256 }, Blank),
+    set(AUTHORITY_SHOWN, PRINCIPAL, 3065, List { of: &text(1024), max: 256 }, Blank),
     set(AUTHORITY_RECORD, SERVCOMP, UNNUMBERED, text(48), Blank).never(),
 ];
 

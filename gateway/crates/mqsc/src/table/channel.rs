@@ -137,7 +137,6 @@ const TELEMETRY_PROTOCOLS: ValueType =
 const TRANSPORT: ValueType = Choice(&[(K::TCP, 2), (K::LU62, 1), (K::NETBIOS, 3), (K::SPX, 4)]);
 const KEEP_ALIVE: ValueType = ValueType::Int { min: 0, max: 99_999, words: &[(K::AUTO, -1)] };
 const HEADER_COMPRESSION: ValueType = List { of: &Choice(&[(K::NONE, 0), (K::SYSTEM, 8)]), max: 2 };
-const MESSAGE_COMPRESSION: ValueType = List {
-    of: &Choice(&[(K::NONE, 0), (K::RLE, 1), (K::ZLIBFAST, 2), (K::ZLIBHIGH, 4), (K::ANY, 0x0FFF_FFFF)]),
-    max: 16,
-};
+const MESSAGE_COMPRESSION: ValueType = List { of: &COMPRESSION, max: 16 };
+pub(super) const COMPRESSION: ValueType =
+    Choice(&[(K::NONE, 0), (K::RLE, 1), (K::ZLIBFAST, 2), (K::ZLIBHIGH, 4), (K::ANY, 0x0FFF_FFFF)]);

@@ -5,9 +5,9 @@ use Initial::{Blank, Flag, Int, Word};
 use ValueType::{Choice, Name};
 
 use super::choices::{ALLOWED, NO_YES, QMGR_LEVEL, QMGR_OFF_ON, SWITCH};
-use super::{Attribute, Initial, Row, ValueType, int, set, shown, text};
+use super::{Attribute, Initial, Row, UNNUMBERED, ValueType, added, int, set, shown, text};
 use crate::kind::{Kinds, ObjectKind};
-use crate::words::Keyword as K;
+use crate::words::{Keyword as K, OTELPCTL, OTELTRAC};
 
 const L: Kinds = Kinds::of(&[ObjectKind::LocalQueue]);
 const M: Kinds = Kinds::of(&[ObjectKind::ModelQueue]);
@@ -26,8 +26,8 @@ pub(super) static ROWS: &[Row] = &[
     shown(LMAR, ALTTIME, 2028, text(8)),
     set(LM, BOQNAME, 2019, Name, Blank),
     set(LM, BOTHRESH, 22, int(0, MAX), Int(0)),
-    set(LM, CAPEXPRY, 276, EXPIRY_CAP, Int(-1)).never(),
-    set(L, CLCHNAME, 2124, text(20), Blank).never(),
+    set(LMAR, CAPEXPRY, 276, EXPIRY_CAP, Int(-1)).never(),
+    set(LM, CLCHNAME, 2124, text(20), Blank).never(),
     set(LAR, CLUSNL, 2030, Name, Blank).never(),
     set(LAR, CLUSTER, 2029, Name, Blank).never(),
     set(LAR, CLWLPRTY, 96, int(0, 9), Int(0)).never(),
@@ -61,6 +61,8 @@ pub(super) static ROWS: &[Row] = &[
     set(LM, TRIGGER, 24, ValueType::Flag, Flag(false)),
     set(LM, NPMCLASS, 78, Choice(&[(K::NORMAL, 0), (K::HIGH, 10)]), Word(K::NORMAL)),
     shown(L, OPPROCS, 18, int(0, MAX)),
+    added(LMAR, OTELPCTL, UNNUMBERED, Choice(&[(K::QMGR, 0), (K::MANUAL, 1), (K::AUTO, 2)])),
+    added(LMAR, OTELTRAC, UNNUMBERED, QMGR_OFF_ON),
     set(LM, PROCESS, 2012, Name, Blank),
     set(LMAR, PUT, 10, ALLOWED, Word(K::ENABLED)),
     set(LMA, PROPCTL, 190, PROPERTIES, Word(K::COMPAT)),

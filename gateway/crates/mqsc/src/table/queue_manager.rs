@@ -5,9 +5,9 @@ use Initial::{Blank, Int, Word};
 use ValueType::{Choice, Name};
 
 use super::choices::{NO_YES, NONE_LEVEL, OFF_ON, OFF_ON_NONE, SWITCH};
-use super::{Attribute, Initial, Row, ValueType, int, set, shown, text};
+use super::{Attribute, Initial, Row, UNNUMBERED, ValueType, added, int, set, shown, text};
 use crate::kind::Kinds;
-use crate::words::Keyword as K;
+use crate::words::{AUTHEVSC, Keyword as K, OTELPCTL, OTELTRAC};
 
 const Q: Kinds = Kinds::QUEUE_MANAGER;
 
@@ -23,10 +23,11 @@ pub(super) static ROWS: &[Row] = &[
     set(Q, ACTVTRC, 240, OFF_ON, Word(K::OFF)).never(),
     shown(Q, ALTDATE, 2027, text(12)),
     shown(Q, ALTTIME, 2028, text(8)),
+    added(Q, AUTHEVSC, UNNUMBERED, EVENT_SCOPE),
     set(Q, AUTHOREV, 47, SWITCH, Word(K::DISABLED)),
     set(Q, CCSID, 2, int(1, 65_535), Int(819)),
     set(Q, CERTLABL, 2121, text(64), Blank).later(),
-    set(Q, CERTVPOL, 252, Choice(&[(K::ANY, 0), (K::RFC5280, 1)]), Word(K::ANY)).never(),
+    set(Q, CERTVPOL, 252, Choice(&[(K::ANY, 0), (K::RFC5280, 1), (K::NONE, 2)]), Word(K::ANY)).never(),
     set(Q, CHAD, 55, SWITCH, Word(K::DISABLED)),
     set(Q, CHADEV, 56, SWITCH, Word(K::DISABLED)),
     set(Q, CHADEXIT, 2026, text(128), Blank),
@@ -70,6 +71,8 @@ pub(super) static ROWS: &[Row] = &[
     set(Q, MONACLS, 124, CLUSTER_LEVEL, Word(K::QMGR)).never(),
     set(Q, MONCHL, 122, NONE_LEVEL, Word(K::OFF)).later(),
     set(Q, MONQ, 123, NONE_LEVEL, Word(K::OFF)),
+    added(Q, OTELPCTL, UNNUMBERED, Choice(&[(K::MANUAL, 1), (K::AUTO, 2)])),
+    added(Q, OTELTRAC, UNNUMBERED, OFF_ON_NONE),
     set(Q, PARENT, 2102, Name, Blank).never(),
     set(Q, PERFMEV, 53, SWITCH, Word(K::DISABLED)),
     shown(Q, PLATFORM, 32, ValueType::Int { min: 0, max: MAX, words: &[(K::UNIX, 3)] }),
@@ -99,8 +102,7 @@ pub(super) static ROWS: &[Row] = &[
     set(Q, STATMQI, 127, OFF_ON, Word(K::OFF)),
     set(Q, STATQ, 128, OFF_ON_NONE, Word(K::OFF)),
     set(Q, STRSTPEV, 52, SWITCH, Word(K::ENABLED)),
-    set(Q, SUITEB, 247, ValueType::List { of: &Choice(&[(K::NONE, 1)]), max: 4 }, Initial::Words(K::NONE))
-        .never(),
+    set(Q, SUITEB, 247, ValueType::List { of: &SUITE_B, max: 4 }, Initial::Words(K::NONE)).never(),
     shown(Q, SYNCPT, 30, ValueType::Flag),
     set(Q, TREELIFE, 183, int(0, 604_000), Int(1_800)).never(),
     set(Q, TRIGINT, 25, int(0, MAX), Int(MAX)),
@@ -116,8 +118,11 @@ const NUMBER_OR_OFF: ValueType = ValueType::Int { min: 1, max: MAX, words: &[(K:
 const COMMAND_EVENTS: ValueType = Choice(&[(K::ENABLED, 1), (K::DISABLED, 0), (K::NODISPLAY, 3)]);
 const PROPERTIES_LENGTH: ValueType = ValueType::Int { min: 0, max: 104_857_600, words: &[(K::NOLIMIT, -1)] };
 const CLUSTER_LEVEL: ValueType =
-    Choice(&[(K::QMGR, -3), (K::NONE, -1), (K::LOW, 17), (K::MEDIUM, 33), (K::HIGH, 65)]);
+    Choice(&[(K::QMGR, -3), (K::NONE, -1), (K::OFF, 0), (K::LOW, 17), (K::MEDIUM, 33), (K::HIGH, 65)]);
 const RECORDING: ValueType = Choice(&[(K::MSG, 2), (K::QUEUE, 1), (K::DISABLED, 0)]);
 const PUBLISH_MODE: ValueType = Choice(&[(K::ENABLED, 2), (K::COMPAT, 1), (K::DISABLED, 0)]);
 const UNDELIVERED: ValueType = Choice(&[(K::DISCARD, 2), (K::KEEP, 3), (K::NORMAL, 0), (K::SAFE, 1)]);
 const CONTROL: ValueType = Choice(&[(K::QMGR, 0), (K::MANUAL, 2)]);
+/// These two have further words: see [`ValueType::added_words`].
+pub(super) const SUITE_B: ValueType = Choice(&[(K::NONE, 1)]);
+pub(super) const EVENT_SCOPE: ValueType = Choice(&[]);

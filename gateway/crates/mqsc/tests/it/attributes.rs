@@ -11,7 +11,7 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use mqsc::{Attribute, Effect, ObjectKind, Row, Value, Verb, rows};
+use mqsc::{Effect, ObjectKind, Row, Value, Verb, rows};
 
 /// What the page has a chapter for: objects that share a table.
 const FAMILIES: &[(&str, &[ObjectKind])] = {
@@ -124,6 +124,7 @@ fn default(row: &Row) -> String {
         Value::List(_) => String::new(),
     };
     match row.default_value() {
+        None if row.allows(Verb::Alter) => "absent".to_owned(),
         None => "supplied".to_owned(),
         Some(Value::List(items)) => items.iter().map(plain).collect::<Vec<_>>().join(","),
         Some(value) => plain(&value),
@@ -153,13 +154,13 @@ fn references_list_every_attribute_with_a_test_or_a_reason() {
             page,
             "\n## {family}\n\n| attribute | of | PCF | default | verbs | |\n|---|---|---|---|---|---|\n"
         );
-        let mut attributes: Vec<Attribute> = Vec::new();
+        let mut attributes: Vec<&str> = Vec::new();
         for row in kinds.iter().flat_map(|kind| rows(*kind)) {
-            if !attributes.contains(&row.attribute()) {
-                attributes.push(row.attribute());
+            if !attributes.contains(&row.word()) {
+                attributes.push(row.word());
             }
         }
-        attributes.sort_by_key(|attribute| attribute.word());
+        attributes.sort_unstable();
         for attribute in attributes {
             let key = ((*family).to_owned(), attribute.to_string());
             let said = evidence.get(&key).cloned().unwrap_or_default();
@@ -174,7 +175,7 @@ fn references_list_every_attribute_with_a_test_or_a_reason() {
             // Kinds that differ in what is shown have a line each.
             let mut lines: Vec<(Vec<&str>, String)> = Vec::new();
             for kind in *kinds {
-                let Some(row) = rows(*kind).find(|row| row.attribute() == attribute) else { continue };
+                let Some(row) = rows(*kind).find(|row| row.word() == attribute) else { continue };
                 let has_effect = matches!(row.effect(), Effect::Now | Effect::IfAllowed);
                 // What is only shown can be blank for ever.
                 let only_shown = row.default_value().is_none();

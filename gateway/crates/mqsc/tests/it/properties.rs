@@ -46,6 +46,7 @@ fn value(of: ValueType) -> BoxedStrategy<Value> {
         ValueType::Name => {
             "([A-Za-z0-9./_%]{1,48})?".prop_map(|name| Value::Name(ObjectName(Chars::cut(&name)))).boxed()
         }
+        ValueType::Choice([]) => Just(Value::Text("ALLCONNS".to_owned())).boxed(),
         ValueType::Choice(words) => {
             select(words.iter().map(|(keyword, _)| Value::Keyword(*keyword)).collect::<Vec<_>>()).boxed()
         }

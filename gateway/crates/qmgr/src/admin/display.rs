@@ -130,6 +130,19 @@ impl QueueManager {
         (objects, None)
     }
 
+    /// Returns the name of an object of these kinds that differs from `name` only in letter case.
+    pub fn name_in_other_case(&self, kinds: mqsc::Kinds, name: Name) -> Option<Name> {
+        let wanted = name.object();
+        let queues = self.directory.from(Bound::Unbounded).map(|object| &object.definition);
+        let mut all = queues
+            .chain(self.others.values())
+            .filter(|found| kinds.contains(found.kind))
+            .map(|found| found.name);
+        all.find(|found| {
+            *found != name && found.object().0.as_bytes().eq_ignore_ascii_case(wanted.0.as_bytes())
+        })
+    }
+
     /// All steps.
     pub(crate) fn display_all(&self, now: Now, display: &Display) -> Vec<DisplayedObject> {
         let (mut objects, mut next) = self.display(now, display, None);

@@ -3,7 +3,7 @@
 use mq_wire::{ObjectName, QName, Reason};
 use mqsc::{
     Alter, Amq, Attribute, Attributes, Command, Define, Delete, Kinds, Name, ObjectKind, Outcome, Refusal,
-    Runs, Space, Start, Stop, Value,
+    Runs, SetAuthority, SetChannelAuth, Space, Start, Stop, Unmatchable, Value,
 };
 use store::{Batch, Commit};
 
@@ -12,6 +12,7 @@ use crate::authority::{ObjectType, tls};
 use crate::channels::StartedBy;
 use crate::manager::QueueManager;
 use crate::mqi::verb::{ConnId, Effect, Now};
+use crate::object::defaults;
 
 impl QueueManager {
     /// Does a command. What it changed is durable with the position of the batch, and not to be told before. (A batch
@@ -25,6 +26,14 @@ impl QueueManager {
     }
 
     fn run_one(&mut self, now: Now, command: &Command, batch: &mut Batch, out: &mut Vec<Effect>) -> Outcome {
+        // MQSC refuses such a record as it is parsed, but PCF does not.
+        if let Command::SetChannelAuth(SetChannelAuth { profile, .. })
+        | Command::SetAuthority(SetAuthority { profile, .. }) = command
+            && let Some(found) = Unmatchable::in_command(command).filter(|found| found.is_refused)
+        {
+            let attribute = found.attribute.unwrap_or(Attribute::OBJNAME);
+            return Outcome::Failed(Refusal::Attribute { name: *profile, attribute, why: found.to_string() });
+        }
         let done = match command {
             Command::Define(define) => self.run_define(now, define, batch, out),
             Command::Alter(alter) => self.run_alter(now, alter, batch, out),
@@ -103,7 +112,8 @@ impl QueueManager {
         };
         attributes.merge(&define.attributes);
         let existing = kind_of(name);
-        if existing.is_some_and(|other| !define.replace || other != kind) {
+        let replace = define.replace || self.definition(kind, name).is_some_and(defaults::yields_to_define);
+        if existing.is_some_and(|other| !replace || other != kind) {
             return Err(Refusal::Exists { kind, name });
         }
         is_whole(kind, name, &attributes)?;

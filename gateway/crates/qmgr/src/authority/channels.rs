@@ -15,9 +15,8 @@ use std::net::IpAddr;
 
 use mq_wire::tls::PeerName;
 use mq_wire::{ChannelName, UserId};
-use mqsc::{Attribute, Keyword, Name, ObjectKind, Value};
+use mqsc::{AddressPattern, Attribute, Keyword, Name, ObjectKind, Unmatchable, Value};
 
-use super::address::AddressPattern;
 use super::profile;
 use super::tls::{TlsSession, parsed};
 use crate::object::Definition;
@@ -27,15 +26,22 @@ pub(crate) const PREFIX: &[u8] = b"qH";
 /// Stands for all administrators in USERLIST.
 pub(crate) const ALL_ADMINISTRATORS: &str = "*MQADMIN";
 
-/// All records, by number.
+/// All records. Change them only with [`ChannelRules::insert`] and [`ChannelRules::remove`].
 #[derive(Debug, Default)]
-pub(crate) struct ChannelRules(pub(crate) BTreeMap<u64, ChannelRule>);
+pub(crate) struct ChannelRules {
+    pub(crate) by_number: BTreeMap<u64, ChannelRule>,
+    by_identity: BTreeMap<Identity, u64>,
+}
+
+/// Profile, type, and what [`identity_of`] returns.
+type Identity = (Name, ObjectKind, Vec<String>);
 
 /// A record, and what of it is compared.
 #[derive(Debug, Clone)]
 pub(crate) struct ChannelRule {
     pub(crate) definition: Definition,
-    /// ADDRESS, or each of ADDRLIST; none matches any.
+    pub(crate) unmatchable: Option<Box<Unmatchable>>,
+    /// ADDRESS, or each of ADDRLIST; none matches any. A host name is left out, and so matches nothing.
     addresses: Vec<Option<AddressPattern>>,
     /// SSLPEER and SSLCERTI. `None` matches nothing: an earlier release stored these values unchecked.
     certificate: Option<(PeerName, Option<PeerName>)>,
@@ -53,17 +59,22 @@ pub(crate) struct Shown<'a> {
 }
 
 impl ChannelRule {
-    /// The error says which address is wrong.
-    pub(crate) fn new(definition: Definition) -> Result<Self, String> {
+    pub(crate) fn new(definition: Definition) -> Self {
         let attributes = &definition.attributes;
         let texts = match attributes.list(Attribute::ADDRLIST) {
             Some(list) => texts(list),
             None => vec![attributes.text(Attribute::ADDRESS).unwrap_or_default()],
         };
-        let addresses = texts.into_iter().map(AddressPattern::read).collect::<Result<_, _>>()?;
+        let addresses = texts.into_iter().flat_map(AddressPattern::read).collect();
+        let unmatchable =
+            Unmatchable::in_channel_rule(definition.kind, definition.name, attributes).map(Box::new);
         let [peer, issuer] =
             [Attribute::SSLPEER, Attribute::SSLCERTI].map(|name| parsed(attributes, name).ok());
-        Ok(Self { addresses, certificate: peer.flatten().zip(issuer), definition })
+        Self { addresses, certificate: peer.flatten().zip(issuer), definition, unmatchable }
+    }
+
+    fn identity(&self) -> Identity {
+        (self.definition.name, self.kind(), identity_of(&self.definition.attributes))
     }
 
     pub(crate) fn kind(&self) -> ObjectKind {
@@ -210,7 +221,7 @@ impl ChannelRules {
 
     /// The mappings that match, the one that counts first.
     pub(crate) fn mappings(&self, shown: &Shown<'_>) -> Vec<&ChannelRule> {
-        let mut found: Vec<_> = self.0.values().filter(|rule| rule.maps(shown)).collect();
+        let mut found: Vec<_> = self.by_number.values().filter(|rule| rule.maps(shown)).collect();
         found.sort_by(|one, other| one.before(other));
         found
     }
@@ -231,22 +242,37 @@ impl ChannelRules {
     }
 
     fn of(&self, kind: ObjectKind) -> impl Iterator<Item = &ChannelRule> {
-        self.0.values().filter(move |rule| rule.kind() == kind)
+        self.by_number.values().filter(move |rule| rule.kind() == kind)
     }
 
     /// The record with the same identity: what SET CHLAUTH is about.
-    pub(crate) fn same(&self, kind: ObjectKind, profile: Name, identity: &[String]) -> Option<u64> {
-        let same = |rule: &ChannelRule| {
-            rule.kind() == kind
-                && rule.definition.name == profile
-                && identity_of(&rule.definition.attributes) == identity
-        };
-        self.0.iter().find(|(_, rule)| same(rule)).map(|(number, _)| *number)
+    pub(crate) fn same(&self, kind: ObjectKind, profile: Name, attributes: &mqsc::Attributes) -> Option<u64> {
+        self.by_identity.get(&(profile, kind, identity_of(attributes))).copied()
+    }
+
+    /// The numbers of a profile's records, of one type or of all.
+    pub(crate) fn of_profile(&self, profile: Name, kind: Option<ObjectKind>) -> Vec<u64> {
+        let from = self.by_identity.range((profile, ObjectKind::QueueManager, Vec::new())..);
+        let records = from.take_while(|((name, ..), _)| *name == profile);
+        records
+            .filter(|((_, of, _), _)| kind.is_none_or(|kind| kind == *of))
+            .map(|(_, number)| *number)
+            .collect()
+    }
+
+    pub(crate) fn insert(&mut self, number: u64, rule: ChannelRule) {
+        self.by_identity.insert(rule.identity(), number);
+        self.by_number.insert(number, rule);
+    }
+
+    /// Returns whether there was such a record.
+    pub(crate) fn remove(&mut self, number: u64) -> bool {
+        self.by_number.remove(&number).and_then(|rule| self.by_identity.remove(&rule.identity())).is_some()
     }
 }
 
 /// What tells records of one type and profile apart.
-pub(crate) fn identity_of(attributes: &mqsc::Attributes) -> Vec<String> {
+fn identity_of(attributes: &mqsc::Attributes) -> Vec<String> {
     [Attribute::ADDRESS, Attribute::CLNTUSER, Attribute::QMNAME, Attribute::SSLPEER, Attribute::SSLCERTI]
         .map(|attribute| match attributes.text(attribute).unwrap_or_default() {
             "*" => String::new(),

@@ -6,7 +6,7 @@ use mqsc::{
 };
 use store::Commit;
 
-use super::channels::{self, ChannelRule, identity_of, texts};
+use super::channels::{self, ChannelRule, texts};
 use super::connect::self_name;
 use super::granted::{Granted, ObjectType};
 use super::records::{Entity, RecordKey};
@@ -14,21 +14,14 @@ use crate::error::RecordError;
 use crate::manager::QueueManager;
 use crate::object::{Definition, Dynamic};
 
-/// Characters of a user that a message descriptor holds: longer ones can be nobody here.
-const USER_LENGTH_MAX: usize = 12;
-
 impl QueueManager {
     pub(crate) fn set_authority(&mut self, set: &SetAuthority, commit: &mut Commit) -> Result<(), Refusal> {
         let attributes = &set.attributes;
         let of = ObjectType(attributes.keyword(Attribute::OBJTYPE).unwrap_or(Keyword::QUEUE));
         let profile = if of == ObjectType::QMGR { self_name() } else { set.profile };
         let list = |attribute| texts(attributes.list(attribute).unwrap_or_default());
-        let principals = list(Attribute::PRINCIPAL);
-        if let Some(long) = principals.iter().find(|name| name.len() > USER_LENGTH_MAX) {
-            let why = format!("{long} exceeds the limit of {USER_LENGTH_MAX} characters for a user name");
-            return Err(Refusal::Attribute { name: profile, attribute: Attribute::PRINCIPAL, why });
-        }
-        let principals = principals.into_iter().map(|name| Entity::Principal(name.to_owned()));
+        let principals =
+            list(Attribute::PRINCIPAL).into_iter().map(|name| Entity::Principal(name.to_owned()));
         let groups = list(Attribute::GROUP).into_iter().map(|name| Entity::Group(name.to_owned()));
         let keys: Vec<RecordKey> =
             principals.chain(groups).map(|entity| RecordKey { profile, of, entity }).collect();
@@ -60,20 +53,15 @@ impl QueueManager {
         let name = set.profile;
         let missing = |kind| Refusal::NotFound { kind, name };
         let Some(kind) = set.kind.filter(|_| set.action != RecordAction::RemoveAll) else {
-            let is_meant = |rule: &ChannelRule| {
-                rule.definition.name == name && set.kind.is_none_or(|kind| kind == rule.kind())
-            };
-            let rules = self.rules.channels.0.iter().filter(|(_, rule)| is_meant(rule));
-            let numbers: Vec<u64> = rules.map(|(number, _)| *number).collect();
+            let numbers = self.rules.channels.of_profile(name, set.kind);
             if numbers.is_empty() {
                 return Err(missing(set.kind.unwrap_or(ObjectKind::AddressMap)));
             }
             numbers.into_iter().for_each(|number| self.remove_rule(number, commit));
             return Ok(());
         };
-        let identity = identity_of(&set.attributes);
-        let existing = self.rules.channels.same(kind, name, &identity);
-        let old = existing.and_then(|number| self.rules.channels.0.get(&number));
+        let existing = self.rules.channels.same(kind, name, &set.attributes);
+        let old = existing.and_then(|number| self.rules.channels.by_number.get(&number));
         let old = old.map(|rule| rule.definition.attributes.clone());
         let list = [Attribute::ADDRLIST, Attribute::USERLIST]
             .into_iter()
@@ -122,20 +110,16 @@ impl QueueManager {
             dynamic: Dynamic::Predefined,
             attributes,
         };
-        let rule = ChannelRule::new(definition).map_err(|why| {
-            let attribute =
-                if kind == ObjectKind::BlockAddress { Attribute::ADDRLIST } else { Attribute::ADDRESS };
-            Refusal::Attribute { name, attribute, why }
-        })?;
+        let rule = ChannelRule::new(definition);
         // Here nothing fails any more: a new number may stand in the commit.
         let number = existing.unwrap_or_else(|| self.new_number(commit));
         commit.set(key(number), encode(&rule.definition));
-        self.rules.channels.0.insert(number, rule);
+        self.rules.channels.insert(number, rule);
         Ok(())
     }
 
     fn remove_rule(&mut self, number: u64, commit: &mut Commit) {
-        if self.rules.channels.0.remove(&number).is_some() {
+        if self.rules.channels.remove(number) {
             commit.remove(key(number));
         }
     }
@@ -184,6 +168,5 @@ pub(crate) fn recover(key: &[u8], value: &[u8]) -> Result<(u64, ChannelRule), Re
         .filter(|(attribute, _)| *attribute != Attribute::CHANNEL)
         .map(|(attribute, value)| (attribute, value.clone()))
         .collect();
-    let rule = ChannelRule::new(definition).map_err(|_| damaged("an address cannot be read"))?;
-    Ok((number, rule))
+    Ok((number, ChannelRule::new(definition)))
 }

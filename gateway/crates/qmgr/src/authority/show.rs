@@ -23,7 +23,7 @@ impl QueueManager {
             if display.matching == Matching::RunCheck {
                 return self.check_connection(display);
             }
-            let mut rules: Vec<_> = self.rules.channels.0.values().collect();
+            let mut rules: Vec<_> = self.rules.channels.by_number.values().collect();
             rules.sort_by_key(|rule| (rule.definition.name, rule.kind()));
             let shown = rules.into_iter().filter(|rule| kinds.contains(rule.kind()));
             let shown =
@@ -108,6 +108,8 @@ impl QueueManager {
             Pattern::Specific(name) | Pattern::Generic(name) => name,
         };
         let (entity, granted) = match (first(Attribute::PRINCIPAL), first(Attribute::GROUP)) {
+            // Cutting a name that is too long would show another user's authority.
+            (Some(user), _) if UserId::cut(&user).text() != user => (Entity::Principal(user), Granted::NONE),
             (Some(user), _) => {
                 let granted = self.may_now(UserId::cut(&user), of, name);
                 (Entity::Principal(user), granted)

@@ -4,6 +4,7 @@ use mq_wire::{Chars, QName};
 use mqsc::{Attribute, Attributes, Keyword, Name, ObjectKind, Value};
 
 use crate::authority::ADMINISTRATORS;
+use crate::object::Definition;
 use crate::settings::Settings;
 
 /// MAXDEPTH and MAXMSGL of what must not fill up: the gateway's transmission queue and the dead-letter queue.
@@ -71,8 +72,70 @@ const OTHERS: &[(ObjectKind, &str)] = &[
     (ObjectKind::CommInfo, "SYSTEM.DEFAULT.COMMINFO.MULTICAST"),
 ];
 
-/// The version of the default objects: 1 has queues and server-connection channels, 2 all kinds, 3 rules of who may do what.
-pub(crate) const VERSION: u8 = 3;
+/// The rest of IBM MQ's default objects, each name without `SYSTEM.`. Scripts and dumps refer to them.
+const SINCE_4: &[(ObjectKind, &str)] = &[
+    (
+        ObjectKind::LocalQueue,
+        "ADMIN.PUBSUB.EVENT ADMIN.TRACE.ACTIVITY.QUEUE AMQP.COMMAND.QUEUE BROKER.ADMIN.STREAM BROKER.CONTROL.QUEUE \
+         BROKER.DEFAULT.STREAM BROKER.INTER.BROKER.COMMUNICATIONS CLUSTER.COMMAND.QUEUE CLUSTER.HISTORY.QUEUE \
+         CLUSTER.REPOSITORY.QUEUE CLUSTER.TRANSMIT.QUEUE DDELAY.LOCAL.QUEUE DOTNET.XARECOVERY.QUEUE \
+         DURABLE.SUBSCRIBER.QUEUE HIERARCHY.STATE INTER.QMGR.CONTROL INTER.QMGR.FANREQ INTER.QMGR.PUBS \
+         INTERNAL.REPLY.QUEUE PROTECTION.ERROR.QUEUE PROTECTION.POLICY.QUEUE RETAINED.PUB.QUEUE \
+         SELECTION.EVALUATION.QUEUE SELECTION.VALIDATION.QUEUE",
+    ),
+    (
+        ObjectKind::ModelQueue,
+        "CLUSTER.TRANSMIT.MODEL.QUEUE DURABLE.MODEL.QUEUE JMS.TEMPQ.MODEL NDURABLE.MODEL.QUEUE REST.REPLY.QUEUE",
+    ),
+    (
+        ObjectKind::Topic,
+        "ADMIN.TOPIC BASE.TOPIC BROKER.ADMIN.STREAM BROKER.DEFAULT.STREAM BROKER.DEFAULT.SUBPOINT",
+    ),
+    (ObjectKind::Namelist, "QPUBSUB.QUEUE.NAMELIST QPUBSUB.SUBPOINT.NAMELIST"),
+    (ObjectKind::Listener, "DEFAULT.LISTENER.LU62 DEFAULT.LISTENER.NETBIOS DEFAULT.LISTENER.SPX"),
+    (ObjectKind::Service, "AMQP.SERVICE"),
+];
+
+/// How an object of [`SINCE_4`] differs from the default of its kind.
+fn attributes_since_4(kind: ObjectKind, name: &str) -> Vec<(Attribute, Value)> {
+    let word = |attribute, keyword| (attribute, Value::Keyword(keyword));
+    let names = |names: &[&str]| {
+        let names = names.iter().map(|name| Value::Name(QName(Chars::cut(name)).into()));
+        vec![(Attribute::NAMES, Value::List(names.collect()))]
+    };
+    let (transmits, permanent) =
+        (word(Attribute::USAGE, Keyword::XMITQ), word(Attribute::DEFTYPE, Keyword::PERMDYN));
+    match name {
+        "CLUSTER.TRANSMIT.QUEUE" => vec![transmits],
+        "CLUSTER.TRANSMIT.MODEL.QUEUE" => vec![transmits, permanent],
+        "DURABLE.MODEL.QUEUE" | "NDURABLE.MODEL.QUEUE" => vec![permanent],
+        "JMS.TEMPQ.MODEL" => shared().to_vec(),
+        "DDELAY.LOCAL.QUEUE" => unbounded().to_vec(),
+        "QPUBSUB.QUEUE.NAMELIST" => names(&["SYSTEM.BROKER.DEFAULT.STREAM", "SYSTEM.BROKER.ADMIN.STREAM"]),
+        "QPUBSUB.SUBPOINT.NAMELIST" => names(&["SYSTEM.BROKER.DEFAULT.SUBPOINT"]),
+        _ if kind == ObjectKind::Listener => {
+            let transport = name.rsplit('.').next().and_then(Keyword::from_word);
+            transport.map(|transport| word(Attribute::TRPTYPE, transport)).into_iter().collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// JMS opens a temporary queue once to create it, and again for each consumer.
+fn shared() -> [(Attribute, Value); 2] {
+    [(Attribute::SHARE, Value::Flag(true)), (Attribute::DEFSOPT, Value::Keyword(Keyword::SHARED))]
+}
+
+/// Whether DEFINE without REPLACE may take the object's place. IBM MQ does not create SYSTEM.ADMIN.SVRCONN, so scripts do.
+pub(crate) fn yields_to_define(definition: &Definition) -> bool {
+    definition.name.object().0.trimmed() == b"SYSTEM.ADMIN.SVRCONN"
+        && definition.altered_ms == definition.created_ms
+        && definition.attributes == Attributes::defaults(definition.kind)
+}
+
+/// The version of the default objects: 1 has queues and server-connection channels, 2 all kinds, 3 rules of who may do what,
+/// 4 every object of IBM MQ.
+pub(crate) const VERSION: u8 = 4;
 
 /// What a queue manager is given that has the default objects of this version; 0 is a new one.
 pub(crate) fn objects(settings: &Settings, has: u8) -> Vec<Default> {
@@ -107,6 +170,11 @@ pub(crate) fn objects(settings: &Settings, has: u8) -> Vec<Default> {
     let auto = [(Attribute::DESCR, Value::Text("Auto-defined by".to_owned()))];
     add(1, ObjectKind::ServerConnection, "SYSTEM.AUTO.SVRCONN", &auto);
     add(2, ObjectKind::Receiver, "SYSTEM.AUTO.RECEIVER", &auto);
+    for (kind, names) in SINCE_4 {
+        for name in names.split_whitespace() {
+            add(4, *kind, &format!("SYSTEM.{name}"), &attributes_since_4(*kind, name));
+        }
+    }
     if settings.dev_objects {
         for name in ["DEV.QUEUE.1", "DEV.QUEUE.2", "DEV.QUEUE.3"] {
             add(1, ObjectKind::LocalQueue, name, &[]);
@@ -118,6 +186,7 @@ pub(crate) fn objects(settings: &Settings, has: u8) -> Vec<Default> {
         add(1, ObjectKind::ServerConnection, "DEV.ADMIN.SVRCONN", &admin);
         let optional = [(Attribute::CHCKCLNT, Value::Keyword(Keyword::OPTIONAL))];
         add(3, ObjectKind::IdpwOs, DEV_AUTH_INFO, &optional);
+        add(4, ObjectKind::ModelQueue, "DEV.APP.MODEL.QUEUE", &shared());
     }
     objects
 }
@@ -173,10 +242,17 @@ const DEV_RULES: &[&str] = &[
     "SET AUTHREC PROFILE('SYSTEM.**') OBJTYPE(NAMELIST) PRINCIPAL('app') AUTHADD(NONE)",
 ];
 
+const DEV_RULE_SINCE_4: &str = "SET AUTHREC PROFILE('SYSTEM.JMS.TEMPQ.MODEL') OBJTYPE(QUEUE) PRINCIPAL('app') AUTHADD(BROWSE,GET,INQ,PUT,PASSALL,PASSID)";
+
 /// The rules of a queue manager that has the default objects of this version, as commands.
 pub(crate) fn rules(dev_objects: bool, has: u8) -> impl Iterator<Item = &'static str> {
     let dev = if dev_objects { DEV_RULES } else { &[] };
-    RULES.iter().chain(dev).copied().filter(move |_| has < 3)
+    RULES
+        .iter()
+        .chain(dev)
+        .copied()
+        .filter(move |_| has < 3)
+        .chain((dev_objects && has < 4).then_some(DEV_RULE_SINCE_4))
 }
 
 fn unbounded() -> [(Attribute, Value); 2] {

@@ -129,7 +129,9 @@ impl Resolver<'_> {
     }
 
     fn local(&self, queue: QName, mut path: Vec<u64>, trace: &mut impl Trace) -> Result<Resolution, Reason> {
-        let Some(mut object) = self.find(queue) else {
+        // IBM's clients look here for message security policies before they open a queue. It exists only for MQSC.
+        let is_policies = queue.0.as_bytes().starts_with(b"SYSTEM.PROTECTION.POLICY.QUEUE ");
+        let Some(mut object) = self.find(queue).filter(|_| !is_policies) else {
             trace.note(|| format!("There is no queue '{queue}'."));
             return Err(Reason::UNKNOWN_OBJECT_NAME);
         };

@@ -117,7 +117,8 @@ fn channels() {
 #[test]
 fn a_new_queue_manager_has_its_objects() {
     let mut qm = Qm::new();
-    let expected = ["DEV.DEAD.LETTER.QUEUE", "DEV.QUEUE.1", "DEV.QUEUE.2", "DEV.QUEUE.3"];
+    let expected =
+        ["DEV.APP.MODEL.QUEUE", "DEV.DEAD.LETTER.QUEUE", "DEV.QUEUE.1", "DEV.QUEUE.2", "DEV.QUEUE.3"];
     assert_eq!(shown(&mut qm, "DISPLAY QUEUE(DEV*)"), expected);
     let gate = "GATE1 MAXDEPTH=Int(999999999) MAXMSGL=Int(104857600) USAGE=XMITQ";
     assert_eq!(shown(&mut qm, "DISPLAY QLOCAL(GATE1) MAXDEPTH MAXMSGL USAGE").len(), 1, "{gate}");
@@ -131,7 +132,7 @@ fn a_new_queue_manager_has_its_objects() {
     }
     qm.script("DELETE QLOCAL(DEV.QUEUE.3)");
     let mut qm = qm.restart();
-    assert_eq!(shown(&mut qm, "DISPLAY QUEUE(DEV*)"), expected[..3], "what was deleted stays deleted");
+    assert_eq!(shown(&mut qm, "DISPLAY QUEUE(DEV*)"), expected[..4], "what was deleted stays deleted");
     let all = shown(&mut qm, "DISPLAY QLOCAL(GATE1) ALL");
     assert!(
         all[0].contains("DEFTYPE=PREDEFINED") || all[0].contains("DEFTYPE=Keyword(PREDEFINED)"),

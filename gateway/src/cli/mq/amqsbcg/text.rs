@@ -19,14 +19,14 @@ pub(super) fn print(message: &Message<'_>, out: &mut impl Write) -> io::Result<(
         print_header(header, out)?;
     }
     if let Some(problem) = &message.parts.problem {
-        writeln!(out, "  {problem}; the rest is shown as data")?;
+        writeln!(out, "  {}; the rest is shown as data", visible(problem))?;
     }
     let (length, data) = (message.data_length(), message.data());
     let cut =
         if data.len() == length { String::new() } else { format!("; showing the first {}", data.len()) };
     let format = match message.parts.described.format.text() {
         format if format.is_empty() => "no format".to_owned(),
-        format => format!("format {format}"),
+        format => format!("format {}", visible(&format)),
     };
     let (at, ccsid) = (message.parts.at, message.parts.described.ccsid);
     writeln!(out, "  Data: {length} bytes at offset {at}, {format}, character set {}{cut}", ccsid.0)?;
@@ -46,9 +46,11 @@ fn print_header(header: &Header, out: &mut impl Write) -> io::Result<()> {
 fn print_folder(folder: &FolderShown, out: &mut impl Write) -> io::Result<()> {
     let read = match &folder.read {
         Ok(read) => read,
-        Err(problem) => return writeln!(out, "    {problem}: {}", visible(&folder.text)),
+        Err(problem) => {
+            return writeln!(out, "    {}: {}", visible(&problem.to_string()), visible(&folder.text));
+        }
     };
-    writeln!(out, "    folder {}", read.name)?;
+    writeln!(out, "    folder {}", visible(&read.name))?;
     for PropertyShown { name, kind, value } in &read.properties {
         let kind = if kind.is_empty() { String::new() } else { format!(" ({kind})") };
         let value = value.as_str().map_or_else(|| value.to_string(), quoted);
@@ -87,7 +89,7 @@ fn fields(shown: &[Shown], indent: usize, out: &mut impl Write) -> io::Result<()
 }
 
 fn in_parentheses(text: &str) -> String {
-    if text.is_empty() { String::new() } else { format!(" ({text})") }
+    if text.is_empty() { String::new() } else { format!(" ({})", visible(text)) }
 }
 
 /// What begins as queue managers begin theirs: an id of their own making, whose name can be read.

@@ -76,7 +76,7 @@ impl CommandServer {
                 failed |= answer.header.comp_code == CompCode::FAILED;
                 match answer.value(ParameterId::CACF_ESCAPE_TEXT) {
                     Some(ParameterValue::Text { text, .. }) if !text.is_empty() => {
-                        writeln!(out, "{}", text.trim_end_matches('\n'))?;
+                        writeln!(out, "{}", user_input::escape_lines(text.trim_end_matches('\n')))?;
                     }
                     None if failed && answer.header.reason != Reason::CCF_COMMAND_FAILED => {
                         bail!("the command server rejects MQSC text commands: {}", answer.header.reason);

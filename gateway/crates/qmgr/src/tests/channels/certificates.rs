@@ -72,8 +72,10 @@ fn values_that_could_never_match_are_refused() {
     for command in [
         "ALTER CHANNEL(FROM.QM2) CHLTYPE(RCVR) SSLCIPH(TLS_RSA_WITH_AES_128_CBC_SHA256)",
         "DEFINE CHANNEL(NEW) CHLTYPE(SVRCONN) SSLPEER('qm2')",
-        "SET CHLAUTH(NEW) TYPE(SSLPEERMAP) SSLPEER('XX=qm2') USERSRC(NOACCESS)",
     ] {
         assert!(matches!(qm.mqsc(command), Outcome::Failed(mqsc::Refusal::Attribute { .. })), "{command}");
     }
+    assert!(
+        mqsc::read_command("SET CHLAUTH(NEW) TYPE(SSLPEERMAP) SSLPEER('XX=qm2') USERSRC(NOACCESS)").is_err()
+    );
 }

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 /// An address with wildcards.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct AddressPattern {
+pub struct AddressPattern {
     v6: bool,
     /// Each from and to; as many as the address has, or less and then any.
     parts: Vec<(u16, u16)>,
@@ -13,13 +13,13 @@ pub(crate) struct AddressPattern {
 
 impl AddressPattern {
     /// The pattern of a text; `None` is any address.
-    pub(crate) fn read(text: &str) -> Result<Option<Self>, String> {
+    pub fn read(text: &str) -> Result<Option<Self>, String> {
         let text = text.trim();
         if text.is_empty() || text == "*" {
             return Ok(None);
         }
         if let Ok(address) = text.parse::<IpAddr>() {
-            return Ok(Some(Self::exactly(address)));
+            return Ok(Some(Self::exactly(address.to_canonical())));
         }
         let v6 = text.contains(':');
         let (separator, radix, count, highest) = if v6 { (':', 16, 8, 0xFFFF) } else { ('.', 10, 4, 255) };
@@ -57,7 +57,8 @@ impl AddressPattern {
         Self { v6: address.is_ipv6(), parts }
     }
 
-    pub(crate) fn matches(&self, address: IpAddr) -> bool {
+    /// Whether the address matches.
+    pub fn matches(&self, address: IpAddr) -> bool {
         let address = address.to_canonical();
         self.v6 == address.is_ipv6()
             && self
@@ -68,7 +69,7 @@ impl AddressPattern {
     }
 
     /// The more, the more specific: from the left, a number before a range before `*`.
-    pub(crate) fn specificity(&self) -> Vec<u32> {
+    pub fn specificity(&self) -> Vec<u32> {
         self.parts.iter().map(|(low, high)| u32::from(u16::MAX) + 1 - u32::from(high - low)).collect()
     }
 }

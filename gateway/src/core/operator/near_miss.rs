@@ -1,0 +1,11 @@
+//! Finds the name that was meant when another differs from it only in letter case.
+
+use mqsc::{Kinds, Name};
+
+use crate::core::turn::Core;
+
+impl Core {
+    pub(crate) fn object_in_other_case(&self, kinds: Kinds, name: Name) -> Option<Name> {
+        self.queue_manager.name_in_other_case(kinds, name)
+    }
+}

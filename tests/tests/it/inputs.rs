@@ -1,0 +1,242 @@
+//! Every reader of users' files against every encoding, line ending and size; and foreign text and near misses in both programs.
+
+use std::fs::{self, File};
+use std::process::Command;
+
+use integration_tests::service::Service;
+use integration_tests::tls::Pki;
+
+use crate::{DEVICE_SIM, GATEWAY, tool, user};
+
+const TOKEN: &str = "0123456789abcdef0123456789abcdef";
+
+/// Runs a shell command in the service's folder, and returns whether it succeeded and all that it printed.
+pub(crate) fn shell(service: &Service, line: &str) -> (bool, String) {
+    let functions =
+        r#"gw() { "$GATEWAY" "$@"; }; sim() { c=$1; shift; "$SIM" $c --gateway "$DEVICES" "$@"; }"#;
+    let output = Command::new("sh")
+        .args(["-c", &format!("exec 2>&1; {functions}; {line}")])
+        .envs([("GATEWAY", GATEWAY), ("SIM", DEVICE_SIM)])
+        .envs([("MQSERVER", service.server("DEV.APP.SVRCONN")), ("DEVICES", service.devices().to_string())])
+        .env("MQE_DATA", service.data())
+        .env("HOME", service.folder())
+        .current_dir(service.folder())
+        .output()
+        .unwrap();
+    (output.status.success(), String::from_utf8(output.stdout).unwrap())
+}
+
+/// Asserts the outcome of a shell command, and a part of its output.
+#[track_caller]
+pub(crate) fn expect(service: &Service, line: &str, succeeds: bool, part: &str) -> String {
+    let (succeeded, output) = shell(service, line);
+    assert!(succeeded == succeeds && output.contains(part), "{line}: expected {part:?} in\n{output}");
+    output
+}
+
+struct Reader {
+    file: &'static str,
+    clean: String,
+    command: &'static str,
+    /// What the output contains for the clean file.
+    shows: &'static str,
+}
+
+/// Starts a service with a user and a device, and lists the readers.
+fn readers() -> (Service, Vec<Reader>) {
+    let service = Service::start(GATEWAY);
+    let folder = service.folder();
+    user(&service, "add", "ann", "pässword");
+    tool(&service, &["operators", "add", "olga", "--role", "admin"]);
+    fs::write(folder.join("enrol"), format!("PUMP1 {TOKEN}")).unwrap();
+    tool(&service, &["devices", "enrol", "--file", "enrol"]);
+    let pki = Pki::default();
+    let (server, key) = (pki.file("server.pem"), pki.file("server.key"));
+    let source =
+        format!("[[source]]\nconnect = '{}'\nuser = 'ann'\npassword_file", service.server("DEV.APP.SVRCONN"));
+    for (name, text) in [
+        ("source", source),
+        ("peer", "[[peer]]\nname = 'GATE2'\naddress = '127.0.0.1:1'\nsecret_file".to_owned()),
+        ("enrolment", "[devices]\nenrolment_key_file".to_owned()),
+        ("cert", format!("[tls]\nkey_file = {key:?}\ncert_file")),
+        ("key", format!("[tls]\ncert_file = {server:?}\nkey_file")),
+    ] {
+        fs::write(folder.join(format!("{name}.toml")), format!("{text} = 'f'\n")).unwrap();
+    }
+    fs::copy(&server, folder.join("server.pem")).unwrap();
+    fs::copy(&key, folder.join("server.key")).unwrap();
+    for name in ["cert", "key"] {
+        let file = folder.join(format!("{name}.toml"));
+        let text = fs::read_to_string(&file).unwrap();
+        fs::write(file, text.replace(pki.folder().to_str().unwrap(), ".")).unwrap();
+    }
+    fs::create_dir(folder.join("other")).unwrap();
+    fs::copy(service.data().join("endpoints.json"), folder.join("other/endpoints.json")).unwrap();
+    let text = |path| fs::read_to_string(path).unwrap();
+    let stored = |name| text(service.data().join(name));
+    let (port, script) =
+        (service.mq().port(), "* Dépôt\nDEFINE QLOCAL(A) +\n  DESCR('é') REPLACE\nDISPLAY QLOCAL(A) DESCR\n");
+    let ccdt = format!(
+        "{{\"channel\": [\n{{\"name\": \"DEV.APP.SVRCONN\", \"type\": \"clientConnection\",\n\
+         \"clientConnection\": {{\"connection\": [{{\"host\": \"127.0.0.1\", \"port\": {port}}}]}}}}]}}\n"
+    );
+    let (rules, lines, password) = ("* Dépôt\nWAIT(NO)\nACTION(RETRY)\n", "café\nthé\n", "pässword\n");
+    let (list, secret) = (format!("Place;Name;Token\nDépôt;PUMP1;{TOKEN}\n"), format!("{TOKEN}\n"));
+    let table: Vec<(_, String, _, _)> = vec![
+        ("f", "# Dépôt\n[gateway]\nname = 'GATE7'\n".into(), "gw check --config f", "no problems"),
+        ("f", script.into(), "gw check --mqsc f", "2 commands, no problems"),
+        ("f", script.into(), "gw runmqsc -f f", "DESCR(é)"),
+        ("f", script.into(), "gw runmqsc < f", "DESCR(é)"),
+        ("f", rules.into(), "MQSERVER= gw runmqdlq --dry-run -f f", "0 dead letters"),
+        ("f", rules.into(), "MQSERVER= gw runmqdlq --dry-run < f", "0 dead letters"),
+        ("f", list.clone(), "gw devices enrol --dry-run --file f", "1 of 1 tokens"),
+        ("f", list.clone(), "gw devices pause --dry-run --file - < f", "\nPUMP1\n"),
+        ("f", lines.into(), "gw amqsput DEV.QUEUE.1 < f && gw amqsget DEV.QUEUE.1 --wait 0 | od -c", "t   h"),
+        (
+            "f",
+            lines.into(),
+            "sim push --device DEV1 --to DEV.QUEUE.2 < f && gw amqsget DEV.QUEUE.2 --wait 0 | od -c",
+            "t   h",
+        ),
+        ("f", password.into(), "gw amqsput DEV.QUEUE.3 --user ann --password-file f < /dev/null", "put 0"),
+        ("f", ccdt, "gw amqsput DEV.QUEUE.3 --ccdt f < /dev/null", "put 0"),
+        ("f", list, "echo a | sim push --device PUMP1 --token-file f --to DEV.QUEUE.3", "1 confirmed"),
+        (
+            "f",
+            secret.clone(),
+            "echo a | sim push --device PUMP1 --token-file f --to DEV.QUEUE.3",
+            "1 confirmed",
+        ),
+        ("f", password.into(), "gw check --config source.toml", "no problems"),
+        ("f", secret.clone(), "gw check --config peer.toml", "no problems"),
+        ("f", secret, "gw check --config enrolment.toml", "no problems"),
+        ("f", text(server), "gw check --config cert.toml", "no problems"),
+        ("f", text(key), "gw check --config key.toml", "no problems"),
+        ("other/users.toml", stored("users.toml"), "gw users list --data other", "ann"),
+        ("other/operators.toml", stored("operators.toml"), "gw operators list --data other", "olga"),
+        ("other/admin.token", stored("admin.token"), "gw query /devices --data other", "PUMP1"),
+        ("f", stored("audit.jsonl"), "gw store replay f --since 2100-01-01T00:00:00Z", "no"),
+    ];
+    let readers = table
+        .into_iter()
+        .map(|(file, clean, command, shows)| Reader { file, clean, command, shows })
+        .collect();
+    (service, readers)
+}
+
+/// Returns the text as other systems save it. A form with a cause may be refused with a message that names it.
+fn forms(text: &str) -> Vec<(&'static str, Vec<u8>, Option<&'static str>)> {
+    let (crlf, marked) = (text.replace('\n', "\r\n"), format!("\u{feff}{text}"));
+    let utf_16 = |text: &str, unit: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(unit).collect();
+    vec![
+        ("byte order mark", marked.clone().into(), None),
+        ("CRLF and Ctrl-Z", format!("{crlf}\x1a").into(), None),
+        ("CR", text.replace('\n', "\r").into(), None),
+        ("no last line ending", text.trim_end().into(), None),
+        ("UTF-16LE", utf_16(&format!("\u{feff}{crlf}"), u16::to_le_bytes), None),
+        ("UTF-16BE", utf_16(&marked, u16::to_be_bytes), None),
+        ("UTF-16LE without a mark", utf_16(text, u16::to_le_bytes), None),
+        ("UTF-32", marked.chars().flat_map(|c| u32::from(c).to_le_bytes()).collect(), Some("UTF-32")),
+        ("Windows-1252", crlf.chars().map(|c| u8::try_from(c).unwrap()).collect(), Some("UTF-8")),
+    ]
+}
+
+#[test]
+fn every_reader_takes_every_encoding_and_line_ending() {
+    let (service, readers) = readers();
+    for Reader { file, clean, command, shows } in readers {
+        let path = service.folder().join(file);
+        fs::write(&path, &clean).unwrap();
+        let expected = expect(&service, command, true, shows);
+        // Lines of messages are not converted from a code page.
+        let forms = forms(&clean)
+            .into_iter()
+            .filter(|(form, ..)| !(command.contains("od -c") && *form == "Windows-1252"));
+        for (form, bytes, cause) in forms {
+            fs::write(&path, bytes).unwrap();
+            let (succeeded, output) = shell(&service, command);
+            let is_named = !succeeded && cause.is_some_and(|cause| output.contains(cause));
+            assert!(
+                is_named || (succeeded && output == expected),
+                "{command}, {form}:\n{output}\nnot:\n{expected}"
+            );
+        }
+    }
+}
+
+#[test]
+fn every_reader_refuses_an_oversized_file_within_a_gigabyte_of_memory() {
+    let (service, readers) = readers();
+    let readers = readers.iter().map(|reader| (reader.file, reader.command));
+    for (file, command) in readers.chain([("f", "gw amqsput DEV.QUEUE.1 --file f")]) {
+        File::create(service.folder().join(file)).unwrap().set_len(4 << 30).unwrap();
+        let output =
+            expect(&service, &format!("ulimit -v 1000000; {command}"), false, " MiB, the limit for ");
+        assert!(output.len() < 1_000, "{command}: {output}");
+    }
+}
+
+#[test]
+fn errors_about_the_wrong_file_are_few_and_quote_no_secret() {
+    let service = Service::start(GATEWAY);
+    fs::write(service.folder().join("f"), format!("a{TOKEN} is,not here\n").repeat(2_000)).unwrap();
+    for command in ["check --config f", "check --mqsc f", "runmqdlq -f f", "devices enrol --file f"] {
+        let output = expect(&service, &format!("gw {command}"), false, " more\n");
+        assert!(output.lines().count() < 50 && !output.to_lowercase().contains(TOKEN), "{command}: {output}");
+    }
+    let output = expect(&service, "gw runmqsc -e -f f", false, "does not look like MQSC");
+    assert!(!output.contains(TOKEN), "{output}");
+}
+
+#[test]
+fn properties_are_printed_and_foreign_text_is_escaped() {
+    let service = Service::start(GATEWAY);
+    let put = "echo hello | gw amqsput DEV.QUEUE.1 --property k=v --count 2 > /dev/null";
+    let output = expect(
+        &service,
+        &format!("{put}; gw amqsget DEV.QUEUE.1 --count 1 --json"),
+        true,
+        r#""properties":{"k":"v"}"#,
+    );
+    assert!(output.contains(r#""payload":"hello""#), "{output}");
+    expect(&service, "gw amqsget DEV.QUEUE.1 --count 1", true, "--json prints them\nhello\n");
+    let define = r#"printf "DEFINE QLOCAL(E) DESCR('\033[2J')\nDISPLAY QLOCAL(E) DESCR\n" | gw runmqsc"#;
+    assert!(!expect(&service, define, true, r"DESCR(\u001b[2J)").contains('\x1b'));
+    assert!(
+        !expect(&service, r#"gw check --config "$(printf 'a\033b')""#, false, r"a\u001bb").contains('\x1b')
+    );
+}
+
+#[test]
+fn near_misses_are_understood_or_the_spelling_is_given() {
+    let service = Service::start(GATEWAY);
+    let config = |text: &str| format!("printf '{text}' > c.toml; gw check --config '~/c.toml'");
+    let (unused, mq) = (integration_tests::service::free_address(), service.mq());
+    for (line, succeeds, part) in [
+        (config(r#"[devices]\nbytes_max = "2 MiB""#), false, "; write 2097152"),
+        (config(r"[devices]\nage_seconds_max = 2h"), false, "; write 7200"),
+        (config(r#"[devices]\nrequire_token = "yes""#), false, "; write true"),
+        (config(r#"[admin]\nlisten = "localhost:9""#), false, r#"; write "127.0.0.1:9""#),
+        (config(r#"[store]\ndirectory = "$DATA/mq""#), false, "write the full path"),
+        (config(r#"[log]\nformat = "JSON""#), true, "no problems"),
+        ("gw check --listen-mq localhost:9".to_owned(), false, "write 127.0.0.1:9"),
+        ("gw amqsget DEV.QUEUE.1 --wait 2m".to_owned(), false, "write 120"),
+        ("gw amqsget dev.queue.1".to_owned(), false, "did you mean DEV.QUEUE.1?"),
+        ("gw devices list --sort WAITING".to_owned(), true, "DEVICE"),
+        (
+            "echo \"DISPLAY QLOCAL('Dev.Queue.1')\" | gw runmqsc".to_owned(),
+            false,
+            "Did you mean 'DEV.QUEUE.1'?",
+        ),
+        (
+            format!("echo a | MQSERVER=DEV.APP.SVRCONN/TCP/{unused},{mq} gw amqsput ORDERS%DEV1 GATE1"),
+            true,
+            "put 1",
+        ),
+    ] {
+        expect(&service, &line, succeeds, part);
+    }
+    service.wait_until_handed_over();
+    expect(&service, "sim pull --device DEV1 --wait 0", true, r#""payload":"a""#);
+    assert_eq!(shell(&service, "sim pull --device DEV2 --wait 0"), (true, String::new()));
+}
