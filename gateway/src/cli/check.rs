@@ -60,7 +60,7 @@ pub(super) fn run(args: &CheckArgs, registry: &Registry) -> anyhow::Result<()> {
             writeln!(out, "note: {note}")?;
         }
         for read in &findings.read {
-            writeln!(out, "{read}")?;
+            writeln!(out, "{}", user_input::escape(read))?;
         }
     }
     if findings.problems.is_empty() { Ok(()) } else { Err(Said.into()) }

@@ -104,7 +104,7 @@ fn policy(devices: &Devices) -> anyhow::Result<Policy> {
 }
 
 fn enrolment_key(file: &Path) -> anyhow::Result<TokenDigest> {
-    token_digest(std::fs::read_to_string(file)?.trim())
+    token_digest(user_input::read(file, user_input::Kind::SECRET)?.trim())
 }
 
 /// The default limit for all devices together: half of the file system.

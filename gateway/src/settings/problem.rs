@@ -37,7 +37,7 @@ impl Problem {
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(Location { file, line, column }) = &self.place {
-            write!(f, "{}:{line}:{column}: ", file.display())?;
+            write!(f, "{}:{line}:{column}: ", user_input::escape(&file.to_string_lossy()))?;
         }
         f.write_str(&user_input::escape_lines(&self.message[..self.message.floor_char_boundary(2_000)]))
     }

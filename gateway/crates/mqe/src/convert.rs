@@ -76,8 +76,9 @@ impl DeviceMessage {
                 let found = properties_of(Described { format, encoding: *encoding, ccsid: *ccsid }, bytes);
                 properties.iter().all(|(name, value)| found.get(name) == Some(value))
             }
-            None => properties.iter().all(|(name, _)| {
-                check_property_name(name).is_ok() && names.insert(name.strip_prefix("usr.").unwrap_or(name))
+            None => properties.into_iter().map(|(name, _)| in_mq(name)).all(|name| {
+                check_property_name(&name).is_ok()
+                    && names.insert(name.strip_prefix("usr.").unwrap_or(&name).to_owned())
             }),
         };
         if fits { Ok(()) } else { Err(Reason::PROPERTY_NAME_ERROR) }
@@ -94,6 +95,7 @@ impl DeviceMessage {
         }
         let mut properties = Properties::default();
         for (name, value) in flattened(&self.properties) {
+            let name = in_mq(name);
             // Only a dead letter or report of a message between devices gets here with such a name.
             if check_property_name(&name).is_ok() && properties.get(&name).is_none() {
                 let _ = properties.set(&name, value);
@@ -148,6 +150,15 @@ fn flattened(fields: &Fields) -> Vec<(String, PropertyValue)> {
     let mut all = Vec::new();
     fields.iter().for_each(|(name, value)| add(name.to_owned(), value, &mut all));
     all
+}
+
+/// Folders that start with `mq` are the queue manager's, so a name such as `mqtt.topic` goes into `usr`.
+fn in_mq(name: String) -> String {
+    if name.get(..2).is_some_and(|start| start.eq_ignore_ascii_case("mq")) {
+        format!("usr.{name}")
+    } else {
+        name
+    }
 }
 
 /// Returns a valid property name that resembles `name`.
@@ -234,6 +245,7 @@ mod tests {
             message(Mqmd { format: FormatName::STRING, ..Mqmd::default() }, Bytes::from_static(b"data"));
         device.properties.set("colour", Value::Unicode("green".to_owned())).unwrap();
         device.properties.set("count", Value::Int(7)).unwrap();
+        device.properties.set("mqtt.qos", Value::Int(1)).unwrap();
         let mut nested = Fields::new();
         nested.set("sizes", Value::Array(vec![Value::Int(1), Value::Int(2)])).unwrap();
         device.properties.set("nested", Value::Fields(nested)).unwrap();
@@ -242,7 +254,8 @@ mod tests {
         assert_eq!(md.format, FormatName::RF_HEADER_2);
         let found = properties_of(Described::by(&md), &body);
         assert_eq!(found.get("colour"), Some(&PropertyValue::String("green".to_owned())));
-        assert_eq!((found.get("count"), found.len()), (Some(&PropertyValue::Int32(7)), 4));
+        assert_eq!((found.get("count"), found.len()), (Some(&PropertyValue::Int32(7)), 5));
+        assert_eq!(found.get("mqtt.qos"), Some(&PropertyValue::Int32(1)));
         assert_eq!(found.get("nested.sizes_1"), Some(&PropertyValue::Int32(2)));
         assert!(body.ends_with(b"data"));
 

@@ -129,6 +129,11 @@ const fn added(kinds: Kinds, (word, attribute): Added, selector: i32, values: Va
     Row { word, ..set(kinds, attribute, selector, values, Initial::Supplied).never() }
 }
 
+/// The size of a queue file or of a part of the log. Monitors ask for them, and there are no such files here.
+const fn file_size(kinds: Kinds, added: Added, selector: i32) -> Row {
+    Row { word: added.0, ..shown(kinds, added.1, selector, int(0, i32::MAX)) }
+}
+
 impl Row {
     const fn if_allowed(mut self) -> Self {
         self.effect = Effect::IfAllowed;

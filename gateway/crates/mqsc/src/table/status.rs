@@ -5,9 +5,9 @@ use Attribute::*;
 use ValueType::{Choice, List, Name};
 
 use super::choices::{NO_YES, QMGR_LEVEL};
-use super::{Attribute, Row, UNNUMBERED, ValueType, int, shown, text};
+use super::{Attribute, Row, UNNUMBERED, ValueType, file_size, int, shown, text};
 use crate::kind::{Kinds, ObjectKind as O};
-use crate::words::Keyword as K;
+use crate::words::{ARCHSZ, CURFSIZE, CURMAXFS, Keyword as K, MEDIASZ, RECSZ, REUSESZ};
 
 const MAX: i32 = i32::MAX;
 
@@ -37,6 +37,8 @@ const Q: Kinds = Kinds::of(&[O::QueueStatus]);
 
 pub(super) static QUEUE: &[Row] = &[
     shown(Q, CURDEPTH, 3, int(0, MAX)),
+    file_size(Q, CURFSIZE, 1437),
+    file_size(Q, CURMAXFS, 1438),
     shown(Q, IPPROCS, 17, int(0, MAX)),
     shown(Q, LGETDATE, 3130, DATE),
     shown(Q, LGETTIME, 3131, TIME),
@@ -237,6 +239,7 @@ pub(super) static SERVICE: &[Row] = &[
 const M: Kinds = Kinds::of(&[O::QueueManagerStatus]);
 
 pub(super) static QUEUE_MANAGER: &[Row] = &[
+    file_size(M, ARCHSZ, 1416),
     shown(M, CHINIT, 1232, RUN_STATE),
     shown(M, CMDSERV, 1233, RUN_STATE),
     shown(M, CONNS, 1230, int(0, MAX)),
@@ -247,8 +250,11 @@ pub(super) static QUEUE_MANAGER: &[Row] = &[
     shown(M, INSTPATH, 2117, text(256)),
     shown(M, LOGPATH, 3074, text(256)),
     shown(M, MEDIALOG, 3073, text(32)),
+    file_size(M, MEDIASZ, 1417),
     shown(M, PERMSTBY, 1325, NO_YES),
     shown(M, RECLOG, 3072, text(32)),
+    file_size(M, RECSZ, 1418),
+    file_size(M, REUSESZ, 1419),
     shown(M, STANDBY, UNNUMBERED, Choice(&[(K::NOPERMIT, 0), (K::PERMIT, 1)])),
     shown(M, STARTDA, 3175, DATE),
     shown(M, STARTTI, 3176, TIME),

@@ -22,6 +22,12 @@ const OPEN_OPTIONS: &[(OpenOptions, &str)] = &[
     (OpenOptions::FAIL_IF_QUIESCING, "MQOO_FAIL_IF_QUIESCING"),
 ];
 
+/// Whether the attribute is the size of a queue file or of log extents, none of which exist here.
+fn is_file_size(kind: ObjectKind, attribute: Attribute) -> bool {
+    let word = mqsc::row(kind, attribute).map(mqsc::Row::word);
+    matches!(word, Some("CURFSIZE" | "CURMAXFS" | "ARCHSZ" | "MEDIASZ" | "RECSZ" | "REUSESZ"))
+}
+
 impl QueueManager {
     /// The statuses that are asked for; those of queues go in steps (`display`).
     pub(crate) fn display_status(&self, now: Now, display: &Display) -> Vec<DisplayedObject> {
@@ -85,6 +91,7 @@ impl QueueManager {
             Attribute::OPPROCS => count(local.open_output.into()),
             Attribute::UNCOM => yes_no(local.uncommitted() > 0),
             Attribute::MONQ => Value::Keyword(self.monitoring(object)),
+            _ if is_file_size(ObjectKind::QueueStatus, attribute) => Value::Int(0),
             _ if !is_monitored => blank(),
             Attribute::LPUTDATE => date(figures.last_put_ms),
             Attribute::LPUTTIME => time(figures.last_put_ms),
@@ -171,6 +178,7 @@ impl QueueManager {
             Attribute::CMDSERV if self.serves_commands => Value::Keyword(Keyword::RUNNING),
             Attribute::CHINIT | Attribute::CMDSERV => Value::Keyword(Keyword::STOPPED),
             Attribute::STANDBY => Value::Keyword(Keyword::NOPERMIT),
+            _ if is_file_size(ObjectKind::QueueManagerStatus, attribute) => Value::Int(0),
             Attribute::PERMSTBY => yes_no(false),
             Attribute::STARTDA => date(Some(self.started_ms)),
             Attribute::STARTTI => time(Some(self.started_ms)),
