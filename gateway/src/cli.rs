@@ -253,7 +253,7 @@ fn report(error: &anyhow::Error) -> ExitCode {
         }
     } else if let Some(errors) = error.downcast_ref::<Capped>() {
         let context = error.chain().take_while(|cause| !cause.is::<Capped>()).map(ToString::to_string);
-        for line in errors.lines().chain(context) {
+        for line in context.chain(errors.lines()) {
             telemetry::print_error(format_args!("{PROGRAM}: {line}"));
         }
     } else if error.downcast_ref::<Said>().is_none() {

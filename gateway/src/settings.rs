@@ -59,6 +59,9 @@ pub const DEFAULT_FILE: &str = "mqe-gateway.toml";
 /// The annotated configuration template, with every key, its default and a description.
 pub const ANNOTATED: &str = include_str!("../mqe-gateway.toml");
 
+/// The size up to which parsing continues after a syntax error.
+const RECOVERED_BYTES_MAX: usize = 512 << 10;
+
 /// The complete configuration.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Config {
@@ -157,6 +160,18 @@ impl Config {
     /// defaults.
     pub fn parse(file: &Path, text: &str) -> (Self, Vec<Problem>) {
         let mut source = Source::new(file, text);
+        // Collecting every syntax error of a large file takes a hundred times its size.
+        if text.len() > RECOVERED_BYTES_MAX
+            && let Err(error) = DeTable::parse(text)
+        {
+            source.syntax_error(error.span().unwrap_or_default(), error.message());
+            let mut problems = source.finish();
+            problems.push(Problem::of_values(format!(
+                "{}: only the first error of so large a file is shown",
+                file.display()
+            )));
+            return (Self::default(), problems);
+        }
         let (table, errors) = DeTable::parse_recoverable(text);
         for error in errors {
             source.syntax_error(error.span().unwrap_or_default(), error.message());

@@ -43,6 +43,13 @@ pub(super) fn password_or_first_line(user: &str, file: Option<&Path>) -> anyhow:
 }
 
 fn checked(user: &str, password: String) -> anyhow::Result<Password> {
+    if password.ends_with(char::is_whitespace) {
+        // `echo secret > file` adds one in cmd.exe.
+        eprintln!(
+            "{}: warning: the password of {user} ends with a blank, which counts as part of it",
+            super::PROGRAM
+        );
+    }
     anyhow::ensure!(!password.is_empty(), "the password of {user} is empty");
     anyhow::ensure!(password.len() <= LENGTH_MAX, "a password has at most {LENGTH_MAX} bytes");
     Ok(Password::new(password))

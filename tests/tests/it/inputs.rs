@@ -3,8 +3,11 @@
 use std::fs::{self, File};
 use std::process::Command;
 
-use integration_tests::service::Service;
+use integration_tests::service::{STOP, Service};
 use integration_tests::tls::Pki;
+use mq_wire::{QMgrName, Reason};
+use mqe::frame::PutOutcome;
+use mqe_device::{Device, DeviceOptions, NewPut, text_message};
 
 use crate::{DEVICE_SIM, GATEWAY, tool, user};
 
@@ -58,18 +61,13 @@ fn readers() -> (Service, Vec<Reader>) {
         ("source", source),
         ("peer", "[[peer]]\nname = 'GATE2'\naddress = '127.0.0.1:1'\nsecret_file".to_owned()),
         ("enrolment", "[devices]\nenrolment_key_file".to_owned()),
-        ("cert", format!("[tls]\nkey_file = {key:?}\ncert_file")),
-        ("key", format!("[tls]\ncert_file = {server:?}\nkey_file")),
+        ("cert", "[tls]\nkey_file = 'server.key'\ncert_file".to_owned()),
+        ("key", "[tls]\ncert_file = 'server.pem'\nkey_file".to_owned()),
     ] {
         fs::write(folder.join(format!("{name}.toml")), format!("{text} = 'f'\n")).unwrap();
     }
     fs::copy(&server, folder.join("server.pem")).unwrap();
     fs::copy(&key, folder.join("server.key")).unwrap();
-    for name in ["cert", "key"] {
-        let file = folder.join(format!("{name}.toml"));
-        let text = fs::read_to_string(&file).unwrap();
-        fs::write(file, text.replace(pki.folder().to_str().unwrap(), ".")).unwrap();
-    }
     fs::create_dir(folder.join("other")).unwrap();
     fs::copy(service.data().join("endpoints.json"), folder.join("other/endpoints.json")).unwrap();
     let text = |path| fs::read_to_string(path).unwrap();
@@ -239,4 +237,24 @@ fn near_misses_are_understood_or_the_spelling_is_given() {
     service.wait_until_handed_over();
     expect(&service, "sim pull --device DEV1 --wait 0", true, r#""payload":"a""#);
     assert_eq!(shell(&service, "sim pull --device DEV2 --wait 0"), (true, String::new()));
+}
+
+#[test]
+fn a_property_that_mq_cannot_hold_refuses_the_put() {
+    let service = Service::start(GATEWAY);
+    let outcomes = integration_tests::swarm::runtime().block_on(async {
+        let options = DeviceOptions::new(service.devices().to_string(), "DEV1".parse().unwrap());
+        let mut device = Device::open(options).await.unwrap();
+        for name in ["km/h", "kmh"] {
+            let queue = "DEV.QUEUE.1".parse().unwrap();
+            let mut message = text_message(queue, b"a".to_vec());
+            message.properties.set(name, mqe::fields::Value::Int(9)).unwrap();
+            device.put(NewPut { queue, queue_manager: QMgrName::BLANK, message }).await.unwrap();
+        }
+        device.flush(STOP).await.unwrap().outcomes
+    });
+    let outcomes: Vec<_> = outcomes.into_iter().map(|(_, outcome)| outcome).collect();
+    assert_eq!(outcomes, [PutOutcome::Refused(Reason::PROPERTY_NAME_ERROR), PutOutcome::Taken]);
+    expect(&service, "gw amqsget DEV.QUEUE.1 --wait 0 --json", true, r#""properties":{"kmh":9}"#);
+    expect(&service, "gw devices show dev1", false, "did you mean DEV1?");
 }

@@ -184,7 +184,7 @@ fn show(family: &Family, listed: &Parameter) -> Result<Show, Wrong> {
         }
         let Some(row) = family.kinds.iter().find_map(|kind| row_by_selector(kind, *id)) else {
             // Monitors list all that MQ has, and take what comes.
-            if (1_001..=2_000).contains(id) || ParameterId(*id).name().is_some() {
+            if (1_001..=1_500).contains(id) || ParameterId(*id).name().is_some() {
                 continue;
             }
             let about = Some((ParameterId::IACF_SELECTOR, *id));
