@@ -139,10 +139,10 @@ fn flattened(fields: &Fields) -> Vec<(String, PropertyValue)> {
         match (property_of(value), value) {
             (Some(property), _) => all.push((name, property)),
             (None, Value::Array(values)) => {
-                (0..).zip(values).for_each(|(at, value)| add(format!("{name}_{at}"), value, all))
+                (0..).zip(values).for_each(|(at, value)| add(format!("{name}_{at}"), value, all));
             }
             (None, Value::Fields(inner)) => {
-                inner.iter().for_each(|(part, value)| add(format!("{name}.{part}"), value, all))
+                inner.iter().for_each(|(part, value)| add(format!("{name}.{part}"), value, all));
             }
             (None, _) => {}
         }

@@ -1,7 +1,7 @@
 //! What could have stood where an unknown word stands.
 
 use crate::kind::Kinds;
-use crate::table::rows;
+use crate::table::{Row, rows};
 use crate::verb::Verb;
 
 /// The word that was probably meant, or else all of them.
@@ -39,7 +39,7 @@ pub(crate) fn parameters(verb: Verb, noun: &str, kinds: Kinds) -> Vec<&'static s
         _ => &[],
     };
     let attributes = kinds.iter().flat_map(rows).filter(|row| row.allows(verb));
-    let mut words: Vec<_> = attributes.map(|row| row.word()).chain(options.iter().copied()).collect();
+    let mut words: Vec<_> = attributes.map(Row::word).chain(options.iter().copied()).collect();
     words.sort_unstable();
     words.dedup();
     words

@@ -163,7 +163,7 @@ fn address(text: &str) -> Option<Flaw> {
     AddressPattern::read(text).err()?;
     let is_host_name = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_*".contains(&byte))
         && text.bytes().any(|byte| byte.is_ascii_alphabetic())
-        && !text.split('.').next().is_some_and(|part| part.parse::<u8>().is_ok());
+        && text.split('.').next().is_none_or(|part| part.parse::<u8>().is_err());
     quotes(text).or(Some(match is_host_name {
         true => ("host names are not resolved; give an address such as 192.0.2.1 or 192.0.2.*", false),
         false => ("it is not an address such as 192.0.2.1, 192.0.2.10-20, 192.0.2.* or 2001:db8:*", true),

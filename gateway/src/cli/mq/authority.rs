@@ -274,7 +274,7 @@ impl Record {
     pub(super) fn all_in(definitions: &str) -> Vec<Self> {
         let record = |located: mqsc::Located| {
             let command = located.command.inspect_err(|errors| {
-                errors.iter().for_each(|error| eprintln!("left out: {}", error.mistake))
+                errors.iter().for_each(|error| eprintln!("left out: {}", error.mistake));
             });
             let Command::SetAuthority(set) = command.ok()? else { return None };
             let entity_type = if set.attributes.contains(Attribute::GROUP) {

@@ -183,7 +183,7 @@ impl Found {
                 What::Default => line += " DEFAULT(no)",
                 What::Standby => line += " STANDBY(Not permitted)",
                 What::Installation => {
-                    line += concat!(" INSTNAME(mqe-gateway) INSTVER(", env!("CARGO_PKG_VERSION"), ")")
+                    line += concat!(" INSTNAME(mqe-gateway) INSTVER(", env!("CARGO_PKG_VERSION"), ")");
                 }
                 What::Status | What::All => {}
             }
