@@ -28,9 +28,9 @@ pub use crate::report::Problem;
 pub(crate) use api::{Api, Call, Nothing};
 pub use endpoints::{ENDPOINTS_FILE, Endpoints, Stage, read_endpoints, write_endpoints};
 pub(crate) use operators::{Operators, Role};
-pub(crate) use routes::audited;
 #[cfg(test)]
 pub(crate) use routes::openapi;
+pub(crate) use routes::{OfDevice, audited};
 pub(crate) use serve::{Access, serve_monitoring, serve_with};
 pub use serve::{AdminBounds, serve, serve_bounded};
 pub use token::{TOKEN_FILE, ensure_token, read_token};

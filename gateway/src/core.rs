@@ -31,8 +31,9 @@ mod wiring;
 pub(crate) use application::Application;
 pub(crate) use channels::{ChannelCommand, NextMessages, ToChannels};
 pub(crate) use command::{
-    BatchLimits, ChannelTerms, Command, DeadLetter, Delivery, DevicePut, DevicePutBody, HandOver, HandedOver,
-    LockedBody, MqReply, MqscResult, Refused, RefusedBy, TakenKey, ToDevice, ToMq,
+    BatchLimits, ChannelTerms, Command, DeadLetter, Delivery, DeviceLogin, DevicePut, DevicePutBody,
+    HandOver, HandedOver, LockedBody, MqReply, MqscResult, PutTerms, Refused, RefusedBy, TakenKey, ToDevice,
+    ToMq,
 };
 pub(crate) use command_server::{Exchange, Shown};
 pub(crate) use delivery::dead_letter::{dead_letter, split};
@@ -42,8 +43,9 @@ pub(crate) use delivery::owed::EXPIRED;
 pub(crate) use delivery::redrive::redrive_queue;
 pub(crate) use delivery::remote::{RemoteBatch, RemoteState};
 pub(crate) use delivery::tokens::reply_token;
+pub(crate) use devices::hosted::HostedCommand;
 pub(crate) use devices::moving::PeerCommand;
-pub(crate) use devices::rights::{At, DeviceRights};
+pub(crate) use devices::rights::{DeviceRights, TopicRules};
 pub(crate) use handle::{ConnectionCount, CoreHandle, Farewell};
 pub(crate) use jms::JmsCommand;
 pub(crate) use lanes::{Lane, Stopped};

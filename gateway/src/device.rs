@@ -1,10 +1,14 @@
-//! The device listener. Each connection has a task that moves bytes between the socket and the protocol state
-//! machine, sends requests to the core and runs puts through the exits.
+//! The device listeners: the native protocol (`connection`), MQTT and HTTP. Each connection has a task that moves bytes
+//! between its socket and its protocol. `attachment` and `puts` are what they share on the way to the core.
 
+mod attachment;
 mod bucket;
 mod connection;
+mod http;
 mod lobby;
+mod metadata;
 mod mover;
+mod mqtt;
 mod peer_link;
 mod policy;
 mod puts;
@@ -12,37 +16,104 @@ mod secure;
 mod traffic;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use mqe::area::{Area, AreaSettings, FleetRules, RecoverError};
 use mqe::frame::{FRAME_BYTES_MAX, Limits};
 use mqe::{Now, StoreIdentity};
+use mqe_exits::Chain;
 use store::{Batch, Recovered};
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
+use tokio_util::sync::CancellationToken;
 
-pub(crate) use connection::DeviceServer;
 pub(crate) use peer_link::peers;
 pub(crate) use policy::{fleet_rules, token_digest};
+pub(crate) use puts::Names;
 pub(crate) use traffic::Traffic;
 
 use crate::clock::Moment;
-use crate::core::Identity;
-use crate::net;
-use crate::settings::Config;
+use crate::core::{Bodies, ConnectionCount, CoreHandle, Identity};
+use crate::net::{self, Accepted, Certificates, Listener};
+use crate::settings::{CertificateName, Config};
 use crate::supervisor::Supervisor;
+use peer_link::Peer;
 
-/// Serves devices on the listener, and moves them to other gateways.
-pub(crate) fn start(server: &Arc<DeviceServer>, listener: net::Listener, tasks: &Supervisor) {
+/// What the connections of the device listeners share.
+#[derive(Debug)]
+pub(crate) struct DeviceServer {
+    /// The way into the core.
+    pub(crate) core: CoreHandle,
+    /// What the machines are told.
+    pub(crate) limits: Limits,
+    /// What the connections share out.
+    pub(crate) traffic: Traffic,
+    /// The gateways that may call here too.
+    pub(crate) peers: Vec<Peer>,
+    pub(crate) certificates: Arc<Certificates>,
+    /// Where a device's name is in its certificate.
+    pub(crate) certificate_name: CertificateName,
+    /// Until when HELLO must have come.
+    pub(crate) handshake_timeout: Duration,
+    /// Reads bodies.
+    pub(crate) bodies: Bodies,
+    /// The exits, for puts.
+    pub(crate) chain: Arc<Chain>,
+    pub(crate) names: Names,
+    /// An MQTT client that acknowledges nothing for this long is cut.
+    pub(crate) ack_timeout: Duration,
+    /// The web pages that may use the HTTP listener.
+    pub(crate) origins: Vec<String>,
+    /// Says that a will may be due.
+    pub(crate) wills: Notify,
+    /// Tells devices that the gateway stops.
+    pub(crate) quiesce: CancellationToken,
+    /// Ends all connections.
+    pub(crate) stop: CancellationToken,
+    /// For the counts in status.
+    pub(crate) count: Arc<ConnectionCount>,
+    /// A device that takes nothing for this long is cut.
+    pub(crate) write_stall: Duration,
+}
+
+/// Serves devices on the listeners, and moves them to other gateways.
+pub(crate) fn start(
+    server: &Arc<DeviceServer>,
+    native: Listener,
+    (mqtt, http): (Option<Listener>, Option<Listener>),
+    tasks: &Supervisor,
+) -> std::io::Result<()> {
     for peer in &server.peers {
         tasks.spawn(format!("link to peer {}", peer.name), mover::run(Arc::clone(server), peer.clone()));
     }
-    // Devices count from their HELLO on, not from here.
+    listen("device listener", native, server, tasks, connection::serve);
+    if mqtt.is_some() || http.is_some() {
+        tasks.spawn("sender of wills", mqtt::put_wills(Arc::clone(server)));
+    }
+    if let Some(listener) = mqtt {
+        tracing::info!(address = %listener.local_addr()?, "serving MQTT devices");
+        listen("MQTT listener", listener, server, tasks, mqtt::serve);
+    }
+    if let Some(listener) = http {
+        tracing::info!(address = %listener.local_addr()?, "serving HTTP devices and MQTT over WebSocket");
+        let router = http::router(Arc::clone(server), tasks.tracker.clone());
+        let serve = move |server, accepted| http::serve(server, router.clone(), accepted);
+        listen("HTTP listener", listener, server, tasks, serve);
+    }
+    Ok(())
+}
+
+fn listen<F: Future<Output = ()> + Send + 'static>(
+    name: &str,
+    listener: Listener,
+    server: &Arc<DeviceServer>,
+    tasks: &Supervisor,
+    serve: impl Fn(Arc<DeviceServer>, Accepted) -> F + Send + 'static,
+) {
+    // Devices count from their login on, not from here.
     let sockets = Arc::new(Semaphore::new(Semaphore::MAX_PERMITS));
     let (server, stop) = (Arc::clone(server), server.quiesce.clone());
-    let serve = move |accepted| connection::serve(Arc::clone(&server), accepted);
-    tasks.spawn(
-        "device listener",
-        net::accept((listener, net::Use::Device), sockets, tasks.tracker.clone(), stop, serve),
-    );
+    let serve = move |accepted| serve(Arc::clone(&server), accepted);
+    tasks.spawn(name, net::accept((listener, net::Use::Device), sockets, tasks.tracker.clone(), stop, serve));
 }
 
 /// The area as the configuration wants it, with what was recovered.

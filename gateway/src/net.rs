@@ -1,6 +1,7 @@
 //! Listeners, the accept loop and bounded socket I/O. The protocol state machines interpret the bytes.
 
 mod descriptors;
+mod pipe_io;
 mod tls;
 
 use std::io;
@@ -22,6 +23,7 @@ use tokio_util::task::TaskTracker;
 
 use descriptors::Slot;
 pub(crate) use descriptors::{DESCRIPTORS, Use};
+pub(crate) use pipe_io::Allowance;
 pub(crate) use tls::{Certificates, handshake_counts};
 
 use crate::clock;

@@ -20,7 +20,7 @@ pub use operation::{
     SourceAct, TriggerConditionReport, TriggerPastReport, TriggerReport,
 };
 pub use problem::Problem;
-pub use registry::{ClassReport, DeviceToken, Intake, RemoveMode};
+pub use registry::{ClassReport, DeviceIdentity, DeviceToken, Intake, RemoveMode};
 pub(crate) use store::RECORD_KINDS;
 pub use store::{BackupReport, BackupRequest, HistogramReport, SegmentReport, StoreReport};
 pub use watch::{

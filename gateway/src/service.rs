@@ -296,6 +296,7 @@ pub(crate) struct Service {
     last: CancellationToken,
     tasks: Supervisor,
     names: (String, String),
+    optional_listeners: String,
 }
 
 impl Service {
@@ -354,12 +355,12 @@ impl Service {
             certificates: Arc::clone(&certificates),
             certificate_name: config.devices.certificate_name,
             handshake_timeout: handshake,
-            separator: config.gateway.separator.char(),
-            jms_safe: config.gateway.jms_safe_reply_to,
+            ack_timeout: Duration::from_secs(config.mqtt.ack_seconds_max.into()),
+            origins: config.http.origins.clone(),
+            wills: Notify::new(),
+            names: device::Names::of(config),
             bodies: bodies.clone(),
             chain: Arc::clone(&chain),
-            gateway: config.gateway.name,
-            q_mgr: config.queue_manager.name,
             quiesce: intake.clone(),
             stop: connections.clone(),
             count: Arc::new(ConnectionCount::default()),
@@ -400,6 +401,7 @@ impl Service {
             core,
             mq,
             devices,
+            optional_listeners: sockets.optional_addresses()?,
             sockets: Some(sockets),
             backend,
             source_tasks,
@@ -452,7 +454,7 @@ impl Service {
         let accept =
             net::accept((sockets.mq, net::Use::Mq), connections, self.tasks.tracker.clone(), stop, serve);
         self.tasks.spawn("MQ listener", accept);
-        device::start(&self.devices, sockets.devices, &self.tasks);
+        device::start(&self.devices, sockets.devices, (sockets.mqtt, sockets.http), &self.tasks)?;
         sockets.admin.map_or(Ok(()), |listener| self.start_admin(config, listener, token))
     }
 
@@ -508,7 +510,8 @@ impl Service {
         let (queue_manager, gateway) = &self.names;
         tracing::info!(queue_manager, gateway, mq, devices, admin, "ready");
         let line = format!(
-            "ready queue-manager={queue_manager} gateway={gateway} mq={mq} devices={devices} admin={admin} data={}\n",
+            "ready queue-manager={queue_manager} gateway={gateway} mq={mq} devices={devices} admin={admin}{} data={}\n",
+            self.optional_listeners,
             directory.display()
         );
         // Standard output may be closed, full or not being read, and the service must run regardless.

@@ -9,6 +9,7 @@ mod class;
 mod nearest;
 mod peer;
 mod problem;
+mod protocols;
 mod secret_file;
 mod section;
 mod sections;
@@ -39,6 +40,8 @@ pub use class::{Destinations, DeviceClass};
 pub use nearest::{nearest, suggestion};
 pub use peer::PeerSection;
 pub use problem::{Location, Problem, Problems, Source};
+pub(crate) use protocols::is_topic_filter;
+pub use protocols::{Http, Mqtt, QueueAddress, Route};
 pub use section::Section;
 pub use sections::{Devices, GatewaySection, Limits, Log, Park, QueueManager};
 pub use setting::Setting;
@@ -47,7 +50,7 @@ pub use store::StoreSection;
 pub use tls::Tls;
 pub use values::{
     Address, Addresses, ByteOrder, CertificateName, DeliveryOrder, DevicePattern, LogFormat, LogLevel,
-    MessageContext, Onboarding, PutsWhenStopped, QueuePattern, Segments, Separator, WhenFull,
+    MessageContext, Onboarding, PutsWhenStopped, QueuePattern, Segments, Separator, TopicStyle, WhenFull,
 };
 
 pub(crate) use secret_file::SecretFile;
@@ -77,6 +80,10 @@ pub struct Config {
     pub park: Park,
     /// `[devices]`
     pub devices: Devices,
+    /// `[mqtt]`
+    pub mqtt: Mqtt,
+    /// `[http]`
+    pub http: Http,
     /// `[[class]]`, in matching order.
     pub classes: Vec<DeviceClass>,
     /// `[[peer]]`
@@ -105,6 +112,8 @@ impl Default for Config {
             exits: vec![default_exit()],
             park: Park::default(),
             devices: Devices::default(),
+            mqtt: Mqtt::default(),
+            http: Http::default(),
             classes: Vec::new(),
             peers: Vec::new(),
             tls: Tls::default(),
@@ -132,6 +141,10 @@ pub struct Overrides {
     pub listen_mq: Option<SocketAddr>,
     /// Listen address for devices.
     pub listen_devices: Option<SocketAddr>,
+    /// Listen address for MQTT devices.
+    pub listen_mqtt: Option<SocketAddr>,
+    /// Listen address for HTTP devices and WebSocket.
+    pub listen_http: Option<SocketAddr>,
     /// Listen address for the admin API.
     pub listen_admin: Option<SocketAddr>,
     /// The log format.
@@ -226,10 +239,9 @@ impl Config {
 
     /// Returns the effective onboarding mode, which is never [`Onboarding::Auto`].
     pub fn onboarding(&self) -> Onboarding {
+        let is_local = self.device_listeners().all(|(_, address, _)| address.ip().is_loopback());
         match self.devices.onboarding {
-            Onboarding::Auto if self.devices.listen.ip().is_loopback() && self.queue_manager.dev_objects => {
-                Onboarding::Pattern
-            }
+            Onboarding::Auto if is_local && self.queue_manager.dev_objects => Onboarding::Pattern,
             Onboarding::Auto => Onboarding::Registered,
             chosen => chosen,
         }
@@ -240,19 +252,17 @@ impl Config {
     pub fn exposed(&self) -> Vec<(&'static str, SocketAddr)> {
         let reachable = self.listeners().into_iter().filter(|(_, address)| !address.ip().is_loopback());
         let is_secured = |section| match section {
-            Devices::NAME => self.requires_tokens() || self.devices.require_certificate,
+            _ if Self::is_for_devices(section) => self.requires_tokens() || self.devices.require_certificate,
             Admin::NAME => self.admin.tls,
             _ => false,
         };
         reachable.filter(|(section, _)| !is_secured(*section)).collect()
     }
 
-    fn listeners(&self) -> [(&'static str, SocketAddr); 3] {
-        [
-            (QueueManager::NAME, self.queue_manager.listen),
-            (Devices::NAME, self.devices.listen),
-            (Admin::NAME, self.admin.listen),
-        ]
+    fn listeners(&self) -> Vec<(&'static str, SocketAddr)> {
+        let devices = self.device_listeners().map(|(section, address, _)| (section, address));
+        let mq = std::iter::once((QueueManager::NAME, self.queue_manager.listen));
+        mq.chain(devices).chain([(Admin::NAME, self.admin.listen)]).collect()
     }
 
     fn read(file: &Path) -> (Self, Vec<Problem>) {
@@ -312,6 +322,8 @@ impl Config {
             GatewaySection::NAME => self.gateway = read_section(table, source),
             Park::NAME => self.park = read_section(table, source),
             Devices::NAME => self.devices = read_section(table, source),
+            Mqtt::NAME => self.mqtt = read_section(table, source),
+            Http::NAME => self.http = read_section(table, source),
             Tls::NAME => self.tls = read_section(table, source),
             StoreSection::NAME => self.store = read_section(table, source),
             Admin::NAME => self.admin = read_section(table, source),
@@ -331,6 +343,8 @@ impl Config {
         self.queue_manager.dev_objects &= !no_dev_objects;
         self.queue_manager.listen = overrides.listen_mq.unwrap_or(self.queue_manager.listen);
         self.devices.listen = overrides.listen_devices.unwrap_or(self.devices.listen);
+        self.mqtt.listen = overrides.listen_mqtt.or(self.mqtt.listen);
+        self.http.listen = overrides.listen_http.or(self.http.listen);
         self.admin.listen = overrides.listen_admin.unwrap_or(self.admin.listen);
         self.log.format = overrides.log_format.unwrap_or(self.log.format);
         self.insecure |= overrides.insecure;
@@ -426,6 +440,8 @@ pub fn sections() -> &'static [(&'static str, &'static [&'static str])] {
         (GatewaySection::NAME, GatewaySection::KEYS),
         (Park::NAME, Park::KEYS),
         (Devices::NAME, Devices::KEYS),
+        (Mqtt::NAME, Mqtt::KEYS),
+        (Http::NAME, Http::KEYS),
         (Tls::NAME, Tls::KEYS),
         (StoreSection::NAME, StoreSection::KEYS),
         (Admin::NAME, Admin::KEYS),

@@ -133,9 +133,9 @@ fn api(more: MoreRoutes) -> Api {
 }
 
 #[derive(Deserialize, JsonSchema)]
-struct OfDevice {
+pub(crate) struct OfDevice {
     /// Device name.
-    device: String,
+    pub(crate) device: String,
 }
 
 #[derive(Deserialize, JsonSchema)]

@@ -11,7 +11,7 @@ use mqe_exits::Registry;
 use super::PROGRAM;
 use super::place::Place;
 use crate::service::{self, Invocation};
-use crate::settings::{Config, Devices, LogFormat, Overrides, QueueManager, Section};
+use crate::settings::{Config, LogFormat, Overrides, QueueManager, Section};
 use crate::{telemetry, users};
 
 /// Threads of the runtime at least: one that is busy must not hold up all connections.
@@ -46,6 +46,12 @@ pub(super) struct Settings {
     /// Listen address for devices [default: 127.0.0.1:7414]
     #[arg(long, value_name = "ADDR")]
     listen_devices: Option<SocketAddr>,
+    /// Listen address for MQTT devices, such as 127.0.0.1:1883 [default: none]
+    #[arg(long, value_name = "ADDR")]
+    listen_mqtt: Option<SocketAddr>,
+    /// Listen address for HTTP devices and MQTT over WebSocket, such as 127.0.0.1:8080 [default: none]
+    #[arg(long, value_name = "ADDR")]
+    listen_http: Option<SocketAddr>,
     /// Listen address for the admin API [default: 127.0.0.1:9414]
     #[arg(long, value_name = "ADDR")]
     listen_admin: Option<SocketAddr>,
@@ -65,6 +71,8 @@ impl Settings {
             no_dev_objects: self.no_dev_objects,
             listen_mq: self.listen_mq,
             listen_devices: self.listen_devices,
+            listen_mqtt: self.listen_mqtt,
+            listen_http: self.listen_http,
             listen_admin: self.listen_admin,
             log_format: self.log_format,
             insecure: self.insecure,
@@ -129,7 +137,9 @@ pub(super) fn exposed_by_insecure(config: &Config) -> Vec<String> {
     let describe = |(section, address)| {
         let risk = match section {
             QueueManager::NAME => "anyone who can reach it can use its channels without a password",
-            Devices::NAME => "anyone who can reach it can act as a device that has no token",
+            _ if Config::is_for_devices(section) => {
+                "anyone who can reach it can act as a device that has no token"
+            }
             _ => "its tokens and responses cross the network in clear text",
         };
         format!("[{section}] listens on non-loopback address {address} because of --insecure: {risk}")
@@ -139,10 +149,8 @@ pub(super) fn exposed_by_insecure(config: &Config) -> Vec<String> {
 
 fn warn_of_exposure(config: &Config) {
     exposed_by_insecure(config).iter().for_each(|warning| tracing::warn!("{warning}"));
-    let (mq, devices) = (&config.queue_manager, &config.devices);
-    for (section, address, tls) in
-        [(QueueManager::NAME, mq.listen, mq.tls), (Devices::NAME, devices.listen, devices.tls)]
-    {
+    let mq = (QueueManager::NAME, config.queue_manager.listen, config.queue_manager.tls);
+    for (section, address, tls) in std::iter::once(mq).chain(config.device_listeners()) {
         if !tls && !address.ip().is_loopback() {
             tracing::warn!(
                 "[{section}] listens on {address} without TLS: credentials and messages cross the network in clear text"
@@ -180,9 +188,14 @@ mod tests {
         for (line, starts) in
             [("", false), ("require_token = true", true), ("enrolment_key_file = 'key'", true)]
         {
-            let (config, _) =
-                Config::parse("f.toml".as_ref(), &format!("[devices]\nlisten = '0.0.0.0:1'\n{line}"));
-            assert_eq!(refuse_exposed(&config).is_ok(), starts, "{line}");
+            for listener in ["listen", "[mqtt]\nlisten", "[http]\nlisten"] {
+                let text = format!("[devices]\n{line}\n{listener} = '0.0.0.0:1'");
+                assert_eq!(
+                    refuse_exposed(&Config::parse("f.toml".as_ref(), &text).0).is_ok(),
+                    starts,
+                    "{text}"
+                );
+            }
         }
     }
 }

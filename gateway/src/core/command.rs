@@ -51,13 +51,10 @@ pub(crate) enum Command {
     /// A device's connection asks to be served; what it is told goes to `out`.
     /// Boxed: a channel keeps room for dozens of its items, also while its connection is idle.
     DeviceOpened { conn: mqe::ConnId, out: mpsc::UnboundedSender<Box<ToDevice>> },
-    /// A HELLO, with what the transport knows of who says it.
-    DeviceHello {
-        conn: mqe::ConnId,
-        request: RequestId,
-        hello: Box<mqe::frame::Hello>,
-        caller: mqe::area::Caller,
-    },
+    /// A login, in any protocol.
+    DeviceHello { conn: mqe::ConnId, login: Box<DeviceLogin> },
+    /// Of an MQTT or HTTP device.
+    Hosted(super::HostedCommand),
     /// A request of a device, all but its puts.
     Device { conn: mqe::ConnId, request: RequestId, frame: Frame },
     /// Puts of a device that arrived: which are new, so that exits look at them, and whose they are.
@@ -226,8 +223,33 @@ pub(crate) enum ToDevice {
     Frame { needs: Option<Position>, request: RequestId, frame: Frame },
     /// A message; envelope and payload are to be read.
     Message { needs: Position, request: RequestId, head: MessageHead, body: BodyRef, bytes: u32 },
+    /// In place of WELCOME: a hosted session is open.
+    Joined { needs: Option<Position>, joined: Box<mqe::area::Joined>, topics: Arc<super::TopicRules> },
     /// The end of the connection.
     Close { why: ErrorCode },
+}
+
+/// A HELLO, with what the transport knows of who says it.
+#[derive(Debug)]
+pub(crate) struct DeviceLogin {
+    pub(crate) request: RequestId,
+    pub(crate) id: mqe::DeviceId,
+    pub(crate) hello: mqe::frame::Hello,
+    pub(crate) caller: mqe::area::Caller,
+    /// The terms of a hosted session.
+    pub(crate) join: Option<Box<mqe::area::Join>>,
+}
+
+/// What MQTT adds to a put.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct PutTerms {
+    /// The QoS 2 packet id that it holds.
+    pub(crate) claim: Option<(u16, mqe::area::Claim)>,
+    /// Correlation data to keep for its reply.
+    pub(crate) correlation: Option<Bytes>,
+    /// For a device that cannot be told of a refusal: the dead letter to write instead. Without the right to the destination
+    /// there is none, and the session ends.
+    pub(crate) letter: Option<Box<DevicePutBody>>,
 }
 
 /// A put of a device that came through the exits.
@@ -238,10 +260,11 @@ pub(crate) struct DevicePut {
     pub(crate) device: DeviceName,
     /// What is put, or why it is refused.
     pub(crate) body: Result<DevicePutBody, Reason>,
+    pub(crate) terms: PutTerms,
 }
 
 /// What a device puts, and where to.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct DevicePutBody {
     pub(crate) queue: QName,
     /// Blank: the embedded queue manager.

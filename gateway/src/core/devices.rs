@@ -1,18 +1,19 @@
 //! Handles device commands: requests for messages, puts to the queue manager or another device, and
 //! rejections.
 
+pub(super) mod hosted;
 pub(super) mod moving;
 pub(super) mod registry;
 pub(super) mod rights;
 
-use mq_wire::{ApplName, ApplType, Chars, MsgId, QMgrName, Reason};
+use mq_wire::{ApplName, ApplType, Chars, MsgId, QMgrName, QName, Reason};
 use mqe::area::{Accepted, PutGone, Undelivered};
 use mqe::frame::{FRAME_BYTES_MAX, Frame, PutOutcome};
 use mqe::{ConnId, DeviceMessage, DeviceName, RequestId, Uid};
 use qmgr::{PutContext, Putter, Rights, UnitPut};
 use store::{BodyRef, Commit, Id, Record, UnitId};
 
-use super::command::{Command, DeadLetter, DevicePut, DevicePutBody, RejectedMessage};
+use super::command::{Command, DeadLetter, DeviceLogin, DevicePut, DevicePutBody, RejectedMessage};
 use super::lanes::Lane;
 use super::turn::{Core, Turn};
 
@@ -22,7 +23,10 @@ impl Core {
         let now = turn.mqe_now();
         let (batch, out) = (&mut turn.batch, &mut turn.area);
         match frame {
-            Frame::Hello(hello) => self.device_hello(conn, request, &hello, Default::default(), turn),
+            Frame::Hello(hello) => {
+                let (id, caller) = (hello.device.into(), Default::default());
+                self.device_hello(conn, DeviceLogin { request, id, hello, caller, join: None }, turn);
+            }
             Frame::Resume { stored, refused } => {
                 self.area.set_time(now);
                 self.area.resume(conn, request, &stored, &refused, batch, out);
@@ -56,32 +60,37 @@ impl Core {
 
     /// Decides a put; false if it found no room and nothing was decided.
     fn device_put(&mut self, conn: ConnId, put: DevicePut, turn: &mut Turn) -> bool {
-        let DevicePut { request, sequence, device, body } = put;
+        let DevicePut { request, sequence, device, body, terms } = put;
         let unit = turn.batch.new_unit();
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
         let mut new_token = None;
         let mut msg_id = body.as_ref().map(|body| body.message.descriptor.msg_id).unwrap_or_default();
-        let written = body.and_then(|body| {
-            if let Some((token, queue)) = body.token
-                && self.tokens.add(token, device, queue, &mut commit)?
-            {
-                new_token = Some(token);
-            }
-            self.device_message(device, body, &mut msg_id, (unit, &mut commit), turn)
+        let mut written = body.and_then(|body| {
+            self.write_put(device, body, (&mut msg_id, &mut new_token), (unit, &mut commit), turn)
         });
+        let (can_refuse, mut lettered) = (terms.letter.is_none(), None);
+        if let (Err(reason), Some(letter)) = (written, terms.letter)
+            && !is_temporary(reason)
+            && reason != Reason::NOT_AUTHORIZED
+        {
+            lettered = Some(reason);
+            written = self.dead_letter_instead(device, *letter, reason, &mut commit, turn).map(|()| None);
+        }
         let entry = match written {
             Ok(entry) => entry,
             Err(reason) => {
                 new_token.iter().for_each(|token| self.tokens.forget(token));
                 self.drop_unit(unit, turn);
-                let (batch, out) = (&mut turn.batch, &mut turn.area);
                 if is_temporary(reason) {
-                    self.area.put_busy(conn, request, sequence, busy_retry_ms(conn), out);
+                    self.area.put_busy(conn, request, sequence, busy_retry_ms(conn), &mut turn.area);
                     return false;
                 }
-                tracing::info!(%device, %sequence, %reason, "device put refused");
-                self.area.note_put(&device, &msg_id, Some(reason));
-                self.area.put_refused(conn, request, sequence, reason, batch, out);
+                self.note_refused_put(device, "a put", &msg_id, reason);
+                self.area.put_refused(conn, request, sequence, reason, &mut turn.batch, &mut turn.area);
+                if !can_refuse {
+                    // The device will repeat this put for ever, and with it any later one that was taken.
+                    self.area.closed(conn);
+                }
                 return true;
             }
         };
@@ -90,7 +99,13 @@ impl Core {
             None => self.area.put_in_unit(conn, sequence, &mut commit),
         };
         if decided.is_ok() {
-            self.area.note_put(&device, &msg_id, None);
+            self.area.remember_put(conn, terms.claim, terms.correlation, &mut commit);
+            match lettered {
+                Some(reason) => {
+                    self.note_refused_put(device, "a put, which is now a dead letter,", &msg_id, reason)
+                }
+                None => self.area.note_put(&device, &msg_id, None),
+            }
         }
         match decided {
             Ok(()) if entry.is_some() => {
@@ -112,6 +127,48 @@ impl Core {
             }
         }
         true
+    }
+
+    /// Writes a put and its reply token in a unit. Sets `new_token` if the token must be forgotten with the unit.
+    fn write_put(
+        &mut self,
+        device: DeviceName,
+        body: DevicePutBody,
+        (msg_id, new_token): (&mut MsgId, &mut Option<QName>),
+        (unit, commit): (UnitId, &mut Commit),
+        turn: &mut Turn,
+    ) -> Result<Option<Id>, Reason> {
+        if let Some((token, queue)) = body.token
+            && self.tokens.add(token, device, queue, commit)?
+        {
+            *new_token = Some(token);
+        }
+        self.device_message(device, body, msg_id, (unit, commit), turn)
+    }
+
+    /// Writes the dead letter for a put that was refused with `reason`.
+    fn dead_letter_instead(
+        &mut self,
+        device: DeviceName,
+        body: DevicePutBody,
+        reason: Reason,
+        commit: &mut Commit,
+        turn: &mut Turn,
+    ) -> Result<(), Reason> {
+        // An administrator may send it on from the dead-letter queue.
+        self.authorise_put(device, &body)?;
+        let DevicePutBody { queue, q_mgr, message, .. } = body;
+        let q_mgr = if q_mgr.is_blank() { self.queue_manager.name() } else { q_mgr };
+        let left = message.to_mq(turn.now.wall_ms).unwrap_or_else(|| message.descriptor.clone());
+        let (md, body) = message.joined(left);
+        self.put_dead_letter(DeadLetter { reason, queue, q_mgr, md, body, file: message.file }, commit, turn)
+    }
+
+    /// Tells the log, `trace` and `devices show`.
+    fn note_refused_put(&mut self, device: DeviceName, what: &'static str, msg_id: &MsgId, reason: Reason) {
+        tracing::info!(%device, %reason, "device put refused");
+        self.area.note_put(&device, msg_id, Some(reason));
+        self.inspector.refusals.note_of(device, what, &reason.to_string());
     }
 
     /// Where a device's message goes: another device of this gateway, or wherever name resolution says. Gives the entry of

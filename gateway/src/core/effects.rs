@@ -138,6 +138,15 @@ impl Core {
 
     pub(super) fn area_effect(&mut self, effect: AreaEffect) {
         match effect {
+            AreaEffect::Frame { conn, needs, frame: Frame::Welcome(_), .. }
+                if let Some(joined) = self.area.take_joined(conn) =>
+            {
+                let topics = self.area.device_of(conn).map(|device| self.topic_rules(&device));
+                // A connection that has lost its session meanwhile is told so next.
+                if let Some(topics) = topics {
+                    self.to_device(conn, ToDevice::Joined { needs, joined: Box::new(joined), topics });
+                }
+            }
             AreaEffect::Frame { conn, needs, request, frame } => {
                 self.to_device(conn, ToDevice::Frame { needs, request, frame });
             }

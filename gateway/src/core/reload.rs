@@ -64,7 +64,7 @@ impl Core {
         }
         let mut done = Vec::new();
         for device in comes {
-            done.extend(self.add_device(*device, turn)?);
+            done.extend(self.add_device(&device.to_string(), turn)?);
         }
         for device in goes {
             done.extend(self.remove_device(

@@ -509,12 +509,8 @@ impl Core {
                 self.devices.insert(conn, out);
             }
             Command::Device { conn, request, frame } => self.device_request(conn, request, frame, turn),
-            Command::DeviceHello { conn, request, hello, caller } => {
-                let before = turn.area.len();
-                self.device_hello(conn, request, &hello, caller, turn);
-                self.inspector.refusals.note_answer(hello.device, conn, &turn.area[before..]);
-                self.welcome_at_once(turn, before);
-            }
+            Command::DeviceHello { conn, login } => self.device_hello(conn, *login, turn),
+            Command::Hosted(command) => self.hosted_command(command, turn),
             Command::DevicePutsArrived { conn, puts, answer } => {
                 let now = turn.mqe_now();
                 let check = |(request, sequence)| {

@@ -94,7 +94,7 @@ async fn carry(
 ) -> anyhow::Result<()> {
     let tls = peer.uses_tls.then(|| server.certificates.outbound()).transpose()?;
     let (mut link, mut pipe) =
-        Link::call(server.gateway, peer, tls.as_ref(), server.handshake_timeout).await?;
+        Link::call(server.names.gateway, peer, tls.as_ref(), server.handshake_timeout).await?;
     let mut used = clock::now().instant;
     // Before the other end takes it for dead.
     while let Ok(woken) = tokio::time::timeout_at((used + PATIENCE / 2).into(), has_work(core, peer)).await {

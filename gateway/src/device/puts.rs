@@ -3,14 +3,16 @@
 use mq_wire::{Chars, Coding, Mqmd, Mqxqh, QMgrName, QName, Reader, Reason};
 use mqe::frame::Put;
 use mqe::{ConnId, DeviceMessage, DeviceName, RequestId, Sequence};
-use mqe_exits::{Chain, Direction, ExitMessage, Origin, Verdict, jms_safe_address};
+use mqe_exits::{Direction, ExitMessage, Origin, Verdict, jms_safe_address};
 
+use super::DeviceServer;
 use crate::clock;
-use crate::core::{Command, CoreHandle, DevicePut, DevicePutBody, Lane, Stopped, reply_token};
+use crate::core::{Command, CoreHandle, DevicePut, DevicePutBody, Lane, PutTerms, Stopped, reply_token};
+use crate::settings::Config;
 
 /// What the exits' way needs to know.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Names {
+pub(crate) struct Names {
     /// The gateway's name: where replies to devices come back.
     pub(super) gateway: QMgrName,
     /// The embedded queue manager.
@@ -21,34 +23,80 @@ pub(super) struct Names {
     pub(super) jms_safe: bool,
 }
 
+impl Names {
+    pub(crate) fn of(config: &Config) -> Self {
+        Self {
+            gateway: config.gateway.name,
+            q_mgr: config.queue_manager.name,
+            separator: config.gateway.separator.char(),
+            jms_safe: config.gateway.jms_safe_reply_to,
+        }
+    }
+}
+
+/// A put on its way to the core.
+#[derive(Debug, Clone)]
+pub(super) struct Submission {
+    pub(super) request: RequestId,
+    pub(super) put: Put,
+    pub(super) terms: PutTerms,
+    /// Whether the device can be told of a refusal. If not, see [`PutTerms::letter`].
+    pub(super) can_refuse: bool,
+}
+
+impl Submission {
+    pub(super) fn native(request: RequestId, put: Put) -> Self {
+        Self { request, put, terms: PutTerms::default(), can_refuse: true }
+    }
+}
+
 /// Takes puts to the core: which are new, the exits for those, and then the puts themselves, in order.
 pub(super) async fn deliver(
     core: &CoreHandle,
     conn: ConnId,
-    chain: &Chain,
-    names: Names,
-    puts: Vec<(RequestId, Put)>,
+    server: &DeviceServer,
+    puts: Vec<Submission>,
 ) -> Result<(), Stopped> {
-    let arrived = puts.iter().map(|(request, put)| (*request, put.sequence)).collect();
+    let arrived = puts.iter().map(|Submission { request, put, .. }| (*request, put.sequence)).collect();
     let new =
         core.ask(Lane::Intake, |answer| Command::DevicePutsArrived { conn, puts: arrived, answer }).await?;
-    let mut waiting: Vec<Waiting> = Vec::new();
-    let mut messages = Vec::new();
-    for ((request, put), device) in puts.into_iter().zip(new) {
-        let Some(device) = device else { continue };
+    let new = puts.into_iter().zip(new).filter_map(|(put, device)| Some((device?, put)));
+    let new: Vec<(DeviceName, Submission)> = new.collect();
+    if new.is_empty() {
+        return Ok(());
+    }
+    let bodies =
+        through_exits(core, server, new.iter().map(|(device, new)| (*device, new.put.clone()))).await;
+    let puts = new.into_iter().zip(bodies).map(|((device, new), body)| {
+        let Submission { request, put, mut terms, can_refuse } = new;
+        let sequence = put.sequence;
+        if !can_refuse {
+            terms.letter = body.clone().or_else(|_| as_sent(&device, put, server.names)).ok().map(Box::new);
+        }
+        DevicePut { request, sequence, device, body, terms }
+    });
+    core.send(Lane::Intake, Command::DevicePuts { conn, puts: puts.collect() }).await
+}
+
+/// Runs puts through the exits, and returns for each what is to be put or why it is refused.
+pub(super) async fn through_exits(
+    core: &CoreHandle,
+    server: &DeviceServer,
+    puts: impl IntoIterator<Item = (DeviceName, Put)>,
+) -> Vec<Result<DevicePutBody, Reason>> {
+    let names = server.names;
+    let (mut waiting, mut messages) = (Vec::new(), Vec::new());
+    for (device, put) in puts {
         let (sequence, unnamed) = (put.sequence, put.queue_manager.is_blank());
         let content = wrap(&device, put, names).map(|(message, token, wrapped)| {
             messages.push(wrapped);
             (message, token)
         });
-        waiting.push(Waiting { request, sequence, device, unnamed, content });
+        waiting.push(Waiting { sequence, device, unnamed, content });
     }
-    if waiting.is_empty() {
-        return Ok(());
-    }
-    let mut verdicts = chain.run(messages).await.into_iter();
-    let mut puts = Vec::with_capacity(waiting.len());
-    for Waiting { request, sequence, device, unnamed, content } in waiting {
+    let mut verdicts = server.chain.run(messages).await.into_iter();
+    let mut bodies = Vec::with_capacity(waiting.len());
+    for Waiting { sequence, device, unnamed, content } in waiting {
         let body = content.and_then(|(message, token)| match verdicts.next() {
             Some(Verdict::Pass(passed)) => unwrap(message, token, passed).map(|mut body| {
                 // Which queue manager is meant by none is for the core to say.
@@ -68,13 +116,17 @@ pub(super) async fn deliver(
             }
             None => Err(Reason::UNEXPECTED_ERROR),
         });
-        let body = match body {
+        bodies.push(match body {
             Ok(body) => with_file(core, body).await,
             Err(reason) => Err(reason),
-        };
-        puts.push(DevicePut { request, sequence, device, body });
+        });
     }
-    core.send(Lane::Intake, Command::DevicePuts { conn, puts }).await
+    bodies
+}
+
+/// A put as it was before the exits.
+fn as_sent(device: &DeviceName, put: Put, names: Names) -> Result<DevicePutBody, Reason> {
+    wrap(device, put, names).and_then(|(message, token, wrapped)| unwrap(message, token, wrapped))
 }
 
 /// The put with its payload in a file, where that is long. What cannot be written now is put again by the device.
@@ -90,7 +142,6 @@ async fn with_file(core: &CoreHandle, mut body: DevicePutBody) -> Result<DeviceP
 type Token = (QName, QName);
 
 struct Waiting {
-    request: RequestId,
     sequence: Sequence,
     device: DeviceName,
     /// It named no queue manager.

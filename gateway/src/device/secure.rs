@@ -1,32 +1,58 @@
-//! TLS on the device listener: the handshake, and the device that a certificate names.
+//! The start of every device connection: the lobby, the TLS handshake, and the device that a certificate names.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use mqe::frame::{ErrorCode, Frame};
-use mqe::{DeviceName, RequestId};
+use bytes::Bytes;
+use mqe::{ConnId, DeviceId, DeviceName};
 use mqe_tls::{Acceptor, Certificate, TlsError};
 
-use crate::net::Pipe;
+use super::DeviceServer;
+use super::attachment::Origin;
+use super::lobby::Waiter;
+use crate::net::{Accepted, Pipe};
 use crate::settings::CertificateName;
 
-/// Runs the handshake. A caller that speaks the plain protocol is told in that protocol what is wrong.
-pub(super) async fn handshake(mut pipe: Pipe, acceptor: &Acceptor, limit: Duration) -> Option<Pipe> {
+/// Puts a new socket into the lobby, and runs the handshake if the listener has an acceptor. A caller without TLS is then
+/// sent `needs_tls`, which says so in the listener's protocol.
+pub(super) async fn receive<'a>(
+    server: &'a DeviceServer,
+    conn: ConnId,
+    Accepted { mut pipe, peer, over_limit, .. }: Accepted,
+    (acceptor, needs_tls): (Option<&Acceptor>, Bytes),
+) -> Option<(Pipe, Origin, Waiter<'a>)> {
+    tracing::debug!("connected");
+    let mut waiter = server.traffic.lobby.enter(conn, over_limit.is_some());
+    if let Some(acceptor) = acceptor {
+        // Boxed, so that the task keeps no room for it.
+        let handshake = Box::pin(handshake(pipe, acceptor, server.handshake_timeout, needs_tls));
+        pipe = tokio::select! {
+            biased;
+            () = server.quiesce.cancelled() => return None,
+            () = waiter.evicted() => return None,
+            secured = handshake => secured?,
+        };
+    }
+    let certificate = pipe.tls().and_then(mqe_tls::Stream::peer).map(Arc::new);
+    Some((pipe, Origin { address: peer, certificate }, waiter))
+}
+
+async fn handshake(mut pipe: Pipe, acceptor: &Acceptor, limit: Duration, needs_tls: Bytes) -> Option<Pipe> {
     if pipe.starts_with_tls(limit).await? {
         return pipe.accept_tls(acceptor, limit).await;
     }
     tracing::info!(why = %TlsError::NotTls, "connection closed");
-    let refusal = Frame::error(ErrorCode::PROTOCOL, 0, "this port requires TLS");
     // The connection ends whether or not the caller reads this.
-    let _ = pipe.write(refusal.to_bytes(RequestId(0)), limit).await;
+    let _ = pipe.write(needs_tls, limit).await;
     pipe.close().await;
     None
 }
 
-/// Returns `claimed` if the certificate names it, otherwise any device that it does name.
+/// Returns the name of `claimed` if the certificate has that id or name, otherwise any other device that it names.
 pub(super) fn certified(
     certificate: &Certificate,
     field: CertificateName,
-    claimed: DeviceName,
+    claimed: DeviceId,
 ) -> Option<DeviceName> {
     let names: Vec<&str> = match field {
         CertificateName::CommonName => certificate.common_names.iter().map(String::as_str).collect(),
@@ -34,10 +60,10 @@ pub(super) fn certified(
             certificate.alternative_names.iter().filter_map(|name| device_part(name)).collect()
         }
     };
-    let devices = names
-        .into_iter()
-        .filter_map(|name| DeviceName::checked(name).ok().filter(|parsed| parsed.to_string() == name));
-    devices.max_by_key(|device| *device == claimed)
+    let name = claimed.name();
+    let ids = names.into_iter().filter_map(|id| DeviceId::new(id).ok());
+    let ids = ids.filter(|id| id.name() != name || [claimed, name.into()].contains(id));
+    ids.map(|id| id.name()).max_by_key(|device| *device == name)
 }
 
 /// The last part of a URI, or the first label of a DNS name.

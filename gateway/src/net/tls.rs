@@ -11,7 +11,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::settings::{Admin, Config, Devices, QueueManager, Section};
+use crate::settings::{Admin, Config, Devices, Http, Mqtt, QueueManager, Section};
 
 /// How often the files are checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -65,6 +65,8 @@ pub(super) async fn accept(
 pub(crate) struct Certificates {
     pub(crate) mq: Option<Acceptor>,
     pub(crate) devices: Option<Acceptor>,
+    pub(crate) mqtt: Option<Acceptor>,
+    pub(crate) http: Option<Acceptor>,
     pub(crate) admin: Option<Acceptor>,
     outbound_files: Files,
     outbound: OnceLock<Connector>,
@@ -94,11 +96,13 @@ impl Certificates {
         // The channel's SSLCAUTH decides, and the channel is named only after the handshake.
         let mq = acceptor(QueueManager::NAME, false)?;
         let devices = acceptor(Devices::NAME, config.devices.require_certificate)?;
+        let mqtt = acceptor(Mqtt::NAME, config.devices.require_certificate)?;
+        let http = acceptor(Http::NAME, config.devices.require_certificate)?;
         let admin = acceptor(Admin::NAME, config.admin.client_ca_file.is_some())?;
         if config.tls.ca_file.is_some() || config.peers.iter().any(|peer| peer.tls) {
             loaded.outbound().context("[tls]")?;
         }
-        Ok(Self { mq, devices, admin, ..loaded })
+        Ok(Self { mq, devices, mqtt, http, admin, ..loaded })
     }
 
     /// Returns the connector for sender channels and peers. It is loaded on first use, which may read the system's CAs.

@@ -61,3 +61,17 @@ pub struct ClassReport {
     /// Class-wide messages that are still being copied to members.
     pub fanning_out: u64,
 }
+
+/// What a device is called, and how it is reached.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct DeviceIdentity {
+    /// The id with which it logs in.
+    pub id: String,
+    /// Its name in MQ, which has `_` for each `-` and `:` of the id.
+    pub name: String,
+    /// The queue and queue manager to which applications put its messages, with QUEUE for the queue at the device.
+    pub mq_address: String,
+    /// `native`, `mqtt` or `http`, unless it has never connected.
+    pub protocol: Option<String>,
+}

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use serde_json::Value;
 
 use super::backend::Backend;
-use crate::admin::{AdminBackend, Api, Call, Nothing, audited};
+use crate::admin::{AdminBackend, Api, Call, Nothing, OfDevice, audited};
 use crate::clock;
 use crate::core::Core;
-use crate::report::{HealthReport, IndexReport, OperationReport, Problem};
+use crate::report::{DeviceIdentity, HealthReport, IndexReport, OperationReport, Problem};
 
 /// Bytes of a request without parameters.
 const EMPTY_BYTES_MAX: usize = 1_024;
@@ -18,6 +18,7 @@ const EMPTY_BYTES_MAX: usize = 1_024;
 pub(crate) fn routes(api: &mut Api) {
     api.get("/health", "health", "Get the measurements behind the problems in status", health);
     api.get("/store/index", "store-index", "Get what sled holds", index);
+    api.get("/devices/{device}/identity", "device-identity", "Get a device's id and MQ address", identity);
     api.post("/clock/accept", "accept-clock", "Accept a system clock jump", EMPTY_BYTES_MAX, accept_clock);
 }
 
@@ -27,6 +28,10 @@ async fn health(call: Call, _: Nothing, _: Nothing) -> Result<HealthReport, Prob
 
 async fn index(call: Call, _: Nothing, _: Nothing) -> Result<IndexReport, Problem> {
     Ok(backend(&call)?.core.query(Core::index_report).await?)
+}
+
+async fn identity(call: Call, OfDevice { device }: OfDevice, _: Nothing) -> Result<DeviceIdentity, Problem> {
+    backend(&call)?.core.query(move |core| core.identity(&device)).await?
 }
 
 async fn accept_clock(call: Call, _: Nothing) -> Result<OperationReport, Problem> {

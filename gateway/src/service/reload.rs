@@ -18,7 +18,7 @@ use crate::device;
 use crate::net::Certificates;
 use crate::remote::RemoteSettings;
 use crate::report::RemoveMode;
-use crate::settings::{Config, Devices, Overrides, Section};
+use crate::settings::{Config, Overrides};
 
 /// How the service was started.
 pub(crate) struct Invocation {
@@ -88,12 +88,13 @@ impl Reloader {
         let certificates = if dry_run { Vec::new() } else { self.certificates.reload().await? };
         let wanted = self.read()?;
         let config = Arc::new(in_force.config.reloaded(&wanted));
-        anyhow::ensure!(
-            config.insecure || config.exposed().iter().all(|(section, _)| *section != Devices::NAME),
-            "[devices] at {} would be reachable from other machines without a token; keep require_token \
-             = true",
-            config.devices.listen
-        );
+        let exposed = config.exposed().into_iter().find(|(section, _)| Config::is_for_devices(section));
+        if let Some((section, address)) = exposed.filter(|_| !config.insecure) {
+            anyhow::bail!(
+                "[{section}] at {address} would be reachable from other machines without a token; keep \
+                 require_token = true"
+            );
+        }
         // These files are read for each connection. An error in one shows here, and not only at the next connection.
         device::peers(&wanted)?;
         Certificates::load(&wanted)?;

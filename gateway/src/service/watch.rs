@@ -4,7 +4,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use mq_wire::MsgId;
 use mqe::area::{Happened, MessageState, Sought, Traced};
 use mqe::fields::{Fields, Value as Field};
-use mqe::{DeviceMessage, DeviceName, Uid};
+use mqe::{DeviceId, DeviceMessage, DeviceName, Uid};
 use serde_json::{Map, Value, json};
 use store::Id;
 use tokio::sync::oneshot;
@@ -22,6 +22,8 @@ const PAGE_MESSAGES_MAX: usize = 1_000;
 const PAGE_BYTES_MAX: u64 = 64 << 20;
 
 pub(super) async fn devices(core: &CoreHandle, query: DeviceQuery) -> Result<Page<DeviceReport>, Problem> {
+    // Patterns apply to the names that ids map to.
+    let query = DeviceQuery { name: query.name.map(|pattern| pattern.replace(['-', ':'], "_")), ..query };
     let list = Box::new(Listing::new(query, clock::now().wall_ms).map_err(Problem::malformed)?);
     let ask = |answer| Command::Inspect(Inspection::Devices { list: list.clone(), answer });
     Ok(core.inquire(ask).await?.page())
@@ -92,7 +94,7 @@ pub(super) async fn trace(core: &CoreHandle, name: &str) -> Result<TraceReport, 
     let sought = name.parse().ok().map(Sought::Id).or_else(|| Uid::from_text(name).map(Sought::Uid));
     // JMS writes a MsgId so.
     let sought = sought.or_else(|| MsgId::from_hex(name.trim_start_matches("ID:")).map(Sought::MsgId));
-    let device = DeviceName::checked(name).ok();
+    let device = DeviceId::new(name).ok().map(|id| id.name());
     let search = core.query(move |core| core.begin_trace(sought, device)).await?.ok_or_else(|| {
         Problem::malformed(format!(
             "{name:?} is neither a known device nor a message: expected a device name, an id (such as 3-17), \
@@ -153,7 +155,8 @@ fn event(Traced { at_ms, id, device, happened }: Traced) -> TraceEvent {
 }
 
 fn device_name(name: &str) -> Result<DeviceName, Problem> {
-    DeviceName::checked(name)
+    DeviceId::new(name)
+        .map(|id| id.name())
         .map_err(|error| Problem::malformed(format!("invalid device name {name:?}: {error}")))
 }
 

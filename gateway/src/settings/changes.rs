@@ -8,8 +8,8 @@ use mq_wire::{QMgrName, QName, UserId};
 
 use super::{
     Address, Addresses, ByteOrder, CertificateName, Config, DeliveryOrder, Destinations, DevicePattern,
-    Devices, LogFormat, LogLevel, MessageContext, Onboarding, PutsWhenStopped, QueuePattern, Section,
-    Segments, Separator, WhenFull,
+    Devices, LogFormat, LogLevel, MessageContext, Onboarding, PutsWhenStopped, QueuePattern, Route, Section,
+    Segments, Separator, TopicStyle, WhenFull,
 };
 
 /// Bytes of a value that are shown: `listed` can have thousands of names.
@@ -48,6 +48,8 @@ impl Config {
             exits,
             park,
             devices,
+            mqtt,
+            http,
             classes,
             peers,
             tls,
@@ -63,6 +65,8 @@ impl Config {
             of_list(sources, &new.sources),
             of_section(park, &new.park),
             of_section(devices, &new.devices),
+            of_section(mqtt, &new.mqtt),
+            of_section(http, &new.http),
             of_list(classes, &new.classes),
             of_list(peers, &new.peers),
             of_section(tls, &new.tls),
@@ -137,7 +141,7 @@ macro_rules! shown_as_displayed {
 
 shown_as_displayed! {
     bool u32 u64 SocketAddr QMgrName QName UserId Address ByteOrder DeliveryOrder DevicePattern LogFormat LogLevel
-    MessageContext Onboarding PutsWhenStopped Segments Separator WhenFull CertificateName Sni
+    MessageContext Onboarding PutsWhenStopped Segments Separator WhenFull CertificateName Sni Route TopicStyle
 }
 
 impl Shown for String {

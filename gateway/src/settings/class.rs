@@ -39,6 +39,11 @@ impl Section for DeviceClass {
         "user",
         "may_put",
         "may_reply_to",
+        "topics",
+        "qos",
+        "qos_min",
+        "routes",
+        "topic_properties",
     ];
 
     fn set(&mut self, key: &str, value: &DeValue<'_>) -> Result<(), String> {
@@ -172,7 +177,7 @@ impl Config {
                 )));
             }
         }
-        let takes_certificates = self.listener_files(Devices::NAME).is_some_and(|files| files.ca.is_some());
+        let takes_certificates = self.device_listeners().any(|(section, ..)| self.has_client_ca(section));
         if self.devices.onboarding == Onboarding::Registered
             && !self.has_enrolment_key()
             && !takes_certificates

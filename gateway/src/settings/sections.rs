@@ -7,10 +7,11 @@ use mq_client::Sni;
 use mq_wire::{QMgrName, QName, UserId};
 
 use super::class::Destinations;
+use super::protocols::Route;
 use super::section::section;
 use super::values::{
     ByteOrder, CertificateName, DeliveryOrder, DevicePattern, LogFormat, LogLevel, Onboarding, QueuePattern,
-    Segments, Separator, WhenFull,
+    Segments, Separator, TopicStyle, WhenFull,
 };
 
 /// The lowest limit in bytes under which a message fits: its descriptor counts too, with 280 bytes or more.
@@ -173,6 +174,16 @@ section! {
         releases_max: u32 = 10, in 1..=100;
         /// Delivery order: "priority" or "fifo".
         order: DeliveryOrder = DeliveryOrder::Priority;
+        /// The topics of MQTT devices: "devices" or "telemetry".
+        topics: TopicStyle = TopicStyle::Devices;
+        /// The QoS at which "telemetry" devices are sent their messages.
+        qos: u32 = 1, in 0..=2;
+        /// The lowest QoS at which an MQTT device can subscribe.
+        qos_min: u32 = 1, in 0..=2;
+        /// Queues for MQTT publications on other topics.
+        routes: Vec<Route> = Vec::new();
+        /// Whether a publication's topic, QoS and retain flag become message properties.
+        topic_properties: bool = false;
         /// Idle time after which a device sends a PING, in seconds.
         heartbeat_seconds: u32 = 60, in 1..=3600;
         /// Maximum number of messages returned for one device request.

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use mqe_tls::Files;
 
 use super::section::section;
-use super::{Admin, Config, Devices, Problem, QueueManager, Section};
+use super::{Admin, Config, Devices, Http, Mqtt, Problem, QueueManager, Section};
 
 section! {
     /// Certificates for all listeners and outgoing connections.
@@ -60,7 +60,11 @@ impl Config {
         Some(files)
     }
 
-    fn overrides(&self) -> [(&'static str, Overrides<'_>); 3] {
+    pub(super) fn has_client_ca(&self, section: &str) -> bool {
+        self.listener_files(section).is_some_and(|files| files.ca.is_some())
+    }
+
+    fn overrides(&self) -> [(&'static str, Overrides<'_>); 5] {
         macro_rules! of {
             ($section:ident) => {{
                 let own = &self.$section;
@@ -72,7 +76,13 @@ impl Config {
                 }
             }};
         }
-        [(QueueManager::NAME, of!(queue_manager)), (Devices::NAME, of!(devices)), (Admin::NAME, of!(admin))]
+        [
+            (QueueManager::NAME, of!(queue_manager)),
+            (Devices::NAME, of!(devices)),
+            (Mqtt::NAME, of!(mqtt)),
+            (Http::NAME, of!(http)),
+            (Admin::NAME, of!(admin)),
+        ]
     }
 
     pub(super) fn contradictions_of_tls(&self, problems: &mut Vec<Problem>) {
@@ -92,9 +102,12 @@ impl Config {
                 "names certificates, but lacks tls = true",
             );
         }
-        let has_client_ca = self.listener_files(Devices::NAME).is_some_and(|files| files.ca.is_some());
-        let needs = "require_certificate needs tls = true, and client_ca_file here or in [tls]";
-        check(self.devices.require_certificate && !has_client_ca, Devices::NAME, needs);
+        for (section, ..) in self.device_listeners() {
+            let key = if section == Devices::NAME { "" } else { "[devices] " };
+            let needs =
+                format!("{key}require_certificate needs tls = true, and client_ca_file here or in [tls]");
+            check(self.devices.require_certificate && !self.has_client_ca(section), section, &needs);
+        }
         let QueueManager { tls, require_tls, .. } = self.queue_manager;
         check(require_tls && !tls, QueueManager::NAME, "require_tls needs tls = true");
     }

@@ -134,6 +134,16 @@ impl Setting for mq_client::Sni {
 }
 
 words! {
+    /// The topics that an MQTT device uses.
+    pub enum TopicStyle, "\"devices\" or \"telemetry\"" {
+        /// `devices/ID/in/QUEUE` and `devices/ID/out/QUEUE`.
+        Devices = "devices";
+        /// The bare queue name, as in IBM MQ Telemetry.
+        Telemetry = "telemetry";
+    }
+}
+
+words! {
     /// How to handle grouped and segmented messages, which devices do not support.
     pub enum Segments, "\"carry\" or \"refuse\"" {
         /// Pass the group and segment fields through with the message.
@@ -248,7 +258,9 @@ impl fmt::Display for DevicePattern {
 impl FromStr for DevicePattern {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
-        let (start, open_end) = text.strip_suffix('*').map_or((text, false), |start| (start, true));
+        // Patterns apply to the names that ids map to.
+        let text = &text.replace(['-', ':'], "_");
+        let (start, open_end) = text.strip_suffix('*').map_or((&**text, false), |start| (start, true));
         if !open_end || !start.is_empty() {
             mq_wire::QMgrName::new(start).map_err(|error| format!("{error}; a trailing * is allowed"))?;
         }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use mq_wire::Reason;
 use mqe::device_end::{Action, Device as Machine, DeviceRecord, DeviceSettings, EndWhy, PersistToken};
 use mqe::frame::{ErrorCode, MessageHead, PutOutcome};
-use mqe::{DeviceMessage, Sequence, Uid};
+use mqe::{DeviceId, DeviceMessage, Sequence, Uid};
 use mqe_tls::Connector;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -62,6 +62,7 @@ struct Turn {
 
 pub(super) struct Driver<S> {
     options: DeviceOptions,
+    id: DeviceId,
     tls: Option<Connector>,
     machine: Machine,
     store: S,
@@ -94,7 +95,7 @@ pub(super) struct Driver<S> {
 
 impl<S: DeviceStore> Driver<S> {
     pub(super) fn new(
-        options: DeviceOptions,
+        (id, options): (DeviceId, DeviceOptions),
         tls: Option<Connector>,
         store: S,
         commands: mpsc::Receiver<Command>,
@@ -102,10 +103,11 @@ impl<S: DeviceStore> Driver<S> {
         outcomes: mpsc::UnboundedSender<(Sequence, PutOutcome)>,
         told: watch::Sender<Status>,
     ) -> Self {
-        let machine = machine(&options, &store);
+        let machine = machine(&options, &store).with_id(id);
         let taken = store.content().unused().len() as u64;
         let mut driver = Self {
             options,
+            id,
             tls,
             machine,
             store,
@@ -306,7 +308,7 @@ impl<S: DeviceStore> Driver<S> {
             turn.tokens.into_iter().for_each(|token| self.machine.persisted(now, token));
             turn.stored.into_iter().for_each(|uid| self.machine.stored(now, uid));
             if std::mem::take(&mut self.forgets) {
-                self.machine = machine(&self.options, &self.store);
+                self.machine = machine(&self.options, &self.store).with_id(self.id);
             }
             // Whoever sees that no put is open finds all outcomes.
             for outcome in turn.decided {

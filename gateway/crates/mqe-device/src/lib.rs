@@ -21,7 +21,7 @@ use bytes::Bytes;
 pub use mq_wire::{QMgrName, QName, Reason};
 use mqe::device_end::DeviceState;
 pub use mqe::frame::{ErrorCode, PutOutcome};
-pub use mqe::{DeviceMessage, DeviceName, Sequence, Uid};
+pub use mqe::{DeviceId, DeviceMessage, DeviceName, Sequence, Uid};
 pub use mqe_tls::{Connector, Files as TlsFiles};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
@@ -139,13 +139,22 @@ impl Device {
 
     /// Like [`Device::open`], and over TLS if `tls` is given. The gateway's certificate must name the host that is dialled.
     pub async fn open_with(options: DeviceOptions, tls: Option<Connector>) -> Result<Self, DeviceError> {
+        Self::open_as(options.name.into(), options, tls).await
+    }
+
+    /// Like [`Device::open_with`], for a device whose id contains `-` or `:`. It ignores `options.name`.
+    pub async fn open_as(
+        id: DeviceId,
+        options: DeviceOptions,
+        tls: Option<Connector>,
+    ) -> Result<Self, DeviceError> {
         match options.place.clone() {
-            Place::Memory(disk) => Ok(Self::open_on_with(options, disk.open(), tls)),
+            Place::Memory(disk) => Ok(Self::open_on_as(id, options, disk.open(), tls)),
             Place::Directory(directory) => {
-                let name = options.name;
-                let opened = tokio::task::spawn_blocking(move || FileStore::open(&directory, name)).await;
+                let opened =
+                    tokio::task::spawn_blocking(move || FileStore::open(&directory, id.name())).await;
                 let store = opened.unwrap_or(Err(StateError::Failed))?;
-                Ok(Self::open_on_with(options, store, tls))
+                Ok(Self::open_on_as(id, options, store, tls))
             }
         }
     }
@@ -157,11 +166,22 @@ impl Device {
 
     /// Like [`Device::open_with`], but uses `store` and ignores `options.place`.
     pub fn open_on_with(options: DeviceOptions, store: impl DeviceStore, tls: Option<Connector>) -> Self {
+        Self::open_on_as(options.name.into(), options, store, tls)
+    }
+
+    /// Like [`Device::open_as`], but uses `store` and ignores `options.place`.
+    pub fn open_on_as(
+        id: DeviceId,
+        options: DeviceOptions,
+        store: impl DeviceStore,
+        tls: Option<Connector>,
+    ) -> Self {
+        let options = DeviceOptions { name: id.name(), ..options };
         let (commands, commanded) = mpsc::channel(COMMANDS_MAX);
         let (handed, inbox) = mpsc::unbounded_channel();
         let (decided, outcomes) = mpsc::unbounded_channel();
         let (told, status) = watch::channel(Status::default());
-        let driver = Driver::new(options, tls, store, commanded, handed, decided, told);
+        let driver = Driver::new((id, options), tls, store, commanded, handed, decided, told);
         let task = tokio::spawn(driver.run());
         Self { commands, inbox, outcomes, status, task }
     }

@@ -20,6 +20,8 @@ mod fan_out;
 mod give_up;
 mod hand_out;
 mod history;
+mod hosted;
+mod identity;
 mod index;
 mod intake;
 mod keys;
@@ -54,7 +56,7 @@ use store::{Batch, Commit};
 use store::{Id, Place, Position, Room, UnitId};
 
 use crate::frame::{ErrorCode, Frame, Limits, MessageHead};
-use crate::{ConnId, DeviceName, RequestId, StoreIdentity, Uid};
+use crate::{ConnId, DeviceId, DeviceName, RequestId, StoreIdentity, Uid};
 
 pub use classes::{Class, Classes, Policy, WhenFull, matches};
 pub use clear::Cleared;
@@ -62,6 +64,7 @@ pub use cold::{ColdError, ColdWork, cold_entries};
 pub use counters::{Counter, Counters, DeferredRefusals};
 pub use device::{number_of as device_of_owner, owner as owner_of};
 pub use history::{Happened, HistorySearch, Sought, Traced};
+pub use hosted::{CORRELATIONS_MAX, Claim, Filters, Join, Joined, Protocol, Slot, Step, WillId};
 pub use intake::{Accepted, Undelivered};
 pub use login::{Caller, LoginSettings};
 pub use moving::{MoveError, MoveView, Role};
@@ -240,6 +243,9 @@ pub struct Area {
     period: login::Period,
     /// Tokens that stay valid until their devices have used the new ones.
     former_tokens: BTreeMap<u32, TokenDigest>,
+    /// The ids that differ from their devices' names.
+    ids: BTreeMap<u32, DeviceId>,
+    hosted: hosted::Hosted,
     retiring: retire::Retiring,
     crowded: limits::Crowded,
     /// How often a device has released a message.

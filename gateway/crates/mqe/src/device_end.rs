@@ -25,7 +25,7 @@ use crate::frame::{
     VERSION, VERSION_MIN, Welcome,
 };
 use crate::parts::{Cutter, Joiner, PART_BYTES};
-use crate::{DeviceMessage, DeviceName, RequestId, Sequence, Uid};
+use crate::{DeviceId, DeviceMessage, DeviceName, RequestId, Sequence, Uid};
 
 pub use record::{DeviceRecord, Records};
 pub use state::{DeviceState, OutboxPut};
@@ -170,6 +170,7 @@ enum Pending {
 #[derive(Debug)]
 pub struct Device {
     settings: DeviceSettings,
+    id: DeviceId,
     state: DeviceState,
     phase: Phase,
     splitter: Splitter,
@@ -207,10 +208,17 @@ pub struct Device {
 }
 
 impl Device {
+    /// Logs in with this id instead of the name in the settings.
+    #[must_use]
+    pub fn with_id(self, id: DeviceId) -> Self {
+        Self { id, ..self }
+    }
+
     /// A device with what its store holds.
     pub fn new(now: Instant, settings: DeviceSettings, state: DeviceState) -> Self {
         Self {
             want: settings.receive,
+            id: settings.name.into(),
             settings,
             state,
             phase: Phase::Off,
@@ -653,7 +661,10 @@ impl Device {
         self.next_request = self.next_request.checked_add(1).unwrap_or(1);
         let request = RequestId(self.next_request);
         self.said = now;
-        self.output.push_back(frame.to_bytes(request));
+        self.output.push_back(match frame {
+            Frame::Hello(hello) => hello.to_bytes_as(self.id, request),
+            _ => frame.to_bytes(request),
+        });
         request
     }
 

@@ -11,7 +11,9 @@ use bytes::{BufMut, Bytes, BytesMut};
 use mq_wire::{QMgrName, QName, Reason};
 
 use crate::parts::Span;
-use crate::{DecodeError, DeviceName, Incarnation, RequestId, Sequence, SessionId, StoreIdentity, Uid};
+use crate::{
+    DecodeError, DeviceId, DeviceName, Incarnation, RequestId, Sequence, SessionId, StoreIdentity, Uid,
+};
 
 pub use splitter::{FrameError, Splitter};
 
@@ -117,6 +119,18 @@ impl Hello {
             part_bytes: 0,
             partial: None,
         }
+    }
+
+    /// Encodes the frame with `id` in place of the name that it maps to.
+    pub(crate) fn to_bytes_as(&self, id: DeviceId, request: RequestId) -> Bytes {
+        let mut out = BytesMut::new();
+        framed(HELLO, request, &mut out, |out| body::encode_hello(self, id, out));
+        out.freeze()
+    }
+
+    /// Returns the id in a HELLO frame without its length. The decoded frame has only the name that it maps to.
+    pub(crate) fn id_in(frame: &[u8]) -> Option<DeviceId> {
+        crate::fields::Fields::from_bytes(frame.get(HEAD_BYTES..)?).ok()?.ascii("device")?.parse().ok()
     }
 
     /// The newest version that both the device and this crate speak.
@@ -365,6 +379,18 @@ pub enum Frame {
     },
 }
 
+const HELLO: u8 = 0x01;
+
+fn framed(code: u8, request: RequestId, out: &mut BytesMut, body: impl FnOnce(&mut BytesMut)) {
+    let start = out.len();
+    out.put_u32(0);
+    out.put_u8(code);
+    out.put_u32(request.0);
+    body(out);
+    let length = (out.len() - start - LENGTH_BYTES) as u32;
+    out[start..start + LENGTH_BYTES].copy_from_slice(&length.to_be_bytes());
+}
+
 impl Frame {
     /// An ERROR frame.
     pub fn error(code: ErrorCode, retry_after_ms: u32, text: impl Into<String>) -> Self {
@@ -387,13 +413,7 @@ impl Frame {
 
     /// Appends its bytes, the length included.
     pub fn encode(&self, request: RequestId, out: &mut BytesMut) {
-        let start = out.len();
-        out.put_u32(0);
-        out.put_u8(self.code());
-        out.put_u32(request.0);
-        body::encode(self, out);
-        let length = (out.len() - start - LENGTH_BYTES) as u32;
-        out[start..start + LENGTH_BYTES].copy_from_slice(&length.to_be_bytes());
+        framed(self.code(), request, out, |out| body::encode(self, out));
     }
 
     /// Reads a frame without its length. An unknown type is [`Decoded::Unknown`], no error.
@@ -403,7 +423,7 @@ impl Frame {
 
     fn code(&self) -> u8 {
         match self {
-            Self::Hello(_) => 0x01,
+            Self::Hello(_) => HELLO,
             Self::Resume { .. } => 0x02,
             Self::Get { .. } => 0x03,
             Self::Confirm(_) => 0x04,

@@ -14,10 +14,11 @@ use std::time::{Duration, Instant};
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::frame::{
-    Decoded, ErrorCode, Frame, FrameError, HELLO_BYTES_MAX, LENGTH_BYTES, Limits, MessageHead, Splitter,
+    Decoded, ErrorCode, Frame, FrameError, HELLO_BYTES_MAX, Hello, LENGTH_BYTES, Limits, MessageHead,
+    Splitter,
 };
 use crate::parts::Cutter;
-use crate::{DecodeError, RequestId, Uid};
+use crate::{DecodeError, DeviceId, RequestId, Uid};
 
 /// Output beyond which nothing more is read.
 const OUTPUT_BYTES_MAX: usize = 256 * 1024;
@@ -84,6 +85,7 @@ pub struct DeviceConnection {
     /// The newest PING that was not answered: one PONG answers all.
     pong: Option<RequestId>,
     ended: Option<EndReason>,
+    id: Option<DeviceId>,
 }
 
 impl DeviceConnection {
@@ -100,6 +102,7 @@ impl DeviceConnection {
             output_bytes: 0,
             pong: None,
             ended: None,
+            id: None,
         }
     }
 
@@ -154,6 +157,9 @@ impl DeviceConnection {
             };
             match Frame::decode(&bytes) {
                 Ok((request, Decoded::Frame(frame))) => {
+                    if let Frame::Hello(_) = frame {
+                        self.id = Hello::id_in(&bytes);
+                    }
                     if let Some(event) = self.handle_frame(request, frame) {
                         return Some(event);
                     }
@@ -169,6 +175,11 @@ impl DeviceConnection {
             }
         }
         self.ended.take().map(DeviceEvent::Ended)
+    }
+
+    /// The id in the last HELLO, whose event has only the name that it maps to.
+    pub fn id(&self) -> Option<DeviceId> {
+        self.id
     }
 
     /// Whether the owner may read more from the socket.

@@ -70,6 +70,9 @@ pub struct Handover {
     pub(crate) standing: Vec<u8>,
     /// 0 is never.
     pub(crate) last_seen_ms: u64,
+    /// The device's id and hosted session. It follows the rest, in a request type of its own, and only if it is not empty, so
+    /// that other devices can still move to gateways that do not know it.
+    pub(crate) hosted: Vec<u8>,
 }
 
 /// An answer. It leaves when what it says is durable.
@@ -127,9 +130,11 @@ pub fn encode_requests(requests: &[(DeviceName, Request<(Bytes, Bytes)>)]) -> Ve
                 });
             }
             Request::End(id, handover) => {
-                out.put_u8(4);
+                let hosted = handover.iter().map(|handover| &handover.hosted).find(|bytes| !bytes.is_empty());
+                out.put_u8(if hosted.is_some() { 6 } else { 4 });
                 id.write(out);
                 put_list(handover, out, |handover, out| handover.write(out));
+                hosted.inspect(|bytes| put_counted(bytes, out));
             }
             Request::Abandon(id) => {
                 out.put_u8(5);
@@ -154,7 +159,13 @@ pub fn decode_requests(bytes: &Bytes) -> Result<Vec<(DeviceName, Request)>, Deco
             1 => Request::Ask,
             2 => Request::Begin(MoveId::read(cursor)?),
             3 => Request::Batch(cursor.u64(WHAT)?, list(cursor, message)?),
-            4 => Request::End(MoveId::read(cursor)?, list(cursor, Handover::read)?.pop().map(Box::new)),
+            code @ (4 | 6) => {
+                let (id, mut handover) = (MoveId::read(cursor)?, list(cursor, Handover::read)?.pop());
+                if let Some(handover) = handover.as_mut().filter(|_| code == 6) {
+                    handover.hosted = cursor.counted(WHAT, FRAME_BYTES_MAX)?.to_vec();
+                }
+                Request::End(id, handover.map(Box::new))
+            }
             5 => Request::Abandon(MoveId::read(cursor)?),
             found => return Err(cursor.error(WHAT, DecodeErrorKind::Code { found })),
         };
@@ -270,6 +281,7 @@ impl Handover {
             put_marks: list(cursor, |cursor| Ok((Incarnation(cursor.u32(WHAT)?), short(cursor)?)))?,
             standing: short(cursor)?,
             last_seen_ms: cursor.u64(WHAT)?,
+            hosted: Vec::new(),
         })
     }
 }
@@ -297,7 +309,7 @@ pub(crate) fn put_uids(uids: &[Uid], out: &mut Vec<u8>) {
     put_list(uids, out, |uid, out| out.put_slice(&uid.to_bytes()));
 }
 
-fn put_counted(bytes: &[u8], out: &mut Vec<u8>) {
+pub(crate) fn put_counted(bytes: &[u8], out: &mut Vec<u8>) {
     out.put_u32(bytes.len() as u32);
     out.put_slice(bytes);
 }

@@ -1,34 +1,99 @@
 //! The registry of devices: logins and rights, and what an operator does with credentials and states.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use mq_wire::{QMgrName, Reason, UserId};
-use mqe::area::{Access, Caller, Credential, Notice, NoticeKind, OnboardError, Removal, TokenDigest};
-use mqe::frame::Hello;
-use mqe::{ConnId, DeviceName, RequestId};
+use mqe::area::{
+    Access, AreaEffect, Credential, Notice, NoticeKind, OnboardError, Protocol, Removal, TokenDigest,
+};
+use mqe::frame::{ErrorCode, Frame, Put};
+use mqe::{ConnId, DeviceId, DeviceName};
 use serde_json::{Value, json};
 
+use super::rights::{At, Rules, TopicRules};
 use crate::audit::{Entry, Who};
-use crate::core::At;
-use crate::core::command::DevicePutBody;
+use crate::core::command::{DeviceLogin, DevicePutBody};
 use crate::core::turn::{Core, Turn};
-use crate::report::{ClassReport, DeviceToken, Intake, RemoveMode};
+use crate::report::{ClassReport, DeviceIdentity, DeviceToken, Intake, Problem, RemoveMode};
 
 /// A sentence for each thing that was done, or why nothing was.
 type Done = Result<Vec<String>, String>;
 
 impl Core {
-    pub(in crate::core) fn device_hello(
-        &mut self,
-        conn: ConnId,
-        request: RequestId,
-        hello: &Hello,
-        caller: Caller,
-        turn: &mut Turn,
-    ) {
-        if self.area.login(turn.mqe_now(), (conn, request), hello, caller, &mut turn.batch, &mut turn.area) {
-            self.area.hello(conn, request, hello, &mut turn.batch, &mut turn.area);
+    pub(in crate::core) fn device_hello(&mut self, conn: ConnId, login: DeviceLogin, turn: &mut Turn) {
+        let DeviceLogin { request, id, hello, caller, join } = login;
+        let (before, device) = (turn.area.len(), hello.device);
+        if self.area.login(turn.mqe_now(), (conn, request), &hello, caller, &mut turn.batch, &mut turn.area) {
+            let will = join.as_ref().and_then(|join| join.will.as_ref());
+            let may_put = |(will, _): &(Put, u32)| {
+                self.rules(&device).may_put(&will.queue, self.at(will.queue_manager))
+            };
+            // A will for `QUEUE%DEVICE` is checked only when it is due, because the exits resolve its destination.
+            let will =
+                will.filter(|(will, _)| !will.queue.to_string().contains(self.rules(&device).separator));
+            if let Some(Err(why)) = will.map(may_put) {
+                let frame = Frame::error(ErrorCode::DISABLED, 0, format!("the will may not be put to {why}"));
+                turn.area.push(AreaEffect::Frame { conn, needs: None, request, frame });
+            } else {
+                self.area.introduce(conn, id, join);
+                self.area.hello(conn, request, &hello, &mut turn.batch, &mut turn.area);
+            }
         }
+        self.inspector.refusals.note_answer(device, conn, &turn.area[before..]);
+        self.welcome_at_once(turn, before);
+    }
+
+    fn rules(&self, device: &DeviceName) -> &Rules {
+        self.wiring.device_rights.of_class(self.area.classes().index_of(device))
+    }
+
+    pub(crate) fn topic_rules(&self, device: &DeviceName) -> Arc<TopicRules> {
+        Arc::clone(&self.rules(device).topics)
+    }
+
+    /// Returns the device that an operator means by its id or its MQ name.
+    pub(in crate::core) fn device_named(&self, text: &str) -> Result<DeviceName, String> {
+        let id = parse_id(text)?;
+        match self.area.id_of(&id.name()) {
+            Some(bound) if bound != id && id != id.name().into() => {
+                Err(format!("{id} has the MQ name {}, which belongs to device {bound}", id.name()))
+            }
+            _ => Ok(id.name()),
+        }
+    }
+
+    pub(crate) fn identity(&self, text: &str) -> Result<DeviceIdentity, Problem> {
+        let name = self.device_named(text).map_err(Problem::malformed)?;
+        let view = self.area.device(&name).ok_or_else(|| self.no_device(&name))?;
+        let protocol = match self.area.hosted_session(&name) {
+            Some((Protocol::Http, _)) => Some("http"),
+            Some(_) => Some("mqtt"),
+            None => (view.incarnation.0 > 0).then_some("native"),
+        };
+        Ok(DeviceIdentity {
+            id: self.area.id_of(&name).unwrap_or(name.into()).to_string(),
+            name: name.to_string(),
+            mq_address: self.mq_address(&name),
+            protocol: protocol.map(str::to_owned),
+        })
+    }
+
+    /// Where an MQ application puts messages for a device.
+    fn mq_address(&self, device: &DeviceName) -> String {
+        let gateway = self.wiring.names.first().copied().unwrap_or(QMgrName::BLANK);
+        format!("QUEUE{}{device} at {gateway}", self.rules(device).separator)
+    }
+
+    /// Binds a device to an id, and returns what to tell the operator if that is not its MQ name.
+    fn bind(&mut self, id: DeviceId, turn: &mut Turn) -> Result<String, String> {
+        self.area.bind_id(id, &mut turn.batch).map_err(said)?;
+        let is_name = id == id.name().into();
+        Ok(if is_name {
+            String::new()
+        } else {
+            format!("; its MQ address is {}", self.mq_address(&id.name()))
+        })
     }
 
     /// As whom a device makes this put, if it may. Asked behind the exits, so about where the message really goes.
@@ -37,7 +102,7 @@ impl Core {
         device: DeviceName,
         body: &DevicePutBody,
     ) -> Result<UserId, Reason> {
-        let rules = self.wiring.device_rights.of_class(self.area.classes().index_of(&device));
+        let rules = self.rules(&device);
         let md = &body.message.descriptor;
         let refuse = |what: &str, why: String| self.not_authorized(device, format!("{what} {why}"));
         rules.may_put(&body.queue, self.at(body.q_mgr)).map_err(|why| refuse("put to", why))?;
@@ -85,16 +150,18 @@ impl Core {
         Ok(())
     }
 
-    pub(in crate::core) fn add_device(&mut self, device: DeviceName, turn: &mut Turn) -> Done {
+    pub(in crate::core) fn add_device(&mut self, text: &str, turn: &mut Turn) -> Done {
+        let device = self.device_named(text)?;
         self.may_be_device(&device)?;
         self.area.add_device(device, &mut turn.batch).map_err(said)?;
-        Ok(vec![format!("device {device} is registered")])
+        Ok(vec![format!("device {text} is registered{}", self.bind(parse_id(text)?, turn)?)])
     }
 
     /// All of them or none. The same token again is no error, so that a list that was cut short can be sent again.
     pub(in crate::core) fn enrol_devices(&mut self, devices: &[DeviceToken], turn: &mut Turn) -> Done {
-        let tokens = read_tokens(devices)?;
-        for (device, token) in &tokens {
+        let tokens = self.read_tokens(devices)?;
+        for (id, token) in &tokens {
+            let device = &id.name();
             self.may_be_device(device)?;
             match self.area.standing(device).map(|(_, standing)| standing.credential) {
                 Ok(Credential::Token(old)) if old != *token => {
@@ -112,9 +179,9 @@ impl Core {
                 Err(error) => return Err(said(error)),
             }
         }
-        for (device, _) in &tokens {
-            if self.area.device(device).is_none() {
-                self.area.add_device(*device, &mut turn.batch).map_err(said)?;
+        for (id, _) in &tokens {
+            if self.area.device(&id.name()).is_none() {
+                self.area.add_device(id.name(), &mut turn.batch).map_err(said)?;
             }
         }
         self.set_tokens(&tokens, true, "is enrolled", turn)
@@ -127,15 +194,15 @@ impl Core {
         at_once: bool,
         turn: &mut Turn,
     ) -> Done {
-        let tokens = read_tokens(devices)?;
-        for (device, _) in &tokens {
-            self.area.standing(device).map_err(said)?;
+        let tokens = self.read_tokens(devices)?;
+        for (id, _) in &tokens {
+            self.area.standing(&id.name()).map_err(said)?;
         }
         self.set_tokens(&tokens, !at_once, "has a new token", turn)
     }
 
     pub(in crate::core) fn revoke_device(&mut self, device: &str, turn: &mut Turn) -> Done {
-        self.area.revoke(&name(device)?, &mut turn.batch, &mut turn.area).map_err(said)?;
+        self.area.revoke(&self.device_named(device)?, &mut turn.batch, &mut turn.area).map_err(said)?;
         Ok(vec![format!("device {device} is revoked")])
     }
 
@@ -151,13 +218,15 @@ impl Core {
             Some(Intake::Keep) => (Access::DisabledKeeping, "disabled; new messages are kept for it"),
             Some(Intake::Refuse) => (Access::DisabledRefusing, "disabled; new messages for it are refused"),
         };
-        self.area.set_access(&name(device)?, access, &mut turn.batch, &mut turn.area).map_err(said)?;
+        self.area
+            .set_access(&self.device_named(device)?, access, &mut turn.batch, &mut turn.area)
+            .map_err(said)?;
         Ok(vec![format!("device {device} is {what}")])
     }
 
     pub(in crate::core) fn pause_device(&mut self, device: &str, paused: bool, turn: &mut Turn) -> Done {
         self.area
-            .set_paused(turn.mqe_now(), &name(device)?, paused, &mut turn.batch, &mut turn.area)
+            .set_paused(turn.mqe_now(), &self.device_named(device)?, paused, &mut turn.batch, &mut turn.area)
             .map_err(said)?;
         let what = if paused { "paused; its messages are kept and not delivered" } else { "resumed" };
         Ok(vec![format!("device {device} is {what}")])
@@ -170,7 +239,7 @@ impl Core {
         force: bool,
         turn: &mut Turn,
     ) -> Done {
-        let device = name(device)?;
+        let device = self.device_named(device)?;
         let messages =
             self.area.device(&device).map_or(0, |view| view.waiting + view.in_doubt + view.arriving);
         let fate = match mode {
@@ -193,19 +262,32 @@ impl Core {
 
     fn set_tokens(
         &mut self,
-        tokens: &[(DeviceName, TokenDigest)],
+        tokens: &[(DeviceId, TokenDigest)],
         overlap: bool,
         what: &str,
         turn: &mut Turn,
     ) -> Done {
         let mut done = Vec::new();
-        for (device, token) in tokens {
+        for (id, token) in tokens {
+            let (device, address) = (&id.name(), self.bind(*id, turn)?);
             self.area.set_token(device, *token, overlap, &mut turn.batch, &mut turn.area).map_err(said)?;
             let rotating = self.area.device(device).is_some_and(|view| view.rotating);
             let former = if rotating { "; the old token is valid until the new one is used" } else { "" };
-            done.push(format!("device {device} {what}{former}"));
+            done.push(format!("device {id} {what}{former}{address}"));
         }
         Ok(done)
+    }
+
+    fn read_tokens(&self, devices: &[DeviceToken]) -> Result<Vec<(DeviceId, TokenDigest)>, String> {
+        let (mut seen, mut tokens) = (BTreeSet::new(), Vec::new());
+        for DeviceToken { device, token_sha256 } in devices {
+            if !seen.insert(self.device_named(device)?) {
+                return Err(format!("device {device} is listed twice"));
+            }
+            let wrong = || format!("device {device}: token_sha256 is not 64 or 32 hexadecimal digits");
+            tokens.push((parse_id(device)?, TokenDigest::from_hex(token_sha256).ok_or_else(wrong)?));
+        }
+        Ok(tokens)
     }
 
     fn at(&self, q_mgr: QMgrName) -> At {
@@ -243,20 +325,8 @@ impl From<RemoveMode> for Removal {
     }
 }
 
-fn read_tokens(devices: &[DeviceToken]) -> Result<Vec<(DeviceName, TokenDigest)>, String> {
-    let (mut seen, mut tokens) = (BTreeSet::new(), Vec::new());
-    for DeviceToken { device, token_sha256 } in devices {
-        if !seen.insert(device) {
-            return Err(format!("device {device} is listed twice"));
-        }
-        let wrong = || format!("device {device}: token_sha256 is not 64 or 32 hexadecimal digits");
-        tokens.push((name(device)?, TokenDigest::from_hex(token_sha256).ok_or_else(wrong)?));
-    }
-    Ok(tokens)
-}
-
-fn name(name: &str) -> Result<DeviceName, String> {
-    DeviceName::checked(name).map_err(|error| format!("{name}: {error}"))
+fn parse_id(text: &str) -> Result<DeviceId, String> {
+    DeviceId::new(text).map_err(|error| format!("{text}: {error}"))
 }
 
 fn said(error: OnboardError) -> String {

@@ -1,11 +1,13 @@
 //! Where a device may put, and where it may have replies and reports sent. These rules hold for every
 //! destination; the embedded queue manager then also asks its authority records.
 
+use std::sync::Arc;
+
 use mq_wire::{QMgrName, QName, UserId};
 use mqe::DeviceName;
 use mqe::area::matches;
 
-use crate::settings::{Config, Destinations, Devices};
+use crate::settings::{Config, Destinations, Devices, Route, TopicStyle};
 
 /// The rights of all devices.
 #[derive(Debug)]
@@ -22,7 +24,30 @@ pub(crate) struct Rules {
     pub(crate) user: UserId,
     may_put: Vec<Destinations>,
     may_reply_to: Vec<Destinations>,
-    separator: char,
+    pub(crate) separator: char,
+    pub(crate) topics: Arc<TopicRules>,
+}
+
+/// The MQTT settings of a class. A connection keeps those with which it began.
+#[derive(Debug)]
+pub(crate) struct TopicRules {
+    pub(crate) style: TopicStyle,
+    pub(crate) qos: u8,
+    pub(crate) qos_min: u8,
+    pub(crate) routes: Vec<Route>,
+    pub(crate) topic_properties: bool,
+}
+
+impl TopicRules {
+    fn of(devices: &Devices) -> Arc<Self> {
+        Arc::new(Self {
+            style: devices.topics,
+            qos: devices.qos as u8,
+            qos_min: devices.qos_min as u8,
+            routes: devices.routes.clone(),
+            topic_properties: devices.topic_properties,
+        })
+    }
 }
 
 /// Where a queue is.
@@ -43,6 +68,7 @@ impl DeviceRights {
             may_put: devices.may_put.clone(),
             may_reply_to: devices.may_reply_to.clone(),
             separator: config.gateway.separator.char(),
+            topics: TopicRules::of(devices),
         };
         Self {
             classes: config.classes.iter().map(|class| rules(&class.devices)).collect(),
@@ -133,6 +159,7 @@ mod tests {
                 may_put: patterns.clone(),
                 may_reply_to: patterns,
                 separator: '%',
+                topics: TopicRules::of(&Devices::default()),
             };
             let (device, queue) = ("DEV1".parse().unwrap(), QName::new(queue).unwrap());
             assert_eq!(rules.may_put(&queue, at).is_ok(), expected, "{pattern} {queue} {at:?}");

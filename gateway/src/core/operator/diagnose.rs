@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use mqe::DeviceName;
-use mqe::area::{AreaEffect, Counter, Credential, DeviceView, Role};
+use mqe::area::{AreaEffect, Counter, Credential, DeviceView, Protocol, Role};
 use mqe::frame::{ErrorCode, Frame};
 
 use super::status::{device_report, time};
@@ -13,10 +13,10 @@ use crate::report::{DeviceDiagnosis, Problem};
 /// Names whose last refusal is remembered: anybody can claim any name.
 const REFUSALS_MAX: usize = 4_096;
 
-/// Why HELLOs were refused lately.
+/// What each device was last refused, and why.
 #[derive(Debug, Default)]
 pub(in crate::core) struct Refusals {
-    last: BTreeMap<DeviceName, Option<(u64, String)>>,
+    last: BTreeMap<DeviceName, Option<(u64, &'static str, String)>>,
     order: VecDeque<DeviceName>,
     /// Devices that logged in with a store which the gateway does not accept. Only known devices come so far.
     need_reset: BTreeSet<DeviceName>,
@@ -24,7 +24,11 @@ pub(in crate::core) struct Refusals {
 
 impl Refusals {
     pub(in crate::core) fn note(&mut self, device: DeviceName, why: &str) {
-        if self.last.insert(device, Some((crate::clock::now().wall_ms, why.to_owned()))).is_none() {
+        self.note_of(device, "a connection with this name", why);
+    }
+
+    pub(in crate::core) fn note_of(&mut self, device: DeviceName, what: &'static str, why: &str) {
+        if self.last.insert(device, Some((crate::clock::now().wall_ms, what, why.to_owned()))).is_none() {
             self.order.push_back(device);
         }
         if self.order.len() > REFUSALS_MAX
@@ -83,13 +87,9 @@ impl Refusals {
     }
 
     fn of(&self, device: &DeviceName) -> Option<String> {
-        let (at_ms, why) = self.last.get(device)?.as_ref()?;
+        let (at_ms, what, why) = self.last.get(device)?.as_ref()?;
         let remedy = self.need_reset.get(device).map(|name| format!("; `devices reset {name}` readmits it"));
-        Some(format!(
-            "a connection with this name was refused at {}: {why}{}",
-            time(*at_ms),
-            remedy.unwrap_or_default()
-        ))
+        Some(format!("{what} was refused at {}: {why}{}", time(*at_ms), remedy.unwrap_or_default()))
     }
 }
 
@@ -125,7 +125,15 @@ impl Core {
         // One that was refused has the right name and address.
         let is_explained = refused.is_some() && view.last_seen_ms.is_none();
         why.extend(refused);
-        why.extend(of_connection(&view).filter(|_| !is_explained));
+        let idle =
+            match self.area.hosted_session(name).filter(|_| view.session.is_some() && view.in_doubt == 0) {
+                Some((Protocol::Mqtt, false)) => {
+                    let id = self.area.id_of(name).unwrap_or((*name).into());
+                    Some(format!("it is connected but has not subscribed to devices/{id}/in/#"))
+                }
+                _ => None,
+            };
+        why.extend(idle.or_else(|| of_connection(&view)).filter(|_| !is_explained));
         let messages = view.waiting + view.in_doubt;
         if messages >= policy.messages_max as usize || view.bytes >= policy.bytes_max / 10 * 9 {
             why.push(format!(

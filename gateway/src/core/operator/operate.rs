@@ -29,11 +29,10 @@ impl Core {
         operation: &Operation,
         turn: &mut Turn,
     ) -> Result<OperationReport, String> {
-        let name = |name: &str| DeviceName::checked(name).map_err(|error| format!("{name}: {error}"));
         let done = match operation {
-            Operation::AddDevice { device } => self.add_device(name(device)?, turn)?,
+            Operation::AddDevice { device } => self.add_device(device, turn)?,
             Operation::ResetDevice { device } => {
-                let device = name(device)?;
+                let device = self.device_named(device)?;
                 self.area.reset_device(&device, &mut turn.batch).map_err(|error| error.to_string())?;
                 self.inspector.refusals.settled(&device);
                 vec![format!("the next login of device {device} will be accepted with a new incarnation")]
@@ -48,13 +47,13 @@ impl Core {
             Operation::RemoveDevice { device, mode, force } => {
                 self.remove_device(device, *mode, *force, turn)?
             }
-            Operation::MoveDevice { device, to } => self.move_device(name(device)?, to, turn)?,
-            Operation::AbandonMove { device } => self.abandon_move(name(device)?, turn)?,
-            Operation::PurgeDevice { device } => self.purge_device(name(device)?, turn)?,
+            Operation::MoveDevice { device, to } => self.move_device(self.device_named(device)?, to, turn)?,
+            Operation::AbandonMove { device } => self.abandon_move(self.device_named(device)?, turn)?,
+            Operation::PurgeDevice { device } => self.purge_device(self.device_named(device)?, turn)?,
             Operation::DropEntry { source, entry } => vec![self.drop_entry(source, entry, turn)?],
             Operation::Park { act, device } => {
                 let devices = match device {
-                    Some(device) => vec![name(device)?],
+                    Some(device) => vec![self.device_named(device)?],
                     None => self.area.parked().map(|view| view.device).collect(),
                 };
                 let mut done = Vec::new();

@@ -163,7 +163,7 @@ impl Dev {
         match &answer {
             ToDevice::Frame { needs, .. } => self.core.durable(*needs).await.unwrap(),
             ToDevice::Message { needs, .. } => self.core.durable(Some(*needs)).await.unwrap(),
-            ToDevice::Close { .. } => {}
+            ToDevice::Close { .. } | ToDevice::Joined { .. } => {}
         }
         answer
     }

@@ -173,7 +173,7 @@ async fn put(link: &Link, sequence: u64) -> Result<(), Gone> {
     let queue = QName::new("ORDERS").unwrap();
     let message = DeviceMessage::new(queue, Bytes::from(sequence.0.to_string()));
     let body = Ok(DevicePutBody { queue, q_mgr: name("HQ"), token: None, message });
-    let puts = vec![DevicePut { request, sequence, device, body }];
+    let puts = vec![DevicePut { request, sequence, device, body, terms: Default::default() }];
     Ok(link.core.send(Lane::Intake, Command::DevicePuts { conn, puts }).await?)
 }
 

@@ -39,6 +39,8 @@ async fn run(config: Arc<Config>, disk: Arc<Disk>) -> turmoil::Result {
     let sockets = Sockets {
         mq: net::Listener::Simulated(Listener::bind(config.queue_manager.listen.port()).await?),
         devices: net::Listener::Simulated(Listener::bind(config.devices.listen.port()).await?),
+        mqtt: None,
+        http: None,
         admin: None,
     };
     let mut service = Service::new(&config, parts, Arc::new(chain), Arc::new(rule), invocation, sockets)?;

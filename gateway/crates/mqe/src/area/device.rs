@@ -163,6 +163,8 @@ pub(super) struct Link {
     pub(super) session: SessionId,
     pub(super) incarnation: Incarnation,
     pub(super) resumed: bool,
+    /// Whether the gateway keeps the protocol state, in a hosted session.
+    pub(super) is_hosted: bool,
     pub(super) get: Option<WaitingGet>,
     /// The put that was answered BUSY and not repeated.
     pub(super) busy: Option<Sequence>,

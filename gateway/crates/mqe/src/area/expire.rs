@@ -194,11 +194,11 @@ impl Area {
 
     /// The same; what is due at `handled` was done, what is left of it (a window at once) comes a little later.
     fn set_timer_after(&mut self, number: u32, handled: Option<Instant>) {
-        let resend_after = self.settings.resend_after;
+        let (resend_after, has_room) = (self.settings.resend_after, self.room_in_doubt(number) > 0);
         let Some(device) = self.devices.get_mut(number) else { return };
         let waiting = self.delays.ready(device) > 0;
         let Some(live) = device.live.as_mut() else { return };
-        let servable = waiting && live.doubt.len() < self.settings.in_doubt_max as usize;
+        let servable = waiting && has_room;
         let wait = live.link.as_ref().and_then(|link| link.get).map(|get| get.until);
         let wait = wait.map(|until| if servable { until.min(self.latest) } else { until });
         let resumed = live.link.as_ref().is_some_and(|link| link.resumed);

@@ -18,10 +18,10 @@ const EXPIRED_MAX: usize = 1_000;
 
 /// What a GET asks for, within the limits.
 #[derive(Debug, Clone, Copy)]
-struct Window {
-    request: RequestId,
-    messages: u32,
-    bytes: u32,
+pub(super) struct Window {
+    pub(super) request: RequestId,
+    pub(super) messages: u32,
+    pub(super) bytes: u32,
 }
 
 /// What a GET brought.
@@ -48,22 +48,30 @@ impl Area {
     ) {
         self.latest = now.instant;
         let Some(number) = self.resumed_session(conn, request, out) else { return };
+        let wait = Duration::from_millis(wait_ms.min(self.settings.limits.wait_ms_max).into());
+        self.ask_for_window(number, now, Window { request, messages, bytes }, wait, batch, out);
+    }
+
+    pub(super) fn ask_for_window(
+        &mut self,
+        number: u32,
+        now: Now,
+        Window { request, messages, bytes }: Window,
+        wait: Duration,
+        batch: &mut Batch,
+        out: &mut Vec<AreaEffect>,
+    ) {
         // One GET waits at a time: a new one ends the older.
         self.end_wait(number, out);
         let limits = &self.settings.limits;
-        let window = Window {
-            request,
-            messages: messages.clamp(1, limits.window_messages_max),
-            bytes: bytes.min(limits.window_bytes_max),
-        };
-        let wait_ms = wait_ms.min(limits.wait_ms_max);
-        let Given { given, more } = self.hand_out(number, now, window, batch, out);
-        if given > 0 || more || wait_ms == 0 {
+        let messages = messages.clamp(1, limits.window_messages_max);
+        let bytes = bytes.min(limits.window_bytes_max);
+        let Given { given, more } =
+            self.hand_out(number, now, Window { request, messages, bytes }, batch, out);
+        if given > 0 || more || wait.is_zero() {
             self.push_end(number, request, given, out);
         } else if let Some(link) = self.devices.get_mut(number).and_then(|device| device.link_mut()) {
-            let until = now.instant + Duration::from_millis(u64::from(wait_ms));
-            let Window { request, messages, bytes } = window;
-            link.get = Some(WaitingGet { request, messages, bytes, until });
+            link.get = Some(WaitingGet { request, messages, bytes, until: now.instant + wait });
         }
         self.set_timer(number);
     }
@@ -109,14 +117,14 @@ impl Area {
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
     ) -> Given {
+        let device = self.devices.get(number).filter(|device| !device.standing().paused);
+        let Some(link) = device.and_then(|device| device.link()) else { return Given::default() };
+        let (conn, is_hosted) = (link.conn, link.is_hosted);
+        let repeated = if is_hosted { self.repeat_slots(number, now, out) } else { 0 };
+        let room = self.room_in_doubt(number);
         let Some(device) = self.devices.get_mut(number) else { return Given::default() };
-        let Some(conn) = device.link().map(|link| link.conn) else { return Given::default() };
-        if device.standing().paused {
-            return Given::default();
-        }
         let overdue =
             self.settings.classes.policy(&device.name).in_doubt_age_max.map(|limit| now.instant + limit);
-        let room = self.settings.in_doubt_max.saturating_sub(device.in_doubt() as u32);
         let messages = window.messages.min(room);
         let waiting_bytes = device.queue.bytes();
         let mut commit = Commit::default();
@@ -148,7 +156,8 @@ impl Area {
             raised |= live.mark.raise(entry.priority, entry.id);
             // Also for one that it covers already: after a restart the age in doubt counts from its time.
             raised |= live.mark.when_ms != now.wall_ms;
-            let sent = Some(now.instant);
+            // MQTT allows a repeat only on a new connection.
+            let sent = (!is_hosted).then_some(now.instant);
             live.doubt.insert(entry.id, InDoubt { entry, sent, overdue, rejected: None });
         }
         self.index.left(device, waiting_bytes);
@@ -157,15 +166,31 @@ impl Area {
             live.mark.when_ms = now.wall_ms;
             commit.set(keys::mark(number), keys::mark_value(&live.mark));
         }
+        let mut requests = vec![window.request; given.len()];
+        if let Some(session) =
+            self.hosted.sessions.get_mut(&number).filter(|_| is_hosted && !given.is_empty())
+        {
+            requests = given.iter().map(|entry| session.add_slot(entry.id)).collect();
+            session.save(number, &mut commit);
+        }
         device.commit(commit, batch, &mut self.newest);
         let needs = device.newest();
-        for entry in &given {
+        for (entry, request) in given.iter().zip(requests) {
             let head = message_head(self.uid(entry.id), entry, now);
             let (id, place, bytes) = (entry.id, entry.place, entry.length());
-            let request = window.request;
             out.push(AreaEffect::Message { conn, needs, request, head, id, place, bytes });
         }
-        Given { given: given.len() as u32, more: expired == EXPIRED_MAX }
+        Given { given: repeated + given.len() as u32, more: expired == EXPIRED_MAX }
+    }
+
+    /// How many more messages the device's connection may have in doubt.
+    pub(super) fn room_in_doubt(&self, number: u32) -> u32 {
+        let Some(device) = self.devices.get(number) else { return 0 };
+        let room = self.settings.in_doubt_max.saturating_sub(device.in_doubt() as u32);
+        let hosted = device.link().filter(|link| link.is_hosted);
+        hosted
+            .and_then(|_| self.hosted.sessions.get(&number))
+            .map_or(room, |session| room.min(session.room()))
     }
 
     /// Sends again what was not confirmed in time, at most one window at once; it stays in doubt (exactly-once.md#gateway-to-device). What the
@@ -222,7 +247,7 @@ impl Area {
     }
 }
 
-fn message_head(uid: Uid, entry: &Entry, now: Now) -> MessageHead {
+pub(super) fn message_head(uid: Uid, entry: &Entry, now: Now) -> MessageHead {
     MessageHead {
         uid,
         deliveries: entry.deliveries(),

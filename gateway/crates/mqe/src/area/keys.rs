@@ -18,6 +18,11 @@
 //! | `dV` number | of a device that has moved or is moving: role, other gateway, move, receipts (`moving/stay.rs`) |
 //! | `dW` number id | the uid under which the device may have a message that came in doubt |
 //! | `dG` name | of a device that was removed: the moves that had brought it |
+//! | `dU` number | the device's id, if that differs from its name |
+//! | `dQ` number | hosted session: protocol, expiry, last packet id, incarnation of numbered puts, subscriptions, slots |
+//! | `dR` number packet | the put that holds a QoS 2 packet id of the device: sequence, digest |
+//! | `dZ` number serial | correlation data of a request of the device |
+//! | `dY` number session | a will: a PUT frame without its length, whose request id is the delay |
 //! | `dE` | counters of devices that are forgotten: removed, or never known |
 //! | `dI` | identities of the store, each with its first start |
 //! | `dN` | the number of the next device |
@@ -28,7 +33,7 @@ use store::Id;
 use super::device::{Device, Flags, Mark};
 use super::standing::Standing;
 use crate::wire::{Cursor, DecodeError};
-use crate::{DeviceName, Incarnation, SessionId, StoreIdentity};
+use crate::{DeviceId, DeviceName, Incarnation, SessionId, StoreIdentity};
 
 pub(super) const AREA: u8 = b'd';
 pub(super) const DEVICE: &[u8] = b"dD";
@@ -47,6 +52,11 @@ pub(super) const PARKED: &[u8] = b"dK";
 pub(super) const STAY: &[u8] = b"dV";
 pub(super) const ALIAS: &[u8] = b"dW";
 pub(super) const ENDED_MOVES: &[u8] = b"dG";
+pub(super) const ID: &[u8] = b"dU";
+pub(super) const SESSION: &[u8] = b"dQ";
+pub(super) const CLAIM: &[u8] = b"dR";
+pub(super) const CORRELATION: &[u8] = b"dZ";
+pub(super) const WILL: &[u8] = b"dY";
 pub(super) const FORGOTTEN: &[u8] = b"dE";
 pub(super) const IDENTITIES: &[u8] = b"dI";
 pub(super) const NEXT_NUMBER: &[u8] = b"dN";
@@ -107,6 +117,30 @@ pub(super) fn owed(id: Id) -> Vec<u8> {
 
 pub(super) fn parked(number: u32, id: Id) -> Vec<u8> {
     [PARKED, &number.to_be_bytes(), &id.as_u64().to_be_bytes()].concat()
+}
+
+pub(super) fn id(number: u32) -> Vec<u8> {
+    [ID, &number.to_be_bytes()].concat()
+}
+
+pub(super) fn id_from(value: &[u8]) -> Option<DeviceId> {
+    std::str::from_utf8(value).ok()?.parse().ok()
+}
+
+pub(super) fn session(number: u32) -> Vec<u8> {
+    [SESSION, &number.to_be_bytes()].concat()
+}
+
+pub(super) fn claim(number: u32, packet: u16) -> Vec<u8> {
+    [CLAIM, &number.to_be_bytes(), &u32::from(packet).to_be_bytes()].concat()
+}
+
+pub(super) fn correlation(number: u32, serial: u64) -> Vec<u8> {
+    [CORRELATION, &number.to_be_bytes(), &serial.to_be_bytes()].concat()
+}
+
+pub(super) fn will(number: u32, session: u64) -> Vec<u8> {
+    [WILL, &number.to_be_bytes(), &session.to_be_bytes()].concat()
 }
 
 /// Number and what follows it, of a key behind its two letters.

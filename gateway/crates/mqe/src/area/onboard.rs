@@ -158,6 +158,9 @@ impl Area {
             commit.remove(keys::former_token(number));
         }
         self.forget_releases(number, usize::MAX, &mut commit);
+        self.set_id(number, None, &mut commit);
+        self.end_hosted(number, &mut commit);
+        self.hosted.wills.remove_all(number, &mut commit);
         self.moves.forget((number, device), &mut commit);
         self.retiring.set(number, false);
         self.crowded.told.remove(&number);

@@ -98,6 +98,10 @@ enum Look {
 }
 
 impl PutMark {
+    pub(super) fn high(&self) -> u64 {
+        self.high
+    }
+
     fn look(&self, sequence: Sequence) -> Look {
         let Sequence(sequence) = sequence;
         if sequence > self.high {
@@ -500,8 +504,10 @@ impl Area {
             let mut puts = std::mem::take(&mut device.puts).into_vec();
             puts.push((incarnation, PutMark::default()));
             puts.sort_by_key(|(of, _)| *of);
-            // The newest session has the newest incarnation.
-            for (of, mark) in puts.drain(..puts.len().saturating_sub(INCARNATIONS_MAX)) {
+            // The oldest go, but never one that is in use: an HTTP device has two.
+            let (surplus, in_use) =
+                (puts.len().saturating_sub(INCARNATIONS_MAX), [incarnation, device.in_force]);
+            for (of, mark) in puts.extract_if(.., |(of, _)| !in_use.contains(of)).take(surplus) {
                 commit.remove(keys::puts(device.number, of));
                 for (_, id) in mark.waits() {
                     self.put_waits.remove(&id);

@@ -15,6 +15,7 @@ use super::devices::Devices;
 use super::expire::Sweep;
 use super::fan_out::Progress;
 use super::history::{Happened, History};
+use super::hosted::{Hosted, WillId};
 use super::index::Index;
 use super::intake::{REPORTS_TAG, Written};
 use super::login::Period;
@@ -86,6 +87,8 @@ impl Area {
             enrolled: 0,
             period: Period::new(now.instant),
             former_tokens: BTreeMap::new(),
+            ids: BTreeMap::new(),
+            hosted: Hosted { started_ms: now.wall_ms, ..Hosted::default() },
             retiring: Retiring::new(now.instant),
             crowded: Default::default(),
             releases: BTreeMap::new(),
@@ -329,6 +332,14 @@ impl Area {
             Some(keys::PARKED) => {
                 let since_ms = value.try_into().map(u64::from_be_bytes).map_err(|_| unknown())?;
                 self.parked.add(number, Id::from_u64(more), since_ms);
+            }
+            Some(keys::ID) => _ = self.ids.insert(number, keys::id_from(value).ok_or_else(unknown)?),
+            Some(keys::SESSION | keys::CLAIM | keys::CORRELATION) => {
+                let session = self.hosted.sessions.entry(number).or_default();
+                session.recover(key, more, value).map_err(unreadable)?;
+            }
+            Some(keys::WILL) => {
+                self.hosted.wills.recover(WillId(number, more), value, now.wall_ms).ok_or_else(unknown)?;
             }
             Some(keys::TOMBSTONE) => {
                 device.live().tombs.insert(Id::from_u64(more));

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use store::{Batch, Commit, Position};
+use store::{Batch, Commit, Id, Position};
 
 use super::counters::Counter;
-use super::device::{Flags, Link};
+use super::device::{Flags, InDoubt, Link};
 use super::history::Happened;
 use super::onboard::NoDevice;
 use super::{Area, AreaEffect, Credential, NoticeKind, keys};
@@ -64,6 +64,11 @@ impl Area {
         {
             return;
         }
+        let (id, join) = self.hosted.introduced.remove(&conn).unwrap_or((hello.device.into(), None));
+        if self.bind_id(id, batch) != Ok(true) {
+            let text = format!("the id {id} has the MQ name {}, which belongs to another id", hello.device);
+            return refuse(conn, request, ErrorCode::UNKNOWN_DEVICE, text, out);
+        }
         self.sessions_given += 1;
         let session =
             SessionId(self.highest_session(batch).saturating_add(self.moves.session_offset(number)));
@@ -100,7 +105,7 @@ impl Area {
                 return refuse_when(Some(self.newest), conn, request, ErrorCode::INCARNATION, text, out);
             }
         }
-        let incarnation = if known {
+        let incarnation = if known || join.is_some() {
             hello.incarnation
         } else {
             // Reserved: durable before WELCOME leaves; the first RESUME puts it in force.
@@ -116,28 +121,35 @@ impl Area {
         let newest = self.newest;
         // For a returning device, WELCOME promises nothing new but its login, so it need not wait for other devices' writes.
         let is_routine = known && self.moves.view(number).is_none();
-        let needs = Some(if is_routine { *self.standings_changed.get_or_insert(newest) } else { newest });
+        let mut needs = Some(if is_routine { *self.standings_changed.get_or_insert(newest) } else { newest });
         let old = device.live().link.replace(Link {
             conn,
             session,
             incarnation,
             resumed: false,
+            is_hosted: false,
             get: None,
             busy: None,
             puts_in_flight: 0,
             put_waits: BTreeMap::new(),
             newest,
         });
+        let waiting = u32::try_from(device.offered()).unwrap_or(u32::MAX);
         if let Some(old) = old {
             device.count(Counter::Takeover, 1);
             device.commit(Commit::default(), batch, &mut self.newest);
             self.links.remove(&old.conn);
             let text = "a newer connection of this device took over";
             fence(old.conn, RequestId(0), text, out);
+            self.seen.note(number, self.history.now_ms);
+            self.link_lost(number);
+        }
+        if let Some(join) = join {
+            self.join(number, *join, self.seen.of(number), batch);
+            needs = Some(self.newest);
         }
         self.links.insert(conn, number);
         self.seen.note(number, self.history.now_ms);
-        let waiting = u32::try_from(device.offered()).unwrap_or(u32::MAX);
         let frame = Frame::Welcome(Welcome {
             version,
             gateway: self.settings.gateway,
@@ -234,6 +246,20 @@ impl Area {
         if !tombs.is_empty() {
             device.count(Counter::Late, tombs.len() as u64);
         }
+        self.wait_again(number, undecided, is_new_store);
+        self.end_hosted(number, &mut commit);
+        self.resumed_after_move(number, &mut commit);
+        let Some(device) = self.devices.get_mut(number) else { return };
+        device.commit(commit, batch, &mut self.newest);
+        let needs = Some(device.newest());
+        out.push(AreaEffect::Frame { conn, needs, request, frame: Frame::Resumed { ended } });
+        out.append(&mut letters);
+        self.set_timer(number);
+    }
+
+    /// Lets messages that were taken out of doubt wait again, and reports them if a previous store may have them.
+    pub(super) fn wait_again(&mut self, number: u32, undecided: Vec<(Id, InDoubt)>, is_new_store: bool) {
+        let Some(device) = self.devices.get_mut(number) else { return };
         if is_new_store && !undecided.is_empty() {
             device.count(Counter::PossiblyBoth, undecided.len() as u64);
             let ids: Vec<String> = undecided.iter().map(|(id, _)| id.to_string()).collect();
@@ -247,19 +273,15 @@ impl Area {
             device.wait(doubt.entry, &mut self.index);
             self.history.note(number, doubt.entry.id, Happened::WaitsAgain);
         }
-        self.resumed_after_move(number, &mut commit);
-        let Some(device) = self.devices.get_mut(number) else { return };
-        device.commit(commit, batch, &mut self.newest);
-        let needs = Some(device.newest());
-        out.push(AreaEffect::Frame { conn, needs, request, frame: Frame::Resumed { ended } });
-        out.append(&mut letters);
-        self.set_timer(number);
     }
 
     /// The connection is gone. What was handed out on it stays in doubt.
     pub fn closed(&mut self, conn: ConnId) {
         self.cold.closed(conn);
+        self.hosted.introduced.remove(&conn);
+        self.hosted.joined.remove(&conn);
         let Some(number) = self.links.remove(&conn) else { return };
+        self.link_lost(number);
         self.seen.note(number, self.history.now_ms);
         if let Some(device) = self.devices.get_mut(number) {
             if device.link().is_some_and(|link| link.conn == conn) {

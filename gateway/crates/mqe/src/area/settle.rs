@@ -104,22 +104,27 @@ impl Area {
     ) {
         let Some(number) = self.resumed_session(conn, request, out) else { return };
         let mut commit = Commit::default();
-        let is_old = self.is_old_word(number, &uid, &mut commit);
-        if !is_old {
-            self.count_release(number, uid.id, &mut commit);
-        }
+        self.take_back(number, uid, &mut commit);
         let Some(device) = self.devices.get_mut(number) else { return };
-        if !is_old
+        device.commit(commit, batch, &mut self.newest);
+        let needs = Some(device.newest());
+        out.push(AreaEffect::Frame { conn, needs, request, frame: Frame::Released(uid) });
+        self.serve_waiting(number, now, batch, out);
+    }
+
+    /// Lets a message that the device has released wait again, unless it has reached the poison limit.
+    pub(super) fn take_back(&mut self, number: u32, uid: Uid, commit: &mut Commit) {
+        if self.is_old_word(number, &uid, commit) {
+            return;
+        }
+        self.count_release(number, uid.id, commit);
+        if let Some(device) = self.devices.get_mut(number)
             && device.live().doubt.get(&uid.id).is_some_and(|doubt| doubt.rejected.is_none())
             && let Some(InDoubt { entry, .. }) = device.live().doubt.remove(&uid.id)
         {
             device.wait(entry, &mut self.index);
             self.history.note(number, entry.id, Happened::WaitsAgain);
         }
-        device.commit(commit, batch, &mut self.newest);
-        let needs = Some(device.newest());
-        out.push(AreaEffect::Frame { conn, needs, request, frame: Frame::Released(uid) });
-        self.serve_waiting(number, now, batch, out);
     }
 
     /// An operator ends a message that is in doubt. A tombstone waits for the device's word on it.

@@ -11,7 +11,7 @@ use crate::fields::{Fields, Value};
 use crate::message::ENVELOPE_BYTES_MAX;
 use crate::parts::Span;
 use crate::wire::{Cursor, DecodeErrorKind};
-use crate::{DecodeError, DeviceName, Incarnation, RequestId, Sequence, SessionId, StoreIdentity, Uid};
+use crate::{DecodeError, DeviceId, Incarnation, RequestId, Sequence, SessionId, StoreIdentity, Uid};
 
 /// Longest text of an ERROR, in bytes.
 const TEXT_BYTES_MAX: usize = 1024;
@@ -25,7 +25,7 @@ pub(super) fn encode(frame: &Frame, out: &mut BytesMut) {
         span.encode(out);
     }
     match frame {
-        Frame::Hello(hello) => encode_hello(hello, out),
+        Frame::Hello(hello) => encode_hello(hello, hello.device.into(), out),
         Frame::Resume { stored, refused } => {
             put_uids(stored, out);
             out.put_u32(refused.len() as u32);
@@ -220,10 +220,10 @@ pub(super) fn decode(bytes: &Bytes) -> Result<(RequestId, Decoded), DecodeError>
     Ok((request, Decoded::Frame(frame)))
 }
 
-fn encode_hello(hello: &Hello, out: &mut BytesMut) {
+pub(super) fn encode_hello(hello: &Hello, id: DeviceId, out: &mut BytesMut) {
     let mut fields = Fields::new();
     fields.put("version", Value::Int(i32::from(hello.version)));
-    fields.put("device", Value::Ascii(hello.device.to_string()));
+    fields.put("device", Value::Ascii(id.to_string()));
     fields.put("incarnation", Value::Long(i64::from(hello.incarnation.0)));
     fields.put("session", Value::Long(hello.last_session.0 as i64));
     fields.put("version_max", Value::Int(i32::from(hello.version_max)));
@@ -259,7 +259,7 @@ fn decode_hello(cursor: &mut Cursor<'_>) -> Result<Frame, DecodeError> {
     Ok(Frame::Hello(Hello {
         version,
         version_max: optional(&fields, "HELLO.version_max", "version_max")?.unwrap_or(version),
-        device: DeviceName::new(device).map_err(|_| wrong_name)?,
+        device: DeviceId::new(device).map_err(|_| wrong_name)?.name(),
         incarnation: Incarnation(number(&fields, "HELLO.incarnation", "incarnation")?),
         last_session: SessionId(number(&fields, "HELLO.session", "session")?),
         token,

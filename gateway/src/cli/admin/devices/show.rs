@@ -3,18 +3,25 @@
 use super::Named;
 use super::list::{last_seen, state};
 use crate::cli::http::path_part;
-use crate::cli::response::ReportArgs;
+use crate::cli::response::{ReportArgs, parse};
 use crate::cli::table::{bytes, pairs, time_and_age};
-use crate::report::DeviceDiagnosis;
+use crate::report::{DeviceDiagnosis, DeviceIdentity};
 
 pub(super) fn run(Named { device, output }: &Named) -> anyhow::Result<()> {
     let output = ReportArgs { service: output.service.clone(), json: output.json };
-    output.print(&format!("/devices/{}", path_part(device)), layout)
+    let path = format!("/devices/{}", path_part(device));
+    // An older service lacks the route, and the main request reports any other error.
+    let identity = output.service.get_json(&format!("{path}/identity")).and_then(|json| parse(&json)).ok();
+    output.print(&path, |diagnosis| layout(diagnosis, identity))
 }
 
-fn layout(DeviceDiagnosis { device, why }: DeviceDiagnosis) -> String {
+fn layout(DeviceDiagnosis { device, why }: DeviceDiagnosis, identity: Option<DeviceIdentity>) -> String {
     let when = |at_ms| time_and_age(at_ms, crate::clock::now().wall_ms);
     let mut lines = vec![("device", device.name.clone())];
+    if let Some(DeviceIdentity { id, mq_address, protocol, .. }) = identity {
+        lines = vec![("device", id), ("MQ address", mq_address)];
+        lines.extend(protocol.map(|protocol| ("protocol", protocol)));
+    }
     lines.extend(device.class.clone().map(|class| ("class", class)));
     lines.extend([
         ("state", state(&device)),

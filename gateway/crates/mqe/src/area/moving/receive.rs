@@ -282,7 +282,9 @@ impl Area {
     ) -> Result<(), DecodeError> {
         let marks = handover.put_marks.iter().map(|(of, mark)| Ok((*of, PutMark::from_bytes(mark)?)));
         let marks = marks.collect::<Result<Box<[_]>, DecodeError>>()?;
+        let hosted = self.read_hosted(number, &handover.hosted)?;
         self.import_standing(number, &handover.standing, commit)?;
+        self.import_hosted(number, hosted, commit);
         if handover.last_seen_ms > 0 {
             self.seen.note(number, handover.last_seen_ms);
         }

@@ -248,6 +248,7 @@ impl Area {
                 .collect(),
             standing: self.export_standing(number),
             last_seen_ms: self.seen.of(number).unwrap_or(0),
+            hosted: self.export_hosted(number),
         }
     }
 
@@ -289,6 +290,7 @@ impl Area {
         device.set_record(&mut commit);
         self.notices.tell(device.name, NoticeKind::Moved, format!("gateway {} serves it now", stay.peer));
         self.moves.keep_aliases(number, |_| false, &mut commit);
+        self.end_hosted(number, &mut commit);
         self.set_role(now, number, Role::Away, commit, batch);
     }
 

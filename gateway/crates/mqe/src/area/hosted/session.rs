@@ -1,0 +1,273 @@
+//! The state of one hosted session, and its encoding for the store and for a move.
+
+use std::collections::BTreeMap;
+
+use bytes::{BufMut, Bytes};
+use store::{Commit, Id};
+
+use crate::area::{Area, keys};
+use crate::peer::{list, put_counted, put_list};
+use crate::wire::Cursor;
+use crate::{DecodeError, DecodeErrorKind, DeviceId, Incarnation, RequestId, Sequence, Uid};
+
+const WHAT: &str = "hosted session";
+
+/// Requests of one device whose correlation data is kept.
+pub const CORRELATIONS_MAX: usize = 64;
+
+/// The protocol of a hosted session. The numbers are stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub enum Protocol {
+    /// MQTT 3.1.1 or 5.
+    #[default]
+    Mqtt = 0,
+    /// HTTP.
+    Http = 1,
+}
+
+/// The granted QoS of each topic filter that a device can subscribe to. The caller defines their order.
+pub type Filters = [Option<u8>; 3];
+
+/// A message in flight to the device.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Slot {
+    /// The packet id, which is never 0.
+    pub packet: u16,
+    /// 0, 1 or 2.
+    pub qos: u8,
+    /// Whether the device has sent PUBREC.
+    pub received: bool,
+    pub(super) id: Id,
+    /// Whether it counts against the window of the current connection. Not stored.
+    pub(super) sent: bool,
+}
+
+impl Slot {
+    /// Returns the slot of an [`AreaEffect::Message`](crate::area::AreaEffect::Message) for a hosted session, which carries it
+    /// in place of a request id.
+    pub fn of_message(request: RequestId, uid: Uid) -> Self {
+        Self {
+            packet: request.0 as u16,
+            qos: (request.0 >> 16) as u8,
+            received: false,
+            id: uid.id,
+            sent: true,
+        }
+    }
+
+    pub(super) fn to_request(self) -> RequestId {
+        RequestId(u32::from(self.qos) << 16 | u32::from(self.packet))
+    }
+}
+
+/// The put that holds a QoS 2 packet id of the device.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Claim {
+    /// The put's sequence number.
+    pub sequence: Sequence,
+    /// A digest of its content, which tells a repeat from a new message of a client that has lost its session.
+    pub digest: u64,
+}
+
+impl Claim {
+    /// Creates a claim.
+    pub fn new(sequence: Sequence, digest: u64) -> Self {
+        Self { sequence, digest }
+    }
+
+    pub(super) fn to_bytes(self) -> Vec<u8> {
+        [self.sequence.0.to_be_bytes(), self.digest.to_be_bytes()].concat()
+    }
+
+    fn read(cursor: &mut Cursor<'_>) -> Result<Self, DecodeError> {
+        Ok(Self::new(Sequence(cursor.u64(WHAT)?), cursor.u64(WHAT)?))
+    }
+}
+
+/// Claims and correlation data have keys of their own, so that a put does not rewrite the rest.
+#[derive(Debug, Default)]
+pub(in crate::area) struct Session {
+    pub(super) protocol: Protocol,
+    pub(super) expiry_s: u32,
+    /// Outlives the session, so that a late acknowledgement does not match a new message.
+    last_packet: u16,
+    /// The newest incarnation under which an HTTP device has numbered its own puts.
+    pub(super) sequenced: Incarnation,
+    pub(super) filters: Filters,
+    pub(super) slots: Vec<Slot>,
+    pub(super) claims: BTreeMap<u16, Claim>,
+    pub(super) correlations: BTreeMap<u64, Bytes>,
+    /// The window of the current connection. Not stored.
+    pub(super) window: u32,
+    /// The QoS at which the current connection wants new messages. Not stored.
+    pub(super) qos: Option<u8>,
+}
+
+impl Session {
+    /// How many more messages the window takes.
+    pub(super) fn free(&self) -> u32 {
+        self.window.saturating_sub(self.slots.iter().filter(|slot| slot.sent).count() as u32)
+    }
+
+    /// How many new messages the connection takes.
+    pub(in crate::area) fn room(&self) -> u32 {
+        self.qos.map_or(0, |_| self.free())
+    }
+
+    /// Gives a message a slot, and returns what its effect carries.
+    pub(in crate::area) fn add_slot(&mut self, id: Id) -> RequestId {
+        loop {
+            self.last_packet = self.last_packet.checked_add(1).unwrap_or(1);
+            if self.slots.iter().all(|slot| slot.packet != self.last_packet) {
+                break;
+            }
+        }
+        let qos = self.qos.unwrap_or(1);
+        let slot = Slot { packet: self.last_packet, qos, received: false, id, sent: true };
+        self.slots.push(slot);
+        slot.to_request()
+    }
+
+    pub(super) fn clear(&mut self, number: u32, commit: &mut Commit) {
+        (self.slots, self.filters) = Default::default();
+        for packet in std::mem::take(&mut self.claims).into_keys() {
+            commit.remove(keys::claim(number, packet));
+        }
+    }
+
+    pub(in crate::area) fn save(&self, number: u32, commit: &mut Commit) {
+        let mut value = Vec::with_capacity(20 + 12 * self.slots.len());
+        self.write(&mut value);
+        commit.set(keys::session(number), value);
+    }
+
+    pub(super) fn add_correlation(&mut self, number: u32, data: Bytes, commit: &mut Commit) {
+        let serial = self.correlations.last_key_value().map_or(0, |(last, _)| last + 1);
+        commit.set(keys::correlation(number, serial), data.clone());
+        self.correlations.insert(serial, data);
+        if self.correlations.len() > CORRELATIONS_MAX
+            && let Some((oldest, _)) = self.correlations.pop_first()
+        {
+            commit.remove(keys::correlation(number, oldest));
+        }
+    }
+
+    /// Restores one of the session's keys; `more` is what follows the device's number in it.
+    pub(in crate::area) fn recover(
+        &mut self,
+        key: &[u8],
+        more: u64,
+        value: &[u8],
+    ) -> Result<(), DecodeError> {
+        let mut cursor = Cursor::new(value);
+        if key.starts_with(keys::CORRELATION) {
+            self.correlations.insert(more, Bytes::copy_from_slice(value));
+            return Ok(());
+        } else if key.starts_with(keys::CLAIM) {
+            self.claims.insert(more as u16, Claim::read(&mut cursor)?);
+        } else {
+            self.read(&mut cursor)?;
+        }
+        cursor.finish(WHAT)
+    }
+
+    fn write(&self, out: &mut Vec<u8>) {
+        out.put_u8(self.protocol as u8);
+        out.put_u32(self.expiry_s);
+        out.put_u16(self.last_packet);
+        out.put_u32(self.sequenced.0);
+        out.extend(self.filters.map(|qos| qos.unwrap_or(u8::MAX)));
+        put_list(&self.slots, out, |slot, out| {
+            out.put_u16(slot.packet);
+            out.extend([slot.qos, slot.received.into()]);
+            out.put_u64(slot.id.as_u64());
+        });
+    }
+
+    fn read(&mut self, cursor: &mut Cursor<'_>) -> Result<(), DecodeError> {
+        self.protocol = match cursor.u8(WHAT)? {
+            0 => Protocol::Mqtt,
+            1 => Protocol::Http,
+            found => return Err(cursor.error(WHAT, DecodeErrorKind::Code { found })),
+        };
+        self.expiry_s = cursor.u32(WHAT)?;
+        self.last_packet = cursor.u16(WHAT)?;
+        self.sequenced = Incarnation(cursor.u32(WHAT)?);
+        self.filters = cursor.array(WHAT)?.map(|qos| (qos <= 2).then_some(qos));
+        self.slots = list(cursor, |cursor| {
+            let (packet, [qos, received]) = (cursor.u16(WHAT)?, cursor.array(WHAT)?);
+            Ok(Slot {
+                packet,
+                qos,
+                received: received != 0,
+                id: Id::from_u64(cursor.u64(WHAT)?),
+                sent: false,
+            })
+        })?;
+        Ok(())
+    }
+}
+
+/// A device's id and hosted session, as they arrive from another gateway.
+pub(in crate::area) struct Imported(Option<DeviceId>, Option<Session>);
+
+impl Area {
+    /// Encodes a device's id and hosted session for a move. The result is empty if it has neither.
+    pub(in crate::area) fn export_hosted(&self, number: u32) -> Vec<u8> {
+        let (id, session, mut out) = (self.ids.get(&number), self.hosted.sessions.get(&number), Vec::new());
+        if id.is_none() && session.is_none() {
+            return out;
+        }
+        put_list(id, &mut out, |id, out| put_counted(id.as_str().as_bytes(), out));
+        put_list(session, &mut out, |session, out| {
+            session.write(out);
+            session.slots.iter().for_each(|slot| out.put_slice(&self.known_uid(number, slot.id).to_bytes()));
+            put_list(&session.claims, out, |(packet, claim), out| {
+                out.put_u16(*packet);
+                out.extend(claim.to_bytes());
+            });
+            put_list(session.correlations.values(), out, |data, out| put_counted(data, out));
+        });
+        out
+    }
+
+    /// Decodes what [`Area::export_hosted`] gave, once the device's messages are here.
+    pub(in crate::area) fn read_hosted(&self, number: u32, bytes: &[u8]) -> Result<Imported, DecodeError> {
+        if bytes.is_empty() {
+            return Ok(Imported(None, None));
+        }
+        let (local, cursor) = (self.local_names(number), &mut Cursor::new(bytes));
+        let mut id = list(cursor, |cursor| {
+            keys::id_from(cursor.counted(WHAT, 48)?).ok_or_else(|| cursor.error(WHAT, DecodeErrorKind::Name))
+        })?;
+        let mut session = list(cursor, |cursor| {
+            let mut session = Session::default();
+            session.read(cursor)?;
+            for slot in &mut session.slots {
+                slot.id = local.get(&Uid::read(cursor)?).map_or(Id::from_u64(0), |uid| uid.id);
+            }
+            session.claims.extend(list(cursor, |cursor| Ok((cursor.u16(WHAT)?, Claim::read(cursor)?)))?);
+            let data = list(cursor, |cursor| cursor.counted(WHAT, bytes.len()).map(Bytes::copy_from_slice))?;
+            session.correlations.extend((0..).zip(data));
+            Ok(session)
+        })?;
+        cursor.finish(WHAT)?;
+        Ok(Imported(id.pop(), session.pop()))
+    }
+
+    pub(in crate::area) fn import_hosted(&mut self, number: u32, imported: Imported, commit: &mut Commit) {
+        let Imported(id, session) = imported;
+        self.set_id(number, id, commit);
+        let Some(session) = session else { return };
+        session.save(number, commit);
+        for (packet, claim) in &session.claims {
+            commit.set(keys::claim(number, *packet), claim.to_bytes());
+        }
+        for (serial, data) in &session.correlations {
+            commit.set(keys::correlation(number, *serial), data.clone());
+        }
+        self.hosted.sessions.insert(number, session);
+    }
+}

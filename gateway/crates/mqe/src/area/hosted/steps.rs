@@ -1,0 +1,238 @@
+//! What a device does in a hosted session: acknowledgements, subscriptions, requests for messages, and QoS 2 puts.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use store::{Batch, Commit};
+
+use super::{Claim, Filters, Protocol, Session, WillId};
+use crate::area::device::Device;
+use crate::area::hand_out::{Window, message_head};
+use crate::area::history::Happened;
+use crate::area::{Area, AreaEffect, keys};
+use crate::frame::{Frame, Refusal};
+use crate::{ConnId, Incarnation, Now, RequestId, Uid};
+
+/// One action of a device in a hosted session.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Step {
+    /// Ends a message's flight and frees its slot. A rejection is also answered with REJECTED.
+    Settle {
+        /// The message.
+        uid: Uid,
+        /// Its packet id, if the device names one. A release with another id is out of date, and does nothing.
+        packet: Option<u16>,
+        /// `None` confirms it.
+        refusal: Option<Refusal>,
+    },
+    /// PUBREC for the slot with this packet id.
+    Received(u16),
+    /// PUBREL: the device's packet id is free again.
+    Unclaim(u16),
+    /// Replaces the subscriptions.
+    Subscribe(Filters),
+    /// An orderly end of the connection.
+    Disconnect {
+        /// Whether the will is published all the same.
+        keep_will: bool,
+        /// A new session expiry, in seconds.
+        expiry_s: Option<u32>,
+    },
+    /// Asks for messages after the other steps, as GET does. Slots that this connection has not been sent come first.
+    Get {
+        /// The id that END will carry.
+        request: RequestId,
+        /// The QoS of new messages; `None` asks only for repeats.
+        qos: Option<u8>,
+        /// The window in bytes.
+        bytes: u32,
+        /// How long to wait for a message.
+        wait: Duration,
+    },
+}
+
+impl Area {
+    /// Applies steps in one unit. Unless `request` is 0, CONFIRMED answers when they and all earlier changes are durable.
+    pub fn steps(
+        &mut self,
+        now: Now,
+        (conn, request): (ConnId, RequestId),
+        steps: &[Step],
+        batch: &mut Batch,
+        out: &mut Vec<AreaEffect>,
+    ) {
+        self.latest = now.instant;
+        let Some(number) = self.resumed_session(conn, request, out) else { return };
+        let Some(mut session) = self.hosted.sessions.remove(&number) else { return };
+        let (mut commit, mut changed, mut gone) = (Commit::default(), false, Vec::new());
+        let mut get = None;
+        for step in steps {
+            changed |= !matches!(step, Step::Get { .. } | Step::Unclaim(_));
+            match *step {
+                Step::Settle { uid, packet, refusal } => {
+                    if !self.settle_slot(number, &mut session, (uid, packet), refusal, &mut commit, out) {
+                        gone.push(uid);
+                    }
+                }
+                Step::Received(packet) => {
+                    for slot in session.slots.iter_mut().filter(|slot| slot.packet == packet) {
+                        (slot.received, slot.sent) = (true, true);
+                    }
+                }
+                Step::Unclaim(packet) => {
+                    if session.claims.remove(&packet).is_some() {
+                        commit.remove(keys::claim(number, packet));
+                    }
+                }
+                Step::Subscribe(filters) => session.filters = filters,
+                Step::Disconnect { keep_will, expiry_s } => {
+                    (session.expiry_s, session.window) = (expiry_s.unwrap_or(session.expiry_s), 0);
+                    if let Some(link) = self.devices.get(number).and_then(Device::link).filter(|_| !keep_will)
+                    {
+                        self.hosted.wills.remove(WillId(number, link.session.0), &mut commit);
+                    }
+                }
+                Step::Get { request, qos, bytes, wait } => {
+                    session.qos = qos;
+                    if session.protocol == Protocol::Http {
+                        // Each request stands alone: its response may be the first that reaches the device.
+                        session.slots.retain(|slot| self.is_in_doubt(number, slot.id));
+                        session.slots.iter_mut().for_each(|slot| slot.sent = false);
+                    }
+                    get = Some((Window { request, messages: session.window, bytes }, wait));
+                }
+            }
+        }
+        if changed {
+            session.save(number, &mut commit);
+        }
+        self.hosted.sessions.insert(number, session);
+        let Some(device) = self.devices.get_mut(number) else { return };
+        device.commit(commit, batch, &mut self.newest);
+        let needs = Some(device.newest());
+        let rejected = gone.into_iter().map(|uid| Frame::Rejected(uid, crate::frame::RejectOutcome::Gone));
+        let confirmed = (request.0 != 0).then_some(Frame::Confirmed { ended: 0 });
+        out.extend(rejected.chain(confirmed).map(|frame| AreaEffect::Frame { conn, needs, request, frame }));
+        if let Some((window, wait)) = get {
+            self.ask_for_window(number, now, window, wait, batch, out);
+        } else {
+            self.serve_waiting(number, now, batch, out);
+            self.set_timer(number);
+        }
+    }
+
+    /// Returns false for the rejection of a message that is gone.
+    fn settle_slot(
+        &mut self,
+        number: u32,
+        session: &mut Session,
+        (named, packet): (Uid, Option<u16>),
+        refusal: Option<Refusal>,
+        commit: &mut Commit,
+        letters: &mut Vec<AreaEffect>,
+    ) -> bool {
+        let uid = self.local_names(number).get(&named).copied().unwrap_or(named);
+        let is_ours = uid == self.uid(uid.id);
+        let found = session
+            .slots
+            .iter()
+            .position(|slot| is_ours && slot.id == uid.id && packet.is_none_or(|named| named == slot.packet));
+        let slot = found.map(|at| session.slots.remove(at));
+        match (refusal, slot) {
+            (None, Some(slot)) if slot.qos == 0 => self.end_unconfirmed(number, uid.id, commit),
+            (None, _) => _ = self.settle(number, &uid, commit),
+            (Some(Refusal::Rejected(reason)), _) => {
+                return self.begin_reject(number, &uid, reason, commit, letters);
+            }
+            (Some(_), None) => {}
+            (Some(refusal), Some(_)) => {
+                if let Refusal::Deferred(delay_ms) = refusal {
+                    self.delay(number, uid, delay_ms);
+                }
+                self.take_back(number, uid, commit);
+            }
+        }
+        true
+    }
+
+    /// Repeats the slots that the device's connection has not been sent, as far as its window allows. Returns how many.
+    pub(in crate::area) fn repeat_slots(&mut self, number: u32, now: Now, out: &mut Vec<AreaEffect>) -> u32 {
+        let Some((session, device)) = self.hosted.sessions.get_mut(&number).zip(self.devices.get_mut(number))
+        else {
+            return 0;
+        };
+        let link = device.link().filter(|link| link.is_hosted);
+        let Some((conn, needs)) = link.map(|link| (link.conn, link.newest)) else { return 0 };
+        let (free, mut repeats) = (session.free() as usize, Vec::new());
+        for slot in session.slots.iter_mut().filter(|slot| !slot.sent) {
+            if let Some(doubt) = device.live().doubt.get_mut(&slot.id).filter(|_| repeats.len() < free) {
+                slot.sent = true;
+                doubt.entry.delivered();
+                repeats.push((slot.to_request(), doubt.entry));
+            }
+        }
+        for (request, entry) in &repeats {
+            self.history.note(number, entry.id, Happened::HandedOut);
+            let head = message_head(self.known_uid(number, entry.id), entry, now);
+            let (id, place, bytes) = (entry.id, entry.place, entry.length());
+            out.push(AreaEffect::Message { conn, needs, request: *request, head, id, place, bytes });
+        }
+        repeats.len() as u32
+    }
+
+    /// Records in the unit of an accepted put that it holds a QoS 2 packet id, and the correlation data for its reply.
+    pub fn remember_put(
+        &mut self,
+        conn: ConnId,
+        claim: Option<(u16, Claim)>,
+        correlation: Option<Bytes>,
+        commit: &mut Commit,
+    ) {
+        let Some(number) = self.links.get(&conn).copied() else { return };
+        let Some(session) = self.hosted.sessions.get_mut(&number) else { return };
+        if let Some((packet, claim)) = claim {
+            session.claims.insert(packet, claim);
+            commit.set(keys::claim(number, packet), claim.to_bytes());
+        }
+        if let Some(data) = correlation {
+            session.add_correlation(number, data, commit);
+        }
+    }
+
+    /// Reserves an incarnation under which the device can number its own puts.
+    pub fn reserve_incarnation(&mut self, conn: ConnId, batch: &mut Batch) -> Option<Incarnation> {
+        let device = self.devices.get_mut(*self.links.get(&conn)?)?;
+        device.given = Incarnation(device.given.0.checked_add(1)?);
+        let mut commit = Commit::default();
+        device.set_record(&mut commit);
+        device.commit(commit, batch, &mut self.newest);
+        Some(device.given)
+    }
+
+    /// Selects the numbering of the next put, when no other is under way: a reserved incarnation, or the caller's own. The first
+    /// use of a reserved one retires those before it. Returns whether it is valid.
+    pub fn number_puts(
+        &mut self,
+        conn: ConnId,
+        reserved: Option<Incarnation>,
+        batch: &mut Batch,
+    ) -> Option<bool> {
+        let number = *self.links.get(&conn)?;
+        let (session, device) = self.hosted.sessions.get_mut(&number).zip(self.devices.get_mut(number))?;
+        if let Some(reserved) = reserved {
+            if reserved <= device.in_force || !(session.sequenced..=device.given).contains(&reserved) {
+                return Some(false);
+            }
+            if std::mem::replace(&mut session.sequenced, reserved) != reserved {
+                let mut commit = Commit::default();
+                session.save(number, &mut commit);
+                device.commit(commit, batch, &mut self.newest);
+            }
+        }
+        let incarnation = reserved.unwrap_or(device.in_force);
+        let link = device.link_mut()?;
+        (link.incarnation, link.busy) = (incarnation, None);
+        Some(true)
+    }
+}

@@ -1,0 +1,290 @@
+//! What every device protocol shares: admission, login, the wait for durability, and reading bodies within the budgets.
+
+use std::io;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mqe::area::{Caller, Join, Joined};
+use mqe::frame::{ErrorCode, Frame, Hello};
+use mqe::parts::PART_BYTES;
+use mqe::{ConnId, DeviceId, RequestId, Uid};
+use mqe_tls::Certificate;
+use store::{BodyRef, Position, Record};
+use tokio::sync::mpsc;
+
+use super::traffic::{Flow, Later};
+use super::{DeviceServer, secure};
+use crate::clock;
+use crate::core::{
+    self, Command, CoreHandle, DeviceLogin, Farewell, HostedCommand, Lane, Share, Stopped, ToDevice,
+    TopicRules,
+};
+
+/// When a device whose next message cannot be read may come again.
+const DAMAGED_RETRY_MS: u32 = 60_000;
+/// Bytes of messages that are written together.
+pub(super) const GATHER_BYTES_MAX: usize = 256 * 1024;
+/// With more bytes of puts waiting, nothing is read.
+pub(super) const WAITING_BYTES_MAX: usize = 1024 * 1024;
+/// Longer frames need a share of the budget for incoming data; a part with its envelope does not.
+const FREE_FRAME_BYTES_MAX: usize = 2 * PART_BYTES as usize;
+
+/// Why a device is turned away. Each protocol has its own way to say it.
+#[derive(Debug, Clone, thiserror::Error)]
+#[error("{text}")]
+pub(super) struct Refusal {
+    pub(super) code: ErrorCode,
+    pub(super) retry_after_ms: u32,
+    pub(super) text: String,
+    /// The `host:port` of the gateway to which the device was moved.
+    pub(super) moved_to: Option<String>,
+}
+
+impl Refusal {
+    pub(super) fn new(code: ErrorCode, retry_after_ms: u32, text: impl Into<String>) -> Self {
+        Self { code, retry_after_ms, text: text.into(), moved_to: None }
+    }
+
+    pub(super) fn stopping() -> Self {
+        Self::new(ErrorCode::STOPPING, 1_000, "the gateway is stopping")
+    }
+
+    pub(super) fn to_frame(&self) -> Frame {
+        Frame::error(self.code, self.retry_after_ms, self.text.clone())
+    }
+}
+
+/// Why a connection ends, whatever its protocol.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Failure {
+    #[error("socket error: {0}")]
+    Socket(#[from] io::Error),
+    #[error("the device closed the socket")]
+    Closed,
+    #[error("{0}")]
+    Stopped(#[from] Stopped),
+    #[error("the journal failed; pending requests will not be answered")]
+    NotDurable,
+    #[error("the journal failed; dropping all connections")]
+    Recovery,
+    #[error("closed before login to free a slot for newer connections")]
+    Evicted,
+    #[error("refused: {0}")]
+    Refused(#[from] Refusal),
+}
+
+/// What the transport knows of the other end.
+#[derive(Debug, Clone)]
+pub(super) struct Origin {
+    pub(super) address: SocketAddr,
+    pub(super) certificate: Option<Arc<Certificate>>,
+}
+
+impl Origin {
+    /// Returns who calls, if that caller claims this id.
+    pub(super) fn caller(&self, server: &DeviceServer, id: DeviceId) -> Result<Caller, Refusal> {
+        let address = Some(self.address.ip());
+        let Some(certificate) = &self.certificate else { return Ok(Caller { address, certified: None }) };
+        let certified = secure::certified(certificate, server.certificate_name, id);
+        if certified.is_none() {
+            let subject = &certificate.subject;
+            tracing::info!(subject, "the certificate names no device; see [devices] certificate_name");
+            return Err(Refusal::new(ErrorCode::NOT_AUTHENTICATED, 0, "the certificate names no device"));
+        }
+        Ok(Caller { address, certified })
+    }
+}
+
+/// A protocol's output, which must not hold back data while its connection waits for a turn or for memory.
+pub(super) trait Outlet {
+    /// Writes what has been gathered.
+    async fn flush(&mut self) -> io::Result<()>;
+
+    /// Shows the device that the gateway is alive, where the protocol allows that unasked.
+    fn show_life(&mut self) {}
+}
+
+/// For a protocol that gathers nothing.
+impl Outlet for () {
+    async fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// One device's connection to the core.
+pub(super) struct Attachment<'a> {
+    pub(super) server: &'a DeviceServer,
+    pub(super) core: &'a CoreHandle,
+    pub(super) conn: ConnId,
+    /// The core never waits for a connection. What waits here is bounded by the windows of the device's requests.
+    pub(super) answers: mpsc::UnboundedReceiver<Box<ToDevice>>,
+    pub(super) flow: Flow<'a>,
+    /// Budget for the bodies that were read and are not with the socket yet.
+    pub(super) shares: Vec<Share>,
+    farewell: Farewell,
+}
+
+impl<'a> Attachment<'a> {
+    pub(super) async fn open(server: &'a DeviceServer, core: &'a Arc<CoreHandle>) -> Result<Self, Stopped> {
+        let (conn, (out, answers)) = (ConnId(core.conn().0), mpsc::unbounded_channel());
+        let farewell = Farewell::new(Arc::clone(core), Command::DeviceClosed { conn });
+        core.send(Lane::Control, Command::DeviceOpened { conn, out }).await?;
+        Ok(Self { server, core, conn, answers, flow: server.traffic.flow(), shares: Vec::new(), farewell })
+    }
+
+    /// Gives back its part of what connections share, and tells the core.
+    pub(super) async fn close(self) {
+        drop((self.flow, self.shares));
+        self.farewell.say().await;
+    }
+
+    /// Applies the limits on connections and logins, and passes the login to the core.
+    pub(super) async fn log_in(
+        &mut self,
+        outlet: &mut impl Outlet,
+        login: DeviceLogin,
+    ) -> Result<(), Failure> {
+        match self.flow.admit(clock::now().instant) {
+            Ok(turn) => self.pause(outlet, turn).await?,
+            Err(Later { why, retry_after }) => {
+                tracing::warn!("refused: {why}");
+                return Err(Refusal::new(ErrorCode::LATER, retry_after.as_millis() as u32, why).into());
+            }
+        }
+        Ok(self
+            .core
+            .send(Lane::Control, Command::DeviceHello { conn: self.conn, login: Box::new(login) })
+            .await?)
+    }
+
+    /// Logs in and opens a hosted session. The device must learn nothing of it before the returned position is durable.
+    pub(super) async fn join(
+        &mut self,
+        (id, token, caller): (DeviceId, &[u8], Caller),
+        join: Join,
+    ) -> Result<(Joined, Arc<TopicRules>, Option<Position>), Failure> {
+        let hello = Hello { token: bytes::Bytes::copy_from_slice(token), ..Hello::new(id.name()) };
+        let login = DeviceLogin { request: RequestId(0), id, hello, caller, join: Some(Box::new(join)) };
+        self.log_in(&mut (), login).await?;
+        let mut moved_to = None;
+        loop {
+            match *self.answers.recv().await.ok_or(Stopped)? {
+                ToDevice::Joined { needs, joined, topics } => return Ok((*joined, topics, needs)),
+                ToDevice::Frame { frame: Frame::Redirect { address, .. }, .. } => moved_to = Some(address),
+                ToDevice::Frame { needs, frame: Frame::Error { code, retry_after_ms, text }, .. } => {
+                    self.durable(needs).await?;
+                    return Err(Refusal { code, retry_after_ms, text, moved_to }.into());
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Sends a command about the hosted session.
+    pub(super) async fn tell(&self, command: HostedCommand) -> Result<(), Stopped> {
+        self.core.send(Lane::Complete, Command::Hosted(command)).await
+    }
+
+    /// Returns when what an answer depends on is on disk.
+    pub(super) async fn durable(&self, needs: Option<Position>) -> Result<(), Failure> {
+        self.core.durable(needs).await.map_err(|_| Failure::NotDurable)
+    }
+
+    /// Reads a message once its hand-out is durable, the byte rates allow it and there is memory for it.
+    pub(super) async fn read(
+        &mut self,
+        outlet: &mut impl Outlet,
+        needs: Position,
+        (uid, body, bytes): (Uid, BodyRef, u32),
+    ) -> Result<Record, Failure> {
+        self.durable(Some(needs)).await?;
+        while let Some(wait) = self.flow.pay(clock::now().instant, bytes.into(), self.answers.len() as u64) {
+            self.pause(outlet, wait).await?;
+        }
+        let share = match self.server.bodies.try_share(bytes as usize) {
+            Some(share) => Some(share),
+            None => {
+                self.flush(outlet).await?;
+                self.server.bodies.share(bytes as usize).await
+            }
+        };
+        self.shares.extend(share);
+        match core::read(body).await {
+            Ok(record) => Ok(record),
+            Err(error) => Err(self.damaged(uid, error.to_string()).await),
+        }
+    }
+
+    /// A message cannot be read. It stays in doubt, and those behind it wait until an operator has looked.
+    pub(super) async fn damaged(&self, uid: Uid, error: String) -> Failure {
+        let what = format!("message {uid} for a device: {error}");
+        if let Err(stopped) = self.core.send(Lane::Control, Command::Damaged { id: uid.id, what }).await {
+            return stopped.into();
+        }
+        let text = "the gateway cannot read a message; contact its operator";
+        Refusal::new(ErrorCode::LATER, DAMAGED_RETRY_MS, text).into()
+    }
+
+    /// Writes what was gathered and frees its shares of the budget. A connection holds none while it waits.
+    pub(super) async fn flush(&mut self, outlet: &mut impl Outlet) -> io::Result<()> {
+        outlet.flush().await?;
+        self.shares = Vec::new();
+        Ok(())
+    }
+
+    /// Waits for its turn. Nothing is read meanwhile, not even pings.
+    async fn pause(&mut self, outlet: &mut impl Outlet, mut left: Duration) -> Result<(), Failure> {
+        while !left.is_zero() {
+            outlet.show_life();
+            self.flush(outlet).await?;
+            let step = left.min(Duration::from_millis(self.server.limits.heartbeat_ms.into()));
+            left -= step;
+            let wait = clock::until(Some(clock::now().instant + step));
+            self.server.quiesce.run_until_cancelled(wait).await.ok_or(Stopped)?;
+        }
+        Ok(())
+    }
+}
+
+/// The share of the budget that a long frame or packet needs before it is read.
+#[derive(Default)]
+pub(super) enum Room<'a> {
+    #[default]
+    NotNeeded,
+    /// Kept over the turns of the loop, so that it keeps its place in the line.
+    Awaited(Pin<Box<dyn Future<Output = Option<Share>> + Send + 'a>>),
+    Had(#[expect(dead_code, reason = "given back when it is dropped")] Option<Share>),
+}
+
+impl<'a> Room<'a> {
+    /// Returns whether reading can go on with a frame of the announced length, and asks for a share if it needs one.
+    pub(super) fn allows(&mut self, server: &'a DeviceServer, announced: Option<usize>) -> bool {
+        match (announced.filter(|bytes| *bytes > FREE_FRAME_BYTES_MAX), &self) {
+            (Some(bytes), Self::NotNeeded) => {
+                *self = Self::Awaited(Box::pin(server.traffic.incoming.share(bytes)))
+            }
+            (Some(_), _) => {}
+            (None, _) => *self = Self::NotNeeded,
+        }
+        !matches!(self, Self::Awaited(_))
+    }
+
+    /// Returns when the share that was asked for has been granted.
+    pub(super) async fn comes(&mut self) {
+        let Self::Awaited(share) = self else { return std::future::pending().await };
+        *self = Self::Had(share.await);
+    }
+}
+
+/// Puts that are with the exits or on their way to the core. Those behind them wait, so that order holds.
+pub(super) type Work<'a> = Option<Pin<Box<dyn Future<Output = Result<(), Stopped>> + Send + 'a>>>;
+
+/// Returns when the work, if there is any, is done. Cancel safe.
+pub(super) async fn worked(work: &mut Work<'_>) -> Result<(), Stopped> {
+    let Some(running) = work else { return std::future::pending().await };
+    let outcome = running.await;
+    *work = None;
+    outcome
+}

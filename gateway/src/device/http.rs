@@ -1,0 +1,89 @@
+//! The HTTP listener for devices (http.md), which also upgrades `/mqtt` to WebSocket.
+//!
+//! `routes` turns requests into calls of a device's `session`, a task that all of the device's requests share.
+
+mod routes;
+mod session;
+
+use std::sync::Arc;
+
+use axum::Router;
+use bytes::Bytes;
+use hyper::server::conn::http1;
+use hyper::service::{Service, service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
+use mqe::ConnId;
+use tokio_util::sync::CancellationToken;
+use tracing::Instrument;
+
+pub(super) use routes::router;
+
+use super::attachment::Origin;
+use super::{DeviceServer, secure};
+use crate::net::{Accepted, Allowance};
+use crate::telemetry;
+
+/// The limits on a request's head.
+const HEADERS_MAX: usize = 32;
+const HEAD_BYTES_MAX: usize = 16 << 10;
+
+const NEEDS_TLS: &[u8] =
+    b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n{\"error\":\"this port requires TLS; use https\"}";
+
+/// What a request knows of its connection.
+#[derive(Debug, Clone)]
+struct Connection {
+    origin: Origin,
+    /// Cancelled by the first request with valid credentials, which takes the socket out of the lobby.
+    logged_in: CancellationToken,
+    allowance: Allowance,
+}
+
+/// Serves one socket.
+pub(super) async fn serve(server: Arc<DeviceServer>, router: Router, accepted: Accepted) {
+    let conn = ConnId(server.core.connection().conn().0);
+    let span = telemetry::device_connection(conn, accepted.peer);
+    async {
+        let tls = (server.certificates.http.as_ref(), Bytes::from_static(NEEDS_TLS));
+        let Some((pipe, origin, mut waiter)) = secure::receive(&server, conn, accepted, tls).await else {
+            return;
+        };
+        let (router, logged_in) = (TowerToHyperService::new(router), CancellationToken::new());
+        let connection =
+            Connection { origin, logged_in: logged_in.clone(), allowance: Allowance::unlimited() };
+        let io = TokioIo::new(pipe.into_io(server.write_stall, connection.allowance.clone()));
+        let service = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
+            request.extensions_mut().insert(connection.clone());
+            router.call(request)
+        });
+        let served = http1::Builder::new()
+            .timer(TokioTimer::new())
+            .header_read_timeout(server.handshake_timeout)
+            .max_headers(HEADERS_MAX)
+            .max_buf_size(HEAD_BYTES_MAX)
+            .serve_connection(io, service)
+            .with_upgrades();
+        let mut served = std::pin::pin!(served);
+        let evicted = async {
+            if logged_in.run_until_cancelled(waiter.evicted()).await.is_none() {
+                drop(waiter);
+                std::future::pending::<()>().await;
+            }
+        };
+        let outcome = tokio::select! {
+            biased;
+            outcome = served.as_mut() => outcome,
+            () = evicted => return,
+            () = server.quiesce.cancelled() => {
+                served.as_mut().graceful_shutdown();
+                server.stop.run_until_cancelled(served).await.unwrap_or(Ok(()))
+            }
+        };
+        if let Err(error) = outcome {
+            tracing::debug!(%error, "connection closed");
+        }
+    }
+    .instrument(span)
+    .await;
+}

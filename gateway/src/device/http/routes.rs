@@ -1,0 +1,397 @@
+//! The routes of the HTTP listener for devices, as `device-openapi.json` describes them.
+
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{FromRequestParts, Path, Query, Request, State, WebSocketUpgrade};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use axum::middleware::{self, Next};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{delete, get, post};
+use axum::{Extension, Json, Router};
+use bytes::Bytes;
+use hyper::body::Body as _;
+use mq_wire::{CorrelId, Reason};
+use mqe::area::Caller;
+use mqe::frame::{self, ErrorCode, PutOutcome};
+use mqe::{DeviceId, Incarnation, Sequence, Uid};
+use serde::Deserialize;
+use serde_json::json;
+use tokio_util::task::TaskTracker;
+
+use super::Connection;
+use super::session::{Call, Delivery, Reply, Sessions, unavailable};
+use crate::clock;
+use crate::core::{Command, HostedCommand, Lane, Share};
+use crate::device::DeviceServer;
+use crate::device::attachment::Refusal;
+use crate::device::metadata::{self, Metadata};
+use crate::device::mqtt::{self, Socket};
+use crate::settings::QueueAddress;
+
+const OPENAPI: &str = include_str!("../../../device-openapi.json");
+
+/// How long a rejection waits for the dead-letter queue.
+const REJECT_TIME_MAX: Duration = Duration::from_secs(30);
+/// A request's body must arrive at this rate at least, after a first allowance of the write stall time.
+const BODY_BYTES_PER_SECOND_MIN: u32 = 1024;
+/// The read buffer of a WebSocket, which an idle connection keeps.
+const WEBSOCKET_BUFFER_BYTES: usize = 4 * 1024;
+
+pub(in crate::device) fn router(server: Arc<DeviceServer>, tracker: TaskTracker) -> Router {
+    let sessions = Arc::new(Sessions::new(server, tracker));
+    Router::new()
+        .route("/v1/devices/{device}/messages/next", get(next))
+        .route("/v1/devices/{device}/messages/{uid}", delete(confirm))
+        .route("/v1/devices/{device}/messages/{uid}/reject", post(reject))
+        .route("/v1/devices/{device}/messages/{uid}/release", post(release))
+        .route("/v1/devices/{device}/queues/{*queue}", post(put))
+        .route("/v1/devices/{device}/incarnations", post(reserve))
+        .route("/v1/openapi.json", get(async || ([(header::CONTENT_TYPE, "application/json")], OPENAPI)))
+        .route("/mqtt", get(upgrade))
+        .fallback(async || Problem::new(StatusCode::NOT_FOUND, "no such route; see /v1/openapi.json"))
+        .layer(middleware::from_fn_with_state(Arc::clone(&sessions), guard))
+        .with_state(sessions)
+}
+
+/// Keeps out web pages that are not listed, whose requests a browser would send with the user's certificate or from inside
+/// the user's network, and keeps responses out of caches.
+async fn guard(State(sessions): State<Arc<Sessions>>, request: Request, next: Next) -> Response {
+    let is_listed = |origin: &HeaderValue| sessions.server.origins.iter().any(|listed| origin == listed);
+    if let Some(origin) = request.headers().get(header::ORIGIN).filter(|origin| !is_listed(origin)) {
+        tracing::info!(?origin, "refused: the origin is not in [http] origins");
+        return Problem::new(StatusCode::FORBIDDEN, "the origin is not in [http] origins").into_response();
+    }
+    ([(header::CACHE_CONTROL, "no-store")], next.run(request).await).into_response()
+}
+
+/// An error response.
+struct Problem {
+    status: StatusCode,
+    text: String,
+    reason: Option<Reason>,
+    retry_after_ms: u32,
+}
+
+impl Problem {
+    fn new(status: StatusCode, text: impl Into<String>) -> Self {
+        Self { status, text: text.into(), reason: None, retry_after_ms: 0 }
+    }
+
+    fn malformed(text: impl ToString) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, text.to_string())
+    }
+}
+
+impl From<Refusal> for Problem {
+    fn from(Refusal { code, retry_after_ms, text, .. }: Refusal) -> Self {
+        let status = match code {
+            ErrorCode::NOT_AUTHENTICATED => StatusCode::UNAUTHORIZED,
+            ErrorCode::UNKNOWN_DEVICE | ErrorCode::DISABLED => StatusCode::FORBIDDEN,
+            ErrorCode::FENCED | ErrorCode::INCARNATION | ErrorCode::SEQUENCE => StatusCode::CONFLICT,
+            ErrorCode::MOVED => StatusCode::MISDIRECTED_REQUEST,
+            _ => StatusCode::SERVICE_UNAVAILABLE,
+        };
+        Self { retry_after_ms, ..Self::new(status, text) }
+    }
+}
+
+impl From<QueryRejection> for Problem {
+    fn from(rejection: QueryRejection) -> Self {
+        Self::malformed(rejection.body_text())
+    }
+}
+
+impl IntoResponse for Problem {
+    fn into_response(self) -> Response {
+        let mut headers = HeaderMap::new();
+        if self.retry_after_ms > 0 {
+            headers.insert(header::RETRY_AFTER, self.retry_after_ms.div_ceil(1_000).into());
+        }
+        if self.status == StatusCode::UNAUTHORIZED {
+            headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+        }
+        let mut body = json!({ "error": self.text });
+        if let Some(reason) = self.reason {
+            body["reason"] = reason.0.into();
+        }
+        (self.status, headers, Json(body)).into_response()
+    }
+}
+
+/// The parameters in a request's path.
+#[derive(Deserialize)]
+struct Target {
+    device: String,
+    #[serde(default, alias = "queue")]
+    uid: String,
+}
+
+/// The device that a request is from, if its credentials are valid.
+struct Device {
+    sessions: Arc<Sessions>,
+    id: DeviceId,
+    token: Vec<u8>,
+    caller: Caller,
+    /// The uid or the queue in the path.
+    object: String,
+}
+
+impl FromRequestParts<Arc<Sessions>> for Device {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, sessions: &Arc<Sessions>) -> Result<Self, Problem> {
+        let Path(target) =
+            Path::<Target>::from_request_parts(parts, sessions).await.map_err(Problem::malformed)?;
+        let id = DeviceId::new(&target.device).map_err(Problem::malformed)?;
+        let token = match parts
+            .headers
+            .get(header::AUTHORIZATION)
+            .map(|value| value.as_bytes().split_at_checked(7))
+        {
+            None => Vec::new(),
+            Some(Some((scheme, token))) if scheme.eq_ignore_ascii_case(b"Bearer ") => {
+                token.trim_ascii().to_vec()
+            }
+            Some(_) => {
+                return Err(Problem::new(StatusCode::UNAUTHORIZED, "expected Authorization: Bearer TOKEN"));
+            }
+        };
+        let connection = parts.extensions.get::<Connection>().ok_or_else(unavailable)?;
+        let caller = connection.origin.caller(&sessions.server, id)?;
+        let device = Self { sessions: Arc::clone(sessions), id, token, caller, object: target.uid };
+        // Before any body is read.
+        device.call(Call::LogIn).await?;
+        connection.logged_in.cancel();
+        Ok(device)
+    }
+}
+
+impl Device {
+    async fn call(&self, call: Call) -> Result<Reply, Refusal> {
+        self.sessions.call((self.id, &self.token, self.caller), call).await
+    }
+
+    async fn settle(
+        &self,
+        packet: Option<u16>,
+        refusal: Option<frame::Refusal>,
+    ) -> Result<StatusCode, Problem> {
+        let uid = Uid::from_text(&self.object)
+            .ok_or_else(|| Problem::malformed("expected the Mq-Uid of a message"))?;
+        self.call(Call::Settle { uid, packet, refusal }).await?;
+        Ok(StatusCode::NO_CONTENT)
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct NextQuery {
+    #[serde(default)]
+    wait: u32,
+}
+
+async fn next(device: Device, query: Result<Query<NextQuery>, QueryRejection>) -> Result<Response, Problem> {
+    let wait_ms = query?.wait.saturating_mul(1_000).min(device.sessions.server.limits.wait_ms_max);
+    Ok(match device.call(Call::Next(Duration::from_millis(wait_ms.into()))).await? {
+        Reply::Message(delivery) => response_with(*delivery),
+        _ => StatusCode::NO_CONTENT.into_response(),
+    })
+}
+
+fn response_with(Delivery { packet, head, message, shares }: Delivery) -> Response {
+    /// A payload that keeps its part of the memory budget until it has been written.
+    struct Held(Bytes, #[expect(dead_code, reason = "given back when it is dropped")] Vec<Share>);
+    impl AsRef<[u8]> for Held {
+        fn as_ref(&self) -> &[u8] {
+            &self.0
+        }
+    }
+
+    let (metadata, payload) = Metadata::of(&message, &head);
+    let plain = if metadata.is_text { "text/plain; charset=utf-8" } else { "application/octet-stream" };
+    let properties = serde_urlencoded::to_string(&metadata.properties).ok();
+    let own = [
+        ("content-type", Some(metadata.content_type.unwrap_or_else(|| plain.to_owned()))),
+        ("etag", Some(format!("\"{packet}\""))),
+        ("mq-queue", Some(message.queue.to_string())),
+        ("mq-expiry", metadata.expiry_s.map(|seconds| seconds.to_string())),
+        ("mq-reply-to", metadata.reply_to.map(|address| address.to_string())),
+        ("mq-correlation-id", metadata.correl_id.map(|id| hex::encode(id.0))),
+        ("mq-properties", properties.filter(|text| !text.is_empty())),
+    ];
+    let own = own.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
+    // An application can write anything into a descriptor, and not all of that fits into a header.
+    let headers = own
+        .chain(metadata.fields)
+        .filter_map(|(name, value)| HeaderName::try_from(name).ok().zip(HeaderValue::try_from(value).ok()));
+    (headers.collect::<HeaderMap>(), Body::from(Bytes::from_owner(Held(payload, shares)))).into_response()
+}
+
+async fn confirm(device: Device) -> Result<StatusCode, Problem> {
+    device.settle(None, None).await
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RejectQuery {
+    reason: Option<std::num::NonZeroU16>,
+}
+
+async fn reject(
+    device: Device,
+    query: Result<Query<RejectQuery>, QueryRejection>,
+) -> Result<StatusCode, Problem> {
+    let reason = query?.reason.map_or(Reason::UNEXPECTED_ERROR, |reason| Reason(reason.get().into()));
+    let rejected = device.settle(None, Some(frame::Refusal::Rejected(reason)));
+    let refusal =
+        Refusal::new(ErrorCode::LATER, 1_000, "the dead-letter queue has not taken the message yet");
+    tokio::time::timeout(REJECT_TIME_MAX, rejected).await.map_err(|_| refusal)?
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ReleaseQuery {
+    delay: Option<u32>,
+}
+
+async fn release(
+    device: Device,
+    query: Result<Query<ReleaseQuery>, QueryRejection>,
+    headers: HeaderMap,
+) -> Result<StatusCode, Problem> {
+    let packet = headers
+        .get(header::IF_MATCH)
+        .map(|tag| parsed("If-Match", tag.to_str().unwrap_or_default().trim_matches('"')));
+    let deferred = query?.delay.map(|seconds| frame::Refusal::Deferred(seconds.saturating_mul(1_000)));
+    device.settle(packet.transpose()?, Some(deferred.unwrap_or(frame::Refusal::Released))).await
+}
+
+async fn reserve(device: Device) -> Result<Response, Problem> {
+    let Reply::Reserved(Incarnation(number)) = device.call(Call::Reserve).await? else {
+        return Err(unavailable().into());
+    };
+    Ok((StatusCode::CREATED, [("mq-incarnation", number)], Json(json!({ "incarnation": number })))
+        .into_response())
+}
+
+async fn put(device: Device, headers: HeaderMap, body: Body) -> Result<StatusCode, Problem> {
+    let (call, _share) = match read_put(&device, &headers, body).await {
+        Ok(read) => read,
+        Err(problem) => {
+            tracing::info!(device = %device.id, why = problem.text, "a put was refused");
+            let refused =
+                HostedCommand::Refused { device: device.id.name(), what: "a put", why: problem.text.clone() };
+            // A core that has stopped has nobody to tell.
+            let _ =
+                device.sessions.server.core.connection().send(Lane::Control, Command::Hosted(refused)).await;
+            return Err(problem);
+        }
+    };
+    match device.call(call).await? {
+        Reply::Put(PutOutcome::Taken) => Ok(StatusCode::CREATED),
+        Reply::Put(PutOutcome::Refused(reason)) => {
+            let is_forbidden = reason == Reason::NOT_AUTHORIZED;
+            let status = if is_forbidden { StatusCode::FORBIDDEN } else { StatusCode::UNPROCESSABLE_ENTITY };
+            Err(Problem {
+                reason: Some(reason),
+                ..Problem::new(status, format!("the put was refused: {reason}"))
+            })
+        }
+        Reply::Put(PutOutcome::Busy(ms)) => {
+            Err(Refusal::new(ErrorCode::LATER, ms, "the queue is full or not accepting messages").into())
+        }
+        _ => Err(unavailable().into()),
+    }
+}
+
+/// Reads a put's headers and body. The share is the body's part of the memory budget.
+async fn read_put(
+    device: &Device,
+    headers: &HeaderMap,
+    body: Body,
+) -> Result<(Call, Option<Share>), Problem> {
+    let to: QueueAddress = device.object.parse().map_err(Problem::malformed)?;
+    let (mut metadata, mut incarnation, mut sequence) = (Metadata::default(), None, None);
+    for (name, value) in headers.iter().filter(|(name, _)| name.as_str().starts_with("mq-")) {
+        let (name, value) =
+            (name.as_str(), value.to_str().map_err(|_| invalid(name.as_str(), "expected ASCII"))?);
+        match name {
+            "mq-incarnation" => incarnation = Some(Incarnation(parsed(name, value)?)),
+            "mq-sequence" => sequence = Some(Sequence(parsed::<std::num::NonZeroU64>(name, value)?.get())),
+            "mq-expiry" => metadata.expiry_s = Some(parsed::<std::num::NonZeroU32>(name, value)?.get()),
+            "mq-reply-to" => metadata.reply_to = Some(parsed(name, value)?),
+            "mq-correlation-id" => {
+                let id = CorrelId::from_hex(&format!("{value:0<48}"));
+                metadata.correl_id =
+                    Some(id.ok_or_else(|| invalid(name, "expected up to 48 hexadecimal digits"))?);
+            }
+            "mq-properties" => {
+                let pairs: Vec<_> =
+                    serde_urlencoded::from_str(value).map_err(|error| invalid(name, error))?;
+                metadata.properties.extend(pairs);
+            }
+            _ => metadata.fields.push((name.to_owned(), value.to_owned())),
+        }
+    }
+    if incarnation.is_some() != sequence.is_some() {
+        return Err(Problem::malformed("Mq-Incarnation and Mq-Sequence need each other"));
+    }
+
+    let server = &device.sessions.server;
+    let limit = server.limits.frame_bytes_max;
+    let too_large =
+        || Problem::new(StatusCode::PAYLOAD_TOO_LARGE, format!("a body may have up to {limit} bytes"));
+    let length =
+        body.size_hint().exact().map_or(Ok(limit), u32::try_from).ok().filter(|length| *length <= limit);
+    let length = length.ok_or_else(too_large)?;
+    let share = server.traffic.incoming.share(length as usize).await;
+    let patience = server.write_stall + Duration::from_secs((length / BODY_BYTES_PER_SECOND_MIN).into());
+    let payload = tokio::time::timeout(patience, axum::body::to_bytes(body, length as usize)).await;
+    let payload =
+        payload.map_err(|_| Problem::new(StatusCode::REQUEST_TIMEOUT, "the body arrived too slowly"))?;
+    let payload = payload.map_err(|_| too_large())?;
+
+    let content_type =
+        headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let is_textual =
+        content_type.starts_with("text/") || ["json", "xml"].iter().any(|kind| content_type.contains(kind));
+    metadata.is_text = is_textual && std::str::from_utf8(&payload).is_ok();
+    let message = metadata.into_message(to, payload, clock::now().wall_ms).map_err(Problem::malformed)?;
+    let mut put = metadata::to_put(to, message).map_err(Problem::malformed)?;
+    put.sequence = sequence.unwrap_or_default();
+    Ok((Call::Put(Box::new(put), incarnation), share))
+}
+
+fn parsed<T: FromStr<Err: std::fmt::Display>>(header: &str, value: &str) -> Result<T, Problem> {
+    value.parse().map_err(|error| invalid(header, error))
+}
+
+fn invalid(header: &str, why: impl std::fmt::Display) -> Problem {
+    Problem::malformed(format!("invalid header {header}: {why}"))
+}
+
+async fn upgrade(
+    State(sessions): State<Arc<Sessions>>,
+    Extension(connection): Extension<Connection>,
+    upgrade: WebSocketUpgrade,
+) -> Result<Response, Problem> {
+    let server = Arc::clone(&sessions.server);
+    let bytes_max = server.limits.frame_bytes_max as usize;
+    let upgrade = upgrade
+        .protocols(["mqtt", "mqttv3.1"])
+        .read_buffer_size(WEBSOCKET_BUFFER_BYTES)
+        .write_buffer_size(0)
+        .max_frame_size(bytes_max)
+        .max_message_size(bytes_max);
+    if upgrade.selected_protocol().is_none() {
+        return Err(Problem::malformed("expected the WebSocket subprotocol mqtt"));
+    }
+    let Connection { origin, allowance, .. } = connection;
+    Ok(upgrade
+        .on_upgrade(|socket| mqtt::serve_upgraded(server, Socket::Web(Box::new(socket), allowance), origin)))
+}

@@ -1,0 +1,358 @@
+//! The task that holds an HTTP device's hosted session while the device makes requests.
+//!
+//! A device has one session, so a long poll and a put cannot each log in: they would fence each other. Requests with the same
+//! credentials from the same address share a task, which ends when the device has been idle for a while or is locked out.
+
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use mqe::area::{Caller, Join, Protocol, Slot, Step};
+use mqe::frame::{self, ErrorCode, Frame, MessageHead, Put, PutOutcome};
+use mqe::{DeviceId, DeviceMessage, DeviceName, Incarnation, RequestId, Sequence, Uid};
+use sha2::{Digest, Sha256};
+use tokio::sync::{mpsc, oneshot};
+use tokio_util::task::TaskTracker;
+use tracing::Instrument;
+
+use crate::clock;
+use crate::core::{Command, HostedCommand, Lane, PutTerms, Share, Stopped, ToDevice};
+use crate::device::attachment::{Attachment, Failure, Refusal};
+use crate::device::puts::Submission;
+use crate::device::{DeviceServer, puts};
+
+/// How long a session's task outlives its last request.
+const LINGER: Duration = Duration::from_secs(5);
+/// Requests that one device can have under way.
+const REQUESTS_MAX: usize = 16;
+
+/// What a request asks of the session.
+pub(super) enum Call {
+    /// Only checks the credentials.
+    LogIn,
+    /// Asks for the next message, and waits this long for one.
+    Next(Duration),
+    /// See [`Step::Settle`].
+    Settle { uid: Uid, packet: Option<u16>, refusal: Option<frame::Refusal> },
+    /// Reserves an incarnation.
+    Reserve,
+    /// With an incarnation, the device has chosen the put's sequence number.
+    Put(Box<Put>, Option<Incarnation>),
+}
+
+/// The answer to a call. What it says is durable.
+pub(super) enum Reply {
+    Done,
+    Message(Box<Delivery>),
+    Reserved(Incarnation),
+    Put(PutOutcome),
+}
+
+pub(super) struct Delivery {
+    pub(super) packet: u16,
+    pub(super) head: MessageHead,
+    pub(super) message: DeviceMessage,
+    /// To be held until the body has been written.
+    pub(super) shares: Vec<Share>,
+}
+
+type Responder = oneshot::Sender<Result<Reply, Refusal>>;
+
+/// The address is part of it, so that the limit on failed logins cannot be bypassed by guessing at a running session.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+struct Key(DeviceId, [u8; 32], Option<IpAddr>, Option<DeviceName>);
+
+/// The running sessions.
+pub(super) struct Sessions {
+    pub(super) server: Arc<DeviceServer>,
+    tracker: TaskTracker,
+    running: Mutex<HashMap<Key, mpsc::Sender<(Call, Responder)>>>,
+}
+
+impl Sessions {
+    pub(super) fn new(server: Arc<DeviceServer>, tracker: TaskTracker) -> Self {
+        Self { server, tracker, running: Mutex::default() }
+    }
+
+    /// Makes a call in the device's session, and logs in first if there is none.
+    pub(super) async fn call(
+        self: &Arc<Self>,
+        (id, token, caller): (DeviceId, &[u8], Caller),
+        call: Call,
+    ) -> Result<Reply, Refusal> {
+        let key = Key(id, Sha256::digest(token).into(), caller.address, caller.certified);
+        let (responder, reply) = oneshot::channel();
+        let start = || {
+            let (sender, calls) = mpsc::channel(REQUESTS_MAX);
+            let task = Arc::clone(self).serve(key, (token.to_vec(), caller), calls);
+            self.tracker.spawn(task.in_current_span());
+            sender
+        };
+        let sent = self.running().entry(key).or_insert_with(start).try_send((call, responder));
+        sent.map_err(|_| too_many())?;
+        reply.await.unwrap_or_else(|_| Err(unavailable()))
+    }
+
+    async fn serve(
+        self: Arc<Self>,
+        key: Key,
+        (token, caller): (Vec<u8>, Caller),
+        calls: mpsc::Receiver<(Call, Responder)>,
+    ) {
+        let _counted = self.server.count.enter();
+        let mut session =
+            Session { sessions: &self, key, calls, is_listed: true, requests: Requests::default() };
+        let outcome = async {
+            let core = Arc::new(self.server.core.newest().await?);
+            let mut attachment = Attachment::open(&self.server, &core).await?;
+            let outcome = tokio::select! {
+                biased;
+                () = core.ended() => Err(Failure::Recovery),
+                () = self.server.quiesce.cancelled() => Err(Refusal::stopping().into()),
+                outcome = session.run(&mut attachment, (&token, caller)) => outcome,
+            };
+            attachment.close().await;
+            outcome
+        }
+        .await;
+        match outcome {
+            Ok(()) => {}
+            Err(Failure::Refused(refusal)) => {
+                tracing::info!(device = %key.0, why = refusal.text, "session closed");
+                session.refuse_all(&refusal);
+            }
+            Err(_) => session.refuse_all(&unavailable()),
+        }
+    }
+
+    fn running(&self) -> MutexGuard<'_, HashMap<Key, mpsc::Sender<(Call, Responder)>>> {
+        self.running.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn too_many() -> Refusal {
+    Refusal::new(
+        ErrorCode::LATER,
+        1_000,
+        format!("the device has more than {REQUESTS_MAX} requests under way"),
+    )
+}
+
+pub(super) fn unavailable() -> Refusal {
+    Refusal::new(ErrorCode::LATER, 1_000, "the outcome of the request is not known; repeat it")
+}
+
+/// The calls that have no answer yet.
+#[derive(Default)]
+struct Requests {
+    last: u32,
+    /// Answered by the frame with this id.
+    sent: BTreeMap<RequestId, Responder>,
+    rejections: Vec<(Uid, Responder)>,
+    /// Puts go one at a time, since each selects its own numbering.
+    puts: VecDeque<(Box<Put>, Option<Incarnation>, Responder)>,
+    is_putting: bool,
+}
+
+impl Requests {
+    fn add(&mut self, responder: Responder) -> RequestId {
+        self.last = self.last.checked_add(1).unwrap_or(1);
+        self.sent.insert(RequestId(self.last), responder);
+        RequestId(self.last)
+    }
+
+    fn answer(&mut self, request: RequestId, reply: Reply) {
+        // A client that has gone repeats its request.
+        self.sent.remove(&request).map(|responder| responder.send(Ok(reply)));
+    }
+
+    fn len(&mut self) -> usize {
+        self.rejections.retain(|(_, responder)| !responder.is_closed());
+        self.sent.len() + self.rejections.len() + self.puts.len()
+    }
+}
+
+struct Session<'a> {
+    sessions: &'a Sessions,
+    key: Key,
+    calls: mpsc::Receiver<(Call, Responder)>,
+    /// Whether [`Sessions::running`] still leads to this task.
+    is_listed: bool,
+    requests: Requests,
+}
+
+impl Session<'_> {
+    async fn run(
+        &mut self,
+        attachment: &mut Attachment<'_>,
+        (token, caller): (&[u8], Caller),
+    ) -> Result<(), Failure> {
+        let mut join = Join::default();
+        (join.protocol, join.expiry_s, join.window) = (Protocol::Http, u32::MAX, 1);
+        let (joined, _, needs) = attachment.join((self.key.0, token, caller), join).await?;
+        attachment.durable(needs).await?;
+        let (mut next_put, mut delivery) = (joined.next_put, None);
+        loop {
+            self.start_put(attachment, &mut next_put).await?;
+            tokio::select! {
+                biased;
+                answer = attachment.answers.recv() => {
+                    self.answer(attachment, *answer.ok_or(Stopped)?, &mut delivery).await?;
+                }
+                Some((call, responder)) = self.calls.recv() => self.call(attachment, call, responder).await?,
+                () = tokio::time::sleep(LINGER) => {
+                    // Under the lock, so that no call slips in between.
+                    let mut running = self.sessions.running();
+                    if self.requests.len() == 0 && self.calls.is_empty() {
+                        running.remove(&self.key);
+                        self.is_listed = false;
+                        return Ok(());
+                    }
+                }
+            }
+        }
+    }
+
+    async fn call(
+        &mut self,
+        attachment: &mut Attachment<'_>,
+        call: Call,
+        responder: Responder,
+    ) -> Result<(), Failure> {
+        if self.requests.len() >= REQUESTS_MAX {
+            let _ = responder.send(Err(too_many()));
+            return Ok(());
+        }
+        let now = clock::now().instant;
+        let (conn, pause) = (attachment.conn, attachment.flow.requested(now));
+        if !pause.is_zero() {
+            clock::until(Some(now + pause)).await;
+        }
+        let (request, step) = match call {
+            Call::LogIn => {
+                let _ = responder.send(Ok(Reply::Done));
+                return Ok(());
+            }
+            Call::Reserve => {
+                let reserve = |answer| Command::Hosted(HostedCommand::Reserve { conn, answer });
+                let (incarnation, needs) = attachment.core.ask(Lane::Control, reserve).await?;
+                attachment.durable(Some(needs)).await?;
+                let _ = responder.send(Ok(Reply::Reserved(incarnation)));
+                return Ok(());
+            }
+            Call::Put(put, incarnation) => {
+                self.requests.puts.push_back((put, incarnation, responder));
+                return Ok(());
+            }
+            Call::Next(wait) => {
+                let request = self.requests.add(responder);
+                (RequestId(0), Step::Get { request, qos: Some(1), bytes: 0, wait })
+            }
+            Call::Settle { uid, packet, refusal: refusal @ Some(frame::Refusal::Rejected(_)) } => {
+                self.requests.rejections.push((uid, responder));
+                (RequestId(0), Step::Settle { uid, packet, refusal })
+            }
+            Call::Settle { uid, packet, refusal } => {
+                (self.requests.add(responder), Step::Settle { uid, packet, refusal })
+            }
+        };
+        Ok(attachment.tell(HostedCommand::Steps { conn, request, steps: vec![step] }).await?)
+    }
+
+    async fn start_put(&mut self, attachment: &Attachment<'_>, next: &mut Sequence) -> Result<(), Stopped> {
+        let (core, conn) = (attachment.core, attachment.conn);
+        while !self.requests.is_putting
+            && let Some((mut put, reserved, responder)) = self.requests.puts.pop_front()
+        {
+            let select = |answer| Command::Hosted(HostedCommand::NumberPuts { conn, reserved, answer });
+            if !core.ask(Lane::Intake, select).await? {
+                let text = "the incarnation was not issued to this device, or a newer one is in use";
+                let _ = responder.send(Err(Refusal::new(ErrorCode::INCARNATION, 0, text)));
+                continue;
+            }
+            if reserved.is_none() {
+                put.sequence = std::mem::replace(next, Sequence(next.0 + 1));
+            }
+            self.requests.is_putting = true;
+            let request = self.requests.add(responder);
+            let put = Submission { request, put: *put, terms: PutTerms::default(), can_refuse: true };
+            puts::deliver(core, conn, attachment.server, vec![put]).await?;
+        }
+        Ok(())
+    }
+
+    /// `delivery` keeps a message until the END that says which request it answers.
+    async fn answer(
+        &mut self,
+        attachment: &mut Attachment<'_>,
+        answer: ToDevice,
+        delivery: &mut Option<Box<Delivery>>,
+    ) -> Result<(), Failure> {
+        let (needs, request, frame) = match answer {
+            ToDevice::Frame { needs, request, frame } => (needs, request, frame),
+            ToDevice::Message { needs, request, head, body, bytes } => {
+                let record = attachment.read(&mut (), needs, (head.uid, body, bytes)).await?;
+                let message = match DeviceMessage::from_envelope(&record.envelope, record.body) {
+                    Ok(message) => message,
+                    Err(error) => return Err(attachment.damaged(head.uid, error.to_string()).await),
+                };
+                let (packet, shares) =
+                    (Slot::of_message(request, head.uid).packet, std::mem::take(&mut attachment.shares));
+                *delivery = Some(Box::new(Delivery { packet, head, message, shares }));
+                return Ok(());
+            }
+            ToDevice::Close { .. } | ToDevice::Joined { .. } => return Err(Failure::Closed),
+        };
+        attachment.durable(needs).await?;
+        match frame {
+            Frame::End { .. } => {
+                self.requests.answer(request, delivery.take().map_or(Reply::Done, Reply::Message))
+            }
+            Frame::Confirmed { .. } => self.requests.answer(request, Reply::Done),
+            Frame::Rejected(uid, _) => {
+                for (_, responder) in
+                    self.requests.rejections.extract_if(.., |(rejected, _)| *rejected == uid)
+                {
+                    let _ = responder.send(Ok(Reply::Done));
+                }
+            }
+            Frame::PutAnswer(_, mut outcome) => {
+                if let PutOutcome::Busy(ms) = &mut outcome {
+                    *ms = attachment.server.traffic.repeat_ms(clock::now().instant).max(*ms);
+                }
+                self.requests.is_putting = false;
+                self.requests.answer(request, Reply::Put(outcome));
+            }
+            Frame::Error { code, retry_after_ms, text } => {
+                return Err(Refusal::new(code, retry_after_ms, text).into());
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn refuse_all(&mut self, refusal: &Refusal) {
+        self.unlist();
+        let Requests { sent, rejections, puts, .. } = std::mem::take(&mut self.requests);
+        let unread = std::iter::from_fn(|| self.calls.try_recv().ok()).map(|(_, responder)| responder);
+        let rejections = rejections.into_iter().map(|(_, responder)| responder);
+        let puts = puts.into_iter().map(|(.., responder)| responder);
+        for responder in sent.into_values().chain(rejections).chain(puts).chain(unread) {
+            let _ = responder.send(Err(refusal.clone()));
+        }
+    }
+
+    fn unlist(&mut self) {
+        if std::mem::take(&mut self.is_listed) {
+            self.sessions.running().remove(&self.key);
+        }
+    }
+}
+
+/// Also after a panic, the device's next request starts a new task.
+impl Drop for Session<'_> {
+    fn drop(&mut self) {
+        self.unlist();
+    }
+}

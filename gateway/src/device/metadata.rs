@@ -1,0 +1,183 @@
+//! Maps what MQTT properties and HTTP headers say about a message to the MQ descriptor and properties, and back.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use mq_wire::{
+    Ccsid, Chars, Converter, CorrelId, EbcdicNewline, FormatName, MsgId, MsgType, Persistence, ReportOptions,
+};
+use mqe::fields::{self, Value};
+use mqe::frame::{MessageHead, Put};
+use mqe::message::ENVELOPE_BYTES_MAX;
+use mqe::{DeviceMessage, Sequence};
+
+use crate::settings::QueueAddress;
+
+/// The MQ property with the content type.
+const CONTENT_TYPE: &str = "mqtt.content_type";
+/// The MQ property with the properties whose names are repeated or not valid in MQ, as a JSON array of pairs.
+const OTHERS: &str = "mqtt.user";
+
+/// Everything about a message but its destination and payload.
+#[derive(Debug, Default)]
+pub(super) struct Metadata {
+    /// Whether the payload is UTF-8 text.
+    pub(super) is_text: bool,
+    pub(super) content_type: Option<String>,
+    pub(super) expiry_s: Option<u32>,
+    /// Without a queue manager, it is a queue of the sending device.
+    pub(super) reply_to: Option<QueueAddress>,
+    /// In a request to a device, the CorrelId that the reply must have.
+    pub(super) correl_id: Option<CorrelId>,
+    /// Descriptor fields, whose names start with `mq-`.
+    pub(super) fields: Vec<(String, String)>,
+    pub(super) properties: Vec<(String, String)>,
+}
+
+impl Metadata {
+    /// Builds a persistent message. Its expiry counts from `now_ms`.
+    pub(super) fn into_message(
+        self,
+        to: QueueAddress,
+        payload: Bytes,
+        now_ms: u64,
+    ) -> Result<DeviceMessage, String> {
+        let mut message = DeviceMessage::new(to.queue, payload);
+        message.expiry_ms = self.expiry_s.map(|seconds| now_ms + u64::from(seconds) * 1_000);
+        let md = &mut message.descriptor;
+        md.persistence = Persistence::PERSISTENT;
+        if self.is_text {
+            (md.format, md.ccsid) = (FormatName::STRING, Ccsid::UTF_8);
+        }
+        if let Some(correl_id) = self.correl_id {
+            (md.correl_id, md.msg_type) = (correl_id, MsgType::REPLY);
+        }
+        if let Some(QueueAddress { queue, q_mgr }) = self.reply_to {
+            (md.reply_to_q, md.reply_to_q_mgr, md.msg_type) = (queue, q_mgr, MsgType::REQUEST);
+            md.report.set(ReportOptions::PASS_CORREL_ID, self.correl_id.is_some());
+        }
+        for (name, value) in &self.fields {
+            let invalid = |expected: &str| format!("{name}: expected {expected}");
+            let number = |max| value.parse().ok().filter(|number| (0..=max).contains(number));
+            let number = |max: i32| number(max).ok_or_else(|| invalid(&format!("a number from 0 to {max}")));
+            match name.as_str() {
+                "mq-priority" => md.priority = number(9)?,
+                "mq-ccsid" => md.ccsid = Ccsid(number(65_535)?),
+                "mq-type" => md.msg_type = MsgType(number(999_999_999)?),
+                "mq-format" if value.len() <= 8 && value.is_ascii() => md.format = Chars::cut(value),
+                "mq-format" => return Err(invalid("up to 8 ASCII characters")),
+                "mq-message-id" => {
+                    md.msg_id = MsgId::from_hex(value).ok_or_else(|| invalid("48 hexadecimal digits"))?;
+                }
+                // It comes back with the properties of a message that a device forwards.
+                "mq-uid" => {}
+                _ => return Err(format!("{name:.40?} is not a descriptor field that a device can set")),
+            }
+        }
+
+        let mut counts = BTreeMap::<&str, u32>::new();
+        self.properties.iter().for_each(|(name, _)| *counts.entry(name).or_default() += 1);
+        let (plain, others): (Vec<_>, Vec<_>) =
+            self.properties.iter().partition(|(name, _)| counts[name.as_str()] == 1 && is_plain_name(name));
+        let others = (!others.is_empty()).then(|| serde_json::json!(others).to_string());
+        let own = [(CONTENT_TYPE, &self.content_type), (OTHERS, &others)];
+        let own = own.into_iter().filter_map(|(name, value)| Some((name, value.as_ref()?)));
+        for (name, value) in plain.into_iter().map(|(name, value)| (name.as_str(), value)).chain(own) {
+            set_property(&mut message, name, Value::Unicode(value.clone()))?;
+        }
+        Ok(message)
+    }
+
+    /// Describes a message for a device, and returns its payload. Text is converted to UTF-8.
+    pub(super) fn of(message: &DeviceMessage, head: &MessageHead) -> (Self, Bytes) {
+        let md = &message.descriptor;
+        let text = utf8_payload(message);
+        let reply_to = QueueAddress { queue: md.reply_to_q, q_mgr: md.reply_to_q_mgr };
+        let reply_to = (!md.reply_to_q.is_blank()).then_some(reply_to);
+        let echoes_msg_id = reply_to.is_some()
+            && !matches!(md.msg_type, MsgType::REPLY | MsgType::REPORT)
+            && !md.report.contains(ReportOptions::PASS_CORREL_ID);
+        let correl_id = if echoes_msg_id { md.msg_id.into() } else { md.correl_id };
+        let fields = [
+            ("mq-uid", Some(head.uid.to_string())),
+            ("mq-message-id", (!md.msg_id.is_none()).then(|| hex::encode(md.msg_id.0))),
+            ("mq-priority", (md.priority != 0).then(|| md.priority.to_string())),
+            ("mq-type", (md.msg_type != MsgType::DATAGRAM).then(|| md.msg_type.0.to_string())),
+            ("mq-format", (text.is_none() && !md.format.is_blank()).then(|| md.format.text())),
+            ("mq-ccsid", (text.is_none() && !md.format.is_blank()).then(|| md.ccsid.0.to_string())),
+        ];
+        let mut metadata = Self {
+            is_text: text.is_some(),
+            expiry_s: head
+                .remaining_ms
+                .map(|ms| u32::try_from(ms.div_ceil(1_000)).unwrap_or(u32::MAX).max(1)),
+            reply_to,
+            correl_id: (!correl_id.is_none()).then_some(correl_id),
+            fields: fields.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect(),
+            ..Self::default()
+        };
+        for (name, value) in message.properties.iter() {
+            let Some(value) = as_text(value) else { continue };
+            let others = (name == OTHERS).then(|| serde_json::from_str::<Vec<(String, String)>>(&value).ok());
+            match others.flatten() {
+                Some(others) => metadata.properties.extend(others),
+                None if name == CONTENT_TYPE => metadata.content_type = Some(value),
+                None => metadata.properties.push((name.to_owned(), value)),
+            }
+        }
+        (metadata, text.unwrap_or_else(|| message.payload.clone()))
+    }
+}
+
+pub(super) fn set_property(message: &mut DeviceMessage, name: &str, value: Value) -> Result<(), String> {
+    message.properties.set(name, value).map_err(|error| error.to_string())
+}
+
+/// Returns the put of a message, which has no sequence number yet.
+pub(super) fn to_put(to: QueueAddress, message: DeviceMessage) -> Result<Put, String> {
+    let envelope = message.envelope();
+    if envelope.len() > ENVELOPE_BYTES_MAX {
+        return Err(format!("the properties exceed {ENVELOPE_BYTES_MAX} bytes"));
+    }
+    Ok(Put {
+        sequence: Sequence(0),
+        queue: to.queue,
+        queue_manager: to.q_mgr,
+        envelope,
+        payload: message.payload,
+    })
+}
+
+/// Whether the name is valid in the `usr` folder. A dot would let a device write to other folders.
+fn is_plain_name(name: &str) -> bool {
+    !name.contains('.') && fields::is_name(name.as_bytes()) && mq_wire::check_property_name(name).is_ok()
+}
+
+/// Returns the payload in UTF-8, if it is MQSTR and converts without loss.
+fn utf8_payload(DeviceMessage { descriptor: md, payload, .. }: &DeviceMessage) -> Option<Bytes> {
+    if md.format != FormatName::STRING {
+        return None;
+    }
+    if [Ccsid::UTF_8, Ccsid::Q_MGR].contains(&md.ccsid) {
+        return std::str::from_utf8(payload).is_ok().then(|| payload.clone());
+    }
+    let mut text = Vec::with_capacity(payload.len());
+    let utf8 = (Ccsid::UTF_8, md.encoding);
+    let converter = Converter::new((md.ccsid, md.encoding), utf8, EbcdicNewline::NlToLf).ok()?;
+    (converter.convert(payload, &mut text) == Ok(0)).then(|| text.into())
+}
+
+fn as_text(value: &Value) -> Option<String> {
+    Some(match value {
+        Value::Ascii(text) | Value::Unicode(text) => text.clone(),
+        Value::Bytes(bytes) => hex::encode(bytes),
+        Value::Boolean(value) => value.to_string(),
+        Value::Byte(value) => value.cast_signed().to_string(),
+        Value::Short(value) => value.to_string(),
+        Value::Int(value) => value.to_string(),
+        Value::Long(value) => value.to_string(),
+        Value::Float(value) => value.to_string(),
+        Value::Double(value) => value.to_string(),
+        Value::Array(_) | Value::Fields(_) => return None,
+    })
+}

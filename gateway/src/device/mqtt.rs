@@ -1,0 +1,225 @@
+//! MQTT 3.1.1 and 5 for devices, over TCP, TLS and WebSocket (mqtt.md).
+//!
+//! This file opens and closes a connection. `session` runs it, with `inbound` for the device's publications; `topics` and
+//! `publish` map them to MQ; `wire` reads and writes packets.
+
+mod inbound;
+mod publish;
+mod reason;
+mod session;
+mod topics;
+mod wills;
+mod wire;
+
+use std::num::NonZeroU16;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use mqe::area::Join;
+use mqe::{ConnId, DeviceId};
+use rmqtt_codec::v5::{Connect, ConnectAck, Packet};
+use tracing::Instrument;
+
+pub(super) use wills::put_wills;
+pub(super) use wire::Socket;
+
+use super::attachment::{Attachment, Failure, Origin, Outlet};
+use super::lobby::Waiter;
+use super::{DeviceServer, secure};
+use crate::core::{Command, CoreHandle, HostedCommand, Lane};
+use crate::net::Accepted;
+use crate::{clock, telemetry};
+use reason::Fault;
+use session::Session;
+use topics::Topics;
+use wire::Wire;
+
+/// Messages in flight to a 3.1.1 client, which cannot state its own limit.
+const WINDOW_311: u32 = 16;
+
+/// Why a connection ended other than by the client's DISCONNECT.
+#[derive(Debug, thiserror::Error)]
+enum Ended {
+    #[error("{0}")]
+    Fault(#[from] Fault),
+    #[error("{0}")]
+    Failure(Failure),
+}
+
+impl<T: Into<Failure>> From<T> for Ended {
+    fn from(failure: T) -> Self {
+        Self::Failure(failure.into())
+    }
+}
+
+/// Serves a connection to the MQTT listener.
+pub(super) async fn serve(server: Arc<DeviceServer>, accepted: Accepted) {
+    let Ok(core) = server.core.newest().await.map(Arc::new) else { return };
+    let conn = ConnId(core.conn().0);
+    let span = telemetry::device_connection(conn, accepted.peer);
+    async {
+        let tls = (server.certificates.mqtt.as_ref(), Bytes::new());
+        if let Some((pipe, origin, waiter)) = secure::receive(&server, conn, accepted, tls).await {
+            converse(&server, &core, Socket::Tcp(pipe), origin, waiter).await;
+        }
+    }
+    .instrument(span)
+    .await;
+}
+
+/// Serves a connection that the HTTP listener has upgraded.
+pub(super) async fn serve_upgraded(server: Arc<DeviceServer>, socket: Socket, origin: Origin) {
+    let Ok(core) = server.core.newest().await.map(Arc::new) else { return };
+    let conn = ConnId(core.conn().0);
+    let (span, waiter) =
+        (telemetry::device_connection(conn, origin.address), server.traffic.lobby.enter(conn, false));
+    converse(&server, &core, socket, origin, waiter).instrument(span).await;
+}
+
+async fn converse(
+    server: &DeviceServer,
+    core: &Arc<CoreHandle>,
+    socket: Socket,
+    origin: Origin,
+    waiter: Waiter<'_>,
+) {
+    let _counted = server.count.enter();
+    let mut wire = Wire::new(socket, server.write_stall);
+    let mut id = None;
+    let outcome = async {
+        // Boxed, so that an idle connection keeps no room for its handshake.
+        let connect = Box::pin(await_connect(server, &mut wire, waiter)).await?;
+        let device = DeviceId::new(&connect.client_id).map_err(|error| {
+            Fault::new(reason::CLIENT_ID_NOT_VALID, format!("invalid client id: {error}"))
+        })?;
+        id = Some(device);
+        let (mut attachment, has_will) = (Attachment::open(server, core).await?, connect.last_will.is_some());
+        let run = async {
+            let mut session = Box::pin(accept(&mut attachment, &mut wire, (device, origin), connect)).await?;
+            session.run(&mut attachment, &mut wire).await
+        };
+        let outcome = tokio::select! {
+            biased;
+            () = core.ended() => Err(Failure::Recovery.into()),
+            outcome = run => outcome,
+        };
+        attachment.close().await;
+        if has_will {
+            server.wills.notify_one();
+        }
+        outcome
+    }
+    .await;
+    Box::pin(hang_up(core, wire, id, outcome)).await;
+}
+
+async fn await_connect(
+    server: &DeviceServer,
+    wire: &mut Wire,
+    mut waiter: Waiter<'_>,
+) -> Result<Box<Connect>, Ended> {
+    let deadline = Some(clock::now().instant + server.handshake_timeout);
+    loop {
+        if let Some(Packet::Connect(connect)) = wire.next_packet()? {
+            return Ok(connect);
+        }
+        tokio::select! {
+            biased;
+            () = server.quiesce.cancelled() => return Err(crate::core::Stopped.into()),
+            () = waiter.evicted() => return Err(Failure::Evicted.into()),
+            () = clock::until(deadline) => {
+                return Err(Fault::new(reason::UNSPECIFIED, "timed out waiting for CONNECT").into());
+            }
+            read = wire.read() => read?,
+        }
+    }
+}
+
+/// Logs the client in, and answers CONNACK once its session and will are durable.
+async fn accept<'a>(
+    attachment: &mut Attachment<'a>,
+    wire: &mut Wire,
+    (id, origin): (DeviceId, Origin),
+    mut connect: Box<Connect>,
+) -> Result<Box<Session<'a>>, Ended> {
+    let server = attachment.server;
+    if connect.auth_method.is_some() {
+        let text = "enhanced authentication is not supported; send the token as the password";
+        return Err(Fault::new(reason::BAD_AUTHENTICATION_METHOD, text).into());
+    }
+    let mut join = Join::default();
+    (join.clean, join.expiry_s) = (connect.clean_start, connect.session_expiry_interval_secs);
+    let window =
+        if wire.is_v5() { connect.receive_max.map_or(u16::MAX, NonZeroU16::get).into() } else { WINDOW_311 };
+    join.window = window.min(server.limits.window_messages_max);
+    if let Some(will) = connect.last_will.take() {
+        let rules = attachment.core.query(move |core| core.topic_rules(&id.name())).await?;
+        join.will = Some(wills::to_put(&Topics::new(id, rules, server.names.q_mgr), will)?);
+    }
+    let credentials = (id, connect.password.as_deref().unwrap_or_default(), origin.caller(server, id)?);
+    let (joined, rules, needs) = attachment.join(credentials, join).await?;
+
+    let topics = Topics::new(id, rules, server.names.q_mgr);
+    let bytes_max = server.limits.frame_bytes_max;
+    let credit = u16::try_from(server.limits.put_credit).ok().and_then(NonZeroU16::new);
+    wire.accept(
+        bytes_max as usize,
+        ConnectAck {
+            session_present: joined.resumed,
+            receive_max: credit.unwrap_or(NonZeroU16::MIN),
+            max_packet_size: Some(bytes_max),
+            subscription_identifiers_available: false,
+            shared_subscription_available: false,
+            response_info: connect.request_response_info.then(|| topics.inbox().into()),
+            ..ConnectAck::default()
+        },
+    );
+    let mut session = Box::new(Session::new(server, topics, joined, &connect, wire));
+    // Its first request for messages can share the sync that CONNACK waits for.
+    let started = async {
+        session.send_steps(attachment).await?;
+        attachment.durable(needs).await
+    };
+    started.await.inspect_err(|_| wire.discard_output())?;
+    Ok(session)
+}
+
+/// Tells the client, the log and `devices show` why the connection ends, and closes it.
+async fn hang_up(core: &CoreHandle, mut wire: Wire, id: Option<DeviceId>, outcome: Result<(), Ended>) {
+    let device = id.as_ref().map(DeviceId::as_str);
+    match outcome {
+        Ok(()) => tracing::debug!("ended"),
+        Err(Ended::Failure(Failure::Stopped(_) | Failure::Closed)) => {
+            wire.count_if_empty();
+            tracing::debug!("ended");
+        }
+        // There may be thousands, and the descriptor is needed now.
+        Err(Ended::Failure(why @ Failure::Evicted)) => return tracing::debug!(%why, "connection closed"),
+        Err(_) if wire.wanted_tls() => {
+            tracing::info!("refused: the caller uses TLS, but [mqtt] lacks tls = true")
+        }
+        Err(Ended::Failure(Failure::Refused(refusal))) => {
+            tracing::info!(device, why = refusal.text, "connection closed");
+            // The other gateway's MQTT port is not known, so the reference is only its host.
+            let host = refusal.moved_to.as_deref().and_then(|address| Some(address.rsplit_once(':')?.0));
+            wire.refuse(
+                &Fault::new(reason::of_refusal(refusal.code, wire.is_accepted()), &*refusal.text),
+                host,
+            );
+        }
+        Err(Ended::Failure(why)) => return tracing::info!(device, %why, "connection closed"),
+        Err(Ended::Fault(fault)) => {
+            tracing::info!(device, why = fault.text, "connection closed");
+            wire.refuse(&fault, None);
+            if let Some(id) = id {
+                let what = "an MQTT connection with this name";
+                let refused = HostedCommand::Refused { device: id.name(), what, why: fault.text };
+                // A core that has stopped has nobody to tell.
+                let _ = core.send(Lane::Control, Command::Hosted(refused)).await;
+            }
+        }
+    }
+    if wire.flush().await.is_ok() {
+        wire.close().await;
+    }
+}

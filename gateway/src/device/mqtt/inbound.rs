@@ -1,0 +1,191 @@
+//! A client's publications on their way to MQ, as a state machine.
+//!
+//! Each gets the next sequence number of the device, and takes the path of a native put. A QoS 2 publication also claims its
+//! packet id in the unit of the put, so a repeat maps to the same number. Acknowledgements leave in the order of arrival.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::num::NonZeroU16;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use mqe::area::Claim;
+use mqe::frame::{Put, PutOutcome};
+use mqe::{RequestId, Sequence};
+use rmqtt_codec::types::QoS;
+
+use super::reason::{self, Fault};
+use crate::core::PutTerms;
+use crate::device::attachment::WAITING_BYTES_MAX;
+use crate::device::puts::Submission;
+
+/// Packet ids that a client may hold without releasing them. Only 3.1.1 has no lower limit of its own.
+const CLAIMS_MAX: usize = 4_096;
+/// A claim that is this many puts old was accepted: the core no longer remembers it, and a refusal would have freed it.
+const CLAIM_AGE_MAX: u64 = 128;
+
+/// A publication that has an outcome.
+pub(super) struct Answer {
+    pub(super) qos: QoS,
+    pub(super) packet: Option<NonZeroU16>,
+    pub(super) outcome: Result<(), Fault>,
+}
+
+struct Entry {
+    qos: QoS,
+    packet: Option<NonZeroU16>,
+    sequence: Sequence,
+    state: State,
+}
+
+enum State {
+    /// With whether the core has it now.
+    Open(Submission, bool),
+    /// A repeat of an open entry, whose outcome it shares.
+    Repeat,
+    Decided(Result<(), Fault>),
+}
+
+pub(super) struct Inbound {
+    entries: VecDeque<Entry>,
+    claims: BTreeMap<u16, Claim>,
+    next: Sequence,
+    credit: usize,
+    /// Whether the client can be told of a refusal. If not, the message becomes a dead letter.
+    can_refuse: bool,
+    /// Since when the queue has had no room, and when to try again.
+    busy: Option<(Instant, Instant)>,
+}
+
+impl Inbound {
+    pub(super) fn new(claims: BTreeMap<u16, Claim>, next: Sequence, credit: u32, can_refuse: bool) -> Self {
+        Self { entries: VecDeque::new(), claims, next, credit: credit as usize, can_refuse, busy: None }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// Whether to stop reading. A client that uses all of its credit is still heard.
+    pub(super) fn is_full(&self) -> bool {
+        self.entries.len() > self.credit
+            || self.open().map(|(_, put, _)| put.put.payload.len()).sum::<usize>() > WAITING_BYTES_MAX
+    }
+
+    /// Adds a publication, or its refusal. `digest` identifies its content.
+    pub(super) fn add(
+        &mut self,
+        (qos, packet, digest): (QoS, Option<NonZeroU16>, u64),
+        put: Result<(Put, Option<Bytes>), Fault>,
+    ) -> Result<(), Fault> {
+        let unacknowledged = || self.entries.iter().filter(|entry| entry.packet.is_some()).count();
+        let claimed = packet.filter(|_| qos == QoS::ExactlyOnce).map(NonZeroU16::get);
+        if (self.can_refuse
+            && packet.is_some()
+            && self.entries.len() >= self.credit
+            && unacknowledged() >= self.credit)
+            || claimed.is_some_and(|id| self.claims.len() >= CLAIMS_MAX && !self.claims.contains_key(&id))
+        {
+            return Err(Fault::new(reason::RECEIVE_MAXIMUM_EXCEEDED, "too many unfinished publications"));
+        }
+        let known = claimed.and_then(|id| self.claims.get(&id)).filter(|claim| claim.digest == digest);
+        let known = known.map(|claim| claim.sequence);
+        let sequence = known.unwrap_or(self.next);
+        let state = match put {
+            _ if known.is_some() && self.is_open(sequence) => State::Repeat,
+            Ok(_) if sequence.0 + CLAIM_AGE_MAX < self.next.0 => State::Decided(Ok(())),
+            // It was accepted before the rules changed.
+            Err(_) if known.is_some() => State::Decided(Ok(())),
+            Err(fault) => State::Decided(Err(fault)),
+            Ok((put, correlation)) => {
+                self.next.0 += u64::from(known.is_none());
+                let claim = claimed.map(|id| (id, Claim::new(sequence, digest)));
+                self.claims.extend(claim);
+                let terms = PutTerms { claim, correlation, letter: None };
+                let (request, put) = (RequestId(0), Put { sequence, ..put });
+                State::Open(Submission { request, put, terms, can_refuse: self.can_refuse }, false)
+            }
+        };
+        self.entries.push_back(Entry { qos, packet, sequence, state });
+        Ok(())
+    }
+
+    /// Frees a packet id, and returns whether it was claimed.
+    pub(super) fn unclaim(&mut self, packet: NonZeroU16) -> Result<bool, Fault> {
+        match self.claims.remove(&packet.get()) {
+            Some(claim) if self.is_open(claim.sequence) => Err(Fault::protocol("PUBREL came before PUBREC")),
+            claim => Ok(claim.is_some()),
+        }
+    }
+
+    /// Returns the puts that can go to the core now.
+    pub(super) fn take_ready(&mut self, now: Instant) -> Vec<Submission> {
+        // After BUSY the first goes alone, so that the exits do not see those behind it in vain.
+        let only = match self.busy {
+            None => None,
+            Some(_) if self.retry_at().is_none_or(|at| at > now) => return Vec::new(),
+            Some(_) => self.open().map(|(sequence, ..)| sequence).min(),
+        };
+        let mut ready = Vec::new();
+        for entry in self.entries.iter_mut().take(self.credit) {
+            match &mut entry.state {
+                State::Open(put, is_sent @ false) if only.is_none_or(|only| only == entry.sequence) => {
+                    *is_sent = true;
+                    ready.push(put.clone());
+                }
+                // It ends the connection, so those behind it could not be acknowledged.
+                State::Decided(Err(_)) if !self.can_refuse => break,
+                _ => {}
+            }
+        }
+        ready
+    }
+
+    /// When to repeat a put that found no room, once all others have been answered.
+    pub(super) fn retry_at(&self) -> Option<Instant> {
+        self.busy.map(|(_, at)| at).filter(|_| self.open().all(|(.., is_sent)| !is_sent))
+    }
+
+    /// How long puts have found no room.
+    pub(super) fn busy_for(&self, now: Instant) -> Duration {
+        self.busy.map_or(Duration::ZERO, |(since, _)| now - since)
+    }
+
+    /// Takes the core's answer to a put.
+    pub(super) fn decide(&mut self, now: Instant, sequence: Sequence, outcome: PutOutcome) {
+        for entry in self.entries.iter_mut().filter(|entry| entry.sequence == sequence) {
+            match (&mut entry.state, outcome) {
+                (State::Decided(_), _) | (State::Repeat, PutOutcome::Busy(_)) => {}
+                (State::Open(_, is_sent), PutOutcome::Busy(ms)) => {
+                    *is_sent = false;
+                    let since = self.busy.map_or(now, |(since, _)| since);
+                    self.busy = Some((since, now + Duration::from_millis(ms.into())));
+                }
+                (state, PutOutcome::Taken) => (*state, self.busy) = (State::Decided(Ok(())), None),
+                (state, PutOutcome::Refused(reason)) => {
+                    (*state, self.busy) = (State::Decided(Err(Fault::of_put(reason))), None);
+                }
+            }
+        }
+    }
+
+    /// Returns the oldest publication, if it has an outcome.
+    pub(super) fn next_answer(&mut self) -> Option<Answer> {
+        let entry = self.entries.pop_front_if(|entry| matches!(entry.state, State::Decided(_)));
+        if self.entries.is_empty() {
+            self.entries = VecDeque::new();
+        }
+        let Entry { qos, packet, state: State::Decided(outcome), .. } = entry? else { return None };
+        Some(Answer { qos, packet, outcome })
+    }
+
+    fn is_open(&self, sequence: Sequence) -> bool {
+        self.open().any(|(open, ..)| open == sequence)
+    }
+
+    fn open(&self) -> impl Iterator<Item = (Sequence, &Submission, bool)> {
+        self.entries.iter().filter_map(|entry| match &entry.state {
+            State::Open(put, is_sent) => Some((entry.sequence, put, *is_sent)),
+            _ => None,
+        })
+    }
+}

@@ -1,0 +1,147 @@
+//! Converts between PUBLISH packets and messages (mqtt.md#properties).
+
+use std::collections::VecDeque;
+use std::num::NonZeroU32;
+
+use bytes::Bytes;
+use bytestring::ByteString;
+use mq_wire::{CorrelId, Persistence};
+use mqe::DeviceMessage;
+use mqe::area::CORRELATIONS_MAX;
+use mqe::fields::Value;
+use mqe::frame::{MessageHead, Put};
+use rmqtt_codec::types::{Publish, QoS};
+use rmqtt_codec::v5::PublishProperties;
+use sha2::{Digest, Sha256};
+
+use super::reason::{self, Fault};
+use super::topics::Topics;
+use crate::device::metadata::{self, Metadata};
+
+/// The longest correlation data, in bytes.
+const CORRELATION_BYTES_MAX: usize = 256;
+/// Correlation data of up to this length is packed into the CorrelId, before `PACKED` and its length.
+const PACKED_BYTES_MAX: usize = 22;
+const PACKED: u8 = 0xFE;
+
+/// Returns the put for a publication, and its correlation data if the session must keep that for the reply.
+pub(super) fn to_put(topics: &Topics, publish: Publish, now_ms: u64) -> Result<(Put, Option<Bytes>), Fault> {
+    let invalid = |text| Fault::new(reason::IMPLEMENTATION_SPECIFIC, text);
+    let to = topics.destination(&publish.topic)?;
+    let properties = publish.properties.unwrap_or_default();
+    if properties.is_utf8_payload && std::str::from_utf8(&publish.payload).is_err() {
+        return Err(Fault::new(reason::PAYLOAD_FORMAT_INVALID, "the payload is marked as UTF-8, but is not"));
+    }
+    let correlation = properties.correlation_data.filter(|data| !data.is_empty());
+    if correlation.as_ref().is_some_and(|data| data.len() > CORRELATION_BYTES_MAX) {
+        return Err(invalid(format!("the correlation data exceeds {CORRELATION_BYTES_MAX} bytes")));
+    }
+    let pairs = properties.user_properties.iter().map(|(name, value)| (name.to_string(), value.to_string()));
+    let (fields, pairs) = pairs.partition(|(name, _)| name.starts_with("mq-"));
+    let metadata = Metadata {
+        is_text: properties.is_utf8_payload,
+        content_type: properties.content_type.map(|text| text.to_string()),
+        expiry_s: properties.message_expiry_interval.map(NonZeroU32::get),
+        reply_to: properties.response_topic.map(|topic| topics.reply_to(&topic)).transpose()?,
+        correl_id: correlation.as_deref().map(correl_id),
+        fields,
+        properties: pairs,
+    };
+    let is_digest = |data: &Bytes| data.len() > PACKED_BYTES_MAX && data.len() != size_of::<CorrelId>();
+    let kept = correlation.filter(|data| metadata.reply_to.is_some() && is_digest(data));
+    let mut message = metadata.into_message(to, publish.payload, now_ms).map_err(invalid)?;
+    if publish.qos == QoS::AtMostOnce {
+        message.descriptor.persistence = Persistence::NOT_PERSISTENT;
+    }
+    if topics.rules.topic_properties {
+        for (name, value) in [
+            ("mqtt.topic", Value::Unicode(publish.topic.to_string())),
+            ("mqtt.qos", Value::Int(publish.qos.value().into())),
+            ("mqtt.retain", Value::Boolean(publish.retain)),
+        ] {
+            metadata::set_property(&mut message, name, value).map_err(invalid)?;
+        }
+    }
+    Ok((metadata::to_put(to, message).map_err(invalid)?, kept.map(|data| Bytes::copy_from_slice(&data))))
+}
+
+/// Returns the PUBLISH for a message, at QoS 0.
+pub(super) fn of_message(
+    topics: &Topics,
+    correlations: &Correlations,
+    message: &DeviceMessage,
+    head: &MessageHead,
+) -> Publish {
+    let (metadata, payload) = Metadata::of(message, head);
+    let text = |text: String| {
+        ByteString::from(if text.contains('\0') { text.replace('\0', "\u{FFFD}") } else { text })
+    };
+    let pairs = metadata.fields.into_iter().chain(metadata.properties);
+    let properties = PublishProperties {
+        is_utf8_payload: metadata.is_text,
+        content_type: metadata.content_type.map(text),
+        message_expiry_interval: metadata.expiry_s.and_then(NonZeroU32::new),
+        response_topic: metadata.reply_to.map(|to| text(topics.of_put(to))),
+        correlation_data: metadata.correl_id.map(|id| correlations.data_of(id)),
+        user_properties: pairs.map(|(name, value)| (text(name), text(value))).collect(),
+        ..PublishProperties::default()
+    };
+    let (topic, properties) = (topics.of_delivery(message.queue).into(), Some(properties));
+    Publish { dup: false, retain: false, qos: QoS::AtMostOnce, topic, packet_id: None, payload, properties }
+}
+
+/// Maps correlation data to 24 bytes: as it is if it has that length, packed if it is short, and otherwise as a digest.
+fn correl_id(data: &[u8]) -> CorrelId {
+    let mut id = CorrelId::default();
+    if data.len() <= PACKED_BYTES_MAX {
+        id.0[..data.len()].copy_from_slice(data);
+        id.0[PACKED_BYTES_MAX..].copy_from_slice(&[PACKED, data.len() as u8]);
+    } else {
+        id.0 = data.try_into().unwrap_or_else(|_| *Sha256::digest(data).first_chunk().unwrap_or(&id.0));
+    }
+    id
+}
+
+/// The correlation data of a device's recent requests whose CorrelId is a digest.
+#[derive(Default)]
+pub(super) struct Correlations(VecDeque<(CorrelId, Bytes)>);
+
+impl Correlations {
+    pub(super) fn add(&mut self, data: Bytes) {
+        if self.0.len() == CORRELATIONS_MAX {
+            self.0.pop_front();
+        }
+        self.0.push_back((correl_id(&data), data));
+    }
+
+    /// The inverse of [`correl_id`].
+    fn data_of(&self, id: CorrelId) -> Bytes {
+        if let Some((_, data)) = self.0.iter().find(|(known, _)| *known == id) {
+            return data.clone();
+        }
+        let packed = id.0.get(..id.0[PACKED_BYTES_MAX + 1].into());
+        Bytes::copy_from_slice(
+            packed.filter(|data| !data.is_empty() && correl_id(data) == id).unwrap_or(&id.0),
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn correlation_data_of_any_length_comes_back() {
+        for length in 1..=CORRELATION_BYTES_MAX {
+            for data in
+                [vec![0; length], vec![PACKED; length], (1..).map(|n: u32| n as u8).take(length).collect()]
+            {
+                let mut correlations = Correlations::default();
+                if length > PACKED_BYTES_MAX && length != 24 {
+                    correlations.add(data.clone().into());
+                }
+                assert_eq!(correlations.data_of(correl_id(&data)), data);
+            }
+        }
+    }
+}

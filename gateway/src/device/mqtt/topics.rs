@@ -1,0 +1,142 @@
+//! What a device's topics and filters mean (mqtt.md#topics).
+
+use std::sync::Arc;
+
+use mq_wire::{QMgrName, QName};
+use mqe::DeviceId;
+use mqe::area::Filters;
+
+use super::reason::{self, Fault};
+use crate::core::TopicRules;
+use crate::settings::{QueueAddress, TopicStyle, is_topic_filter};
+
+/// What follows `devices/ID/` in the filters that a device can subscribe to. Stored sessions depend on the order.
+const FILTERS: [&str; 3] = ["in/#", "in/+", "#"];
+
+/// Stands for the `/` of an MQ name in a topic, so that a queue is always one level.
+const SLASH: &str = "~";
+
+pub(super) struct Topics {
+    pub(super) id: DeviceId,
+    pub(super) rules: Arc<TopicRules>,
+    /// The embedded queue manager.
+    q_mgr: QMgrName,
+}
+
+impl Topics {
+    pub(super) fn new(id: DeviceId, rules: Arc<TopicRules>, q_mgr: QMgrName) -> Self {
+        Self { id, rules, q_mgr }
+    }
+
+    /// The prefix of the topics on which the device receives.
+    pub(super) fn inbox(&self) -> String {
+        format!("devices/{}/in", self.id)
+    }
+
+    /// The topic of a message for one of the device's queues.
+    pub(super) fn of_delivery(&self, queue: QName) -> String {
+        if self.is_telemetry() {
+            return queue.to_string();
+        }
+        ["devices/", self.id.as_str(), "/in/", &queue.to_string().replace('/', SLASH)].concat()
+    }
+
+    /// The topic on which the device publishes to a queue.
+    pub(super) fn of_put(&self, to: QueueAddress) -> String {
+        format!("devices/{}/out/{}", self.id, to.to_string().replace('/', SLASH))
+    }
+
+    /// Returns where a publication goes.
+    pub(super) fn destination(&self, topic: &str) -> Result<QueueAddress, Fault> {
+        if let Some(address) = self.own(topic)?.and_then(|rest| rest.strip_prefix("out/")) {
+            return parse(topic, address);
+        }
+        if let Some(route) = self.rules.routes.iter().find(|route| route.matches(topic, self.id.as_str())) {
+            return Ok(route.to);
+        }
+        if self.is_telemetry() {
+            return parse(topic, topic);
+        }
+        let text = format!("no route matches {}; publish to devices/{}/out/QUEUE", quoted(topic), self.id);
+        Err(Fault::new(reason::TOPIC_NAME_INVALID, text))
+    }
+
+    /// Returns the reply-to queue for a response topic. One of the device's own has no queue manager.
+    pub(super) fn reply_to(&self, topic: &str) -> Result<QueueAddress, Fault> {
+        if let Some(queue) = self.own(topic)?.and_then(|rest| rest.strip_prefix("in/")) {
+            return parse(topic, queue);
+        }
+        if self.is_telemetry() && !topic.starts_with("devices/") {
+            return parse(topic, topic);
+        }
+        let to = self.destination(topic).map_err(|_| {
+            let text = format!("the response topic {} is not {}/QUEUE", quoted(topic), self.inbox());
+            Fault::new(reason::TOPIC_NAME_INVALID, text)
+        })?;
+        Ok(if to.q_mgr.is_blank() { QueueAddress { q_mgr: self.q_mgr, ..to } } else { to })
+    }
+
+    /// Returns the index of a filter in the session's [`Filters`].
+    pub(super) fn filter_index(&self, filter: &str) -> Option<usize> {
+        let rest = self.own(filter).ok()??;
+        FILTERS.iter().position(|known| *known == rest)
+    }
+
+    /// Adds a subscription, and returns the granted QoS.
+    pub(super) fn subscribe(&self, filters: &mut Filters, filter: &str, qos: u8) -> Result<u8, Fault> {
+        if filter.starts_with("$share/") {
+            return Err(Fault::new(
+                reason::NO_SHARED_SUBSCRIPTIONS,
+                "shared subscriptions are not supported",
+            ));
+        }
+        self.own(filter)?;
+        // These devices get their messages whatever they subscribe to.
+        if self.is_telemetry() && is_topic_filter(filter) {
+            return Ok(qos);
+        }
+        let Some(index) = self.filter_index(filter) else {
+            let text =
+                format!("the filter {} is not available; subscribe to {}/#", quoted(filter), self.inbox());
+            return Err(Fault::new(reason::TOPIC_FILTER_INVALID, text));
+        };
+        let least = self.rules.qos_min;
+        if qos < least {
+            let text = format!("subscribe at QoS {least} or higher, or lower qos_min for the device's class");
+            return Err(Fault::new(reason::IMPLEMENTATION_SPECIFIC, text));
+        }
+        filters[index] = Some(qos);
+        Ok(qos)
+    }
+
+    /// The QoS at which the device is sent new messages, if it is.
+    pub(super) fn delivery_qos(&self, filters: Filters) -> Option<u8> {
+        if self.is_telemetry() { Some(self.rules.qos) } else { filters.into_iter().flatten().max() }
+    }
+
+    fn is_telemetry(&self) -> bool {
+        self.rules.style == TopicStyle::Telemetry
+    }
+
+    /// Returns what follows `devices/ID/`, if the topic starts with `devices/`. Another device's id is an error.
+    fn own<'t>(&self, topic: &'t str) -> Result<Option<&'t str>, Fault> {
+        match topic.strip_prefix("devices/").and_then(|rest| rest.split_once('/')) {
+            Some((id, _)) if id != self.id.as_str() => {
+                let text = format!("{} is not under devices/{}/", quoted(topic), self.id);
+                Err(Fault::new(reason::NOT_AUTHORIZED, text))
+            }
+            found => Ok(found.map(|(_, rest)| rest)),
+        }
+    }
+}
+
+fn parse(topic: &str, address: &str) -> Result<QueueAddress, Fault> {
+    let invalid =
+        |why| Fault::new(reason::TOPIC_NAME_INVALID, format!("{} names no queue: {why}", quoted(topic)));
+    address.replace(SLASH, "/").parse().map_err(invalid)
+}
+
+/// A client's topic, safe and short enough for a log.
+fn quoted(topic: &str) -> String {
+    format!("{:?}", &topic[..topic.floor_char_boundary(120)])
+}

@@ -1,0 +1,79 @@
+//! Wills: their conversion at CONNECT, and the task that puts those that are due.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use mqe::DeviceMessage;
+use mqe::frame::Put;
+use rmqtt_codec::types::Publish;
+use rmqtt_codec::v5::{LastWill, PublishProperties};
+
+use super::reason::Fault;
+use super::topics::Topics;
+use super::{publish, wire};
+use crate::clock;
+use crate::core::{Command, HostedCommand, Lane, Stopped};
+use crate::device::{DeviceServer, puts};
+
+/// Will delays are in seconds.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// Returns the put for a will, and its delay. The put's expiry counts from 0 until the will is due.
+pub(super) fn to_put(topics: &Topics, will: LastWill) -> Result<(Put, u32), Fault> {
+    let properties = Some(PublishProperties {
+        correlation_data: will.correlation_data,
+        message_expiry_interval: will.message_expiry_interval,
+        content_type: will.content_type,
+        user_properties: will.user_properties,
+        is_utf8_payload: will.is_utf8_payload.unwrap_or(false),
+        response_topic: will.response_topic,
+        ..PublishProperties::default()
+    });
+    // A copy, because a slice would keep the buffer with the password alive.
+    let payload = will.message.to_vec().into();
+    let LastWill { qos, retain, topic, .. } = will;
+    let publish = Publish { dup: false, retain, qos, topic, packet_id: None, payload, properties };
+    let put = wire::check_publish(&publish).and_then(|()| publish::to_put(topics, publish, 0));
+    let (put, _) = put.map_err(|fault| Fault::new(fault.code, format!("invalid will: {fault}")))?;
+    Ok((put, will.will_delay_interval_sec.unwrap_or(0)))
+}
+
+/// Puts wills when they are due, until the service stops. The connections that a stop closes leave theirs in the store.
+pub(in crate::device) async fn put_wills(server: Arc<DeviceServer>) {
+    let run = async {
+        loop {
+            // After a failure of the journal the wills are recovered, and come again.
+            if put_due(&server).await != Ok(true) {
+                let _ = tokio::time::timeout(LOOK_EVERY, server.wills.notified()).await;
+            }
+        }
+    };
+    server.quiesce.run_until_cancelled(run).await;
+}
+
+/// Returns whether any were due.
+async fn put_due(server: &DeviceServer) -> Result<bool, Stopped> {
+    let core = server.core.newest().await?;
+    let due = core.ask(Lane::Intake, |answer| Command::Hosted(HostedCommand::DueWills { answer })).await?;
+    let now_ms = clock::now().wall_ms;
+    let (wills, due): (Vec<_>, Vec<_>) = due
+        .into_iter()
+        .map(|(will, device, put)| ((will, device), (device, start_expiry(put, now_ms))))
+        .unzip();
+    if wills.is_empty() {
+        return Ok(false);
+    }
+    for ((will, device), body) in wills.into_iter().zip(puts::through_exits(&core, server, due).await) {
+        let body = body.map(Box::new);
+        core.send(Lane::Intake, Command::Hosted(HostedCommand::Will { will, device, body })).await?;
+    }
+    Ok(true)
+}
+
+fn start_expiry(put: Put, now_ms: u64) -> Put {
+    let Ok(mut message) = DeviceMessage::from_envelope(&put.envelope, put.payload.clone()) else {
+        return put;
+    };
+    message.expiry_ms = message.expiry_ms.map(|lifetime_ms| now_ms + lifetime_ms);
+    Put { envelope: message.envelope(), ..put }
+}

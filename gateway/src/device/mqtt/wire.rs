@@ -1,0 +1,461 @@
+//! Reads and writes the packets of one connection. The rest of the code sees MQTT 5 only: 3.1.1 is translated here.
+//!
+//! This also makes the checks of the standard that the codec leaves out.
+
+use std::io;
+use std::time::Duration;
+
+use axum::extract::ws::{Message, WebSocket};
+use bytes::{Bytes, BytesMut};
+use rmqtt_codec::error::DecodeError;
+use rmqtt_codec::types::{MQTT_LEVEL_31, Publish, QoS};
+use rmqtt_codec::v5::{
+    Connect, ConnectAck, ConnectAckReason, Disconnect, DisconnectReasonCode, LastWill, Packet, PublishAck,
+    PublishAck2, PublishAck2Reason, PublishAckReason, Subscribe, SubscriptionOptions, Unsubscribe,
+};
+use rmqtt_codec::version::{ProtocolVersion, VersionCodec};
+use rmqtt_codec::{v3, v5};
+use tokio_util::codec::{Decoder, Encoder};
+
+use super::reason::{self, Fault};
+use crate::device::attachment::{Failure, Outlet};
+use crate::net::{Allowance, Pipe};
+
+/// The longest CONNECT, will included.
+const CONNECT_BYTES_MAX: usize = 16 * 1024;
+/// How long the closing handshake of a WebSocket may take.
+const CLOSE_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// First bytes of packets.
+const CONNECT: u8 = 0x10;
+const SUBSCRIBE: u8 = 0x82;
+const PINGREQ: u8 = 0xC0;
+const DISCONNECT: u8 = 0xE0;
+
+/// The byte stream under MQTT.
+pub(in crate::device) enum Socket {
+    Tcp(Pipe),
+    Web(Box<WebSocket>, Allowance),
+}
+
+enum Codec {
+    /// Until CONNECT tells.
+    Unknown,
+    V3(v3::Codec),
+    V5(v5::Codec),
+}
+
+pub(super) struct Wire {
+    socket: Socket,
+    codec: Codec,
+    /// Both buffers are freed when they are empty.
+    input: BytesMut,
+    output: BytesMut,
+    input_bytes_max: usize,
+    /// The client's Maximum Packet Size.
+    output_bytes_max: usize,
+    write_stall: Duration,
+    has_connect: bool,
+    /// MQTT 3.1 has no Session Present flag.
+    is_v31: bool,
+    is_accepted: bool,
+    /// The client no longer reads. What it has sent still counts.
+    is_deaf: bool,
+}
+
+impl Wire {
+    pub(super) fn new(socket: Socket, write_stall: Duration) -> Self {
+        if let Socket::Web(_, allowance) = &socket {
+            // The library buffers a whole message before this sees its length.
+            allowance.set(2 * CONNECT_BYTES_MAX);
+        }
+        Self {
+            socket,
+            codec: Codec::Unknown,
+            input: BytesMut::new(),
+            output: BytesMut::new(),
+            input_bytes_max: CONNECT_BYTES_MAX,
+            output_bytes_max: usize::MAX,
+            write_stall,
+            has_connect: false,
+            is_v31: false,
+            is_accepted: false,
+            is_deaf: false,
+        }
+    }
+
+    pub(super) fn is_v5(&self) -> bool {
+        matches!(self.codec, Codec::V5(_))
+    }
+
+    pub(super) fn is_accepted(&self) -> bool {
+        self.is_accepted
+    }
+
+    pub(super) fn wanted_tls(&self) -> bool {
+        matches!(&self.socket, Socket::Tcp(pipe) if pipe.wanted_tls())
+    }
+
+    pub(super) fn count_if_empty(&self) {
+        if let Socket::Tcp(pipe) = &self.socket {
+            pipe.count_if_empty();
+        }
+    }
+
+    /// Waits for more input. Cancel safe.
+    pub(super) async fn read(&mut self) -> Result<(), Failure> {
+        let bytes = match &mut self.socket {
+            Socket::Tcp(pipe) => pipe.read().await?.ok_or(Failure::Closed)?,
+            Socket::Web(socket, _) => loop {
+                match socket.recv().await.transpose().map_err(io::Error::other)? {
+                    Some(Message::Binary(bytes)) => break bytes,
+                    Some(Message::Ping(_) | Message::Pong(_)) => {}
+                    Some(Message::Text(_)) => return Err(io::Error::other("MQTT needs binary frames").into()),
+                    Some(Message::Close(_)) | None => return Err(Failure::Closed),
+                }
+            },
+        };
+        if self.input.is_empty() {
+            self.input = bytes.into();
+        } else {
+            self.input.extend_from_slice(&bytes);
+        }
+        Ok(())
+    }
+
+    /// The length of the packet that has begun to arrive.
+    pub(super) fn announced(&self) -> Option<usize> {
+        lengths(&self.input).ok()?.map(|(_, total)| total)
+    }
+
+    /// Returns the next packet, if all of it has arrived. The first is always CONNECT.
+    pub(super) fn next_packet(&mut self) -> Result<Option<Packet>, Fault> {
+        let Some(&first) = self.input.first() else {
+            self.input = BytesMut::new();
+            return Ok(None);
+        };
+        if self.has_connect == (first == CONNECT) {
+            let text = if self.has_connect { "a second CONNECT" } else { "the first packet is not CONNECT" };
+            return Err(Fault::protocol(text));
+        }
+        let Some((header, total)) = lengths(&self.input)? else { return Ok(None) };
+        if let Codec::Unknown = self.codec {
+            self.codec = match VersionCodec.decode(&mut self.input) {
+                Ok(Some(ProtocolVersion::MQTT3)) => Codec::V3(v3::Codec::default()),
+                Ok(Some(ProtocolVersion::MQTT5)) => Codec::V5(v5::Codec::default()),
+                Ok(None) if self.input.len() < total => return Ok(None),
+                Ok(None) => return Err(malformed("CONNECT is too short")),
+                Err(_) => {
+                    self.codec = Codec::V3(v3::Codec::default());
+                    return Err(Fault::new(
+                        reason::UNSUPPORTED_VERSION,
+                        "the protocol is not MQTT 3.1.1 or 5",
+                    ));
+                }
+            };
+        }
+        if total > self.input_bytes_max {
+            let text = format!("a packet of {total} bytes exceeds the limit of {}", self.input_bytes_max);
+            return Err(Fault::new(reason::PACKET_TOO_LARGE, text));
+        }
+        // The codec gets only whole packets, because it reserves whatever length is announced.
+        let Some(body) = self.input.get(header..total) else { return Ok(None) };
+        match (first, self.is_v5()) {
+            (PINGREQ, _) | (DISCONNECT, false) if !body.is_empty() => {
+                return Err(malformed("unexpected body"));
+            }
+            (SUBSCRIBE, false) if has_reserved_bits(body) => return Err(malformed("reserved bits are set")),
+            _ => {}
+        }
+        let packet = match &mut self.codec {
+            Codec::V5(codec) => codec.decode(&mut self.input).map_err(undecodable)?.map(|(packet, _)| packet),
+            Codec::V3(codec) => {
+                let packet = codec.decode(&mut self.input).map_err(undecodable)?.map(|(packet, _)| packet);
+                if let Some(v3::Packet::Connect(connect)) = &packet {
+                    self.is_v31 = connect.protocol.level() == MQTT_LEVEL_31;
+                }
+                packet.map(from_v3).transpose()?
+            }
+            Codec::Unknown => None,
+        };
+        if let Some(Packet::Connect(connect)) = &packet {
+            self.has_connect = true;
+            self.output_bytes_max = connect.max_packet_size.map_or(usize::MAX, |bytes| bytes.get() as usize);
+        }
+        packet.as_ref().map(check).transpose()?;
+        Ok(packet)
+    }
+
+    /// Adds a packet to the output. Returns false if it is too large for the client, even without its reason string.
+    pub(super) fn send(&mut self, mut packet: Packet) -> bool {
+        let start = self.output.len();
+        let shorter =
+            reason_string(&mut packet).filter(|text| text.is_some()).is_some().then(|| packet.clone());
+        let encoded = match &mut self.codec {
+            Codec::V5(codec) => codec.encode(packet, &mut self.output),
+            Codec::V3(codec) => to_v3(packet).map_or(Ok(()), |packet| codec.encode(packet, &mut self.output)),
+            Codec::Unknown => Ok(()),
+        };
+        if encoded.is_ok() && self.output.len() - start <= self.output_bytes_max {
+            return true;
+        }
+        self.output.truncate(start);
+        shorter.is_some_and(|mut packet| {
+            reason_string(&mut packet).map(Option::take);
+            self.send(packet)
+        })
+    }
+
+    /// Sends a successful CONNACK, and allows packets of this length from now on.
+    pub(super) fn accept(&mut self, input_bytes_max: usize, mut ack: ConnectAck) {
+        (self.input_bytes_max, self.is_accepted) = (input_bytes_max, true);
+        if let Socket::Web(_, allowance) = &self.socket {
+            allowance.set(usize::MAX);
+        }
+        ack.session_present &= !self.is_v31;
+        self.send(Packet::ConnectAck(Box::new(ack)));
+    }
+
+    /// Says why the connection ends, as far as the client's version can.
+    pub(super) fn refuse(&mut self, fault: &Fault, other_server: Option<&str>) {
+        let (reason_string, server_reference) =
+            (Some(fault.text.as_str().into()), other_server.map(Into::into));
+        self.send(if self.is_accepted {
+            let reason_code = fault.code.try_into().unwrap_or(DisconnectReasonCode::UnspecifiedError);
+            Packet::Disconnect(Disconnect {
+                reason_code,
+                reason_string,
+                server_reference,
+                ..Disconnect::default()
+            })
+        } else {
+            let reason_code = fault.code.try_into().unwrap_or(ConnectAckReason::UnspecifiedError);
+            let ack = ConnectAck { reason_code, reason_string, server_reference, ..ConnectAck::default() };
+            Packet::ConnectAck(Box::new(ack))
+        });
+    }
+
+    pub(super) fn output_bytes(&self) -> usize {
+        self.output.len()
+    }
+
+    pub(super) fn discard_output(&mut self) {
+        self.output.clear();
+    }
+
+    pub(super) async fn close(self) {
+        match self.socket {
+            Socket::Tcp(pipe) => pipe.close().await,
+            Socket::Web(mut socket, _) => {
+                let handshake = async {
+                    let _ = socket.send(Message::Close(None)).await;
+                    while let Some(Ok(_)) = socket.recv().await {}
+                };
+                // Late or in time, the socket is closed now.
+                let _ = tokio::time::timeout(CLOSE_TIME_MAX, handshake).await;
+            }
+        }
+    }
+}
+
+impl Outlet for Wire {
+    async fn flush(&mut self) -> io::Result<()> {
+        let bytes: Bytes = std::mem::take(&mut self.output).freeze();
+        if bytes.is_empty() || self.is_deaf {
+            return Ok(());
+        }
+        let written = match &mut self.socket {
+            Socket::Tcp(pipe) => pipe.write(bytes, self.write_stall).await,
+            Socket::Web(socket, _) => socket.send(Message::Binary(bytes)).await.map_err(io::Error::other),
+        };
+        let is_gone = |error: &io::Error| {
+            matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset)
+        };
+        self.is_deaf = written.as_ref().is_err_and(is_gone);
+        if self.is_deaf { Ok(()) } else { written }
+    }
+}
+
+/// Returns the lengths of the fixed header and of the whole packet, once the header has arrived.
+fn lengths(input: &[u8]) -> Result<Option<(usize, usize)>, Fault> {
+    let mut remaining = 0;
+    for (index, byte) in input.iter().skip(1).take(4).enumerate() {
+        remaining |= usize::from(byte & 0x7F) << (7 * index);
+        if byte & 0x80 == 0 {
+            return Ok(Some((index + 2, index + 2 + remaining)));
+        }
+    }
+    if input.len() > 4 { Err(malformed("the length has more than four bytes")) } else { Ok(None) }
+}
+
+/// Whether a filter in the body of a 3.1.1 SUBSCRIBE has more than a QoS in its last byte.
+fn has_reserved_bits(body: &[u8]) -> bool {
+    let mut rest = body.get(2..).unwrap_or_default();
+    while let Some((length, filter)) = rest.split_first_chunk()
+        && let Some([qos, next @ ..]) = filter.get(usize::from(u16::from_be_bytes(*length))..)
+    {
+        if *qos > 2 {
+            return true;
+        }
+        rest = next;
+    }
+    false
+}
+
+fn malformed(why: &str) -> Fault {
+    Fault::new(reason::MALFORMED_PACKET, format!("malformed packet: {why}"))
+}
+
+fn undecodable(error: DecodeError) -> Fault {
+    match error {
+        DecodeError::InvalidClientId => Fault::new(reason::CLIENT_ID_NOT_VALID, "the client id is empty"),
+        DecodeError::MalformedPacket => malformed("a field or property is invalid"),
+        error => malformed(&error.to_string().to_lowercase()),
+    }
+}
+
+fn check(packet: &Packet) -> Result<(), Fault> {
+    let has_null = match packet {
+        Packet::Publish(publish) => return check_publish(publish),
+        Packet::Connect(connect) => connect.username.iter().any(|name| name.contains('\0')),
+        Packet::Subscribe(subscribe) => {
+            subscribe.topic_filters.iter().any(|(filter, _)| filter.contains('\0'))
+        }
+        Packet::Unsubscribe(unsubscribe) => {
+            unsubscribe.topic_filters.iter().any(|filter| filter.contains('\0'))
+        }
+        _ => false,
+    };
+    if has_null { Err(malformed("a string contains U+0000")) } else { Ok(()) }
+}
+
+/// Checks a PUBLISH from a client, or its will.
+pub(super) fn check_publish(publish: &Publish) -> Result<(), Fault> {
+    let none = v5::PublishProperties::default();
+    let properties = publish.properties.as_ref().unwrap_or(&none);
+    let mut topics = [&publish.topic].into_iter().chain(&properties.response_topic);
+    let pairs = properties.user_properties.iter().flat_map(|(name, value)| [name, value]);
+    if topics.clone().chain(&properties.content_type).chain(pairs).any(|text| text.contains('\0')) {
+        Err(malformed("a string contains U+0000"))
+    } else if publish.dup && publish.qos == QoS::AtMostOnce {
+        Err(malformed("DUP is set at QoS 0"))
+    } else if properties.topic_alias.is_some() {
+        Err(Fault::new(reason::TOPIC_ALIAS_INVALID, "topic aliases are not supported"))
+    } else if !properties.subscription_ids.is_empty() {
+        Err(Fault::protocol("a client cannot publish with a subscription identifier"))
+    } else if topics.any(|topic| topic.is_empty() || topic.contains(['+', '#'])) {
+        Err(Fault::protocol("a topic name is empty or contains a wildcard"))
+    } else {
+        Ok(())
+    }
+}
+
+fn reason_string(packet: &mut Packet) -> Option<&mut Option<bytestring::ByteString>> {
+    match packet {
+        Packet::ConnectAck(ack) => Some(&mut ack.reason_string),
+        Packet::PublishAck(ack) | Packet::PublishReceived(ack) => Some(&mut ack.reason_string),
+        Packet::SubscribeAck(ack) => Some(&mut ack.reason_string),
+        Packet::Disconnect(disconnect) => Some(&mut disconnect.reason_string),
+        _ => None,
+    }
+}
+
+/// A successful PUBACK or PUBREC.
+pub(super) fn ack(packet_id: std::num::NonZeroU16) -> PublishAck {
+    PublishAck {
+        packet_id,
+        reason_code: PublishAckReason::Success,
+        properties: Vec::new(),
+        reason_string: None,
+    }
+}
+
+/// A PUBREL or PUBCOMP.
+pub(super) fn ack2(packet_id: std::num::NonZeroU16, is_known: bool) -> PublishAck2 {
+    let reason_code = if is_known { PublishAck2Reason::Success } else { PublishAck2Reason::PacketIdNotFound };
+    PublishAck2 { packet_id, reason_code, properties: Vec::new(), reason_string: None }
+}
+
+fn from_v3(packet: v3::Packet) -> Result<Packet, Fault> {
+    Ok(match packet {
+        v3::Packet::Connect(connect) if connect.password.is_some() && connect.username.is_none() => {
+            return Err(malformed("MQTT 3.1.1 needs a user name with a password; any name will do"));
+        }
+        v3::Packet::Connect(connect) => Packet::Connect(Box::new(Connect {
+            clean_start: connect.clean_session,
+            session_expiry_interval_secs: if connect.clean_session { 0 } else { u32::MAX },
+            keep_alive: connect.keep_alive,
+            client_id: connect.client_id,
+            username: connect.username,
+            password: connect.password,
+            last_will: connect.last_will.map(|v3::LastWill { qos, retain, topic, message }| LastWill {
+                qos,
+                retain,
+                topic,
+                message,
+                will_delay_interval_sec: None,
+                correlation_data: None,
+                message_expiry_interval: None,
+                content_type: None,
+                user_properties: Vec::new(),
+                is_utf8_payload: None,
+                response_topic: None,
+            }),
+            ..Connect::default()
+        })),
+        v3::Packet::Publish(publish) => Packet::Publish(publish),
+        v3::Packet::PublishAck { packet_id } => Packet::PublishAck(ack(packet_id)),
+        v3::Packet::PublishReceived { packet_id } => Packet::PublishReceived(ack(packet_id)),
+        v3::Packet::PublishRelease { packet_id } => Packet::PublishRelease(ack2(packet_id, true)),
+        v3::Packet::PublishComplete { packet_id } => Packet::PublishComplete(ack2(packet_id, true)),
+        v3::Packet::Subscribe { packet_id, topic_filters } => {
+            let with_options = |(filter, qos)| (filter, SubscriptionOptions { qos, ..Default::default() });
+            let topic_filters = topic_filters.into_iter().map(with_options).collect();
+            Packet::Subscribe(Subscribe { packet_id, id: None, user_properties: Vec::new(), topic_filters })
+        }
+        v3::Packet::Unsubscribe { packet_id, topic_filters } => {
+            Packet::Unsubscribe(Unsubscribe { packet_id, user_properties: Vec::new(), topic_filters })
+        }
+        v3::Packet::PingRequest => Packet::PingRequest,
+        v3::Packet::Disconnect => Packet::Disconnect(Disconnect::default()),
+        _ => return Err(Fault::protocol("a packet that only a server may send")),
+    })
+}
+
+/// Returns `None` for what 3.1.1 cannot say.
+fn to_v3(packet: Packet) -> Option<v3::Packet> {
+    Some(match packet {
+        Packet::ConnectAck(ack) => {
+            let return_code = match u8::from(ack.reason_code) {
+                0 => v3::ConnectAckReason::ConnectionAccepted,
+                reason::UNSUPPORTED_VERSION => v3::ConnectAckReason::UnacceptableProtocolVersion,
+                reason::CLIENT_ID_NOT_VALID => v3::ConnectAckReason::IdentifierRejected,
+                reason::BAD_PASSWORD => v3::ConnectAckReason::BadUserNameOrPassword,
+                reason::NOT_AUTHORIZED | reason::TOPIC_NAME_INVALID => v3::ConnectAckReason::NotAuthorized,
+                reason::SERVER_UNAVAILABLE | reason::SERVER_BUSY | reason::SERVER_MOVED => {
+                    v3::ConnectAckReason::ServiceUnavailable
+                }
+                _ => return None,
+            };
+            v3::Packet::ConnectAck(v3::ConnectAck { return_code, session_present: ack.session_present })
+        }
+        Packet::Publish(publish) => v3::Packet::Publish(publish),
+        Packet::PublishAck(ack) => v3::Packet::PublishAck { packet_id: ack.packet_id },
+        Packet::PublishReceived(ack) => v3::Packet::PublishReceived { packet_id: ack.packet_id },
+        Packet::PublishRelease(ack) => v3::Packet::PublishRelease { packet_id: ack.packet_id },
+        Packet::PublishComplete(ack) => v3::Packet::PublishComplete { packet_id: ack.packet_id },
+        Packet::SubscribeAck(ack) => {
+            let granted = |code: v5::SubscribeAckReason| {
+                QoS::try_from(u8::from(code))
+                    .map_or(v3::SubscribeReturnCode::Failure, v3::SubscribeReturnCode::Success)
+            };
+            v3::Packet::SubscribeAck {
+                packet_id: ack.packet_id,
+                status: ack.status.into_iter().map(granted).collect(),
+            }
+        }
+        Packet::UnsubscribeAck(ack) => v3::Packet::UnsubscribeAck { packet_id: ack.packet_id },
+        Packet::PingResponse => v3::Packet::PingResponse,
+        _ => return None,
+    })
+}
