@@ -15,7 +15,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
-use mqe::DeviceName;
+use mqe::DeviceId;
 use tracing_subscriber::EnvFilter;
 
 use self::stderr::note;
@@ -61,9 +61,9 @@ struct DeviceArgs {
     /// Address of the gateway's device listener
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:7414", value_parser = address)]
     gateway: String,
-    /// The device's name
+    /// The device's id
     #[arg(long, value_name = "D")]
-    device: DeviceName,
+    device: DeviceId,
     /// Directory for the device's state; without it, the device behaves as if it had lost its store (see --help)
     #[arg(long, value_name = "DIR")]
     state: Option<PathBuf>,
@@ -89,8 +89,8 @@ impl DeviceArgs {
             Some(directory) => Place::Directory(directory.clone()),
             None => Place::Memory(MemoryDisk::default()),
         };
-        let token = token::read(self.device, self.token_file.as_deref())?;
-        Ok(DeviceOptions { place, token, ..DeviceOptions::new(self.gateway.clone(), self.device) })
+        let token = token::read(self.device.name(), self.token_file.as_deref())?;
+        Ok(DeviceOptions { place, token, ..DeviceOptions::new(self.gateway.clone(), self.device.name()) })
     }
 }
 

@@ -10,6 +10,7 @@
 mod application;
 mod books;
 mod chart;
+mod client;
 mod devices;
 mod disk;
 mod faults;
@@ -21,6 +22,7 @@ mod limits;
 mod options;
 mod pattern;
 mod payload;
+mod protocols;
 mod putter;
 mod report;
 mod room;
@@ -42,6 +44,7 @@ pub use ledger::{Account, Arrival, Findings, Ledger};
 pub use options::{Direction, FleetOptions};
 pub use pattern::Pattern;
 pub use payload::{Id, Label, Stream, Unreadable, Way};
+pub use protocols::{FleetProtocols, Protocol};
 pub use report::{Latency, Report, WayReport};
 pub use shared::Progress;
 pub use tls::FleetTls;
@@ -78,14 +81,23 @@ impl Fleet {
     }
 
     /// Like [`Fleet::open`], with TLS options.
-    pub async fn open_with(mut options: FleetOptions, tls: FleetTls) -> anyhow::Result<Self> {
+    pub async fn open_with(options: FleetOptions, tls: FleetTls) -> anyhow::Result<Self> {
+        Self::open_with_protocols(options, tls, FleetProtocols::default()).await
+    }
+
+    /// Like [`Fleet::open_with`], for devices that speak MQTT or HTTP.
+    pub async fn open_with_protocols(
+        mut options: FleetOptions,
+        tls: FleetTls,
+        protocols: FleetProtocols,
+    ) -> anyhow::Result<Self> {
         options.check()?;
         anyhow::ensure!(
             tls.devices.is_none() || options.faults.reconfirm == 0.0,
             "the fault reconfirm cannot be injected into TLS connections; name the other faults one by one"
         );
-        let descriptors = limits::fit(&mut options);
-        let shared = Arc::new(Shared::open(options, tls).await?);
+        let descriptors = limits::fit(&mut options, protocols.sockets());
+        let shared = Arc::new(Shared::open(options, tls, protocols).await?);
         shared.sample()?;
         Ok(Self { shared, descriptors })
     }

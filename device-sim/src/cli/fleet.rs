@@ -18,7 +18,10 @@ use serde::Serialize;
 use super::security::SecurityArgs;
 use super::stderr::{self, note};
 use super::{address, seconds};
-use crate::fleet::{Direction, Faults, Fleet, FleetOptions, Latency, Pattern, Progress, Report, Tokens, Way};
+use crate::fleet::{
+    Direction, Faults, Fleet, FleetOptions, FleetProtocols, Latency, Pattern, Progress, Protocol, Report,
+    Tokens, Way,
+};
 
 /// How often the bar moves.
 const SHOW_EVERY: Duration = Duration::from_millis(100);
@@ -28,6 +31,18 @@ pub(super) struct FleetArgs {
     /// Address of the gateway's device listener
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:7414", value_parser = address)]
     gateway: String,
+    /// The devices' protocol
+    #[arg(long, value_enum, default_value_t)]
+    protocol: Protocol,
+    /// Address of the gateway's MQTT listener
+    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:1883", value_parser = address)]
+    mqtt: String,
+    /// Address of the gateway's HTTP listener for devices
+    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:8080", value_parser = address)]
+    http: String,
+    /// QoS of the MQTT devices: 1, 2, or 1,2 for both in turn. At QoS 1, repeats are counted and allowed
+    #[arg(long, value_name = "LEVELS", default_value = "2", value_delimiter = ',', value_parser = clap::value_parser!(u8).range(1..=2))]
+    qos: Vec<u8>,
     /// The queue manager, as CHANNEL/TCP/host(port)
     #[arg(long, value_name = "WHERE", default_value = "DEV.APP.SVRCONN/TCP/127.0.0.1(1414)", value_parser = connect)]
     mq: ConnectOptions,
@@ -73,7 +88,7 @@ pub(super) struct FleetArgs {
     ///   cut=F        this fraction of connections is closed at a random byte
     ///   stall=F      ... stalls at a random byte, for up to 3 s
     ///   slow=F       ... is read at 10 KiB/s
-    ///   reconfirm=F  ... repeats every confirm, immediately and later
+    ///   reconfirm=F  ... repeats every confirm, immediately and later; with MQTT and HTTP it is cut
     ///   crash=F      a device crashes after this fraction of its messages
     ///   wipe=F       this fraction of devices loses its store, once
     ///   all=F        each of the above
@@ -144,7 +159,9 @@ struct JsonReport<'a> {
 pub(super) async fn run(mut args: Box<FleetArgs>) -> anyhow::Result<ExitCode> {
     let (file, chart, is_json) = (args.report.clone(), args.chart.clone(), args.json);
     let tls = args.security.apply(&mut args.mq)?;
-    let fleet = Fleet::open_with(options(*args), tls).await?;
+    let (mqtt, http, qos) = (args.mqtt.clone(), args.http.clone(), args.qos.clone());
+    let protocols = FleetProtocols { protocol: args.protocol, mqtt, http, qos };
+    let fleet = Fleet::open_with_protocols(options(*args), tls, protocols).await?;
     let seed = fleet.options().seed;
     // First of all: a run that never ends can be played again too.
     match fleet.restarts() {

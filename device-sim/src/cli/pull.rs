@@ -71,7 +71,7 @@ pub(super) async fn run(args: PullArgs) -> anyhow::Result<ExitCode> {
         },
         ..options
     };
-    let mut device = Device::open_with(options, args.device.tls.connector()?).await?;
+    let mut device = Device::open_as(args.device.device, options, args.device.tls.connector()?).await?;
     let (finish, finished) = oneshot::channel();
     let reconnects = tokio::spawn(report_reconnects(device.watch(), finished));
     let mut printed = 0;
@@ -161,7 +161,7 @@ async fn take(
             Fate::Undecided => true,
         };
         if is_decided {
-            lines.push(serde_json::to_string(&super::json::line(args.device.device, received))?);
+            lines.push(serde_json::to_string(&super::json::line(args.device.device.name(), received))?);
         }
         if matches!(fate, Fate::Stored | Fate::Accepted) && is_decided {
             used.push(received.uid);

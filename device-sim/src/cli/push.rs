@@ -56,7 +56,7 @@ struct Told {
 
 pub(super) async fn run(args: PushArgs) -> anyhow::Result<ExitCode> {
     let options = DeviceOptions { intake: Intake::Off, ..args.device.options()? };
-    let mut device = Device::open_with(options, args.device.tls.connector()?).await?;
+    let mut device = Device::open_as(args.device.device, options, args.device.tls.connector()?).await?;
     let older = device.status().open_puts;
     if older > 0 {
         note!("device-sim: {older} messages from an earlier run are in the outbox and will be sent first");

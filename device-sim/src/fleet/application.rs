@@ -6,12 +6,14 @@ use std::sync::Arc;
 
 use mq_wire::{MsgType, QMgrName};
 use mqe::{DeviceMessage, Uid};
-use mqe_device::{Content, Device, NewPut, Received, text_message};
+use mqe_device::{Content, NewPut, Received, text_message};
 
 use super::books::Event;
+use super::client::Client;
 use super::inject::Injector;
 use super::ledger::Sighting;
 use super::payload::{Id, Label, Stream, Way};
+use super::protocols::Speech;
 use super::shared::Shared;
 
 #[derive(Debug)]
@@ -46,7 +48,7 @@ impl Application {
     }
 
     /// Uses messages, and replies to those that are requests.
-    pub(super) async fn take(&mut self, device: &Device, messages: Vec<Received>) -> anyhow::Result<()> {
+    pub(super) async fn take(&mut self, device: &Client, messages: Vec<Received>) -> anyhow::Result<()> {
         let (replies, put) = self.read(&messages)?;
         let uids: Vec<Uid> = messages.into_iter().map(|message| message.uid).collect();
         device.answer(&uids, replies).await?;
@@ -55,7 +57,7 @@ impl Application {
     }
 
     /// Puts its next messages.
-    pub(super) async fn put(&mut self, device: &Device, count: u64) -> anyhow::Result<()> {
+    pub(super) async fn put(&mut self, device: &Client, count: u64) -> anyhow::Result<()> {
         let Self { shared, number, .. } = &*self;
         let queue = shared.options.reply_queue;
         let puts = (self.put..self.put + count).map(|index| {
@@ -78,7 +80,11 @@ impl Application {
         }
         let (replies, puts) = self.read(&unused)?;
         let ids = self.ids.take().unwrap_or_default();
-        let confirming = content.state.noted.iter().filter_map(|uid| ids.get(uid).copied()).collect();
+        let confirming = match self.shared.protocols.of(self.number) {
+            // MQTT does not answer the last acknowledgement, so the store cannot know which ones arrived.
+            Speech::Mqtt(_) => ids.into_values().collect(),
+            _ => content.state.noted.iter().filter_map(|uid| ids.get(uid).copied()).collect(),
+        };
         let outbox = content.state.outbox.values().map(|put| &put.payload);
         let payloads = outbox.chain(replies.iter().map(|reply| &reply.message.payload));
         let putting =

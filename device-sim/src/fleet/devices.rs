@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::Context;
-use mqe::DeviceName;
-use mqe_device::{Connector, Device, DeviceError, DeviceOptions, DeviceStore, Received, Route, StateError};
+use mqe::{DeviceId, DeviceName};
+use mqe_device::{Connector, DeviceError, DeviceOptions, DeviceStore, Received, Route, StateError};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::sync::Semaphore;
@@ -16,9 +16,11 @@ use tokio::task::JoinSet;
 use tokio::time::{self, Instant};
 
 use super::application::Application;
+use super::client::Client;
 use super::disk::Disk;
 use super::pattern::Pattern;
 use super::payload::Way;
+use super::protocols::Speech;
 use super::shared::Shared;
 
 /// How long a GET waits at the gateway.
@@ -75,6 +77,8 @@ async fn join(mut tasks: JoinSet<anyhow::Result<Player>>, done: &AtomicU64) -> a
 struct Player {
     shared: Arc<Shared>,
     name: DeviceName,
+    id: DeviceId,
+    speech: Speech,
     connector: Option<Connector>,
     disk: Disk,
     random: StdRng,
@@ -120,6 +124,8 @@ impl Player {
         application.ids = wipe_at.map(|_| HashMap::new());
         let disk = shared.disk(name, was_wiped);
         Ok(Self {
+            id: options.device_id(number)?,
+            speech: shared.protocols.of(number),
             connector: shared.tls.connector_of(name)?,
             shared,
             name,
@@ -173,7 +179,8 @@ impl Player {
         store.dies_after = self.wipe_at.filter(|_| aim == Aim::All).map(|at| at.saturating_sub(so_far));
         let kept = store.content().unused().len();
         self.connecting_since = Instant::now();
-        let mut device = Device::open_on_with(self.options(aim), store, self.connector.clone());
+        let mut device =
+            Client::open(self.speech, self.id, self.options(aim), store, self.connector.clone())?;
         let turn = self.work(&mut device, kept, aim).await;
         device.crash().await;
         self.set_connected(false);
@@ -187,11 +194,11 @@ impl Player {
         }
     }
 
-    async fn work(&mut self, device: &mut Device, kept: usize, aim: Aim) -> anyhow::Result<Turn> {
+    async fn work(&mut self, device: &mut Client, kept: usize, aim: Aim) -> anyhow::Result<Turn> {
         // What the store has kept is taken together: the books forget together what may be among it.
         let mut messages = Vec::new();
         while messages.len() < kept {
-            messages.extend(device.next(GET_WAIT).await?);
+            messages.push(device.next().await?);
         }
         self.application.take(device, messages).await?;
 
@@ -273,8 +280,9 @@ impl Player {
 
     /// Some connections go through the proxy.
     fn route(&mut self) -> Route {
-        let gateway = self.shared.options.gateway.clone();
-        let Some(proxy) = &self.shared.proxy else { return Route::To(gateway) };
+        let (Shared { protocols, options, proxies, .. }, listener) = (&*self.shared, self.speech.listener());
+        let gateway = protocols.listeners(&options.gateway)[listener].to_owned();
+        let Some(proxy) = proxies.get(listener) else { return Route::To(gateway) };
         let (faulty, fraction) =
             (proxy.address().to_string(), self.shared.options.faults.of_links().min(1.0));
         let seed = self.random.random::<u64>();
@@ -300,9 +308,9 @@ impl Player {
 }
 
 /// All messages that are there, as soon as one is.
-async fn waiting(device: &mut Device, mut first: Option<Received>) -> Result<Vec<Received>, DeviceError> {
-    while first.is_none() {
-        first = device.next(GET_WAIT).await?;
+async fn waiting(device: &mut Client, mut first: Option<Received>) -> Result<Vec<Received>, DeviceError> {
+    if first.is_none() {
+        first = Some(device.next().await?);
     }
     Ok(first.into_iter().chain(std::iter::from_fn(|| device.try_next())).collect())
 }

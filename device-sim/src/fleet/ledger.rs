@@ -22,6 +22,8 @@ pub struct Ledger {
     may_repeat: BTreeSet<Id>,
     /// Those that may be lost and have not come.
     may_lose: BTreeSet<Id>,
+    /// Devices that were promised each message at least once.
+    at_least_once: BTreeSet<u32>,
 }
 
 /// What an application sees in a message.
@@ -138,6 +140,7 @@ impl Ledger {
             delivered: [0; 2],
             may_repeat: BTreeSet::new(),
             may_lose: BTreeSet::new(),
+            at_least_once: BTreeSet::new(),
         }
     }
 
@@ -151,6 +154,17 @@ impl Ledger {
     /// This message may come one more time: see [`Account::delivered_to_both`].
     pub fn may_repeat(&mut self, id: Id) {
         self.may_repeat.insert(id);
+    }
+
+    /// The messages to and from this device may come any number of times, as at QoS 1.
+    pub(super) fn allow_repeats(&mut self, device: u32) {
+        self.at_least_once.insert(device);
+    }
+
+    /// How many repeats [`Ledger::allow_repeats`] has excused.
+    pub(super) fn allowed_repeats(&self) -> u64 {
+        let books = self.streams.iter().filter(|(stream, _)| self.at_least_once.contains(&stream.device));
+        books.flat_map(|(_, book)| &book.came).map(|times| u64::from(times.saturating_sub(1))).sum()
     }
 
     /// This message need not come: see [`Account::gone_with_store`].
@@ -241,6 +255,7 @@ impl Ledger {
                     0 if self.may_lose.contains(&id) => account.gone_with_store.add(id),
                     0 if sequence <= book.sent => account.lost.add(id),
                     0 | 1 => {}
+                    _ if self.at_least_once.contains(&stream.device) => {}
                     2 if self.may_repeat.contains(&id) => account.delivered_to_both.add(id),
                     _ => account.duplicated.add(id),
                 }

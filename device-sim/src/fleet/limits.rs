@@ -9,10 +9,10 @@ const OTHERS: u64 = 128;
 
 /// Raises the limit as far as the system allows, and lowers the fleet's connections if that is not enough. Gives a sentence
 /// on it, if the limit matters.
-pub(super) fn fit(options: &mut FleetOptions) -> Option<String> {
+pub(super) fn fit(options: &mut FleetOptions, sockets: f64) -> Option<String> {
     options.connections = options.connections.min(options.devices as usize);
     // A connection through the proxy has two more ends here, which may outlive it.
-    let each = 1.0 + 4.0 * options.faults.of_links();
+    let each = sockets * (1.0 + 4.0 * options.faults.of_links());
     let others = OTHERS + 2 * u64::from(options.mq_connections);
     let wanted = (options.connections as f64 * each).ceil() as u64 + others;
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);

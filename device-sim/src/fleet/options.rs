@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use mq_client::ConnectOptions;
 use mq_wire::{QMgrName, QName};
-use mqe::DeviceName;
+use mqe::{DeviceId, DeviceName};
 
 use super::faults::Faults;
 use super::pattern::Pattern;
@@ -180,7 +180,12 @@ impl FleetOptions {
 
     /// A device's name; numbers are from 1.
     pub fn device_name(&self, number: u32) -> Result<DeviceName, mq_wire::NameError> {
-        device::device_name(&self.device_prefix, number)
+        device::device_name(&self.device_prefix.replace(['-', ':'], "_"), number)
+    }
+
+    /// The id with which a device logs in.
+    pub(super) fn device_id(&self, number: u32) -> Result<DeviceId, mqe::InvalidDeviceId> {
+        format!("{}{number:05}", self.device_prefix).parse()
     }
 
     /// A device queue's name; numbers are from 1.

@@ -125,13 +125,14 @@ pub(super) fn make(shared: &Shared, gave_up: Option<String>) -> Report {
     let is_exact = is_whole && is_down_right && up.account.is_exact() && is_all_put(&down) && is_all_put(&up);
     let mut hardships = BTreeMap::from(shared.hardships().map(|(name, _)| (name, counted(name))));
     hardships.extend([("device_stores_lost", books.wipes), ("simulator_restarts", books.restarts.into())]);
+    hardships.insert("repeats_at_qos_1", ledger.allowed_repeats());
     Report {
         exact: is_exact,
         gave_up,
         seed: options.seed,
         run: format!("{:016x}", shared.run),
         versions: json!({ "device-sim": env!("CARGO_PKG_VERSION"), "protocol": mqe::frame::VERSION }),
-        options: describe(options),
+        options: shared.protocols.describe(describe(options)),
         seconds,
         down,
         up,
@@ -259,12 +260,15 @@ impl fmt::Display for Report {
         ];
         let hardships = self.hardships.iter().map(|(name, count)| (*name, *count));
         for (name, count) in hardships.chain(excused).filter(|(_, count)| *count > 0) {
-            writeln!(f, "{count:>8}  {}", name.replace('_', " ").replace("mq", "MQ"))?;
+            writeln!(f, "{count:>8}  {}", name.replace('_', " ").replace("mq", "MQ").replace("qos", "QoS"))?;
         }
         if let Some(why) = &self.gave_up {
             writeln!(f, "gave up: {why}")?;
         }
         match (self.exact, self.self_test) {
+            (true, false) if self.hardships.get("repeats_at_qos_1").is_some_and(|count| *count > 0) => {
+                write!(f, "exact: nothing lost, nothing duplicated except at QoS 1, order kept")
+            }
             (true, false) => write!(f, "exact: nothing lost, nothing duplicated, order kept"),
             (true, true) => {
                 write!(f, "self-test: the ledger found the lost, the duplicated and the swapped message")

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use hdrhistogram::Histogram;
 use mq_wire::CorrelId;
 use mqe::DeviceName;
+use rumqttc::v5::mqttbytes::QoS;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -19,9 +20,10 @@ use super::journal::{Head, Journal};
 use super::options::FleetOptions;
 use super::pattern::Pace;
 use super::payload::{Id, Label, Way};
+use super::protocols::{FleetProtocols, Speech};
 use super::room::Room;
 use super::tls::FleetTls;
-use crate::proxy::Proxy;
+use crate::proxy::{Cut, Fault, Proxy, Struck};
 
 /// How far a fleet is.
 #[derive(Debug, Default)]
@@ -68,13 +70,15 @@ pub(super) struct Hardships {
 pub(super) struct Shared {
     pub(super) options: FleetOptions,
     pub(super) tls: FleetTls,
+    pub(super) protocols: FleetProtocols,
     /// Names the run in every payload.
     pub(super) run: u64,
     started: Instant,
     /// How old the run was when this process took it up, and what had been counted by then.
     age: Duration,
     counted: BTreeMap<String, u64>,
-    pub(super) proxy: Option<Proxy>,
+    /// One for each listener, or none.
+    pub(super) proxies: Vec<Proxy>,
     books: Mutex<Books>,
     /// Locked after the books, if both are.
     journal: Mutex<Option<Journal>>,
@@ -92,12 +96,17 @@ pub(super) struct Shared {
 
 impl Shared {
     /// A new run, or the one that was left unfinished in the state directory.
-    pub(super) async fn open(mut options: FleetOptions, tls: FleetTls) -> anyhow::Result<Self> {
+    pub(super) async fn open(
+        mut options: FleetOptions,
+        tls: FleetTls,
+        protocols: FleetProtocols,
+    ) -> anyhow::Result<Self> {
         let wall_us = || SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as u64;
         let (seed, begun_us) = (options.seed, wall_us());
         // Two runs of one seed are two runs.
-        let new = Head { run: begun_us << 16 ^ seed, seed, begun_us, shape: options.shape() };
-        let (books, head, journal) = match &options.state {
+        let new =
+            Head { run: begun_us << 16 ^ seed, seed, begun_us, shape: protocols.describe(options.shape()) };
+        let (mut books, head, journal) = match &options.state {
             None => (Books::new(new.run), new, None),
             Some(directory) => {
                 let (journal, head, books) = Journal::open(directory, new)
@@ -107,17 +116,28 @@ impl Shared {
         };
         options.seed = head.seed;
         let FleetOptions { faults, seed, .. } = options;
-        let mut proxy = None;
-        if faults.of_links() > 0.0 {
-            let started = Proxy::start(options.gateway.clone(), move |link| faults.of_link(seed, link)).await;
-            proxy = Some(started.context("cannot start the fault-injection proxy")?);
+        let mut proxies = Vec::new();
+        let listeners = protocols.listeners(&options.gateway).into_iter().filter(|_| faults.of_links() > 0.0);
+        for (index, listener) in listeners.enumerate() {
+            let plan = move |link| match faults.of_link(seed, link) {
+                // Only the native protocol has confirms to repeat.
+                Fault::Reconfirm if index != Speech::Native.listener() => Cut::of_seed(seed, link).into(),
+                fault => fault,
+            };
+            let started = Proxy::start(listener.to_owned(), plan).await;
+            proxies.push(started.context("cannot start the fault-injection proxy")?);
+        }
+        for device in
+            (1..=options.devices).filter(|device| protocols.of(*device) == Speech::Mqtt(QoS::AtLeastOnce))
+        {
+            books.ledger.allow_repeats(device);
         }
         Ok(Self {
             run: head.run,
             started: Instant::now(),
             age: Duration::from_micros(wall_us().saturating_sub(head.begun_us)),
             counted: books.counters.clone(),
-            proxy,
+            proxies,
             books: Mutex::new(books),
             journal: Mutex::new(journal),
             arrivals: [options.arrivals; 2].map(|pattern| Mutex::new(Pace::new(pattern))),
@@ -131,6 +151,7 @@ impl Shared {
             devices_done: watch::Sender::new(false),
             options,
             tls,
+            protocols,
         })
     }
 
@@ -172,12 +193,14 @@ impl Shared {
     /// The faults that struck in this process, by their names in the report.
     pub(super) fn hardships(&self) -> [(&'static str, u64); 8] {
         let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        let links = self.proxy.as_ref().map(Proxy::struck).unwrap_or_default();
+        let links = |counter: fn(&Struck) -> &AtomicU64| {
+            self.proxies.iter().map(|proxy| count(counter(&proxy.struck()))).sum()
+        };
         [
-            ("connections_cut", count(&links.cuts)),
-            ("connections_stalled", count(&links.stalls)),
-            ("connections_slow", count(&links.slow)),
-            ("confirms_repeated", count(&links.confirms)),
+            ("connections_cut", links(|struck| &struck.cuts)),
+            ("connections_stalled", links(|struck| &struck.stalls)),
+            ("connections_slow", links(|struck| &struck.slow)),
+            ("confirms_repeated", links(|struck| &struck.confirms)),
             ("device_crashes", count(&self.hardships.crashes)),
             ("mq_connections_lost", count(&self.hardships.mq_breaks)),
             ("units_in_doubt_committed", count(&self.hardships.found_committed)),

@@ -13,7 +13,9 @@ use std::time::Duration;
 
 use anyhow::Context;
 use device_sim::device::Counts;
-use device_sim::fleet::{self, Direction, Faults, FleetOptions, Progress, Report};
+use device_sim::fleet::{
+    self, Direction, Faults, FleetOptions, FleetProtocols, FleetTls, Progress, Protocol, Report,
+};
 use mq_wire::QMgrName;
 use tokio::task::JoinHandle;
 
@@ -67,7 +69,11 @@ pub(crate) async fn run(options: DemoOptions) -> anyhow::Result<bool> {
 
     say(format!("Starting queue manager QM1 and gateway {GATEWAY} in {}.", directory.path().display()));
     let mut service = Service::start(directory.path()).await?;
-    say(format!("  MQ clients connect to {}, devices to {}.", service.mq, service.devices));
+    say(format!("  MQ clients connect to {}.", service.mq));
+    let Service { devices: native, mqtt, http, .. } = &service;
+    say(format!(
+        "  Devices speak the native protocol at {native}, MQTT at {mqtt} and HTTP at {http}, a third each."
+    ));
 
     let (queue, device) = ("ORDERS", "DEV00042");
     let route: RouteReport = service.get(format!("/route?queue={queue}%25{device}&q_mgr={GATEWAY}")).await?;
@@ -91,11 +97,11 @@ pub(crate) async fn run(options: DemoOptions) -> anyhow::Result<bool> {
         "  to queue ORDERS%DEVnnnnn at queue manager {GATEWAY}, persistent, in units of work of {UNIT_MESSAGES}."
     ));
     let (progress, counts) = (Arc::<Progress>::default(), Arc::<Counts>::default());
-    let fleet = Fleet {
-        task: tokio::spawn(fleet::run(fleet_options(&service, options, &progress, &counts)?)),
-        progress,
-        counts,
-    };
+    let mut protocols = FleetProtocols::default();
+    (protocols.protocol, protocols.mqtt, protocols.http) = (Protocol::Mixed, mqtt.clone(), http.clone());
+    let played = fleet_options(&service, options, &progress, &counts)?;
+    let played = fleet::Fleet::open_with_protocols(played, FleetTls::default(), protocols).await?;
+    let fleet = Fleet { task: tokio::spawn(async move { played.play().await }), progress, counts };
 
     let waiting = fleet.until(|| fleet.progress.put.load(Ordering::Relaxed) >= total * 2 / 5);
     waiting.await.context("the application is making no progress")?;

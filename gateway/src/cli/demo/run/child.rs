@@ -16,6 +16,8 @@ const READY_WITHIN: Duration = Duration::from_secs(30);
 /// From SIGTERM to the end, at most.
 const END_WITHIN: Duration = Duration::from_secs(20);
 
+const LISTENERS: [&str; 5] = ["mq", "devices", "mqtt", "http", "admin"];
+
 /// A running service.
 #[derive(Debug)]
 pub(super) struct Service {
@@ -25,14 +27,15 @@ pub(super) struct Service {
     pub(super) mq: String,
     /// Where devices connect.
     pub(super) devices: String,
+    pub(super) mqtt: String,
+    pub(super) http: String,
     admin: String,
 }
 
 impl Service {
     /// Starts one on free ports.
     pub(super) async fn start(directory: &Path) -> anyhow::Result<Self> {
-        let any = "127.0.0.1:0".to_owned();
-        Self::spawn(directory.to_owned(), [any.clone(), any.clone(), any]).await
+        Self::spawn(directory.to_owned(), LISTENERS.map(|_| "127.0.0.1:0".to_owned())).await
     }
 
     /// Kills it, as the kernel does; its process number.
@@ -45,7 +48,7 @@ impl Service {
     /// Starts a killed one again, on the same ports and data.
     pub(super) async fn restart(mut self) -> anyhow::Result<Self> {
         self.child.wait().await.context("cannot wait for the service")?;
-        Self::spawn(self.directory, [self.mq, self.devices, self.admin]).await
+        Self::spawn(self.directory, [self.mq, self.devices, self.mqtt, self.http, self.admin]).await
     }
 
     /// How an application connects to it.
@@ -73,14 +76,14 @@ impl Service {
         Ok(())
     }
 
-    async fn spawn(directory: PathBuf, [mq, devices, admin]: [String; 3]) -> anyhow::Result<Self> {
+    async fn spawn(directory: PathBuf, addresses: [String; 5]) -> anyhow::Result<Self> {
         let program = std::env::current_exe().context("cannot determine the path of this executable")?;
         let log = File::options().create(true).append(true).open(directory.join("service.log"))?;
         let mut child = Command::new(program)
             .arg("run")
             .arg("--data")
             .arg(data(&directory))
-            .args(["--listen-mq", &mq, "--listen-devices", &devices, "--listen-admin", &admin])
+            .args(LISTENERS.iter().zip(addresses).map(|(name, address)| format!("--listen-{name}={address}")))
             // A configuration file that lies around is not the demo's.
             .current_dir(&directory)
             .stdin(Stdio::null())
@@ -99,8 +102,10 @@ impl Service {
             let value = line.split_whitespace().find_map(|word| word.strip_prefix(name)?.strip_prefix('='));
             value.map(str::to_owned)
         };
-        match (address("mq"), address("devices"), address("admin")) {
-            (Some(mq), Some(devices), Some(admin)) => Ok(Self { child, directory, mq, devices, admin }),
+        match LISTENERS.map(address) {
+            [Some(mq), Some(devices), Some(mqtt), Some(http), Some(admin)] => {
+                Ok(Self { child, directory, mq, devices, mqtt, http, admin })
+            }
             _ => {
                 let log = std::fs::read_to_string(directory.join("service.log")).unwrap_or_default();
                 anyhow::bail!("the service did not start: {}", log.lines().last().unwrap_or("no output"))

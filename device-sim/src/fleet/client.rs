@@ -1,0 +1,270 @@
+//! One life of a fleet's device, in any protocol.
+//!
+//! A native device is the library's. MQTT and HTTP devices keep their inbox, outbox and protocol state in the same store, so
+//! crashes and lost stores test them in the same way.
+
+mod http;
+mod mqtt;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use anyhow::Context;
+use mq_client::Transport;
+use mq_wire::{CorrelId, MsgType, QMgrName, QName, ReportOptions};
+use mqe::device_end::{DeviceRecord, DeviceState, OutboxPut};
+use mqe::{DeviceId, DeviceMessage, Sequence, Uid};
+use mqe_device::{
+    Connector, Device, DeviceError, DeviceOptions, DeviceStore, Entry, NewPut, Received, Route, StateError,
+    Status,
+};
+use tokio::net::TcpStream;
+use tokio::sync::{Mutex, Notify, mpsc, watch};
+use tokio::task::JoinSet;
+use tokio::time;
+
+use super::disk::Store;
+use super::protocols::Speech;
+
+pub(super) enum Client {
+    Native(Device),
+    Standard { endpoint: Arc<Endpoint>, inbox: mpsc::UnboundedReceiver<Received>, task: JoinSet<()> },
+}
+
+impl Client {
+    /// Starts to connect.
+    pub(super) fn open(
+        speech: Speech,
+        id: DeviceId,
+        options: DeviceOptions,
+        store: Store,
+        tls: Option<Connector>,
+    ) -> anyhow::Result<Self> {
+        if speech == Speech::Native {
+            return Ok(Self::Native(Device::open_on_as(id, options, store, tls)));
+        }
+        let (handed, inbox) = mpsc::unbounded_channel();
+        for kept in store.content().unused() {
+            let message = DeviceMessage::from_envelope(&kept.envelope, kept.payload.clone())?;
+            handed.send(Received { uid: kept.uid, deliveries: kept.deliveries, again: true, message })?;
+        }
+        let status =
+            watch::Sender::new(Status { open_puts: store.content().state.outbox.len(), ..Status::default() });
+        let (store, put, connections) = (Mutex::new(store), Notify::new(), AtomicU64::new(0));
+        let endpoint = Arc::new(Endpoint { id, options, tls, store, handed, status, put, connections });
+        let (mut task, running) = (JoinSet::new(), Arc::clone(&endpoint));
+        task.spawn(async move {
+            let error = match speech {
+                Speech::Mqtt(qos) => running.persist(|| mqtt::run(&running, qos)).await,
+                _ => tokio::select! {
+                    error = running.persist(|| http::receive(&running)) => error,
+                    error = running.persist(|| http::send(&running)) => error,
+                },
+            };
+            running.status.send_modify(|status| status.error = Some(error));
+        });
+        Ok(Self::Standard { endpoint, inbox, task })
+    }
+
+    /// Waits for the next message. Cancel safe.
+    pub(super) async fn next(&mut self) -> Result<Received, DeviceError> {
+        match self {
+            Self::Native(device) => loop {
+                if let Some(received) = device.next(Duration::from_secs(30)).await? {
+                    return Ok(received);
+                }
+            },
+            Self::Standard { inbox, .. } => inbox.recv().await.ok_or(DeviceError::Closed),
+        }
+    }
+
+    pub(super) fn try_next(&mut self) -> Option<Received> {
+        match self {
+            Self::Native(device) => device.try_next(),
+            Self::Standard { inbox, .. } => inbox.try_recv().ok(),
+        }
+    }
+
+    /// See [`Device::answer`].
+    pub(super) async fn answer(&self, used: &[Uid], puts: Vec<NewPut>) -> Result<(), DeviceError> {
+        let endpoint = match self {
+            Self::Native(device) => return device.answer(used, puts).await.map(drop),
+            Self::Standard { endpoint, .. } => endpoint,
+        };
+        let count = puts.len();
+        // Only the application adds puts, so the number cannot change before the write.
+        let first = endpoint.read(|state| state.next_sequence.0).await;
+        let puts = (first..).zip(puts).map(|(sequence, NewPut { queue, queue_manager, message })| {
+            let put =
+                OutboxPut { queue, queue_manager, envelope: message.envelope(), payload: message.payload };
+            Entry::Record(DeviceRecord::Put { sequence: Sequence(sequence), put })
+        });
+        endpoint.write(puts.chain([Entry::Used(used.to_vec())]).collect()).await?;
+        add(&endpoint.options.counts.put, count);
+        endpoint.put.notify_one();
+        Ok(())
+    }
+
+    pub(super) fn watch(&self) -> watch::Receiver<Status> {
+        match self {
+            Self::Native(device) => device.watch(),
+            Self::Standard { endpoint, .. } => endpoint.status.subscribe(),
+        }
+    }
+
+    /// Stops at once, without a word to the gateway.
+    pub(super) async fn crash(self) {
+        match self {
+            Self::Native(device) => device.crash().await,
+            Self::Standard { mut task, .. } => task.shutdown().await,
+        }
+    }
+}
+
+/// What the connections of an MQTT or HTTP device share with its application.
+pub(super) struct Endpoint {
+    id: DeviceId,
+    options: DeviceOptions,
+    tls: Option<Connector>,
+    store: Mutex<Store>,
+    handed: mpsc::UnboundedSender<Received>,
+    status: watch::Sender<Status>,
+    /// Says that the outbox has grown.
+    put: Notify,
+    connections: AtomicU64,
+}
+
+/// A connection runs until it fails. A [`DeviceError`] or [`StateError`] ends the device, and anything else is retried.
+type Broken = anyhow::Result<std::convert::Infallible>;
+
+impl Endpoint {
+    async fn persist<F: Future<Output = Broken>>(&self, connection: impl Fn() -> F) -> DeviceError {
+        let mut pause = self.options.pause_first;
+        loop {
+            let began = time::Instant::now();
+            let Err(error) = connection().await;
+            let error = match error
+                .downcast::<StateError>()
+                .map(DeviceError::from)
+                .or_else(anyhow::Error::downcast)
+            {
+                Ok(fatal) => return fatal,
+                Err(error) => error,
+            };
+            add(&self.options.counts.breaks, 1);
+            self.status.send_modify(|status| status.trouble = Some(format!("{error:#}")));
+            if began.elapsed() > self.options.pause_max {
+                pause = self.options.pause_first;
+            }
+            time::sleep(pause).await;
+            pause = self.options.pause_max.min(2 * pause);
+        }
+    }
+
+    async fn dial(&self) -> anyhow::Result<Box<dyn Transport>> {
+        let address = match &self.options.route {
+            Route::To(address) => address.clone(),
+            Route::Each(choose) => choose(self.connections.fetch_add(1, Ordering::Relaxed)),
+        };
+        let limit = self.options.connect_timeout;
+        let socket = time::timeout(limit, TcpStream::connect(&address)).await??;
+        socket.set_nodelay(true)?;
+        add(&self.options.counts.connections, 1);
+        let Some(tls) = &self.tls else { return Ok(Box::new(socket)) };
+        let (host, _) = address.rsplit_once(':').context("the address has no port")?;
+        Ok(Box::new(tls.connect(socket, host.trim_matches(['[', ']']), limit).await?))
+    }
+
+    async fn read<T>(&self, look: impl FnOnce(&DeviceState) -> T) -> T {
+        look(&self.store.lock().await.content().state)
+    }
+
+    async fn write(&self, entries: Vec<Entry>) -> Result<(), StateError> {
+        let mut store = self.store.lock().await;
+        store.write(entries).await?;
+        let state = &store.content().state;
+        self.status.send_modify(|status| {
+            status.open_puts = state.outbox.len();
+            status.settled &= state.outbox.is_empty() && state.noted.is_empty();
+        });
+        Ok(())
+    }
+
+    async fn record(&self, record: DeviceRecord) -> Result<(), StateError> {
+        self.write(vec![Entry::Record(record)]).await
+    }
+
+    /// Stores a message and hands it to the application. `uid` stays noted until it is forgotten.
+    async fn keep(&self, uid: Uid, message: DeviceMessage) -> Result<(), StateError> {
+        self.record(DeviceRecord::Noted {
+            uid,
+            envelope: message.envelope(),
+            payload: message.payload.clone(),
+        })
+        .await?;
+        add(&self.options.counts.stored, 1);
+        // The application outlives this task.
+        let _ = self.handed.send(Received { uid, deliveries: 1, again: false, message });
+        Ok(())
+    }
+
+    async fn decided(&self, sequence: Sequence, is_taken: bool) -> Result<(), StateError> {
+        let counts = &self.options.counts;
+        add(if is_taken { &counts.taken } else { &counts.put_refused }, 1);
+        self.record(DeviceRecord::PutDecided { sequence }).await
+    }
+
+    /// The gateway has heard all that the device has said so far.
+    async fn caught_up(&self) {
+        let store = self.store.lock().await;
+        let state = &store.content().state;
+        self.status.send_modify(|status| status.settled = state.outbox.is_empty() && state.noted.is_empty());
+    }
+
+    /// The device counts as connected until the guard is dropped.
+    fn session(&self) -> Session<'_> {
+        add(&self.options.counts.sessions, 1);
+        self.status.send_modify(|status| (status.ready, status.trouble) = (true, None));
+        Session(self)
+    }
+}
+
+struct Session<'a>(&'a Endpoint);
+
+impl Drop for Session<'_> {
+    fn drop(&mut self) {
+        self.0.status.send_modify(|status| (status.ready, status.settled) = (false, false));
+    }
+}
+
+/// Builds a received message, so that [`Received::reply`] echoes its correlation id.
+fn received(
+    queue: &str,
+    reply_to: Option<&str>,
+    correl_id: Option<CorrelId>,
+    payload: bytes::Bytes,
+) -> anyhow::Result<DeviceMessage> {
+    let mut message = DeviceMessage::new(queue.parse()?, payload);
+    let md = &mut message.descriptor;
+    md.correl_id = correl_id.unwrap_or_default();
+    if let Some(address) = reply_to {
+        let (queue, q_mgr) = address.split_once('@').context("the reply-to address has no queue manager")?;
+        (md.reply_to_q, md.reply_to_q_mgr) = (queue.parse()?, q_mgr.parse()?);
+        (md.msg_type, md.report) = (MsgType::REQUEST, ReportOptions::PASS_CORREL_ID);
+    }
+    Ok(message)
+}
+
+/// Returns a put's destination and correlation id.
+fn addressing(put: &OutboxPut) -> anyhow::Result<(String, CorrelId)> {
+    let address = |queue: QName, q_mgr: QMgrName| {
+        if q_mgr.is_blank() { queue.to_string() } else { format!("{queue}@{q_mgr}") }
+    };
+    let message = DeviceMessage::from_envelope(&put.envelope, put.payload.clone())?;
+    Ok((address(put.queue, put.queue_manager), message.descriptor.correl_id))
+}
+
+fn add(counter: &AtomicU64, count: usize) {
+    counter.fetch_add(count as u64, Ordering::Relaxed);
+}

@@ -1,0 +1,127 @@
+//! An HTTP device that follows the manual's recipe for exactly-once delivery, on one connection for each direction.
+
+use anyhow::{Context, bail};
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full};
+use hyper::client::conn::http1::{self, SendRequest};
+use hyper::{Method, Request, Response, StatusCode};
+use hyper_util::rt::TokioIo;
+use mq_wire::CorrelId;
+use mqe::device_end::DeviceRecord;
+use mqe::{Incarnation, SessionId, Uid};
+use mqe_device::{DeviceError, ErrorCode};
+use tokio::task::JoinSet;
+
+use super::{Broken, Endpoint, add, addressing, received};
+
+/// Polls for messages. A uid is stored with its message, and forgotten only when its DELETE has been answered.
+pub(super) async fn receive(endpoint: &Endpoint) -> Broken {
+    let (mut connection, mut session) = (Connection::open(endpoint).await?, None);
+    loop {
+        while let Some(uid) = endpoint.read(|state| state.noted.first().copied()).await {
+            connection.request(Method::DELETE, &format!("messages/{uid}"), &[], Bytes::new()).await?;
+            endpoint.record(DeviceRecord::Forgotten(vec![uid])).await?;
+            add(&endpoint.options.counts.confirmed, 1);
+        }
+        endpoint.caught_up().await;
+        // The first poll does not wait, so that the device soon knows that it is connected.
+        let wait = if session.is_some() { endpoint.options.get_wait.as_secs().max(1) } else { 0 };
+        let response =
+            connection.request(Method::GET, &format!("messages/next?wait={wait}"), &[], Bytes::new()).await?;
+        session.get_or_insert_with(|| endpoint.session());
+        if response.status() == StatusCode::NO_CONTENT {
+            endpoint.status.send_modify(|status| status.empty += 1);
+            continue;
+        }
+        let uid = header(&response, "mq-uid").and_then(Uid::from_text).context("a message has no Mq-Uid")?;
+        let queue = header(&response, "mq-queue").context("a message has no Mq-Queue")?;
+        let correl_id = header(&response, "mq-correlation-id").and_then(CorrelId::from_hex);
+        let message = received(queue, header(&response, "mq-reply-to"), correl_id, response.body().clone())?;
+        endpoint.keep(uid, message).await?;
+    }
+}
+
+/// Puts the outbox in order, each under its sequence number.
+pub(super) async fn send(endpoint: &Endpoint) -> Broken {
+    let first = async || {
+        endpoint
+            .read(|state| state.outbox.first_key_value().map(|(sequence, put)| (*sequence, put.clone())))
+            .await
+    };
+    loop {
+        while first().await.is_none() {
+            endpoint.put.notified().await;
+        }
+        let mut connection = Connection::open(endpoint).await?;
+        let mut incarnation = endpoint.read(|state| state.incarnation).await;
+        if incarnation.0 == 0 {
+            let response = connection.request(Method::POST, "incarnations", &[], Bytes::new()).await?;
+            incarnation =
+                Incarnation(header(&response, "mq-incarnation").context("no Mq-Incarnation")?.parse()?);
+            endpoint.record(DeviceRecord::Resuming { incarnation, session: SessionId(0) }).await?;
+        }
+        while let Some((sequence, put)) = first().await {
+            let (address, correl_id) = addressing(&put)?;
+            let headers = [
+                ("content-type", "text/plain".to_owned()),
+                ("mq-incarnation", incarnation.to_string()),
+                ("mq-sequence", sequence.to_string()),
+                ("mq-correlation-id", hex::encode(correl_id.0)),
+            ];
+            let path = format!("queues/{}", address.replace('%', "%25"));
+            let response = connection.request(Method::POST, &path, &headers, put.payload).await?;
+            endpoint.decided(sequence, response.status() == StatusCode::CREATED).await?;
+        }
+        endpoint.caught_up().await;
+    }
+}
+
+struct Connection<'a> {
+    endpoint: &'a Endpoint,
+    sender: SendRequest<Full<Bytes>>,
+    /// Dropping it closes the socket.
+    _task: JoinSet<hyper::Result<()>>,
+}
+
+impl<'a> Connection<'a> {
+    async fn open(endpoint: &'a Endpoint) -> anyhow::Result<Self> {
+        let (sender, connection) = http1::handshake(TokioIo::new(endpoint.dial().await?)).await?;
+        Ok(Self { endpoint, sender, _task: JoinSet::from_iter([connection]) })
+    }
+
+    /// Returns a success, or MQ's refusal of a put.
+    async fn request(
+        &mut self,
+        method: Method,
+        path: &str,
+        headers: &[(&str, String)],
+        body: Bytes,
+    ) -> anyhow::Result<Response<Bytes>> {
+        let Endpoint { id, options, .. } = self.endpoint;
+        let uri = format!("/v1/devices/{}/{path}", id.as_str().replace('%', "%25"));
+        let mut request = Request::builder().method(method).uri(uri).header("host", "gateway");
+        if !options.token.is_empty() {
+            request = request.header("authorization", [b"Bearer ", &options.token[..]].concat());
+        }
+        let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, value));
+        self.sender.ready().await?;
+        let (head, body) = self.sender.send_request(request.body(Full::new(body))?).await?.into_parts();
+        let response = Response::from_parts(head, body.collect().await?.to_bytes());
+        if response.status().is_success() {
+            return Ok(response);
+        }
+        let problem: serde_json::Value = serde_json::from_slice(response.body())?;
+        let text = problem["error"].as_str().unwrap_or_default().to_owned();
+        let code = match response.status() {
+            _ if problem.get("reason").is_some() => return Ok(response),
+            StatusCode::UNAUTHORIZED => ErrorCode::NOT_AUTHENTICATED,
+            StatusCode::FORBIDDEN => ErrorCode::UNKNOWN_DEVICE,
+            status => bail!("{status}: {text}"),
+        };
+        Err(DeviceError::Refused { code, text }.into())
+    }
+}
+
+fn header<'a>(response: &'a Response<Bytes>, name: &str) -> Option<&'a str> {
+    response.headers().get(name)?.to_str().ok()
+}

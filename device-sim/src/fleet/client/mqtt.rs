@@ -1,0 +1,259 @@
+//! An MQTT 5 device, with rumqttc's packets and a session that survives crashes.
+//!
+//! rumqttc's own event loop forgets the packet ids of received messages when it reconnects, so it cannot keep QoS 2. Here
+//! they are in the store: a noted uid is a packet id, and a put's packet id follows from its sequence number. Repeats are
+//! detected by packet id alone, so that the ledger judges the gateway's QoS 2.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context, bail};
+use bytes::{Bytes, BytesMut};
+use mq_client::Transport;
+use mq_wire::CorrelId;
+use mqe::device_end::DeviceRecord;
+use mqe::{Incarnation, Sequence, SessionId, StoreIdentity, Uid};
+use mqe_device::{DeviceError, ErrorCode};
+use rumqttc::v5::mqttbytes::v5::{
+    Connect, ConnectProperties, ConnectReturnCode, Filter, Login, Packet, PubAck, PubAckReason, PubComp,
+    PubRec, PubRecReason, PubRel, Publish, PublishProperties, Subscribe, SubscribeReasonCode,
+};
+use rumqttc::v5::mqttbytes::{Error, QoS};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use super::{Broken, Endpoint, add, addressing, received};
+
+/// Puts in flight, those that await PUBCOMP included.
+const WINDOW: u64 = 16;
+/// The packet id of SUBSCRIBE. Puts use the others.
+const SUBSCRIBE_ID: u16 = u16::MAX;
+
+struct Connection<'a> {
+    endpoint: &'a Endpoint,
+    qos: QoS,
+    stream: Box<dyn Transport>,
+    input: BytesMut,
+    output: BytesMut,
+    /// The puts in flight, by packet id.
+    in_flight: BTreeMap<u16, Sequence>,
+    next_put: Sequence,
+    /// Acknowledgements since the last SUBSCRIBE, and those that it covers. Its SUBACK shows that they are durable.
+    unsynced: usize,
+    syncing: Option<usize>,
+    subacks: u32,
+}
+
+pub(super) async fn run(endpoint: &Endpoint, qos: QoS) -> Broken {
+    let mut connection = Connection {
+        endpoint,
+        qos,
+        stream: endpoint.dial().await?,
+        input: BytesMut::new(),
+        output: BytesMut::new(),
+        in_flight: BTreeMap::new(),
+        next_put: Sequence(0),
+        unsynced: 0,
+        syncing: None,
+        subacks: 0,
+    };
+    tokio::time::timeout(endpoint.options.connect_timeout, connection.log_in()).await??;
+    let _session = endpoint.session();
+    loop {
+        while let Some(packet) = connection.next_packet()? {
+            connection.handle(packet).await?;
+        }
+        connection.publish().await?;
+        connection.sync().await?;
+        connection.flush().await?;
+        tokio::select! {
+            read = connection.read() => read?,
+            () = endpoint.put.notified() => {}
+        }
+    }
+}
+
+impl Connection<'_> {
+    async fn log_in(&mut self) -> anyhow::Result<()> {
+        let Endpoint { id, options, .. } = self.endpoint;
+        let clean_start = self.endpoint.read(|state| state.incarnation.0 == 0).await;
+        let properties =
+            Some(ConnectProperties { session_expiry_interval: Some(u32::MAX), ..ConnectProperties::new() });
+        let connect = Connect { keep_alive: 0, client_id: id.to_string(), clean_start, properties };
+        self.send(Packet::Connect(
+            connect,
+            None,
+            Some(Login::new("", String::from_utf8_lossy(&options.token))),
+        ))?;
+        self.flush().await?;
+        let ack = loop {
+            match self.next_packet()? {
+                Some(Packet::ConnAck(ack)) => break ack,
+                Some(other) => bail!("expected CONNACK, got {other:?}"),
+                None => self.read().await?,
+            }
+        };
+        let text = ack.properties.and_then(|properties| properties.reason_string).unwrap_or_default();
+        let refused = |code| Err(DeviceError::Refused { code, text: text.clone() }.into());
+        match ack.code {
+            ConnectReturnCode::Success if !clean_start && !ack.session_present => {
+                return refused(ErrorCode::INCARNATION);
+            }
+            ConnectReturnCode::Success => {}
+            ConnectReturnCode::BadUserNamePassword => return refused(ErrorCode::NOT_AUTHENTICATED),
+            ConnectReturnCode::ClientIdentifierNotValid => return refused(ErrorCode::UNKNOWN_DEVICE),
+            code => bail!("the gateway refused the connection: {code:?}: {text}"),
+        }
+        if clean_start {
+            self.endpoint
+                .record(DeviceRecord::Resuming { incarnation: Incarnation(1), session: SessionId(0) })
+                .await?;
+        }
+        // Any of the last puts may lack its PUBCOMP.
+        self.next_put =
+            self.endpoint.read(|state| *state.outbox.keys().next().unwrap_or(&state.next_sequence)).await;
+        let released = self.next_put.0.saturating_sub(WINDOW).max(1)..self.next_put.0;
+        for sequence in released.map(Sequence).filter(|_| self.qos == QoS::ExactlyOnce).collect::<Vec<_>>() {
+            self.in_flight.insert(packet_id(sequence), sequence);
+            self.send(Packet::PubRel(PubRel::new(packet_id(sequence), None)))?;
+        }
+        Ok(())
+    }
+
+    async fn handle(&mut self, packet: Packet) -> anyhow::Result<()> {
+        let endpoint = self.endpoint;
+        match packet {
+            Packet::Publish(publish) => self.receive(publish).await?,
+            Packet::PubRel(PubRel { pkid, .. }) => {
+                if let Some(uid) = self.noted(pkid).await {
+                    endpoint.record(DeviceRecord::Forgotten(vec![uid])).await?;
+                }
+                self.acknowledge(Packet::PubComp(PubComp::new(pkid, None)))?;
+            }
+            Packet::PubAck(PubAck { pkid, reason, .. }) => {
+                let sequence = self.in_flight.remove(&pkid).context("PUBACK for an unknown packet id")?;
+                endpoint.decided(sequence, reason == PubAckReason::Success).await?;
+            }
+            Packet::PubRec(PubRec { pkid, reason, .. }) => {
+                let sequence = *self.in_flight.get(&pkid).context("PUBREC for an unknown packet id")?;
+                endpoint.decided(sequence, reason == PubRecReason::Success).await?;
+                self.send(Packet::PubRel(PubRel::new(pkid, None)))?;
+            }
+            Packet::PubComp(PubComp { pkid, .. }) => drop(self.in_flight.remove(&pkid)),
+            Packet::SubAck(ack) if matches!(ack.return_codes[..], [SubscribeReasonCode::Success(_)]) => {
+                add(&endpoint.options.counts.confirmed, self.syncing.take().unwrap_or(0));
+                self.subacks += 1;
+                // What was waiting followed the first SUBACK.
+                endpoint.status.send_modify(|status| status.empty += u64::from(self.subacks > 1));
+            }
+            other => bail!("the gateway sent {other:?}"),
+        }
+        Ok(())
+    }
+
+    async fn receive(
+        &mut self,
+        Publish { topic, pkid, payload, properties, .. }: Publish,
+    ) -> anyhow::Result<()> {
+        if self.noted(pkid).await.is_some() {
+            add(&self.endpoint.options.counts.resent, 1);
+        } else {
+            let properties = properties.unwrap_or_default();
+            let named = properties.user_properties.iter().find(|(name, _)| name == "mq-uid");
+            let uid = named.and_then(|(_, uid)| Uid::from_text(uid)).context("a message has no mq-uid")?;
+            let uid = Uid { store: identity(pkid), ..uid };
+            let last_level = |topic: &str| topic.rsplit('/').next().unwrap_or_default().replace('~', "/");
+            let reply_to = properties.response_topic.as_deref().map(last_level);
+            let correl_id =
+                properties.correlation_data.and_then(|data| data[..].try_into().ok()).map(CorrelId);
+            let message =
+                received(&last_level(str::from_utf8(&topic)?), reply_to.as_deref(), correl_id, payload)?;
+            self.endpoint.keep(uid, message).await?;
+        }
+        if self.qos == QoS::ExactlyOnce {
+            return self.send(Packet::PubRec(PubRec::new(pkid, None)));
+        }
+        self.endpoint.record(DeviceRecord::Forgotten(Vec::from_iter(self.noted(pkid).await))).await?;
+        self.acknowledge(Packet::PubAck(PubAck::new(pkid, None)))
+    }
+
+    async fn noted(&self, packet: u16) -> Option<Uid> {
+        self.endpoint
+            .read(|state| state.noted.iter().find(|uid| uid.store == identity(packet)).copied())
+            .await
+    }
+
+    async fn publish(&mut self) -> anyhow::Result<()> {
+        let (first, room) = (self.next_put, WINDOW as usize - self.in_flight.len());
+        let unsent = |state: &mqe::device_end::DeviceState| -> Vec<_> {
+            state.outbox.range(first..).take(room).map(|(sequence, put)| (*sequence, put.clone())).collect()
+        };
+        for (sequence, put) in self.endpoint.read(unsent).await {
+            let (address, correl_id) = addressing(&put)?;
+            let properties = PublishProperties {
+                payload_format_indicator: Some(1),
+                correlation_data: Some(Bytes::copy_from_slice(&correl_id.0)),
+                ..PublishProperties::default()
+            };
+            let topic = format!("devices/{}/out/{address}", self.endpoint.id);
+            let publish = Publish::new(topic, self.qos, put.payload, Some(properties));
+            self.send(Packet::Publish(Publish { pkid: packet_id(sequence), ..publish }))?;
+            self.in_flight.insert(packet_id(sequence), sequence);
+            self.next_put = Sequence(sequence.0 + 1);
+        }
+        Ok(())
+    }
+
+    /// Subscribes, and does so again to learn that the gateway has the acknowledgements.
+    async fn sync(&mut self) -> anyhow::Result<()> {
+        if self.syncing.is_some() {
+            return Ok(());
+        }
+        if self.subacks > 1 && self.unsynced == 0 {
+            self.endpoint.caught_up().await;
+            return Ok(());
+        }
+        self.syncing = Some(std::mem::take(&mut self.unsynced));
+        let filter = Filter::new(format!("devices/{}/in/#", self.endpoint.id), self.qos);
+        self.send(Packet::Subscribe(Subscribe { pkid: SUBSCRIBE_ID, ..Subscribe::new(filter, None) }))
+    }
+
+    fn acknowledge(&mut self, packet: Packet) -> anyhow::Result<()> {
+        self.unsynced += 1;
+        self.endpoint.status.send_modify(|status| status.settled = false);
+        self.send(packet)
+    }
+
+    fn send(&mut self, packet: Packet) -> anyhow::Result<()> {
+        Ok(packet.write(&mut self.output, None).map(drop)?)
+    }
+
+    fn next_packet(&mut self) -> anyhow::Result<Option<Packet>> {
+        match Packet::read(&mut self.input, None) {
+            Err(Error::InsufficientBytes(_)) => Ok(None),
+            packet => Ok(Some(packet?)),
+        }
+    }
+
+    async fn flush(&mut self) -> std::io::Result<()> {
+        self.stream.write_all(&std::mem::take(&mut self.output)).await?;
+        self.stream.flush().await
+    }
+
+    /// Cancel safe.
+    async fn read(&mut self) -> anyhow::Result<()> {
+        self.input.reserve(2_048);
+        anyhow::ensure!(
+            self.stream.read_buf(&mut self.input).await? > 0,
+            "the gateway closed the connection"
+        );
+        Ok(())
+    }
+}
+
+fn packet_id(sequence: Sequence) -> u16 {
+    (sequence.0 % u64::from(SUBSCRIBE_ID - 1)) as u16 + 1
+}
+
+/// Stands in a noted uid for the packet id.
+fn identity(packet: u16) -> StoreIdentity {
+    StoreIdentity(u128::from(packet).to_be_bytes())
+}

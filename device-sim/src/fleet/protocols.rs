@@ -1,0 +1,91 @@
+//! Which protocol each device of a fleet speaks.
+
+use rumqttc::v5::mqttbytes::QoS;
+use serde_json::{Value, json};
+
+/// The protocol of a fleet's devices.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, serde::Serialize, clap::ValueEnum)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum Protocol {
+    /// The gateway's own protocol.
+    #[default]
+    Native,
+    /// MQTT 5.
+    Mqtt,
+    /// HTTP, with numbered puts.
+    Http,
+    /// The three in turn.
+    Mixed,
+}
+
+/// The protocol options for [`Fleet::open_with_protocols`](super::Fleet::open_with_protocols). The default is native.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct FleetProtocols {
+    /// What the devices speak.
+    pub protocol: Protocol,
+    /// The MQTT listener, `host:port`.
+    pub mqtt: String,
+    /// The HTTP listener, `host:port`.
+    pub http: String,
+    /// The QoS levels, 1 or 2, which the MQTT devices use in turn. If empty, all use 2.
+    pub qos: Vec<u8>,
+}
+
+/// What one device speaks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Speech {
+    Native,
+    Mqtt(QoS),
+    Http,
+}
+
+impl Speech {
+    /// The index of its listener in [`FleetProtocols::listeners`].
+    pub(super) fn listener(self) -> usize {
+        match self {
+            Self::Native => 0,
+            Self::Mqtt(_) => 1,
+            Self::Http => 2,
+        }
+    }
+}
+
+impl FleetProtocols {
+    /// Returns what a device speaks; numbers are from 1.
+    pub(super) fn of(&self, device: u32) -> Speech {
+        let index = device as usize - 1;
+        let mqtt = |nth: usize| match self.qos.get(nth % self.qos.len().max(1)) {
+            Some(1) => Speech::Mqtt(QoS::AtLeastOnce),
+            _ => Speech::Mqtt(QoS::ExactlyOnce),
+        };
+        match (self.protocol, index % 3) {
+            (Protocol::Native, _) | (Protocol::Mixed, 0) => Speech::Native,
+            (Protocol::Mqtt, _) => mqtt(index),
+            (Protocol::Mixed, 1) => mqtt(index / 3),
+            (Protocol::Http | Protocol::Mixed, _) => Speech::Http,
+        }
+    }
+
+    pub(super) fn listeners<'a>(&'a self, native: &'a str) -> [&'a str; 3] {
+        [native, &self.mqtt, &self.http]
+    }
+
+    /// Sockets per connected device. An HTTP device has a second one while it puts.
+    pub(super) fn sockets(&self) -> f64 {
+        match self.protocol {
+            Protocol::Native | Protocol::Mqtt => 1.0,
+            Protocol::Mixed => 4.0 / 3.0,
+            Protocol::Http => 2.0,
+        }
+    }
+
+    /// Adds itself to a description of the run. A native fleet adds nothing, so its older state directories still resume.
+    pub(super) fn describe(&self, mut options: Value) -> Value {
+        if self.protocol != Protocol::Native {
+            (options["protocol"], options["qos"]) = (json!(self.protocol), json!(self.qos));
+        }
+        options
+    }
+}

@@ -1,0 +1,117 @@
+//! A connection as `AsyncRead` and `AsyncWrite`, for libraries that drive a socket themselves.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::Sleep;
+
+use super::{Pipe, Stream};
+
+trait Duplex: AsyncRead + AsyncWrite + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin> Duplex for T {}
+
+/// A pipe whose writes fail if the peer stops reading, and whose reads fail beyond an allowance.
+#[derive(Debug)]
+pub(crate) struct PipeIo {
+    pipe: Pipe,
+    stall_max: Duration,
+    /// Runs while a write makes no progress.
+    stalled: Option<Pin<Box<Sleep>>>,
+    allowance: Allowance,
+}
+
+/// How many more bytes a peer may send. It bounds what a library buffers for a peer that has not logged in.
+#[derive(Debug, Clone)]
+pub(crate) struct Allowance(Arc<AtomicUsize>);
+
+impl Allowance {
+    pub(crate) fn unlimited() -> Self {
+        Self(Arc::new(usize::MAX.into()))
+    }
+
+    pub(crate) fn set(&self, bytes: usize) {
+        self.0.store(bytes, Ordering::Relaxed);
+    }
+}
+
+impl Pipe {
+    /// Converts a pipe from which nothing has been read.
+    pub(crate) fn into_io(self, stall_max: Duration, allowance: Allowance) -> PipeIo {
+        PipeIo { pipe: self, stall_max, stalled: None, allowance }
+    }
+}
+
+impl PipeIo {
+    fn stream(&mut self) -> io::Result<Pin<&mut dyn Duplex>> {
+        match &mut self.pipe.stream {
+            Stream::Tcp(stream) => Ok(Pin::new(stream)),
+            Stream::Tls(stream) => Ok(Pin::new(&mut **stream)),
+            #[cfg(test)]
+            Stream::Simulated(_) => Err(io::ErrorKind::Unsupported.into()),
+        }
+    }
+
+    fn unless_stalled<T>(&mut self, cx: &mut Context<'_>, poll: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+        if poll.is_ready() {
+            self.stalled = None;
+            return poll;
+        }
+        let limit = self.stall_max;
+        ready!(self.stalled.get_or_insert_with(|| Box::pin(tokio::time::sleep(limit))).as_mut().poll(cx));
+        let text = format!("the remote end read nothing for {} s", limit.as_secs());
+        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, text)))
+    }
+}
+
+impl AsyncRead for PipeIo {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
+        ready!(self.stream()?.poll_read(cx, buffer))?;
+        let spend = |left: usize| left.checked_sub(buffer.filled().len() - before);
+        let spent = self.allowance.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, spend);
+        Poll::Ready(
+            spent.map(drop).map_err(|_| io::Error::other("the remote end sent too much before its login")),
+        )
+    }
+}
+
+impl AsyncWrite for PipeIo {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let poll = self.stream()?.poll_write(cx, bytes);
+        self.unless_stalled(cx, poll)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let poll = self.stream()?.poll_write_vectored(cx, slices);
+        self.unless_stalled(cx, poll)
+    }
+
+    /// Without this, hyper copies each body into a buffer of its own, outside the memory budget.
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let poll = self.stream()?.poll_flush(cx);
+        if poll.is_ready() { poll } else { self.unless_stalled(cx, poll) }
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let poll = self.stream()?.poll_shutdown(cx);
+        self.unless_stalled(cx, poll)
+    }
+}
