@@ -18,6 +18,7 @@ pub mod jms;
 pub mod ledger;
 pub mod linked;
 pub mod mq;
+pub mod mqtt;
 pub mod ordeal;
 pub mod pcap;
 pub mod peers;

@@ -30,15 +30,23 @@ pub struct Ordeal {
 
 /// Plays it with these two programs, and leaves `fleet.json` and `fleet.svg` in a folder. Fails unless the fleet's ledger is
 /// exact and the gateway's own counts agree with it.
-pub fn run(gateway: &str, device_sim: &str, devices: u64, seed: u64, results: &Path) -> Ordeal {
-    let mut service = Service::start(gateway);
+pub fn run(
+    gateway: &str,
+    device_sim: &str,
+    (protocol, devices): (&str, u64),
+    seed: u64,
+    results: &Path,
+) -> Ordeal {
+    let mut service = Service::prepare(gateway).with_protocols();
+    service.restart();
     service.mqsc("ALTER QLOCAL(DEV.QUEUE.1) MAXDEPTH(1000000)");
     let messages = devices * 20;
     let mut command = Command::new(device_sim);
+    let (mqtt, http) = (service.mqtt(), service.http());
     let line = format!(
         "fleet --gateway {} --mq {} --devices {devices} --queues 2 --messages 10 --direction both --online 1 \
          --connect storm --connect-after {} --arrivals steady={} --faults all=0.05 --seed {seed} --give-up 120 \
-         --report fleet.json --chart fleet.svg --state",
+         --protocol {protocol} --qos 2,1 --mqtt {mqtt} --http {http} --report fleet.json --chart fleet.svg --state",
         service.devices(),
         service.server("DEV.APP.SVRCONN"),
         messages / 2,

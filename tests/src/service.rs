@@ -32,6 +32,8 @@ pub struct Service {
     mq: SocketAddr,
     devices: SocketAddr,
     admin: SocketAddr,
+    /// The MQTT and HTTP listeners.
+    protocols: Option<[SocketAddr; 2]>,
     /// Of queue manager and gateway.
     names: (&'static str, &'static str),
     starts: u32,
@@ -58,6 +60,7 @@ impl Service {
             mq: free_address(),
             devices: free_address(),
             admin: free_address(),
+            protocols: None,
             process: None,
             names: ("QM1", "GATE1"),
             starts: 0,
@@ -69,6 +72,13 @@ impl Service {
     pub fn named(mut self, queue_manager: &'static str, gateway: &'static str) -> Self {
         self.names = (queue_manager, gateway);
         self
+    }
+
+    /// It also listens for MQTT and HTTP devices.
+    #[must_use]
+    pub fn with_protocols(mut self) -> Self {
+        let [mqtt, http] = *self.protocols.insert([free_address(), free_address()]);
+        self.with(&["--listen-mqtt", &mqtt.to_string(), "--listen-http", &http.to_string()])
     }
 
     /// Adds arguments for every later start.
@@ -112,10 +122,11 @@ impl Service {
         };
         let (queue_manager, gateway) = self.names;
         let expected = format!(
-            "ready queue-manager={queue_manager} gateway={gateway} mq={} devices={} admin={} data={}",
+            "ready queue-manager={queue_manager} gateway={gateway} mq={} devices={} admin={}{} data={}",
             self.mq,
             self.devices,
             self.admin,
+            self.protocols.map(|[mqtt, http]| format!(" mqtt={mqtt} http={http}")).unwrap_or_default(),
             self.data().display()
         );
         assert_eq!(line, expected);
@@ -188,6 +199,16 @@ impl Service {
     /// Where devices connect.
     pub fn devices(&self) -> SocketAddr {
         self.devices
+    }
+
+    /// Where MQTT devices connect.
+    pub fn mqtt(&self) -> SocketAddr {
+        self.protocols.expect("it was prepared with_protocols")[0]
+    }
+
+    /// Where HTTP devices connect.
+    pub fn http(&self) -> SocketAddr {
+        self.protocols.expect("it was prepared with_protocols")[1]
     }
 
     /// Where administration listens.

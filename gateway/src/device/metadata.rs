@@ -14,9 +14,9 @@ use mqe::{DeviceMessage, Sequence};
 use crate::settings::QueueAddress;
 
 /// The MQ property with the content type.
-const CONTENT_TYPE: &str = "mqtt.content_type";
+const CONTENT_TYPE: &str = "_mqtt_content_type";
 /// The MQ property with the properties whose names are repeated or not valid in MQ, as a JSON array of pairs.
-const OTHERS: &str = "mqtt.user";
+const OTHERS: &str = "_mqtt_user";
 
 /// Everything about a message but its destination and payload.
 #[derive(Debug, Default)]
@@ -148,9 +148,13 @@ pub(super) fn to_put(to: QueueAddress, message: DeviceMessage) -> Result<Put, St
     })
 }
 
-/// Whether the name is valid in the `usr` folder. A dot would let a device write to other folders.
+/// Whether the name is valid in the `usr` folder. A dot would let a device write to other folders, and the prefix
+/// would let it forge the gateway's own properties.
 fn is_plain_name(name: &str) -> bool {
-    !name.contains('.') && fields::is_name(name.as_bytes()) && mq_wire::check_property_name(name).is_ok()
+    !name.contains('.')
+        && !name.starts_with("_mqtt_")
+        && fields::is_name(name.as_bytes())
+        && mq_wire::check_property_name(name).is_ok()
 }
 
 /// Returns the payload in UTF-8, if it is MQSTR and converts without loss.

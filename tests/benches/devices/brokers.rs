@@ -85,21 +85,20 @@ impl Kind {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Broker {
     pub(crate) kind: Kind,
-    address: SocketAddr,
+    /// Any MQTT server passes for mosquitto here.
+    pub(crate) address: SocketAddr,
 }
 
 impl Broker {
     /// From now on it keeps what comes for the device.
     pub(crate) async fn register(self, device: usize) {
         let name = name(device);
-        let mut client = self.connect(&name).await;
         match self.kind {
             Kind::Mosquitto => {
-                client.mqtt_send(SUBSCRIBE, &[&[0, 1], &string(&format!("to/{name}")), &[1]]);
-                client.mqtt_receive(SUBACK).await;
-                client.mqtt_leave().await;
+                self.subscribe(&name, &format!("devices/{name}/in/#")).await.mqtt_leave().await
             }
             Kind::Nats => {
+                let mut client = self.connect(&name).await;
                 let config = serde_json::json!({ "durable_name": name, "ack_policy": "explicit", "filter_subject": format!("to.{name}") });
                 let request = serde_json::json!({ "stream_name": "S", "config": config }).to_string();
                 client.nats_send(
@@ -121,7 +120,7 @@ impl Broker {
                 match self.kind {
                     Kind::Mosquitto => client.mqtt_send(
                         PUBLISH_QOS_1,
-                        &[&string(&format!("to/{name}")), &id.to_be_bytes(), &body],
+                        &[&string(&format!("devices/{name}/in/Q")), &id.to_be_bytes(), &body],
                     ),
                     Kind::Nats => client.nats_send(&format!("to.{name}"), &sender, &body),
                 }
@@ -133,6 +132,39 @@ impl Broker {
                 }
             }
         }
+    }
+
+    /// A device publishes so many messages at QoS 1, with up to `window` of them unacknowledged.
+    pub(crate) async fn publish(self, device: usize, (messages, window): (u16, u16), bytes: usize) {
+        let (name, body) = (name(device), vec![b'x'; bytes]);
+        let (mut client, topic) =
+            (self.connect(&name).await, string(&format!("devices/{name}/out/DEV.QUEUE.1")));
+        for id in 1..=messages + window {
+            if id > window {
+                client.mqtt_receive(PUBACK).await;
+            }
+            if id <= messages {
+                client.mqtt_send(PUBLISH_QOS_1, &[&topic, &id.to_be_bytes(), &body]);
+            }
+        }
+        client.mqtt_leave().await;
+    }
+
+    /// Leaves an offline subscriber for what devices publish, so that the broker has to keep it as a queue does. It replaces
+    /// the last one and its messages.
+    pub(crate) async fn collect(self) {
+        let mut client = Client::on(swarm::connect(self.address, None).await);
+        client.mqtt_log_in("collector", true).await;
+        client.mqtt_leave().await;
+        self.subscribe("collector", "devices/+/out/#").await.mqtt_leave().await;
+    }
+
+    /// Connects an MQTT client and subscribes at QoS 1.
+    pub(crate) async fn subscribe(self, name: &str, filter: &str) -> Client {
+        let mut client = self.connect(name).await;
+        client.mqtt_send(SUBSCRIBE, &[&[0, 1], &string(filter), &[1]]);
+        assert_eq!(client.mqtt_receive(SUBACK).await[2], 1, "the subscription is refused");
+        client
     }
 
     /// A device connects, takes so many messages, and leaves when the broker has seen their acknowledgements.
@@ -173,13 +205,9 @@ impl Broker {
     }
 
     async fn log_in(self, stream: Box<dyn Transport>, name: &str) -> Client {
-        let mut client = Client { stream, input: BytesMut::new(), output: Vec::new() };
+        let mut client = Client::on(stream);
         match self.kind {
-            Kind::Mosquitto => {
-                // Level 4, no clean session, ten minutes of keep-alive.
-                client.mqtt_send(CONNECT, &[&string("MQTT"), &[4, 0], &600_u16.to_be_bytes(), &string(name)]);
-                assert_eq!(client.mqtt_receive(CONNACK).await[1], 0, "the connection is refused");
-            }
+            Kind::Mosquitto => client.mqtt_log_in(name, false).await,
             Kind::Nats => client.output = format!("CONNECT {{\"verbose\":false}}\r\nSUB {name} 1\r\n").into(),
         }
         client
@@ -187,13 +215,26 @@ impl Broker {
 }
 
 /// What is sent is gathered until the client has to wait.
-struct Client {
+pub(crate) struct Client {
     stream: Box<dyn Transport>,
     input: BytesMut,
     output: Vec<u8>,
 }
 
 impl Client {
+    fn on(stream: Box<dyn Transport>) -> Self {
+        Self { stream, input: BytesMut::new(), output: Vec::new() }
+    }
+
+    async fn mqtt_log_in(&mut self, name: &str, clean: bool) {
+        // Level 4, and ten minutes of keep-alive.
+        self.mqtt_send(
+            CONNECT,
+            &[&string("MQTT"), &[4, u8::from(clean) << 1], &600_u16.to_be_bytes(), &string(name)],
+        );
+        assert_eq!(self.mqtt_receive(CONNACK).await[1], 0, "the connection is refused");
+    }
+
     fn mqtt_send(&mut self, kind: u8, parts: &[&[u8]]) {
         self.output.put_u8(kind);
         let mut length: usize = parts.iter().map(|part| part.len()).sum();

@@ -5,17 +5,20 @@
 //!
 //! - `brokers`: messages for offline devices go in and are drained, beside mosquitto and NATS. `install` lets it fetch
 //!   their Debian packages.
+//! - `mqtt`: the same MQTT client against the gateway and mosquitto, and memory of a connected MQTT device.
 //! - `idle`: memory of a connected device.
 //! - `storm`: all devices at once against 50 at a time; and how evenly they are served.
 //! - `curve`: what a message costs among 1,000 to 1,000,000 registered devices.
 //! - `tls`: mutual TLS against plain connections and against mosquitto, a storm of handshakes, and memory.
 //! - `ordeal`, only if named: a fleet with all faults, the service killed five times; report and chart.
+//! - `mixed`, only if named: the same with native, MQTT and HTTP devices.
 //!
 //! `short` has a tenth of the devices. Data is in the folder for temporary files (`TMPDIR`); one in memory proves nothing.
 
 #![expect(clippy::unwrap_used, reason = "a bench stops at the first surprise")]
 
 mod brokers;
+mod mqtt;
 mod tls;
 
 use std::path::Path;
@@ -29,7 +32,7 @@ use integration_tests::swarm::{self, Lean, PIPELINE, SENDERS};
 use integration_tests::{ordeal, wait};
 
 const GATEWAY: &str = env!("CARGO_BIN_EXE_mqe-gateway-under-test");
-const PARTS: [&str; 6] = ["brokers", "idle", "storm", "curve", "tls", "ordeal"];
+const PARTS: [&str; 8] = ["brokers", "mqtt", "mixed", "idle", "storm", "curve", "tls", "ordeal"];
 /// Of a device in a round.
 const MESSAGES: usize = 10;
 const BYTES: usize = 1024;
@@ -45,6 +48,9 @@ fn main() {
         if is_wanted("brokers") {
             beside_brokers(2_000 / part, has("install")).await;
         }
+        if is_wanted("mqtt") {
+            mqtt::run(part, has("install")).await;
+        }
         if is_wanted("idle") {
             idle(10_000 / part).await;
         }
@@ -58,8 +64,10 @@ fn main() {
             tls::run(2_000 / part, has("install")).await;
         }
     });
-    if has("ordeal") {
-        ordeal(10_000 / part as u64);
+    for (name, protocol) in [("ordeal", "native"), ("mixed", "mixed")] {
+        if has(name) {
+            ordeal((protocol, 10_000 / part as u64));
+        }
     }
 }
 
@@ -259,7 +267,7 @@ fn registered(count: usize) -> Service {
     service
 }
 
-fn ordeal(devices: u64) {
+fn ordeal(devices: (&str, u64)) {
     let (seed, results) = (Seed::new("ordeal"), Path::new(env!("CARGO_TARGET_TMPDIR")));
     let run =
         ordeal::run(GATEWAY, env!("CARGO_BIN_EXE_device-sim-under-test"), devices, seed.number, results);

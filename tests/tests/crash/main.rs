@@ -15,6 +15,7 @@ mod index;
 mod left_open;
 mod moves;
 mod mq;
+mod mqtt;
 mod old_work;
 mod remote;
 mod scale;

@@ -19,7 +19,8 @@ const TIME: Duration = Duration::from_secs(240);
 #[test]
 fn acceptance_03_a_fleet_is_exact_through_every_fault_and_five_kills_of_the_service() {
     let (seed, results) = (Seed::new("ordeal"), process::folder());
-    let run = ordeal::run(GATEWAY, DEVICE_SIM, tools::count(500, 100), seed.number, results.path());
+    let run =
+        ordeal::run(GATEWAY, DEVICE_SIM, ("native", tools::count(500, 100)), seed.number, results.path());
     assert!(count(&run.report["hardships"]["mq_connections_lost"]) >= ordeal::KILLS, "{}", run.table);
     let last = run.report["timeline"].as_array().unwrap().last().unwrap();
     for way in ["down", "up"] {
@@ -32,6 +33,14 @@ fn acceptance_03_a_fleet_is_exact_through_every_fault_and_five_kills_of_the_serv
     for part in [": exact", "Stored", "Delivered", "Connected", "Latency", "<polyline", "</svg>"] {
         assert!(chart.contains(part), "{part}");
     }
+}
+
+#[test]
+fn a_mixed_fleet_is_exact_through_every_fault_and_five_kills_of_the_service() {
+    let (seed, results) = (Seed::new("mixed ordeal"), process::folder());
+    let run =
+        ordeal::run(GATEWAY, DEVICE_SIM, ("mixed", tools::count(1_000, 60)), seed.number, results.path());
+    assert!(count(&run.report["hardships"]["mq_connections_lost"]) >= ordeal::KILLS, "{}", run.table);
 }
 
 /// How evenly they are served depends on timing: the bench `devices` prints it.

@@ -10,6 +10,7 @@ mod files;
 mod frames;
 mod from_device;
 mod general;
+mod hosted;
 mod late;
 mod ledger;
 mod liars;

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
-use mqe::{DeviceId, DeviceName};
+use mqe::DeviceId;
 use user_input::Capped;
 use user_input::list::Entry;
 
@@ -88,8 +88,8 @@ pub(in crate::cli) enum RegistryCommand {
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Selection {
     /// Device names
-    #[arg(value_name = "D", required_unless_present = "file", conflicts_with = "file", value_parser = mqe::DeviceId::new)]
-    names: Vec<mqe::DeviceId>,
+    #[arg(value_name = "D", required_unless_present = "file", conflicts_with = "file", value_parser = DeviceId::new)]
+    names: Vec<DeviceId>,
     /// Read devices from a file (- for standard input): NAME or NAME TOKEN lines, CSV whose header has a
     /// name and optionally a token column, or the output of `devices list --json`
     #[arg(long, value_name = "FILE")]

@@ -82,7 +82,12 @@ impl Core {
     /// Where an MQ application puts messages for a device.
     fn mq_address(&self, device: &DeviceName) -> String {
         let gateway = self.wiring.names.first().copied().unwrap_or(QMgrName::BLANK);
-        format!("QUEUE{}{device} at {gateway}", self.rules(device).separator)
+        let separator = self.rules(device).separator;
+        let address = format!("QUEUE{separator}{device}");
+        match mqe_exits::jms_safe_address("QUEUE", separator, &device.to_string()) {
+            Some(jms) if jms != address => format!("{address} at {gateway} (in JMS: {jms})"),
+            _ => format!("{address} at {gateway}"),
+        }
     }
 
     /// Binds a device to an id, and returns what to tell the operator if that is not its MQ name.

@@ -65,6 +65,10 @@ impl Inbound {
         self.entries.is_empty()
     }
 
+    pub(super) fn is_busy(&self) -> bool {
+        self.busy.is_some()
+    }
+
     /// Whether to stop reading. A client that uses all of its credit is still heard.
     pub(super) fn is_full(&self) -> bool {
         self.entries.len() > self.credit

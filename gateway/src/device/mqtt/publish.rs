@@ -55,9 +55,9 @@ pub(super) fn to_put(topics: &Topics, publish: Publish, now_ms: u64) -> Result<(
     }
     if topics.rules.topic_properties {
         for (name, value) in [
-            ("mqtt.topic", Value::Unicode(publish.topic.to_string())),
-            ("mqtt.qos", Value::Int(publish.qos.value().into())),
-            ("mqtt.retain", Value::Boolean(publish.retain)),
+            ("_mqtt_topic", Value::Unicode(publish.topic.to_string())),
+            ("_mqtt_qos", Value::Int(publish.qos.value().into())),
+            ("_mqtt_retain", Value::Boolean(publish.retain)),
         ] {
             metadata::set_property(&mut message, name, value).map_err(invalid)?;
         }

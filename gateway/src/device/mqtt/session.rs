@@ -62,7 +62,7 @@ pub(super) struct Session<'a> {
     progressed: Instant,
     /// The client has exceeded the request rate, so nothing is read before.
     paused_until: Option<Instant>,
-    /// How the connection ends once the publications that were read have their outcomes.
+    /// How the connection ends once the publications that were read have their outcomes, or find no room.
     closing: Option<Result<(), Ended>>,
 }
 
@@ -124,7 +124,8 @@ impl<'a> Session<'a> {
             self.acknowledge(wire)?;
             self.send_steps(attachment).await?;
             attachment.flush(wire).await?;
-            if let Some(outcome) = self.closing.take_if(|_| self.inbound.is_empty()) {
+            if let Some(outcome) = self.closing.take_if(|_| self.inbound.is_empty() || self.inbound.is_busy())
+            {
                 return outcome;
             }
             if was_full && !self.inbound.is_full() {

@@ -421,3 +421,23 @@ fn schedule(seed: u64) -> u64 {
     assert!(in_mq.into_iter().eq(1..=put));
     world.count(Counter::Moved)
 }
+
+#[test]
+fn a_hosted_session_moves_with_its_device() {
+    for packets in 0..4 {
+        let (mut world, mut client) = (World::new(), super::hosted::Client::default());
+        (1..=3).for_each(|number| world.give_expiring(number));
+        client.connect(&mut world.gates[A]);
+        for _ in 0..packets {
+            world.gates[A].sync_all();
+            assert!(client.receive(&mut world.gates[A]));
+        }
+        world.order(A, B).unwrap();
+        world.finish();
+        world.crash(B);
+        client.connect(&mut world.gates[B]);
+        client.finish(&mut world.gates[B]);
+        assert_eq!(client.got, [1, 2, 3], "after {packets} packets");
+        assert_eq!([Counter::Delivered, Counter::PossiblyBoth].map(|counter| world.count(counter)), [3, 0]);
+    }
+}

@@ -1,0 +1,179 @@
+//! QoS 2 in hosted sessions, on a disk that lags and loses what was not synced (exactly-once.md#mqtt-and-http).
+//!
+//! A kill of the real program rarely falls between a change and its sync. Here most do.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use store::{Commit, Position};
+
+use super::pair::{Pair, name, number_of};
+use super::random::Dice;
+use crate::area::{AreaEffect, Claim, Join, Joined, PutCheck, Slot, Step};
+use crate::frame::{Frame, Hello, PutOutcome};
+use crate::{ConnId, RequestId, Sequence, Uid};
+
+/// What the gateway sends once its position is durable.
+#[derive(Debug, Clone, Copy)]
+enum Packet {
+    Publish(u16, Uid, u32),
+    Pubrel(u16, Uid),
+    Pubrec,
+    Pubcomp,
+}
+
+/// A client that keeps its session, with the gateway's connection task.
+#[derive(Default)]
+pub(super) struct Client {
+    conn: u64,
+    outgoing: VecDeque<(Position, Packet)>,
+    /// The gateway's view of its own puts.
+    claim: Option<Claim>,
+    next_put: Sequence,
+    /// Messages between PUBLISH and PUBREL.
+    held: BTreeMap<u16, u32>,
+    pub(super) got: Vec<u32>,
+    /// Its puts all use packet id 1: how many are complete, and whether the next has had its PUBREC.
+    puts: (u8, bool),
+}
+
+const PUTS: u8 = 4;
+
+impl Client {
+    pub(super) fn connect(&mut self, pair: &mut Pair) {
+        self.conn += 1;
+        let (conn, join) = (self.conn(), Join { expiry_s: u32::MAX, window: 2, ..Join::default() });
+        let (out, joined) = pair.turn(|area, _, batch, _| {
+            let mut out = Vec::new();
+            area.introduce(conn, name(0).into(), Some(Box::new(join)));
+            area.hello(conn, RequestId(0), &Hello::new(name(0)), batch, &mut out);
+            (out, area.take_joined(conn))
+        });
+        let Some(AreaEffect::Frame { needs: Some(needs), .. }) = out.last() else { panic!("{out:?}") };
+        // CONNACK waits for it, and the client does nothing before.
+        while pair.disk.durable() < *needs {
+            assert!(pair.sync());
+        }
+        let Joined { slots, claims, next_put, .. } = joined.unwrap();
+        (self.claim, self.next_put) = (claims.get(&1).copied(), next_put);
+        let received = slots.into_iter().filter(|(slot, _)| slot.received);
+        self.outgoing = received.map(|(slot, uid)| (*needs, Packet::Pubrel(slot.packet, uid))).collect();
+        self.steps(pair, &[], None);
+    }
+
+    fn conn(&self) -> ConnId {
+        ConnId(1_000 + self.conn)
+    }
+
+    fn steps(&mut self, pair: &mut Pair, steps: &[Step], reply: Option<Packet>) {
+        let get = Step::Get { request: RequestId(2), qos: Some(2), bytes: u32::MAX, wait: Duration::ZERO };
+        let (steps, mut out) = ([steps, &[get]].concat(), Vec::new());
+        pair.turn(|area, now, batch, _| {
+            area.steps(now, (self.conn(), RequestId(1)), &steps, batch, &mut out)
+        });
+        self.queue(pair, out, reply);
+    }
+
+    fn queue(&mut self, pair: &Pair, effects: Vec<AreaEffect>, reply: Option<Packet>) {
+        self.outgoing.extend(effects.into_iter().filter_map(|effect| match effect {
+            AreaEffect::Message { needs, request, head, id, .. } => {
+                let packet = Slot::of_message(request, head.uid).packet;
+                Some((needs, Packet::Publish(packet, head.uid, number_of(&pair.disk.body(id).1))))
+            }
+            AreaEffect::Frame { needs, frame: Frame::Confirmed { .. } | Frame::PutAnswer(..), .. } => {
+                Some((needs.unwrap_or_default(), reply?))
+            }
+            _ => None,
+        }));
+    }
+
+    /// Sends the PUBLISH or PUBREL of its current put. The put's effect in MQ is a key of its own.
+    fn put(&mut self, pair: &mut Pair) {
+        let (conn, (number, is_received)) = (self.conn(), self.puts);
+        if number == PUTS {
+            return;
+        } else if is_received {
+            self.claim = None;
+            return self.steps(pair, &[Step::Unclaim(1)], Some(Packet::Pubcomp));
+        }
+        let claim = *self.claim.get_or_insert_with(|| Claim::new(self.next_put, 0));
+        self.next_put = self.next_put.max(Sequence(claim.sequence.0 + 1));
+        let (request, sequence, mut out) = (RequestId(3), claim.sequence, Vec::new());
+        pair.turn(|area, _, batch, _| {
+            if let PutCheck::New(_) = area.put_arrived(conn, request, sequence, &mut out) {
+                let mut commit = Commit::default();
+                commit.set([b"put", &sequence.0.to_be_bytes()[..]].concat(), vec![number]);
+                area.put_in_unit(conn, sequence, &mut commit).unwrap();
+                area.remember_put(conn, Some((1, claim)), None, &mut commit);
+                batch.commit(commit);
+                area.put_answer(conn, request, sequence, PutOutcome::Taken, batch, &mut out);
+            }
+        });
+        self.queue(pair, out, Some(Packet::Pubrec));
+    }
+
+    /// Takes one packet, if its position is durable.
+    pub(super) fn receive(&mut self, pair: &mut Pair) -> bool {
+        let Some((_, packet)) = self.outgoing.pop_front_if(|(needs, _)| *needs <= pair.disk.durable()) else {
+            return false;
+        };
+        match packet {
+            Packet::Publish(packet, uid, number) => {
+                self.held.entry(packet).or_insert(number);
+                self.steps(pair, &[Step::Received(packet)], Some(Packet::Pubrel(packet, uid)));
+            }
+            Packet::Pubrel(packet, uid) => {
+                self.got.extend(self.held.remove(&packet));
+                self.steps(pair, &[Step::Settle { uid, packet: Some(packet), refusal: None }], None);
+            }
+            Packet::Pubrec | Packet::Pubcomp => {
+                let (number, is_received) = self.puts;
+                self.puts = (number + u8::from(is_received), !is_received);
+                self.put(pair);
+            }
+        }
+        true
+    }
+
+    pub(super) fn finish(&mut self, pair: &mut Pair) {
+        while self.receive(pair) || pair.sync() {}
+    }
+}
+
+#[test]
+fn qos_2_is_exact_in_both_directions_through_cuts_and_crashes() {
+    for seed in 0..300 {
+        let (mut dice, mut pair, mut client) = (Dice(seed), Pair::new(), Client::default());
+        (1..=5).for_each(|number| _ = pair.give(number, 0));
+        for step in 0..80 {
+            match if step == 0 { 1 } else { dice.roll(12) } {
+                fault @ (0 | 1) => {
+                    if fault == 0 {
+                        pair.crash_gateway();
+                    }
+                    client.connect(&mut pair);
+                    client.put(&mut pair);
+                }
+                2..=5 => _ = pair.sync(),
+                _ => _ = client.receive(&mut pair),
+            }
+        }
+        client.finish(&mut pair);
+        assert_eq!(client.got, [1, 2, 3, 4, 5], "seed {seed}");
+        assert_eq!(pair.disk.values(b"put").concat(), Vec::from_iter(0..PUTS), "seed {seed}");
+        assert_eq!(pair.area.bytes(), 0, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_message_that_is_ended_by_force_frees_its_packet_id_with_pubrel() {
+    let (mut pair, mut client) = (Pair::new(), Client::default());
+    let uid = pair.give(1, 0);
+    client.connect(&mut pair);
+    pair.sync_all();
+    client.held.insert(1, 1);
+    assert_eq!(pair.turn(|area, now, batch, _| area.force(now, &name(0), uid, batch)), Ok(true));
+    client.connect(&mut pair);
+    client.finish(&mut pair);
+    assert_eq!((client.got, pair.view().tombstones), (vec![1], 0));
+}

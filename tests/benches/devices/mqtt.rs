@@ -1,0 +1,94 @@
+//! The same MQTT 3.1.1 client against the gateway and against mosquitto, at QoS 1. Only the gateway syncs.
+
+use std::time::Duration;
+
+use integration_tests::service::Service;
+use integration_tests::swarm::{self, SENDERS};
+use integration_tests::wait;
+
+use crate::brokers::{Broker, Kind};
+use crate::{AT_A_TIME, BYTES, GATEWAY, MESSAGES, ROUNDS, Rounds, budget};
+
+/// What each publisher sends in a round, and how many of them may be unacknowledged: the default of mosquitto's client.
+const PUBLISHED: (u16, u16) = (100, 20);
+
+/// `part` divides the numbers of devices.
+pub(crate) async fn run(part: usize, install: bool) {
+    beside_mosquitto(2_000 / part, 200 / part, install).await;
+    idle(10_000 / part).await;
+}
+
+fn gateway() -> (Service, Broker) {
+    let mut service = Service::prepare(GATEWAY).with_protocols();
+    service.restart();
+    let address = service.mqtt();
+    (service, Broker { kind: Kind::Mosquitto, address })
+}
+
+async fn beside_mosquitto(offline: usize, publishers: usize, install: bool) {
+    let (published, window) = PUBLISHED;
+    println!(
+        "MQTT at QoS 1, {BYTES} bytes: {offline} offline devices drain {MESSAGES} messages each, {AT_A_TIME} at a time; \
+         {publishers} devices publish {published} each, {window} under way"
+    );
+    let Some((mosquitto, (process, _folder))) = Kind::Mosquitto.start(install, "").await else {
+        return println!("  mosquitto is not installed: give the word `install`, as root");
+    };
+    let (mut service, gateway) = gateway();
+    service.mqsc("ALTER QLOCAL(DEV.QUEUE.1) MAXDEPTH(1000000)");
+    let mut sides = [(gateway, service.process().id()), (mosquitto, process.id())]
+        .map(|(broker, process)| (broker, process, <[Rounds; 2]>::default()));
+    let numbers = Vec::from_iter(0..offline);
+    for (broker, ..) in &sides {
+        let broker = *broker;
+        swarm::each(0..offline, AT_A_TIME, move |device| broker.register(device)).await;
+    }
+    for _ in 0..2 * ROUNDS - 1 {
+        for (broker, process, [drain, publish]) in &mut sides {
+            let broker = *broker;
+            if broker.address == gateway.address {
+                service.mqsc("CLEAR QLOCAL(DEV.QUEUE.1)");
+                swarm::feed(&service, &numbers, MESSAGES, BYTES).await;
+            } else {
+                broker.collect().await;
+                let senders = (0..SENDERS).map(|sender| swarm::share(&numbers, sender, MESSAGES));
+                swarm::each(senders, SENDERS, move |share| broker.feed(share, BYTES)).await;
+            }
+            drain
+                .time(
+                    *process,
+                    swarm::each(0..offline, AT_A_TIME, move |device| broker.drain(device, MESSAGES)),
+                )
+                .await;
+            let all = swarm::each(0..publishers, publishers, move |device| {
+                broker.publish(device, PUBLISHED, BYTES)
+            });
+            publish.time(*process, all).await;
+        }
+    }
+    let counts = [offline * MESSAGES, publishers * usize::from(published)];
+    assert_eq!(service.depth("DEV.QUEUE.1"), counts[1] as u64);
+    for (step, (what, all)) in ["drain", "publish"].into_iter().zip(counts).enumerate() {
+        let [ours, theirs] = sides.each_ref().map(|(.., rounds)| &rounds[step]);
+        let ratio = theirs.each(all)[0] / ours.each(all)[0];
+        println!("{}", ours.row(&format!("{what}, gateway"), all));
+        let row = theirs.row(&format!("{what}, mosquitto"), all);
+        println!("{row}; the gateway is {ratio:.2} x as fast; {}", budget(ratio >= 1.0, "1 x"));
+    }
+}
+
+async fn idle(count: usize) {
+    println!("{count} MQTT devices connect, subscribe and wait");
+    let (mut service, gateway) = gateway();
+    let before = service.resident_kib() as f64;
+    let subscribe = move |device| async move {
+        let name = swarm::name(device);
+        gateway.subscribe(&name, &format!("devices/{name}/in/#")).await
+    };
+    let _connected = swarm::each(0..count, 10 * AT_A_TIME, subscribe).await;
+    // The allocator gives back within ten seconds what the rush has left.
+    wait::pause(Duration::from_secs(12));
+    assert_eq!(service.status()["device_connections"], count);
+    let each = (service.resident_kib() as f64 - before) / count as f64;
+    println!("  {each:.1} KiB of resident memory each; {}", budget(each <= 16.0, "16 KiB"));
+}

@@ -1,0 +1,163 @@
+//! The rules of exactly-once.md#mqtt-and-http, each with a kill at the moment that it protects.
+
+use integration_tests::expect;
+use integration_tests::linked::{app, texts};
+use integration_tests::mqtt::*;
+use integration_tests::service::Service;
+
+use crate::GATEWAY;
+
+const ID: &str = "DEV-0001";
+const OUT: &str = "devices/DEV-0001/out/DEV.QUEUE.1";
+
+/// A service with these messages waiting for the device.
+fn service(messages: &[&'static str]) -> Service {
+    let mut service = Service::prepare(GATEWAY).with_protocols();
+    service.restart();
+    let mut app = app(&service);
+    for message in messages {
+        app.put_one("CMD%DEV_0001", "GATE1", *message).unwrap();
+    }
+    service.wait_until_handed_over();
+    service
+}
+
+fn kill_and_resume(service: &mut Service) -> Client {
+    service.kill();
+    service.restart();
+    Client::connect(service, connect(ID, false), true)
+}
+
+/// Completes the QoS 2 flow of a message to the device.
+fn complete(client: &mut Client, pkid: u16) {
+    client.send(Packet::PubRec(PubRec::new(pkid, None)));
+    expect!(client, Packet::PubRel(release) if release.pkid == pkid);
+    client.send(Packet::PubComp(PubComp::new(pkid, None)));
+    client.sync();
+}
+
+fn publish_until_pubrec(client: &mut Client, payload: &str) {
+    client.send(Packet::Publish(publish(OUT, QoS::ExactlyOnce, 7, payload)));
+    expect!(client, Packet::PubRec(PubRec { pkid: 7, reason: PubRecReason::Success, .. }));
+}
+
+fn release(client: &mut Client) -> PubCompReason {
+    client.send(Packet::PubRel(PubRel::new(7, None)));
+    expect!(client, Packet::PubComp(PubComp { pkid: 7, reason, .. }) => reason)
+}
+
+#[track_caller]
+fn assert_queue(service: &Service, expected: &[&str]) {
+    assert_eq!(service.depth("DEV.QUEUE.1"), expected.len() as u64);
+    assert_eq!(texts(&mut app(service), "DEV.QUEUE.1", expected.len()), expected);
+}
+
+#[test]
+fn a_slot_is_durable_before_publish() {
+    for qos in [QoS::AtLeastOnce, QoS::ExactlyOnce] {
+        let mut service = service(&["one", "two"]);
+        let mut client = Client::subscribed(&service, ID, qos);
+        let first = ["one", "two"].map(|text| client.message(text));
+        assert!(!first[0].dup);
+        for _ in 0..2 {
+            let mut client = kill_and_resume(&mut service);
+            for (text, first) in ["one", "two"].into_iter().zip(&first) {
+                let again = client.message(text);
+                assert_eq!((again.pkid, again.qos, again.dup), (first.pkid, qos, true));
+            }
+        }
+    }
+}
+
+#[test]
+fn received_is_durable_before_pubrel() {
+    let mut service = service(&["one"]);
+    let mut client = Client::subscribed(&service, ID, QoS::ExactlyOnce);
+    let pkid = client.message("one").pkid;
+    client.send(Packet::PubRec(PubRec::new(pkid, None)));
+    expect!(client, Packet::PubRel(_));
+    let mut client = kill_and_resume(&mut service);
+    expect!(client, Packet::PubRel(release) if release.pkid == pkid);
+    client.send(Packet::PubComp(PubComp::new(pkid, None)));
+    client.sync();
+    kill_and_resume(&mut service).sync();
+    assert_eq!(service.status()["area"]["ends"]["delivered"], 1);
+}
+
+#[test]
+fn a_message_ends_at_pubcomp_so_that_a_clean_start_loses_nothing() {
+    let mut service = service(&["one"]);
+    let mut client = Client::subscribed(&service, ID, QoS::ExactlyOnce);
+    let first = client.message("one").pkid;
+    client.send(Packet::PubRec(PubRec::new(first, None)));
+    expect!(client, Packet::PubRel(_));
+    service.kill();
+    service.restart();
+    let mut client = Client::subscribed(&service, ID, QoS::ExactlyOnce);
+    let again = client.message("one");
+    assert!(!again.dup && again.pkid != first);
+    complete(&mut client, again.pkid);
+    let counters = &service.device(ID).unwrap()["counters"];
+    assert_eq!([&counters["delivered"], &counters["possibly_delivered_to_both"]], [1, 1]);
+}
+
+#[test]
+fn a_put_and_its_packet_id_are_one_unit() {
+    let mut service = service(&[]);
+    let mut client = Client::connect(&service, connect(ID, true), false);
+    // The kill comes before, during or after the unit.
+    client.send(Packet::Publish(publish(OUT, QoS::ExactlyOnce, 7, "one")));
+    for _ in 0..2 {
+        client = kill_and_resume(&mut service);
+        publish_until_pubrec(&mut client, "one");
+    }
+    assert_eq!(release(&mut client), PubCompReason::Success);
+    assert_queue(&service, &["one"]);
+}
+
+#[test]
+fn pubrec_waits_for_that_unit_also_for_a_repeat() {
+    let mut service = service(&[]);
+    let mut client = Client::connect(&service, connect(ID, true), false);
+    client.send(Packet::Publish(publish(OUT, QoS::ExactlyOnce, 7, "one")));
+    // The repeat comes from a connection that takes over while the first may still be on its way to the disk.
+    let mut client = Client::connect(&service, connect(ID, false), true);
+    publish_until_pubrec(&mut client, "one");
+    assert_eq!(release(&mut kill_and_resume(&mut service)), PubCompReason::Success);
+    assert_queue(&service, &["one"]);
+}
+
+#[test]
+fn a_packet_id_is_durably_free_before_pubcomp() {
+    let mut service = service(&[]);
+    let mut client = Client::connect(&service, connect(ID, true), false);
+    publish_until_pubrec(&mut client, "same");
+    assert_eq!(release(&mut client), PubCompReason::Success);
+    let mut client = kill_and_resume(&mut service);
+    assert_eq!(release(&mut client), PubCompReason::PacketIdentifierNotFound);
+    publish_until_pubrec(&mut client, "same");
+    assert_queue(&service, &["same", "same"]);
+}
+
+#[test]
+fn a_will_and_long_correlation_data_survive_a_kill() {
+    let mut service = service(&[]);
+    let will = LastWill::new("devices/DEV-0001/out/DEV.QUEUE.2", "gone", QoS::AtLeastOnce, false, None);
+    let (mut client, _) = Client::try_connect(&service, connect(ID, true), Some(will), "");
+    let correlation_data = Some("0b0e4f0c-5a3e-4c56-9d3c-6f1f0a7c9e21".into());
+    let response_topic = Some(format!("devices/{ID}/in/ANSWERS"));
+    let properties = Some(PublishProperties { response_topic, correlation_data, ..Default::default() });
+    client.put(Publish { properties: properties.clone(), ..publish(OUT, QoS::AtLeastOnce, 1, "ask") });
+
+    // The device returns within the grace period, which cancels the will.
+    let mut client = kill_and_resume(&mut service);
+    client.subscribe(&format!("devices/{ID}/#"), QoS::AtLeastOnce);
+    let mut app = app(&service);
+    let request = app.drain("DEV.QUEUE.1").remove(0).md;
+    let md = mq_wire::Mqmd { correl_id: request.correl_id, ..Default::default() };
+    app.put_md(&request.reply_to_q.to_string(), &request.reply_to_q_mgr.to_string(), md, "answer").unwrap();
+    let reply = client.message("answer");
+    assert_eq!(reply.topic, "devices/DEV-0001/in/ANSWERS");
+    assert_eq!(reply.properties.unwrap().correlation_data, properties.unwrap().correlation_data);
+    assert_eq!(service.depth("DEV.QUEUE.2"), 0);
+}

@@ -1,0 +1,214 @@
+//! HTTP devices: receiving, settling and putting, across kills, and what is refused.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::time::Duration;
+
+use integration_tests::linked::{app, texts};
+use integration_tests::mq::dead_letter;
+use integration_tests::service::Service;
+use mq_wire::Reason;
+use serde_json::Value;
+
+use crate::mqtt::{enrol, send, start, wait_until_shown};
+use crate::tool;
+
+#[derive(Debug)]
+struct Response {
+    status: u16,
+    head: String,
+    body: String,
+}
+
+impl Response {
+    #[track_caller]
+    fn header(&self, name: &str) -> &str {
+        let value = self.head.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "));
+        value.unwrap_or_else(|| panic!("no {name} in {self:?}"))
+    }
+}
+
+/// Sends a request such as `GET messages/next`. A path without a leading slash is under device DEV-1.
+fn begin(service: &Service, request: &str, headers: &[&str], body: &str) -> TcpStream {
+    let (method, path) = request.split_once(' ').unwrap();
+    let base = if path.starts_with('/') { "" } else { "/v1/devices/DEV-1/" };
+    let mut lines: Vec<String> = headers.iter().map(|header| format!("{header}\r\n")).collect();
+    for default in [format!("Content-Length: {}\r\n", body.len()), "Connection: close\r\n".to_owned()] {
+        lines.extend(
+            Some(default).filter(|default| !headers.iter().any(|own| own.starts_with(&default[..9]))),
+        );
+    }
+    let mut stream = TcpStream::connect(service.http()).unwrap();
+    stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+    let text = format!("{method} {base}{path} HTTP/1.1\r\nHost: gateway\r\n{}\r\n{body}", lines.concat());
+    stream.write_all(text.as_bytes()).unwrap();
+    stream
+}
+
+fn finish(mut stream: TcpStream) -> Response {
+    let mut text = String::new();
+    stream.read_to_string(&mut text).unwrap();
+    let (head, body) = text.split_once("\r\n\r\n").unwrap();
+    Response { status: head[9..12].parse().unwrap(), head: head.to_owned(), body: body.to_owned() }
+}
+
+fn ask(service: &Service, request: &str, headers: &[&str], body: &str) -> Response {
+    finish(begin(service, request, headers, body))
+}
+
+fn next(service: &Service) -> Response {
+    ask(service, "GET messages/next", &[], "")
+}
+
+fn kill(service: &mut Service) {
+    service.kill();
+    service.restart();
+}
+
+#[test]
+fn a_message_comes_again_until_it_is_confirmed() {
+    let mut service = start("");
+    assert_eq!(next(&service).status, 204);
+    let poll = begin(&service, "GET messages/next?wait=30", &[], "");
+    // A put does not disturb the poll.
+    assert_eq!(ask(&service, "POST queues/DEV.QUEUE.1", &[], "up").status, 201);
+    send(&service, "DEV_1", &["one", "two"]);
+    let first = finish(poll);
+    assert_eq!(
+        (first.body.as_str(), first.header("mq-queue"), first.header("cache-control")),
+        ("one", "CMD", "no-store")
+    );
+    let confirm = format!("DELETE messages/{}", first.header("mq-uid"));
+    assert_eq!(next(&service).header("mq-uid"), first.header("mq-uid"));
+    kill(&mut service);
+    assert_eq!(next(&service).header("mq-uid"), first.header("mq-uid"));
+
+    // Another device cannot confirm it.
+    ask(&service, &format!("DELETE /v1/devices/DEV-2/messages/{}", first.header("mq-uid")), &[], "");
+    assert_eq!(next(&service).body, "one");
+    for _ in 0..2 {
+        assert_eq!(ask(&service, &confirm, &[], "").status, 204);
+        kill(&mut service);
+        assert_eq!(next(&service).body, "two");
+    }
+    wait_until_shown(&service, "DEV-1", "http");
+}
+
+#[test]
+fn a_message_can_be_released_deferred_and_rejected() {
+    let service = start("");
+    send(&service, "DEV_1", &["one", "two"]);
+    let settle = |message: &Response, verb: &str| {
+        let request = format!("POST messages/{}/{verb}", message.header("mq-uid"));
+        assert_eq!(
+            ask(&service, &request, &[&format!("If-Match: {}", message.header("etag"))], "").status,
+            204
+        );
+    };
+    let first = next(&service);
+    settle(&first, "release");
+    let again = next(&service);
+    assert_eq!(again.body, "one");
+    // A late repeat does not release the second delivery.
+    settle(&first, "release?delay=3600");
+    assert_eq!(next(&service).header("etag"), again.header("etag"));
+    settle(&again, "release?delay=3600");
+    let second = next(&service);
+    for _ in 0..2 {
+        settle(&second, "reject?reason=2110");
+    }
+    let letters: Vec<_> = app(&service).drain("DEV.DEAD.LETTER.QUEUE").iter().map(dead_letter).collect();
+    assert!(
+        matches!(&letters[..], [(header, data)] if header.reason == Reason::FORMAT_ERROR && data == "two")
+    );
+    assert_eq!(next(&service).status, 204);
+}
+
+#[test]
+fn numbered_puts_are_made_once_across_kills() {
+    let mut service = start("");
+    let reserve =
+        |service: &Service| ask(service, "POST incarnations", &[], "").header("mq-incarnation").to_owned();
+    let put = |service: &Service, incarnation: &str, sequence: u32, text| {
+        let headers = [format!("Mq-Incarnation: {incarnation}"), format!("Mq-Sequence: {sequence}")];
+        ask(service, "POST queues/DEV.QUEUE.1", &[&headers[0], &headers[1]], text).status
+    };
+    let first = reserve(&service);
+    for (sequence, text) in [(1, "one"), (1, "one"), (2, "two"), (1, "one")] {
+        assert_eq!(put(&service, &first, sequence, text), 201);
+        kill(&mut service);
+    }
+    assert_eq!(ask(&service, "POST queues/DEV.QUEUE.1", &[], "unnumbered").status, 201);
+    let second = reserve(&service);
+    assert_eq!([put(&service, &first, 3, "three"), put(&service, &second, 1, "new")], [201, 201]);
+    assert_eq!([put(&service, &first, 4, "retired"), put(&service, "999", 1, "invented")], [409, 409]);
+    assert_eq!(service.depth("DEV.QUEUE.1"), 5);
+    assert_eq!(texts(&mut app(&service), "DEV.QUEUE.1", 5), ["one", "two", "unnumbered", "three", "new"]);
+}
+
+#[test]
+fn headers_pass_from_one_device_to_another() {
+    let service = start("");
+    let headers = [
+        "Content-Type: application/json",
+        "Mq-Reply-To: ANSWERS",
+        "Mq-Correlation-Id: c0ffee",
+        "Mq-Priority: 4",
+        "Mq-Properties: Colour=gr%C3%BCn",
+    ];
+    assert_eq!(ask(&service, "POST /v1/devices/DEV2/queues/CHAT%25DEV_1", &headers, "{}").status, 201);
+    let got = next(&service);
+    assert_eq!(got.header("mq-correlation-id"), format!("{:0<48}", "c0ffee"));
+    assert_eq!([got.header("mq-priority"), got.header("mq-properties")], ["4", "Colour=gr%C3%BCn"]);
+    assert_eq!(got.header("content-type"), "text/plain; charset=utf-8");
+    let reply = format!("POST queues/{}", got.header("mq-reply-to").replace('%', "%25"));
+    assert_eq!(ask(&service, &reply, &[], "hello").status, 201);
+    assert_eq!(ask(&service, "GET /v1/devices/DEV2/messages/next", &[], "").header("mq-queue"), "ANSWERS");
+}
+
+#[test]
+fn each_refusal_has_its_status_and_reason() {
+    let service = start("[devices]\nrequire_token = true\nmay_put = ['DEV.*']\n");
+    let bearer = format!("Authorization: Bearer {}", enrol(&service, "DEV-1"));
+    service.mqsc("ALTER QLOCAL(DEV.QUEUE.3) PUT(DISABLED)");
+    for (request, header, status, text) in [
+        ("POST queues/DEV.NONE", "A: b", 422, "2085"),
+        ("POST queues/PAYROLL", "A: b", 403, "2035"),
+        ("POST queues/DEV.QUEUE.3", "A: b", 503, "not accepting"),
+        ("POST queues/DEV-1", "A: b", 400, "QUEUE@QMGR"),
+        ("POST queues/DEV.QUEUE.1", "Mq-Priority: 10", 400, "0 to 9"),
+        ("POST queues/DEV.QUEUE.1", "Mq-Colour: red", 400, "mq-colour"),
+        ("POST queues/DEV.QUEUE.1", "Mq-Sequence: 1", 400, "Mq-Incarnation"),
+        ("POST queues/DEV.QUEUE.1", "Content-Length: 99999999999", 413, "bytes"),
+        ("POST queues/DEV.QUEUE.1", "Origin: https://example.com", 403, "origins"),
+        ("GET messages/next?timeout=1", "A: b", 400, "timeout"),
+        ("DELETE messages/1", "A: b", 400, "Mq-Uid"),
+        ("GET /v1/devices/DEV-2/messages/next", "A: b", 401, "credentials"),
+        ("GET /v1/devices/DEV:1/messages/next", "A: b", 403, "another id"),
+        ("GET /v1/status", "A: b", 404, "openapi.json"),
+    ] {
+        let response = ask(&service, request, &[&bearer, header], "");
+        assert!(response.status == status && response.body.contains(text), "{request}: {response:?}");
+    }
+    assert_eq!(
+        [ask(&service, "GET messages/next", &[&bearer], "").status, next(&service).status],
+        [204, 401]
+    );
+    tool(&service, &["devices", "revoke", "DEV-1"]);
+    assert_eq!(ask(&service, "GET messages/next", &[&bearer], "").status, 401);
+    assert_eq!(service.depth("DEV.QUEUE.1"), 0);
+}
+
+#[test]
+fn every_operation_of_the_openapi_file_is_served() {
+    let service = start("[devices]\nrequire_token = true\n");
+    let file: Value = serde_json::from_str(&ask(&service, "GET /v1/openapi.json", &[], "").body).unwrap();
+    let paths = file["paths"].as_object().unwrap();
+    assert_eq!(paths.len(), 6);
+    for (path, operations) in paths {
+        for method in operations.as_object().unwrap().keys() {
+            let request = format!("{} {}", method.to_uppercase(), path.replace(['{', '}'], ""));
+            assert_eq!(ask(&service, &request, &[], "").status, 401, "{request}");
+        }
+    }
+}

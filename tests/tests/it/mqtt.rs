@@ -1,0 +1,291 @@
+//! MQTT devices: ids, topics, properties, flow control and wills. The kills are in `crash/mqtt.rs`.
+
+mod bad_input;
+mod clients;
+
+use std::time::Duration;
+
+use integration_tests::linked::{app, texts};
+use integration_tests::mq::{self, dead_letter};
+use integration_tests::mqtt::*;
+use integration_tests::service::Service;
+use integration_tests::{expect, wait};
+use mq_wire::{Ccsid, Described, Mqmd, MsgType, Persistence, PropertyValue, Reason};
+
+use crate::{GATEWAY, refused, tool};
+
+const TIME: Duration = Duration::from_secs(60);
+const OUT: &str = "devices/DEV1/out/DEV.QUEUE.1";
+
+/// Starts a service with MQTT and HTTP listeners.
+pub(crate) fn start(config: &str) -> Service {
+    let mut service = Service::prepare(GATEWAY).with_protocols().with_config(config);
+    service.restart();
+    service
+}
+
+/// Puts messages to queue CMD of a device, and waits until they are in its queue.
+pub(crate) fn send(service: &Service, name: &str, messages: &[&str]) {
+    let mut app = app(service);
+    for message in messages {
+        app.put_one(&format!("CMD%{name}"), "GATE1", message.to_string()).unwrap();
+    }
+    service.wait_until_handed_over();
+}
+
+/// Enrols a device, and returns its token.
+pub(crate) fn enrol(service: &Service, id: &str) -> String {
+    tool(service, &["devices", "enrol", id]).split_whitespace().nth(1).unwrap().to_owned()
+}
+
+#[track_caller]
+pub(crate) fn wait_until_shown(service: &Service, id: &str, text: &str) {
+    wait::until(text, TIME, || tool(service, &["devices", "show", id]).contains(text).then_some(()));
+}
+
+fn qos_1(topic: &str, payload: &str) -> Publish {
+    publish(topic, QoS::AtLeastOnce, 1, payload)
+}
+
+#[test]
+fn real_ids_work_and_two_never_share_a_queue() {
+    let service = start("[devices]\nrequire_token = true\n");
+    for id in ["SHOP-0001", "00:1b:44:11:3a:b7", "0b0e4f0c-5a3e-4c56-9d3c-6f1f0a7c9e21"] {
+        let (token, name) = (enrol(&service, id), id.replace(['-', ':'], "_"));
+        wait_until_shown(&service, id, &format!("QUEUE%{name} at GATE1"));
+        send(&service, &name, &["hello"]);
+        let log_in = |id: &str, token: &str| Client::try_connect(&service, connect(id, true), None, token);
+        assert_eq!(log_in(id, "wrong").1.code, ConnectReturnCode::BadUserNamePassword);
+        let (mut client, _) = log_in(id, &token);
+        let twin = id.replace('-', "+").replace(':', "-").replace('+', ":");
+        for other in [&name, &twin] {
+            assert_eq!(log_in(other, &token).1.code, ConnectReturnCode::ClientIdentifierNotValid, "{other}");
+        }
+        assert!(refused(&service, &["devices", "enrol", &twin]).contains(&format!("belongs to device {id}")));
+        client.subscribe(&format!("devices/{id}/in/+"), QoS::AtLeastOnce);
+        assert_eq!(client.message("hello").topic, format!("devices/{id}/in/CMD"));
+        tool(&service, &["devices", "disable", id]);
+        assert_eq!(client.disconnected(), DisconnectReasonCode::AdministrativeAction);
+    }
+}
+
+#[test]
+fn a_native_device_with_a_real_id_takes_over_from_mqtt() {
+    let service = start("[devices]\npattern = 'SHOP-*'\n");
+    let client = Client::connect(&service, connect("SHOP-1", true), false);
+    send(&service, "SHOP_1", &["hello"]);
+    wait_until_shown(&service, "SHOP-1", "has not subscribed to devices/SHOP-1/in/#");
+    let pull = |id| {
+        let gateway = service.devices().to_string();
+        let args = ["pull", "--gateway", &gateway, "--device", id, "--max", "1"];
+        std::process::Command::new(crate::DEVICE_SIM).args(args).output().unwrap()
+    };
+    assert!(String::from_utf8_lossy(&pull("SHOP_1").stderr).contains("belongs to another id"));
+    assert!(String::from_utf8_lossy(&pull("SHOP-1").stdout).contains("hello"));
+    assert_eq!(client.disconnected(), DisconnectReasonCode::SessionTakenOver);
+    Client::connect(&service, connect("SHOP-1", false), false);
+}
+
+#[test]
+fn a_request_reaches_a_device_with_its_properties_and_the_reply_comes_back() {
+    let service = start("");
+    let (mut app, mut client) = (app(&service), Client::subscribed(&service, "DEV1", QoS::AtLeastOnce));
+    let md = Mqmd {
+        msg_type: MsgType::REQUEST,
+        reply_to_q: "DEV.QUEUE.1".parse().unwrap(),
+        ccsid: Ccsid(819),
+        priority: 7,
+        expiry: 6_000,
+        ..mq::persistent()
+    };
+    let sent = app.put_md("A/B%DEV1", "GATE1", md, &b"gr\xFCn"[..]).unwrap();
+    let request = client.message("grün");
+    assert_eq!(request.topic, "devices/DEV1/in/A~B");
+    let asked = request.properties.unwrap();
+    assert_eq!(asked.payload_format_indicator, Some(1));
+    assert!(asked.message_expiry_interval.is_some_and(|seconds| seconds <= 600));
+    assert!(asked.user_properties.contains(&("mq-priority".to_owned(), "7".to_owned())));
+
+    let pairs = [("colour", "green"), ("twice", "1"), ("twice", "2"), ("a-b", "c"), ("mq-priority", "3")];
+    let properties = Some(PublishProperties {
+        correlation_data: asked.correlation_data,
+        content_type: Some("text/plain".to_owned()),
+        user_properties: pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
+        ..Default::default()
+    });
+    let reply = Publish { properties, ..qos_1(&asked.response_topic.unwrap(), "done") };
+    assert_eq!(client.put(reply.clone()).0, PubAckReason::Success);
+    let got = app.drain("DEV.QUEUE.1").remove(0);
+    assert_eq!((got.md.correl_id, got.md.msg_type, got.md.priority), (sent.msg_id.into(), MsgType::REPLY, 3));
+    let found = mq_wire::properties_of(Described::by(&got.md), &got.data);
+    assert_eq!(found.get("colour"), Some(&PropertyValue::String("green".to_owned())));
+
+    // Through MQ and back to the device, no property is lost.
+    app.put_md("ECHO%DEV1", "GATE1", got.md, got.data).unwrap();
+    let echoed = client.message("done").properties.unwrap();
+    assert_eq!(echoed.content_type.as_deref(), Some("text/plain"));
+    for pair in reply.properties.unwrap().user_properties {
+        assert!(echoed.user_properties.contains(&pair), "{pair:?} in {echoed:?}");
+    }
+}
+
+#[test]
+fn the_client_sets_the_window_and_the_packet_size_and_can_refuse_messages() {
+    let service = start("");
+    send(&service, "DEV1", &["one", &"x".repeat(600), "refused", "later", "last"]);
+    let mut small = connect("DEV1", true);
+    let properties = small.properties.as_mut().unwrap();
+    (properties.receive_maximum, properties.max_packet_size) = (Some(1), Some(500));
+    let mut client = Client::connect(&service, small, false);
+    client.subscribe("devices/DEV1/in/#", QoS::AtLeastOnce);
+    for (text, reason) in [
+        ("one", PubAckReason::Success),
+        ("refused", PubAckReason::PayloadFormatInvalid),
+        ("later", PubAckReason::QuotaExceeded),
+        ("last", PubAckReason::Success),
+    ] {
+        let pkid = client.message(text).pkid;
+        client.sync();
+        client.send(Packet::PubAck(PubAck { pkid, reason, properties: None }));
+    }
+    wait::until("two dead letters", TIME, || (service.depth("DEV.DEAD.LETTER.QUEUE") == 2).then_some(()));
+    let reasons: Vec<_> =
+        app(&service).drain("DEV.DEAD.LETTER.QUEUE").iter().map(|got| dead_letter(got).0.reason).collect();
+    assert!(
+        reasons.contains(&Reason::MSG_TOO_BIG_FOR_Q) && reasons.contains(&Reason::FORMAT_ERROR),
+        "{reasons:?}"
+    );
+}
+
+#[test]
+fn a_session_ends_with_its_expiry_or_a_clean_start_and_its_messages_stay() {
+    let service = start("");
+    let brief = || Connect { properties: None, ..connect("DEV1", false) };
+    send(&service, "DEV1", &["one"]);
+    let mut client = Client::connect(&service, brief(), false);
+    client.subscribe("devices/DEV1/in/#", QoS::AtLeastOnce);
+    client.message("one");
+    Client::connect(&service, brief(), false).sync();
+    let mut client = Client::subscribed(&service, "DEV1", QoS::AtLeastOnce);
+    let pkid = client.message("one").pkid;
+
+    // Without a subscription, a resumed session finishes what it began and gets nothing new.
+    client.send(Packet::Unsubscribe(Unsubscribe { pkid: 1, ..Unsubscribe::new("devices/DEV1/in/#", None) }));
+    expect!(client, Packet::UnsubAck(_));
+    send(&service, "DEV1", &["two"]);
+    let mut client = Client::connect(&service, connect("DEV1", false), true);
+    assert_eq!(client.message("one").pkid, pkid);
+    client.send(Packet::PubAck(PubAck::new(pkid, None)));
+    client.sync();
+    assert_eq!(service.device("DEV1").unwrap()["waiting"], 1);
+}
+
+#[test]
+fn qos_0_needs_the_consent_of_the_class_and_is_sent_once() {
+    let service = start("[[class]]\nname = 'lossy'\npattern = 'DEV2'\nqos_min = 0\n");
+    let mut strict = Client::connect(&service, connect("DEV1", true), false);
+    assert!(strict.subscribe("devices/DEV1/in/#", QoS::AtMostOnce).1.contains("qos_min"));
+    wait_until_shown(&service, "DEV1", "subscribe at QoS 1 or higher");
+
+    send(&service, "DEV2", &["once"]);
+    assert_eq!(Client::subscribed(&service, "DEV2", QoS::AtMostOnce).message("once").qos, QoS::AtMostOnce);
+    let mut client = Client::subscribed(&service, "DEV2", QoS::AtMostOnce);
+    client.sync();
+    assert_eq!(service.device("DEV2").unwrap()["counters"]["delivered"], 1);
+
+    // More than the credit, and then the end of the stream.
+    (0..200).for_each(|_| strict.send(Packet::Publish(publish(OUT, QoS::AtMostOnce, 0, "fire"))));
+    drop(strict);
+    wait::until("all of them", TIME, || (service.depth("DEV.QUEUE.1") == 200).then_some(()));
+    assert_eq!(app(&service).drain("DEV.QUEUE.1")[0].md.persistence, Persistence::NOT_PERSISTENT);
+}
+
+#[test]
+fn routes_and_telemetry_topics_serve_firmware_that_cannot_change() {
+    let service = start(
+        "[devices]\nroutes = ['shop/{id}/# -> DEV.QUEUE.2']\ntopic_properties = true\n\
+         [[class]]\nname = 'ibm'\npattern = 'DEV2'\ntopics = 'telemetry'\nqos = 2\ntopic_properties = false\n",
+    );
+    let mut shop = Client::connect(&service, connect("DEV1", true), false);
+    assert_eq!(shop.put(qos_1("shop/DEV1/till/3", "sale")).0, PubAckReason::Success);
+    assert_eq!(shop.put(qos_1("shop/DEV2/till/3", "sale")).0, PubAckReason::TopicNameInvalid);
+    let got = app(&service).drain("DEV.QUEUE.2").remove(0);
+    let topic = PropertyValue::String("shop/DEV1/till/3".to_owned());
+    assert_eq!(mq_wire::properties_of(Described::by(&got.md), &got.data).get("_mqtt_topic"), Some(&topic));
+
+    send(&service, "DEV2", &["unasked"]);
+    let mut ibm = Client::connect(&service, connect("DEV2", true), false);
+    let message = ibm.message("unasked");
+    assert_eq!((&message.topic[..], message.qos), (&b"CMD"[..], QoS::ExactlyOnce));
+    assert_eq!(ibm.put(qos_1("DEV.QUEUE.1", "reading")).0, PubAckReason::Success);
+    assert_eq!(texts(&mut app(&service), "DEV.QUEUE.1", 1), ["reading"]);
+}
+
+#[test]
+fn a_full_queue_holds_puts_in_order_while_pings_go_on() {
+    let service = start("");
+    service.mqsc("ALTER QLOCAL(DEV.QUEUE.1) MAXDEPTH(1)");
+    let mut client = Client::connect(&service, connect("DEV1", true), false);
+    for (pkid, text) in (1..).zip(["one", "two", "three"]) {
+        client.send(Packet::Publish(publish(OUT, QoS::ExactlyOnce, pkid, text)));
+    }
+    expect!(client, Packet::PubRec(PubRec { pkid: 1, .. }));
+    client.send(Packet::PingReq(PingReq));
+    expect!(client, Packet::PingResp(_));
+    service.mqsc("ALTER QLOCAL(DEV.QUEUE.1) MAXDEPTH(10)");
+    expect!(client, Packet::PubRec(PubRec { pkid: 2, .. }));
+    expect!(client, Packet::PubRec(PubRec { pkid: 3, .. }));
+    assert_eq!(texts(&mut app(&service), "DEV.QUEUE.1", 3), ["one", "two", "three"]);
+}
+
+#[test]
+fn a_refused_put_is_explained_and_with_3_1_1_becomes_a_dead_letter() {
+    let service = start("[devices]\nmay_put = ['DEV.*']\n");
+    let mut client = Client::connect(&service, connect("DEV1", true), false);
+    let (code, text) = client.put(qos_1("devices/DEV1/out/DEV.NONE", "x"));
+    assert!(code == PubAckReason::TopicNameInvalid && text.contains("2085"), "{text}");
+    assert_eq!(client.put(qos_1("devices/DEV1/out/PAYROLL", "x")).0, PubAckReason::NotAuthorized);
+    wait_until_shown(&service, "DEV1", "2035");
+
+    let mut client = Client::connect_v3(&service, "DEV1");
+    let put = |queue: &str| v3(0x32, &[&string(&format!("devices/DEV1/out/{queue}")), &[0, 1], b"kept"]);
+    client.send_bytes(&put("DEV.NONE"));
+    assert_eq!(client.receive_bytes(4), [0x40, 2, 0, 1]);
+    let (header, data) = dead_letter(&app(&service).drain("DEV.DEAD.LETTER.QUEUE")[0]);
+    assert_eq!((header.reason, &data[..]), (Reason::UNKNOWN_OBJECT_NAME, &b"kept"[..]));
+    client.send_bytes(&[put("PAYROLL"), put("DEV.QUEUE.1")].concat());
+    assert_eq!(client.rest(), b"");
+    assert_eq!(service.depth("DEV.DEAD.LETTER.QUEUE") + service.depth("DEV.QUEUE.1"), 0);
+}
+
+#[test]
+fn a_will_is_put_unless_the_client_disconnects_or_returns_in_time() {
+    let service = start("[devices]\nmay_put = ['DEV.*']\n");
+    let with_will = |connect, topic: &str, text: &str, delay_interval| {
+        let properties = LastWillProperties {
+            delay_interval,
+            payload_format_indicator: None,
+            message_expiry_interval: Some(600),
+            content_type: None,
+            response_topic: None,
+            correlation_data: None,
+            user_properties: Vec::new(),
+        };
+        let will = LastWill::new(topic, text, QoS::AtLeastOnce, false, Some(properties));
+        Client::try_connect(&service, connect, Some(will), "")
+    };
+    let resume = |text, delay| with_will(connect("DEV1", false), OUT, text, delay).0;
+    let forbidden = with_will(connect("DEV1", true), "devices/DEV1/out/PAYROLL", "", None);
+    assert_eq!(forbidden.1.code, ConnectReturnCode::NotAuthorized);
+
+    let mut polite = resume("never", None);
+    polite.send_bytes(&[0xE0, 0]);
+    polite.rest();
+    drop(resume("cancelled", Some(3_600)));
+    let _first = resume("taken over", None);
+    let _second = resume("session ended", Some(3_600));
+    let (silent, _) = with_will(Connect { keep_alive: 1, ..connect("DEV1", true) }, OUT, "silent", None);
+    assert_eq!(silent.disconnected(), DisconnectReasonCode::KeepAliveTimeout);
+    assert_eq!(texts(&mut app(&service), "DEV.QUEUE.1", 3), ["taken over", "session ended", "silent"]);
+    assert_eq!(service.depth("DEV.QUEUE.1"), 0);
+}

@@ -1,0 +1,162 @@
+//! MQTT clients that break the protocol, reach for other devices' messages, or say nothing.
+
+use std::net::TcpStream;
+
+use integration_tests::linked::{app, texts};
+use integration_tests::mqtt::DisconnectReasonCode::{
+    MalformedPacket, PacketTooLarge, ProtocolError, ReceiveMaximumExceeded, TopicAliasInvalid,
+    UnspecifiedError,
+};
+use integration_tests::mqtt::*;
+use integration_tests::seed::Seed;
+use integration_tests::{expect, swarm, tools};
+use rand::RngExt;
+
+use super::{OUT, qos_1, send, start, wait_until_shown};
+
+#[test]
+fn a_connection_must_begin_with_a_valid_connect() {
+    let service = start("");
+    let connect_v3 = |level, flags, rest: &[u8]| v3(0x10, &[&string("MQTT"), &[level, flags, 0, 0], rest]);
+    for (what, bytes, answer) in [
+        ("PUBLISH", v3(0x30, &[&string(OUT), b"x"]), &[][..]),
+        ("HTTP", b"GET / HTTP/1.1\r\n\r\n".to_vec(), &[]),
+        ("a length of five bytes", vec![0x10, 0xFF, 0xFF, 0xFF, 0xFF, 1], &[]),
+        ("256 MiB", [&[0x10, 0xFF, 0xFF, 0xFF, 0x7F][..], &string("MQTT"), &[4, 2]].concat(), &[]),
+        ("no body", vec![0x10, 0], &[]),
+        ("the reserved flag", connect_v3(4, 3, &string("DEV1")), &[]),
+        ("a password alone", connect_v3(4, 0x42, &[string("DEV1"), string("secret")].concat()), &[]),
+        ("level 6", connect_v3(6, 2, &string("DEV1")), &[0x20, 2, 0, 1]),
+        ("an empty id", connect_v3(4, 2, &string("")), &[0x20, 2, 0, 2]),
+        ("a wildcard id", connect_v3(4, 2, &string("DEV/#")), &[0x20, 2, 0, 2]),
+        ("an unknown device", connect_v3(4, 2, &string("OTHER")), &[0x20, 2, 0, 2]),
+    ] {
+        let mut client = Client::open(&service);
+        client.send_bytes(&bytes);
+        assert_eq!(client.rest(), answer, "{what}");
+    }
+    assert_eq!((service.device("DEV1"), service.depth("DEV.QUEUE.1")), (None, 0));
+    assert!(!service.log().contains("secret"));
+}
+
+#[test]
+fn a_malformed_packet_ends_the_connection_after_those_before_it() {
+    let service = start("");
+    let publish_v5 = |first, topic: &str, rest: &[u8]| v3(first, &[&string(topic), rest]);
+    let cases = [
+        ("a wildcard", publish_v5(0x30, "devices/DEV1/out/#", &[0]), ProtocolError),
+        ("an empty topic", publish_v5(0x30, "", &[0]), ProtocolError),
+        ("U+0000", publish_v5(0x30, "a\0b", &[0]), MalformedPacket),
+        ("invalid UTF-8", v3(0x30, &[&[0, 1, 0xFF, 0]]), MalformedPacket),
+        ("DUP at QoS 0", publish_v5(0x38, OUT, &[0]), MalformedPacket),
+        ("QoS 3", publish_v5(0x36, OUT, &[0, 1, 0]), MalformedPacket),
+        ("packet id 0", publish_v5(0x32, OUT, &[0, 0, 0]), MalformedPacket),
+        ("a topic alias", publish_v5(0x30, OUT, &[3, 0x23, 0, 1]), TopicAliasInvalid),
+        ("PINGREQ with a body", vec![0xC0, 1, 0], MalformedPacket),
+        ("PUBREL without its flags", vec![0x60, 2, 0, 1], MalformedPacket),
+        ("a second CONNECT", vec![0x10], ProtocolError),
+        ("PINGRESP", vec![0xD0, 0], ProtocolError),
+        ("256 MiB", vec![0x30, 0xFF, 0xFF, 0xFF, 0x7F], PacketTooLarge),
+    ];
+    for (what, bytes, code) in &cases {
+        let mut client = Client::connect(&service, connect("DEV1", true), false);
+        client.send_bytes(&[&publish_v5(0x32, OUT, &[0, 9, 0])[..], bytes].concat());
+        expect!(client, Packet::PubAck(PubAck { pkid: 9, .. }));
+        assert_eq!(client.disconnected(), *code, "{what}");
+    }
+    assert_eq!(service.depth("DEV.QUEUE.1"), cases.len() as u64);
+    wait_until_shown(&service, "DEV1", "exceeds the limit");
+
+    let mut client = Client::connect_v3(&service, "DEV1");
+    client.send_bytes(&v3(0x82, &[&[0, 1], &string("devices/DEV1/in/#"), &[0x41]]));
+    assert_eq!(client.rest(), b"");
+}
+
+#[test]
+fn no_filter_or_topic_reaches_another_device() {
+    let service = start("");
+    send(&service, "DEV2", &["secret"]);
+    let mut client = Client::connect(&service, connect("DEV1", true), false);
+    for (filter, code) in [
+        ("devices/DEV2/in/#", SubscribeReasonCode::NotAuthorized),
+        ("devices/+/in/#", SubscribeReasonCode::NotAuthorized),
+        ("devices/DEV1/../DEV2/in/#", SubscribeReasonCode::TopicFilterInvalid),
+        ("devices/DEV1/in/CMD", SubscribeReasonCode::TopicFilterInvalid),
+        ("devices/#", SubscribeReasonCode::TopicFilterInvalid),
+        ("#", SubscribeReasonCode::TopicFilterInvalid),
+        ("$share/g/devices/DEV1/in/#", SubscribeReasonCode::SharedSubscriptionsNotSupported),
+    ] {
+        let (got, text) = client.subscribe(filter, QoS::AtLeastOnce);
+        assert!(got == code && !text.is_empty(), "{filter}: {got:?} {text}");
+    }
+    for topic in ["devices/DEV2/in/CMD", "devices/DEV2/out/DEV.QUEUE.1"] {
+        assert_eq!(client.put(qos_1(topic, "forged")).0, PubAckReason::NotAuthorized);
+    }
+    service.wait_until_logged("is not under devices/DEV1/");
+    client.sync();
+    assert_eq!(service.device("DEV2").unwrap()["waiting"], 1);
+}
+
+#[test]
+fn reused_packet_ids_lose_and_duplicate_nothing() {
+    let service = start("");
+    let mut client = Client::connect(&service, connect("DEV1", true), false);
+    // Repeats are answered, and a client that has forgotten its session still gets its new message through.
+    for text in ["one", "one", "one", "two"] {
+        client.send(Packet::Publish(publish(OUT, QoS::ExactlyOnce, 1, text)));
+    }
+    (0..4)
+        .for_each(|_| expect!(client, Packet::PubRec(PubRec { pkid: 1, reason: PubRecReason::Success, .. })));
+    // The claim is remembered for longer than the history of puts.
+    for _ in 0..300 {
+        client.put(publish("devices/DEV1/out/DEV.QUEUE.2", QoS::AtLeastOnce, 2, "other"));
+    }
+    client.send(Packet::Publish(publish(OUT, QoS::ExactlyOnce, 1, "two")));
+    expect!(client, Packet::PubRec(_));
+    assert_eq!(service.depth("DEV.QUEUE.1"), 2);
+    assert_eq!(texts(&mut app(&service), "DEV.QUEUE.1", 2), ["one", "two"]);
+
+    service.mqsc("ALTER QLOCAL(DEV.QUEUE.1) PUT(DISABLED)");
+    (1..=65).for_each(|pkid| client.send(Packet::Publish(publish(OUT, QoS::AtLeastOnce, pkid, "held"))));
+    assert_eq!(client.disconnected(), ReceiveMaximumExceeded);
+}
+
+#[test]
+fn a_client_that_never_acknowledges_gets_one_window_and_is_disconnected() {
+    let service = start("[devices]\nwindow_messages_max = 2\n[mqtt]\nack_seconds_max = 1\n");
+    send(&service, "DEV1", &["one", "two", "three"]);
+    let mut client = Client::subscribed(&service, "DEV1", QoS::AtLeastOnce);
+    ["one", "two"].map(|text| client.message(text));
+    assert_eq!(client.disconnected(), UnspecifiedError);
+    wait_until_shown(&service, "DEV1", "ack_seconds_max");
+    let device = service.device("DEV1").unwrap();
+    assert_eq!([&device["in_doubt"], &device["waiting"]], [2, 1]);
+}
+
+#[test]
+fn silent_sockets_and_mutated_packets_keep_no_device_out() {
+    drop(swarm::runtime());
+    let mut service = start("[limits]\ndevice_connections_max = 100\n");
+    send(&service, "DEV1", &["kept"]);
+    let before = service.resident_kib();
+    let addresses = [service.mqtt(), service.http()].into_iter().cycle().take(tools::count(10_000, 800));
+    let _silent: Vec<_> = addresses.map(|address| TcpStream::connect(address).unwrap()).collect();
+
+    let seed = Seed::new("mqtt");
+    let mut random = seed.rng();
+    let valid = [
+        v3(0x32, &[&string("devices/DEV2/out/DEV.QUEUE.1"), &[0, 1, 5, 2, 0, 0, 0, 9], b"data"]),
+        v3(0x82, &[&[0, 1, 0], &string("devices/DEV2/in/#"), &[2]]),
+        vec![0x50, 2, 0, 1, 0x62, 2, 0, 1, 0x70, 2, 0, 1, 0xE0, 0],
+    ];
+    for _ in 0..200 {
+        let mut bytes = valid.concat();
+        let at = random.random_range(0..bytes.len());
+        bytes[at] = random.random();
+        Client::connect(&service, connect("DEV2", true), false).send_bytes(&bytes);
+    }
+    Client::subscribed(&service, "DEV1", QoS::AtLeastOnce).message("kept");
+    let grown = service.resident_kib().saturating_sub(before);
+    assert!(grown < 64 * 1024, "{grown} KiB");
+    assert!(!service.log().contains("panicked"), "{}", service.log());
+}

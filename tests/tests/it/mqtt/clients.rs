@@ -1,0 +1,123 @@
+//! Clients that others wrote, as devices: mosquitto's, Paho for Python, MQTT.js over WebSocket, and curl.
+
+use std::process::Command;
+
+use integration_tests::linked::{app, texts};
+use integration_tests::process::Process;
+use integration_tests::service::Service;
+use integration_tests::tls::Pki;
+use integration_tests::tools;
+
+use super::{TIME, send, start};
+
+/// Debian's Python, which has the packages that apt installs.
+const PYTHON: &str = "/usr/bin/python3";
+
+/// Starts a command line whose words are separated by spaces, followed by `more`.
+fn spawn(service: &Service, line: &str, more: &[&str]) -> Process {
+    let mut words = line.split_whitespace();
+    let program = words.next().unwrap();
+    let mut command = Command::new(program);
+    command.args(words).args(more).current_dir(service.folder());
+    Process::start(program.rsplit('/').next().unwrap(), command, service.folder())
+}
+
+#[track_caller]
+fn run(service: &Service, line: &str, more: &[&str]) -> String {
+    spawn(service, line, more).wait(TIME).succeeded().stdout
+}
+
+fn has_paho() -> bool {
+    let found =
+        Command::new(PYTHON).args(["-c", "import paho.mqtt"]).output().is_ok_and(|ran| ran.status.success());
+    if !found {
+        tools::missing("python3-paho-mqtt is not installed");
+    }
+    found
+}
+
+#[test]
+fn each_client_answers_a_request_of_ibms_java_client() {
+    let are_there =
+        ["mosquitto_sub", "mqtt", "curl"].iter().all(|name| tools::program(name).is_some()) && has_paho();
+    let Some(java) = crate::interop::java().filter(|_| are_there) else { return };
+    let service = start("[devices]\npattern = 'SHOP-*'\n");
+    let (mqtt, http) = (service.mqtt().port(), service.http().port());
+    let args = [&service.mq().port().to_string(), "SHOP_1", "SHOP_2", "SHOP_3", "SHOP_4"].map(str::to_owned);
+    let application = java.start("Requests", &args, service.folder());
+
+    let mosquitto = format!("-h 127.0.0.1 -p {mqtt} -V 5 -q 1 -i SHOP-1");
+    let request =
+        run(&service, &format!("mosquitto_sub {mosquitto} -t devices/SHOP-1/in/# -C 1 -F"), &["%p %R %D"]);
+    let [text, topic, data] = request.split_whitespace().collect::<Vec<_>>()[..] else { panic!("{request}") };
+    let line = format!("mosquitto_pub {mosquitto} -t {topic} -D publish correlation-data {data} -m");
+    run(&service, &line, &[&format!("SHOP-1 got {text}")]);
+
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/interop/python/paho_device.py");
+    let mut paho = spawn(&service, PYTHON, &[script, &mqtt.to_string(), "SHOP-2"]);
+
+    // Its command line speaks 3.1.1, which has no correlation data.
+    let web = format!("-C ws -h 127.0.0.1 -p {http} --path /mqtt -q 1 -i SHOP-3");
+    let text =
+        spawn(&service, &format!("mqtt subscribe {web} -t devices/SHOP-3/in/+"), &[]).line(TIME).unwrap();
+    let line = format!("mqtt publish {web} -t devices/SHOP-3/out/DEV.QUEUE.1 -m");
+    run(&service, &line, &[&format!("SHOP-3 got {text}")]);
+
+    let (curl, url) = ("curl --noproxy * -fsS", format!("http://127.0.0.1:{http}/v1/devices/SHOP-4"));
+    let format = " %header{mq-uid} %header{mq-reply-to} %header{mq-correlation-id}";
+    let request = run(&service, &format!("{curl} {url}/messages/next?wait=30 -w"), &[format]);
+    let [text, uid, queue, id] = request.split_whitespace().collect::<Vec<_>>()[..] else {
+        panic!("{request}")
+    };
+    let line = format!("{curl} {url}/queues/{queue} -H Mq-Correlation-Id:{id} -d");
+    run(&service, &line, &[&format!("SHOP-4 got {text}")]);
+    run(&service, &format!("{curl} -X DELETE {url}/messages/{uid}"), &[]);
+
+    let output = application.wait(TIME).succeeded().stdout;
+    let mut replies: Vec<_> = output.lines().map(str::trim).collect();
+    replies.sort_unstable();
+    let correlated = |device| format!("SHOP-{device} got price? request{device:017}");
+    assert_eq!(replies, [correlated(1), correlated(2), "SHOP-3 got price?".to_owned(), correlated(4)]);
+    assert_eq!(paho.line(TIME).unwrap(), "request 1: noon");
+}
+
+#[test]
+fn certificates_identify_devices_over_mqtts_wss_and_https() {
+    if !["mosquitto_sub", "mqtt", "curl"].iter().all(|name| tools::program(name).is_some()) {
+        return;
+    }
+    let pki = Pki::default();
+    pki.ca.client("DEV-1").unwrap();
+    let listeners =
+        "[devices]\ntls = true\nrequire_certificate = true\n[mqtt]\ntls = true\n[http]\ntls = true\n";
+    let service = start(&format!("{}{listeners}", pki.section()));
+    let (mqtt, http, folder) = (service.mqtt().port(), service.http().port(), pki.folder().display());
+    let identity = format!("--cert {folder}/DEV-1.pem --key {folder}/DEV-1.key");
+    let mosquitto = format!("-h 127.0.0.1 -p {mqtt} -q 2 --cafile {folder}/ca.pem");
+    let curl = format!("curl --noproxy * -sS -w %{{http_code}} --cacert {folder}/ca.pem");
+    let url = |id| format!("https://127.0.0.1:{http}/v1/devices/{id}/queues/DEV.QUEUE.1");
+
+    send(&service, "DEV_1", &["sealed"]);
+    let line = format!("mosquitto_sub {mosquitto} {identity} -i DEV-1 -t devices/DEV-1/# -C 1");
+    assert_eq!(run(&service, &line, &[]), "sealed\n");
+    let web =
+        format!("-C wss -h localhost -p {http} --path /mqtt --ca {folder}/ca.pem {identity} -q 2 -i DEV-1");
+    run(&service, &format!("mqtt publish {web} -t devices/DEV-1/out/DEV.QUEUE.1 -m wss"), &[]);
+    assert_eq!(run(&service, &format!("{curl} {identity} {} -d https", url("DEV-1")), &[]).trim(), "201");
+
+    for other in ["DEV-2", "DEV:1"] {
+        assert!(
+            run(&service, &format!("{curl} {identity} {} -d forged", url(other)), &[])
+                .trim()
+                .ends_with("401")
+        );
+    }
+    for line in [
+        format!("{curl} {} -d anonymous", url("DEV-1")),
+        format!("mosquitto_pub {mosquitto} {identity} -i DEV-2 -t devices/DEV-2/out/DEV.QUEUE.1 -m forged"),
+    ] {
+        assert!(!spawn(&service, &line, &[]).wait(TIME).status.success(), "{line}");
+    }
+    assert_eq!(service.depth("DEV.QUEUE.1"), 2);
+    assert_eq!(texts(&mut app(&service), "DEV.QUEUE.1", 2), ["wss", "https"]);
+}
