@@ -81,9 +81,11 @@ pub(super) fn run(args: &OperatorsArgs) -> anyhow::Result<()> {
         }
         OperatorsCommand::Remove(Named { name, place }) => {
             let directory = place.directory()?;
+            let near =
+                crate::settings::suggestion(name, Operators::read(&directory)?.iter().map(|(name, _)| name));
             anyhow::ensure!(
                 remove(&directory, name)?,
-                "operator {name} not found in {}",
+                "operator {name} not found in {}{near}",
                 directory.display()
             );
             Ok(())

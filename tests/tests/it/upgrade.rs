@@ -67,6 +67,7 @@ fn assert_whole(hq: &Service, gateway: &Service) {
         let has_all = |found: &str| line.split(' ').all(|word| found.split(' ').any(|other| other == word));
         assert!(dump.lines().any(has_all), "{line}\nis not in\n{dump}");
     }
+    assert!(dump.contains("QMODEL('SYSTEM.JMS.TEMPQ.MODEL')"), "default objects of later releases are added");
 
     let log_in = |channel, user: &str, password| {
         let (user, password) = (user.to_owned(), Some(Password::new(password)));
