@@ -285,7 +285,7 @@ impl<'a> Session<'a> {
     fn acknowledged(&mut self, ack: &PublishAck, qos: u8) -> Result<(), Fault> {
         let packet = ack.packet_id.get();
         let Some((slot, _)) = self.slots.get_mut(&packet) else {
-            self.replies.extend((qos == 2).then(|| Packet::PublishRelease(ack2(ack.packet_id, false))));
+            self.replies.extend((qos == 2).then(|| Packet::PublishRelease(ack2(ack.packet_id, true))));
             return Ok(());
         };
         if slot.qos != qos {

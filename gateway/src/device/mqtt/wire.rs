@@ -3,6 +3,7 @@
 //! This also makes the checks of the standard that the codec leaves out.
 
 use std::io;
+use std::num::NonZeroU16;
 use std::time::Duration;
 
 use axum::extract::ws::{Message, WebSocket};
@@ -188,6 +189,11 @@ impl Wire {
 
     /// Adds a packet to the output. Returns false if it is too large for the client, even without its reason string.
     pub(super) fn send(&mut self, mut packet: Packet) -> bool {
+        if let Some((first_byte, id)) = short_form(&packet) {
+            let [high, low] = id.get().to_be_bytes();
+            self.output.extend_from_slice(&[first_byte, 2, high, low]);
+            return true;
+        }
         let start = self.output.len();
         let shorter =
             reason_string(&mut packet).filter(|text| text.is_some()).is_some().then(|| packet.clone());
@@ -361,7 +367,7 @@ fn reason_string(packet: &mut Packet) -> Option<&mut Option<bytestring::ByteStri
 }
 
 /// A successful PUBACK or PUBREC.
-pub(super) fn ack(packet_id: std::num::NonZeroU16) -> PublishAck {
+pub(super) fn ack(packet_id: NonZeroU16) -> PublishAck {
     PublishAck {
         packet_id,
         reason_code: PublishAckReason::Success,
@@ -371,9 +377,27 @@ pub(super) fn ack(packet_id: std::num::NonZeroU16) -> PublishAck {
 }
 
 /// A PUBREL or PUBCOMP.
-pub(super) fn ack2(packet_id: std::num::NonZeroU16, is_known: bool) -> PublishAck2 {
+pub(super) fn ack2(packet_id: NonZeroU16, is_known: bool) -> PublishAck2 {
     let reason_code = if is_known { PublishAck2Reason::Success } else { PublishAck2Reason::PacketIdNotFound };
     PublishAck2 { packet_id, reason_code, properties: Vec::new(), reason_string: None }
+}
+
+/// Returns the first byte and the packet id of an acknowledgement that needs no reason code, as in 3.1.1. PUBREL never
+/// gets one, because Paho for Python 1.6 fails on it.
+fn short_form(packet: &Packet) -> Option<(u8, NonZeroU16)> {
+    match packet {
+        Packet::PublishAck(ack) if ack.reason_code == PublishAckReason::Success => {
+            Some((0x40, ack.packet_id))
+        }
+        Packet::PublishReceived(ack) if ack.reason_code == PublishAckReason::Success => {
+            Some((0x50, ack.packet_id))
+        }
+        Packet::PublishRelease(ack) => Some((0x62, ack.packet_id)),
+        Packet::PublishComplete(ack) if ack.reason_code == PublishAck2Reason::Success => {
+            Some((0x70, ack.packet_id))
+        }
+        _ => None,
+    }
 }
 
 fn from_v3(packet: v3::Packet) -> Result<Packet, Fault> {
@@ -440,9 +464,6 @@ fn to_v3(packet: Packet) -> Option<v3::Packet> {
             v3::Packet::ConnectAck(v3::ConnectAck { return_code, session_present: ack.session_present })
         }
         Packet::Publish(publish) => v3::Packet::Publish(publish),
-        Packet::PublishAck(ack) => v3::Packet::PublishAck { packet_id: ack.packet_id },
-        Packet::PublishReceived(ack) => v3::Packet::PublishReceived { packet_id: ack.packet_id },
-        Packet::PublishRelease(ack) => v3::Packet::PublishRelease { packet_id: ack.packet_id },
         Packet::PublishComplete(ack) => v3::Packet::PublishComplete { packet_id: ack.packet_id },
         Packet::SubscribeAck(ack) => {
             let granted = |code: v5::SubscribeAckReason| {

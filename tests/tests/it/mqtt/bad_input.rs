@@ -126,7 +126,8 @@ fn a_client_that_never_acknowledges_gets_one_window_and_is_disconnected() {
     let service = start("[devices]\nwindow_messages_max = 2\n[mqtt]\nack_seconds_max = 1\n");
     send(&service, "DEV1", &["one", "two", "three"]);
     let mut client = Client::subscribed(&service, "DEV1", QoS::AtLeastOnce);
-    ["one", "two"].map(|text| client.message(text));
+    client.message("one");
+    client.message("two");
     assert_eq!(client.disconnected(), UnspecifiedError);
     wait_until_shown(&service, "DEV1", "ack_seconds_max");
     let device = service.device("DEV1").unwrap();

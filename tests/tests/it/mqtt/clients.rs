@@ -18,6 +18,8 @@ fn spawn(service: &Service, line: &str, more: &[&str]) -> Process {
     let mut words = line.split_whitespace();
     let program = words.next().unwrap();
     let mut command = Command::new(program);
+    // Debian's modules, for a Node.js from elsewhere.
+    command.env("NODE_PATH", "/usr/share/nodejs");
     command.args(words).args(more).current_dir(service.folder());
     Process::start(program.rsplit('/').next().unwrap(), command, service.folder())
 }
