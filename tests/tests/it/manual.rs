@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use integration_tests::process::{self, Process};
 use integration_tests::service::free_address;
+use integration_tests::tools;
 
 use crate::{DEVICE_SIM, GATEWAY};
 
@@ -25,12 +26,14 @@ fn install(path: &Path, script: &str) {
 /// Runs a script that must succeed, and returns its output.
 fn run(script: &str) -> String {
     let folder = process::folder();
-    let [mq, second_mq, devices] = [(); 3].map(|()| free_address());
+    let [mq, second_mq, devices, protocol] = [(); 4].map(|()| free_address());
     let server = format!("DEV.APP.SVRCONN/TCP/127.0.0.1({})", mq.port());
     let listen = format!("--listen-mq {mq} --listen-devices {devices} --listen-admin 127.0.0.1:0");
     install(
         &folder.path().join("mqe-gateway"),
-        &format!("[ \"$*\" = run ] && set -- run {listen}\nexec '{GATEWAY}' \"$@\""),
+        &format!(
+            "case \"$*\" in run | 'run --listen-mqtt '* | 'run --listen-http '*) set -- \"$@\" {listen}; esac\nexec '{GATEWAY}' \"$@\""
+        ),
     );
     install(
         &folder.path().join("device-sim"),
@@ -39,11 +42,15 @@ fn run(script: &str) -> String {
         ),
     );
     let script = script
+        .replace("127.0.0.1:8080", &protocol.to_string())
+        .replace("127.0.0.1:1883", &protocol.to_string())
+        .replace("-p 1883", &format!("-p {}", protocol.port()))
         .replace("(1414)", &format!("({})", mq.port()))
         .replace("(1424)", &format!("({})", second_mq.port()))
         .replace(":1424", &format!(":{}", second_mq.port()));
-    let setup =
-        format!("export PATH=\"$PWD:$PATH\" MQSERVER='{server}'; trap 'kill $(jobs -p) || true' EXIT");
+    let setup = format!(
+        "export PATH=\"$PWD:$PATH\" MQSERVER='{server}' no_proxy=127.0.0.1; trap 'kill $(jobs -p) || true' EXIT"
+    );
     // `timeout` stops the whole process group, background services included.
     let mut command = Command::new("timeout");
     command.args(["120", "bash", "-euc", &format!("{setup}\n{script}")]).current_dir(folder.path());
@@ -60,7 +67,19 @@ fn assert_in_order(output: &str, parts: &[&str]) {
 
 #[test]
 fn the_readme_delivers_a_message() {
-    assert_in_order(&run(&examples("README.md")), &["DEV00042", "first order"]);
+    let Some(_) = tools::program("mosquitto_sub") else { return };
+    assert_in_order(&run(&examples("README.md")), &["DEV00042", "first order", "second order"]);
+}
+
+#[test]
+fn the_mqtt_and_http_examples_carry_messages_both_ways() {
+    for (page, client) in [("mqtt", "mosquitto_sub"), ("http", "curl")] {
+        let Some(_) = tools::program(client) else { continue };
+        assert_in_order(
+            &run(&examples(&format!("gateway/docs/guide/{page}.md"))),
+            &["first order", "a sale"],
+        );
+    }
 }
 
 #[test]
