@@ -97,7 +97,7 @@ fn who_has_messages_how_many_how_old_and_when_last_seen() {
         column(&pages(&service, &format!("/devices?limit=2&sort={sort}"), || ()), "name").join(" ")
     };
     assert_eq!([paged("name"), paged("waiting")], ["DEV0 DEV1 DEV2 DEV3 DEV4", "DEV2 DEV3 DEV4 DEV1 DEV0"]);
-    for wrong in ["/devices?after=x", "/devices?sort=x", "/devices?wating=true", "/devices/a-b", "/trace/x"] {
+    for wrong in ["/devices?after=x", "/devices?sort=x", "/devices?wating=true", "/devices/a+b", "/trace/x"] {
         assert_eq!(service.get(wrong).0, 400, "{wrong}");
     }
     has(tool(&service, &["devices", "list"]), "never");
