@@ -142,7 +142,7 @@ impl History {
         for Line { act, details, .. } in self.acts.iter().filter(|line| line.time >= since) {
             let listed = details["devices"].as_array().into_iter().flatten().chain([details]);
             for name in listed.filter_map(|device| device["device"].as_str()) {
-                devices.entry(name.to_owned()).or_default().follow(act, details);
+                devices.entry(mq_name(name)).or_default().follow(act, details);
             }
             plan.follow(act, details);
         }
@@ -164,6 +164,11 @@ impl History {
     }
 }
 
+/// Operators can name one device by its id or by its MQ name.
+fn mq_name(device: &str) -> String {
+    mqe::DeviceId::new(device).map_or_else(|_| device.to_owned(), |id| id.name().to_string())
+}
+
 impl Plan {
     fn follow(&mut self, act: &str, details: &Value) {
         let text = |key: &str| details[key].as_str().unwrap_or_default().to_owned();
@@ -179,8 +184,8 @@ impl Plan {
             }
             "add-user" | "set-password" => drop(self.passwords.insert(text("user"))),
             "remove-operator" => drop(self.removed_operators.insert(text("operator"))),
-            "move-device" => drop(self.moved.insert(text("device"))),
-            "abandon-move" => drop(self.moved.remove(&text("device"))),
+            "move-device" => drop(self.moved.insert(mq_name(&text("device")))),
+            "abandon-move" => drop(self.moved.remove(&mq_name(&text("device")))),
             "mqsc" if matches!(text("command").split([' ', '(']).nth(1), Some("CHLAUTH" | "AUTHREC")) => {
                 self.rights.push(text("command"));
             }
@@ -312,6 +317,12 @@ mod tests {
             (13, "revoke-device", "asked", "CRASHED"),
         ]);
         assert_eq!(revoked(&plan), ["ACROSS", "CRASHED"]);
+    }
+
+    #[test]
+    fn an_id_and_its_mq_name_are_one_device() {
+        let plan = plan(&[(11, "remove-device", "done", "SHOP_1"), (12, "enrol-devices", "done", "SHOP-1")]);
+        assert_eq!(revoked(&plan), ["SHOP_1"]);
     }
 
     #[test]

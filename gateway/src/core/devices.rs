@@ -102,7 +102,7 @@ impl Core {
             self.area.remember_put(conn, terms.claim, terms.correlation, &mut commit);
             match lettered {
                 Some(reason) => {
-                    self.note_refused_put(device, "a put, which is now a dead letter,", &msg_id, reason)
+                    self.note_refused_put(device, "a put, which is now a dead letter,", &msg_id, reason);
                 }
                 None => self.area.note_put(&device, &msg_id, None),
             }

@@ -263,7 +263,7 @@ impl<'a> Room<'a> {
     pub(super) fn allows(&mut self, server: &'a DeviceServer, announced: Option<usize>) -> bool {
         match (announced.filter(|bytes| *bytes > FREE_FRAME_BYTES_MAX), &self) {
             (Some(bytes), Self::NotNeeded) => {
-                *self = Self::Awaited(Box::pin(server.traffic.incoming.share(bytes)))
+                *self = Self::Awaited(Box::pin(server.traffic.incoming.share(bytes)));
             }
             (Some(_), _) => {}
             (None, _) => *self = Self::NotNeeded,

@@ -196,7 +196,7 @@ async fn hang_up(core: &CoreHandle, mut wire: Wire, id: Option<DeviceId>, outcom
         // There may be thousands, and the descriptor is needed now.
         Err(Ended::Failure(why @ Failure::Evicted)) => return tracing::debug!(%why, "connection closed"),
         Err(_) if wire.wanted_tls() => {
-            tracing::info!("refused: the caller uses TLS, but [mqtt] lacks tls = true")
+            tracing::info!("refused: the caller uses TLS, but [mqtt] lacks tls = true");
         }
         Err(Ended::Failure(Failure::Refused(refusal))) => {
             tracing::info!(device, why = refusal.text, "connection closed");

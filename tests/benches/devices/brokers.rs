@@ -95,7 +95,7 @@ impl Broker {
         let name = name(device);
         match self.kind {
             Kind::Mosquitto => {
-                self.subscribe(&name, &format!("devices/{name}/in/#")).await.mqtt_leave().await
+                self.subscribe(&name, &format!("devices/{name}/in/#")).await.mqtt_leave().await;
             }
             Kind::Nats => {
                 let mut client = self.connect(&name).await;

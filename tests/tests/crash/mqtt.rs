@@ -146,8 +146,8 @@ fn a_will_and_long_correlation_data_survive_a_kill() {
     let (mut client, _) = Client::try_connect(&service, connect(ID, true), Some(will), "");
     let correlation_data = Some("0b0e4f0c-5a3e-4c56-9d3c-6f1f0a7c9e21".into());
     let response_topic = Some(format!("devices/{ID}/in/ANSWERS"));
-    let properties = Some(PublishProperties { response_topic, correlation_data, ..Default::default() });
-    client.put(Publish { properties: properties.clone(), ..publish(OUT, QoS::AtLeastOnce, 1, "ask") });
+    let properties = PublishProperties { response_topic, correlation_data, ..Default::default() };
+    client.put(Publish { properties: Some(properties.clone()), ..publish(OUT, QoS::AtLeastOnce, 1, "ask") });
 
     // The device returns within the grace period, which cancels the will.
     let mut client = kill_and_resume(&mut service);
@@ -158,6 +158,6 @@ fn a_will_and_long_correlation_data_survive_a_kill() {
     app.put_md(&request.reply_to_q.to_string(), &request.reply_to_q_mgr.to_string(), md, "answer").unwrap();
     let reply = client.message("answer");
     assert_eq!(reply.topic, "devices/DEV-0001/in/ANSWERS");
-    assert_eq!(reply.properties.unwrap().correlation_data, properties.unwrap().correlation_data);
+    assert_eq!(reply.properties.unwrap().correlation_data, properties.correlation_data);
     assert_eq!(service.depth("DEV.QUEUE.2"), 0);
 }

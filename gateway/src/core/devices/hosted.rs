@@ -45,7 +45,7 @@ impl Core {
                 }
             }
             HostedCommand::Refused { device, what, why } => {
-                self.inspector.refusals.note_of(device, what, &why)
+                self.inspector.refusals.note_of(device, what, &why);
             }
             HostedCommand::DueWills { answer } => reply(answer, self.area.take_due_wills(turn.now.wall_ms)),
             HostedCommand::Will { will, device, body } => self.put_will(will, device, body, turn),

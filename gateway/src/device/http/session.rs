@@ -307,7 +307,7 @@ impl Session<'_> {
         attachment.durable(needs).await?;
         match frame {
             Frame::End { .. } => {
-                self.requests.answer(request, delivery.take().map_or(Reply::Done, Reply::Message))
+                self.requests.answer(request, delivery.take().map_or(Reply::Done, Reply::Message));
             }
             Frame::Confirmed { .. } => self.requests.answer(request, Reply::Done),
             Frame::Rejected(uid, _) => {

@@ -37,6 +37,7 @@ struct Entry {
     state: State,
 }
 
+#[expect(clippy::large_enum_variant, reason = "nearly every entry is open")]
 enum State {
     /// With whether the core has it now.
     Open(Submission, bool),

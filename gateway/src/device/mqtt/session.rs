@@ -398,7 +398,7 @@ impl<'a> Session<'a> {
                     let record = attachment.read(wire, needs, (head.uid, body, bytes)).await?;
                     match DeviceMessage::from_envelope(&record.envelope, record.body) {
                         Ok(message) => {
-                            self.deliver(Slot::of_message(request, head.uid), &head, &message, wire)
+                            self.deliver(Slot::of_message(request, head.uid), &head, &message, wire);
                         }
                         Err(error) => {
                             return Err(attachment.damaged(head.uid, error.to_string()).await.into());

@@ -69,7 +69,7 @@ impl Client {
         let get = Step::Get { request: RequestId(2), qos: Some(2), bytes: u32::MAX, wait: Duration::ZERO };
         let (steps, mut out) = ([steps, &[get]].concat(), Vec::new());
         pair.turn(|area, now, batch, _| {
-            area.steps(now, (self.conn(), RequestId(1)), &steps, batch, &mut out)
+            area.steps(now, (self.conn(), RequestId(1)), &steps, batch, &mut out);
         });
         self.queue(pair, out, reply);
     }
