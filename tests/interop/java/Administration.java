@@ -91,7 +91,8 @@ public final class Administration {
         });
         check("queue names", () -> {
             Set<String> found = names(queue(CMQCFC.MQCMD_INQUIRE_Q_NAMES, "DEV.*"), CMQCFC.MQCACF_Q_NAMES);
-            same(Set.of("DEV.QUEUE.1", "DEV.QUEUE.2", "DEV.QUEUE.3", "DEV.DEAD.LETTER.QUEUE"), found);
+            same(Set.of("DEV.QUEUE.1", "DEV.QUEUE.2", "DEV.QUEUE.3", "DEV.DEAD.LETTER.QUEUE",
+                "DEV.APP.MODEL.QUEUE"), found);
         });
         check("queues with a filter", () -> {
             PCFMessage request = queue(CMQCFC.MQCMD_INQUIRE_Q, "*");
@@ -100,8 +101,9 @@ public final class Administration {
                 new int[] {CMQC.MQCA_Q_NAME, CMQC.MQIA_CURRENT_Q_DEPTH, CMQC.MQIA_USAGE});
             request.addFilterParameter(CMQC.MQIA_USAGE, CMQCFC.MQCFOP_EQUAL, CMQC.MQUS_TRANSMISSION);
             PCFMessage[] answers = agent.send(request);
-            same(1, answers.length);
+            same(2, answers.length);
             same("GATE1", answers[0].getStringParameterValue(CMQC.MQCA_Q_NAME).trim());
+            same("SYSTEM.CLUSTER.TRANSMIT.QUEUE", answers[1].getStringParameterValue(CMQC.MQCA_Q_NAME).trim());
             same(0, answers[0].getIntParameterValue(CMQC.MQIA_CURRENT_Q_DEPTH));
         });
         check("channel names", () -> {

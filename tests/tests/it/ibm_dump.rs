@@ -37,7 +37,11 @@ fn a_dump_loads_at_the_start_and_what_has_no_effect_is_kept_and_reported() {
         assert!(dump.contains(part), "{part}");
     }
     let other = Service::start(GATEWAY);
-    assert!(mqsc(&other, &dump).contains("not supported: OTELTRAC"));
+    let loaded = mqsc(&other, &dump);
+    assert!(
+        loaded.lines().any(|line| line.contains("not supported:") && line.contains("OTELTRAC")),
+        "{loaded}"
+    );
     assert_eq!(tool(&other, &["dmpmqcfg", "-o", "1line"]), dump);
     // The long name is not cut to that of another user.
     for name in ["night.worker", "night.worker@WORKS"] {

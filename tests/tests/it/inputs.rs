@@ -61,8 +61,8 @@ fn readers() -> (Service, Vec<Reader>) {
         ("source", source),
         ("peer", "[[peer]]\nname = 'GATE2'\naddress = '127.0.0.1:1'\nsecret_file".to_owned()),
         ("enrolment", "[devices]\nenrolment_key_file".to_owned()),
-        ("cert", "[tls]\nkey_file = 'server.key'\ncert_file".to_owned()),
-        ("key", "[tls]\ncert_file = 'server.pem'\nkey_file".to_owned()),
+        ("cert", "[devices]\ntls = true\n[tls]\nkey_file = 'server.key'\ncert_file".to_owned()),
+        ("key", "[devices]\ntls = true\n[tls]\ncert_file = 'server.pem'\nkey_file".to_owned()),
     ] {
         fs::write(folder.join(format!("{name}.toml")), format!("{text} = 'f'\n")).unwrap();
     }
