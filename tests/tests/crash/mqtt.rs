@@ -10,6 +10,9 @@ use crate::GATEWAY;
 const ID: &str = "DEV-0001";
 const OUT: &str = "devices/DEV-0001/out/DEV.QUEUE.1";
 
+/// A kill races with the journal's write, so a packet that leaves too early is caught only in some rounds.
+const ROUNDS: usize = 10;
+
 /// A service with these messages waiting for the device.
 fn service(messages: &[&'static str]) -> Service {
     let mut service = Service::prepare(GATEWAY).with_protocols();
@@ -71,17 +74,20 @@ fn a_slot_is_durable_before_publish() {
 
 #[test]
 fn received_is_durable_before_pubrel() {
-    let mut service = service(&["one"]);
+    let mut service = service(&[]);
     let mut client = Client::subscribed(&service, ID, QoS::ExactlyOnce);
-    let pkid = client.message("one").pkid;
-    client.send(Packet::PubRec(PubRec::new(pkid, None)));
-    expect!(client, Packet::PubRel(_));
-    let mut client = kill_and_resume(&mut service);
-    expect!(client, Packet::PubRel(release) if release.pkid == pkid);
-    client.send(Packet::PubComp(PubComp::new(pkid, None)));
-    client.sync();
+    for _ in 0..ROUNDS {
+        app(&service).put_one("CMD%DEV_0001", "GATE1", "one").unwrap();
+        let pkid = client.message("one").pkid;
+        client.send(Packet::PubRec(PubRec::new(pkid, None)));
+        expect!(client, Packet::PubRel(_));
+        client = kill_and_resume(&mut service);
+        expect!(client, Packet::PubRel(release) if release.pkid == pkid);
+        client.send(Packet::PubComp(PubComp::new(pkid, None)));
+        client.sync();
+    }
     kill_and_resume(&mut service).sync();
-    assert_eq!(service.status()["area"]["ends"]["delivered"], 1);
+    assert_eq!(service.status()["area"]["ends"]["delivered"], ROUNDS);
 }
 
 #[test]
@@ -119,24 +125,30 @@ fn a_put_and_its_packet_id_are_one_unit() {
 fn pubrec_waits_for_that_unit_also_for_a_repeat() {
     let mut service = service(&[]);
     let mut client = Client::connect(&service, connect(ID, true), false);
-    client.send(Packet::Publish(publish(OUT, QoS::ExactlyOnce, 7, "one")));
-    // The repeat comes from a connection that takes over while the first may still be on its way to the disk.
-    let mut client = Client::connect(&service, connect(ID, false), true);
-    publish_until_pubrec(&mut client, "one");
-    assert_eq!(release(&mut kill_and_resume(&mut service)), PubCompReason::Success);
-    assert_queue(&service, &["one"]);
+    for round in 0..ROUNDS {
+        if round % 3 == 0 {
+            // The repeat comes from a connection that takes over while the first put may still be on its way to the disk.
+            client.send(Packet::Publish(publish(OUT, QoS::ExactlyOnce, 7, "one")));
+            client = Client::connect(&service, connect(ID, false), true);
+        }
+        publish_until_pubrec(&mut client, "one");
+        client = kill_and_resume(&mut service);
+        assert_eq!(release(&mut client), PubCompReason::Success);
+    }
+    assert_queue(&service, &["one"; ROUNDS]);
 }
 
 #[test]
 fn a_packet_id_is_durably_free_before_pubcomp() {
     let mut service = service(&[]);
     let mut client = Client::connect(&service, connect(ID, true), false);
-    publish_until_pubrec(&mut client, "same");
-    assert_eq!(release(&mut client), PubCompReason::Success);
-    let mut client = kill_and_resume(&mut service);
-    assert_eq!(release(&mut client), PubCompReason::PacketIdentifierNotFound);
-    publish_until_pubrec(&mut client, "same");
-    assert_queue(&service, &["same", "same"]);
+    for _ in 0..ROUNDS {
+        publish_until_pubrec(&mut client, "same");
+        assert_eq!(release(&mut client), PubCompReason::Success);
+        client = kill_and_resume(&mut service);
+        assert_eq!(release(&mut client), PubCompReason::PacketIdentifierNotFound);
+    }
+    assert_queue(&service, &["same"; ROUNDS]);
 }
 
 #[test]
