@@ -188,6 +188,7 @@ impl Core {
         let is_ours = q_mgr == self.queue_manager.name() || is_gateway;
         let is_named = !q_mgr.is_blank() && !is_ours;
         if let Some(source) = self.source_of(&q_mgr).filter(|_| !is_gateway) {
+            message.check_properties_for_mq()?;
             return self.put_into_outbox(&source, &device, QMgrName::BLANK, message, unit, turn);
         }
         let other = DeviceName::try_from(q_mgr).ok().filter(|_| is_named);
@@ -205,9 +206,11 @@ impl Core {
             if let Some(other) = other.filter(|_| is_device) {
                 return self.give_to_device(&other, message, unit, commit, turn).map(|()| None);
             }
+            message.check_properties_for_mq()?;
             return self.put_into_outbox(&source, &device, q_mgr, message, unit, turn);
         }
         let is_ours = !is_named;
+        message.check_properties_for_mq()?;
         let Some((md, payload)) = message.to_mq_with_properties(turn.now.wall_ms) else {
             // Expired on its way: taken, and nothing to put.
             return Ok(None);

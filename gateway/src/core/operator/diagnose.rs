@@ -166,6 +166,7 @@ impl Core {
             Some(parked) => {
                 format!("{} messages are parked for it: `park release --device {name}`", parked.messages)
             }
+            None if let Some(near) = self.differs_only_in_case(name) => format!("did you mean {near}?"),
             None if self.area.may_enrol(name) => {
                 "it will be created by its first message or connection".to_owned()
             }
@@ -173,6 +174,17 @@ impl Core {
         };
         let refused = self.inspector.refusals.of(name).map_or_else(String::new, |why| format!("; {why}"));
         Problem::not_found(format!("unknown device {name}; {remedy}{refused}"))
+    }
+
+    /// Finds a device whose name differs only in case. In a large fleet, mixed-case names may be missed.
+    fn differs_only_in_case(&self, name: &DeviceName) -> Option<String> {
+        const SCANNED_MAX: usize = 2_000;
+        let typed = name.to_string();
+        let folded = [typed.to_ascii_uppercase(), typed.to_ascii_lowercase()];
+        let folded = folded.iter().filter_map(|text| self.area.device(&text.parse().ok()?));
+        let mut names =
+            folded.chain(self.area.devices(None).take(SCANNED_MAX)).map(|device| device.name.to_string());
+        names.find(|near| near.eq_ignore_ascii_case(&typed))
     }
 }
 

@@ -128,6 +128,7 @@ impl Core {
         report.problems.extend(self.outbox.targets().filter_map(|source| self.restored_outbox(source)));
         report.problems.extend(self.inspector.refusals.problem());
         report.problems.extend(self.developer_warning());
+        report.problems.extend(self.queue_manager.unmatchable_rules());
         report.problems.extend(self.lasting.damaged.values().map(|what| format!("damaged: {what}")));
         report
     }
