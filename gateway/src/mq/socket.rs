@@ -382,7 +382,7 @@ impl Socket<'_> {
                 }
             }
             ServerEvent::Basic(Event::ConversationEnded { conversation }) => {
-                self.end_conversation(conversation).await
+                self.end_conversation(conversation).await;
             }
             ServerEvent::ConversationFailed { conversation, error } => {
                 tracing::info!(conversation, why = %error, "conversation closed");

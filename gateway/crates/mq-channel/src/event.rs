@@ -42,7 +42,6 @@ pub enum Event {
 }
 
 /// An [`Event`], or one of those that only occur with [`ServerConnection::with_jms`](crate::ServerConnection::with_jms).
-#[expect(clippy::large_enum_variant, reason = "moved once or twice; a box would be one allocation a call")]
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum ServerEvent {

@@ -164,7 +164,9 @@ impl Object {
         let Some(mut local) = self.local.take() else { return };
         // Marks are of places, which are others now.
         local.marks = Marks::default();
-        local.selections.values_mut().for_each(|selection| selection.reset());
+        for selection in local.selections.values_mut() {
+            selection.reset();
+        }
         let index = std::mem::take(&mut local.index);
         for (key, entry) in index.behind(None) {
             local.index.insert(self.key(entry.priority, key.order), *entry, specials.of(entry));

@@ -19,7 +19,7 @@ impl Pattern {
         while let Some(c) = chars.next() {
             match c {
                 _ if Some(c) == escape => {
-                    part.push(Some(chars.next().ok_or("a character after the escape")?))
+                    part.push(Some(chars.next().ok_or("a character after the escape")?));
                 }
                 '%' => parts.push(std::mem::take(&mut part)),
                 '_' => part.push(None),
