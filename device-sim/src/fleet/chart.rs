@@ -8,7 +8,7 @@ use super::books::{Sample, WaySample};
 use super::payload::Way;
 use super::report::Report;
 
-const SIZE: (u32, u32) = (1_000, 900);
+const SIZE: (u32, u32) = (1_000, 1_050);
 const FONT: &str = "sans-serif";
 /// Of the palette by Okabe and Ito, which the colour-blind tell apart too. By way.
 const WAYS: [RGBColor; 2] = [RGBColor(0, 114, 178), RGBColor(213, 94, 0)];
@@ -19,8 +19,8 @@ type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
 
 struct Line {
     style: ShapeStyle,
-    /// Without a value the line has a gap.
-    points: Vec<Option<(f64, f64)>>,
+    /// The samples that have a value: an interval without deliveries has no latency.
+    points: Vec<(f64, f64)>,
 }
 
 impl Report {
@@ -34,9 +34,12 @@ impl Report {
     fn draw(&self, page: Area<'_>) -> anyhow::Result<()> {
         page.fill(&WHITE)?;
         let (head, rest) = page.split_vertically(70);
-        let [devices, queues, messages] = ["devices", "queues", "messages"].map(|name| &self.options[name]);
-        let verdict = if self.exact { "exact" } else { "NOT EXACT" };
-        let title = format!("{devices} devices × {queues} queues × {messages} messages: {verdict}");
+        let counted = ["devices", "queues", "messages"].map(|name| match self.options[name].to_string() {
+            one if one == "1" => format!("1 {}", name.trim_end_matches('s')),
+            count => format!("{count} {name}"),
+        });
+        let verdict = if self.exact { "delivery verified" } else { "VERIFICATION FAILED" };
+        let title = format!("{}: {verdict}", counted.join(" × "));
         head.draw(&Text::new(title, (80, 16), (FONT, 24)))?;
         head.draw(&Text::new(format!("seed {}", self.seed), (760, 48), (FONT, 15).into_font().color(&GREY)))?;
         for (left, (way, name, _)) in (80..).step_by(200).zip(self.ways()) {
@@ -44,7 +47,7 @@ impl Report {
             head.draw(&Text::new(name, (left + 30, 48), (FONT, 16)))?;
         }
 
-        let panels = rest.split_evenly((4, 1));
+        let panels = rest.split_evenly((5, 1));
         let counted = [
             (
                 "Stored: messages that were put and have not arrived",
@@ -59,17 +62,18 @@ impl Report {
         for (area, (title, lines)) in panels.iter().zip(counted) {
             self.panel(area, title, 0.0..values(&lines).fold(5.0, f64::max) * 1.05, &lines)?;
         }
-        let mut lines = self.lines(1, |way| way.p99_ms);
-        lines.extend(self.lines(2, |way| way.p50_ms));
-        let highest = values(&lines).fold(1.0, f64::max);
-        let lowest = values(&lines).fold(highest / 2.0, f64::min);
+        let latencies = [
+            ("Latency in ms: median", self.lines(2, |way| way.p50_ms)),
+            ("Latency in ms: 99th percentile", self.lines(2, |way| way.p99_ms)),
+        ];
+        // One scale for both, so that they can be compared.
+        let all = || latencies.iter().flat_map(|(_, lines)| values(lines));
+        let highest = all().fold(1.0, f64::max);
+        let lowest = all().fold(highest / 2.0, f64::min).max(0.001);
         let decades = 10_f64.powf(lowest.log10().floor())..10_f64.powf(highest.log10().ceil()) * 1.05;
-        self.panel(
-            &panels[3],
-            "Latency in ms: median (thick), 99th percentile (thin)",
-            decades.log_scale(),
-            &lines,
-        )?;
+        for (area, (title, lines)) in panels[3..].iter().zip(&latencies) {
+            self.panel(area, title, decades.clone().log_scale(), lines)?;
+        }
         Ok(page.present()?)
     }
 
@@ -96,16 +100,9 @@ impl Report {
             .y_label_formatter(&number)
             .draw()?;
         for Line { style, points } in lines {
-            for run in points.split(Option::is_none).filter(|run| !run.is_empty()) {
-                match run {
-                    [Some(alone)] => {
-                        chart.draw_series([Circle::new(*alone, style.stroke_width, style.filled())])?
-                    }
-                    _ => chart.draw_series([PathElement::new(
-                        run.iter().flatten().copied().collect::<Vec<_>>(),
-                        *style,
-                    )])?,
-                };
+            chart.draw_series([PathElement::new(points.clone(), *style)])?;
+            if let [alone] = points[..] {
+                chart.draw_series([Circle::new(alone, 3, style.filled())])?;
             }
         }
         Ok(())
@@ -123,11 +120,15 @@ impl Report {
     fn line(&self, style: ShapeStyle, value: impl Fn(&Sample) -> Option<f64>) -> Line {
         Line {
             style,
-            points: self.timeline.iter().map(|sample| Some((sample.seconds, value(sample)?))).collect(),
+            points: self
+                .timeline
+                .iter()
+                .filter_map(|sample| Some((sample.seconds, value(sample)?)))
+                .collect(),
         }
     }
 }
 
 fn values(lines: &[Line]) -> impl Iterator<Item = f64> {
-    lines.iter().flat_map(|line| line.points.iter().flatten().map(|(_, value)| *value))
+    lines.iter().flat_map(|line| line.points.iter().map(|(_, value)| *value))
 }
