@@ -28,7 +28,7 @@ once, however often the link or the gateway fails.";
 
 /// Simulate devices for mqe-gateway: a single device, or a fleet whose deliveries are verified.
 #[derive(Debug, Parser)]
-#[command(name = "device-sim", version, about, arg_required_else_help = true)]
+#[command(name = "device-sim", version = mqe_version::VERSION, about, arg_required_else_help = true)]
 pub(crate) struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -53,6 +53,19 @@ enum Command {
         after_help = "Example: device-sim fleet --devices 2000 --messages 20 --faults cut=0.1 --direction both --report fleet.json"
     )]
     Fleet(Box<fleet::FleetArgs>),
+    /// Print a shell completion script.
+    #[command(after_help = "Example: source <(device-sim completions bash)")]
+    Completions {
+        /// Shell to generate completions for
+        shell: clap_complete::Shell,
+    },
+    /// Write man pages.
+    #[command(after_help = "Example: device-sim man ~/.local/share/man/man1")]
+    Man {
+        /// Directory for the man pages; created if missing
+        #[arg(value_name = "DIR")]
+        directory: PathBuf,
+    },
 }
 
 /// The device and its gateway.
@@ -131,6 +144,17 @@ fn run(command: Command) -> ExitCode {
             Command::Pull(args) => pull::run(args).await,
             Command::Push(args) => push::run(args).await,
             Command::Fleet(args) => fleet::run(args).await,
+            Command::Completions { shell } => {
+                let mut script = Vec::new();
+                clap_complete::generate(shell, &mut Cli::command(), "device-sim", &mut script);
+                std::io::Write::write_all(&mut std::io::stdout(), &script)?;
+                Ok(ExitCode::SUCCESS)
+            }
+            Command::Man { directory } => {
+                std::fs::create_dir_all(&directory)?;
+                clap_mangen::generate_to(Cli::command(), directory)?;
+                Ok(ExitCode::SUCCESS)
+            }
         }
     });
     // A read of standard input that nobody waits for any more must not hold the end up.

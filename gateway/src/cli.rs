@@ -43,7 +43,7 @@ const PROGRAM: &str = "mqe-gateway";
 #[derive(Debug, Parser)]
 #[command(
     name = PROGRAM,
-    version,
+    version = mqe_version::VERSION,
     propagate_version = true,
     about = "MQ to MQ Everyplace gateway with an embedded queue manager",
     after_help = "Example:\n  mqe-gateway run\n  echo hello | mqe-gateway amqsput 'ORDERS%DEV00042' GATE1"

@@ -10,6 +10,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("mq-channel", &["mq-wire"]),
     ("mqsc", &["mq-wire"]),
     ("user-input", &[]),
+    ("mqe-version", &[]),
     ("mqe-exits", &["mq-wire", "user-input"]),
     ("mqe-tls", &["user-input"]),
     ("mq-client", &["mq-channel", "mq-wire", "mqe-tls", "user-input"]),
@@ -17,7 +18,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("mqe", &["mq-wire", "store", "store-types"]),
     ("qmgr", &["mq-wire", "mqsc", "store"]),
     ("mqe-device", &["mq-wire", "mqe", "mqe-tls"]),
-    ("device-sim", &["mq-client", "mq-wire", "mqe", "mqe-device", "mqe-tls", "user-input"]),
+    ("device-sim", &["mq-client", "mq-wire", "mqe", "mqe-device", "mqe-tls", "mqe-version", "user-input"]),
     ("mqe-fuzz", &["mq-channel", "mq-wire", "mqe", "mqsc", "store"]),
     // The demo runs a fleet of simulated devices.
     (
@@ -30,6 +31,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "mqe",
             "mqe-exits",
             "mqe-tls",
+            "mqe-version",
             "mqsc",
             "qmgr",
             "store",

@@ -1,0 +1,35 @@
+//! Finds the commit that is being built. Setting `MQE_COMMIT` overrides it, and avoids a rebuild after each commit.
+
+use std::path::Path;
+use std::process::Command;
+use std::{env, fs};
+
+fn main() {
+    println!("cargo::rerun-if-env-changed=MQE_COMMIT");
+    let given = env::var("MQE_COMMIT").ok().filter(|commit| !commit.is_empty());
+    let commit = given.or_else(of_package).or_else(of_checkout);
+    println!("cargo::rustc-env=MQE_COMMIT={}", commit.as_deref().unwrap_or("unknown commit"));
+}
+
+/// `cargo package` records the commit in the archive.
+fn of_package() -> Option<String> {
+    let info = fs::read_to_string(".cargo_vcs_info.json").ok()?;
+    Some(info.split_once("\"sha1\": \"")?.1.get(..7)?.to_owned())
+}
+
+fn of_checkout() -> Option<String> {
+    // A source archive may have been unpacked inside an unrelated repository.
+    git(&["ls-files", "--error-unmatch", "build.rs"])?;
+    // The reflog changes with every commit, also on a branch whose ref is packed.
+    for file in ["HEAD", "logs/HEAD"].into_iter().filter_map(|name| git(&["rev-parse", "--git-path", name])) {
+        if Path::new(&file).exists() {
+            println!("cargo::rerun-if-changed={file}");
+        }
+    }
+    git(&["rev-parse", "--short=7", "HEAD"])
+}
+
+fn git(args: &[&str]) -> Option<String> {
+    let output = Command::new("git").args(args).output().ok().filter(|output| output.status.success())?;
+    Some(String::from_utf8(output.stdout).ok()?.trim().to_owned())
+}
