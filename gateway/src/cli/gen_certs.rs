@@ -33,11 +33,7 @@ pub(super) fn run(args: &GenCertsArgs) -> anyhow::Result<()> {
     if let Some(name) = devices.iter().find(|name| name.contains('/') || fixed.contains(&name.as_str())) {
         anyhow::bail!("the device name {name} cannot be used as a file name here");
     }
-    let is_host =
-        |host: &&String| host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.:*_".contains(&byte));
-    if let Some(host) = args.host.iter().find(|host| host.is_empty() || !is_host(host)) {
-        anyhow::bail!("{host:?} is not a host name or IP address");
-    }
+    check_hosts(&args.host)?;
     let stems = fixed.into_iter().chain(devices.iter().map(String::as_str));
     let mut files = stems.flat_map(|stem| ["pem", "key"].map(|end| directory.join(format!("{stem}.{end}"))));
     if let Some(file) = files.find(|file| file.symlink_metadata().is_ok()) {
@@ -62,5 +58,14 @@ pub(super) fn run(args: &GenCertsArgs) -> anyhow::Result<()> {
         path("server.key"),
         ca = path("ca.pem"),
     )?;
+    Ok(())
+}
+
+pub(super) fn check_hosts(hosts: &[String]) -> anyhow::Result<()> {
+    let is_host =
+        |host: &&String| host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.:*_".contains(&byte));
+    if let Some(host) = hosts.iter().find(|host| host.is_empty() || !is_host(host)) {
+        anyhow::bail!("{host:?} is not a host name or IP address");
+    }
     Ok(())
 }

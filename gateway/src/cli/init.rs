@@ -1,10 +1,11 @@
 //! `init`: the files that somebody starts from, and what an administrator of IBM MQ has to define for a gateway.
 
 pub(super) mod ibm_mq;
+mod production;
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use clap::Args;
@@ -17,12 +18,23 @@ const SCRIPT: (&str, &str) = ("objects.mqsc", include_str!("../../examples/objec
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  mqe-gateway init /etc/mqe && mqe-gateway run --config /etc/mqe/mqe-gateway.toml\n  \
+                  mqe-gateway init --production /etc/mqe-gateway --host gate.example.com\n  \
                   mqe-gateway init --ibm-mq > for-the-administrator.mqsc"
 )]
 pub(super) struct InitArgs {
     /// Output directory; created if missing
     #[arg(value_name = "DIR", default_value = ".")]
     directory: PathBuf,
+    /// Write a secure configuration and a first certificate: TLS, passwords and tokens, no developer objects and
+    /// no puts between devices
+    #[arg(long, conflicts_with = "ibm_mq")]
+    production: bool,
+    /// Host name or address for that certificate, in addition to localhost; can be repeated
+    #[arg(long, value_name = "HOST", requires = "production")]
+    host: Vec<String>,
+    /// Data directory for that configuration [default: /var/lib/mqe-gateway]
+    #[arg(long, value_name = "DIR", requires = "production")]
+    data: Option<PathBuf>,
     /// Print the MQSC setup script for an IBM MQ administrator instead of writing files
     #[arg(long)]
     ibm_mq: bool,
@@ -36,16 +48,22 @@ pub(super) fn run(args: &InitArgs) -> anyhow::Result<()> {
         let config = Config::load(args.config.as_deref(), &Overrides::default())?;
         return Ok(io::stdout().write_all(ibm_mq::commands(&config)?.as_bytes())?);
     }
-    let files = [(DEFAULT_FILE, ANNOTATED), SCRIPT].map(|(name, text)| (args.directory.join(name), text));
-    // All are looked at first: either both files are written or none.
+    if args.production {
+        return production::write(&args.directory, &args.host, args.data.as_deref());
+    }
+    write_new(&args.directory, [(DEFAULT_FILE, ANNOTATED), SCRIPT])
+}
+
+/// Writes files by name and content, or none if one of them exists.
+fn write_new(directory: &Path, files: [(&str, &str); 2]) -> anyhow::Result<()> {
+    let files = files.map(|(name, text)| (directory.join(name), text));
     if let Some((file, _)) = files.iter().find(|(file, _)| file.symlink_metadata().is_ok()) {
         anyhow::bail!(
             "{} already exists and was not overwritten; move it or choose another directory",
             file.display()
         );
     }
-    fs::create_dir_all(&args.directory)
-        .with_context(|| format!("cannot create {}", args.directory.display()))?;
+    fs::create_dir_all(directory).with_context(|| format!("cannot create {}", directory.display()))?;
     for (file, text) in &files {
         OpenOptions::new()
             .write(true)

@@ -12,9 +12,12 @@ const VARIABLE: &str = "MQ_PASSWORD";
 /// Bytes of a password that MQ's clients can send (MQCSP, MQ_CSP_PASSWORD_LENGTH).
 const LENGTH_MAX: usize = 256;
 
-/// Returns the first line of `file`, else the environment variable, else prompts. A new password (`is_new`) is prompted for twice.
+/// Returns the first line of `file` (`-` is standard input), else the environment variable, else prompts.
+/// A new password (`is_new`) is prompted for twice.
 pub(super) fn password_of(user: &str, file: Option<&Path>, is_new: bool) -> anyhow::Result<Password> {
-    let password = if let Some(file) = file {
+    let password = if file == Some(Path::new("-")) {
+        user_input::first_line_of_stdin().context("cannot read the password from standard input")?
+    } else if let Some(file) = file {
         user_input::first_line(file)
             .with_context(|| format!("cannot read the password file {}", file.display()))?
     } else if let Ok(password) = std::env::var(VARIABLE) {

@@ -44,7 +44,7 @@ enum UsersCommand {
         /// Add the user to this group; can be repeated
         #[arg(long = "group", value_name = "GROUP")]
         groups: Vec<String>,
-        /// Read the password from the first line of this file
+        /// Read the password from the first line of this file; - is standard input
         #[arg(long, value_name = "FILE")]
         password_file: Option<PathBuf>,
     },
@@ -53,7 +53,7 @@ enum UsersCommand {
     Passwd {
         #[command(flatten)]
         named: Named,
-        /// Read the password from the first line of this file
+        /// Read the password from the first line of this file; - is standard input
         #[arg(long, value_name = "FILE")]
         password_file: Option<PathBuf>,
     },
