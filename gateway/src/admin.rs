@@ -1,9 +1,10 @@
-//! The admin API: health checks, metrics, reports and operations over HTTP.
+//! The admin API: health checks, metrics, reports and operations over HTTP, and the web console on top of them.
 //!
 //! The listener limits connections, request size and request time. It gets its data from an [`AdminBackend`].
 
 mod access;
 mod api;
+mod console;
 mod endpoints;
 mod metrics;
 mod operators;
@@ -30,7 +31,7 @@ pub use endpoints::{ENDPOINTS_FILE, Endpoints, Stage, read_endpoints, write_endp
 pub(crate) use operators::{Operators, Role};
 #[cfg(test)]
 pub(crate) use routes::openapi;
-pub(crate) use routes::{OfDevice, audited};
+pub(crate) use routes::{OfDevice, OfMessage, audited, audited_read};
 pub(crate) use serve::{Access, serve_monitoring, serve_with};
 pub use serve::{AdminBounds, serve, serve_bounded};
 pub use token::{TOKEN_FILE, ensure_token, read_token};

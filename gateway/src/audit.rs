@@ -50,7 +50,7 @@ pub(crate) struct Entry {
 /// The actor of an audited event.
 #[derive(Debug, Clone, Serialize)]
 pub struct Who {
-    /// `admin-api`, `command-server`, `data-directory`, `mq` or `device`.
+    /// `admin-api`, `console`, `command-server`, `data-directory`, `mq` or `device`.
     pub(crate) via: &'static str,
     /// The named operator whose token was presented.
     #[serde(skip_serializing_if = "Option::is_none")]

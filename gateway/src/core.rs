@@ -50,7 +50,7 @@ pub(crate) use handle::{ConnectionCount, CoreHandle, Farewell};
 pub(crate) use jms::JmsCommand;
 pub(crate) use lanes::{Lane, Stopped};
 pub(crate) use operator::exposure::{DEVELOPER_CHANNELS, developer_warning};
-pub(crate) use operator::inspect::{EntryWork, Found, Inspection};
+pub(crate) use operator::inspect::{EntryWork, Found, Holder, Inspection};
 pub(crate) use operator::listing::Listing;
 pub(crate) use operator::status::{CoreHealth, STALLED_AFTER};
 pub(crate) use reload::Reconfiguration;

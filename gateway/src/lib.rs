@@ -37,6 +37,7 @@ mod clock;
 mod core;
 mod dead_letters;
 mod device;
+mod message_dump;
 mod mq;
 mod net;
 mod outbox;

@@ -1,7 +1,9 @@
 //! The request and response types of the admin API, which commands also print with `--json`.
 
+mod dead_letters;
 mod definitions;
 mod health;
+pub(crate) mod human;
 mod index;
 mod operation;
 pub(crate) mod problem;
@@ -12,6 +14,7 @@ mod watch;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use dead_letters::{DeadLetter, DeadLetterContent, DeadLetterQuery, ReDriveRequest};
 pub(crate) use definitions::{definition_filter, full_type_name};
 pub use health::{CertificateHealth, ChannelHealth, HealthReport, StalledSource};
 pub use index::IndexReport;

@@ -4,6 +4,7 @@
 mod backend;
 mod command_server;
 mod commands;
+mod dead_letters;
 mod health;
 mod initiator;
 mod listeners;
@@ -14,6 +15,7 @@ mod operate;
 mod programs;
 pub(crate) mod queries;
 mod reload;
+mod retire;
 mod route;
 mod runs;
 mod scripts;
@@ -21,6 +23,7 @@ mod signals;
 mod sockets;
 mod sources;
 mod startup;
+mod systemd;
 #[cfg(test)]
 mod tests;
 mod trigger;
@@ -107,26 +110,37 @@ pub(crate) async fn run(config: Config, invocation: Invocation) -> anyhow::Resul
     }
     service.say_ready(&directory);
     let tasks = service.tasks.clone();
+    let (watchdog, retirement) =
+        (systemd::feed_watchdog(service.core.connection()), retire::run(Arc::clone(&service.backend)));
+    let stop = service.intake.clone();
+    tasks.spawn("watchdog and retirement", async move {
+        stop.run_until_cancelled(async { tokio::join!(watchdog, retirement) }).await;
+    });
     loop {
         tokio::select! {
-            signal = signals.next() => match signal {
-                Asked::End => break,
-                Asked::Reload => {
-                    // Beside the service: a start of exits may take seconds.
-                    let reloader = Arc::clone(&service.backend.reloader);
-                    tasks.spawn_job("reload", async move { reloader.hang_up().await });
+                    signal = signals.next() => match signal {
+                        Asked::End => break,
+                        Asked::Reload => {
+                            // Beside the service: a start of exits may take seconds.
+                            let reloader = Arc::clone(&service.backend.reloader);
+                            tasks.spawn_job("reload", async move {
+         systemd::reloading();
+         reloader.hang_up().await;
+         systemd::ready();
+        });
+                        }
+                    },
+                    failed = &mut core_task => return Err(core_ended(failed)),
+                    failed = tasks.failure() => {
+                        service.end(Duration::ZERO).await;
+                        // Tasks also return when the core has failed, and its error is the cause then.
+                        close(core_task).await?;
+                        return Err(failed.into());
+                    }
                 }
-            },
-            failed = &mut core_task => return Err(core_ended(failed)),
-            failed = tasks.failure() => {
-                service.end(Duration::ZERO).await;
-                // Tasks also return when the core has failed, and its error is the cause then.
-                close(core_task).await?;
-                return Err(failed.into());
-            }
-        }
     }
     tracing::info!("stopping");
+    systemd::stopping();
     let endpoints = service.endpoints();
     say_stage(&directory, Stage::Running, &Endpoints { stage: Stage::Quiescing, ..endpoints.clone() });
     let grace = Duration::from_secs(config.limits.grace_seconds.into());
@@ -506,6 +520,7 @@ impl Service {
     /// The line that scripts wait for.
     fn say_ready(&self, directory: &Path) {
         self.serving(true);
+        systemd::ready();
         let Listeners { mq, devices, admin } = &self.backend.listeners;
         let (queue_manager, gateway) = &self.names;
         tracing::info!(queue_manager, gateway, mq, devices, admin, "ready");

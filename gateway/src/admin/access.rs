@@ -17,6 +17,7 @@ use super::{OPERATOR_HEADER, Problem};
 use crate::audit::{Entry, Who};
 use crate::system;
 
+const VIA: &str = "admin-api";
 /// Routes that need no token.
 const OPEN: [&str; 4] = ["/healthz", "/readyz", "/metrics", "/openapi.json"];
 /// Characters of a claimed name that reach the audit trail.
@@ -24,9 +25,11 @@ const NAME_CHARS_MAX: usize = 64;
 
 /// The owner of a request's token. The data directory's own token has no name.
 #[derive(Debug, Clone)]
-struct Bearer {
-    name: Option<String>,
-    role: Role,
+pub(super) struct Bearer {
+    pub(super) name: Option<String>,
+    pub(super) role: Role,
+    /// The interface, for the audit trail.
+    via: &'static str,
 }
 
 impl Call {
@@ -61,7 +64,7 @@ pub(super) async fn check_token(
         scheme.eq_ignore_ascii_case(b"bearer ").then_some(token)
     });
     if let Some(guess) = guess
-        && let Some(bearer) = identify(&shared, guess).await
+        && let Some(bearer) = identify(&shared, guess, VIA).await
     {
         request.extensions_mut().insert(bearer);
         return next.run(request).await;
@@ -75,22 +78,23 @@ pub(super) async fn check_token(
 }
 
 /// Reads the operators for each request, so a removal takes effect at once. While their file is invalid, none is admitted.
-async fn identify(shared: &Shared, guess: &[u8]) -> Option<Bearer> {
+pub(super) async fn identify(shared: &Shared, guess: &[u8], via: &'static str) -> Option<Bearer> {
     if same_token(guess, shared.token.as_bytes()) {
-        return Some(Bearer { name: None, role: Role::Admin });
+        return Some(Bearer { name: None, role: Role::Admin, via });
     }
     let directory = shared.operators.clone()?;
     let operators = system::blocking(move || Operators::read(&directory)).await.ok()?;
     let operators =
         operators.inspect_err(|error| tracing::warn!("operator tokens are refused: {error:#}")).ok()?;
-    operators.find(guess).map(|(name, role)| Bearer { name: Some(name.to_owned()), role })
+    operators.find(guess).map(|(name, role)| Bearer { name: Some(name.to_owned()), role, via })
 }
 
 fn who(request: &Request) -> Who {
     let name = request.headers().get(OPERATOR_HEADER).and_then(|name| name.to_str().ok());
+    let bearer = request.extensions().get::<Bearer>();
     Who {
-        via: "admin-api",
-        operator: request.extensions().get::<Bearer>().and_then(|bearer| bearer.name.clone()),
+        via: bearer.map_or(VIA, |bearer| bearer.via),
+        operator: bearer.and_then(|bearer| bearer.name.clone()),
         name: name.map(|name| name.chars().take(NAME_CHARS_MAX).collect()),
         address: request.extensions().get::<SocketAddr>().map(ToString::to_string),
     }

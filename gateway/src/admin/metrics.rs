@@ -1,6 +1,6 @@
 //! A status report as OpenMetrics text. One table; no label has as many values as there are devices.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::RangeInclusive;
 
@@ -293,12 +293,39 @@ const BY_KIND: &[ByKind] = &[
 static UNITS: [(&str, Unit); 2] = [("_seconds", Unit::Seconds), ("_bytes", Unit::Bytes)];
 
 /// The report as text.
-pub(super) fn text(report: StatusReport, health: HealthReport) -> String {
+pub(super) fn text(mut report: StatusReport, health: HealthReport) -> String {
+    // A rate misses the first events of a series that did not begin at zero.
+    for counter in mqe::area::Counter::ALL {
+        report.area.ends.entry(counter.name().to_owned()).or_default();
+    }
     let (mut registry, mut out) = (Registry::default(), String::new());
     registry.register_collector(Box::new(Figures(report, health)));
     // A String takes everything that is written to it.
     let _ = text::encode(&mut out, &registry);
     out
+}
+
+/// Returns the content type and text for a client's `Accept` header. The samples are the same in every case.
+///
+/// OpenMetrics describes a counter under its name without `_total`, and Prometheus's text format with it. A client that
+/// asks for neither gets counters without a type, which is valid in both.
+pub(super) fn negotiate(accept: &str, open_metrics: String) -> (&'static str, String) {
+    if accept.contains("application/openmetrics-text") {
+        return (CONTENT_TYPE, open_metrics);
+    }
+    let is_plain = accept.contains("text/plain");
+    let counters: BTreeSet<_> = open_metrics
+        .lines()
+        .filter_map(|line| line.strip_prefix("# TYPE ")?.strip_suffix(" counter"))
+        .collect();
+    let rewrite = |line: &str| match line.splitn(4, ' ').collect::<Vec<_>>()[..] {
+        ["#", keyword, name, rest] if counters.contains(name) => (keyword == "HELP"
+            || keyword == "TYPE" && is_plain)
+            .then(|| format!("# {keyword} {name}_total {rest}\n")),
+        _ => Some(format!("{line}\n")),
+    };
+    let content_type = if is_plain { "text/plain; version=0.0.4; charset=utf-8" } else { CONTENT_TYPE };
+    (content_type, open_metrics.lines().filter_map(rewrite).collect())
 }
 
 #[derive(Debug)]
@@ -308,7 +335,9 @@ impl Collector for Figures {
     fn encode(&self, mut out: DescriptorEncoder) -> fmt::Result {
         let (report, out) = (&self.0, &mut out);
         let names = [("version", &report.version), ("gateway", &report.gateway)];
-        head("mqe_build", Kind::Info, "Version and identity of the service.", out)?.encode_info(&names)?;
+        // A gauge, because the type `info` is an error in Prometheus's own text format.
+        let mut family = head("mqe_build_info", Gauge, "Version and identity of the service.", out)?;
+        family.encode_family(&names)?.encode_gauge(&1_i64)?;
         for (name, kind, help, value) in METRICS {
             sample(name, *kind, value(report), head(name, *kind, help, out)?)?;
         }

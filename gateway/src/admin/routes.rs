@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{Request, State};
-use axum::http::{StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::get;
@@ -18,7 +18,6 @@ use serde_json::{Value, json};
 use tokio::net::TcpStream;
 use tokio_util::task::TaskTracker;
 
-use super::access::check_token;
 use super::api::{Api, Call, Nothing};
 use super::{API, AdminBackend, MQ_UPGRADE, Problem, metrics};
 use crate::audit::Entry;
@@ -51,8 +50,8 @@ pub(crate) struct Shared {
     pub(super) tracker: TaskTracker,
 }
 
-/// Health and metrics for everybody, the rest for those who have the token.
-pub(super) fn router(shared: Arc<Shared>, more: MoreRoutes) -> Router {
+/// The API without authentication: a request must already carry its bearer.
+pub(super) fn router(shared: &Arc<Shared>, more: MoreRoutes) -> Router {
     let (router, description) = api(more).finish();
     router
         .route("/openapi.json", get(async move || Json(description)))
@@ -61,9 +60,8 @@ pub(super) fn router(shared: Arc<Shared>, more: MoreRoutes) -> Router {
         .method_not_allowed_fallback(async || {
             Problem::new(StatusCode::METHOD_NOT_ALLOWED, "see /openapi.json")
         })
-        .layer(from_fn_with_state(Arc::clone(&shared), limit_time))
-        .layer(from_fn_with_state(Arc::clone(&shared), check_token))
-        .with_state(shared)
+        .layer(from_fn_with_state(Arc::clone(shared), limit_time))
+        .with_state(Arc::clone(shared))
 }
 
 /// Health checks and metrics only.
@@ -139,11 +137,11 @@ pub(crate) struct OfDevice {
 }
 
 #[derive(Deserialize, JsonSchema)]
-struct OfMessage {
+pub(crate) struct OfMessage {
     /// Device name.
-    device: String,
+    pub(crate) device: String,
     /// Message id or uid.
-    id: String,
+    pub(crate) id: String,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -181,9 +179,11 @@ async fn ready(State(shared): State<Arc<Shared>>) -> Result<&'static str, Proble
     shared.backend.ready().then_some("ready\n").ok_or_else(not_ready)
 }
 
-async fn metrics_text(State(shared): State<Arc<Shared>>) -> Response {
+async fn metrics_text(State(shared): State<Arc<Shared>>, headers: HeaderMap) -> Response {
     let (report, health) = shared.backend.status_and_health().await;
-    ([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], metrics::text(report, health)).into_response()
+    let accept = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
+    let (content_type, text) = metrics::negotiate(accept, metrics::text(report, health));
+    ([(header::CONTENT_TYPE, content_type)], text).into_response()
 }
 
 /// Turns the connection into that of an MQ client with every permission, for tools that have an admin token.
@@ -224,13 +224,25 @@ async fn messages(call: Call, of: OfDevice, query: MessageQuery) -> Result<Page<
 }
 
 async fn message(call: Call, of: OfMessage, _: Nothing) -> Result<MessageContent, Problem> {
+    let details = json!({ "device": of.device, "id": of.id });
+    audited_read(&call, details, call.backend.message(&of.device, &of.id), |read| {
+        read.message.message_id.as_ref()
+    })
+    .await
+}
+
+/// Reads a message's content, which needs the admin role and is returned only once the audit trail has the read.
+pub(crate) async fn audited_read<T>(
+    call: &Call,
+    mut details: Value,
+    read: impl Future<Output = Result<T, Problem>>,
+    message_id: fn(&T) -> Option<&String>,
+) -> Result<T, Problem> {
     call.require_admin("read-message")?;
-    let content = call.backend.message(&of.device, &of.id).await;
-    let message_id = content.as_ref().ok().map(|content| &content.message.message_id);
-    let details = json!({ "device": of.device, "id": of.id, "message_id": message_id });
-    let recorded =
-        call.backend.audit().record(Entry::new(call.who, "read-message", details).ended(&content)).await;
-    recorded.map_err(|error| {
+    let content = read.await;
+    details["message_id"] = json!(content.as_ref().ok().and_then(message_id));
+    let entry = Entry::new(call.who.clone(), "read-message", details).ended(&content);
+    call.backend.audit().record(entry).await.map_err(|error| {
         Problem::unavailable(format!(
             "messages cannot be shown while the audit trail is not writable: {error}"
         ))

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::http::header;
+use axum::middleware::from_fn_with_state;
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -19,8 +20,9 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::access::check_token;
 use super::routes::{MoreRoutes, Shared, monitoring_router, router};
-use super::{AdminBackend, Problem};
+use super::{AdminBackend, Problem, console};
 use crate::settings::Admin;
 
 /// Header fields of a request at most.
@@ -70,7 +72,14 @@ pub async fn serve_bounded(
     bounds: AdminBounds,
     stop: CancellationToken,
 ) -> io::Result<()> {
-    serve_with(listener, Access { token, operators: None, tls: None }, (backend, |_| {}), bounds, stop).await;
+    serve_with(
+        listener,
+        Access { token, operators: None, tls: None, console: false },
+        (backend, |_| {}),
+        bounds,
+        stop,
+    )
+    .await;
     Ok(())
 }
 
@@ -80,19 +89,27 @@ pub(crate) struct Access {
     /// The data directory whose named operators are admitted too.
     pub(crate) operators: Option<PathBuf>,
     pub(crate) tls: Option<Acceptor>,
+    /// Whether the web console is served.
+    pub(crate) console: bool,
 }
 
 /// Like [`serve_bounded`], with the backend's own routes.
 pub(crate) async fn serve_with(
     listener: TcpListener,
-    Access { token, operators, tls }: Access,
+    Access { token, operators, tls, console }: Access,
     (backend, more): (Arc<dyn AdminBackend>, MoreRoutes),
     AdminBounds { connections_max, request_time_max }: AdminBounds,
     stop: CancellationToken,
 ) {
     let tracker = TaskTracker::new();
-    let shared = Shared { tracker: tracker.clone(), token, operators, backend, request_time_max };
-    accept(listener, router(Arc::new(shared), more), tls, (connections_max, tracker), stop).await;
+    let shared = Arc::new(Shared { tracker: tracker.clone(), token, operators, backend, request_time_max });
+    let api = router(&shared, more);
+    let mut routes = api.clone().layer(from_fn_with_state(Arc::clone(&shared), check_token));
+    if console {
+        let port = listener.local_addr().map_or(0, |address| address.port());
+        routes = routes.merge(console::router(&shared, api, (port, tls.is_some()), stop.clone()));
+    }
+    accept(listener, routes, tls, (connections_max, tracker), stop).await;
 }
 
 /// Serves health checks and metrics, without TLS or a token.

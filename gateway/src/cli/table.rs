@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use jiff::Timestamp;
+pub(super) use crate::report::human::{age, bytes, date_time, time, time_and_age};
 use user_input::escape;
 
 /// Lays rows out below a heading. Columns whose rows are all numbers go to the right.
@@ -68,43 +68,6 @@ pub(super) fn pairs(lines: &[(&str, String)]) -> String {
     lines.iter().map(|(name, value)| format!("{name:<width$}  {}\n", escape(value))).collect()
 }
 
-/// How long ago something was, in its two largest units.
-pub(super) fn age(at_ms: u64, now_ms: u64) -> String {
-    match now_ms.saturating_sub(at_ms) / 1_000 {
-        s @ ..60 => format!("{s}s"),
-        s @ 60..3_600 => format!("{}m{}s", s / 60, s % 60),
-        s @ 3_600..86_400 => format!("{}h{}m", s / 3_600, s / 60 % 60),
-        s => format!("{}d{}h", s / 86_400, s / 3_600 % 24),
-    }
-}
-
-/// A time to the second, and how long ago it was.
-pub(super) fn time_and_age(at_ms: u64, now_ms: u64) -> String {
-    format!("{:.0} ({} ago)", time(at_ms).unwrap_or_default(), age(at_ms, now_ms))
-}
-
-/// Milliseconds since 1970 as a time; none if that is none.
-pub(super) fn time(ms: u64) -> Option<Timestamp> {
-    Timestamp::from_millisecond(i64::try_from(ms).ok()?).ok()
-}
-
-/// Formats Unix milliseconds as a UTC date and time. The result is empty if they are out of range.
-pub(super) fn date_time(ms: u64) -> String {
-    time(ms).map_or_else(String::new, |at| at.strftime("%Y-%m-%d %H:%M:%S").to_string())
-}
-
-/// A number of bytes for people.
-pub(super) fn bytes(count: u64) -> String {
-    const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
-    let mut unit = 0;
-    let mut tenths = u128::from(count) * 10;
-    while tenths >= 10_240 && unit + 1 < UNITS.len() {
-        tenths /= 1024;
-        unit += 1;
-    }
-    if unit == 0 { format!("{count} B") } else { format!("{}.{} {}", tenths / 10, tenths % 10, UNITS[unit]) }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -114,15 +77,5 @@ mod tests {
         let rows = [vec!["A".to_owned(), "7".to_owned()], vec!["LONGER".to_owned(), "1000".to_owned()]];
         assert_eq!(table(&["NAME", "DEPTH"], &rows), "NAME    DEPTH\nA           7\nLONGER   1000\n");
         assert_eq!(table(&["NAME"], &[]), "NAME\n");
-    }
-
-    #[test]
-    fn sizes() {
-        let check = |count, expected: &str| assert_eq!(bytes(count), expected);
-        check(0, "0 B");
-        check(1023, "1023 B");
-        check(1536, "1.5 KiB");
-        check(64 << 20, "64.0 MiB");
-        check(u64::MAX, "16777215.9 TiB");
     }
 }

@@ -467,9 +467,7 @@ impl<W: Write> Handler<W> {
         let mut explained = None;
         for ((reason, queue, what), Foreseen { count, oldest }) in &self.foreseen {
             if explained.replace(*reason) != Some(*reason) {
-                let feedback = Feedback(reason.0);
-                let meaning = reason.meaning().or(feedback.meaning()).unwrap_or("application-defined reason");
-                let name = reason.name().or(feedback.name()).unwrap_or_default();
+                let (name, meaning) = name_and_meaning(*reason);
                 writeln!(self.out, "{} {name}: {meaning}", reason.0)?;
                 writeln!(self.out, "     fix: {}", remedy(*reason))?;
             }
@@ -492,8 +490,15 @@ fn any_letter() -> Mqmd {
     Mqmd { version: 2, ..Mqmd::default() }
 }
 
+/// The reason of a dead letter can also be a feedback code.
+pub(super) fn name_and_meaning(reason: Reason) -> (&'static str, &'static str) {
+    let feedback = Feedback(reason.0);
+    let meaning = reason.meaning().or(feedback.meaning()).unwrap_or("application-defined reason");
+    (reason.name().or(feedback.name()).unwrap_or_default(), meaning)
+}
+
 /// What to do before letters are tried again.
-fn remedy(reason: Reason) -> &'static str {
+pub(super) fn remedy(reason: Reason) -> &'static str {
     match reason {
         Reason::Q_FULL => "drain the queue or device, or raise its limit (MAXDEPTH)",
         Reason::PUT_INHIBITED => "ALTER the queue with PUT(ENABLED), or enable the device",
@@ -516,7 +521,7 @@ fn remedy(reason: Reason) -> &'static str {
 }
 
 /// `2026-12-24 20:15 GMT`, where the header has date and time as it should.
-fn since(died: Option<&(String, String)>) -> String {
+pub(super) fn since(died: Option<&(String, String)>) -> String {
     let Some((date, time)) = died else { return String::new() };
     match (date.get(..4), date.get(4..6), date.get(6..8), time.get(..2), time.get(2..4)) {
         (Some(year), Some(month), Some(day), Some(hour), Some(minute)) => {

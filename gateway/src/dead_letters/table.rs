@@ -57,6 +57,14 @@ pub(crate) struct Table {
 }
 
 impl Table {
+    /// The table of a re-drive: one attempt for each letter that matches `patterns`.
+    pub(crate) fn for_re_drive(patterns: &str) -> Result<Self, String> {
+        let rules = format!("WAIT(NO)\n{} ACTION(RETRY)\n", patterns.replace(['\n', '\r'], " "));
+        Self::read(&rules).map_err(|mistakes| {
+            mistakes.iter().map(|mistake| mistake.why.as_str()).collect::<Vec<_>>().join("; ")
+        })
+    }
+
     /// Reads a table to its end; one mistake, and none of it is used.
     pub(crate) fn read(text: &str) -> Result<Self, Vec<Mistake>> {
         let (mut control, mut rules, mut mistakes) = (Control::default(), Vec::new(), Vec::new());

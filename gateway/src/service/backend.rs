@@ -16,7 +16,7 @@ use super::{commands, operate, trigger, watch};
 use crate::admin::{AdminBackend, BackupError, Problem};
 use crate::audit::{Audit, Who};
 use crate::clock;
-use crate::core::{Command, ConnectionCount, Core, CoreHandle, OutboxCommand};
+use crate::core::{Command, ConnectionCount, Core, CoreHandle, Holder, OutboxCommand};
 use crate::mq::{self, MqServer};
 use crate::net::{Accepted, Pipe, Stream};
 use crate::report::{
@@ -155,11 +155,11 @@ impl AdminBackend for Backend {
     }
 
     async fn messages(&self, device: &str, query: MessageQuery) -> Result<Page<MessageReport>, Problem> {
-        watch::messages(&self.core, device, query).await
+        watch::messages(&self.core, Holder::Device(watch::device_name(device)?), query).await
     }
 
     async fn message(&self, device: &str, id: &str) -> Result<MessageContent, Problem> {
-        watch::message(&self.core, device, id).await
+        watch::message(&self.core, Holder::Device(watch::device_name(device)?), id).await
     }
 
     async fn trace(&self, id: &str) -> Result<TraceReport, Problem> {

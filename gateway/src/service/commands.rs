@@ -1,5 +1,6 @@
 //! Commands of MQSC for whoever brings them: the admin listener, the command server, a stopped queue manager's directory.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use mq_wire::UserId;
@@ -15,12 +16,14 @@ use super::move_messages::move_messages;
 use crate::audit::{Entry, Who};
 use crate::core::{Command, CoreHandle, Lane, MqscResult, Shown, Stopped};
 use crate::net::Certificates;
-use crate::report::{MqscAnswer, MqscRequest};
+use crate::report::{MqscAnswer, MqscRequest, Page, Problem};
 
 /// Bytes of text at which an answer ends, and whoever asked goes on from there.
 const TEXT_BYTES: usize = 64 * 1024;
 /// Objects of a DISPLAY that are gathered for one wait for the disk.
 const GATHERED_OBJECTS: usize = 64;
+/// Objects at which a page of [`display`] ends.
+const PAGE_OBJECTS: usize = 128;
 /// Objects that are printed before other tasks have their turn.
 const PRINTED_OBJECTS_MAX: usize = 4;
 
@@ -94,6 +97,30 @@ pub(super) fn wrong_exit_data(command: &MqscCommand) -> Option<Mistake> {
     AllowPartners::from_data(data)
         .is_err()
         .then(|| Mistake::Conflict { word: Attribute::SCYDATA.to_string(), why })
+}
+
+/// Runs a DISPLAY, and returns a page of objects as attribute values by name.
+pub(super) async fn display(
+    core: &CoreHandle,
+    request: MqscRequest,
+) -> Result<Page<BTreeMap<String, String>>, Problem> {
+    let Ok(MqscCommand::Display(display)) = mqsc::read_command(&request.command) else {
+        return Err(Problem::malformed("expected a valid DISPLAY command, such as DISPLAY QUEUE(APP.*) ALL"));
+    };
+    let after = request.after.as_deref().map(str::parse).transpose().map_err(Problem::malformed)?;
+    let attribute = |item: &String| match item.strip_suffix(')').and_then(|item| item.split_once('(')) {
+        Some((word, value)) => (word.to_owned(), value.trim().to_owned()),
+        None => (item.clone(), String::new()),
+    };
+    let (mut steps, mut items) = (Steps::new(core, display, after), Vec::new());
+    while items.len() < PAGE_OBJECTS
+        && let Some(objects) = steps.next().await?
+    {
+        items.extend(
+            objects.iter().map(|object| mqsc::displayed_items(object).iter().map(attribute).collect()),
+        );
+    }
+    Ok(Page { items, next: steps.after().map(|after| after.to_string()) })
 }
 
 /// Does a command that is no DISPLAY, with the rights of its user; without one it is an administrator's. When this returns it is on

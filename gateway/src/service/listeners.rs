@@ -31,7 +31,8 @@ impl Service {
             self.tasks.spawn("monitoring listener", serve);
         }
         let operators = Some(config.store.directory.clone());
-        let access = Access { token, operators, tls: self.certificates.admin.clone() };
+        let access =
+            Access { token, operators, tls: self.certificates.admin.clone(), console: config.admin.console };
         let serve =
             admin::serve_with(listener, access, (backend, queries::routes), bounds, self.last.clone());
         self.tasks.spawn("admin listener", serve);

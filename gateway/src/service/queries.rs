@@ -4,13 +4,17 @@
 use std::any::Any;
 use std::sync::Arc;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::backend::Backend;
-use crate::admin::{AdminBackend, Api, Call, Nothing, OfDevice, audited};
+use super::{commands, dead_letters, watch};
+use crate::admin::{AdminBackend, Api, Call, Nothing, OfDevice, OfMessage, audited, audited_read};
 use crate::clock;
-use crate::core::Core;
-use crate::report::{DeviceIdentity, HealthReport, IndexReport, OperationReport, Problem};
+use crate::core::{Core, Holder};
+use crate::report::{
+    DeviceIdentity, HealthReport, IndexReport, MessageContent, MessageQuery, MessageReport, MqscRequest,
+    OperationReport, Page, Problem,
+};
 
 /// Bytes of a request without parameters.
 const EMPTY_BYTES_MAX: usize = 1_024;
@@ -20,6 +24,44 @@ pub(crate) fn routes(api: &mut Api) {
     api.get("/store/index", "store-index", "Get what sled holds", index);
     api.get("/devices/{device}/identity", "device-identity", "Get a device's id and MQ address", identity);
     api.post("/clock/accept", "accept-clock", "Accept a system clock jump", EMPTY_BYTES_MAX, accept_clock);
+    api.get(
+        "/display",
+        "display",
+        "Run an MQSC DISPLAY and get the objects as JSON",
+        |call, Nothing {}, request: MqscRequest| async move {
+            commands::display(&backend(&call)?.core, request).await
+        },
+    );
+    api.get(
+        "/park/{device}/messages",
+        "parked-messages",
+        "List the messages parked for a device",
+        parked_messages,
+    );
+    api.get(
+        "/park/{device}/messages/{id}",
+        "parked-message",
+        "Get a parked message and its content",
+        parked_message,
+    );
+    dead_letters::routes(api);
+}
+
+async fn parked_messages(
+    call: Call,
+    of: OfDevice,
+    query: MessageQuery,
+) -> Result<Page<MessageReport>, Problem> {
+    watch::messages(&backend(&call)?.core, Holder::Parked(watch::device_name(&of.device)?), query).await
+}
+
+async fn parked_message(call: Call, of: OfMessage, _: Nothing) -> Result<MessageContent, Problem> {
+    let (backend, holder) = (backend(&call)?, Holder::Parked(watch::device_name(&of.device)?));
+    let details = json!({ "device": of.device, "id": of.id });
+    audited_read(&call, details, watch::message(&backend.core, holder, &of.id), |read| {
+        read.message.message_id.as_ref()
+    })
+    .await
 }
 
 async fn health(call: Call, _: Nothing, _: Nothing) -> Result<HealthReport, Problem> {

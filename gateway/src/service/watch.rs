@@ -10,7 +10,7 @@ use store::Id;
 use tokio::sync::oneshot;
 
 use crate::admin::Problem;
-use crate::core::{Command, CoreHandle, EntryWork, Found, Inspection, Lane, Listing, Stopped, read};
+use crate::core::{Command, CoreHandle, EntryWork, Found, Holder, Inspection, Lane, Listing, Stopped, read};
 use crate::report::{
     DeviceDiagnosis, DeviceQuery, DeviceReport, MessageContent, MessageQuery, MessageReport, Page,
     TraceEvent, TraceReport,
@@ -36,14 +36,14 @@ pub(super) async fn device(core: &CoreHandle, name: &str) -> Result<DeviceDiagno
 
 pub(super) async fn messages(
     core: &CoreHandle,
-    name: &str,
+    holder: Holder,
     query: MessageQuery,
 ) -> Result<Page<MessageReport>, Problem> {
     let after = query.after.as_deref().map(str::parse::<Id>).transpose();
     let after = after.map_err(|error| Problem::malformed(format!("`after`: {error}")))?;
     let from = Id::from_u64(after.map_or(0, |id| id.as_u64().saturating_add(1)));
     let limit = query.limit.unwrap_or(PAGE_MESSAGES_MAX).clamp(1, PAGE_MESSAGES_MAX);
-    let found = entries(core, name, |answer| EntryWork::List { from, count: limit + 1, answer }).await?;
+    let found = entries(core, holder, |answer| EntryWork::List { from, count: limit + 1, answer }).await?;
     let (mut items, mut last, mut bytes) = (Vec::new(), None, 0);
     for (index, found) in found.into_iter().enumerate() {
         if index == limit || bytes >= PAGE_BYTES_MAX {
@@ -59,8 +59,8 @@ pub(super) async fn messages(
     Ok(Page { items, next: None })
 }
 
-pub(super) async fn message(core: &CoreHandle, name: &str, id: &str) -> Result<MessageContent, Problem> {
-    let mut found = entries(core, name, |answer| EntryWork::One { name: id.to_owned(), answer }).await?;
+pub(super) async fn message(core: &CoreHandle, holder: Holder, id: &str) -> Result<MessageContent, Problem> {
+    let mut found = entries(core, holder, |answer| EntryWork::One { name: id.to_owned(), answer }).await?;
     let (report, message) = describe(found.pop().ok_or(Stopped)?).await;
     let message = message.map_err(|why| format!("message {id} cannot be read: {why}"))?;
     let md = &message.descriptor;
@@ -87,7 +87,8 @@ pub(super) async fn remove(
     name: String,
     force: bool,
 ) -> Result<String, Problem> {
-    entries(core, device, |answer| EntryWork::Remove { name, force, answer }).await
+    entries(core, Holder::Device(device_name(device)?), |answer| EntryWork::Remove { name, force, answer })
+        .await
 }
 
 pub(super) async fn trace(core: &CoreHandle, name: &str) -> Result<TraceReport, Problem> {
@@ -154,7 +155,7 @@ fn event(Traced { at_ms, id, device, happened }: Traced) -> TraceEvent {
     TraceEvent { at_ms, event: event.to_owned(), id, device, reason: reason.map(u16::from) }
 }
 
-fn device_name(name: &str) -> Result<DeviceName, Problem> {
+pub(super) fn device_name(name: &str) -> Result<DeviceName, Problem> {
     DeviceId::new(name)
         .map(|id| id.name())
         .map_err(|error| Problem::malformed(format!("invalid device name {name:?}: {error}")))
@@ -162,10 +163,9 @@ fn device_name(name: &str) -> Result<DeviceName, Problem> {
 
 async fn entries<T>(
     core: &CoreHandle,
-    name: &str,
+    device: Holder,
     work: impl FnOnce(oneshot::Sender<Result<T, Problem>>) -> EntryWork,
 ) -> Result<T, Problem> {
-    let device = device_name(name)?;
     durably(core, |answer| Inspection::Entries { device, work: work(answer) }).await?
 }
 

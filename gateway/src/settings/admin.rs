@@ -19,6 +19,8 @@ section! {
         key_file: Option<PathBuf> = None;
         /// CAs that sign the certificates of this listener's clients.
         client_ca_file: Option<PathBuf> = None;
+        /// Whether the listener serves the web console at /console/.
+        console: bool = true;
         /// Address of a second listener that serves only health checks and metrics. If empty, there is none.
         monitoring_listen: Option<SocketAddr> = None;
         /// Maximum number of concurrent connections; further connections wait.

@@ -34,6 +34,7 @@ impl Section for DeviceClass {
         "total_messages_max",
         "total_bytes_max",
         "in_doubt_seconds_max",
+        "retire_after_seconds",
         "releases_max",
         "order",
         "user",

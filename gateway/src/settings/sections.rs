@@ -169,6 +169,9 @@ section! {
         /// Seconds after which a message that was sent but never confirmed is dead-lettered with reason 2124;
         /// 0 means never.
         in_doubt_seconds_max: u32 = 604_800;
+        /// Seconds after which a device that has not connected is removed, and its messages are dead-lettered
+        /// with reason 2052; 0 means never.
+        retire_after_seconds: u32 = 0;
         /// Poison message limit: a message that its device releases this many times is dead-lettered with
         /// reason 2362.
         releases_max: u32 = 10, in 1..=100;

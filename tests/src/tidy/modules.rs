@@ -11,7 +11,7 @@ const LAYERS: &[&[&str]] = &[
     &["device", "channels", "remote"],
     &["core", "admin"],
     &["net", "audit", "users", "telemetry", "supervisor"],
-    &["settings", "report", "clock", "system", "words"],
+    &["settings", "report", "clock", "system", "words", "message_dump"],
 ];
 
 fn layer(module: &str) -> Option<usize> {

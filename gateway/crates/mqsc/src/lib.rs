@@ -43,7 +43,7 @@ pub use error::{Mistake, SyntaxError};
 pub use filter::{Filter, Operand, Operator, Subject};
 pub use kind::{Kinds, ObjectKind, Space};
 pub use outcome::{DisplayedObject, Outcome, Refusal};
-pub use print::{definition, print_object, print_outcome};
+pub use print::{definition, displayed_items, print_object, print_outcome};
 pub use rule::Unmatchable;
 pub use script::{Located, Script, decode as text, is_utf_16, read_command, read_commands, read_script};
 pub use session::{Session, Step};

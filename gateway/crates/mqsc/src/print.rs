@@ -25,14 +25,19 @@ pub fn print_outcome(outcome: &Outcome) -> String {
 
 /// One displayed object with its heading.
 pub fn print_object(object: &DisplayedObject) -> String {
+    let message = Amq::displayed(object.kind);
+    format!("{}: {}\n{}", message.with_letter(), message.text(), columns(&displayed_items(object)))
+}
+
+/// The name, type and attributes of an object, each as DISPLAY shows it: `WORD(value)`, or a keyword alone.
+pub fn displayed_items(object: &DisplayedObject) -> Vec<String> {
     let kind = object.kind;
-    let message = Amq::displayed(kind);
     let mut items = vec![format!("{}({})", kind.name_word(), object.name)];
     items.extend(kind.type_words().map(|(word, value)| format!("{word}({value})")));
     items.extend(
         object.attributes.iter().filter_map(|(attribute, value)| Some(shown(row(kind, *attribute)?, value))),
     );
-    format!("{}: {}\n{}", message.with_letter(), message.text(), columns(&items))
+    items
 }
 
 /// The definition of an object as a DEFINE command over several lines; of the queue manager as an ALTER command.

@@ -9,9 +9,9 @@ use mq_wire::Ccsid;
 
 use super::pages::List;
 use crate::cli::http::path_part;
-use crate::cli::mq::amqsbcg::dump::dump;
 use crate::cli::response::ResultArgs;
 use crate::cli::table::{age, pairs, time, time_and_age};
+use crate::message_dump::dump::dump;
 use crate::report::{MessageContent, MessageQuery, MessageReport, Operation};
 
 /// Of the data, for people.

@@ -1,30 +1,18 @@
 //! `amqsbcg`: looks at messages and leaves them where they are. Descriptor and headers field by field, data in hex and
 //! text.
 
-pub(super) mod chain;
-pub(in crate::cli) mod dump;
-mod json;
-mod pcf;
-mod shown;
-mod structures;
-mod text;
-
-#[cfg(test)]
-mod tests;
-
 use std::io::{self, BufWriter, Write};
 
 use anyhow::Context;
 use clap::Args;
 use mq_client::{ClientError, Got};
 use mq_wire::{
-    CloseOptions, Described, GetOptions, MatchOptions, Mqgmo, Mqmd, MsgId, ObjectName, OpenOptions, QMgrName,
+    CloseOptions, GetOptions, MatchOptions, Mqgmo, Mqmd, MsgId, ObjectName, OpenOptions, QMgrName,
 };
 
-use self::chain::Parts;
-use self::shown::Shown;
 use super::connect::{APP_CHANNEL, AdminConnectArgs, open_queue};
 use crate::cli::block_on;
+use crate::message_dump::{Message, json, text};
 
 #[derive(Debug, Args)]
 #[command(
@@ -123,40 +111,21 @@ fn browse_options(args: &BrowseArgs) -> Mqgmo {
     }
 }
 
-/// A message that is shown.
-struct Message<'a> {
-    number: u64,
-    descriptor: Vec<Shown>,
-    parts: Parts,
-    /// Headers and data, as far as the channel takes them.
-    whole: &'a [u8],
-    /// Bytes that headers and data have.
-    total_length: usize,
-    max_bytes: Option<usize>,
-}
-
-impl<'a> Message<'a> {
-    fn new(number: u64, md: &Mqmd, whole: &'a [u8]) -> Self {
-        let parts = Parts::of(Described::by(md), whole);
-        let total_length = whole.len();
-        Self { number, descriptor: structures::md(md), parts, whole, total_length, max_bytes: None }
-    }
-
-    /// Bytes of data behind the headers.
-    fn data_length(&self) -> usize {
-        self.total_length - self.parts.at
-    }
-
-    /// As many of them as came and are wanted.
-    fn data(&self) -> &'a [u8] {
-        let data = &self.whole[self.parts.at..];
-        &data[..data.len().min(self.max_bytes.unwrap_or(usize::MAX))]
-    }
-}
-
 fn print(args: &BrowseArgs, number: u64, got: &Got, out: &mut impl Write) -> io::Result<()> {
-    let total_length = got.data.len().max(got.total_length as usize);
-    let message =
-        Message { total_length, max_bytes: args.max_bytes, ..Message::new(number, &got.md, &got.data) };
+    let message = Message::browsed(number, got, args.max_bytes);
     if args.json { json::print(&message, out) } else { text::print(&message, out) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ids_as_people_write_them() {
+        assert_eq!(parse_id("0102").map(|id| id.0[..3].to_vec()), Ok(vec![1, 2, 0]));
+        assert_eq!(parse_id(&format!("X'{}'", "AB".repeat(24))).map(|id| id.0), Ok([0xAB; 24]));
+        for wrong in ["", "0", "00", "xy", &"AB".repeat(25)] {
+            assert!(parse_id(wrong).is_err(), "{wrong}");
+        }
+    }
 }

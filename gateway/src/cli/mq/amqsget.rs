@@ -11,10 +11,10 @@ use mq_wire::{
 };
 use serde_json::Value;
 
-use super::amqsbcg::chain::PropertyShown;
 use super::connect::{ClientArgs, open_queue};
 use super::lines::as_json;
 use crate::cli::{PROGRAM, block_on};
+use crate::message_dump::chain::PropertyShown;
 use crate::telemetry::print_error;
 
 /// Messages in one unit of work.

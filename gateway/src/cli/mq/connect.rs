@@ -6,10 +6,7 @@ use anyhow::Context;
 use clap::Args;
 use mq_client::{ClientError, ConnectOptions, Connection, Sni, TlsOptions, read_ccdt};
 use mq_wire::tls::{CipherSpec, PeerName};
-use mq_wire::{
-    ChannelName, Chars, CloseOptions, Mqod, ObjectName, ObjectType, OpenOptions, QMgrName, QName, Reason,
-    Selector,
-};
+use mq_wire::{ChannelName, Chars, Mqod, ObjectName, OpenOptions, QMgrName, Reason};
 use mqe_tls::{Connector, TlsArgs};
 use mqsc::Attribute;
 
@@ -265,17 +262,6 @@ fn with_case_hint(error: ClientError, name: &str) -> anyhow::Error {
     } else {
         anyhow::anyhow!("{error}; names are case-sensitive: did you mean {upper}?")
     }
-}
-
-/// DEADQ of the queue manager, as it is now.
-pub(in crate::cli) async fn dead_letter_queue(
-    connection: &mut Connection,
-) -> Result<Option<QName>, ClientError> {
-    let od = Mqod { object_type: ObjectType::Q_MGR, ..Mqod::default() };
-    let opened = connection.open(od, OpenOptions::INQUIRE | OpenOptions::FAIL_IF_QUIESCING).await?;
-    let found = connection.inquire(opened.handle, vec![Selector::CA_DEAD_LETTER_Q_NAME], 48).await?;
-    connection.close(opened.handle, CloseOptions::empty()).await?;
-    Ok(QName::new(String::from_utf8_lossy(&found.chars).trim_end()).ok())
 }
 
 #[cfg(test)]

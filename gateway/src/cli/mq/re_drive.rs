@@ -5,9 +5,8 @@ use clap::Args;
 use mq_wire::{MsgId, QMgrName, QName};
 
 use super::connect::{ADMIN_CHANNEL, AdminConnectArgs};
-use super::runmqdlq::work;
 use crate::cli::block_on;
-use crate::dead_letters::{Settings, Table};
+use crate::dead_letters::{Settings, Table, work};
 
 #[derive(Debug, Args)]
 #[command(
@@ -44,11 +43,8 @@ pub(in crate::cli) struct ReDriveArgs {
 }
 
 pub(in crate::cli) fn run(args: &ReDriveArgs) -> anyhow::Result<()> {
-    let rules = format!("WAIT(NO)\n{} ACTION(RETRY)\n", args.patterns.replace(['\n', '\r'], " "));
-    let table = Table::read(&rules).map_err(|mistakes| {
-        let why: Vec<_> = mistakes.iter().map(|mistake| mistake.why.clone()).collect();
-        anyhow::anyhow!("--where {:?}: {}", args.patterns, why.join("; "))
-    })?;
+    let table = Table::for_re_drive(&args.patterns)
+        .map_err(|why| anyhow::anyhow!("--where {:?}: {why}", args.patterns))?;
     let settings =
         Settings { table, dry_run: args.dry_run, is_re_drive: true, only: args.id, rate_max: args.rate };
     block_on(async {

@@ -1,18 +1,17 @@
 //! `runmqdlq`: the dead-letter handler. It tries dead letters again, forwards or discards them, as a rules table says.
 
-use std::io::{self, LineWriter, Write};
+use std::io::{self, LineWriter};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::Args;
-use mq_client::Connection;
 use mq_wire::{QMgrName, QName};
 use user_input::{Capped, Kind};
 
-use super::connect::{ADMIN_CHANNEL, AdminConnectArgs, dead_letter_queue};
+use super::connect::{ADMIN_CHANNEL, AdminConnectArgs};
 use crate::cli::block_on;
-use crate::dead_letters::{Handler, Settings, Table, Totals};
+use crate::dead_letters::{Settings, Table, Totals, work};
 use crate::telemetry::{self, Output};
 
 /// Letters are left that somebody should look at.
@@ -111,29 +110,4 @@ async fn handle(args: &RunmqdlqArgs, table: Table) -> anyhow::Result<Totals> {
     let totals = work(connection, queue, settings, LineWriter::new(output.writer())).await;
     output.close();
     totals
-}
-
-/// Handles the letters of a queue, or of the queue manager's dead-letter queue.
-pub(in crate::cli) async fn work(
-    mut connection: Connection,
-    queue: Option<QName>,
-    settings: Settings,
-    mut out: impl Write,
-) -> anyhow::Result<Totals> {
-    let queue = match queue {
-        Some(queue) => queue,
-        None => dead_letter_queue(&mut connection)
-            .await?
-            .context("the queue manager has no DEADQ; specify a queue")?,
-    };
-    let dry_run = settings.dry_run;
-    let handler = Handler::open(connection, queue, settings, &mut out).await;
-    let totals = handler.with_context(|| format!("cannot open {queue}"))?.run().await?;
-    let Totals { put, discarded, left } = totals;
-    if dry_run {
-        writeln!(out, "{queue}: {left} dead letters; dry run, nothing was changed")?;
-    } else {
-        writeln!(out, "{queue}: {put} put, {discarded} discarded, {left} left")?;
-    }
-    Ok(totals)
 }

@@ -26,7 +26,7 @@ pub(crate) enum Inspection {
     /// One page of the device list.
     Devices { list: Box<Listing>, answer: oneshot::Sender<Box<Listing>> },
     /// It waits until the device's entries are in memory.
-    Entries { device: DeviceName, work: EntryWork },
+    Entries { device: Holder, work: EntryWork },
     /// Offers a search the stored history.
     History { search: HistorySearch, answer: oneshot::Sender<HistorySearch> },
     /// The events that the search has found, and how far the history reaches.
@@ -39,6 +39,14 @@ pub(crate) enum Inspection {
     Holder { sought: Sought, after: Option<DeviceName>, answer: oneshot::Sender<Option<(DeviceName, bool)>> },
     /// The position that the answers so far depend on.
     Position { answer: oneshot::Sender<Position> },
+}
+
+/// Whose messages are inspected.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Holder {
+    Device(DeviceName),
+    /// An unknown device whose messages are parked.
+    Parked(DeviceName),
 }
 
 /// What needs all entries of a device.
@@ -63,7 +71,7 @@ pub(crate) struct Found {
 /// What the core keeps for operators.
 #[derive(Debug, Default)]
 pub(in crate::core) struct Inspector {
-    loading: Vec<(DeviceName, EntryWork, Instant)>,
+    loading: Vec<(Holder, EntryWork, Instant)>,
     /// Their bodies can be had when the batch is with the store.
     found: Vec<(Answer<Vec<Found>>, Vec<MessageView>)>,
     pub(in crate::core) refusals: Refusals,
@@ -115,17 +123,25 @@ impl Core {
 
     /// Does what has its entries now: at once, since they may leave memory again.
     pub(in crate::core) fn inspect_loaded(&mut self, turn: &mut Turn) {
-        for (device, work, until) in std::mem::take(&mut self.inspector.loading) {
-            let ready = match self.area.warm(&device) {
+        for (holder, work, until) in std::mem::take(&mut self.inspector.loading) {
+            let (Holder::Device(device) | Holder::Parked(device)) = holder;
+            let loaded = match holder {
+                Holder::Device(_) => self.area.warm(&device).map_err(|_| self.no_device(&device)),
+                Holder::Parked(_) => {
+                    let none = || Problem::not_found(format!("no messages are parked for {device}"));
+                    self.area.warm_parked(&device).ok_or_else(none)
+                }
+            };
+            let ready = match loaded {
                 Ok(true) => Ok(()),
                 Ok(false) if turn.now.instant < until => {
-                    self.inspector.loading.push((device, work, until));
+                    self.inspector.loading.push((holder, work, until));
                     continue;
                 }
                 Ok(false) => {
                     Err(Problem::unavailable("the device's messages cannot be loaded: see `status`"))
                 }
-                Err(_) => Err(self.no_device(&device)),
+                Err(problem) => Err(problem),
             };
             let (answer, views) = match work {
                 EntryWork::List { from, count, answer } => {
@@ -186,7 +202,7 @@ impl Core {
             *taken += usize::from(waits);
             *taken <= count
         };
-        let all = self.area.messages(device).into_iter().flatten();
+        let all = self.area.held_messages(device).into_iter().flatten();
         let mut views: Vec<_> = all.filter(|view| view.id >= from).filter(may_be_among).collect();
         views.sort_unstable_by_key(|view| view.id);
         views.truncate(count);
@@ -195,7 +211,7 @@ impl Core {
 
     fn named(&self, device: &DeviceName, name: &str) -> Result<MessageView, Problem> {
         let (id, uid) = (name.parse::<Id>().ok(), mqe::Uid::from_text(name));
-        let mut all = self.area.messages(device).into_iter().flatten();
+        let mut all = self.area.held_messages(device).into_iter().flatten();
         all.find(|view| Some(view.id) == id || Some(view.uid) == uid).ok_or_else(|| {
             Problem::not_found(format!(
                 "device {device} has no message {name}; use `messages {device}` to list ids, or `trace` \

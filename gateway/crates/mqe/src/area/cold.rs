@@ -391,6 +391,13 @@ impl Area {
         Ok(!self.cold.is_away(number))
     }
 
+    /// Like [`Area::warm`], for an unknown device whose messages are parked. Returns `None` if it has none.
+    pub fn warm_parked(&mut self, device: &DeviceName) -> Option<bool> {
+        let number = self.devices.number(device).filter(|number| self.is_parked(*number))?;
+        self.cold.ask_for(number);
+        Some(!self.cold.is_away(number))
+    }
+
     /// About how many bytes the entries take that are in memory.
     pub fn index_bytes(&self) -> u64 {
         self.index.bytes()

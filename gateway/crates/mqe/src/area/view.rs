@@ -132,8 +132,18 @@ impl Area {
         &'a self,
         name: &DeviceName,
     ) -> Result<impl Iterator<Item = MessageView> + use<'a>, OnboardError> {
-        let number = self.number(name)?;
-        let device = self.devices.get(number).ok_or(OnboardError::Unknown { device: *name })?;
+        self.number(name)?;
+        self.held_messages(name)
+    }
+
+    /// Like [`Area::messages`], and also for an unknown device whose messages are parked.
+    pub fn held_messages<'a>(
+        &'a self,
+        name: &DeviceName,
+    ) -> Result<impl Iterator<Item = MessageView> + use<'a>, OnboardError> {
+        let device = self.devices.number(name).and_then(|number| self.devices.get(number));
+        let device = device.ok_or(OnboardError::Unknown { device: *name })?;
+        let number = device.number;
         let doubt = device.live.iter().flat_map(|live| live.doubt.values()).map(|doubt| {
             let state = if doubt.rejected.is_some() { MessageState::Rejected } else { MessageState::InDoubt };
             (doubt.entry, state)

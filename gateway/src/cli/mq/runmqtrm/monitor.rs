@@ -10,11 +10,11 @@ use tokio::process::Child;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
-use super::super::connect::dead_letter_queue;
 use super::program::{Manner, NotStarted, start, trigger_message};
 use crate::cli::mq::connect::Destination;
 use crate::clock;
 use crate::core::{DeadLetter, dead_letter_by};
+use crate::dead_letters::dead_letter_queue;
 
 /// MQWI_UNLIMITED.
 const WITHOUT_END: i32 = -1;

@@ -11,7 +11,7 @@ use super::shown::{Shown, Value};
 const NAMES_WIDTH: usize = 17;
 
 /// Prints a message.
-pub(super) fn print(message: &Message<'_>, out: &mut impl Write) -> io::Result<()> {
+pub(crate) fn print(message: &Message<'_>, out: &mut impl Write) -> io::Result<()> {
     writeln!(out, "Message {}", message.number)?;
     writeln!(out, "  Message descriptor")?;
     fields(&message.descriptor, 4, out)?;

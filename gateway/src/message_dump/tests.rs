@@ -1,5 +1,6 @@
 //! Messages as they are printed.
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::BytesMut;
 use mq_wire::{
     ApplType, Ccsid, Chars, Coding, CorrelId, Encoding, FormatName, GroupId, MessageFlags, Mqdlh, Mqmde,
@@ -7,6 +8,7 @@ use mq_wire::{
 };
 
 use super::*;
+use mq_wire::MsgId;
 
 /// A descriptor as a queue manager gives it.
 fn md(format: FormatName) -> Mqmd {
@@ -368,18 +370,9 @@ fn data_as_text_in_its_character_set() {
 fn long_data_is_encoded_in_pieces_that_fit_together() {
     let data: Vec<u8> = (0..40_000_u32).map(|at| (at % 251) as u8).collect();
     let json = json(&plain(FormatName::NONE), &data, None);
-    assert_eq!(json["data_base64"], crate::cli::mq::lines::base64(&data));
+    assert_eq!(json["data_base64"], BASE64_STANDARD.encode(&data));
     let latin_1: String = data.iter().map(|byte| char::from(*byte)).collect();
     assert_eq!(json["data_text"], latin_1);
-}
-
-#[test]
-fn ids_as_people_write_them() {
-    assert_eq!(parse_id("0102").map(|id| id.0[..3].to_vec()), Ok(vec![1, 2, 0]));
-    assert_eq!(parse_id(&format!("X'{}'", "AB".repeat(24))).map(|id| id.0), Ok([0xAB; 24]));
-    for wrong in ["", "0", "00", "xy", &"AB".repeat(25)] {
-        assert!(parse_id(wrong).is_err(), "{wrong}");
-    }
 }
 
 #[test]

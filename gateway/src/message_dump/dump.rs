@@ -9,7 +9,7 @@ const LINE: usize = 16;
 const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
 
 /// Writes all of it.
-pub(in crate::cli) fn dump(data: &[u8], ccsid: Ccsid, out: &mut impl Write) -> io::Result<()> {
+pub(crate) fn dump(data: &[u8], ccsid: Ccsid, out: &mut impl Write) -> io::Result<()> {
     let characters = printed(ccsid);
     let mut line = String::with_capacity(80);
     for (number, bytes) in data.chunks(LINE).enumerate() {

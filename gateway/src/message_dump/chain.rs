@@ -59,13 +59,13 @@ pub(super) struct FolderRead {
 
 /// An element of a folder with a value.
 #[derive(Debug, Clone, PartialEq)]
-pub(in crate::cli::mq) struct PropertyShown {
+pub(crate) struct PropertyShown {
     /// With the names of the elements around it.
-    pub(in crate::cli::mq) name: String,
+    pub(crate) name: String,
     /// The type as the attribute `dt` says it; blank for text.
     pub(super) kind: &'static str,
     /// A number or a truth is one.
-    pub(in crate::cli::mq) value: serde_json::Value,
+    pub(crate) value: serde_json::Value,
 }
 
 /// What a header is, and what it says of what follows; `None` if nothing follows that is described.
@@ -201,7 +201,7 @@ impl FolderShown {
 }
 
 impl PropertyShown {
-    pub(in crate::cli::mq) fn of(name: String, value: PropertyValue) -> Self {
+    pub(crate) fn of(name: String, value: PropertyValue) -> Self {
         let (kind, value) = match value {
             PropertyValue::Null => ("null", serde_json::Value::Null),
             PropertyValue::Boolean(value) => ("boolean", value.into()),

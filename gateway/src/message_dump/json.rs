@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::io::{self, Write};
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use mq_wire::{ByteOrder, Ccsid, Described, Encoding};
 use serde_json::{Map, Value as Json, json};
 
@@ -10,13 +11,12 @@ use super::Message;
 use super::chain::{FolderShown, Header, PropertyShown};
 use super::dump::characters;
 use super::shown::{Shown, Value};
-use crate::cli::mq::lines::base64;
 
 /// Bytes that are encoded at once: whole groups of three.
 const PIECE: usize = 3 * 4096;
 
 /// Prints a message.
-pub(super) fn print(message: &Message<'_>, out: &mut impl Write) -> io::Result<()> {
+pub(crate) fn print(message: &Message<'_>, out: &mut impl Write) -> io::Result<()> {
     let (length, data) = (message.data_length(), message.data());
     let Described { format, encoding, ccsid } = message.parts.described;
     let mut object = json!({
@@ -37,7 +37,7 @@ pub(super) fn print(message: &Message<'_>, out: &mut impl Write) -> io::Result<(
     let head = head.strip_suffix('}').unwrap_or(&head);
     write!(out, "{head},\"data_base64\":\"")?;
     for piece in data.chunks(PIECE) {
-        out.write_all(base64(piece).as_bytes())?;
+        out.write_all(BASE64_STANDARD.encode(piece).as_bytes())?;
     }
     out.write_all(b"\"")?;
     if let Some(text) = Text::of(data, encoding, ccsid) {

@@ -1,0 +1,228 @@
+//! The web console: HTML pages over the admin API.
+//!
+//! Every page and action is an in-process request to the API's router with the operator's identity, so roles and
+//! the audit trail are the API's. Pages are rendered on the server; the only script refreshes them.
+
+mod action;
+mod api_client;
+mod chart;
+mod history;
+mod pages;
+mod session;
+mod view;
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::{DefaultBodyLimit, Extension, Path, RawQuery, State};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::middleware::map_response;
+use axum::response::{IntoResponse, Redirect, Response};
+use axum::routing::get;
+use bytes::Bytes;
+use serde_json::{Value, json};
+use tokio_util::sync::CancellationToken;
+
+use super::Problem;
+use super::access::identify;
+use super::routes::Shared;
+use super::token::same_token;
+use crate::audit::{Entry, Who};
+use action::Step;
+use api_client::ApiClient;
+use history::History;
+use session::{Session, Sessions};
+use view::View;
+
+/// The origin of console requests in the audit trail.
+const VIA: &str = "console";
+const FORM_BYTES_MAX: usize = 16 << 10;
+
+const SECURITY_HEADERS: [(&str, &str); 5] = [
+    (
+        "content-security-policy",
+        "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; \
+         form-action 'self'; frame-ancestors 'none'; base-uri 'none'",
+    ),
+    ("x-content-type-options", "nosniff"),
+    ("referrer-policy", "same-origin"),
+    ("cross-origin-resource-policy", "same-origin"),
+    ("cache-control", "no-store"),
+];
+
+/// Name, media type and content.
+const ASSETS: [(&str, &str, &str); 3] = [
+    ("console.css", "text/css; charset=utf-8", include_str!("console/assets/console.css")),
+    ("console.js", "text/javascript; charset=utf-8", include_str!("console/assets/console.js")),
+    ("icon.svg", "image/svg+xml", include_str!("console/assets/icon.svg")),
+];
+
+/// The fields of a query or form.
+type Fields = BTreeMap<String, String>;
+
+struct Console {
+    shared: Arc<Shared>,
+    api: Router,
+    sessions: Sessions,
+    history: Arc<History>,
+    view: View,
+}
+
+/// A logged-in operator's request.
+struct Visit {
+    session: Arc<Session>,
+    api: ApiClient,
+}
+
+/// The console's routes. `api` is the admin API without authentication; `port` and `is_tls` describe the listener.
+pub(super) fn router(
+    shared: &Arc<Shared>,
+    api: Router,
+    (port, is_tls): (u16, bool),
+    stop: CancellationToken,
+) -> Router {
+    let history = Arc::new(History::default());
+    shared
+        .tracker
+        .spawn(stop.run_until_cancelled_owned(Arc::clone(&history).record(Arc::clone(&shared.backend))));
+    let sessions = Sessions::new(port, is_tls);
+    let console = Console { shared: Arc::clone(shared), api, sessions, history, view: View::new() };
+    let overview = async |console, peer, query, headers| {
+        show(console, peer, Path("overview".to_owned()), query, headers).await
+    };
+    Router::new()
+        .route("/console", get(async || Redirect::to("console/")))
+        .route("/console/", get(overview))
+        .route("/console/{page}", get(show).post(submit))
+        .layer(DefaultBodyLimit::max(FORM_BYTES_MAX))
+        .layer(map_response(async |mut response: Response| {
+            for (name, value) in SECURITY_HEADERS {
+                response.headers_mut().insert(name, HeaderValue::from_static(value));
+            }
+            response
+        }))
+        .with_state(Arc::new(console))
+}
+
+async fn show(
+    State(console): State<Arc<Console>>,
+    Extension(peer): Extension<SocketAddr>,
+    Path(page): Path<String>,
+    RawQuery(query): RawQuery,
+    headers: HeaderMap,
+) -> Response {
+    if let Some((_, kind, content)) = ASSETS.iter().find(|(name, ..)| *name == page) {
+        return ([(header::CONTENT_TYPE, *kind)], *content).into_response();
+    }
+    let query = query.unwrap_or_default();
+    if page == "login" {
+        return console.view.render(StatusCode::OK, "login", &json!({}));
+    }
+    let Some(visit) = console.visit(&headers, peer).await else {
+        let next = format!("{page}?{query}");
+        return console.view.render(StatusCode::UNAUTHORIZED, "login", &json!({ "next": next }));
+    };
+    let query = fields(query.as_bytes());
+    let data = pages::data(&page, &query, &visit.api, &console.history).await;
+    // A background refresh does not show notices, so it must not use them up.
+    let notice = if headers.contains_key("mqe-refresh") { None } else { visit.session.take_notice() };
+    let data = data.map(|mut data| {
+        (data["query"], data["notice"]) = (json!(query), json!(notice));
+        data
+    });
+    console.page(&visit, &page, data)
+}
+
+async fn submit(
+    State(console): State<Arc<Console>>,
+    Extension(peer): Extension<SocketAddr>,
+    Path(page): Path<String>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Response {
+    let (form, is_same_origin) = (fields(&body), session::is_same_origin(&headers));
+    if page == "login" && is_same_origin {
+        return console.log_in(&form, peer).await;
+    }
+    let Some(visit) = console.visit(&headers, peer).await else {
+        let error = "You are not logged in, so nothing was changed.";
+        return console.view.render(StatusCode::UNAUTHORIZED, "login", &json!({ "error": error }));
+    };
+    let csrf = form.get("csrf").map_or("", String::as_str);
+    if !is_same_origin || !same_token(csrf.as_bytes(), visit.session.csrf.as_bytes()) {
+        let why = "the form was not sent from this console session; reload the page and try again";
+        console.refuse(peer, why);
+        return console.page(&visit, "error", Err(Problem::new(StatusCode::FORBIDDEN, why)));
+    }
+    match page.as_str() {
+        "logout" => {
+            ([(header::SET_COOKIE, console.sessions.end(&headers))], Redirect::to("login")).into_response()
+        }
+        "act" => match action::take(&form, &visit.api).await {
+            Ok(Step::Confirm(data)) => console.page(&visit, "confirm", Ok(data)),
+            Ok(Step::Done { notice, next }) => {
+                visit.session.set_notice(notice);
+                Redirect::to(&next).into_response()
+            }
+            Err(problem) => console.page(&visit, "error", Err(problem)),
+        },
+        _ => console.page(&visit, "error", Err(Problem::not_found("there is no such form"))),
+    }
+}
+
+impl Console {
+    /// Checks the session's token for each request, so that removing an operator ends their sessions.
+    async fn visit(&self, headers: &HeaderMap, peer: SocketAddr) -> Option<Visit> {
+        let session = self.sessions.find(headers)?;
+        let bearer = identify(&self.shared, session.token.as_bytes(), VIA).await?;
+        Some(Visit { session, api: ApiClient::new(self.api.clone(), bearer, peer) })
+    }
+
+    async fn log_in(&self, form: &Fields, peer: SocketAddr) -> Response {
+        let token = form.get("token").map_or("", |token| token.trim());
+        let next = form.get("next").map(String::as_str).filter(|next| pages::is_page(next));
+        let Some(bearer) = identify(&self.shared, token.as_bytes(), VIA).await else {
+            self.refuse(peer, "invalid token");
+            let context = json!({ "error": "This token is not valid.", "next": next });
+            return self.view.render(StatusCode::UNAUTHORIZED, "login", &context);
+        };
+        let Ok(cookie) = self.sessions.begin(token) else {
+            return Problem::unavailable("the system gave no random bytes for a session").into_response();
+        };
+        let who = Who { via: VIA, operator: bearer.name, name: None, address: Some(peer.to_string()) };
+        self.shared.backend.audit().access(&Entry::new(who, "log-in", Value::Null));
+        ([(header::SET_COOKIE, cookie)], Redirect::to(next.unwrap_or("./"))).into_response()
+    }
+
+    fn refuse(&self, peer: SocketAddr, why: &str) {
+        let who = Who { via: VIA, operator: None, name: None, address: Some(peer.to_string()) };
+        self.shared.backend.audit().access(&Entry::new(who, "authenticate", Value::Null).refused(why));
+    }
+
+    fn page(&self, visit: &Visit, name: &str, data: Result<Value, Problem>) -> Response {
+        let (status, template, mut context) = match data {
+            Ok(data) => (StatusCode::OK, name, data),
+            Err(problem) => {
+                let status =
+                    StatusCode::from_u16(problem.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+                (status, "error", json!({ "problem": problem }))
+            }
+        };
+        context["session"] = json!({
+            "operator": visit.api.bearer.name,
+            "is_admin": visit.api.is_admin(),
+            "csrf": visit.session.csrf,
+            "gateway": self.history.gateway(),
+        });
+        self.view.render(status, template, &context)
+    }
+}
+
+/// Leaves out empty fields, which browsers send for unused inputs.
+fn fields(encoded: &[u8]) -> Fields {
+    let mut fields: Fields = serde_urlencoded::from_bytes(encoded).unwrap_or_default();
+    fields.retain(|_, value| !value.trim().is_empty());
+    fields
+}

@@ -1,0 +1,231 @@
+//! The console's actions: the API request behind each button, and the question that a destructive one asks first.
+
+use mq_wire::QName;
+use mqe::area::TokenDigest;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::Fields;
+use super::api_client::{ApiClient, encode};
+use crate::admin::Problem;
+use crate::admin::token::new_token;
+use crate::report::SourceAct;
+
+/// A submitted form. The names are those of the API's operations where there is one.
+#[derive(Deserialize)]
+#[serde(tag = "do", rename_all = "kebab-case")]
+enum Action {
+    PauseDevice { device: String },
+    ResumeDevice { device: String },
+    EnableDevice { device: String },
+    DisableDevice { device: String },
+    ResetDevice { device: String },
+    RevokeDevice { device: String },
+    PurgeDevice { device: String },
+    EnrolDevices { device: String },
+    RotateTokens { device: String },
+    RemoveMessage { device: String, id: String },
+    ReleaseParked { device: String },
+    PurgeParked { device: String },
+    ReDrive { id: Option<String>, patterns: Option<String> },
+    Source { name: String, act: SourceAct },
+    ReloadExits,
+    StartChannel { name: String },
+    StopChannel { name: String },
+    AlterQueue { name: String, kind: QueueKind, change: QueueChange },
+}
+
+#[derive(Debug, Clone, Copy, Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
+enum QueueKind {
+    Qlocal,
+    Qalias,
+    Qremote,
+    Qmodel,
+}
+
+#[derive(Clone, Copy, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+enum QueueChange {
+    StartPuts,
+    StopPuts,
+    StartGets,
+    StopGets,
+}
+
+/// What follows a submitted form.
+pub(super) enum Step {
+    /// The context of the confirmation page.
+    Confirm(Value),
+    /// The outcome, and the page that shows it.
+    Done { notice: Value, next: String },
+}
+
+/// An API request and its surroundings.
+struct Plan {
+    path: &'static str,
+    body: Value,
+    next: String,
+    /// The title and consequence that the operator must confirm.
+    question: Option<(String, &'static str)>,
+    /// A new device token, which is shown once.
+    token: Option<String>,
+}
+
+impl Plan {
+    fn new(path: &'static str, body: Value, next: &str) -> Self {
+        Self { path, body, next: next.to_owned(), question: None, token: None }
+    }
+
+    fn asking(self, title: String, consequence: &'static str) -> Self {
+        Self { question: Some((title, consequence)), ..self }
+    }
+}
+
+/// Performs the form's action, or returns the question that has to be confirmed first.
+pub(super) async fn take(form: &Fields, api: &ApiClient) -> Result<Step, Problem> {
+    let action = Action::deserialize(json!(form)).map_err(|error| Problem::malformed(error.to_string()))?;
+    let Plan { path, body, next, question, token } = plan(&action, &form["do"])?;
+    // A read-only operator goes straight to the API, which refuses and audits the attempt.
+    if let Some((title, consequence)) = question.filter(|_| api.is_admin() && !form.contains_key("confirmed"))
+    {
+        let preview = preview(&action, body, api).await?;
+        let page = json!({ "title": title, "consequence": consequence, "preview": preview, "form": form, "back": next });
+        return Ok(Step::Confirm(page));
+    }
+    let outcome = api.post(path, &body).await?;
+    let notice = match outcome["text"].as_str() {
+        Some(text) if outcome["failed"] == true => return Err(text.trim().to_owned().into()),
+        Some(text) => json!({ "lines": [text.trim()] }),
+        None => json!({ "lines": outcome["done"], "token": token }),
+    };
+    Ok(Step::Done { notice, next })
+}
+
+fn plan(action: &Action, operation: &str) -> Result<Plan, Problem> {
+    let operate =
+        |device: &str, body| Plan::new("/operate", body, &format!("device?name={}", encode(device.trim())));
+    let on = |device: &str| operate(device, json!({ "do": operation, "device": device }));
+    let with_token = |device: &str| -> Result<Plan, Problem> {
+        let token = new_token().map_err(|error| Problem::unavailable(error.to_string()))?;
+        let digest =
+            json!({ "device": device.trim(), "token_sha256": TokenDigest::of(token.as_bytes()).to_hex() });
+        Ok(Plan { token: Some(token), ..operate(device, json!({ "do": operation, "devices": [digest] })) })
+    };
+    let park =
+        |device, act| Plan::new("/operate", json!({ "do": "park", "act": act, "device": device }), "parked");
+    let mqsc = |command: String, next| Plan::new("/mqsc", json!({ "command": command }), next);
+    Ok(match action {
+        Action::PauseDevice { device }
+        | Action::ResumeDevice { device }
+        | Action::EnableDevice { device } => on(device),
+        Action::DisableDevice { device } => on(device).asking(
+            format!("Disable {device}"),
+            "The device is disconnected and cannot connect until it is enabled. Its messages are kept.",
+        ),
+        Action::ResetDevice { device } => on(device).asking(
+            format!("Reset {device}"),
+            "Its next login is accepted whatever its stored state. Messages in doubt may be delivered twice.",
+        ),
+        Action::RevokeDevice { device } => on(device).asking(
+            format!("Revoke the token of {device}"),
+            "The device is locked out until it is issued a new token. Its messages are kept.",
+        ),
+        Action::PurgeDevice { device } => on(device).asking(
+            format!("Purge the messages of {device}"),
+            "Every waiting message is deleted, except those in doubt. This cannot be undone.",
+        ),
+        Action::EnrolDevices { device } => Plan { next: "devices".to_owned(), ..with_token(device)? }.asking(
+            format!("Enrol {device}"),
+            "The device is added if it is new. From then on it needs its token to connect.",
+        ),
+        Action::RotateTokens { device } => with_token(device)?.asking(
+            format!("Issue a new token for {device}"),
+            "The old token stops working when the device first uses the new one.",
+        ),
+        Action::RemoveMessage { device, id } => {
+            operate(device, json!({ "do": operation, "device": device, "id": id }))
+                .asking(format!("Delete message {id} of {device}"), "This cannot be undone.")
+        }
+        Action::ReleaseParked { device } => park(device, "release").asking(
+            format!("Release the messages parked for {device}"),
+            "The device is added, and the messages are queued for it.",
+        ),
+        Action::PurgeParked { device } => park(device, "purge").asking(
+            format!("Purge the messages parked for {device}"),
+            "They are deleted. This cannot be undone.",
+        ),
+        Action::ReDrive { id, patterns } => {
+            let body = json!({ "id": id, "where": patterns.as_deref().unwrap_or_default() });
+            let title = if id.is_some() { "Re-drive the dead letter" } else { "Re-drive dead letters" };
+            Plan::new("/re-drive", body, "dead-letters").asking(
+                title.to_owned(),
+                "Each letter is put to its original destination. One that is refused stays a dead letter.",
+            )
+        }
+        Action::Source { name, act } => {
+            let plan = Plan::new("/operate", json!({ "do": operation, "name": name, "act": act }), "sources");
+            match act {
+                SourceAct::Stop => plan.asking(
+                    format!("Stop source {name}"),
+                    "Messages wait on its transmission queue and in its outbox until it is started.",
+                ),
+                _ => plan,
+            }
+        }
+        Action::ReloadExits => Plan::new("/operate", json!({ "do": operation }), "sources").asking(
+            "Restart the exits".to_owned(),
+            "The exits are read from the configuration file again. If one fails to start, the old ones stay.",
+        ),
+        Action::StartChannel { name } => mqsc(format!("START CHANNEL({})", quoted(name)?), "channels"),
+        Action::StopChannel { name } => mqsc(format!("STOP CHANNEL({})", quoted(name)?), "channels").asking(
+            format!("Stop channel {name}"),
+            "Its connections end, and new ones are refused until it is started.",
+        ),
+        Action::AlterQueue { name, kind, change } => {
+            let (attribute, stopped) = match change {
+                QueueChange::StartPuts => ("PUT(ENABLED)", None),
+                QueueChange::StopPuts => ("PUT(DISABLED)", Some("puts to")),
+                QueueChange::StartGets => ("GET(ENABLED)", None),
+                QueueChange::StopGets => ("GET(DISABLED)", Some("gets from")),
+            };
+            let kind = format!("{kind:?}").to_uppercase();
+            let plan = mqsc(format!("ALTER {kind}({}) {attribute}", quoted(name)?), "queues");
+            match stopped {
+                Some(calls) => plan
+                    .asking(format!("Stop {calls} {name}"), "These calls fail until they are started again."),
+                None => plan,
+            }
+        }
+    })
+}
+
+/// The lines of a dry run, for the actions that have one.
+async fn preview(action: &Action, mut body: Value, api: &ApiClient) -> Result<Value, Problem> {
+    Ok(match action {
+        Action::ReDrive { .. } => {
+            body["dry_run"] = true.into();
+            api.post("/re-drive", &body).await?["done"].take()
+        }
+        Action::PurgeDevice { device } => {
+            let report = api.get(&["devices", device], &[]).await?;
+            json!([format!(
+                "Messages to delete: {}; in doubt and kept: {}",
+                report["waiting"], report["in_doubt"]
+            )])
+        }
+        Action::ReleaseParked { device } | Action::PurgeParked { device } => {
+            let all = api.get(&["park"], &[]).await?;
+            let parked = all.as_array().into_iter().flatten().find(|parked| parked["device"] == *device);
+            let parked =
+                parked.ok_or_else(|| Problem::not_found(format!("no messages are parked for {device}")))?;
+            json!([format!("Messages affected: {} ({} bytes)", parked["messages"], parked["bytes"])])
+        }
+        _ => Value::Null,
+    })
+}
+
+/// An object name for an MQSC command. A valid name has no quotes or wildcards.
+fn quoted(name: &str) -> Result<String, Problem> {
+    QName::new(name).map(|name| format!("'{name}'")).map_err(|error| Problem::malformed(error.to_string()))
+}

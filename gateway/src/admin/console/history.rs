@@ -1,0 +1,105 @@
+//! Recent samples of the service's counters, from which the overview has its rates and charts.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+use tokio::time::MissedTickBehavior;
+
+use super::chart::{self, Series};
+use super::session::lock;
+use crate::admin::AdminBackend;
+use crate::clock;
+use crate::report::StatusReport;
+
+const INTERVAL: Duration = Duration::from_secs(5);
+/// A quarter of an hour.
+const SAMPLES_MAX: usize = 181;
+
+#[derive(Debug, Clone, Copy)]
+struct Sample {
+    at: Instant,
+    backlog: u64,
+    connected: u64,
+    exit_calls: u64,
+    accepted: u64,
+    delivered: u64,
+    from_devices: u64,
+}
+
+impl Sample {
+    fn of(status: &StatusReport) -> Self {
+        let count = |name: &str| status.area.ends.get(name).copied().unwrap_or(0);
+        Self {
+            at: clock::now().instant,
+            backlog: status.area.messages,
+            connected: status.device_connections,
+            exit_calls: status.exits.first().map_or(0, |exit| exit.calls),
+            accepted: count("accepted"),
+            delivered: count("delivered"),
+            from_devices: count("put_taken"),
+        }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct History {
+    samples: Mutex<VecDeque<Sample>>,
+    gateway: Mutex<String>,
+}
+
+impl History {
+    /// Takes samples until it is dropped.
+    pub(super) async fn record(self: Arc<Self>, backend: Arc<dyn AdminBackend>) {
+        let mut ticks = tokio::time::interval(INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            let status = backend.status().await;
+            let mut samples = lock(&self.samples);
+            if samples.len() == SAMPLES_MAX {
+                samples.pop_front();
+            }
+            samples.push_back(Sample::of(&status));
+            *lock(&self.gateway) = status.gateway;
+        }
+    }
+
+    /// The gateway's name.
+    pub(super) fn gateway(&self) -> String {
+        lock(&self.gateway).clone()
+    }
+
+    /// The latest rates, and the charts as SVG.
+    pub(super) fn summary(&self) -> Value {
+        let samples = Vec::from(lock(&self.samples).clone());
+        let Some(last) = samples.last() else { return json!({ "rates": {}, "charts": {} }) };
+        let age = |sample: &Sample| -last.at.duration_since(sample.at).as_secs_f64();
+        let level = |value: fn(&Sample) -> u64| -> Series {
+            samples.iter().map(|sample| (age(sample), value(sample) as f64)).collect()
+        };
+        // A counter falls when the exits restart.
+        let rate = |count: fn(&Sample) -> u64| -> Series {
+            let per_second = |old: &Sample, new: &Sample| {
+                count(new).saturating_sub(count(old)) as f64 / (age(new) - age(old)).max(0.001)
+            };
+            samples.windows(2).map(|pair| (age(&pair[1]), per_second(&pair[0], &pair[1]))).collect()
+        };
+        let rates = [rate(|s| s.accepted), rate(|s| s.delivered), rate(|s| s.from_devices)];
+        let latest = |series: &Series| series.last().map(|(_, value)| *value);
+        json!({
+            "rates": {
+                "accepted": latest(&rates[0]),
+                "delivered": latest(&rates[1]),
+                "from_devices": latest(&rates[2]),
+                "exits": latest(&rate(|s| s.exit_calls)),
+            },
+            "charts": {
+                "rates": chart::lines(&rates),
+                "backlog": chart::lines(&[level(|s| s.backlog)]),
+                "connected": chart::lines(&[level(|s| s.connected)]),
+            },
+        })
+    }
+}

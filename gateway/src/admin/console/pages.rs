@@ -1,0 +1,133 @@
+//! The data of each page, gathered from the admin API.
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use mq_wire::{Ccsid, Described, Encoding, FormatName};
+use serde_json::{Value, json};
+
+use super::Fields;
+use super::api_client::ApiClient;
+use super::history::History;
+use crate::admin::Problem;
+use crate::message_dump::{as_text, dump::dump};
+use crate::report::MessageContent;
+
+const PAGE_ROWS: &str = "50";
+/// Messages on a device's page, few enough to leave its history within reach.
+const DEVICE_ROWS: &str = "15";
+/// Bytes of a message's data that are shown.
+const CONTENT_BYTES_MAX: usize = 64 << 10;
+
+/// Returns whether a link is a relative one to a page, and so safe to redirect to.
+pub(super) fn is_page(link: &str) -> bool {
+    let name = link.split('?').next().unwrap_or_default();
+    let is_name = !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-');
+    is_name && link.bytes().all(|byte| byte.is_ascii_graphic())
+}
+
+/// Returns the context for the template of the same name.
+pub(super) async fn data(
+    page: &str,
+    query: &Fields,
+    api: &ApiClient,
+    history: &History,
+) -> Result<Value, Problem> {
+    let field = |name: &str| query.get(name).map_or("", |value| value.trim());
+    let required = |name: &str| match field(name) {
+        "" => Err(Problem::malformed(format!("the address of this page lacks `{name}`"))),
+        value => Ok(value),
+    };
+    let paging = [("limit", PAGE_ROWS), ("after", field("after"))];
+    Ok(match page {
+        "overview" => json!({ "status": api.get(&["status"], &[]).await?, "history": history.summary() }),
+        "devices" => {
+            let name = device_pattern(field("name"));
+            let filter = match field("show") {
+                "connected" => ("connected", "true"),
+                "offline" => ("connected", "false"),
+                "waiting" => ("waiting", "true"),
+                "unseen" => ("unseen_for_s", "86400"),
+                _ => ("waiting", ""),
+            };
+            let query = [("name", &*name), ("class", field("class")), ("sort", field("sort")), filter];
+            json!({ "devices": api.get(&["devices"], &[&query[..], &paging].concat()).await? })
+        }
+        "device" => {
+            let name = required("name")?;
+            json!({
+                "device": api.get(&["devices", name], &[]).await?,
+                "identity": section(api.get(&["devices", name, "identity"], &[]).await),
+                "messages": section(api.get(&["devices", name, "messages"], &[("limit", DEVICE_ROWS), paging[1]]).await),
+                "trace": section(api.get(&["trace", name], &[]).await),
+            })
+        }
+        "message" => {
+            let holder = if field("parked").is_empty() { "devices" } else { "park" };
+            message(api.get(&[holder, required("device")?, "messages", required("id")?], &[]).await?)?
+        }
+        "dead-letters" => json!({ "letters": section(api.get(&["dead-letters"], &paging).await) }),
+        "dead-letter" => json!({ "letter": api.get(&["dead-letters", required("id")?], &[]).await? }),
+        "parked" => json!({ "devices": api.get(&["park"], &[]).await? }),
+        "parked-device" => {
+            json!({ "messages": api.get(&["park", required("name")?, "messages"], &paging).await? })
+        }
+        "queues" => {
+            let command = format!("DISPLAY QUEUE({}) ALL", name_prefix(field("name"))?);
+            json!({ "queues": api.get(&["display"], &[("command", &command), paging[1]]).await? })
+        }
+        "channels" => {
+            let prefix = name_prefix(field("name"))?;
+            let command = format!("DISPLAY CHANNEL({prefix}) ALL");
+            let mut channels = api.get(&["display"], &[("command", &command), paging[1]]).await?;
+            for channel in channels["items"].as_array_mut().into_iter().flatten() {
+                let command =
+                    format!("DISPLAY CHSTATUS('{}') MSGS", channel["CHANNEL"].as_str().unwrap_or("*"));
+                channel["instances"] = api.get(&["display"], &[("command", &command)]).await?;
+            }
+            json!({ "channels": channels })
+        }
+        "sources" => {
+            json!({ "sources": api.get(&["sources"], &[]).await?, "exits": api.get(&["exits"], &[]).await? })
+        }
+        "trace" | "route" if query.is_empty() => json!({}),
+        "trace" => json!({ "trace": section(api.get(&["trace", required("id")?], &[]).await) }),
+        "route" => {
+            let address = [("queue", required("queue")?), ("q_mgr", field("q_mgr"))];
+            json!({ "route": section(api.get(&["route"], &address).await) })
+        }
+        _ => return Err(Problem::not_found("the console has no such page")),
+    })
+}
+
+/// A part of a page that shows its own error, so that the rest of the page stays usable.
+fn section(result: Result<Value, Problem>) -> Value {
+    result.unwrap_or_else(|problem| json!({ "error": problem.detail }))
+}
+
+/// A search without `*` finds the text anywhere in a name. A device's MQ name has `_` for the `-` and `:` of its id.
+fn device_pattern(search: &str) -> String {
+    let name = search.replace(['-', ':'], "_");
+    if name.is_empty() || name.contains('*') { name } else { format!("*{name}*") }
+}
+
+/// The generic MQSC name of the objects that begin with the typed text.
+fn name_prefix(typed: &str) -> Result<String, Problem> {
+    let prefix = typed.trim_end_matches('*');
+    if prefix.len() < 48 && prefix.bytes().all(mq_wire::is_name_byte) {
+        return Ok(format!("'{prefix}*'"));
+    }
+    Err(Problem::malformed("enter the beginning of a name, which can have A-Z a-z 0-9 . / _ and %"))
+}
+
+fn message(content: Value) -> Result<Value, Problem> {
+    let mut message: MessageContent =
+        serde_json::from_value(content).map_err(|error| Problem::unavailable(error.to_string()))?;
+    let data = BASE64_STANDARD.decode(std::mem::take(&mut message.payload_base64)).unwrap_or_default();
+    let (shown, ccsid) = (&data[..data.len().min(CONTENT_BYTES_MAX)], Ccsid(message.ccsid));
+    let format = FormatName::cut(&message.format);
+    let text = as_text(shown, Described { format, encoding: Encoding(message.encoding), ccsid });
+    let mut hex = Vec::new();
+    // Writing to a vector cannot fail.
+    let _ = dump(shown, ccsid, &mut hex);
+    let hex = String::from_utf8_lossy(&hex);
+    Ok(json!({ "message": message, "text": text, "hex": hex, "length": data.len(), "shown": shown.len() }))
+}

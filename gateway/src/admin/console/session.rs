@@ -1,0 +1,104 @@
+//! Console sessions, which live in memory and are identified by a cookie.
+
+use std::collections::HashMap;
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use axum::http::{HeaderMap, header};
+use serde_json::Value;
+
+use crate::admin::token::new_token;
+use crate::clock;
+
+const LIFETIME: Duration = Duration::from_secs(12 * 60 * 60);
+/// A further login with the same token ends its oldest session.
+const SESSIONS_PER_TOKEN_MAX: usize = 20;
+
+pub(super) struct Session {
+    /// The operator's token, which is never sent back to the browser.
+    pub(super) token: String,
+    /// The value that every form must carry.
+    pub(super) csrf: String,
+    ends: Instant,
+    /// The outcome of the last action, until a page has shown it.
+    notice: Mutex<Option<Value>>,
+}
+
+impl Session {
+    pub(super) fn set_notice(&self, notice: Value) {
+        *lock(&self.notice) = Some(notice);
+    }
+
+    pub(super) fn take_notice(&self) -> Option<Value> {
+        lock(&self.notice).take()
+    }
+}
+
+pub(super) struct Sessions {
+    /// Browsers share cookies between the ports of a host, so the name includes the port.
+    cookie_name: String,
+    is_tls: bool,
+    by_id: Mutex<HashMap<String, Arc<Session>>>,
+}
+
+impl Sessions {
+    pub(super) fn new(port: u16, is_tls: bool) -> Self {
+        Self { cookie_name: format!("mqe_console_{port}"), is_tls, by_id: Mutex::default() }
+    }
+
+    /// Returns the `Set-Cookie` value of a new session.
+    pub(super) fn begin(&self, token: &str) -> io::Result<String> {
+        let (id, csrf, now) = (new_token()?, new_token()?, clock::now().instant);
+        let mut sessions = lock(&self.by_id);
+        sessions.retain(|_, session| session.ends > now);
+        let own = || sessions.iter().filter(|(_, session)| session.token == token);
+        if own().count() >= SESSIONS_PER_TOKEN_MAX
+            && let Some(oldest) = own().min_by_key(|(_, session)| session.ends).map(|(id, _)| id.clone())
+        {
+            sessions.remove(&oldest);
+        }
+        let session =
+            Session { token: token.to_owned(), csrf, ends: now + LIFETIME, notice: Mutex::default() };
+        sessions.insert(id.clone(), Arc::new(session));
+        Ok(self.cookie(&id))
+    }
+
+    pub(super) fn find(&self, headers: &HeaderMap) -> Option<Arc<Session>> {
+        let session = lock(&self.by_id).get(self.id(headers)?).cloned();
+        session.filter(|session| session.ends > clock::now().instant)
+    }
+
+    /// Returns the `Set-Cookie` value that deletes the cookie.
+    pub(super) fn end(&self, headers: &HeaderMap) -> String {
+        lock(&self.by_id).remove(self.id(headers).unwrap_or_default());
+        self.cookie("") + "; Max-Age=0"
+    }
+
+    /// Without a `Path`, the cookie applies to the console's directory, also behind a proxy that adds a prefix.
+    fn cookie(&self, id: &str) -> String {
+        let secure = if self.is_tls { "; Secure" } else { "" };
+        format!("{}={id}; HttpOnly; SameSite=Strict{secure}", self.cookie_name)
+    }
+
+    fn id<'a>(&self, headers: &'a HeaderMap) -> Option<&'a str> {
+        let lines = headers.get_all(header::COOKIE).into_iter().filter_map(|line| line.to_str().ok());
+        let mut cookies =
+            lines.flat_map(|line| line.split(';')).filter_map(|cookie| cookie.trim().split_once('='));
+        cookies.find(|(name, _)| *name == self.cookie_name).map(|(_, id)| id)
+    }
+}
+
+/// Returns false if a browser says that another site or port sent the request.
+pub(super) fn is_same_origin(headers: &HeaderMap) -> bool {
+    let text = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
+    match (text("sec-fetch-site"), text("origin")) {
+        (Some(site), _) => matches!(site, "same-origin" | "none"),
+        (None, Some(origin)) => origin.split_once("://").is_some_and(|(_, host)| Some(host) == text("host")),
+        (None, None) => true,
+    }
+}
+
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

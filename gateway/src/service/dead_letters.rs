@@ -1,0 +1,173 @@
+//! Admin routes that list, show and re-drive dead letters. They run the code of `amqsbcg` and `re-drive` as an MQ
+//! client within the service.
+
+use std::io::{self, Write};
+use std::net::Ipv4Addr;
+
+use mq_client::{ClientError, ConnectOptions, Connection};
+use mq_wire::{ApplName, MsgId, QName};
+use schemars::JsonSchema;
+use serde::Deserialize;
+use serde_json::json;
+use tokio::net::{TcpListener, TcpStream};
+
+use crate::admin::{Api, Call, Nothing, audited, audited_read};
+use crate::dead_letters::{Browser, Settings, Table, dead_letter_queue, work};
+use crate::report::{
+    DeadLetter, DeadLetterContent, DeadLetterQuery, OperationReport, Page, Problem, ReDriveRequest,
+};
+
+const PAGE_LETTERS: usize = 100;
+const PAGE_LETTERS_MAX: usize = 1_000;
+const REQUEST_BYTES_MAX: usize = 16 << 10;
+/// Lines of a re-drive's report that are returned, besides the totals.
+const REPORT_LINES_MAX: usize = 200;
+
+pub(super) fn routes(api: &mut Api) {
+    api.get("/dead-letters", "dead-letters", "List dead letters", list);
+    api.get("/dead-letters/{id}", "dead-letter", "Get a dead letter and its content", show);
+    api.post("/re-drive", "re-drive", "Put dead letters to their destinations", REQUEST_BYTES_MAX, re_drive);
+}
+
+#[derive(Deserialize, JsonSchema)]
+struct OfLetter {
+    /// MsgId in hexadecimal.
+    id: String,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct OnQueue {
+    /// Defaults to the queue manager's DEADQ.
+    queue: Option<String>,
+}
+
+async fn list(call: Call, _: Nothing, query: DeadLetterQuery) -> Result<Page<DeadLetter>, Problem> {
+    let mut browser = browse(&call, query.queue.as_deref()).await?;
+    let limit = query.limit.unwrap_or(PAGE_LETTERS).clamp(1, PAGE_LETTERS_MAX);
+    let page = browser.page(query.after.unwrap_or(0), limit).await.map_err(refused)?;
+    browser.close().await.map_err(refused)?;
+    Ok(page)
+}
+
+async fn show(call: Call, OfLetter { id }: OfLetter, on: OnQueue) -> Result<DeadLetterContent, Problem> {
+    let read = async {
+        let mut browser = browse(&call, on.queue.as_deref()).await?;
+        let letter = browser.find(message_id(&id)?).await.map_err(refused)?;
+        browser.close().await.map_err(refused)?;
+        letter.ok_or_else(|| Problem::not_found(format!("no dead letter has the MsgId {id}")))
+    };
+    let details = json!({ "dead_letter": id, "queue": on.queue });
+    audited_read(&call, details, read, |read| Some(&read.letter.message_id)).await
+}
+
+async fn re_drive(call: Call, request: ReDriveRequest) -> Result<OperationReport, Problem> {
+    let table = Table::for_re_drive(&request.patterns)
+        .map_err(|why| Problem::malformed(format!("invalid patterns: {why}")))?;
+    let only = request.id.as_deref().map(message_id).transpose()?;
+    let settings = Settings { table, dry_run: request.dry_run, is_re_drive: true, only, rate_max: None };
+    let run = async {
+        let (connection, queue) = connect(&call, request.queue.as_deref()).await?;
+        let mut report = Report::default();
+        work(connection, Some(queue), settings, &mut report).await.map_err(|error| format!("{error:#}"))?;
+        Ok(OperationReport { done: report.into_lines() })
+    };
+    audited(&call, "re-drive", json!(request), run).await
+}
+
+async fn browse(call: &Call, queue: Option<&str>) -> Result<Browser, Problem> {
+    let (connection, queue) = connect(call, queue).await?;
+    Browser::open(connection, queue).await.map_err(refused)
+}
+
+/// Connects to the embedded queue manager with every permission, and resolves the dead-letter queue.
+async fn connect(call: &Call, queue: Option<&str>) -> Result<(Connection, QName), Problem> {
+    let queue = queue.map(QName::new).transpose().map_err(|error| Problem::malformed(error.to_string()))?;
+    let (client, server, peer) = socket_pair()
+        .await
+        .map_err(|error| Problem::unavailable(format!("cannot connect to the queue manager: {error}")))?;
+    call.backend.serve_mq(server, peer);
+    let channel = mq_wire::ChannelName(mq_wire::Chars::cut("SYSTEM.ADMIN.SVRCONN"));
+    let options =
+        ConnectOptions { appl_name: ApplName::cut("admin API"), ..ConnectOptions::new(channel, "", 0) };
+    let mut connection = Connection::over(client, &options).await.map_err(refused)?;
+    let queue = match queue {
+        Some(queue) => Some(queue),
+        None => dead_letter_queue(&mut connection).await.map_err(refused)?,
+    };
+    let none =
+        || Problem::not_found("the queue manager has no dead-letter queue; set one with ALTER QMGR DEADQ");
+    Ok((connection, queue.ok_or_else(none)?))
+}
+
+/// Both ends of a loopback connection, and the client's address. The MQ server takes only TCP sockets.
+async fn socket_pair() -> io::Result<(TcpStream, TcpStream, std::net::SocketAddr)> {
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+    let client = TcpStream::connect(listener.local_addr()?).await?;
+    client.set_nodelay(true)?;
+    loop {
+        // Another local process that connects first must not get the permissions.
+        let (server, peer) = listener.accept().await?;
+        if peer == client.local_addr()? {
+            return Ok((client, server, peer));
+        }
+    }
+}
+
+fn message_id(text: &str) -> Result<MsgId, Problem> {
+    let id = hex::FromHex::from_hex(text).map(MsgId);
+    id.map_err(|_| Problem::malformed("a MsgId must be 48 hexadecimal digits"))
+}
+
+fn refused(error: ClientError) -> Problem {
+    Problem::of_lookup(error.to_string())
+}
+
+/// Keeps the first lines of a re-drive's report and the last, which has the totals.
+#[derive(Default)]
+struct Report {
+    lines: Vec<String>,
+    omitted: usize,
+    partial: Vec<u8>,
+}
+
+impl Report {
+    fn into_lines(mut self) -> Vec<String> {
+        if self.omitted > 0 {
+            self.lines.insert(REPORT_LINES_MAX, format!("({} more lines)", self.omitted));
+        }
+        self.lines
+    }
+}
+
+impl Write for Report {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
+            self.partial.extend(piece);
+            if piece.ends_with(b"\n") {
+                self.omitted += usize::from(self.lines.len() > REPORT_LINES_MAX);
+                self.lines.truncate(REPORT_LINES_MAX);
+                self.lines.push(String::from_utf8_lossy(self.partial.trim_ascii_end()).into_owned());
+                self.partial.clear();
+            }
+        }
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_report_keeps_its_totals() {
+        let mut report = Report::default();
+        (0..1_000).for_each(|number| writeln!(report, "line {number}").unwrap());
+        let lines = report.into_lines();
+        assert_eq!(lines[REPORT_LINES_MAX - 1..], ["line 199", "(799 more lines)", "line 999"]);
+    }
+}

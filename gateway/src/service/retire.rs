@@ -1,0 +1,79 @@
+//! Removes devices that have not been seen for their class's `retire_after_seconds`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::backend::Backend;
+use crate::admin::{AdminBackend, Problem};
+use crate::audit::{Entry, Who, act_and_details};
+use crate::clock;
+use crate::report::{DeviceQuery, DeviceReport, Operation, RemoveMode};
+use crate::settings::Config;
+
+/// How soon a reload that turns retirement on takes effect.
+const PERIOD_MAX: Duration = Duration::from_secs(600);
+/// After an outage or a restore, devices get this long to connect, or their limit if that is shorter.
+const GRACE_SECONDS_MAX: u64 = 24 * 60 * 60;
+
+/// Runs until it is dropped.
+pub(super) async fn run(backend: Arc<Backend>) {
+    loop {
+        let config = Arc::clone(&backend.reloader.in_force.lock().await.config);
+        let all = config.classes.iter().map(|class| &class.devices).chain([&config.devices]);
+        let limits = all.map(|devices| u64::from(devices.retire_after_seconds));
+        let shortest = limits.filter(|seconds| *seconds > 0).min();
+        if let Some(seconds) = shortest
+            && let Err(error) = retire_unseen(&backend, &config, seconds).await
+        {
+            tracing::warn!(%error, "cannot list the devices to retire");
+        }
+        tokio::time::sleep(
+            shortest.map_or(PERIOD_MAX, |seconds| (Duration::from_secs(seconds) / 4).min(PERIOD_MAX)),
+        )
+        .await;
+    }
+}
+
+async fn retire_unseen(backend: &Backend, config: &Config, shortest_s: u64) -> Result<(), Problem> {
+    let mut query = DeviceQuery { unseen_for_s: Some(shortest_s), ..DeviceQuery::default() };
+    loop {
+        let page = backend.devices(query.clone()).await?;
+        for listed in page.items.iter().filter(|device| is_due(device, backend, config)) {
+            // It may have connected while the devices before it were removed.
+            if backend.device(&listed.name).await.is_ok_and(|now| is_due(&now.device, backend, config)) {
+                retire(backend, listed.name.clone()).await;
+            }
+        }
+        query.after = page.next;
+        if query.after.is_none() {
+            return Ok(());
+        }
+    }
+}
+
+/// Removal frees a name, so a device that an operator has locked out or listed is never due. Nor is one that has never
+/// connected, because its age is unknown.
+fn is_due(device: &DeviceReport, backend: &Backend, config: &Config) -> bool {
+    let class = config.classes.iter().find(|class| Some(&class.name) == device.class.as_ref());
+    let limit_s = u64::from(class.map_or(&config.devices, |class| &class.devices).retire_after_seconds);
+    let now = clock::now();
+    limit_s > 0
+        && now.instant.duration_since(backend.started).as_secs() >= limit_s.min(GRACE_SECONDS_MAX)
+        && device.last_seen_ms.is_some_and(|seen_ms| now.wall_ms.saturating_sub(seen_ms) / 1_000 >= limit_s)
+        && !device.connected
+        && device.in_doubt == 0
+        && device.moving.is_none()
+        && device.state == "enabled"
+        && device.credential != "revoked"
+        && !config.devices.listed.iter().any(|listed| listed.to_string() == device.name)
+}
+
+async fn retire(backend: &Backend, device: String) {
+    let operation = Operation::RemoveDevice { device, mode: RemoveMode::Return, force: false };
+    let (act, details) = act_and_details(&operation);
+    let (audit, entry) = (backend.audit(), Entry::new(Who::named("gateway", "retirement"), &act, details));
+    // As for an operator, a trail that cannot be written does not stop the operation: the line is in the log.
+    let _ = audit.record(entry.clone().asked()).await;
+    let outcome = backend.operate(operation).await;
+    audit.record_unsynced(entry.ended(&outcome)).await;
+}
