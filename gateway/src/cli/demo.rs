@@ -8,7 +8,9 @@ use super::Said;
 use run::DemoOptions;
 
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  mqe-gateway demo --devices 1000 --messages 10")]
+#[command(
+    after_help = "Example:\n  mqe-gateway demo --devices 1000 --messages 10\n  mqe-gateway demo --serve"
+)]
 pub(super) struct DemoArgs {
     /// Number of devices
     #[arg(long, value_name = "N", default_value_t = 200, value_parser = clap::value_parser!(u32).range(10..=10_000))]
@@ -22,6 +24,9 @@ pub(super) struct DemoArgs {
     /// Print the final report as JSON instead of describing each step
     #[arg(long)]
     json: bool,
+    /// Keep a fleet running until Ctrl-C, and print a login link to the web console
+    #[arg(long, conflicts_with_all = ["messages", "size", "json"])]
+    serve: bool,
 }
 
 pub(super) fn run(args: &DemoArgs) -> anyhow::Result<()> {
@@ -32,5 +37,8 @@ pub(super) fn run(args: &DemoArgs) -> anyhow::Result<()> {
         json: args.json,
     };
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    if args.serve {
+        return runtime.block_on(run::serve(args.devices));
+    }
     if runtime.block_on(run::run(options))? { Ok(()) } else { Err(Said.into()) }
 }

@@ -5,6 +5,7 @@
 //! fleet in this process, over real sockets; its ledger shares nothing with the gateway.
 
 mod child;
+mod serve;
 mod sleeper;
 
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use tokio::task::JoinHandle;
 use crate::clock;
 use crate::report::{RouteReport, StatusReport};
 use child::Service;
+pub(super) use serve::serve;
 
 /// What is to be played.
 #[derive(Debug, Clone, Copy)]

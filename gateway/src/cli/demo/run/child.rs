@@ -10,6 +10,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 
 use crate::cli::http::ServiceArgs;
+use crate::report::{HealthReport, Operation};
 
 /// From the start to `ready`, at most.
 const READY_WITHIN: Duration = Duration::from_secs(30);
@@ -29,7 +30,7 @@ pub(super) struct Service {
     pub(super) devices: String,
     pub(super) mqtt: String,
     pub(super) http: String,
-    admin: String,
+    pub(super) admin: String,
 }
 
 impl Service {
@@ -61,6 +62,25 @@ impl Service {
     pub(super) async fn get<T: serde::de::DeserializeOwned>(&self, route: String) -> anyhow::Result<T> {
         let service = ServiceArgs::at(self.admin.clone(), &data(&self.directory));
         Ok(serde_json::from_str(&tokio::task::spawn_blocking(move || service.get_json(&route)).await??)?)
+    }
+
+    pub(super) async fn operate(&self, operation: Operation) -> anyhow::Result<()> {
+        let service = ServiceArgs::at(self.admin.clone(), &self.data());
+        tokio::task::spawn_blocking(move || service.operated(&operation)).await?.map(drop)
+    }
+
+    pub(super) async fn wait_for_dead_letters(&self, count: u64) -> anyhow::Result<()> {
+        let wait = async {
+            while self.get::<HealthReport>("/health".to_owned()).await?.dead_letters < count {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+            Ok(())
+        };
+        tokio::time::timeout(READY_WITHIN, wait).await.context("the dead letters did not arrive")?
+    }
+
+    pub(super) fn data(&self) -> PathBuf {
+        data(&self.directory)
     }
 
     /// Stops it in order.

@@ -1,0 +1,152 @@
+//! `demo --serve`: keeps an application and a fleet running, with some faults to find in the console.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::Context;
+use device_sim::device::{Device, DeviceOptions, Place};
+use mq_client::Connection;
+use mq_wire::{FormatName, GetOptions, Mqgmo, Mqmd, Mqod, Mqpmo, OpenOptions, Persistence};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use super::GATEWAY;
+use super::child::Service;
+use crate::admin::{Operators, Role};
+use crate::report::{Intake, Operation};
+use crate::settings::DEFAULT_FILE;
+
+const CONFIG: &str = r#"
+[devices]
+onboarding = "pattern"
+[[class]]
+name = "shops"
+pattern = "SHOP*"
+[[class]]
+name = "pumps"
+pattern = "PUMP*"
+"#;
+const REPLY_QUEUE: &str = "DEV.QUEUE.1";
+const PUT_INTERVAL: Duration = Duration::from_millis(25);
+/// A device disconnects after this long without a message.
+const IDLE: Duration = Duration::from_secs(3);
+
+/// Runs until SIGINT or SIGTERM.
+pub(crate) async fn serve(devices: u32) -> anyhow::Result<()> {
+    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let directory = tempfile::tempdir().context("cannot create a temporary directory")?;
+    std::fs::write(directory.path().join(DEFAULT_FILE), CONFIG)?;
+    let service = Service::start(directory.path()).await?;
+    let token = Operators::change(&service.data(), |operators| operators.add("demo", Role::Admin))?;
+    let mut application = Connection::connect(&service.connect_options()?).await?;
+    plant_faults(&service, &mut application).await?;
+
+    let mut tasks = JoinSet::new();
+    tasks.spawn(put_orders(application, devices));
+    tasks.spawn(take_replies(Connection::connect(&service.connect_options()?).await?));
+    for number in 0..devices {
+        let state = directory.path().join("devices").join(name(number));
+        tasks.spawn(visit_repeatedly(service.devices.clone(), number, state));
+    }
+    println!(
+        "{devices} simulated devices connect from time to time, take their orders and reply.\n\
+         One device is stuck, and there are dead letters and parked messages to find.\n\
+         MQ clients can connect to {}, and commands take --data {}\n\n\
+         Console: http://{}/console/login#token={token}\n\n\
+         Press Ctrl-C to stop. The data is then deleted.",
+        service.mq,
+        service.data().display(),
+        service.admin,
+    );
+    tokio::select! {
+        biased;
+        _ = interrupt.recv() => {}
+        _ = terminate.recv() => {}
+        Some(ended) = tasks.join_next() => ended?.context("the simulation stopped")?,
+    }
+    tasks.shutdown().await;
+    service.stop().await
+}
+
+fn name(number: u32) -> String {
+    format!("{}{:04}", if number.is_multiple_of(4) { "PUMP" } else { "SHOP" }, number + 1)
+}
+
+/// A paused device, dead letters whose cause has gone, and messages for an unknown device.
+async fn plant_faults(service: &Service, application: &mut Connection) -> anyhow::Result<()> {
+    let (paused, refusing) = (name(6), name(2));
+    service.operate(Operation::AddDevice { device: paused.clone() }).await?;
+    service.operate(Operation::PauseDevice { device: paused.clone() }).await?;
+    service.operate(Operation::AddDevice { device: refusing.clone() }).await?;
+    service.operate(Operation::DisableDevice { device: refusing.clone(), intake: Intake::Refuse }).await?;
+    for (order, device) in
+        (0..).zip([&*refusing, &refusing, "KIOSK1", "KIOSK1"].into_iter().chain([&*paused; 25]))
+    {
+        put_order(application, device, order).await?;
+    }
+    service.wait_for_dead_letters(2).await?;
+    service.operate(Operation::EnableDevice { device: refusing }).await
+}
+
+async fn put_order(application: &mut Connection, device: &str, order: u32) -> anyhow::Result<()> {
+    let (object_name, object_q_mgr_name) = (format!("ORDERS%{device}").parse()?, GATEWAY.parse()?);
+    let od = Mqod { object_name, object_q_mgr_name, ..Mqod::default() };
+    let md = Mqmd {
+        persistence: Persistence::PERSISTENT,
+        format: FormatName::STRING,
+        reply_to_q: REPLY_QUEUE.parse()?,
+        ..Mqmd::default()
+    };
+    let body = format!(r#"{{"order": {order}, "item": "A-{}", "quantity": {}}}"#, order % 97, order % 9 + 1);
+    application.put1(od, md, Mqpmo::default(), body.into()).await?;
+    Ok(())
+}
+
+/// Puts in waves, so that the charts have something to show.
+async fn put_orders(mut application: Connection, devices: u32) -> anyhow::Result<()> {
+    for order in (0..u32::MAX).cycle() {
+        match put_order(&mut application, &name(order.wrapping_mul(7_919) % devices), order).await {
+            // An operator may have stopped puts in the console.
+            Err(error) if !application.is_usable() => return Err(error),
+            _ => sleep(PUT_INTERVAL.mul_f64(1.5 + (f64::from(order) / 300.0).sin())).await,
+        }
+    }
+    Ok(())
+}
+
+async fn take_replies(mut application: Connection) -> anyhow::Result<()> {
+    let od = Mqod { object_name: REPLY_QUEUE.parse()?, ..Mqod::default() };
+    let handle = application.open(od, OpenOptions::INPUT_SHARED).await?.handle;
+    loop {
+        let gmo = Mqgmo { options: GetOptions::WAIT, wait_interval: 10_000, ..Mqgmo::default() };
+        match application.get_whole(handle, Mqmd::default(), gmo).await {
+            Err(error) if error.is_broken() => return Err(error.into()),
+            Err(_) => sleep(IDLE).await,
+            Ok(_) => {}
+        }
+    }
+}
+
+/// Each device stays offline for its own time, between 10 and 70 seconds.
+async fn visit_repeatedly(gateway: String, number: u32, state: PathBuf) -> anyhow::Result<()> {
+    let offline = Duration::from_secs((10 + number * 37 % 61).into());
+    sleep(offline * (number % 10) / 10).await;
+    loop {
+        let defaults = DeviceOptions::new(gateway.clone(), name(number).parse()?);
+        // An operator may have locked the device out, in which case it tries again later.
+        let _ = visit(DeviceOptions { place: Place::Directory(state.clone()), ..defaults }).await;
+        sleep(offline).await;
+    }
+}
+
+async fn visit(options: DeviceOptions) -> anyhow::Result<()> {
+    let mut device = Device::open(options).await?;
+    while let Some(order) = device.next(IDLE).await? {
+        // Only some orders get a reply, so that the lines of the chart differ.
+        let reply = order.reply("done").filter(|_| order.uid.id.as_u64().is_multiple_of(3));
+        device.answer(&[order.uid], reply.into_iter().collect()).await?;
+    }
+    device.close(IDLE).await?;
+    Ok(())
+}
