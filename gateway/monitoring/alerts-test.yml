@@ -1,0 +1,149 @@
+# Each alert is silent at the first time and fires at the second: promtool test rules alerts-test.yml
+rule_files: [alerts.yml]
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="mqe-gateway"}', values: 1x5 0x10}
+    alert_rule_test:
+      - {alertname: MqeGatewayDown, eval_time: 7m}
+      - alertname: MqeGatewayDown
+        eval_time: 9m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: mqe-gateway}
+            exp_annotations:
+              summary: The gateway does not answer. See `systemctl status mqe-gateway`.
+  - interval: 1m
+    input_series:
+      - {series: 'mqe_store_short_of_room', values: 0x5 1x5}
+    alert_rule_test:
+      - {alertname: MqeStoreFull, eval_time: 5m}
+      - alertname: MqeStoreFull
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: The disk is full, so new messages are refused. Free space or purge messages.
+  - interval: 1m
+    input_series:
+      - {series: 'mqe_store_damaged', values: 0x5 2x5}
+    alert_rule_test:
+      - {alertname: MqeStoreDamaged, eval_time: 5m}
+      - alertname: MqeStoreDamaged
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: Compaction found damaged records. Run `mqe-gateway store check`.
+  - interval: 1m
+    input_series:
+      - {series: 'mqe_store_recoveries_total', values: 0x5 1x5}
+    alert_rule_test:
+      - {alertname: MqeStoreWriteFailed, eval_time: 5m}
+      - alertname: MqeStoreWriteFailed
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: A write failed and the store was recovered. Check the disk.
+  - interval: 1m
+    input_series:
+      - {series: 'mqe_source_running{source="hq"}', values: 1x20}
+      - {series: 'mqe_source_stalled{source="hq"}', values: 0x5 1x15}
+    alert_rule_test:
+      - {alertname: MqeSourceNotMoving, eval_time: 10m}
+      - alertname: MqeSourceNotMoving
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: critical, source: hq}
+            exp_annotations:
+              summary: A source or outbox moves no messages. See `mqe-gateway sources list`.
+  - interval: 1m
+    input_series:
+      - {series: 'mqe_channel_stalled{channel="TO.HQ"}', values: 0x5 1x15}
+    alert_rule_test:
+      - {alertname: MqeChannelStalled, eval_time: 10m}
+      - alertname: MqeChannelStalled
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, channel: TO.HQ}
+            exp_annotations:
+              summary: A channel has messages and does not transfer them. See DISPLAY CHSTATUS.
+  - interval: 1m
+    input_series:
+      - {series: 'mqe_problems', values: 1x5 0 1x30}
+    alert_rule_test:
+      - {alertname: MqeProblems, eval_time: 20m}
+      - alertname: MqeProblems
+        eval_time: 23m
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: The gateway reports a problem. `mqe-gateway status` has the remedy.
+  - interval: 1m
+    input_series:
+      - {series: 'mqe_dead_letter_queue_messages', values: 3x20}
+      - {series: 'mqe_source_messages_dead_lettered_total{source="hq",kind="remote"}', values: 7x10 9x10}
+    alert_rule_test:
+      - {alertname: MqeDeadLettersArriving, eval_time: 10m}
+      - alertname: MqeDeadLettersArriving
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: Messages are being dead-lettered. See `mqe-gateway re-drive --dry-run`.
+  - interval: 1m
+    input_series:
+      - {series: 'mqe_park_messages', values: 4x70}
+    alert_rule_test:
+      - {alertname: MqeMessagesParked, eval_time: 59m}
+      - alertname: MqeMessagesParked
+        eval_time: 61m
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: Messages are parked for unknown devices. See `mqe-gateway park list`.
+  - interval: 1m
+    input_series:
+      - {series: 'mqe_exit_failures_total{exit="audit"}', values: 0x5 1+1x15}
+    alert_rule_test:
+      - {alertname: MqeExitFailing, eval_time: 10m}
+      - alertname: MqeExitFailing
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, exit: audit}
+            exp_annotations:
+              summary: An exit fails or times out. See the log.
+  - interval: 1m
+    input_series:
+      - {series: 'mqe_sockets', values: 900x10 950x10}
+      - {series: 'mqe_sockets_limit', values: 1000x21}
+    alert_rule_test:
+      - {alertname: MqeSocketsNearLimit, eval_time: 10m}
+      - alertname: MqeSocketsNearLimit
+        eval_time: 17m
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: Over 90 % of the sockets are in use. Raise LimitNOFILE.
+  - interval: 1m
+    input_series:
+      - {series: 'mqe_certificate_expiring{file="server.pem"}', values: 0x5 1x5}
+    alert_rule_test:
+      - {alertname: MqeCertificateExpiring, eval_time: 5m}
+      - alertname: MqeCertificateExpiring
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: warning, file: server.pem}
+            exp_annotations:
+              summary: A certificate expires within 30 days. Replace its file.
+  - interval: 1m
+    input_series:
+      - {series: 'mqe_clock_jump_seconds', values: 0x5 3600x5}
+    alert_rule_test:
+      - {alertname: MqeClockJumped, eval_time: 5m}
+      - alertname: MqeClockJumped
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: The system clock jumped. Correct it within ten minutes, or messages may expire.

@@ -1,0 +1,76 @@
+# Prometheus alert rules for mqe-gateway. MqeGatewayDown expects the scrape job to be named mqe-gateway.
+groups:
+  - name: mqe-gateway
+    rules:
+      - alert: MqeGatewayDown
+        expr: up{job="mqe-gateway"} == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: The gateway does not answer. See `systemctl status mqe-gateway`.
+      - alert: MqeStoreFull
+        expr: mqe_store_short_of_room == 1
+        labels: {severity: critical}
+        annotations:
+          summary: The disk is full, so new messages are refused. Free space or purge messages.
+      - alert: MqeStoreDamaged
+        expr: mqe_store_damaged > 0
+        labels: {severity: critical}
+        annotations:
+          summary: Compaction found damaged records. Run `mqe-gateway store check`.
+      - alert: MqeStoreWriteFailed
+        expr: increase(mqe_store_recoveries_total[15m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: A write failed and the store was recovered. Check the disk.
+      - alert: MqeSourceNotMoving
+        expr: mqe_source_running == 0 or mqe_source_stalled == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: A source or outbox moves no messages. See `mqe-gateway sources list`.
+      - alert: MqeChannelStalled
+        expr: mqe_channel_stalled == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A channel has messages and does not transfer them. See DISPLAY CHSTATUS.
+      - alert: MqeProblems
+        expr: mqe_problems > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The gateway reports a problem. `mqe-gateway status` has the remedy.
+      - alert: MqeDeadLettersArriving
+        expr: delta(mqe_dead_letter_queue_messages[15m]) > 0 or sum without (source, kind) (increase(mqe_source_messages_dead_lettered_total[15m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Messages are being dead-lettered. See `mqe-gateway re-drive --dry-run`.
+      - alert: MqeMessagesParked
+        expr: mqe_park_messages > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: Messages are parked for unknown devices. See `mqe-gateway park list`.
+      - alert: MqeExitFailing
+        expr: increase(mqe_exit_failures_total[10m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: An exit fails or times out. See the log.
+      - alert: MqeSocketsNearLimit
+        expr: mqe_sockets / mqe_sockets_limit > 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Over 90 % of the sockets are in use. Raise LimitNOFILE.
+      - alert: MqeCertificateExpiring
+        expr: mqe_certificate_expiring == 1
+        labels: {severity: warning}
+        annotations:
+          summary: A certificate expires within 30 days. Replace its file.
+      - alert: MqeClockJumped
+        expr: mqe_clock_jump_seconds > 0
+        labels: {severity: critical}
+        annotations:
+          summary: The system clock jumped. Correct it within ten minutes, or messages may expire.
