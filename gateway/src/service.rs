@@ -408,6 +408,7 @@ impl Service {
                 chain: Arc::clone(&chain),
                 certificates: Arc::clone(&certificates),
                 in_force: in_force.into(),
+                changed: Notify::new(),
             }),
             started: clock::now().instant,
         });

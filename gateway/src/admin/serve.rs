@@ -177,7 +177,9 @@ async fn serve_socket(
     if !mqe_tls::is_handshake(first[0]) {
         tracing::warn!(%peer, "refused an admin connection without TLS");
         let refuse = async || {
-            let problem = Problem::malformed("this listener requires TLS; use https, or pass --ca FILE");
+            let problem = Problem::malformed(
+                "this listener requires TLS; use https, or pass --ca FILE or the service's --config",
+            );
             ([(header::CONNECTION, "close")], problem)
         };
         return serve_connection(socket, peer, Router::new().fallback(refuse), stop).await;

@@ -53,6 +53,21 @@ pub(super) struct Answer {
     pub(super) body: String,
 }
 
+/// The service answered an operation with an error.
+#[derive(Debug, thiserror::Error)]
+#[error("not done: {why} (status {status})")]
+pub(super) struct NotDone {
+    why: String,
+    status: u16,
+}
+
+impl NotDone {
+    /// Whether nothing was applied. After a server error that is unknown.
+    pub(super) fn is_refusal(&self) -> bool {
+        (400..500).contains(&self.status)
+    }
+}
+
 /// A service is running but this client may not use it as it is, so trying another way to connect would hide the cause.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Denied {
@@ -129,7 +144,10 @@ impl ServiceArgs {
     /// Posts `operation` and returns the report. Fails on any status other than 200.
     pub(super) fn operated(&self, operation: &Operation) -> anyhow::Result<OperationReport> {
         let answer = self.ask("POST", "/operate", &serde_json::to_string(operation)?)?;
-        anyhow::ensure!(answer.status == 200, "not done: {} (status {})", answer.body.trim(), answer.status);
+        anyhow::ensure!(
+            answer.status == 200,
+            NotDone { why: answer.body.trim().to_owned(), status: answer.status }
+        );
         serde_json::from_str(&answer.body).context("the response is not a valid report")
     }
 
@@ -237,7 +255,7 @@ impl ServiceArgs {
             },
             None => match read_endpoints(&self.data()?) {
                 Ok(endpoints) => endpoints.listeners.admin,
-                Err(_) => self.place.config().unwrap_or_default().admin.listen.to_string(),
+                Err(_) => self.place.valid_settings().admin.listen.to_string(),
             },
         })
     }
@@ -249,7 +267,7 @@ impl ServiceArgs {
         let mut server = mqe_tls::Server::new(address.rsplit_once(':').map_or(address, |(host, _)| host));
         if self.admin.is_none()
             && files.ca.is_none()
-            && let Some(own) = self.place.config().ok().and_then(|config| config.listener_files(Admin::NAME))
+            && let Some(own) = self.place.valid_settings().listener_files(Admin::NAME)
         {
             (files.ca, files.password) = (own.cert, files.password.take().or(own.password));
             server.is_name_checked_by_caller = true;

@@ -50,6 +50,11 @@ impl Place {
         Config::load(self.config.as_deref(), &self.overrides())
     }
 
+    /// Loads what is valid of the configuration, so that an error elsewhere in it does not hide the running service.
+    pub(super) fn valid_settings(&self) -> Config {
+        Config::examine(self.config.as_deref(), &self.overrides()).1
+    }
+
     /// Returns the data directory.
     pub(super) fn directory(&self) -> Result<PathBuf, Problems> {
         match &self.data {

@@ -8,7 +8,7 @@ use anyhow::Context;
 use mqe::DeviceName;
 use mqe::area::{Classes, TokenDigest};
 use mqe_exits::{Chain, Registry};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Notify};
 
 use super::machinery::FromConfig;
 use super::start_chain;
@@ -37,6 +37,8 @@ pub(super) struct Reloader {
     pub(super) certificates: Arc<Certificates>,
     /// Held for the length of a reload.
     pub(super) in_force: Mutex<FromConfig>,
+    /// Wakes the retirement of devices when the configuration in force has changed.
+    pub(super) changed: Notify,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -129,6 +131,7 @@ impl Reloader {
             config.changes(&wanted).iter().map(|line| format!("needs a restart: {line}")).collect();
         if !dry_run {
             *in_force = new;
+            self.changed.notify_one();
             done.iter().for_each(|line| tracing::info!(what = line, "reload"));
             later.iter().for_each(|line| tracing::warn!(what = line, "reload"));
         }

@@ -10,7 +10,7 @@ use crate::clock;
 use crate::report::{DeviceQuery, DeviceReport, Operation, RemoveMode};
 use crate::settings::Config;
 
-/// How soon a reload that turns retirement on takes effect.
+/// The longest time between two checks.
 const PERIOD_MAX: Duration = Duration::from_secs(600);
 /// After an outage or a restore, devices get this long to connect, or their limit if that is shorter.
 const GRACE_SECONDS_MAX: u64 = 24 * 60 * 60;
@@ -27,10 +27,9 @@ pub(super) async fn run(backend: Arc<Backend>) {
         {
             tracing::warn!(%error, "cannot list the devices to retire");
         }
-        tokio::time::sleep(
-            shortest.map_or(PERIOD_MAX, |seconds| (Duration::from_secs(seconds) / 4).min(PERIOD_MAX)),
-        )
-        .await;
+        let period =
+            shortest.map_or(PERIOD_MAX, |seconds| (Duration::from_secs(seconds) / 4).min(PERIOD_MAX));
+        let _ = tokio::time::timeout(period, backend.reloader.changed.notified()).await;
     }
 }
 
@@ -51,7 +50,7 @@ async fn retire_unseen(backend: &Backend, config: &Config, shortest_s: u64) -> R
     }
 }
 
-/// Removal frees a name, so a device that an operator has locked out or listed is never due. Nor is one that has never
+/// Removal frees a name, so a device that an operator has paused, locked out or listed is never due. Nor is one that has never
 /// connected, because its age is unknown.
 fn is_due(device: &DeviceReport, backend: &Backend, config: &Config) -> bool {
     let class = config.classes.iter().find(|class| Some(&class.name) == device.class.as_ref());
@@ -61,6 +60,7 @@ fn is_due(device: &DeviceReport, backend: &Backend, config: &Config) -> bool {
         && now.instant.duration_since(backend.started).as_secs() >= limit_s.min(GRACE_SECONDS_MAX)
         && device.last_seen_ms.is_some_and(|seen_ms| now.wall_ms.saturating_sub(seen_ms) / 1_000 >= limit_s)
         && !device.connected
+        && !device.paused
         && device.in_doubt == 0
         && device.moving.is_none()
         && device.state == "enabled"
@@ -69,11 +69,15 @@ fn is_due(device: &DeviceReport, backend: &Backend, config: &Config) -> bool {
 }
 
 async fn retire(backend: &Backend, device: String) {
-    let operation = Operation::RemoveDevice { device, mode: RemoveMode::Return, force: false };
+    let operation =
+        Operation::RemoveDevice { device: device.clone(), mode: RemoveMode::Return, force: false };
     let (act, details) = act_and_details(&operation);
     let (audit, entry) = (backend.audit(), Entry::new(Who::named("gateway", "retirement"), &act, details));
     // As for an operator, a trail that cannot be written does not stop the operation: the line is in the log.
     let _ = audit.record(entry.clone().asked()).await;
     let outcome = backend.operate(operation).await;
+    if outcome.is_ok() {
+        tracing::info!(device, "retired a device that was not seen for retire_after_seconds");
+    }
     audit.record_unsynced(entry.ended(&outcome)).await;
 }

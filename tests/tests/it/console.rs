@@ -130,6 +130,19 @@ fn forms_need_the_session_its_csrf_token_and_the_same_origin() {
 }
 
 #[test]
+fn parked_messages_are_found_by_the_device_id() {
+    let mut service = Service::prepare(GATEWAY).with_config("[devices]\nonboarding = \"listed\"\n");
+    service.restart();
+    app(&service).put_one("ORDERS%NEW_4", "GATE1", "x").unwrap();
+    service.wait_until_handed_over();
+    assert!(tool(&service, &["park", "list", "--device", "NEW-4"]).contains("NEW_4"));
+    let (address, cookie) = (service.admin(), log_in(service.admin(), &operator(&service, "ann", "admin")));
+    let page = request(address, "/console/parked-device?name=NEW-4", &[&cookie], "");
+    let form = format!("do=purge-parked&device=NEW-4&csrf={}", between(&page, "name=\"csrf\" value=\"", '"'));
+    assert!(request(address, "/console/act", &[&cookie], &form).contains("Messages affected: 1 "));
+}
+
+#[test]
 fn the_console_can_be_turned_off() {
     let mut service = Service::prepare(GATEWAY).with_config("[admin]\nconsole = false\n");
     service.restart();

@@ -69,6 +69,16 @@ fn the_production_configuration_delivers_over_tls_and_refuses_the_rest() {
     .stdout;
     assert!(delivered.contains("\"order") && delivered.contains("reading"), "{delivered}");
 
+    // An error in the file hides neither the service nor itself, and a refused enrolment leaves no token file.
+    let output = shell(
+        &folder,
+        "exec 2>&1; echo misspelt = 1 >> mqe-gateway.toml; $G status > /dev/null; $G reload || true
+         $G devices enrol PUMP7 --out unused || test ! -e unused",
+    )
+    .succeeded()
+    .stdout;
+    assert!(output.contains("misspelt"), "{output}");
+
     for (script, refusal) in [
         (format!("{password}; echo x | $G amqsput APP.FROM.DEVICES {application}"), "CIPHER_SPEC"),
         (format!("echo x | MQ_PASSWORD=wrong $G amqsput APP.FROM.DEVICES {application} {tls}"), "2035"),
@@ -125,9 +135,8 @@ fn a_class_retires_its_unseen_devices_and_returns_their_messages() {
     tool(&service, &["devices", "disable", "TRIAL_DISABLED"]);
     app(&service).put_one("ORDERS%TRIAL_GONE", "GATE1", "late").unwrap();
     service.wait_until_handed_over();
-    service.stop();
     crate::configure(&service, config);
-    service.restart();
+    tool(&service, &["reload"]);
 
     wait::until("the retirement", TIME, || service.device("TRIAL_GONE").is_none().then_some(()));
     wait::until("the dead letter", TIME, || (service.depth("DEV.DEAD.LETTER.QUEUE") == 1).then_some(()));

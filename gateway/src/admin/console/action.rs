@@ -1,6 +1,7 @@
 //! The console's actions: the API request behind each button, and the question that a destructive one asks first.
 
 use mq_wire::QName;
+use mqe::DeviceId;
 use mqe::area::TokenDigest;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -215,14 +216,22 @@ async fn preview(action: &Action, mut body: Value, api: &ApiClient) -> Result<Va
             )])
         }
         Action::ReleaseParked { device } | Action::PurgeParked { device } => {
+            let device = &mq_name(device)?;
             let all = api.get(&["park"], &[]).await?;
             let parked = all.as_array().into_iter().flatten().find(|parked| parked["device"] == *device);
             let parked =
                 parked.ok_or_else(|| Problem::not_found(format!("no messages are parked for {device}")))?;
             json!([format!("Messages affected: {} ({} bytes)", parked["messages"], parked["bytes"])])
         }
+        Action::EnrolDevices { device } => mq_name(device.trim()).map(|_| Value::Null)?,
         _ => Value::Null,
     })
+}
+
+fn mq_name(device: &str) -> Result<String, Problem> {
+    let id =
+        DeviceId::new(device).map_err(|error| Problem::malformed(format!("invalid device id: {error}")))?;
+    Ok(id.name().to_string())
 }
 
 /// An object name for an MQSC command. A valid name has no quotes or wildcards.

@@ -42,7 +42,8 @@ pub(in crate::cli) fn run(args: &ParkArgs) -> anyhow::Result<()> {
     let (which, act) = match &args.command {
         ParkCommand::List(Which { device, output: ResultArgs { service, json } }) => {
             let mut parked: Vec<ParkedReport> = response::parse(&service.get_json("/park")?)?;
-            parked.retain(|parked| device.as_ref().is_none_or(|device| *device == parked.device));
+            let name = device.as_deref().map(mqe::DeviceId::new).transpose()?.map(|id| id.name().to_string());
+            parked.retain(|parked| name.as_ref().is_none_or(|name| *name == parked.device));
             if *json {
                 return Ok(writeln!(io::stdout(), "{}", serde_json::to_string(&parked)?)?);
             }

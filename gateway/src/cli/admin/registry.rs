@@ -14,6 +14,7 @@ use mqe::DeviceId;
 use user_input::Capped;
 use user_input::list::Entry;
 
+use crate::cli::http::NotDone;
 use crate::cli::response::ResultArgs;
 use crate::device::token_digest;
 use crate::report::{DeviceToken, Intake, Operation, OperationReport, RemoveMode};
@@ -210,9 +211,14 @@ impl Tokens {
         let (mut report, mut set) = (OperationReport::default(), 0);
         for (some, secrets) in devices.chunks(REQUEST_DEVICES_MAX).zip(secrets.chunks(REQUEST_DEVICES_MAX)) {
             let done = self.devices.output.service.operated(&operation(some.to_vec()));
+            let is_refused = |error: &anyhow::Error| error.downcast_ref().is_some_and(NotDone::is_refusal);
+            let is_unused = set == 0 && done.as_ref().is_err_and(is_refused);
+            if let Some(file) = self.out.as_ref().filter(|_| is_unused) {
+                let _ = std::fs::remove_file(file);
+            }
             let done = done.with_context(|| {
-                // It is not removed: where the answer was lost, its tokens are in force.
-                let kept = self.out.as_ref().map(|file| {
+                // Where the answer was lost, the file's tokens may be in force.
+                let kept = self.out.as_ref().filter(|_| !is_unused).map(|file| {
                     format!(" ({0} was kept; use --file {0} to continue with its tokens)", file.display())
                 });
                 format!("stopped after {set} of {} devices{}", devices.len(), kept.unwrap_or_default())
