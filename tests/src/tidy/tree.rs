@@ -53,6 +53,9 @@ fn read_folder(folder: &Path, prefix: &str, files: &mut Vec<File>) -> io::Result
         }
         if kind.is_dir() {
             read_folder(&entry.path(), &format!("{path}/"), files)?;
+        } else if name.ends_with(".png") {
+            // Pages link to images, which have no text to check.
+            files.push(File { path, text: String::new() });
         } else if kind.is_file()
             && let Ok(text) = String::from_utf8(fs::read(entry.path())?)
         {
