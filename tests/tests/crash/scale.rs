@@ -30,7 +30,8 @@ fn acceptance_03_a_fleet_is_exact_through_every_fault_and_five_kills_of_the_serv
         );
     }
     let chart = std::fs::read_to_string(results.path().join("fleet.svg")).unwrap();
-    for part in [": exact", "Stored", "Delivered", "Connected", "Latency", "<polyline", "</svg>"] {
+    for part in [": delivery verified", "Stored", "Delivered", "Connected", "Latency", "<polyline", "</svg>"]
+    {
         assert!(chart.contains(part), "{part}");
     }
 }
