@@ -93,7 +93,7 @@ struct OpenGet {
     demand: Demand,
     selection_index: u16,
     md_version: i32,
-    /// Its request was replaced or withdrawn, so only a message is still of interest.
+    /// Its request was replaced, withdrawn or suspended, so only a message is still of interest.
     is_cancelled: bool,
 }
 
@@ -199,24 +199,20 @@ impl Consumers {
 
     /// Handles a NOTIFICATION.
     pub(super) fn notified(&mut self, note: Notification, confirm: Option<Address>, around: &mut Around<'_>) {
-        let mut withdraw = |wanted: &dyn Fn(i32) -> bool| {
-            for (handle, consumer) in &mut self.by_handle {
-                if wanted(*handle) && consumer.is_listener() {
-                    consumer.withdraw(*handle, around.shared);
-                }
-            }
-        };
+        let listening = self.by_handle.iter_mut().filter(|(_, consumer)| consumer.is_listener());
         let code = match note.code {
             NotificationCode::CONN_STATE => {
                 self.listeners.started = note.value == Notification::STARTED;
                 if !self.listeners.started {
-                    // The client repeats its requests when it starts again.
-                    withdraw(&|_| true);
+                    // The requests stay: when it starts again, the client does not repeat one that is unanswered.
+                    listening.for_each(|(_, consumer)| consumer.cancel_get(around.shared));
                 }
                 NotificationCode::CONN_STATE_REPLY
             }
             NotificationCode::Q_STATE => {
-                withdraw(&|handle| handle == note.handle);
+                for (handle, consumer) in listening.filter(|(handle, _)| **handle == note.handle) {
+                    consumer.withdraw(*handle, around.shared);
+                }
                 NotificationCode::Q_STATE_REPLY
             }
             NotificationCode::TXN_ALLOWED if note.value == self.global_index => {
@@ -361,6 +357,10 @@ impl Consumer {
     /// Ends the current request, and cancels its get.
     fn withdraw(&mut self, handle: i32, shared: &mut Shared) {
         self.end_demand(handle, shared);
+        self.cancel_get(shared);
+    }
+
+    fn cancel_get(&mut self, shared: &mut Shared) {
         if let Some(get) = self.get.as_mut().filter(|get| !get.is_cancelled) {
             get.is_cancelled = true;
             shared.events.push_back(ServerEvent::CancelGet { call: get.call });

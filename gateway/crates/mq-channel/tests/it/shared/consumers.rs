@@ -147,6 +147,22 @@ fn a_stop_is_confirmed_after_the_message_that_was_on_its_way() {
 }
 
 #[test]
+fn an_unanswered_request_is_served_after_a_stop_and_a_start() {
+    let mut socket = Socket::for_jms();
+    socket.set_state(2, false);
+    socket.request(1, 1, (SYNCPOINT, LISTENER), 0, false);
+    let call = socket.gets()[0].0;
+    socket.set_state(0, true);
+    assert!(matches!(socket.server.poll_server_event(), Some(ServerEvent::CancelGet { .. })));
+    socket.reply(call, Reply::failed(Reason::XWAIT_CANCELED));
+    assert_eq!((socket.seen(), socket.gets()), (vec![Seen::Notification(4)], vec![]));
+    socket.set_state(2, false);
+    let call = socket.gets()[0].0;
+    socket.deliver(call);
+    assert_eq!(socket.seen(), [Seen::Message(1, 0)]);
+}
+
+#[test]
 fn the_handle_of_another_conversation_is_refused() {
     let mut socket = Socket::for_jms();
     socket.request(3, 1, (WAIT, GET), 0, true);
