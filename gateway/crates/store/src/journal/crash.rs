@@ -61,7 +61,11 @@ fn number(name: &str, default: u64) -> u64 {
 fn crashes_in_every_file_operation_lose_nothing_acknowledged() {
     let (first, seeds) = (number("STORE_CRASH_FROM", 1), number("STORE_CRASH_SEEDS", 60));
     let mut all = Seen::default();
-    for seed in first..first + seeds {
+    // A stale index is rare and depends on when sled flushes, so further seeds run until every case has occurred.
+    for seed in first..first + 10 * seeds {
+        if seed >= first + seeds && (seeds < 50 || all.is_everything()) {
+            break;
+        }
         let (checked, seen) = run(seed, None);
         if let Err(error) = checked {
             panic!("seed {seed}: {error}");
