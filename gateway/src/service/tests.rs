@@ -3,6 +3,7 @@
 
 mod channels;
 mod command_server;
+mod mqtt;
 mod order;
 mod reload;
 mod remote;

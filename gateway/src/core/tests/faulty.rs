@@ -125,6 +125,11 @@ impl Disk {
         self.work.notify_one();
     }
 
+    /// Whether a batch is waiting to be synced.
+    pub(crate) fn has_pending(&self) -> bool {
+        !self.state().pending.is_empty()
+    }
+
     pub(crate) fn batches(&self) -> u64 {
         self.state().batches
     }
