@@ -159,6 +159,19 @@ impl Audit {
         Self(Some(Arc::new(Trail { directory: directory.to_owned(), file_bytes_max, state, writing })))
     }
 
+    /// Records an act before and after its work. The first line is synced, so that no crash leaves an act without one.
+    pub(crate) async fn perform<T: Serialize, E: std::fmt::Display>(
+        &self,
+        entry: Entry,
+        work: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
+        // A full disk must not keep an operator from making room: the line is in the log then.
+        let _ = self.record(entry.clone().asked()).await;
+        let outcome = work.await;
+        self.record_unsynced(entry.ended(&outcome).with_result(json!(outcome.as_ref().ok()))).await;
+        outcome
+    }
+
     /// Writes an operator's act and syncs it. If that fails, the line is in the log.
     pub(crate) async fn record(&self, entry: Entry) -> io::Result<()> {
         let audit = self.clone();

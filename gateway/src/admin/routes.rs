@@ -286,19 +286,14 @@ async fn operate(call: Call, operation: Operation) -> Result<OperationReport, Pr
     Ok(audited(&call, &act, details, call.backend.operate(operation)).await?)
 }
 
-/// Does something between two lines of the audit trail. The first is on disk before, so that no crash leaves an act without one.
+/// Performs an operator's act, and records it in the audit trail.
 pub(crate) async fn audited<T: serde::Serialize, E: std::fmt::Display>(
     call: &Call,
     act: &str,
     details: Value,
     work: impl Future<Output = Result<T, E>>,
 ) -> Result<T, E> {
-    let (audit, entry) = (call.backend.audit(), Entry::new(call.who.clone(), act, details));
-    // A full disk must not keep an operator from making room: the line is in the log then.
-    let _ = audit.record(entry.clone().asked()).await;
-    let outcome = work.await;
-    audit.record_unsynced(entry.ended(&outcome).with_result(json!(outcome.as_ref().ok()))).await;
-    outcome
+    call.backend.audit().perform(Entry::new(call.who.clone(), act, details), work).await
 }
 
 async fn unknown(request: Request) -> Problem {

@@ -72,12 +72,9 @@ async fn retire(backend: &Backend, device: String) {
     let operation =
         Operation::RemoveDevice { device: device.clone(), mode: RemoveMode::Return, force: false };
     let (act, details) = act_and_details(&operation);
-    let (audit, entry) = (backend.audit(), Entry::new(Who::named("gateway", "retirement"), &act, details));
-    // As for an operator, a trail that cannot be written does not stop the operation: the line is in the log.
-    let _ = audit.record(entry.clone().asked()).await;
-    let outcome = backend.operate(operation).await;
-    if outcome.is_ok() {
-        tracing::info!(device, "retired a device that was not seen for retire_after_seconds");
+    let entry = Entry::new(Who::named("gateway", "retirement"), &act, details);
+    match backend.audit().perform(entry, backend.operate(operation)).await {
+        Ok(_) => tracing::info!(device, "retired a device that was not seen for retire_after_seconds"),
+        Err(error) => tracing::warn!(device, error, "cannot retire the device"),
     }
-    audit.record_unsynced(entry.ended(&outcome)).await;
 }
