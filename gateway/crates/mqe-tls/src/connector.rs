@@ -105,6 +105,11 @@ impl Connector {
         self.handshake(socket, Arc::new(config), sni, timeout).await
     }
 
+    /// Returns the current configuration, for a protocol library that runs the handshake itself.
+    pub fn client_config(&self) -> ClientConfig {
+        ClientConfig::clone(&self.client().resuming)
+    }
+
     fn client(&self) -> Arc<Client> {
         // The files may be in the middle of a replacement. An owner that wants the error calls `reload` itself.
         let _ = self.reload();

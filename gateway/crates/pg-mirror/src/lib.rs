@@ -1,0 +1,1 @@
+//! Mirrors the files of a store into PostgreSQL.
