@@ -82,6 +82,19 @@ impl Process {
         Self { name: name.to_owned(), child, lines, log, stdout: String::new(), ended: None }
     }
 
+    /// Starts it from a thread that never ends, so that a parent-death signal comes only when the test program dies.
+    #[track_caller]
+    pub fn start_tied(name: &str, command: Command, folder: &Path) -> Self {
+        let (name, folder, (sender, started)) = (name.to_owned(), folder.to_owned(), channel());
+        std::thread::spawn(move || {
+            sender.send(Self::start(&name, command, &folder)).unwrap();
+            loop {
+                std::thread::park();
+            }
+        });
+        started.recv().unwrap()
+    }
+
     /// Runs it to its end.
     #[track_caller]
     pub fn run(name: &str, command: Command, folder: &Path, within: Duration) -> Finished {
@@ -155,18 +168,37 @@ impl Process {
 
     /// Holds it where it is (SIGSTOP) while something is done.
     pub fn held<T>(&self, work: impl FnOnce() -> T) -> T {
+        self.freeze();
+        let outcome = work();
+        self.resume();
+        outcome
+    }
+
+    /// Suspends it (SIGSTOP).
+    pub fn freeze(&self) {
         self.signal(Signal::STOP);
         let stat = format!("/proc/{}/stat", self.child.id());
         wait::until("a process that is held", Duration::from_secs(10), || {
             let stat = std::fs::read_to_string(&stat).unwrap();
             stat.rsplit(") ").next().is_some_and(|rest| rest.starts_with('T')).then_some(())
         });
-        let outcome = work();
-        self.signal(Signal::CONT);
-        outcome
     }
 
-    fn signal(&self, signal: Signal) {
+    /// Lets it continue (SIGCONT).
+    pub fn resume(&self) {
+        self.signal(Signal::CONT);
+    }
+
+    /// Sends a signal that ends it, and waits for that.
+    pub fn end_with(&mut self, signal: Signal) {
+        if self.is_running() {
+            self.signal(signal);
+            self.ended = self.child.wait().ok();
+        }
+    }
+
+    /// Sends it a signal.
+    pub fn signal(&self, signal: Signal) {
         let id = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw).expect("a process has a number");
         rustix::process::kill_process(id, signal).unwrap();
     }

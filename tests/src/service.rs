@@ -105,7 +105,7 @@ impl Service {
     /// Adds a configuration for every later start.
     #[must_use]
     pub fn with_config(self, text: &str) -> Self {
-        let file = self.folder().join("under-test.toml");
+        let file = self.config_file();
         std::fs::write(&file, text).unwrap();
         self.with(&["--config", &file.display().to_string()])
     }
@@ -131,6 +131,29 @@ impl Service {
         );
         assert_eq!(line, expected);
         self.process = Some(process);
+    }
+
+    /// Starts it (again) without waiting, and leaves its output unread.
+    #[track_caller]
+    pub fn launch(&mut self) {
+        assert!(self.process.is_none(), "it runs");
+        self.process = Some(self.spawn());
+        self.starts += 1;
+    }
+
+    /// Whether it was started and has not ended.
+    pub fn is_running(&mut self) -> bool {
+        self.process.as_mut().is_some_and(Process::is_running)
+    }
+
+    /// The gateway's program.
+    pub fn program(&self) -> &Path {
+        &self.program
+    }
+
+    /// The file that [`Self::with_config`] writes.
+    pub fn config_file(&self) -> PathBuf {
+        self.folder().join("under-test.toml")
     }
 
     /// Starts it and does not wait: for starts that should fail.

@@ -26,6 +26,7 @@ mod defaults;
 mod device_protocol;
 mod differential;
 mod escalation;
+mod failover;
 mod graceful_stop;
 mod http;
 mod ibm_dump;

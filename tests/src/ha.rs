@@ -1,0 +1,220 @@
+//! The nodes of a highly available gateway, on a private PostgreSQL cluster.
+
+use std::ops::{Deref, DerefMut, Index, IndexMut};
+use std::process::Command;
+use std::time::Duration;
+
+use toml::{Table, Value};
+
+use crate::postgres::{self, Cluster};
+use crate::process::{self, Finished, Process};
+use crate::service::Service;
+use crate::wait;
+
+/// The lease, unless the configuration has its own.
+pub const LEASE_MS: i64 = 3_000;
+const PATIENCE: Duration = Duration::from_secs(90);
+
+/// What a node last announced on standard output.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Role {
+    /// It is not running.
+    Down,
+    /// It has announced nothing yet.
+    Starting,
+    /// It follows the database.
+    Standby,
+    /// It serves.
+    Active,
+}
+
+/// A [`Service`] with an `[ha]` section. Start it with [`Node::start`], which does not expect it to become ready.
+#[derive(Debug)]
+pub struct Node {
+    service: Service,
+    name: String,
+    role: Role,
+    is_frozen: bool,
+}
+
+impl Node {
+    /// Prepares a node of the cluster's gateway. A cluster without replicas gets `replication = "external"`.
+    ///
+    /// `config` is the rest of the configuration. Keys in its `[ha]` section replace those set here.
+    pub fn new(service: Service, cluster: &Cluster, name: &str, config: &str) -> Self {
+        let replication = if cluster.size() == 1 { "external" } else { "synchronous" };
+        Self::at(service, (&cluster.connection(), replication), name, config)
+    }
+
+    /// The same for any database, given its connection string and the value of `replication`.
+    pub fn at(service: Service, (connection, replication): (&str, &str), name: &str, config: &str) -> Self {
+        let password = service.folder().join("db.password");
+        std::fs::write(&password, postgres::PASSWORD).unwrap();
+        std::fs::set_permissions(&password, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
+        let mut table: Table = config.parse().unwrap();
+        let defaults: [(&str, &str, Value); 6] = [
+            ("ha", "postgres", connection.into()),
+            ("ha", "password_file", password.to_str().unwrap().into()),
+            ("ha", "node", name.into()),
+            ("ha", "lease_ms", LEASE_MS.into()),
+            ("ha", "replication", replication.into()),
+            ("store", "directory", service.data().to_str().unwrap().into()),
+        ];
+        for (section, key, value) in defaults {
+            let section = table.entry(section).or_insert(Table::new().into());
+            section.as_table_mut().unwrap().entry(key).or_insert(value);
+        }
+        Self {
+            service: service.with_config(&table.to_string()),
+            name: name.into(),
+            role: Role::Down,
+            is_frozen: false,
+        }
+    }
+
+    /// Its `[ha] node`.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Starts it, on the same ports as before, without waiting.
+    #[track_caller]
+    pub fn start(&mut self) {
+        self.service.launch();
+        (self.role, self.is_frozen) = (Role::Starting, false);
+    }
+
+    /// Its role now. A frozen node keeps the role that it had.
+    pub fn role(&mut self) -> Role {
+        if !self.service.is_running() {
+            return Role::Down;
+        }
+        while let Some(line) = self.service.process().line_now() {
+            match line.split(' ').next() {
+                Some("standby") => self.role = Role::Standby,
+                Some("ready") => self.role = Role::Active,
+                _ => panic!("node {} printed {line:?}", self.name),
+            }
+        }
+        self.role
+    }
+
+    /// Waits until it has this role.
+    #[track_caller]
+    pub fn wait_until(&mut self, role: Role) {
+        wait::until(&format!("node {} is {role:?}", self.name), PATIENCE, || {
+            let now = self.role();
+            assert!(now == role || now != Role::Down, "node {} has ended", self.name);
+            (now == role).then_some(())
+        });
+    }
+
+    /// Kills it and deletes its data directory.
+    #[track_caller]
+    pub fn destroy(&mut self) {
+        self.service.kill();
+        if self.data().exists() {
+            std::fs::remove_dir_all(self.data()).unwrap();
+        }
+    }
+
+    /// Suspends it (SIGSTOP). Its ports still accept connections.
+    pub fn freeze(&mut self) {
+        self.service.process().freeze();
+        self.is_frozen = true;
+    }
+
+    /// Lets it continue. It counts as active until it has noticed a takeover, so wait for [`Role::Standby`].
+    pub fn resume(&mut self) {
+        self.service.process().resume();
+        self.is_frozen = false;
+    }
+
+    /// The command `mqe-gateway ha ARGS` with this node's configuration.
+    pub fn ha_command(&self, args: &[&str]) -> Command {
+        let mut command = Command::new(self.program());
+        command.current_dir(self.folder()).arg("ha").args(args).arg("--config").arg(self.config_file());
+        command
+    }
+
+    /// Runs that command to its end.
+    #[track_caller]
+    pub fn ha(&self, args: &[&str]) -> Finished {
+        Process::run("ha", self.ha_command(args), process::folder().path(), PATIENCE)
+    }
+}
+
+impl Deref for Node {
+    type Target = Service;
+
+    fn deref(&self) -> &Service {
+        &self.service
+    }
+}
+
+impl DerefMut for Node {
+    fn deref_mut(&mut self) -> &mut Service {
+        &mut self.service
+    }
+}
+
+/// All nodes of one gateway, indexed from 0 and named `a`, `b` and so on.
+#[derive(Debug)]
+pub struct Nodes(pub Vec<Node>);
+
+impl Nodes {
+    /// Starts `count` nodes with MQTT and HTTP listeners. Node 0 is active and the others are standbys.
+    #[track_caller]
+    pub fn start(program: &str, cluster: &Cluster, count: usize, config: &str) -> Self {
+        let node = |name: char| {
+            Node::new(Service::prepare(program).with_protocols(), cluster, &name.to_string(), config)
+        };
+        Self::start_all(('a'..='z').take(count).map(node))
+    }
+
+    /// Starts prepared nodes, the first as the active one.
+    #[track_caller]
+    pub fn start_all(nodes: impl IntoIterator<Item = Node>) -> Self {
+        let mut nodes: Vec<Node> = nodes.into_iter().collect();
+        for (index, node) in nodes.iter_mut().enumerate() {
+            node.start();
+            node.wait_until(if index == 0 { Role::Active } else { Role::Standby });
+        }
+        Self(nodes)
+    }
+
+    /// Returns an active node that is not frozen, if there is one now.
+    pub fn active_now(&mut self) -> Option<usize> {
+        self.0.iter_mut().position(|node| node.role() == Role::Active && !node.is_frozen)
+    }
+
+    /// Waits for such a node.
+    #[track_caller]
+    pub fn active(&mut self) -> usize {
+        wait::until("an active node", PATIENCE, || self.active_now())
+    }
+
+    /// The MQ listeners of all nodes, as a CONNAME.
+    pub fn conname(&self) -> String {
+        self.list(|node| format!("127.0.0.1({})", node.mq().port()))
+    }
+
+    /// A value of each node, separated by commas: `nodes.list(Service::devices)`.
+    pub fn list<T: ToString>(&self, of: impl Fn(&Service) -> T) -> String {
+        self.0.iter().map(|node| of(node).to_string()).collect::<Vec<_>>().join(",")
+    }
+}
+
+impl Index<usize> for Nodes {
+    type Output = Node;
+
+    fn index(&self, node: usize) -> &Node {
+        &self.0[node]
+    }
+}
+
+impl IndexMut<usize> for Nodes {
+    fn index_mut(&mut self, node: usize) -> &mut Node {
+        &mut self.0[node]
+    }
+}

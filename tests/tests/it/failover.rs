@@ -1,0 +1,3 @@
+//! Clients follow a gateway from node to node.
+
+mod cluster;
