@@ -26,6 +26,7 @@ use store::{Batch, Recovered};
 use tokio::sync::{Notify, Semaphore};
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use mqtt::refuse_unavailable as refuse_mqtt;
 pub(crate) use peer_link::peers;
 pub(crate) use policy::{fleet_rules, token_digest};
 pub(crate) use puts::Names;

@@ -46,6 +46,8 @@ mod service;
 #[allow(unreachable_pub, reason = "`config` exports a part of it")]
 mod settings;
 mod source;
+#[allow(dead_code, reason = "the service does not call it yet")]
+mod standby;
 mod supervisor;
 mod system;
 mod users;

@@ -11,8 +11,10 @@ mod topics;
 mod wills;
 mod wire;
 
+use std::io;
 use std::num::NonZeroU16;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use mqe::area::Join;
@@ -27,7 +29,7 @@ use super::attachment::{Attachment, Failure, Origin, Outlet};
 use super::lobby::Waiter;
 use super::{DeviceServer, secure};
 use crate::core::{Command, CoreHandle, HostedCommand, Lane};
-use crate::net::Accepted;
+use crate::net::{Accepted, Pipe};
 use crate::{clock, telemetry};
 use reason::Fault;
 use session::Session;
@@ -74,6 +76,22 @@ pub(super) async fn serve_upgraded(server: Arc<DeviceServer>, socket: Socket, or
     let (span, waiter) =
         (telemetry::device_connection(conn, origin.address), server.traffic.lobby.enter(conn, false));
     converse(&server, &core, socket, origin, waiter).instrument(span).await;
+}
+
+/// Answers a client's CONNECT with "server unavailable". The caller bounds the time.
+pub(crate) async fn refuse_unavailable(pipe: Pipe, reason: &str, write_stall: Duration) -> io::Result<()> {
+    let mut wire = Wire::new(Socket::Tcp(pipe), write_stall);
+    let fault = loop {
+        match wire.next_packet() {
+            Ok(Some(_)) => break Fault::new(reason::SERVER_UNAVAILABLE, reason),
+            Ok(None) => wire.read().await.map_err(io::Error::other)?,
+            Err(fault) => break fault,
+        }
+    };
+    wire.refuse(&fault, None);
+    wire.flush().await?;
+    wire.close().await;
+    Ok(())
 }
 
 async fn converse(

@@ -6,7 +6,7 @@ use crate::tidy::{File, Source};
 const LAYERS: &[&[&str]] = &[
     &["cli", "config"],
     &["service"],
-    &["outbox"],
+    &["outbox", "standby"],
     &["mq", "source", "dead_letters"],
     &["device", "channels", "remote"],
     &["core", "admin"],

@@ -1,0 +1,166 @@
+//! What a standby node answers on the MQ and device listeners. It has no core, and tells every caller, in the caller's
+//! protocol, to try another node.
+
+#[cfg(test)]
+mod tests;
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use mq_channel::message::{Called, FirstSegment};
+use mq_channel::{Event, ServerConfig, ServerConnection};
+use mq_wire::{Chars, StatusCode};
+use mqe::RequestId;
+use mqe::frame::{ErrorCode, Frame};
+use mqe_tls::Acceptor;
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::net::{self, Accepted, Certificates, Listener, Pipe, Use};
+use crate::settings::Config;
+use crate::{clock, device, mq};
+
+const REASON: &str = "this node is a standby; connect to the active node";
+/// When a device without another address should try again.
+const RETRY_AFTER_SECONDS: u32 = 1;
+/// Connections at a time on each listener. More are closed at once, which also sends a caller to its next address.
+const CONNECTIONS_MAX: usize = 1024;
+/// The most that is read in search of a caller's first message.
+const GREETING_BYTES_MAX: usize = 64 << 10;
+
+/// The listeners on which a standby refuses callers.
+#[derive(Debug)]
+pub(crate) struct Listeners {
+    pub(crate) mq: Listener,
+    pub(crate) devices: Listener,
+    pub(crate) mqtt: Option<Listener>,
+    pub(crate) http: Option<Listener>,
+}
+
+#[derive(Debug, Clone)]
+enum Protocol {
+    Mq(Arc<ServerConfig>),
+    Native,
+    Mqtt,
+    Http,
+}
+
+/// Refuses all callers until `stop` is cancelled. On return, the listeners and all their connections are closed.
+pub(crate) async fn refuse(
+    config: &Config,
+    listeners: Listeners,
+    certificates: Arc<Certificates>,
+    stop: CancellationToken,
+) -> anyhow::Result<()> {
+    let limit = Duration::from_secs(config.limits.handshake_seconds_max.into());
+    let mq = Protocol::Mq(Arc::new(mq::server_config(&config.queue_manager, Chars::BLANK, limit)?));
+    let tracker = TaskTracker::new();
+    let listen = async |listener: Option<Listener>, protocol: Protocol, acceptor: &Option<Acceptor>| {
+        let Some(listener) = listener else { return };
+        let kind = if matches!(protocol, Protocol::Mq(_)) { Use::Mq } else { Use::Device };
+        let serve = |Accepted { pipe, peer, over_limit, permit, .. }| {
+            let (answer, stop) = (answer(pipe, protocol.clone(), acceptor.clone(), limit), stop.clone());
+            async move {
+                if over_limit.is_none() {
+                    let outcome = stop.run_until_cancelled(tokio::time::timeout(limit, answer)).await;
+                    tracing::debug!(%peer, ?outcome, "refused: this node is a standby");
+                }
+                drop(permit);
+            }
+        };
+        let connections = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+        net::accept((listener, kind), connections, tracker.clone(), stop.clone(), serve).await;
+    };
+    tokio::join!(
+        listen(Some(listeners.mq), mq, &certificates.mq),
+        listen(Some(listeners.devices), Protocol::Native, &certificates.devices),
+        listen(listeners.mqtt, Protocol::Mqtt, &certificates.mqtt),
+        listen(listeners.http, Protocol::Http, &certificates.http),
+    );
+    tracker.close();
+    tracker.wait().await;
+    Ok(())
+}
+
+/// A caller without TLS is answered in the clear even if the listener requires TLS: the refusal is no secret.
+async fn answer(
+    mut pipe: Pipe,
+    protocol: Protocol,
+    acceptor: Option<Acceptor>,
+    limit: Duration,
+) -> io::Result<()> {
+    if let Some(acceptor) = acceptor
+        && pipe.starts_with_tls(limit).await == Some(true)
+    {
+        let Some(secured) = pipe.accept_tls(&acceptor, limit).await else { return Ok(()) };
+        pipe = secured;
+    }
+    let refusal = match protocol {
+        Protocol::Mqtt => return device::refuse_mqtt(pipe, REASON, limit).await,
+        Protocol::Mq(config) => read_until(&mut pipe, |greeting| mq_refusal(&config, greeting)).await?,
+        Protocol::Native => read_until(&mut pipe, |_| Some(native_refusal())).await?,
+        Protocol::Http => read_until(&mut pipe, http_refusal).await?,
+    };
+    pipe.write(refusal, limit).await?;
+    pipe.close().await;
+    Ok(())
+}
+
+/// Reads until `refusal` has an answer to everything that has arrived.
+async fn read_until(pipe: &mut Pipe, refusal: impl Fn(&[u8]) -> Option<Bytes>) -> io::Result<Bytes> {
+    let mut greeting = BytesMut::new();
+    while greeting.len() <= GREETING_BYTES_MAX {
+        greeting.extend_from_slice(&pipe.read().await?.ok_or(io::ErrorKind::UnexpectedEof)?);
+        if let Some(refusal) = refusal(&greeting) {
+            return Ok(refusal);
+        }
+    }
+    Err(io::Error::other("the first message is too long"))
+}
+
+/// Answers the initial data of a client or a channel partner. Malformed data gets the active node's answer.
+fn mq_refusal(config: &Arc<ServerConfig>, greeting: &[u8]) -> Option<Bytes> {
+    let now = clock::now().instant;
+    let output: Vec<Bytes> = match FirstSegment::of(greeting) {
+        FirstSegment::Unclear => return None,
+        FirstSegment::MessageChannel => {
+            let mut machine = Called::new(now, config.handshake_timeout);
+            if machine.handle_bytes(now, greeting).is_ok() {
+                machine.call()?;
+                machine.refuse(now, StatusCode::STANDBY_Q_MGR);
+            }
+            std::iter::from_fn(|| machine.poll_output()).collect()
+        }
+        FirstSegment::Other => {
+            let mut machine = ServerConnection::new(Arc::clone(config), now);
+            if machine.handle_bytes(now, greeting).is_ok()
+                && let Event::ChannelRequested(_) = machine.poll_event()?
+            {
+                machine.close_with(StatusCode::STANDBY_Q_MGR);
+            }
+            std::iter::from_fn(|| machine.poll_output()).collect()
+        }
+    };
+    Some(output.concat().into())
+}
+
+/// Devices and peers take an ERROR as the answer to their first frame.
+fn native_refusal() -> Bytes {
+    Frame::error(ErrorCode::LATER, RETRY_AFTER_SECONDS * 1_000, REASON).to_bytes(RequestId(0))
+}
+
+/// Answers any request, a WebSocket upgrade included, once its head has arrived.
+fn http_refusal(request: &[u8]) -> Option<Bytes> {
+    request.windows(4).find(|end| end == b"\r\n\r\n")?;
+    let body = serde_json::json!({ "error": REASON }).to_string();
+    let response = format!(
+        "HTTP/1.1 503 Service Unavailable\r\nRetry-After: {RETRY_AFTER_SECONDS}\r\nCache-Control: no-store\r\n\
+         Connection: close\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{}",
+        body.len(),
+        if request.starts_with(b"HEAD ") { "" } else { &body },
+    );
+    Some(response.into())
+}
