@@ -29,7 +29,7 @@ pub const DATABASE: &str = "mqe";
 const NOBODY: u32 = 65_534;
 const PATIENCE: Duration = Duration::from_secs(90);
 
-const SETTINGS: &str = "listen_addresses = '127.0.0.1'\nshared_buffers = 32MB\nmax_connections = 40\n\
+const SETTINGS: &str = "listen_addresses = '127.0.0.1'\nshared_buffers = 32MB\n\
     wal_keep_size = 256MB\nwal_retrieve_retry_interval = 200ms\ndynamic_shared_memory_type = mmap\n";
 const ACCESS: &str =
     "local all all trust\nlocal replication all trust\nhost all gate 127.0.0.1/32 scram-sha-256\n";
@@ -268,7 +268,11 @@ impl Cluster {
         command.args(["-p", &self.port(server).to_string()]);
         self.servers[server].process =
             Some(Process::start_tied(&format!("postgres-{server}"), command, self.folder.path()));
-        self.wait_until_sql(server, "SELECT 1", "1");
+        wait::until("a server that answers", PATIENCE, || {
+            let is_running = self.servers[server].process.as_mut().is_some_and(Process::is_running);
+            assert!(is_running, "server {server} has ended");
+            self.try_sql(server, "SELECT 1").ok()
+        });
     }
 
     /// Shuts a server down cleanly.
