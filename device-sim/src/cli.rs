@@ -71,7 +71,7 @@ enum Command {
 /// The device and its gateway.
 #[derive(Debug, Clone, Args)]
 struct DeviceArgs {
-    /// Address of the gateway's device listener
+    /// Address of the gateway's device listener, or of several nodes separated by commas
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:7414", value_parser = address)]
     gateway: String,
     /// The device's id
@@ -181,8 +181,16 @@ fn explain(error: &anyhow::Error) -> String {
     text
 }
 
-/// `host:port`.
+/// `host:port`, or several separated by commas. One host at least must resolve: a lost machine's name may not.
 fn address(text: &str) -> Result<String, String> {
+    let addresses =
+        text.split(',').map(|entry| host_and_port(entry.trim())).collect::<Result<Vec<_>, _>>()?;
+    let resolved = addresses.iter().map(|address| address.to_socket_addrs().map(drop));
+    resolved.reduce(Result::or).transpose().map_err(|error| format!("{text:?}: {error}"))?;
+    Ok(addresses.join(","))
+}
+
+fn host_and_port(text: &str) -> Result<String, String> {
     let form = || format!("{text:?} is not host:port, as in 127.0.0.1:7414");
     let (host, port) =
         user_input::value::host_and_port(text).filter(|(host, _)| !host.is_empty()).ok_or_else(form)?;
@@ -191,9 +199,7 @@ fn address(text: &str) -> Result<String, String> {
     if text.contains("://") && !text.starts_with("tcp://") {
         return Err(form());
     }
-    let address = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
-    address.to_socket_addrs().map_err(|error| format!("{text:?}: {error}"))?;
-    Ok(address)
+    Ok(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
 }
 
 /// Seconds, or a duration with its unit.

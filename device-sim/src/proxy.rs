@@ -103,6 +103,7 @@ pub struct Proxy {
 
 impl Proxy {
     /// Listens on a port of its own, and passes on to `gateway`, each connection with the fault that `plan` gives it.
+    /// Several addresses, separated by commas, are used in turn.
     pub async fn start<F: Into<Fault>>(
         gateway: String,
         plan: impl Fn(u64) -> F + Send + 'static,
@@ -139,6 +140,11 @@ impl Drop for Proxy {
     }
 }
 
+/// Returns an entry of `host:port,host:port`, counting round and round.
+pub(crate) fn nth_address(list: &str, index: usize) -> &str {
+    list.split(',').nth(index % list.split(',').count()).unwrap_or(list).trim()
+}
+
 async fn accept(listener: TcpListener, gateway: String, plan: impl Fn(u64) -> Fault, struck: Arc<Struck>) {
     let mut connections = JoinSet::new();
     let mut number = 0;
@@ -150,7 +156,7 @@ async fn accept(listener: TcpListener, gateway: String, plan: impl Fn(u64) -> Fa
                     time::sleep(ACCEPT_PAUSE).await;
                     continue;
                 };
-                let (fault, gateway, struck) = (plan(number), gateway.clone(), Arc::clone(&struck));
+                let (fault, gateway, struck) = (plan(number), nth_address(&gateway, number as usize).to_owned(), Arc::clone(&struck));
                 number += 1;
                 connections.spawn(async move {
                     if let Ok(gateway) = TcpStream::connect(&gateway).await

@@ -1,7 +1,6 @@
 //! A device by hand: `device-sim pull` and `push` as processes, with a store of the device's own.
 
 use std::fs::File;
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -17,15 +16,20 @@ const END: Duration = Duration::from_secs(90);
 #[derive(Debug, Clone)]
 pub struct Device {
     program: PathBuf,
-    gateway: SocketAddr,
+    gateway: String,
     name: String,
     folder: PathBuf,
 }
 
 impl Device {
     /// A device whose store and logs are in the folder.
-    pub fn new(program: &str, gateway: SocketAddr, name: &str, folder: &Path) -> Self {
-        Self { program: program.into(), gateway, name: name.to_owned(), folder: folder.to_owned() }
+    pub fn new(program: &str, gateway: impl ToString, name: &str, folder: &Path) -> Self {
+        Self {
+            program: program.into(),
+            gateway: gateway.to_string(),
+            name: name.to_owned(),
+            folder: folder.to_owned(),
+        }
     }
 
     /// Its name.
@@ -35,7 +39,7 @@ impl Device {
 
     fn command(&self, verb: &str) -> Command {
         let mut command = Command::new(&self.program);
-        command.arg(verb).arg("--gateway").arg(self.gateway.to_string()).args(["--device", &self.name]);
+        command.arg(verb).arg("--gateway").arg(&self.gateway).args(["--device", &self.name]);
         command.arg("--state").arg(self.folder.join(format!("state-{}", self.name)));
         command
     }

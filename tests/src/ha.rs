@@ -1,6 +1,7 @@
 //! The nodes of a highly available gateway, on a private PostgreSQL cluster.
 
 use std::ops::{Deref, DerefMut, Index, IndexMut};
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -14,6 +15,11 @@ use crate::wait;
 /// The lease, unless the configuration has its own.
 pub const LEASE_MS: i64 = 3_000;
 const PATIENCE: Duration = Duration::from_secs(90);
+
+/// Returns the path of a file in `gateway/examples/ha`.
+pub fn example(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../gateway/examples/ha").join(name)
+}
 
 /// What a node last announced on standard output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

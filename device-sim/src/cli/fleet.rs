@@ -25,27 +25,32 @@ use crate::fleet::{
 
 /// How often the bar moves.
 const SHOW_EVERY: Duration = Duration::from_millis(100);
+/// The default of `--timeout` with a list of addresses.
+const LIST_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Args)]
 pub(super) struct FleetArgs {
-    /// Address of the gateway's device listener
+    /// Address of the gateway's device listener, or of several nodes separated by commas
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:7414", value_parser = address)]
     gateway: String,
     /// The devices' protocol
     #[arg(long, value_enum, default_value_t)]
     protocol: Protocol,
-    /// Address of the gateway's MQTT listener
+    /// Address of the gateway's MQTT listener, or of several nodes
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:1883", value_parser = address)]
     mqtt: String,
-    /// Address of the gateway's HTTP listener for devices
+    /// Address of the gateway's HTTP listener for devices, or of several nodes
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:8080", value_parser = address)]
     http: String,
     /// QoS of the MQTT devices: 1, 2, or 1,2 for both in turn. At QoS 1, repeats are counted and allowed
     #[arg(long, value_name = "LEVELS", default_value = "2", value_delimiter = ',', value_parser = clap::value_parser!(u8).range(1..=2))]
     qos: Vec<u8>,
-    /// The queue manager, as CHANNEL/TCP/host(port)
+    /// The queue manager, as CHANNEL/TCP/host(port), with further host(port) after commas
     #[arg(long, value_name = "WHERE", default_value = "DEV.APP.SVRCONN/TCP/127.0.0.1(1414)", value_parser = connect)]
-    mq: ConnectOptions,
+    mq: MqAddresses,
+    /// Give up a connection that is silent for this long, and try the next address [default: 15 if a list is given]
+    #[arg(long, value_name = "SECS", value_parser = timeout)]
+    timeout: Option<Duration>,
     /// The gateway's queue manager name, through which MQ addresses devices
     #[arg(long, value_name = "GATE", default_value = "GATE1")]
     via: QMgrName,
@@ -148,6 +153,12 @@ pub(super) struct FleetArgs {
     security: SecurityArgs,
 }
 
+#[derive(Debug, Clone)]
+struct MqAddresses {
+    first: ConnectOptions,
+    others: Vec<ConnectOptions>,
+}
+
 /// The report as JSON.
 #[derive(Serialize)]
 struct JsonReport<'a> {
@@ -158,9 +169,13 @@ struct JsonReport<'a> {
 
 pub(super) async fn run(mut args: Box<FleetArgs>) -> anyhow::Result<ExitCode> {
     let (file, chart, is_json) = (args.report.clone(), args.chart.clone(), args.json);
-    let tls = args.security.apply(&mut args.mq)?;
+    let tls = args.security.apply(&mut args.mq.first)?;
     let (mqtt, http, qos) = (args.mqtt.clone(), args.http.clone(), args.qos.clone());
-    let protocols = FleetProtocols { protocol: args.protocol, mqtt, http, qos };
+    let other_mq = std::mem::take(&mut args.mq.others);
+    let has_list =
+        !other_mq.is_empty() || [&args.gateway, &mqtt, &http].iter().any(|list| list.contains(','));
+    let timeout = args.timeout.or(has_list.then_some(LIST_TIMEOUT));
+    let protocols = FleetProtocols { protocol: args.protocol, mqtt, http, qos, other_mq, timeout };
     let fleet = Fleet::open_with_protocols(options(*args), tls, protocols).await?;
     let seed = fleet.options().seed;
     // First of all: a run that never ends can be played again too.
@@ -235,7 +250,7 @@ fn status(report: &Report) -> ExitCode {
 }
 
 fn options(args: FleetArgs) -> FleetOptions {
-    let defaults = FleetOptions::new(args.gateway, args.mq, args.via);
+    let defaults = FleetOptions::new(args.gateway, args.mq.first, args.via);
     FleetOptions {
         devices: args.devices,
         queues: args.queues,
@@ -298,8 +313,14 @@ fn draw() -> u64 {
     now.as_micros() as u64
 }
 
-fn connect(text: &str) -> Result<ConnectOptions, String> {
-    ConnectOptions::parse(text).map_err(|error| error.to_string())
+fn connect(text: &str) -> Result<MqAddresses, String> {
+    let mut others = ConnectOptions::parse_list(text).map_err(|error| error.to_string())?;
+    Ok(MqAddresses { first: others.remove(0), others })
+}
+
+fn timeout(text: &str) -> Result<Duration, String> {
+    let (limit, range) = (seconds(text)?, Duration::from_secs(1)..=Duration::from_secs(3_600));
+    range.contains(&limit).then_some(limit).ok_or_else(|| "expected 1 to 3600 seconds".to_owned())
 }
 
 fn rate(text: &str) -> Result<Pattern, &'static str> {

@@ -28,6 +28,10 @@ fn words() {
     check("pull --device D/E", false);
     check("pull --gateway 127.0.0.1 --device D", false);
     check("pull --gateway 127.0.0.1:0 --device D", false);
+    check("pull --gateway 127.0.0.1:1,127.0.0.1:2 --device D", true);
+    check("pull --gateway 127.0.0.1:1, --device D", false);
+    check("fleet --mq A/TCP/127.0.0.1(1),127.0.0.1(2) --timeout 2", true);
+    check("fleet --timeout 0", false);
     check("pull", false);
     check("push --device D --to Q", true);
     check("push --device D --to Q@QM1 --reply-to R --count 3", true);

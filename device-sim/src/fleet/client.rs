@@ -7,7 +7,7 @@ mod http;
 mod mqtt;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -26,6 +26,7 @@ use tokio::time;
 
 use super::disk::Store;
 use super::protocols::Speech;
+use crate::proxy::nth_address;
 
 pub(super) enum Client {
     Native(Device),
@@ -40,6 +41,7 @@ impl Client {
         options: DeviceOptions,
         store: Store,
         tls: Option<Connector>,
+        timeout: Option<Duration>,
     ) -> anyhow::Result<Self> {
         if speech == Speech::Native {
             return Ok(Self::Native(Device::open_on_as(id, options, store, tls)));
@@ -52,7 +54,9 @@ impl Client {
         let status =
             watch::Sender::new(Status { open_puts: store.content().state.outbox.len(), ..Status::default() });
         let (store, put, connections) = (Mutex::new(store), Notify::new(), AtomicU64::new(0));
-        let endpoint = Arc::new(Endpoint { id, options, tls, store, handed, status, put, connections });
+        let node = AtomicUsize::new(0);
+        let endpoint =
+            Arc::new(Endpoint { id, options, tls, store, handed, status, put, connections, node, timeout });
         let (mut task, running) = (JoinSet::new(), Arc::clone(&endpoint));
         task.spawn(async move {
             let error = match speech {
@@ -133,6 +137,10 @@ pub(super) struct Endpoint {
     /// Says that the outbox has grown.
     put: Notify,
     connections: AtomicU64,
+    /// Selects from a list of addresses, and advances when a connection fails.
+    node: AtomicUsize,
+    /// See [`FleetProtocols::timeout`](super::FleetProtocols::timeout).
+    timeout: Option<Duration>,
 }
 
 /// A connection runs until it fails. A [`DeviceError`] or [`StateError`] ends the device, and anything else is retried.
@@ -143,7 +151,10 @@ impl Endpoint {
         let mut pause = self.options.pause_first;
         loop {
             let began = time::Instant::now();
+            let node = self.node.load(Ordering::Relaxed);
             let Err(error) = connection().await;
+            // An HTTP device's other connection may have moved on already.
+            self.node.fetch_max(node + 1, Ordering::Relaxed);
             let error = match error
                 .downcast::<StateError>()
                 .map(DeviceError::from)
@@ -163,17 +174,24 @@ impl Endpoint {
     }
 
     async fn dial(&self) -> anyhow::Result<Box<dyn Transport>> {
-        let address = match &self.options.route {
+        let list = match &self.options.route {
             Route::To(address) => address.clone(),
             Route::Each(choose) => choose(self.connections.fetch_add(1, Ordering::Relaxed)),
         };
-        let limit = self.options.connect_timeout;
-        let socket = time::timeout(limit, TcpStream::connect(&address)).await??;
+        let (address, limit) =
+            (nth_address(&list, self.node.load(Ordering::Relaxed)), self.options.connect_timeout);
+        let socket = time::timeout(limit, TcpStream::connect(address)).await??;
         socket.set_nodelay(true)?;
         add(&self.options.counts.connections, 1);
         let Some(tls) = &self.tls else { return Ok(Box::new(socket)) };
         let (host, _) = address.rsplit_once(':').context("the address has no port")?;
         Ok(Box::new(tls.connect(socket, host.trim_matches(['[', ']']), limit).await?))
+    }
+
+    /// Fails if `step` takes longer than `wait` plus the timeout.
+    async fn in_time<T>(&self, wait: Duration, step: impl Future<Output = T>) -> anyhow::Result<T> {
+        let Some(timeout) = self.timeout else { return Ok(step.await) };
+        time::timeout(wait + timeout, step).await.ok().context("timed out waiting for the gateway")
     }
 
     async fn read<T>(&self, look: impl FnOnce(&DeviceState) -> T) -> T {

@@ -179,8 +179,14 @@ impl Player {
         store.dies_after = self.wipe_at.filter(|_| aim == Aim::All).map(|at| at.saturating_sub(so_far));
         let kept = store.content().unused().len();
         self.connecting_since = Instant::now();
-        let mut device =
-            Client::open(self.speech, self.id, self.options(aim), store, self.connector.clone())?;
+        let mut device = Client::open(
+            self.speech,
+            self.id,
+            self.options(aim),
+            store,
+            self.connector.clone(),
+            self.shared.protocols.timeout,
+        )?;
         let turn = self.work(&mut device, kept, aim).await;
         device.crash().await;
         self.set_connected(false);
@@ -268,13 +274,17 @@ impl Player {
 
     fn options(&mut self, aim: Aim) -> DeviceOptions {
         let route = self.route();
-        let fleet = &self.shared.options;
+        let (fleet, timeout) = (&self.shared.options, self.shared.protocols.timeout);
+        let defaults = DeviceOptions::new(fleet.gateway.clone(), self.name);
+        // A long poll hides silence.
+        let get_wait = timeout.filter(|_| self.speech == Speech::Http).unwrap_or(GET_WAIT).min(GET_WAIT);
         DeviceOptions {
+            connect_timeout: timeout.unwrap_or(defaults.connect_timeout),
             route,
             token: fleet.tokens.of(self.name).unwrap_or_default(),
-            get_wait: if aim == Aim::All { GET_WAIT } else { Duration::ZERO },
+            get_wait: if aim == Aim::All { get_wait } else { Duration::ZERO },
             counts: Arc::clone(&fleet.counts),
-            ..DeviceOptions::new(fleet.gateway.clone(), self.name)
+            ..defaults
         }
     }
 

@@ -42,7 +42,7 @@ impl Direction {
 /// A fleet.
 #[derive(Debug, Clone)]
 pub struct FleetOptions {
-    /// The device listener, `host:port`.
+    /// The device listener, `host:port`, or several separated by commas.
     pub gateway: String,
     /// The queue manager.
     pub mq: ConnectOptions,

@@ -1,5 +1,8 @@
 //! Which protocol each device of a fleet speaks.
 
+use std::time::Duration;
+
+use mq_client::ConnectOptions;
 use rumqttc::v5::mqttbytes::QoS;
 use serde_json::{Value, json};
 
@@ -25,12 +28,16 @@ pub enum Protocol {
 pub struct FleetProtocols {
     /// What the devices speak.
     pub protocol: Protocol,
-    /// The MQTT listener, `host:port`.
+    /// The MQTT listener, `host:port`, or several separated by commas.
     pub mqtt: String,
-    /// The HTTP listener, `host:port`.
+    /// The HTTP listener, `host:port`, or several separated by commas.
     pub http: String,
     /// The QoS levels, 1 or 2, which the MQTT devices use in turn. If empty, all use 2.
     pub qos: Vec<u8>,
+    /// The queue manager's other nodes. Only their channels, hosts and ports are used.
+    pub other_mq: Vec<ConnectOptions>,
+    /// How long a connection may be silent when an answer is due. Without it, MQTT and HTTP devices wait forever.
+    pub timeout: Option<Duration>,
 }
 
 /// What one device speaks.

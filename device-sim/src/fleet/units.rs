@@ -74,6 +74,8 @@ pub(super) struct Units {
     open: Option<Open>,
     begun: Instant,
     connected_once: bool,
+    /// Which of the queue manager's addresses is tried next.
+    node: usize,
 }
 
 #[derive(Debug)]
@@ -108,6 +110,7 @@ impl Units {
             open: None,
             begun: Instant::now(),
             connected_once: false,
+            node: 0,
         };
         units.was_committed().await?;
         Ok(units)
@@ -270,12 +273,33 @@ impl Units {
     }
 
     async fn try_connect(&mut self) -> Result<Open, ClientError> {
-        let mut connection =
-            Connection::connect_with(&self.shared.options.mq, self.shared.tls.mq.as_ref()).await?;
+        let mut outcome = self.connect_to_next().await;
+        for _ in 0..self.shared.protocols.other_mq.len() {
+            let Err(failure) = &outcome else { break };
+            let next = self.connect_to_next().await;
+            if next.as_ref().err().is_none_or(|error| error.supersedes(failure)) {
+                outcome = next;
+            }
+        }
+        let mut connection = outcome?;
         let od = Mqod { object_name: self.queue.into(), ..Mqod::default() };
         let options = OpenOptions::INPUT_SHARED | OpenOptions::OUTPUT | OpenOptions::FAIL_IF_QUIESCING;
         let state = connection.open(od, options).await?.handle;
         Ok(Open { connection, state, replies: None })
+    }
+
+    /// The node of a lost connection comes last, because it may be silent.
+    async fn connect_to_next(&mut self) -> Result<Connection, ClientError> {
+        let Shared { options, protocols, tls, .. } = &*self.shared;
+        let mut to = options.mq.clone();
+        if let Some(other) = protocols.other_mq.get(self.node.wrapping_sub(1)) {
+            (to.channel, to.host, to.port) = (other.channel, other.host.clone(), other.port);
+        }
+        if let Some(timeout) = protocols.timeout {
+            (to.connect_timeout, to.reply_timeout) = (timeout, timeout);
+        }
+        self.node = (self.node + 1) % (protocols.other_mq.len() + 1);
+        Connection::connect_with(&to, tls.mq.as_ref()).await
     }
 
     fn state_id(&self) -> CorrelId {
@@ -329,5 +353,6 @@ fn is_passing(reason: Reason) -> bool {
             | Reason::CONNECTION_QUIESCING
             | Reason::CONNECTION_STOPPING
             | Reason::CHANNEL_NOT_AVAILABLE
+            | Reason::STANDBY_Q_MGR
     )
 }

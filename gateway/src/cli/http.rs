@@ -5,6 +5,8 @@ mod tls;
 use std::io::{ErrorKind, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -37,13 +39,16 @@ const HEAD_BYTES_MAX: usize = 16 << 10;
 /// Where the running service is found.
 #[derive(Debug, Clone, Args)]
 pub(super) struct ServiceArgs {
-    /// Address of the admin listener; its token is in the data directory or in MQE_ADMIN_TOKEN [default: from endpoints.json in the data directory, else that of the configuration]
+    /// Address of the admin listener, or of several nodes separated by commas to use the active one; the token is in the data directory or in MQE_ADMIN_TOKEN [default: from endpoints.json in the data directory, else that of the configuration]
     #[arg(long, value_name = "ADDR")]
     admin: Option<String>,
     #[command(flatten)]
     pub(super) place: Place,
     #[command(flatten)]
     pub(super) tls: TlsArgs,
+    /// The position in `admin` of the node that was active at the last request.
+    #[arg(skip)]
+    last_active: Arc<AtomicUsize>,
 }
 
 /// The status and body of a response. For an error, the body is the problem's detail text.
@@ -110,12 +115,17 @@ impl Answer {
 impl ServiceArgs {
     /// A service that is known already.
     pub(super) fn at(admin: String, data: &Path) -> Self {
-        Self { admin: Some(admin), place: Place::of(data), tls: TlsArgs::default() }
+        Self::of(Some(&admin), &Place::of(data), &TlsArgs::default())
     }
 
     /// The service of a data directory, perhaps at another address than that says.
     pub(super) fn of(admin: Option<&str>, place: &Place, tls: &TlsArgs) -> Self {
-        Self { admin: admin.map(str::to_owned), place: place.clone(), tls: tls.clone() }
+        Self {
+            admin: admin.map(str::to_owned),
+            place: place.clone(),
+            tls: tls.clone(),
+            last_active: Arc::default(),
+        }
     }
 
     /// The JSON of a POST that should succeed, however long it takes.
@@ -219,15 +229,25 @@ impl ServiceArgs {
         path: &str,
         body: &str,
     ) -> anyhow::Result<Answer> {
-        let address = self.address()?;
+        self.ask_at(&self.address()?, time, method, path, body)
+    }
+
+    fn ask_at(
+        &self,
+        address: &str,
+        time: Option<Duration>,
+        method: &str,
+        path: &str,
+        body: &str,
+    ) -> anyhow::Result<Answer> {
         let token = self.token()?;
-        let tls = self.admin_tls(&address)?;
-        let send = || exchange((&address, &address), tls, &token, time, method, path, body);
+        let tls = self.admin_tls(address)?;
+        let send = || exchange((address, address), tls, &token, time, method, path, body);
         // The caller may be inside a runtime, and the TLS transport blocks on its own.
         let answer = std::thread::scope(|scope| scope.spawn(send).join());
         answer
             .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-            .map_err(|error| unreached(error, &address))
+            .map_err(|error| unreached(error, address))
     }
 
     /// The JSON of a GET that should succeed.
@@ -241,23 +261,36 @@ impl ServiceArgs {
     }
 
     fn address(&self) -> anyhow::Result<String> {
-        Ok(match &self.admin {
-            Some(address) => match user_input::value::host_and_port(address) {
-                Some((host, Some(port)))
-                    if !host.is_empty() && !host.contains(':') && !address.starts_with("https:") =>
-                {
-                    format!("{host}:{port}")
-                }
-                Some((_, Some(_))) if address.starts_with('[') => address.clone(),
-                _ => anyhow::bail!(
-                    "--admin {address:?} is not host:port, as in 127.0.0.1:9414; for https, add --tls"
-                ),
-            },
-            None => match read_endpoints(&self.data()?) {
+        let Some(list) = &self.admin else {
+            return Ok(match read_endpoints(&self.data()?) {
                 Ok(endpoints) => endpoints.listeners.admin,
                 Err(_) => self.place.valid_settings().admin.listen.to_string(),
-            },
-        })
+            });
+        };
+        let mut nodes =
+            list.split(',').map(|entry| host_and_port(entry.trim())).collect::<Result<Vec<_>, _>>()?;
+        let chosen = if nodes.len() == 1 { 0 } else { self.active_of(&nodes)? };
+        Ok(nodes.swap_remove(chosen))
+    }
+
+    /// Asks the nodes for their roles, so that the request itself is sent only once.
+    fn active_of(&self, nodes: &[String]) -> anyhow::Result<usize> {
+        self.token()?;
+        let (first, mut reasons) = (self.last_active.load(Ordering::Relaxed), Vec::new());
+        for (index, node) in nodes.iter().enumerate().cycle().skip(first).take(nodes.len()) {
+            let reason = match self.ask_at(node, Some(CONNECT_TIME_MAX), "GET", "/ha", "") {
+                Ok(Answer { status: 200, body }) if is_standby(&body) => "a standby".to_owned(),
+                // A gateway without [ha] may not have the route.
+                Ok(Answer { status: 200 | 404, .. }) => {
+                    self.last_active.store(index, Ordering::Relaxed);
+                    return Ok(index);
+                }
+                Ok(Answer { status, body }) => format!("{} (status {status})", body.trim()),
+                Err(error) => error.root_cause().to_string(),
+            };
+            reasons.push(format!("{node}: {reason}"));
+        }
+        anyhow::bail!("found no active node: {}", reasons.join("; "))
     }
 
     /// Returns the TLS options, if there are any. Without `--admin` and `--ca`, a configuration whose admin listener uses TLS
@@ -300,6 +333,24 @@ impl ServiceArgs {
             "MQE_ADMIN_TOKEN must contain only visible ASCII characters"
         );
         Ok(token)
+    }
+}
+
+fn is_standby(report: &str) -> bool {
+    serde_json::from_str::<serde_json::Value>(report).is_ok_and(|report| report["role"] == "standby")
+}
+
+fn host_and_port(address: &str) -> anyhow::Result<String> {
+    match user_input::value::host_and_port(address) {
+        Some((host, Some(port)))
+            if !host.is_empty() && !host.contains(':') && !address.starts_with("https:") =>
+        {
+            Ok(format!("{host}:{port}"))
+        }
+        Some((_, Some(_))) if address.starts_with('[') => Ok(address.to_owned()),
+        _ => {
+            anyhow::bail!("--admin {address:?} is not host:port, as in 127.0.0.1:9414; for https, add --tls")
+        }
     }
 }
 

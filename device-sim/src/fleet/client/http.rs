@@ -1,5 +1,7 @@
 //! An HTTP device that follows the manual's recipe for exactly-once delivery, on one connection for each direction.
 
+use std::time::Duration;
+
 use anyhow::{Context, bail};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
@@ -104,13 +106,17 @@ impl<'a> Connection<'a> {
             request = request.header("authorization", [b"Bearer ", &options.token[..]].concat());
         }
         let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, value));
-        self.sender.ready().await?;
-        let (head, body) = self.sender.send_request(request.body(Full::new(body))?).await?.into_parts();
-        let response = Response::from_parts(head, body.collect().await?.to_bytes());
+        let wait = if path.starts_with("messages/next") { options.get_wait } else { Duration::ZERO };
+        let exchange = async {
+            self.sender.ready().await?;
+            let (head, body) = self.sender.send_request(request.body(Full::new(body))?).await?.into_parts();
+            anyhow::Ok(Response::from_parts(head, body.collect().await?.to_bytes()))
+        };
+        let response = self.endpoint.in_time(wait, exchange).await??;
         if response.status().is_success() {
             return Ok(response);
         }
-        let problem: serde_json::Value = serde_json::from_slice(response.body())?;
+        let problem: serde_json::Value = serde_json::from_slice(response.body()).unwrap_or_default();
         let text = problem["error"].as_str().unwrap_or_default().to_owned();
         let code = match response.status() {
             _ if problem.get("reason").is_some() => return Ok(response),

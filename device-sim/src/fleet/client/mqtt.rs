@@ -5,6 +5,7 @@
 //! detected by packet id alone, so that the ledger judges the gateway's QoS 2.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use anyhow::{Context, bail};
 use bytes::{Bytes, BytesMut};
@@ -14,11 +15,12 @@ use mqe::device_end::DeviceRecord;
 use mqe::{Incarnation, Sequence, SessionId, StoreIdentity, Uid};
 use mqe_device::{DeviceError, ErrorCode};
 use rumqttc::v5::mqttbytes::v5::{
-    Connect, ConnectProperties, ConnectReturnCode, Filter, Login, Packet, PubAck, PubAckReason, PubComp,
-    PubRec, PubRecReason, PubRel, Publish, PublishProperties, Subscribe, SubscribeReasonCode,
+    Connect, ConnectProperties, ConnectReturnCode, Filter, Login, Packet, PingReq, PubAck, PubAckReason,
+    PubComp, PubRec, PubRecReason, PubRel, Publish, PublishProperties, Subscribe, SubscribeReasonCode,
 };
 use rumqttc::v5::mqttbytes::{Error, QoS};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::{self, Instant};
 
 use super::{Broken, Endpoint, add, addressing, received};
 
@@ -55,17 +57,28 @@ pub(super) async fn run(endpoint: &Endpoint, qos: QoS) -> Broken {
         syncing: None,
         subacks: 0,
     };
-    tokio::time::timeout(endpoint.options.connect_timeout, connection.log_in()).await??;
+    time::timeout(endpoint.options.connect_timeout, connection.log_in()).await??;
     let _session = endpoint.session();
+    let (mut heard, mut has_pinged) = (Instant::now(), false);
     loop {
         while let Some(packet) = connection.next_packet()? {
             connection.handle(packet).await?;
         }
         connection.publish().await?;
         connection.sync().await?;
-        connection.flush().await?;
+        endpoint.in_time(Duration::ZERO, connection.flush()).await??;
+        let silence = endpoint.timeout.unwrap_or_default() / if has_pinged { 1 } else { 2 };
         tokio::select! {
-            read = connection.read() => read?,
+            biased;
+            read = connection.read() => {
+                read?;
+                (heard, has_pinged) = (Instant::now(), false);
+            }
+            () = time::sleep_until(heard + silence), if endpoint.timeout.is_some() => {
+                anyhow::ensure!(!has_pinged, "timed out waiting for the gateway");
+                connection.send(Packet::PingReq(PingReq))?;
+                (heard, has_pinged) = (Instant::now(), true);
+            }
             () = endpoint.put.notified() => {}
         }
     }
@@ -144,6 +157,7 @@ impl Connection<'_> {
                 // What was waiting followed the first SUBACK.
                 endpoint.status.send_modify(|status| status.empty += u64::from(self.subacks > 1));
             }
+            Packet::PingResp(_) => {}
             other => bail!("the gateway sent {other:?}"),
         }
         Ok(())

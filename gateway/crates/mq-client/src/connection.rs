@@ -81,8 +81,7 @@ impl Connection {
         for address in addresses {
             match Self::log_in(address, options, tls).await {
                 Ok(connection) => return Ok(connection),
-                // An address that answered explains more than one that did not.
-                Err(error) if matches!(failure, ClientError::Unreachable { .. }) => failure = error,
+                Err(error) if error.supersedes(&failure) => failure = error,
                 Err(error) => tracing::debug!(%address, %error, "failed to connect"),
             }
         }

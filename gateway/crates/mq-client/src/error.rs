@@ -125,6 +125,17 @@ pub enum BreakCause {
 }
 
 impl ClientError {
+    /// Returns whether this failure to connect explains more than `earlier`, from another address of the same queue manager.
+    /// The active instance's answer counts most, then a standby's, then no answer.
+    pub fn supersedes(&self, earlier: &Self) -> bool {
+        let weight = |error: &Self| match error {
+            Self::Unreachable { .. } => 0,
+            _ if error.reason() == Reason::STANDBY_Q_MGR => 1,
+            _ => 2,
+        };
+        weight(earlier) == 0 || weight(self) > weight(earlier)
+    }
+
     /// Returns the MQ reason code.
     pub fn reason(&self) -> Reason {
         match self {

@@ -4,6 +4,7 @@
 //! write of the store, tell the machine and the callers, send.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,7 +16,7 @@ use mqe_tls::Connector;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use super::link::{Link, LinkEvent, Output, Suspects};
+use super::link::{Link, LinkEvent, Output, Refusals, Suspects, entries};
 use super::status::count;
 use super::storage::{DeviceStore, Entry};
 use super::{DeviceError, DeviceOptions, Intake, NewPut, Received, Status};
@@ -86,6 +87,11 @@ pub(super) struct Driver<S> {
     /// Tries since a gateway last answered.
     unanswered: u32,
     suspects: Suspects,
+    /// Where the last connection went.
+    peer: Option<SocketAddr>,
+    /// The number of addresses in the list that was dialled last.
+    listed: usize,
+    refusals: Refusals,
     status: Status,
     commands: mpsc::Receiver<Command>,
     inbox: mpsc::UnboundedSender<Received>,
@@ -124,6 +130,9 @@ impl<S: DeviceStore> Driver<S> {
             fell_back: false,
             unanswered: 0,
             suspects: Suspects::default(),
+            peer: None,
+            listed: 1,
+            refusals: Refusals::default(),
             status: Status::default(),
             commands,
             inbox,
@@ -182,6 +191,7 @@ impl<S: DeviceStore> Driver<S> {
                 self.fell_back = redirected.take_if(|_| is_turn).is_some();
                 let address = redirected.unwrap_or_else(|| self.options.route.address(self.connections));
                 self.connections += 1;
+                self.listed = entries(&address).count();
                 self.link = Link::dial(
                     address,
                     self.tls.clone(),
@@ -190,7 +200,7 @@ impl<S: DeviceStore> Driver<S> {
                 );
             }
             LinkEvent::Connected(address) => {
-                self.suspects.add(address);
+                self.peer = Some(address);
                 count(&self.options.counts.connections, 1);
                 self.emptied = false;
                 self.machine.connected(now());
@@ -217,7 +227,10 @@ impl<S: DeviceStore> Driver<S> {
             self.undecided.clear();
             self.forgets = true;
         }
-        let pause = retry_after.unwrap_or_else(|| self.pause());
+        let pause = match retry_after {
+            Some(delay) => self.refusals.add(delay, self.listed).unwrap_or(self.options.pause_first),
+            None => self.pause(),
+        };
         self.failures = self.failures.saturating_add(1);
         self.link = Link::Waiting(Instant::now() + pause);
         self.status.ready = false;
@@ -361,8 +374,10 @@ impl<S: DeviceStore> Driver<S> {
                 self.emptied = self.options.get_wait.is_zero();
             }
             Action::Ended { why, retry_after } => {
-                if let EndWhy::Gateway { code, text } = &why {
-                    self.judge(*code, text, retry_after)?;
+                match (&why, self.peer) {
+                    (EndWhy::Gateway { code, text }, _) => self.judge(*code, text, retry_after)?,
+                    (EndWhy::Silent, Some(peer)) => self.suspects.add(peer),
+                    _ => {}
                 }
                 self.broken(why.to_string(), retry_after);
             }
@@ -434,7 +449,10 @@ impl<S: DeviceStore> Driver<S> {
             self.status.sessions += 1;
             self.status.trouble = None;
             self.failures = 0;
-            self.suspects.acquit();
+            if let Some(peer) = self.peer {
+                self.suspects.acquit(peer);
+            }
+            self.refusals = Refusals::default();
             self.unanswered = 0;
         }
         self.tell();

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -77,29 +78,34 @@ pub(super) enum LinkEvent {
 }
 
 impl Link {
-    /// Connects to the first address of the host that accepts, trying `suspects` last.
-    pub(super) fn dial(
-        address: String,
-        tls: Option<Connector>,
-        suspects: Suspects,
-        timeout: Duration,
-    ) -> Self {
+    /// Connects to the first address of the listed hosts that accepts, trying `suspects` last.
+    pub(super) fn dial(list: String, tls: Option<Connector>, suspects: Suspects, timeout: Duration) -> Self {
         Self::Connecting(Box::pin(async move {
-            let connect = async {
-                let found = within(timeout, lookup_host(&address)).await?;
-                let host = address.rsplit_once(':').map_or(address.as_str(), |(host, _)| host);
-                let mut outcome: io::Result<_> = Err(io::ErrorKind::AddrNotAvailable.into());
-                for address in suspects.last(found.collect()) {
-                    match Socket::open(address, host, tls.as_ref(), timeout).await {
-                        Ok(socket) => return Ok((socket, address)),
-                        // A failed handshake explains more than an address that did not answer.
-                        Err(_) if outcome.as_ref().is_err_and(|first| TlsError::inside(first).is_some()) => {}
-                        Err(error) => outcome = Err(error),
-                    }
+            let mut failure: Option<(&str, io::Error)> = None;
+            let mut fail = |entry, error| {
+                // A failed handshake explains more than an address that did not answer.
+                if failure.as_ref().is_none_or(|(_, first)| TlsError::inside(first).is_none()) {
+                    failure = Some((entry, error));
                 }
-                outcome
             };
-            connect.await.map_err(|error| io::Error::new(error.kind(), format!("{address}: {error}")))
+            let mut candidates = Vec::new();
+            for entry in entries(&list) {
+                match within(timeout, lookup_host(entry)).await {
+                    Ok(found) => candidates.extend(found.map(|address| (address, entry))),
+                    Err(error) => fail(entry, error),
+                }
+            }
+            candidates.sort_by_key(|(address, _)| suspects.rank(*address));
+            for (address, entry) in candidates {
+                suspects.add(address);
+                let host = entry.rsplit_once(':').map_or(entry, |(host, _)| host);
+                match Socket::open(address, host, tls.as_ref(), timeout).await {
+                    Ok(socket) => return Ok((socket, address)),
+                    Err(error) => fail(entry, error),
+                }
+            }
+            let (entry, error) = failure.unwrap_or((&list, io::ErrorKind::AddrNotAvailable.into()));
+            Err(io::Error::new(error.kind(), format!("{entry}: {error}")))
         }))
     }
 
@@ -163,31 +169,55 @@ async fn within<T>(timeout: Duration, step: impl Future<Output = io::Result<T>>)
     time::timeout(timeout, step).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }
 
-/// Addresses that accepted a connection since the last session, oldest first. Without this, a host's first address would
-/// be dialled forever if it accepts and then closes or stays silent.
+/// Splits `host:port,host:port`.
+pub(super) fn entries(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').map(str::trim)
+}
+
+/// Addresses that were tried without getting a session, or that went silent, oldest first. Without this, the first address
+/// would be dialled forever if it accepts and then refuses, closes or stays silent. Clones share the list.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Suspects(Vec<SocketAddr>);
+pub(super) struct Suspects(Arc<Mutex<Vec<SocketAddr>>>);
 
 impl Suspects {
     const MAX: usize = 32;
 
-    pub(super) fn add(&mut self, address: SocketAddr) {
-        self.0.retain(|known| *known != address);
-        self.0.push(address);
-        if self.0.len() > Self::MAX {
-            self.0.remove(0);
+    pub(super) fn add(&self, address: SocketAddr) {
+        self.acquit(address);
+        let mut list = self.list();
+        list.push(address);
+        if list.len() > Self::MAX {
+            list.remove(0);
         }
     }
 
-    /// Forgets the newest, which has completed its handshake.
-    pub(super) fn acquit(&mut self) {
-        self.0.pop();
+    pub(super) fn acquit(&self, address: SocketAddr) {
+        self.list().retain(|known| *known != address);
     }
 
-    /// Sorts the suspects to the end of `addresses`.
-    fn last(&self, mut addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
-        addresses.sort_by_key(|address| self.0.iter().position(|known| known == address));
-        addresses
+    /// Addresses are dialled in the order of this value.
+    fn rank(&self, address: SocketAddr) -> Option<usize> {
+        self.list().iter().position(|known| *known == address)
+    }
+
+    fn list(&self) -> MutexGuard<'_, Vec<SocketAddr>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Consecutive refusals that name a delay. A standby's refusal does not delay the attempt at the next address, so the delay
+/// is kept until there have been as many refusals as addresses.
+#[derive(Debug, Default)]
+pub(super) struct Refusals {
+    count: usize,
+    longest: Duration,
+}
+
+impl Refusals {
+    /// Returns the delay to wait now, if any.
+    pub(super) fn add(&mut self, delay: Duration, addresses: usize) -> Option<Duration> {
+        (self.count, self.longest) = (self.count + 1, self.longest.max(delay));
+        (self.count >= addresses).then(|| std::mem::take(self).longest)
     }
 }
 
@@ -242,12 +272,21 @@ mod tests {
     #[test]
     fn an_address_without_a_session_is_dialled_last() {
         let [one, two] = [1, 2].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
-        let mut suspects = Suspects::default();
+        let suspects = Suspects::default();
         suspects.add(one);
-        assert_eq!(suspects.last(vec![one, two]), [two, one]);
+        assert!(suspects.rank(two) < suspects.rank(one));
         suspects.add(two);
-        assert_eq!(suspects.last(vec![one, two]), [one, two]);
-        suspects.acquit();
-        assert_eq!(suspects.last(vec![one, two]), [two, one]);
+        assert!(suspects.rank(one) < suspects.rank(two));
+        suspects.acquit(two);
+        assert!(suspects.rank(two) < suspects.rank(one));
+    }
+
+    #[test]
+    fn the_longest_delay_is_kept_until_every_address_has_refused() {
+        let (mut refusals, seconds) = (Refusals::default(), Duration::from_secs);
+        assert_eq!(refusals.add(seconds(3), 1), Some(seconds(3)));
+        assert_eq!(refusals.add(seconds(10), 2), None);
+        assert_eq!(refusals.add(seconds(1), 2), Some(seconds(10)));
+        assert_eq!(refusals.add(seconds(1), 2), None);
     }
 }

@@ -14,7 +14,7 @@ use super::status::Counts;
 /// The options for opening a device.
 #[derive(Clone)]
 pub struct DeviceOptions {
-    /// The gateway's address.
+    /// The gateway's address, or those of its nodes.
     pub route: Route,
     /// The device's name.
     pub name: DeviceName,
@@ -86,9 +86,10 @@ impl DeviceOptions {
 /// Where to connect.
 #[derive(Clone)]
 pub enum Route {
-    /// A fixed address, as `host:port`.
+    /// A fixed address, as `host:port`, or the addresses of a gateway's nodes, separated by commas. The device stays with the
+    /// node that serves it, and goes on to the next after a refusal, a failed connection or silence.
     To(String),
-    /// A function that returns the address for each connection, given its number from 0.
+    /// A function that returns the address or list for each connection, given its number from 0.
     Each(Arc<dyn Fn(u64) -> String + Send + Sync>),
 }
 

@@ -21,7 +21,7 @@ pub(in crate::cli) const ADMIN_CHANNEL: &str = "DEV.ADMIN.SVRCONN";
 
 #[derive(Debug, Clone, Default, Args)]
 pub(in crate::cli) struct ConnectArgs {
-    /// Channel and address [default: DEV.APP.SVRCONN at 127.0.0.1(1414); DEV.ADMIN.SVRCONN for administration
+    /// Channel and address, or several addresses separated by commas [default: DEV.APP.SVRCONN at 127.0.0.1(1414); DEV.ADMIN.SVRCONN for administration
     /// tools]
     #[arg(long, value_name = "CHANNEL/TCP/host(port)", env = "MQSERVER")]
     connect: Option<String>,
@@ -157,13 +157,13 @@ impl Destination {
         })
     }
 
-    /// Connects to the first address that accepts. The error is that of the first one that answered.
+    /// Connects to the first address that accepts. The error is the one that explains most.
     pub(in crate::cli) async fn connect(&self) -> Result<Connection, ClientError> {
         let mut outcome = Connection::connect_with(&self.first.0, self.first.1.as_ref()).await;
         for (options, tls) in &self.others {
             let Err(failure) = &outcome else { break };
             let next = Connection::connect_with(options, tls.as_ref()).await;
-            if next.is_ok() || matches!(failure, ClientError::Unreachable { .. }) {
+            if next.as_ref().err().is_none_or(|error| error.supersedes(failure)) {
                 outcome = next;
             }
         }
