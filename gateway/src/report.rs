@@ -18,6 +18,7 @@ pub(crate) use dead_letters::{DeadLetter, DeadLetterContent, DeadLetterQuery, Re
 pub(crate) use definitions::{definition_filter, full_type_name};
 pub use health::{CertificateHealth, ChannelHealth, HealthReport, StalledSource};
 pub use index::IndexReport;
+pub(crate) use operation::ADOPT;
 pub use operation::{
     ClearedOutbox, MqscAnswer, MqscRequest, Operation, OperationReport, ParkAct, ParkedReport, RouteReport,
     SourceAct, TriggerConditionReport, TriggerPastReport, TriggerReport,

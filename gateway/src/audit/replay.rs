@@ -184,8 +184,10 @@ impl Plan {
             }
             "add-user" | "set-password" => drop(self.passwords.insert(text("user"))),
             "remove-operator" => drop(self.removed_operators.insert(text("operator"))),
-            "move-device" => drop(self.moved.insert(mq_name(&text("device")))),
-            "abandon-move" => drop(self.moved.remove(&mq_name(&text("device")))),
+            "move-device" if text("to") != crate::report::ADOPT => {
+                self.moved.insert(mq_name(&text("device")));
+            }
+            "move-device" | "abandon-move" => drop(self.moved.remove(&mq_name(&text("device")))),
             "mqsc" if matches!(text("command").split([' ', '(']).nth(1), Some("CHLAUTH" | "AUTHREC")) => {
                 self.rights.push(text("command"));
             }

@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{DeviceToken, Intake, RemoveMode};
 
+/// The destination in [`Operation::MoveDevice`] that adopts the device. No gateway can have this name.
+pub(crate) const ADOPT: &str = "@here";
+
 /// An administrative operation. Each is recorded in the audit trail, with secrets omitted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "do", rename_all = "kebab-case", deny_unknown_fields)]
@@ -138,7 +141,8 @@ pub enum Operation {
     MoveDevice {
         /// Device name.
         device: String,
-        /// Name of the destination peer.
+        /// Name of the destination peer, or `@here` to adopt a device whose move cannot finish because the other
+        /// gateway is lost.
         to: String,
     },
     /// Cancels an unfinished move.

@@ -67,7 +67,7 @@ pub use history::{Happened, HistorySearch, Sought, Traced};
 pub use hosted::{CORRELATIONS_MAX, Claim, Filters, Join, Joined, Protocol, Slot, Step, WillId};
 pub use intake::{Accepted, Undelivered};
 pub use login::{Caller, LoginSettings};
-pub use moving::{MoveError, MoveView, Role};
+pub use moving::{AdoptError, MoveError, MoveView, Role};
 pub use notices::{Notice, NoticeKind};
 pub use offload::{OWNERS, unsettled_owners};
 pub use onboard::OnboardError;

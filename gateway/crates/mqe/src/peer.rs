@@ -23,7 +23,7 @@ const SHORT_BYTES_MAX: usize = 16 * 1024;
 pub struct MoveId {
     /// One higher than that of the move before.
     pub number: u32,
-    /// When it was ordered. A device that was removed and enrolled again begins with number 1 again.
+    /// When it was ordered, and then when the device was frozen. A device that was removed and enrolled again begins with number 1 again.
     pub ordered_ms: u64,
 }
 
@@ -34,7 +34,8 @@ pub enum Request<B = DeviceMessage> {
     Ask,
     /// The device comes.
     Begin(MoveId),
-    /// Messages in their order, under the number that follows the last.
+    /// Messages in their order, under the number that follows the last. A flush is sent as an empty batch with the top
+    /// bit of its number set.
     Batch(u64, Vec<(Passage, B)>),
     /// Serve it. Without a state when an abandoned move is given back: the other side has kept it.
     End(MoveId, Option<Box<Handover>>),
@@ -86,7 +87,7 @@ pub enum Answer {
     Ended,
     /// To `Abandon`: nothing of the move is here.
     NeverBegun,
-    /// To `Abandon`: what is here comes back, as the next move.
+    /// To `Abandon`: what is here comes back, as the next move. To a flush: messages are still on their way.
     Returning,
     /// Nothing was done, for this reason; try again.
     Refused(String),

@@ -9,7 +9,7 @@ use mqe::area::Role;
 use crate::cli::http::path_part;
 use crate::cli::response::{self, ResultArgs};
 use crate::clock;
-use crate::report::{DeviceReport, MoveReport, Operation, OperationReport};
+use crate::report::{ADOPT, DeviceReport, MoveReport, Operation, OperationReport};
 
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
@@ -25,11 +25,14 @@ pub(in crate::cli) struct MoveArgs {
     #[arg(value_name = "D")]
     device: String,
     /// Name of the destination gateway, as configured in a [[peer]] section
-    #[arg(long, value_name = "GATEWAY", required_unless_present = "abandon")]
+    #[arg(long, value_name = "GATEWAY", required_unless_present_any = ["abandon", "adopt"])]
     to: Option<String>,
     /// Cancel an unfinished move; the other gateway must be running to return the messages it received
     #[arg(long, conflicts_with = "to")]
     abandon: bool,
+    /// End an unfinished move at this gateway, with the messages that are here, because the other gateway is lost
+    #[arg(long, conflicts_with_all = ["to", "abandon", "wait"])]
+    adopt: bool,
     /// Seconds to wait for the move to finish; 0 starts it and returns immediately
     #[arg(long, value_name = "SECONDS", default_value_t = 30)]
     wait: u32,
@@ -41,9 +44,10 @@ pub(in crate::cli) fn run(args: &MoveArgs) -> anyhow::Result<()> {
     let device = args.device.clone();
     let operation = match args.to.clone() {
         Some(to) => Operation::MoveDevice { device, to },
+        None if args.adopt => Operation::MoveDevice { device, to: ADOPT.to_owned() },
         None => Operation::AbandonMove { device },
     };
-    if args.wait == 0 {
+    if args.wait == 0 || args.adopt {
         return args.output.operate(&operation);
     }
     args.output.service.operated(&operation)?;

@@ -11,6 +11,7 @@ use store::{BodyRef, Id, Place, Position};
 use tokio::sync::oneshot;
 
 use crate::core::turn::{Core, Turn, reply};
+use crate::report::ADOPT;
 
 /// Moves that do not go on which status names one by one.
 const PROBLEMS_MAX: usize = 10;
@@ -104,11 +105,27 @@ impl Core {
         to: &str,
         turn: &mut Turn,
     ) -> Result<Vec<String>, String> {
+        if to == ADOPT {
+            return self.adopt_device(device, turn);
+        }
         let to = QMgrName::new(to).map_err(|error| format!("{to}: {error}"))?;
         self.area
             .move_device(turn.mqe_now(), &device, to, &mut turn.batch)
             .map_err(|error| error.to_string())?;
         Ok(vec![format!("device {device} is being moved to gateway {to}")])
+    }
+
+    fn adopt_device(&mut self, device: DeviceName, turn: &mut Turn) -> Result<Vec<String>, String> {
+        let is_known =
+            self.area.adopt(turn.mqe_now(), &device, &mut turn.batch).map_err(|error| error.to_string())?;
+        let mut done = vec![format!("device {device} was adopted with the messages that are here")];
+        if !is_known {
+            done.push(
+                "it is disabled, because its token and state did not arrive: check its token, then run `devices enable`"
+                    .to_owned(),
+            );
+        }
+        Ok(done)
     }
 
     pub(in crate::core) fn abandon_move(

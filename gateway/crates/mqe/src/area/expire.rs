@@ -57,7 +57,11 @@ impl Area {
         let parked = (!self.parked_numbers.is_empty()).then(|| self.parked.next_look());
         let parked = parked.map(|at| paused_until.map_or(at, |until| at.max(until)));
         let others = [self.next_eviction(), self.debts.next_due(), parked, self.retiring.next_look()];
-        [timer, sweep, chores, self.delays.next_end()].into_iter().chain(others).flatten().min()
+        [timer, sweep, chores, self.delays.next_end(), self.next_look_at_moves()]
+            .into_iter()
+            .chain(others)
+            .flatten()
+            .min()
     }
 
     /// Time has come.
@@ -96,6 +100,7 @@ impl Area {
         if self.sweep.paused_until.is_none() {
             self.look_at_parked(now, batch);
         }
+        self.look_at_moves(now, self.sweep.paused_until.is_none(), batch);
         self.call_in(now.instant, out);
     }
 

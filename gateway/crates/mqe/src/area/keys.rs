@@ -17,7 +17,7 @@
 //! | `dK` number id | parked message: when |
 //! | `dV` number | of a device that has moved or is moving: role, other gateway, move, receipts (`moving/stay.rs`) |
 //! | `dW` number id | the uid under which the device may have a message that came in doubt |
-//! | `dG` name | of a device that was removed: the moves that had brought it |
+//! | `dG` name | of a device that was removed: the moves that had brought it, for a month |
 //! | `dU` number | the device's id, if that differs from its name |
 //! | `dQ` number | hosted session: protocol, expiry, last packet id, incarnation of numbered puts, subscriptions, slots |
 //! | `dR` number packet | the put that holds a QoS 2 packet id of the device: sequence, digest |

@@ -8,8 +8,11 @@
 //! ```
 //!
 //! An abandoned move is a move back, by the same rules. Here is what operators and devices see of it; `send` is the side that
-//! gives up, `receive` the side that takes, `stay` what both keep.
+//! gives up, `receive` the side that takes, `stay` what both keep. `flush` keeps the order of messages when a device
+//! returns by way of a third gateway, and `lost` deals with gateways that stay away.
 
+mod flush;
+mod lost;
 mod receive;
 mod send;
 mod stay;
@@ -29,6 +32,7 @@ use crate::peer::{MoveId, list, put_list};
 use crate::wire::Cursor;
 use crate::{ConnId, DecodeError, DeviceName, Now, RequestId, StoreIdentity, Uid};
 
+pub use lost::AdoptError;
 pub use stay::Role;
 use stay::{Progress, Stay};
 
@@ -79,6 +83,7 @@ pub(super) struct Moves {
     ended: BTreeMap<DeviceName, Vec<MoveId>>,
     /// The newest link from each other gateway.
     links: BTreeMap<QMgrName, ConnId>,
+    watch: lost::Watch,
 }
 
 impl Moves {
@@ -139,9 +144,7 @@ impl Moves {
             self.ended.entry(*device).or_default().push(id);
         }
         if let Some(ended) = self.ended.get(device) {
-            let mut value = Vec::new();
-            put_list(ended, &mut value, |id, out| id.write(out));
-            commit.set(keys::ended_moves(device), value);
+            store_ended(device, ended, commit);
         }
     }
 
@@ -230,7 +233,8 @@ impl Area {
 
     /// Devices whose move, or whose forwarding, does not go on.
     pub fn troubled_moves(&self) -> impl Iterator<Item = (DeviceName, MoveView)> {
-        let numbers = self.moves.due.values().flatten().map(|(_, number)| *number);
+        let sending = self.moves.due.values().flatten().map(|(_, number)| *number);
+        let numbers = sending.chain(self.moves.unscheduled_arrivals());
         let views = numbers.filter_map(|number| self.name_of(number).zip(self.moves.view(number)));
         views.filter(|(_, view)| view.trouble.is_some())
     }
@@ -328,8 +332,11 @@ impl Area {
             .get(number)
             .is_some_and(|device| !device.access.is_retiring() && device.queue.len() + device.in_doubt() > 0);
         let role = self.moves.role(number);
-        let has_work = role.sends() && (role != Role::Away || forwards);
+        let flushes =
+            self.moves.stays.get(&number).is_some_and(|stay| stay.progress.is_flushing(now.instant));
+        let has_work = role.sends() && (role != Role::Away || forwards || flushes);
         self.moves.schedule(number, has_work.then_some(now.instant));
+        self.moves.watch.set_awaited(number, role.receives());
         has_work
     }
 
@@ -348,6 +355,16 @@ impl Area {
         self.set_timer(number);
         self.rest(number);
         self.reschedule(now, number);
+    }
+}
+
+fn store_ended(device: &DeviceName, ended: &[MoveId], commit: &mut Commit) {
+    if ended.is_empty() {
+        commit.remove(keys::ended_moves(device));
+    } else {
+        let mut value = Vec::new();
+        put_list(ended, &mut value, |id, out| id.write(out));
+        commit.set(keys::ended_moves(device), value);
     }
 }
 

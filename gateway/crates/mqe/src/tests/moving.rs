@@ -1,6 +1,8 @@
 //! The rows of exactly-once.md#moving-a-device, and seeded schedules of moves with every fault.
 
+mod lost;
 mod operated;
+mod order;
 mod world;
 
 use world::{A, B, C, World};
@@ -361,7 +363,7 @@ fn seeded_moves_with_every_fault_are_exact() {
 fn schedule(seed: u64) -> u64 {
     println!("seed {seed}");
     let (mut world, mut dice) = (World::new(), Dice(seed));
-    let (gates, mut given, mut put) = (2 + seed % 2, 0, 0);
+    let (gates, mut given, mut put) = (2 + seed % 3, 0, 0);
     for _ in 0..3_000 {
         let one = dice.roll(gates) as usize;
         let other = (one + 1 + dice.roll(gates - 1) as usize) % gates as usize;
@@ -406,11 +408,7 @@ fn schedule(seed: u64) -> u64 {
             _ => drop(world.step(one, other)),
         }
     }
-    let mut have = world.peace();
-    if gates == 3 {
-        // What is forwarded over a third gateway can be overtaken when the device comes back to the first.
-        have.sort_unstable();
-    }
+    let have = world.peace();
     assert!(have.is_sorted_by(|a, b| a < b), "{have:?}");
     assert_eq!(
         have.len() as u64 + world.count(Counter::Expired) + world.count(Counter::Rejected),

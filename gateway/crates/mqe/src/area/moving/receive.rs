@@ -5,8 +5,8 @@ use std::time::Duration;
 use mq_wire::QMgrName;
 use store::{Batch, Commit, Id};
 
-use super::Role;
 use super::send::{RETRY_MAX, oldest};
+use super::{Role, flush, lost};
 use crate::area::device::{Flags, InDoubt};
 use crate::area::puts::PutMark;
 use crate::area::queue::Entry;
@@ -53,6 +53,9 @@ impl Area {
         {
             return Ok(Answer::Ended);
         }
+        if let Some(move_number) = flush::move_number(&request) {
+            return Ok(self.flush_for_peer(now, from, &device, move_number));
+        }
         let found = self
             .devices
             .number(&device)
@@ -71,6 +74,10 @@ impl Area {
         };
         // What this gateway is to the device in a move with just that one.
         let (role, open) = (if stay.peer == from { stay.role } else { Role::Home }, stay.id);
+        if role.receives() {
+            stay.progress.trouble = None;
+            self.moves.watch.set_awaited(number, true);
+        }
         let receipt = stay.receipt(from);
         match request {
             // END went through, and its answer did not.
@@ -113,6 +120,7 @@ impl Area {
         if device.queue_manager() == self.settings.gateway {
             return Err("that is its own name".to_owned());
         }
+        lost::may_begin(id, now)?;
         if self.number(&device).is_err() {
             self.add_device(device, batch).map_err(|error| error.to_string())?;
         }
@@ -140,6 +148,7 @@ impl Area {
             }
             _ => {}
         }
+        self.flush_for_move(now, number, from, id)?;
         self.may_be_held(number)?;
         self.moves.open(number, from, id);
         self.set_role(now, number, Role::Arriving, Commit::default(), batch);
@@ -262,11 +271,8 @@ impl Area {
             self.take_over(number, *handover, &mut commit, batch)?;
         }
         if let Some(stay) = self.moves.stays.get_mut(&number) {
-            let (from, id) = (stay.peer, stay.id);
-            stay.ahead.splice(0..0, std::mem::take(&mut stay.incoming));
             // END was sent when the end of the last batch was durable there: nobody will ask for its uids.
-            let receipt = stay.receipt(from);
-            (receipt.ended, receipt.uids) = (id, Vec::new());
+            stay.end_arrival().uids = Vec::new();
         }
         self.set_role(now, number, Role::Home, commit, batch);
         Ok(())

@@ -90,6 +90,16 @@ impl Area {
         };
         let progress = &mut stay.progress;
         progress.is_unanswered = false;
+        if let Some(flush) = progress.flush.as_deref_mut().filter(|flush| flush.is_asked) {
+            // Every other answer ends the wait, because a release that knows no flush gives one.
+            (flush.is_asked, flush.is_done) = (false, answer != Answer::Returning);
+            if !flush.is_done {
+                return self.retry_later(now, number, "it is still forwarding earlier messages".to_owned());
+            }
+            (progress.refusals, progress.trouble) = (0, None);
+            self.reschedule(now, number);
+            return;
+        }
         if let Answer::Refused(why) = answer {
             return self.retry_later(now, number, why);
         }
@@ -100,8 +110,7 @@ impl Area {
                 self.end_moved(number, &uids, batch);
             }
             (Answer::Begun, _) => {
-                let in_doubt = found.live.as_ref().and_then(|live| live.doubt.keys().next_back().copied());
-                progress.begun = Some(found.queue.last_id().max(in_doubt).unwrap_or(Id::from_u64(0)));
+                progress.begun = Some(newest(found));
             }
             (Answer::Ended, Role::Frozen | Role::Abandoning | Role::Returning) => {
                 self.leave(now, number, batch);
@@ -129,6 +138,7 @@ impl Area {
             let has_work = self.reschedule(now, number);
             let Some(stay) = self.moves.stays.get_mut(&number) else { continue };
             (stay.progress.last, stay.progress.begun) = (None, None);
+            stay.progress.flush.iter_mut().for_each(|flush| flush.is_asked = false);
             stay.progress.trouble = trouble.filter(|_| has_work).map(str::to_owned);
         }
     }
@@ -149,6 +159,10 @@ impl Area {
         for doubt in live.into_iter().flat_map(|live| live.doubt.values_mut()) {
             // A dead letter that is under way comes to nothing: the device says its refusal again, wherever it resumes.
             (doubt.rejected, doubt.sent) = (None, None);
+        }
+        if let Some(stay) = self.moves.stays.get_mut(&number) {
+            // The receiver refuses an old move, and this one may have waited long for a link.
+            stay.id.ordered_ms = now.wall_ms;
         }
         self.set_role(now, number, Role::Frozen, Commit::default(), batch);
         self.disconnect(number, ErrorCode::LATER, "the device is being moved", out);
@@ -184,12 +198,14 @@ impl Area {
         }
         let Some(last) = stay.progress.last else { return Some(Request::Ask) };
         let up_to = |last| Some(Id::from_u64(0)..=last);
+        let flush = stay.progress.flush.as_deref().filter(|_| stay.progress.is_flushing(now.instant));
         let (first, rest) = match (stay.role, stay.progress.begun) {
             (Role::Abandoning, _) => return Some(Request::Abandon(stay.id)),
             (Role::Regaining, _) => return Some(Request::Abandon(stay.id.previous())),
             (Role::Frozen | Role::Returning, None) => return Some(Request::Begin(stay.id)),
             (Role::Frozen, Some(newest)) => (&stay.ahead, up_to(newest)),
             (Role::Returning, Some(_)) => (&stay.incoming, None),
+            (Role::Away, _) if flush.is_some() => (&stay.ahead, flush.and_then(|flush| up_to(flush.last))),
             (Role::Away, _) if stay.progress.yields_until > Some(now.instant) => {
                 self.moves.schedule(number, stay.progress.yields_until);
                 return None;
@@ -199,6 +215,9 @@ impl Area {
         };
         let mut lots = first.iter().chain(&rest).map(|ids| oldest(device, ids, room.messages));
         let Some(entries) = lots.find(|entries| !entries.is_empty()) else {
+            if flush.is_some() {
+                return Some(self.moves.stays.get_mut(&number)?.progress.flush.as_mut()?.ask());
+            }
             let handover = (stay.role == Role::Frozen).then(|| Box::new(self.handover(device, batch)));
             return (stay.role != Role::Away).then_some(Request::End(stay.id, handover));
         };
@@ -218,7 +237,10 @@ impl Area {
                 break;
             }
         }
-        self.moves.stays.get_mut(&number)?.progress.is_unanswered = true;
+        let progress = &mut self.moves.stays.get_mut(&number)?.progress;
+        progress.is_unanswered = true;
+        // This gateway's own flush does not cover the batch.
+        progress.flush.take_if(|flush| flush.asker.is_none());
         Some(Request::Batch(last.wrapping_add(1), messages))
     }
 
@@ -300,6 +322,12 @@ impl Area {
         (stay.progress.refusals, stay.progress.trouble) = ((stay.progress.refusals + 1).min(5), Some(why));
         self.moves.schedule(number, Some(now.instant + wait));
     }
+}
+
+/// The id of the device's newest message, waiting or in doubt; 0 if it has none.
+pub(super) fn newest(device: &Device) -> Id {
+    let in_doubt = device.live.as_ref().and_then(|live| live.doubt.keys().next_back().copied());
+    device.queue.last_id().max(in_doubt).unwrap_or(Id::from_u64(0))
 }
 
 /// The oldest messages of a device with these ids, waiting or in doubt, in the order of the ids.

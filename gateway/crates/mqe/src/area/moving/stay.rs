@@ -7,6 +7,7 @@ use bytes::BufMut;
 use mq_wire::QMgrName;
 use store::Id;
 
+use super::flush::Flush;
 use crate::peer::{MoveId, list, put_list, put_uids};
 use crate::wire::Cursor;
 use crate::{DecodeError, DecodeErrorKind, StoreIdentity, Uid};
@@ -117,6 +118,7 @@ pub(super) struct Progress {
     pub(super) is_unanswered: bool,
     /// Nothing is forwarded before: a move back waits for its moment.
     pub(super) yields_until: Option<Instant>,
+    pub(super) flush: Option<Box<Flush>>,
     pub(super) due: Option<Instant>,
     pub(super) refusals: u32,
     pub(super) trouble: Option<String>,
@@ -145,6 +147,15 @@ impl Stay {
             self.receipts.len() - 1
         });
         &mut self.receipts[at]
+    }
+
+    /// Ends the open move at its receiver, and returns the receipt that says so.
+    pub(super) fn end_arrival(&mut self) -> &mut Receipt {
+        let id = self.id;
+        self.ahead.splice(0..0, std::mem::take(&mut self.incoming));
+        let receipt = self.receipt(self.peer);
+        receipt.ended = id;
+        receipt
     }
 
     pub(super) fn to_bytes(&self) -> Vec<u8> {

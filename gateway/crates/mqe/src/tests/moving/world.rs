@@ -1,4 +1,4 @@
-//! Three gateways, the links between them step by step, and one device that goes where it is sent.
+//! Four gateways, the links between them step by step, and one device that goes where it is sent.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -16,6 +16,8 @@ use crate::{ConnId, StoreIdentity};
 pub(super) const A: usize = 0;
 pub(super) const B: usize = 1;
 pub(super) const C: usize = 2;
+pub(super) const D: usize = 3;
+const GATES: usize = 4;
 
 /// What is under way on a link, and what must be durable before it goes on.
 enum Flight {
@@ -32,7 +34,7 @@ struct Link {
 }
 
 pub(super) struct World {
-    pub(super) gates: [Pair; 3],
+    pub(super) gates: [Pair; GATES],
     links: BTreeMap<(usize, usize), Link>,
     /// The pair that has the device.
     pub(super) at: usize,
@@ -46,19 +48,20 @@ pub(super) fn gate(index: usize) -> QMgrName {
 impl World {
     /// The device has been at A once, and is offline.
     pub(super) fn new() -> Self {
-        let mut gates = [A, B, C].map(|own| {
+        let mut gates = [A, B, C, D].map(|own| {
             Pair::with(|settings| {
                 (settings.gateway, settings.identity) = (gate(own), StoreIdentity([own as u8 + 1; 16]));
-                settings.peers = (0..3)
+                settings.peers = (0..GATES)
                     .filter(|other| *other != own)
                     .map(|other| (gate(other), other.to_string()))
                     .collect();
             })
         });
-        (gates[A].time, gates[B].time) = (gates[C].time, gates[C].time);
-        let ways = [(A, B), (A, C), (B, A), (B, C), (C, A), (C, B)];
-        let mut world =
-            Self { gates, links: ways.map(|way| (way, Link::default())).into(), at: A, in_outbox: false };
+        let time = gates[D].time;
+        gates.iter_mut().for_each(|gate| gate.time = time);
+        let ways = (0..GATES).flat_map(|from| (0..GATES).map(move |to| (from, to)));
+        let links = ways.filter(|(from, to)| from != to).map(|way| (way, Link::default())).collect();
+        let mut world = Self { gates, links, at: A, in_outbox: false };
         world.visit(A);
         world
     }
@@ -161,12 +164,31 @@ impl World {
     }
 
     pub(super) fn crash(&mut self, at: usize) {
-        for other in (0..3).filter(|other| *other != at) {
+        for other in (0..GATES).filter(|other| *other != at) {
             self.cut(at, other);
             self.cut(other, at);
             self.links.get_mut(&(other, at)).unwrap().late = None;
         }
         self.gates[at].crash_gateway();
+    }
+
+    /// Restarts a gateway without its `[[peer]]` section for another.
+    pub(super) fn forget_peer(&mut self, at: usize, peer: usize) {
+        self.gates[at].sync_all();
+        self.gates[at].settings.peers.remove(&gate(peer));
+        self.crash(at);
+    }
+
+    /// Gives every link but one a step each second.
+    pub(super) fn run_without(&mut self, stalled: (usize, usize), seconds: usize) {
+        let ways: Vec<_> = self.links.keys().copied().filter(|way| *way != stalled).collect();
+        for _ in 0..seconds {
+            for (from, to) in &ways {
+                self.step(*from, *to);
+            }
+            self.gates.iter_mut().for_each(Pair::sync_all);
+            self.pass(1);
+        }
     }
 
     /// The gateways do all that they have to.
@@ -221,7 +243,7 @@ impl World {
     pub(super) fn peace(&mut self) -> Vec<u32> {
         self.finish();
         assert!(
-            (0..3).any(|_| self.visit(self.address())),
+            (0..GATES).any(|_| self.visit(self.address())),
             "{:?}",
             self.gates[self.at].devices[0].ended.last()
         );

@@ -1,0 +1,132 @@
+//! Keeps the order of a device's messages when it returns to a gateway that forwards them by way of others.
+//!
+//! After moves from A to B and from B to C, A's messages travel through B. If C then moves the device to A, those that wait at A
+//! would overtake those still at B. So A stops forwarding, and refuses BEGIN until a flush has passed along the route: each
+//! gateway forwards what it had when it was asked, asks the next one, and only then says that it is done. The route ends at
+//! the gateway that began the move, which includes everything in the move.
+//!
+//! Nothing is stored. Each request is repeated until it succeeds, so a restart only begins the flush again.
+
+use std::time::Instant;
+
+use mq_wire::QMgrName;
+use store::Id;
+
+use super::Role;
+use super::send::{RETRY_MAX, newest};
+use super::stay::Progress;
+use crate::area::Area;
+use crate::peer::{Answer, MoveId, Request};
+use crate::{DeviceName, Now};
+
+/// Marks the number of an empty batch as a flush. Release 0.1 takes that for a repeated batch, and changes nothing.
+const FLUSH: u64 = 1 << 63;
+
+/// A flush at a gateway that forwards.
+#[derive(Debug)]
+pub(super) struct Flush {
+    move_number: u32,
+    /// The gateway before this one and the last batch taken from it; none at the destination of the move.
+    pub(super) asker: Option<(QMgrName, u64)>,
+    /// The last message to forward before the next gateway is asked.
+    pub(super) last: Id,
+    /// Forwarding resumes if the request is not repeated by then.
+    until: Instant,
+    /// The request under way to the next gateway is this flush.
+    pub(super) is_asked: bool,
+    pub(super) is_done: bool,
+}
+
+impl Flush {
+    pub(super) fn ask<B>(&mut self) -> Request<B> {
+        self.is_asked = true;
+        Request::Batch(FLUSH | u64::from(self.move_number), Vec::new())
+    }
+}
+
+impl Progress {
+    pub(super) fn is_flushing(&self, now: Instant) -> bool {
+        self.flush.as_ref().is_some_and(|flush| !flush.is_done && flush.until > now)
+    }
+}
+
+/// Returns the number of the move that the request flushes for, if it is a flush.
+pub(super) fn move_number(request: &Request) -> Option<u32> {
+    match request {
+        Request::Batch(number, messages) if messages.is_empty() => u32::try_from(number ^ FLUSH).ok(),
+        _ => None,
+    }
+}
+
+impl Area {
+    /// Refuses the BEGIN of a move while messages that were forwarded from here may not have reached its sender.
+    pub(super) fn flush_for_move(
+        &mut self,
+        now: Now,
+        number: u32,
+        from: QMgrName,
+        id: MoveId,
+    ) -> Result<(), String> {
+        let Some(stay) = self.moves.stays.get_mut(&number).filter(|stay| stay.role == Role::Away) else {
+            return Ok(());
+        };
+        let next = stay.peer;
+        if next == from {
+            return Ok(());
+        }
+        stay.progress.yields_until = Some(now.instant + 2 * RETRY_MAX);
+        let trouble = stay.progress.trouble.as_ref().map_or_else(String::new, |why| format!(" ({why})"));
+        if self.flush(now, number, id.number, None) {
+            return Ok(());
+        }
+        Err(format!("it is waiting for {next} to pass on the messages that were forwarded there{trouble}"))
+    }
+
+    /// Answers the flush of the gateway before this one.
+    pub(super) fn flush_for_peer(
+        &mut self,
+        now: Now,
+        from: QMgrName,
+        device: &DeviceName,
+        move_number: u32,
+    ) -> Answer {
+        let found = self.devices.number(device).and_then(|at| Some((at, self.moves.stays.get_mut(&at)?)));
+        let Some((number, stay)) = found else { return Answer::Ended };
+        let is_done = match stay.role {
+            _ if stay.id.number >= move_number => true,
+            Role::Away => {
+                let asker = (from, stay.receipt(from).batch);
+                self.flush(now, number, move_number, Some(asker))
+            }
+            // It has not heard yet that its own move has ended, and will forward then.
+            Role::Frozen | Role::Abandoning | Role::Returning => false,
+            Role::Home | Role::Leaving | Role::Arriving | Role::Regaining => true,
+        };
+        if is_done { Answer::Ended } else { Answer::Returning }
+    }
+
+    /// Begins or prolongs a flush, and returns whether it is done.
+    fn flush(&mut self, now: Now, number: u32, move_number: u32, asker: Option<(QMgrName, u64)>) -> bool {
+        let Some((stay, device)) = self.moves.stays.get_mut(&number).zip(self.devices.get(number)) else {
+            return true;
+        };
+        if !self.settings.peers.contains_key(&stay.peer) {
+            // The next gateway is out of service for good.
+            return true;
+        }
+        let (progress, until) = (&mut stay.progress, now.instant + 2 * RETRY_MAX);
+        progress.flush.take_if(|flush| (flush.move_number, flush.asker) != (move_number, asker));
+        let is_new = progress.flush.is_none();
+        // The destination keeps what it has not forwarded yet.
+        let last = if asker.is_some() { newest(device) } else { Id::from_u64(0) };
+        let flush = progress.flush.get_or_insert_with(|| {
+            Box::new(Flush { move_number, asker, last, until, is_asked: false, is_done: false })
+        });
+        flush.until = until;
+        let is_done = flush.is_done;
+        if !is_done && (is_new || progress.due.is_none()) {
+            self.reschedule(now, number);
+        }
+        is_done
+    }
+}
