@@ -20,11 +20,11 @@ const RETRY_FIRST: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 
 /// Calls the peer whenever there is something to say, until the service stops.
-pub(super) async fn run(server: Arc<DeviceServer>, peer: Peer) {
+pub(super) async fn run(server: Arc<DeviceServer>, mut peer: Peer) {
     let work = async {
         // Each recovery of the journal is a new core.
         while let Ok(core) = server.core.newest().await {
-            let Err(Stopped) = keep_linked(&server, &core, &peer).await;
+            let Err(Stopped) = keep_linked(&server, &core, &mut peer).await;
             clock::until(Some(clock::now().instant + RETRY_FIRST)).await;
         }
     };
@@ -64,13 +64,13 @@ pub(super) async fn serve(core: &CoreHandle, link: &mut Link, pipe: &mut Pipe) -
 async fn keep_linked(
     server: &DeviceServer,
     core: &CoreHandle,
-    peer: &Peer,
+    peer: &mut Peer,
 ) -> Result<std::convert::Infallible, Stopped> {
     let mut retry = RETRY_FIRST;
     loop {
         has_work(core, peer).await?;
         let ended = carry(server, core, peer, &mut retry).await;
-        let trouble = ended.err().map(|error| format!("cannot connect to {}: {error:#}", peer.address));
+        let trouble = ended.err().map(|error| format!("{error:#}"));
         // Once for each outage; status goes on saying it.
         if let Some(trouble) = trouble.as_ref().filter(|_| retry == RETRY_FIRST) {
             tracing::warn!(peer = %peer.name, trouble, "device moves and forwarding are suspended");
@@ -89,12 +89,26 @@ async fn has_work(core: &CoreHandle, peer: &Peer) -> Result<(), Stopped> {
 async fn carry(
     server: &DeviceServer,
     core: &CoreHandle,
-    peer: &Peer,
+    peer: &mut Peer,
     retry: &mut Duration,
 ) -> anyhow::Result<()> {
     let tls = peer.uses_tls.then(|| server.certificates.outbound()).transpose()?;
-    let (mut link, mut pipe) =
-        Link::call(server.names.gateway, peer, tls.as_ref(), server.handshake_timeout).await?;
+    let linked = Link::call(server.names.gateway, peer, tls.as_ref(), server.handshake_timeout).await?;
+    let ended = send_rounds(core, peer, linked, retry).await;
+    let ended = ended.with_context(|| format!("the link to {} failed", peer.addresses[0]));
+    if ended.is_err() {
+        // Its standby may have taken over, and a frozen node would hold up the next call.
+        peer.addresses.rotate_left(1);
+    }
+    ended
+}
+
+async fn send_rounds(
+    core: &CoreHandle,
+    peer: &Peer,
+    (mut link, mut pipe): (Link, Pipe),
+    retry: &mut Duration,
+) -> anyhow::Result<()> {
     let mut used = clock::now().instant;
     // Before the other end takes it for dead.
     while let Ok(woken) = tokio::time::timeout_at((used + PATIENCE / 2).into(), has_work(core, peer)).await {

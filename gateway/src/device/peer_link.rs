@@ -31,7 +31,8 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 #[derive(Debug, Clone)]
 pub(crate) struct Peer {
     pub(super) name: QMgrName,
-    pub(super) address: String,
+    /// In the order in which they are tried.
+    pub(super) addresses: Vec<String>,
     pub(super) uses_tls: bool,
     secret: SecretFile,
 }
@@ -41,7 +42,8 @@ pub(crate) fn peers(config: &Config) -> anyhow::Result<Vec<Peer>> {
     let peers = config.peers.iter().map(|peer| {
         let secret =
             SecretFile::open(&peer.secret_file, secret).with_context(|| format!("[[peer]] {}", peer.name))?;
-        Ok(Peer { name: peer.name, address: peer.address.clone(), uses_tls: peer.tls, secret })
+        let addresses = peer.addresses().map(str::to_owned).collect();
+        Ok(Peer { name: peer.name, addresses, uses_tls: peer.tls, secret })
     });
     peers.collect()
 }
@@ -69,14 +71,35 @@ pub(super) struct Link {
 }
 
 impl Link {
-    /// Calls each address of the peer's host, for `patience` at most, until one completes the handshake.
+    /// Calls the peer's addresses in turn, each for `patience` at most, until one completes the handshake. That one is then
+    /// the first in its list.
     pub(super) async fn call(
+        own: QMgrName,
+        peer: &mut Peer,
+        tls: Option<&Connector>,
+        patience: Duration,
+    ) -> anyhow::Result<(Self, Pipe)> {
+        let mut failures = Vec::new();
+        for _ in 0..peer.addresses.len() {
+            match Self::call_host(own, peer, tls, patience).await {
+                Ok(linked) => return Ok(linked),
+                Err(error) => failures.push(format!("cannot connect to {}: {error:#}", peer.addresses[0])),
+            }
+            peer.addresses.rotate_left(1);
+        }
+        // The same text for the same outage, wherever the list begins.
+        failures.sort_unstable();
+        anyhow::bail!(failures.join("; "))
+    }
+
+    /// Calls each IP address of the first host in the list.
+    async fn call_host(
         own: QMgrName,
         peer: &Peer,
         tls: Option<&Connector>,
         patience: Duration,
     ) -> anyhow::Result<(Self, Pipe)> {
-        let found = tokio::time::timeout(patience, tokio::net::lookup_host(&peer.address)).await;
+        let found = tokio::time::timeout(patience, tokio::net::lookup_host(&peer.addresses[0])).await;
         let mut failures = Vec::new();
         for address in found.ok().context("host name resolution timed out")?? {
             match tokio::time::timeout(patience, Self::call_at(own, peer, tls, address)).await {
@@ -96,7 +119,7 @@ impl Link {
     ) -> anyhow::Result<(Self, Pipe)> {
         let (mut pipe, greeting) = (net::dial(address, &[]).await?, greeting(own)?);
         if let Some(tls) = tls {
-            let host = peer.address.rsplit_once(':').map_or("", |(host, _)| host);
+            let host = peer.addresses[0].rsplit_once(':').map_or("", |(host, _)| host);
             pipe = pipe.start_tls(|socket| tls.connect(socket, host, PATIENCE)).await?;
         }
         pipe.write(greeting.clone(), PATIENCE).await?;

@@ -14,9 +14,10 @@ section! {
     pub struct PeerSection, "peer" {
         /// The peer's name, as set in its `[gateway]` section.
         name: QMgrName = QMgrName::BLANK;
-        /// The host:port of the peer's device listener.
+        /// The host:port of the peer's device listener, or those of its active and standby nodes, separated by commas.
         address: String = String::new();
-        /// The host:port that devices are redirected to. If empty, `address` is used.
+        /// The host:port that devices are redirected to, or a list of them for devices that support it. If empty,
+        /// `address` is used, which then must not be a list.
         address_for_devices: String = String::new();
         /// File containing the secret shared by both gateways, read on every connection.
         secret_file: PathBuf = PathBuf::new();
@@ -26,6 +27,11 @@ section! {
 }
 
 impl PeerSection {
+    /// Returns each host:port of `address`.
+    pub fn addresses(&self) -> impl Iterator<Item = &str> {
+        self.address.split(',').map(str::trim)
+    }
+
     /// Returns the address sent to devices in REDIRECT.
     pub fn redirect(&self) -> &str {
         if self.address_for_devices.is_empty() { &self.address } else { &self.address_for_devices }
@@ -39,10 +45,18 @@ impl Config {
         for table in tables {
             let DeValue::Table(keys) = table.get_ref() else { return source.problem(table.span(), FORM) };
             let peer: PeerSection = read_section(keys, source);
+            let wrong_address =
+                peer.addresses().chain(peer.redirect().split(',')).find(|text| !is_address(text));
             if peer.name.is_blank() || peer.address.is_empty() || peer.secret_file.as_os_str().is_empty() {
                 source.problem(table.span(), "a [[peer]] needs a name, an address and a secret_file");
-            } else if let Some(wrong) = [&peer.address, peer.redirect()].iter().find(|text| !is_address(text))
-            {
+            } else if peer.address.contains(',') && peer.address_for_devices.is_empty() {
+                let message =
+                    "`address` is a list, which not every device can follow; set address_for_devices";
+                source.problem(table.span(), format!("[[peer]] {}: {message}", peer.name));
+            } else if peer.redirect().len() > u8::MAX.into() {
+                let message = "the address for devices is longer than 255 bytes";
+                source.problem(table.span(), format!("[[peer]] {}: {message}", peer.name));
+            } else if let Some(wrong) = wrong_address {
                 source.problem(
                     table.span(),
                     format!(
@@ -72,7 +86,5 @@ impl Config {
 fn is_address(text: &str) -> bool {
     let has_port =
         text.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
-    has_port
-        && text.len() <= u8::MAX.into()
-        && text.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'/')
+    has_port && text.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'/')
 }

@@ -33,6 +33,14 @@ fn mistakes_in_a_peer() {
         &peer("host(7414)"),
         "f.toml:1:1: [[peer]] G: \"host(7414)\" is not host:port, as in \"gate2.example.com:7414\"",
     );
+    check(
+        &peer("a:1,b:2"),
+        "f.toml:1:1: [[peer]] G: `address` is a list, which not every device can follow; set address_for_devices",
+    );
+    check(
+        &(peer("a:1, b:2,") + "address_for_devices = 'c:3'"),
+        "f.toml:1:1: [[peer]] G: \"\" is not host:port, as in \"gate2.example.com:7414\"",
+    );
     check(&peer("[::1]:7414").repeat(2), "f.toml:5:1: two peers are named G; remove one");
 }
 
