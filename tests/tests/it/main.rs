@@ -53,6 +53,7 @@ mod remote;
 mod resources;
 mod routing;
 mod runmqsc;
+mod scale_out;
 mod secrets;
 mod services;
 mod simulator;

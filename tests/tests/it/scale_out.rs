@@ -1,0 +1,106 @@
+//! Runs `gateway/examples/scale-out`: three gateways that serve one queue manager, and a region that changes its gateway.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use integration_tests::ledger::{Ledger, Put, message};
+use integration_tests::mq::Mq;
+use integration_tests::service::Service;
+use integration_tests::traffic::{Devices, Getter};
+use integration_tests::wait;
+
+use crate::{GATEWAY, tool};
+
+const TIME: Duration = Duration::from_secs(90);
+/// Each with the index of its first gateway.
+const REGIONS: [(&str, usize); 4] = [("NORTH", 1), ("EAST", 1), ("SOUTH", 2), ("WEST", 3)];
+const READINGS: &str = "METER.READINGS";
+const EACH: u64 = 5;
+
+/// Starts HQ and the three gateways from the example's files, in which only the ports are replaced.
+fn start_example() -> [Service; 4] {
+    let example = Path::new(env!("CARGO_MANIFEST_DIR")).join("../gateway/examples/scale-out");
+    let names = [("HQ", "GATEHQ"), ("QM1", "GATE1"), ("QM1", "GATE2"), ("QM1", "GATE3")];
+    let services =
+        names.map(|(queue_manager, gateway)| Service::prepare(GATEWAY).named(queue_manager, gateway));
+    let mut ports = vec![("(14140)".to_owned(), format!("({})", services[0].mq().port()))];
+    for (index, service) in services.iter().enumerate() {
+        for (prefix, address) in [(1414, service.mq()), (1741, service.devices()), (1941, service.admin())] {
+            ports.push((format!(":{prefix}{index}\""), format!(":{}\"", address.port())));
+        }
+    }
+    let mut files = ["hq.toml", "gate1.toml", "gate2.toml", "gate3.toml"].into_iter();
+    services.map(|service| {
+        let text = std::fs::read_to_string(example.join(files.next().unwrap())).unwrap();
+        let replaced: usize = ports.iter().map(|(from, _)| text.matches(from).count()).sum();
+        assert_eq!(replaced, text.matches("127.0.0.1").count(), "an address would keep its port:\n{text}");
+        std::fs::copy(example.join("hq.mqsc"), service.folder().join("hq.mqsc")).unwrap();
+        std::fs::write(service.folder().join("peer.secret"), "s".repeat(32)).unwrap();
+        let mut service =
+            service.with_config(&ports.iter().fold(text, |text, (from, to)| text.replace(from, to)));
+        service.restart();
+        service
+    })
+}
+
+fn devices_of(region: &str) -> [String; 2] {
+    [1, 2].map(|number| format!("DEV.{region}{number}"))
+}
+
+/// An application puts the round's messages for every device.
+fn put_round(hq: &Service, round: u64, ledger: &Ledger) {
+    let mut app = Mq::connect(&hq.connect_options("DEV.ADMIN.SVRCONN")).unwrap();
+    for number in round * EACH + 1..=(round + 1) * EACH {
+        for (region, _) in REGIONS {
+            for device in devices_of(region) {
+                let (name, bytes) = message(&device, number, 200);
+                app.put_one(&format!("ORDERS%{device}"), region, bytes).unwrap();
+                ledger.put(&[name], Put::Taken);
+            }
+        }
+    }
+    app.disconnect().unwrap();
+}
+
+#[test]
+fn three_gateways_serve_one_queue_manager_and_a_region_moves_between_them() {
+    let (services, ledger) = (start_example(), Arc::new(Ledger::default()));
+    let [hq, one, _, three] = &services;
+    let mut fleets =
+        REGIONS.map(|(region, at)| Devices::new(services[at].devices(), &devices_of(region), &ledger));
+    let mut readings = Getter::new(&hq.connect_options("DEV.ADMIN.SVRCONN"), READINGS, &ledger);
+    let mut wait_for = |rounds: u64| {
+        wait::until("all messages", TIME, || {
+            readings.get(100, Duration::from_millis(50)).unwrap();
+            (ledger.arrived() as u64 >= rounds * EACH * 8).then_some(())
+        });
+    };
+    let mut visit = |rounds, meanwhile: &dyn Fn()| {
+        fleets.iter_mut().for_each(|fleet| fleet.start(READINGS, EACH, 200));
+        meanwhile();
+        wait_for(rounds);
+        fleets.iter_mut().for_each(Devices::stop);
+    };
+    visit(2, &|| put_round(hq, 0, &ledger));
+
+    // One device of EAST moves while it is offline with a backlog, and the other while it is at work.
+    put_round(hq, 1, &ledger);
+    wait::until("the backlog", TIME, || (one.device("DEV.EAST1")?["waiting"] == EACH).then_some(()));
+    tool(one, &["devices", "move", "DEV.EAST1", "--to", "GATE3"]);
+    visit(5, &|| {
+        tool(one, &["devices", "move", "DEV.EAST2", "--to", "GATE3", "--wait", "0"]);
+        put_round(hq, 2, &ledger);
+        tool(one, &["devices", "move", "DEV.EAST2", "--to", "GATE3"]);
+    });
+
+    hq.mqsc("ALTER QREMOTE(EAST) RQMNAME(GATE3)");
+    let accepted =
+        || devices_of("EAST").map(|device| one.device(&device).unwrap()["counters"]["accepted"].clone());
+    assert_eq!(accepted(), [3 * EACH; 2]);
+    visit(7, &|| put_round(hq, 3, &ledger));
+    assert_eq!(accepted(), [3 * EACH; 2], "GATE1 has nothing more to forward");
+    assert!(three.device("DEV.EAST1").unwrap()["moving"].is_null());
+    assert_eq!(readings.get(100, Duration::ZERO), Some(0));
+    ledger.assert_exact();
+}
