@@ -29,6 +29,7 @@ pub mod postgres;
 pub mod process;
 pub mod relay;
 pub mod remote;
+pub mod rounds;
 pub mod seed;
 pub mod service;
 pub mod swarm;

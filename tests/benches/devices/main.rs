@@ -25,7 +25,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use brokers::Kind;
-use integration_tests::process::processor_time;
+use integration_tests::rounds::{Rounds, budget};
 use integration_tests::seed::Seed;
 use integration_tests::service::Service;
 use integration_tests::swarm::{self, Lean, PIPELINE, SENDERS};
@@ -69,41 +69,6 @@ fn main() {
             ordeal((protocol, 10_000 / part as u64));
         }
     }
-}
-
-/// Rounds of one thing: the seconds that passed, and those of processor time in the server and in the clients.
-#[derive(Debug, Default)]
-struct Rounds(Vec<[f64; 3]>);
-
-impl Rounds {
-    async fn time<T>(&mut self, server: u32, work: impl Future<Output = T>) -> T {
-        let begun = Instant::now();
-        let look = || [begun.elapsed(), processor_time(server), processor_time(std::process::id())];
-        let before = look();
-        let outcome = work.await;
-        let after = look();
-        self.0.push(std::array::from_fn(|kind| (after[kind] - before[kind]).as_secs_f64()));
-        outcome
-    }
-
-    /// Medians, in microseconds for each of so many.
-    fn each(&self, count: usize) -> [f64; 3] {
-        std::array::from_fn(|kind| {
-            let mut all: Vec<f64> = self.0.iter().map(|round| round[kind]).collect();
-            all.sort_by(f64::total_cmp);
-            all[all.len() / 2] * 1e6 / count as f64
-        })
-    }
-
-    fn row(&self, name: &str, count: usize) -> String {
-        let [passed, server, clients] = self.each(count);
-        let rate = 1e6 / passed;
-        format!("  {name:<20} {rate:>7.0} messages/s, CPU {server:>5.1} us each (clients {clients:>4.1})")
-    }
-}
-
-fn budget(is_met: bool, what: &str) -> String {
-    format!("budget {what}: {}", if is_met { "met" } else { "MISSED" })
 }
 
 /// A service, its process, and devices that have been there once.
@@ -257,13 +222,23 @@ async fn curve(active: usize) {
 /// A service that knows so many devices.
 fn registered(count: usize) -> Service {
     let names: Vec<String> = (0..count).map(swarm::name).collect();
-    let mut service = Service::prepare(GATEWAY).with_config(&format!("[devices]\nlisted = {names:?}\n"));
-    service.restart();
-    service.stop().succeeded();
+    let mut service = Service::prepare(GATEWAY).with_config("");
+    // A configuration file has at most 4 MiB.
+    for names in names.chunks(250_000) {
+        std::fs::write(service.config_file(), format!("[devices]\nlisted = {names:?}\n")).unwrap();
+        service.restart();
+        service.stop().succeeded();
+    }
     // They are in the store now; the list would only take memory.
-    std::fs::write(service.folder().join("under-test.toml"), "").unwrap();
+    std::fs::write(service.config_file(), "").unwrap();
+    let begun = Instant::now();
     service.restart();
+    let (seconds, mib) = (begun.elapsed().as_secs_f64(), service.resident_kib() / 1024);
     assert_eq!(service.status()["area"]["devices"], count);
+    let stored = service.metric("mqe_store_live_bytes") / count as f64;
+    println!(
+        "  {count} devices without messages: start {seconds:.2} s, {mib} MiB resident, {stored:.0} bytes stored each"
+    );
     service
 }
 
