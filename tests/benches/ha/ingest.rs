@@ -1,0 +1,107 @@
+//! Batched persistent ingest through a mirrored gateway, beside what it could be compared with. All but RabbitMQ take turns.
+//!
+//! There are two bare clients, because the gateway writes more than it is given: each message is journaled on the transmission
+//! queue and again for its device, with its descriptor.
+
+use std::sync::Arc;
+
+use integration_tests::postgres::{self, Cluster};
+use integration_tests::rounds::{Rounds, budget};
+use integration_tests::service::Service;
+use integration_tests::swarm::{self, PIPELINE, SENDERS};
+use tokio_postgres::{Client, NoTls, Statement};
+
+use crate::{BYTES, GATEWAY, SCHEMA, number, rabbitmq};
+
+const ROUNDS: usize = 5;
+const DEVICES: usize = 1_024;
+
+/// Connections that each append rows with a prepared statement, one commit a row.
+struct Bare(Vec<Arc<(Client, Statement)>>);
+
+impl Bare {
+    async fn connect(cluster: &Cluster) -> Self {
+        let table = "CREATE TABLE floor (id bigserial PRIMARY KEY, bytes bytea NOT NULL);
+                     ALTER TABLE floor ALTER bytes SET STORAGE EXTERNAL;";
+        cluster.sql(0, &format!("SET ROLE {}; {table}", postgres::USER));
+        let mut config: tokio_postgres::Config =
+            postgres::connection(&[cluster.port(0)], false).parse().unwrap();
+        config.password(postgres::PASSWORD);
+        let mut clients = Vec::new();
+        for _ in 0..SENDERS {
+            let (client, connection) = config.connect(NoTls).await.unwrap();
+            tokio::spawn(connection);
+            let insert = client.prepare("INSERT INTO floor (bytes) VALUES ($1)").await.unwrap();
+            clients.push(Arc::new((client, insert)));
+        }
+        Self(clients)
+    }
+
+    /// Appends so many rows of this size on each of so many connections.
+    async fn append(&self, connections: usize, rows: usize, bytes: usize) {
+        swarm::each(self.0[..connections].to_vec(), connections, move |connection| async move {
+            let ((client, insert), row) = (&*connection, vec![b'x'; bytes]);
+            for _ in 0..rows {
+                client.execute(insert, &[&row]).await.unwrap();
+            }
+        })
+        .await;
+    }
+}
+
+pub(crate) async fn run(part: usize) {
+    let Some((cluster, mut nodes)) = crate::start(2, 1) else { return };
+    let (numbers, each) = (Vec::from_iter(0..DEVICES), 40 / part);
+    let all = DEVICES * each;
+    println!(
+        "{all} messages of {BYTES} bytes for {DEVICES} offline devices ({SENDERS} senders, {PIPELINE} a commit); a primary and \
+         two replicas, of which one must confirm; medians of {ROUNDS} rounds"
+    );
+    let (mut local, bare) = (Service::start(GATEWAY), Bare::connect(&cluster).await);
+    let (local_id, mirrored_id) = (local.process().id(), nodes[0].process().id());
+    let mirrored = &nodes[0];
+    let counts = || {
+        let steps = number(&cluster, &format!("SELECT seq FROM {SCHEMA}.head"));
+        [steps, mirrored.metric("mqe_store_written_bytes_total")].map(|count| count as usize)
+    };
+    // Nobody's turn pays for the replay of another's.
+    let settle = || (1..=2).for_each(|replica| cluster.wait_until_replayed(replica));
+    let [mut ours, mut embedded, mut payloads, mut journal] = <[Rounds; 4]>::default();
+    let (mut steps, mut bytes) = (0, 0);
+    for _ in 0..ROUNDS {
+        let before = counts();
+        ours.time(mirrored_id, swarm::feed(mirrored, &numbers, each, BYTES)).await;
+        let after = counts();
+        (steps, bytes) = (after[0] - before[0], after[1] - before[1]);
+        settle();
+        journal.time(std::process::id(), bare.append(1, steps, bytes / steps)).await;
+        settle();
+        let rows = all / PIPELINE / SENDERS;
+        payloads.time(std::process::id(), bare.append(SENDERS, rows, PIPELINE * BYTES)).await;
+        settle();
+        embedded.time(local_id, swarm::feed(&local, &numbers, each, BYTES)).await;
+    }
+    let rate = |rounds: &Rounds| 1e6 / rounds.each(all)[0];
+    println!("{}", ours.row("mirrored gateway", all));
+    println!("    it wrote {} bytes a message, in steps of {} KiB", bytes / all, bytes / steps / 1024);
+    println!("{}; mirrored is {:.2} of it", embedded.row("local store", all), rate(&ours) / rate(&embedded));
+    for (floor, what) in [
+        (&journal, "the gateway's bytes in its steps, on one connection"),
+        (&payloads, "only the payloads, a connection for each sender"),
+    ] {
+        let ratio = rate(&ours) / rate(floor);
+        let verdict = budget(ratio >= 0.7, "0.7");
+        println!(
+            "  bare client, {what}: {:.0} messages/s; mirrored is {ratio:.2} of it; {verdict}",
+            rate(floor)
+        );
+    }
+    drop((nodes, local, bare, cluster));
+    if let Some((theirs, share)) = rabbitmq::confirmed_rate((20 / part).max(6)) {
+        println!(
+            "  RabbitMQ quorum queue on three nodes: {theirs:.0} messages/s, with PerfTest using {share:.2} of a core; \
+             mirrored is {:.2} of it",
+            rate(&ours) / theirs
+        );
+    }
+}

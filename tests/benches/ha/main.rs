@@ -1,0 +1,180 @@
+//! What mirroring into PostgreSQL costs, against the targets in benchmarks.md. Nothing is asserted of the figures.
+//!
+//! `cargo bench -p integration-tests --bench ha [-- [short] [PART]...]`
+//!
+//! - `ingest`: batched persistent puts, beside bare clients of the same database, the local store and a RabbitMQ quorum queue.
+//! - `takeover`: from a kill until the standby is ready, with 1 million waiting messages, beside ordinary restarts.
+//! - `size`, only if named: the size of the schema under a steady load for 20 minutes.
+//!
+//! `short` has a twentieth of the messages and of the time. Data is in the folder for temporary files (`TMPDIR`), which must
+//! not be in memory and needs about 12 GB.
+
+#![expect(clippy::unwrap_used, reason = "a bench stops at the first surprise")]
+
+mod ingest;
+mod rabbitmq;
+
+use std::time::{Duration, Instant};
+
+use integration_tests::ha::{Node, Nodes, Role};
+use integration_tests::postgres::Cluster;
+use integration_tests::rounds::{budget, median};
+use integration_tests::service::Service;
+use integration_tests::swarm::{self, Lean};
+use integration_tests::wait;
+
+const GATEWAY: &str = env!("CARGO_BIN_EXE_mqe-gateway-under-test");
+const PARTS: [&str; 3] = ["ingest", "takeover", "size"];
+const SCHEMA: &str = "mqe_gate1";
+/// The default.
+const LEASE: Duration = Duration::from_secs(10);
+const BYTES: usize = 1024;
+const MIB: f64 = (1 << 20) as f64;
+
+fn main() {
+    let has = |word: &str| std::env::args().any(|arg| arg == word);
+    let is_wanted = |part: &str| has(part) || !PARTS.into_iter().any(has);
+    let part = if has("short") { 20 } else { 1 };
+    swarm::runtime().block_on(async {
+        if is_wanted("ingest") {
+            ingest::run(part).await;
+        }
+        if is_wanted("takeover") {
+            takeover(100_000 / part).await;
+        }
+        if has("size") {
+            size(Duration::from_secs(30) / part as u32).await;
+        }
+    });
+}
+
+/// Starts a database with so many replicas, and a gateway with so many nodes.
+fn start(replicas: usize, nodes: usize) -> Option<(Cluster, Nodes)> {
+    let cluster = Cluster::start(replicas)?;
+    // A replica that falls behind must be able to catch up.
+    cluster.set(0, "wal_keep_size", "2GB");
+    let config = format!("[ha]\nlease_ms = {}", LEASE.as_millis());
+    let node = |name: char| Node::new(Service::prepare(GATEWAY), &cluster, &name.to_string(), &config);
+    let nodes = Nodes::start_all(('a'..='z').take(nodes).map(node));
+    Some((cluster, nodes))
+}
+
+fn number(cluster: &Cluster, query: &str) -> f64 {
+    cluster.sql(0, query).parse().unwrap()
+}
+
+/// The bytes of the schema with its indexes, and those of the files in it.
+fn schema_bytes(cluster: &Cluster) -> [f64; 2] {
+    let tables = format!("pg_class WHERE relnamespace = '{SCHEMA}'::regnamespace AND relkind = 'r'");
+    [format!("pg_total_relation_size(oid)) FROM {tables}"), format!("length) FROM {SCHEMA}.file")]
+        .map(|sum| number(cluster, &format!("SELECT sum({sum}")))
+}
+
+fn seconds(work: impl FnOnce()) -> f64 {
+    let begun = Instant::now();
+    work();
+    begun.elapsed().as_secs_f64()
+}
+
+async fn takeover(devices: usize) {
+    const EACH: usize = 10;
+    const BODY_BYTES: usize = 256;
+    const TIMES: usize = 3;
+    let Some((cluster, mut nodes)) = start(1, 2) else { return };
+    let numbers = Vec::from_iter(0..devices);
+    println!(
+        "{} messages of {BODY_BYTES} bytes wait for {devices} devices; medians of {TIMES}",
+        devices * EACH
+    );
+    let fill = async |service: &Service| {
+        for _ in 0..EACH {
+            swarm::feed(service, &numbers, 1, BODY_BYTES).await;
+        }
+    };
+    // Before each stop, so that it comes in the middle of work. It also shows that the messages are there.
+    let work = async |service: &Service, turn: usize| {
+        let some = &numbers[turn * devices / 100..][..devices / 100];
+        swarm::drain(Lean::many(service, some, 64), 50, EACH).await;
+        swarm::feed(service, some, EACH, BODY_BYTES).await;
+    };
+
+    let mut local = Service::start(GATEWAY);
+    fill(&local).await;
+    let [mut after_kill, mut after_stop, mut takeovers] = <[Vec<f64>; 3]>::default();
+    for turn in 0..TIMES {
+        work(&local, 2 * turn).await;
+        local.kill();
+        after_kill.push(seconds(|| local.restart()));
+        work(&local, 2 * turn + 1).await;
+        local.stop().succeeded();
+        after_stop.push(seconds(|| local.restart()));
+    }
+    drop(local);
+    let [after_kill, after_stop] = [after_kill, after_stop].map(median);
+    println!(
+        "  restart on the local store: {after_kill:.2} s after a kill, {after_stop:.2} s after a clean stop"
+    );
+
+    fill(&nodes[0]).await;
+    let [schema, live] = schema_bytes(&cluster).map(|bytes| bytes / MIB);
+    println!("  the schema has {schema:.0} MiB for {live:.0} MiB of files");
+    for turn in 0..TIMES {
+        let (active, standby) = (turn % 2, 1 - turn % 2);
+        work(&nodes[active], turn).await;
+        takeovers.push(seconds(|| {
+            nodes[active].kill();
+            nodes[standby].wait_until(Role::Active);
+        }));
+        nodes[active].start();
+        nodes[active].wait_until(Role::Standby);
+    }
+    work(&nodes[TIMES % 2], TIMES).await;
+    let (takeover, lease) = (median(takeovers.clone()), LEASE.as_secs_f64());
+    println!(
+        "  from the kill until the standby is ready: {takeover:.2} s, of {takeovers:.2?}; the lease is {lease} s"
+    );
+    for (what, restart) in [("a kill", after_kill), ("a clean stop", after_stop)] {
+        let target = lease + 2.0 * restart;
+        println!(
+            "  lease + 2 x restart after {what}; {}",
+            budget(takeover <= target, &format!("{target:.2} s"))
+        );
+    }
+}
+
+async fn size(interval: Duration) {
+    const SAMPLES: usize = 40;
+    const DEVICES: usize = 50;
+    const EACH: usize = 10;
+    let Some((cluster, nodes)) = start(0, 1) else { return };
+    let (gateway, numbers) = (&nodes[0], Vec::from_iter(0..DEVICES));
+    println!("each second, {} messages of {BYTES} bytes are put and drained", DEVICES * EACH);
+    println!("  seconds  written MiB  schema MiB  files MiB  live MiB");
+    let (mut devices, mut sizes) = (Lean::many(gateway, &numbers, 64), Vec::new());
+    let (begun, mut next) = (Instant::now(), Instant::now());
+    for sample in 1..=SAMPLES as u32 {
+        while begun.elapsed() < interval * sample {
+            swarm::feed(gateway, &numbers, EACH, BYTES).await;
+            devices = swarm::take(devices, DEVICES, EACH).await;
+            next += Duration::from_secs(1);
+            wait::pause(next.saturating_duration_since(Instant::now()));
+        }
+        let [schema, files] = schema_bytes(&cluster).map(|bytes| bytes / MIB);
+        let [written, live] =
+            ["mqe_store_written_bytes_total", "mqe_store_live_bytes"].map(|name| gateway.metric(name) / MIB);
+        println!(
+            "  {:>7} {written:>12.0} {schema:>11.0} {files:>10.0} {live:>9.1}",
+            begun.elapsed().as_secs()
+        );
+        sizes.push(schema);
+    }
+    // Vacuuming makes a sawtooth, so peaks are compared.
+    let peak = |sizes: &[f64]| sizes.iter().copied().fold(0.0, f64::max);
+    let (first, second) = (peak(&sizes[..SAMPLES / 2]), peak(&sizes[SAMPLES / 2..]));
+    println!(
+        "  the schema peaked at {first:.0} MiB in the first half and {second:.0} MiB in the second: {:.2} x, where steady \
+         growth gives 2; {}",
+        second / first,
+        budget(second <= 1.2 * first, "1.2 x")
+    );
+}
