@@ -440,6 +440,16 @@ impl Ledger {
         self.bodies.next_batch();
     }
 
+    /// Lets go of the body files that the last batch has deleted. Otherwise they would stay until the next batch.
+    pub(crate) fn release_last_bodies(&mut self) {
+        self.bodies.next_batch();
+    }
+
+    /// Whether a checkpoint would remove a body file.
+    pub(crate) fn has_dead_bodies(&self) -> bool {
+        self.bodies.has_dead()
+    }
+
     /// Files of bodies whose last user has died since this was last asked.
     pub(crate) fn take_dead_bodies(&mut self) -> Vec<BodyFile> {
         self.bodies.take_dead()

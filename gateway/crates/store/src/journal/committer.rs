@@ -18,7 +18,7 @@ use crate::format::group::{self, GroupKind};
 use crate::format::record;
 use crate::layout::GroupPlan;
 use crate::planted::{Bug, is_planted};
-use crate::{BodyFile, Op, Position, StoreError};
+use crate::{BodyFile, Op, Position, Room, StoreError};
 
 /// A write is not made larger than this by taking more that waits; it bounds what a start may have to copy.
 const WRITE_BYTES: usize = 4 << 20;
@@ -123,13 +123,18 @@ impl Committer {
     pub(crate) fn wants_idle(&self) -> bool {
         self.writer.is_unclaimed()
             || self.checkpoint.is_some()
-            || self.writer.space.is_short()
+            || self.is_short()
             || !self.lingering.is_empty()
+    }
+
+    /// Whether there is no room, or the core has not yet been told that there is again.
+    fn is_short(&self) -> bool {
+        self.writer.space.is_short() || self.shared.room() == Room::Short
     }
 
     /// While intake pauses for want of room: looks again every second, for ever (store.md#a-full-or-failing-disk).
     fn look_for_room(&mut self) {
-        if self.writer.space.is_short() && self.looked.elapsed() >= LOOK_FOR_ROOM {
+        if self.is_short() && self.looked.elapsed() >= LOOK_FOR_ROOM {
             self.look_for_room_now();
         }
     }

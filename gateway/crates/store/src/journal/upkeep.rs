@@ -141,7 +141,7 @@ impl Journal {
             && match self.shared.room() {
                 Room::Enough => self.dead_bytes() >= self.options.segment_bytes / 2,
                 // Every bit of room counts.
-                Room::Short => self.dead_bytes() > 0,
+                Room::Short => self.dead_bytes() > 0 || self.ledger.has_dead_bodies(),
             };
         if due {
             self.upkeep.checkpoint_at = Instant::now();
@@ -211,6 +211,7 @@ impl Journal {
         if monotonic_ms > since {
             // The page cache has them; here they keep the files of bodies that are dead.
             self.trim_recent_to(0);
+            self.ledger.release_last_bodies();
         }
         if monotonic_ms.saturating_sub(since) < IDLE_AFTER_MS || self.shared.in_flight() > 0 {
             return;

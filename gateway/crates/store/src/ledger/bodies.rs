@@ -70,6 +70,10 @@ impl Bodies {
         self.uses.get(&number).map(|(file, _)| file.clone())
     }
 
+    pub(super) fn has_dead(&self) -> bool {
+        !self.dead.is_empty()
+    }
+
     /// Those that nobody uses any more, once. One that was named again meanwhile is not among them.
     pub(super) fn take_dead(&mut self) -> Vec<BodyFile> {
         let dead = std::mem::take(&mut self.dead);
