@@ -34,6 +34,14 @@ pub(crate) trait Files: Send + Sync + Debug {
     fn lock(&self, path: &str) -> io::Result<Option<Box<dyn Lock>>>;
     /// The path as the user knows it, for messages.
     fn show(&self, path: &str) -> String;
+    /// Whether the files exceed a size limit other than the disk's. Writes still succeed.
+    fn is_over_quota(&self) -> bool {
+        false
+    }
+    /// Whether syncs also go to a mirror.
+    fn is_mirrored(&self) -> bool {
+        false
+    }
 }
 
 /// Holds a lock until dropped.
@@ -61,6 +69,10 @@ pub(crate) trait File: Send + Sync + Debug {
     /// Makes content and length durable.
     fn sync(&self) -> io::Result<()>;
     fn length(&self) -> io::Result<u64>;
+    /// When the file was last changed, if that is known.
+    fn modified(&self) -> Option<std::time::SystemTime> {
+        None
+    }
     /// Makes the file longer, up to `length`, and reserves the space for that. After a failure any part of it may be
     /// there; after a crash too, until the next sync.
     fn reserve(&self, length: u64) -> io::Result<()>;

@@ -40,6 +40,7 @@ use upkeep::Upkeep;
 pub(crate) use compaction::visit_records;
 pub use entries::EntriesTicket;
 pub(crate) use reader::{SegmentFile, Segments};
+pub(crate) use recover::RESTORED;
 pub use snapshot::SnapshotTicket;
 
 use crate::batch::Batch;
@@ -151,8 +152,7 @@ enum Threads {
 impl Journal {
     /// Opens a data directory, or makes one. When this returns, the start is durable.
     pub fn open(options: OpenOptions) -> Result<(Self, Recovered), StoreError> {
-        let files = Arc::new(RealFiles::new(&options.directory));
-        Self::open_on(files, options, None, Threads::Own)
+        Self::open_on(standalone(&options)?, options, None, Threads::Own)
     }
 
     /// Like [`Journal::open`], with a [`QueueIndex`] for the messages of these owners.
@@ -160,7 +160,14 @@ impl Journal {
         options: OpenOptions,
         owners: RangeInclusive<u64>,
     ) -> Result<(Self, Recovered), StoreError> {
-        let files = Arc::new(RealFiles::new(&options.directory));
+        Self::open_indexed_on(standalone(&options)?, options, owners)
+    }
+
+    pub(crate) fn open_indexed_on(
+        files: Arc<dyn Files>,
+        options: OpenOptions,
+        owners: RangeInclusive<u64>,
+    ) -> Result<(Self, Recovered), StoreError> {
         let folder = Arc::new(SledFolder(options.directory.join(index::DIRECTORY)));
         Self::open_on(files, options, Some(Setup { folder, owners }), Threads::Own)
     }
@@ -179,10 +186,8 @@ impl Journal {
         threads: Threads,
     ) -> Result<(Self, Recovered), StoreError> {
         options.segment_bytes = options.segment_bytes.clamp(SEGMENT_BYTES_MIN, u64::from(u32::MAX / 2));
-        files.make_directory("").map_err(failed(files.as_ref(), "create", ""))?;
-        let lock = files.lock(LOCK).map_err(failed(files.as_ref(), "lock", LOCK))?;
-        let lock = lock.ok_or_else(|| StoreError::InUse { directory: files.show("") })?;
-        Self::begin_start(files, Arc::from(lock), options, index_setup, threads, None)
+        let lock = lock_directory(files.as_ref())?;
+        Self::begin_start(files, lock, options, index_setup, threads, None)
     }
 
     /// A start on a directory that we have; with a `cut` in a process that has served.
@@ -349,9 +354,9 @@ impl Journal {
     fn forget_restore(&mut self) {
         if self.restored && self.shared.durable_position().batch > 0 {
             self.restored = false;
-            if let Err(error) =
-                self.files.remove(recover::RESTORED).and_then(|()| self.files.sync_directory(""))
-            {
+            // A mirror gets the removal with its next step at the latest, and the core must not wait for that.
+            let sync = |()| if self.files.is_mirrored() { Ok(()) } else { self.files.sync_directory("") };
+            if let Err(error) = self.files.remove(RESTORED).and_then(sync) {
                 tracing::warn!(%error, "cannot remove the restore marker; the next start will again be treated as the first after a restore");
             }
         }
@@ -531,6 +536,10 @@ impl Store for Journal {
         if let Some(StoreError::Replaced { directory }) = self.shared.failure() {
             return Err(StoreError::Replaced { directory });
         }
+        // A mirrored store is recovered by a takeover.
+        if self.files.is_mirrored() {
+            return Err(self.shared.failure().unwrap_or(StoreError::Stopped));
+        }
         let threads = match self.worker {
             #[cfg(test)]
             Some(Worker::Inline(_)) => Threads::Inline,
@@ -604,6 +613,22 @@ impl Drop for Journal {
         self.stop();
         self.close_indexes();
     }
+}
+
+/// Creates a data directory if it is missing, and locks it.
+pub(crate) fn lock_directory(files: &dyn Files) -> Result<Arc<dyn Lock>, StoreError> {
+    files.make_directory("").map_err(failed(files, "create", ""))?;
+    let lock = files.lock(LOCK).map_err(failed(files, "lock", LOCK))?;
+    lock.map(Arc::from).ok_or_else(|| StoreError::InUse { directory: files.show("") })
+}
+
+/// Returns the files of a data directory that is not a replica.
+fn standalone(options: &OpenOptions) -> Result<Arc<dyn Files>, StoreError> {
+    let files = RealFiles::new(&options.directory);
+    if crate::mirror::is_replica(&options.directory) {
+        return Err(StoreError::Mirrored { directory: files.show("") });
+    }
+    Ok(Arc::new(files))
 }
 
 fn start_thread(shared: &Arc<Shared>, committer: Committer) -> Result<Worker, StoreError> {

@@ -19,6 +19,7 @@ mod journal;
 mod layout;
 mod ledger;
 pub mod mem;
+pub mod mirror;
 mod packing;
 mod planted;
 mod stat;
@@ -280,6 +281,15 @@ pub enum StoreError {
          it back or restore a backup, then restart"
     )]
     Replaced {
+        /// The directory.
+        directory: String,
+    },
+    /// The directory is a replica of a mirror, so it must not be changed on its own.
+    #[error(
+        "the data directory {directory} is a copy of a store in PostgreSQL; use it with its [ha] configuration, or \
+         get a standalone directory with `mqe-gateway ha export`"
+    )]
+    Mirrored {
         /// The directory.
         directory: String,
     },

@@ -52,10 +52,19 @@ pub(crate) enum Bug {
     SummariesUncounted,
     /// A summary stays in force although its owner was loaded.
     SummaryKeptOnLoad,
+    /// A node that takes over does not bring the files that it has up to date.
+    LocalFilesTrusted,
+    /// An unknown outcome of a step is settled by reading the mirror's head.
+    SettledByReading,
+    /// A commit whose wait for a replica was cancelled counts as durable.
+    WarningIgnored,
 }
 
 #[cfg(test)]
 impl Bug {
+    pub(crate) const OF_MIRROR: [Self; 3] =
+        [Self::LocalFilesTrusted, Self::SettledByReading, Self::WarningIgnored];
+
     pub(crate) const ALL: [Self; 24] = [
         Self::AckBeforeSync,
         Self::DropBeforeCheckpoint,

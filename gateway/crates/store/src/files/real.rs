@@ -172,6 +172,10 @@ impl File for RealFile {
         Ok(self.0.metadata()?.len())
     }
 
+    fn modified(&self) -> Option<std::time::SystemTime> {
+        self.0.metadata().ok()?.modified().ok()
+    }
+
     fn reserve(&self, length: u64) -> io::Result<()> {
         let present = self.length()?;
         let Some(more) = length.checked_sub(present).filter(|more| *more > 0) else { return Ok(()) };

@@ -205,6 +205,11 @@ impl SimFiles {
         }
     }
 
+    /// Allows what has been written to be written again, as a follower does after it has cut a file.
+    pub(crate) fn forget_writes(&self) {
+        self.lock().inodes.iter_mut().for_each(|inode| inode.written.clear());
+    }
+
     /// Clean pages are thrown out: the cache shows what the disk has.
     pub(crate) fn evict(&self) {
         for inode in &mut self.lock().inodes {
@@ -575,6 +580,9 @@ impl File for SimFile {
         let given_back = inode.cache.len().saturating_sub(length as usize);
         state.room = state.room.map(|room| room + given_back as u64);
         inode.cache.resize(length as usize, 0);
+        if length == 0 {
+            inode.written.clear();
+        }
         inode.dirty.retain(|sector| sector * SECTOR < length as usize);
         inode.length_dirty = true;
         Ok(())

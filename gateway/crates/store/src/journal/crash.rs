@@ -2,6 +2,7 @@
 //! several in a row; after each the journal must hold a state that its order allows, with everything acknowledged in
 //! it and nothing in part, and never take back what it has shown (store.md#how-it-is-tested).
 
+mod cluster;
 mod index;
 mod seen;
 mod state;
@@ -41,8 +42,12 @@ impl Watch for Told {
 }
 
 fn run(seed: u64, lie: Option<Lie>) -> (Checked, Seen) {
-    let mut world = World::new(seed);
+    let world = World::new(seed);
     world.files.set_lie(lie);
+    run_in(world, seed)
+}
+
+fn run_in(mut world: World, seed: u64) -> (Checked, Seen) {
     world.caller = index::Caller::new(!seed.is_multiple_of(3));
     // A long life now and then, so that there is something to compact.
     let mut steps = if seed.is_multiple_of(4) { 400 } else { 80 };
@@ -81,7 +86,8 @@ fn crashes_in_every_file_operation_lose_nothing_acknowledged() {
 #[test]
 fn each_planted_bug_is_found() {
     let wanted = std::env::var("PLANTED").ok();
-    let bugs = Bug::ALL.iter().filter(|bug| wanted.as_ref().is_none_or(|name| format!("{bug:?}") == *name));
+    let bugs = Bug::ALL.iter().chain(&Bug::OF_MIRROR);
+    let bugs = bugs.filter(|bug| wanted.as_ref().is_none_or(|name| format!("{bug:?}") == *name));
     let mut missed = Vec::new();
     for bug in bugs {
         match seed_that_finds(*bug) {
@@ -98,6 +104,7 @@ fn seed_that_finds(bug: Bug) -> Option<u64> {
         // What breaks may also show as a failed assertion of the simulation itself.
         let outcome = std::panic::catch_unwind(|| match bug {
             Bug::NothingClaims => flipped_bytes(*seed),
+            _ if Bug::OF_MIRROR.contains(&bug) => cluster::run(*seed).0,
             _ => run(*seed, None).0,
         });
         !matches!(outcome, Ok(Ok(())))

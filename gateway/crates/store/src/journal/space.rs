@@ -113,7 +113,7 @@ impl Space {
 
     /// Whether intake must pause.
     pub(crate) fn is_short(&self) -> bool {
-        self.short
+        self.short || self.files.is_over_quota()
     }
 
     /// Makes the reserve whole, if there is room for that and a little more; then it is short no longer.

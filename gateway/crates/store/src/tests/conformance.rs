@@ -7,6 +7,9 @@ use bytes::Bytes;
 
 use crate::files::sim::Random;
 use crate::mem::MemStore;
+use crate::mirror::State;
+use crate::mirror::mem::MemMirror;
+use crate::mirror::tests::take_over;
 use crate::{
     Batch, Commit, Id, Journal, KeyedChange, Kill, NewMessage, OpenOptions, OwnerId, Position, Prepare,
     Recovered, Store, StoreError, Stored, UnitId, Watch,
@@ -36,6 +39,7 @@ struct Subject {
     store: Option<Box<dyn Store>>,
     memory: Option<MemStore>,
     directory: tempfile::TempDir,
+    mirror: Arc<MemMirror>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,12 +49,15 @@ enum Kind {
     Closed,
     /// Dropped, as by a kill.
     Dropped,
+    /// Dropped, and taken over by a node with an empty directory.
+    Mirrored,
 }
 
 impl Subject {
     fn new(kind: Kind) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let mut subject = Self { kind, told: Arc::default(), store: None, memory: None, directory };
+        let mirror = Arc::new(MemMirror::new(1, State::Live));
+        let mut subject = Self { kind, told: Arc::default(), store: None, memory: None, directory, mirror };
         let recovered = subject.restart();
         assert_eq!(recovered, Recovered::default());
         subject
@@ -80,9 +87,15 @@ impl Subject {
         {
             store.close().unwrap();
         }
+        if self.kind == Kind::Mirrored {
+            self.directory = tempfile::tempdir().unwrap();
+        }
         let mut options = OpenOptions::new(self.directory.path(), watch);
         options.segment_bytes = 64 << 10;
-        let (journal, recovered) = Journal::open(options).unwrap();
+        let (journal, recovered) = match self.kind {
+            Kind::Mirrored => take_over(self.directory.path(), &self.mirror).open(options, 0..=0).unwrap(),
+            _ => Journal::open(options).unwrap(),
+        };
         self.store = Some(Box::new(journal));
         recovered
     }
@@ -107,7 +120,7 @@ impl Subject {
 }
 
 fn for_each(test: impl Fn(&mut Subject)) {
-    for kind in [Kind::Memory, Kind::Closed, Kind::Dropped] {
+    for kind in [Kind::Memory, Kind::Closed, Kind::Dropped, Kind::Mirrored] {
         println!("{kind:?}");
         test(&mut Subject::new(kind));
     }

@@ -43,6 +43,7 @@ const INVENTORY: &[(&str, Role)] = &[
     (OPERATORS_FILE, Role::Copied),
     (REPLAY_FILE, Role::Copied),
     (LOCK, Role::Derived),
+    (crate::mirror::MARKER, Role::Derived),
     ("index", Role::Derived),
     ("history", Role::LeftOut("`trace` starts with an empty history")),
     ("endpoints.json", Role::Derived),

@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::super::{Journal, OpenOptions, Threads};
 use super::Told;
+use super::cluster::Cluster;
 use super::index::{Caller, OWNERS, owner_of};
 use super::seen::Seen;
 use super::state::{State, Unit, body_of, state_of};
@@ -42,6 +43,7 @@ pub(super) struct World {
     pub(super) caller: Caller,
     /// Faults are this many times rarer, so that the index gets to do more between them.
     pub(super) calmness: u32,
+    pub(super) cluster: Option<Cluster>,
 }
 
 pub(super) type Checked = Result<(), String>;
@@ -66,6 +68,7 @@ impl World {
             seen: Seen::default(),
             caller: Caller::default(),
             calmness: 1,
+            cluster: None,
         }
     }
 
@@ -89,14 +92,21 @@ impl World {
             if self.random.one_in(3) {
                 self.files.evict();
             }
+            let files = match self.files_to_serve() {
+                Ok(files) => files,
+                Err(_) if !calm => {
+                    self.down();
+                    continue;
+                }
+                Err(error) => return Err(format!("the takeover failed: {error}")),
+            };
             // The first reader has not written anything yet.
             let before = self.random.one_in(3).then(|| second_reader::read(&self.files));
             self.told = Arc::default();
             let watch = Arc::clone(&self.told) as Arc<dyn Watch>;
             let options =
                 OpenOptions { index: false, segment_bytes: 0, cache_bytes: 0, ..OpenOptions::new("", watch) };
-            let opened =
-                Journal::open_on(Arc::new(self.files.clone()), options, self.caller.setup(), Threads::Inline);
+            let opened = Journal::open_on(files, options, self.caller.setup(), Threads::Inline);
             self.files.set_fuse(None);
             match opened {
                 Ok((journal, mut recovered)) => {
@@ -128,7 +138,12 @@ impl World {
         self.caller.forget();
         self.journal = None;
         self.tamper_with_index();
-        if self.random.one_in(2) { self.files.kill() } else { self.files.power_loss() }
+        if self.random.one_in(2) {
+            self.files.kill()
+        } else {
+            self.files.power_loss()
+        }
+        self.lose_machines();
     }
 
     fn compare(&mut self, recovered: &Recovered) -> Checked {
@@ -437,6 +452,10 @@ impl World {
     fn recover(&mut self) -> Checked {
         self.batch = None;
         self.caller.forget();
+        if self.cluster.is_some() {
+            self.down();
+            return self.up();
+        }
         self.seen.recoveries += 1;
         if self.random.one_in(2) {
             self.files.evict();

@@ -1,0 +1,68 @@
+//! The crash simulation on a mirror: after each crash the same machine, an outdated one or an empty one takes over, and
+//! the database may fail over too.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::seen::Seen;
+use super::world::{Checked, World};
+use crate::files::Files;
+use crate::files::sim::SimFiles;
+use crate::journal::lock_directory;
+use crate::mirror::mem::MemMirror;
+use crate::mirror::{Follower, Lease, LeaseOptions, Mirror, MirroredFiles, ReplicaError, State};
+
+pub(super) struct Cluster {
+    mirror: Arc<MemMirror>,
+    other_machine: SimFiles,
+    last_holder: u64,
+}
+
+pub(super) fn run(seed: u64) -> (Checked, Seen) {
+    let mirror = Arc::new(MemMirror::new(seed, State::Live));
+    mirror.set_faults(true);
+    let mut world = World::new(seed);
+    world.cluster = Some(Cluster { mirror, other_machine: SimFiles::new(seed), last_holder: 0 });
+    super::run_in(world, seed)
+}
+
+impl World {
+    /// Returns the machine's files, after a takeover if there is a mirror.
+    pub(super) fn files_to_serve(&mut self) -> Result<Arc<dyn Files>, ReplicaError> {
+        let local: Arc<dyn Files> = Arc::new(self.files.clone());
+        let Some(Cluster { mirror, last_holder, .. }) = &mut self.cluster else { return Ok(local) };
+        self.files.forget_writes();
+        let lock = lock_directory(local.as_ref())?;
+        let seen = mirror.head()?;
+        *last_holder += 1;
+        let head = std::iter::repeat_with(|| mirror.take(&seen, *last_holder)).find_map(Result::ok);
+        let options = LeaseOptions::new(Duration::MAX);
+        let lease = Lease::new(Arc::<MemMirror>::clone(mirror), &head.flatten().unwrap(), options);
+        let (_, list) = mirror.list()?;
+        Follower::new(Arc::clone(&local)).catch_up(mirror.as_ref(), &list)?;
+        Ok(Arc::new(MirroredFiles::new(local, lock, Arc::new(lease), list)))
+    }
+
+    pub(super) fn lose_machines(&mut self) {
+        let Some(cluster) = &mut self.cluster else { return };
+        match self.random.below(3) {
+            0 => self.files = SimFiles::new(self.random.below(u32::MAX).into()),
+            1 => std::mem::swap(&mut self.files, &mut cluster.other_machine),
+            _ => {}
+        }
+        if self.random.one_in(2) {
+            cluster.mirror.fail_over();
+        }
+    }
+}
+
+#[test]
+fn takeovers_after_crashes_in_every_file_operation_lose_nothing_acknowledged() {
+    let mut all = Seen::default();
+    for seed in 1..=super::number("STORE_CRASH_SEEDS", 60) {
+        let (checked, seen) = run(seed);
+        assert_eq!(checked, Ok(()), "seed {seed}");
+        all.add(seen);
+    }
+    assert!([all.crashes, all.moved, all.recycled, all.files].iter().all(|count| *count > 0), "{all:?}");
+}

@@ -1,0 +1,279 @@
+//! Makes a directory equal to a mirror's files. Bootstrap, following and takeover are the same pass.
+
+use std::collections::{HashMap, HashSet};
+use std::hash::Hasher;
+use std::io;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use twox_hash::XxHash64;
+
+use super::{FileEntry, Mirror, MirrorError, ReplicaError, is_mirrored};
+use crate::files::{File, Files, failed};
+use crate::planted::{Bug, is_planted};
+use crate::{StoreError, bodies};
+
+/// The bytes fetched or hashed at once.
+const CHUNK_BYTES: u64 = 4 << 20;
+/// The directories with mirrored files.
+pub(super) const DIRECTORIES: [&str; 3] = [bodies::DIRECTORY, "journal", ""];
+/// The temporary name under which a top-level file is written.
+const TEMPORARY: &str = "mirror.new";
+
+/// Is told how many bytes remain to be fetched or verified, and can stop the pass.
+pub(super) type Observer<'a> = &'a mut dyn FnMut(u64) -> ControlFlow<()>;
+
+/// Remembers what it has verified of the local files. A new one verifies all of them.
+#[derive(Debug)]
+pub(crate) struct Follower {
+    files: Arc<dyn Files>,
+    verified: HashMap<String, Verified>,
+}
+
+/// The verified beginning of a local file.
+#[derive(Debug, Default)]
+struct Verified {
+    id: u64,
+    length: u64,
+    checksum: u64,
+    /// Continues the checksum when the file grows.
+    hasher: XxHash64,
+    modified: Option<SystemTime>,
+}
+
+/// How a pass ended.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Pass {
+    /// The directory is equal to the list.
+    Complete,
+    /// This file was removed from the mirror during the pass.
+    Missing(String),
+    Stopped,
+}
+
+impl Follower {
+    pub(crate) fn new(files: Arc<dyn Files>) -> Self {
+        Self { files, verified: HashMap::new() }
+    }
+
+    /// Runs a pass over a list that cannot change, because the caller holds the lease.
+    pub(crate) fn catch_up(&mut self, mirror: &dyn Mirror, list: &[FileEntry]) -> Result<(), ReplicaError> {
+        match self.pass(mirror, list, &mut |_| ControlFlow::Continue(()))? {
+            Pass::Missing(path) => Err(ReplicaError::Damaged { path }),
+            Pass::Complete | Pass::Stopped => Ok(()),
+        }
+    }
+
+    /// Fetches what is missing or differs, and removes what is not listed.
+    ///
+    /// The checkpoint is replaced only after all that it needs, and files are removed only after that. The directory
+    /// therefore stays a store that an operator can import if the database is lost.
+    pub(super) fn pass(
+        &mut self,
+        mirror: &dyn Mirror,
+        list: &[FileEntry],
+        observer: Observer<'_>,
+    ) -> Result<Pass, ReplicaError> {
+        if let Some(FileEntry { path, .. }) = list.iter().find(|entry| !is_mirrored(&entry.path)) {
+            let problem = format!("the database holds the file {path:?}, which this version does not know");
+            return Err(MirrorError::Unusable(problem).into());
+        }
+        let files = Arc::clone(&self.files);
+        for directory in DIRECTORIES {
+            files.make_directory(directory).map_err(failed(files.as_ref(), "create", directory))?;
+        }
+        let mut outdated = Vec::new();
+        for entry in list {
+            if is_planted(Bug::LocalFilesTrusted) && matches!(files.open(&entry.path), Ok(Some(_))) {
+                continue;
+            }
+            if self.verified_length(entry)? != Some(entry.length) {
+                outdated.push(entry);
+            }
+        }
+        outdated.sort_by_key(|entry| &entry.path);
+        let (nested, top): (Vec<_>, Vec<_>) =
+            outdated.into_iter().partition(|entry| entry.path.contains('/'));
+        let remaining =
+            |entry: &&FileEntry| entry.length - self.verified.get(&entry.path).map_or(0, |v| v.length);
+        let mut lag: u64 = nested.iter().map(remaining).sum();
+        let mut advance = |bytes: u64| {
+            lag = lag.saturating_sub(bytes);
+            observer(lag)
+        };
+        // These are replaced often, so they are fetched before the long part.
+        let (mut missing, mut replacements) = (None, Vec::new());
+        for entry in top {
+            match fetch_whole(mirror, entry)? {
+                Some(content) => replacements.push((entry, content)),
+                None => missing = Some(entry.path.clone()),
+            }
+        }
+        for entry in &nested {
+            match self.update(mirror, entry, &mut advance)? {
+                Pass::Complete => {}
+                Pass::Missing(path) => missing = Some(path),
+                Pass::Stopped => return Ok(Pass::Stopped),
+            }
+        }
+        if let Some(path) = missing {
+            return Ok(Pass::Missing(path));
+        }
+        if !replacements.is_empty() {
+            self.sync_directories()?;
+            for (entry, content) in replacements {
+                self.replace(entry, &content).map_err(failed(files.as_ref(), "write", &entry.path))?;
+            }
+            self.sync_directories()?;
+        }
+        self.remove_unlisted(list)?;
+        Ok(Pass::Complete)
+    }
+
+    /// Returns how much of a file is known to be right. It forgets a file that somebody else has changed.
+    fn verified_length(&mut self, entry: &FileEntry) -> Result<Option<u64>, StoreError> {
+        let Some(known) = self.verified.get(&entry.path) else { return Ok(None) };
+        let file = self.files.open(&entry.path).map_err(failed(self.files.as_ref(), "open", &entry.path))?;
+        let is_untouched = file.is_some_and(|file| {
+            file.length().is_ok_and(|length| length == known.length) && file.modified() == known.modified
+        });
+        let is_prefix = known.length < entry.length || known.checksum == entry.checksum;
+        if is_untouched && known.id == entry.id && is_prefix {
+            return Ok(Some(known.length));
+        }
+        self.verified.remove(&entry.path);
+        Ok(None)
+    }
+
+    /// Extends the local file to the listed one. If the result has another checksum, it fetches the whole file.
+    fn update(
+        &mut self,
+        mirror: &dyn Mirror,
+        entry: &FileEntry,
+        advance: Observer<'_>,
+    ) -> Result<Pass, ReplicaError> {
+        let (files, path) = (Arc::clone(&self.files), entry.path.as_str());
+        let failure = |action| failed(files.as_ref(), action, path);
+        let file = match files.open(path).map_err(failure("open"))? {
+            Some(file) => file,
+            None => files.create(path, 0).map_err(failure("create"))?,
+        };
+        let mut known =
+            self.verified.remove(path).unwrap_or(Verified { id: entry.id, ..Verified::default() });
+        let mut local_length = file.length().map_err(failure("read"))?.min(entry.length);
+        loop {
+            let reuses_local = local_length > 0;
+            while known.length < entry.length {
+                let chunk = if known.length < local_length {
+                    read(file.as_ref(), known.length, local_length).map_err(failure("read"))?
+                } else {
+                    let chunk = fetch(mirror, entry, known.length)?;
+                    file.write_at(&chunk, known.length).map_err(failure("write"))?;
+                    chunk
+                };
+                if chunk.is_empty() {
+                    return Ok(Pass::Missing(entry.path.clone()));
+                }
+                known.hasher.write(&chunk);
+                known.length += chunk.len() as u64;
+                if advance(chunk.len() as u64).is_break() {
+                    return Ok(Pass::Stopped);
+                }
+            }
+            if known.hasher.finish() == entry.checksum {
+                break;
+            }
+            if !reuses_local {
+                return Err(ReplicaError::Damaged { path: entry.path.clone() });
+            }
+            tracing::warn!(
+                path = files.show(path),
+                "a local file differs from the database; fetching it again"
+            );
+            file.set_length(0).map_err(failure("shorten"))?;
+            (known, local_length) = (Verified { id: entry.id, ..Verified::default() }, 0);
+        }
+        // A former holder may have written more than the mirror has.
+        if file.length().map_err(failure("read"))? > entry.length {
+            file.set_length(entry.length).map_err(failure("shorten"))?;
+        }
+        file.sync().map_err(failure("sync"))?;
+        let known = Verified { checksum: entry.checksum, modified: file.modified(), ..known };
+        self.verified.insert(entry.path.clone(), known);
+        Ok(Pass::Complete)
+    }
+
+    fn replace(&mut self, entry: &FileEntry, content: &[u8]) -> io::Result<()> {
+        if self.files.open(TEMPORARY)?.is_some() {
+            self.files.remove(TEMPORARY)?;
+        }
+        let file = self.files.create(TEMPORARY, 0)?;
+        file.write_at(content, 0)?;
+        file.sync()?;
+        self.files.rename(TEMPORARY, &entry.path)?;
+        let &FileEntry { id, length, checksum, .. } = entry;
+        let known = Verified { id, length, checksum, modified: file.modified(), ..Verified::default() };
+        self.verified.insert(entry.path.clone(), known);
+        Ok(())
+    }
+
+    fn remove_unlisted(&mut self, list: &[FileEntry]) -> Result<(), StoreError> {
+        let listed: HashSet<&str> = list.iter().map(|entry| entry.path.as_str()).collect();
+        self.verified.retain(|path, _| listed.contains(path.as_str()));
+        for path in mirrored_paths(self.files.as_ref())?.iter().filter(|path| !listed.contains(path.as_str()))
+        {
+            self.files.remove(path).map_err(failed(self.files.as_ref(), "remove", path))?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn sync_directories(&self) -> Result<(), StoreError> {
+        let files = self.files.as_ref();
+        DIRECTORIES
+            .iter()
+            .try_for_each(|path| files.sync_directory(path).map_err(failed(files, "sync", path)))
+    }
+}
+
+/// Lists the local files that a mirror would hold.
+pub(super) fn mirrored_paths(files: &dyn Files) -> Result<Vec<String>, StoreError> {
+    let mut paths = Vec::new();
+    for directory in DIRECTORIES {
+        let names = files.list(directory).map_err(failed(files, "list", directory))?;
+        paths.extend(
+            names.iter().map(|name| format!("{directory}/{name}").trim_start_matches('/').to_owned()),
+        );
+    }
+    paths.retain(|path| is_mirrored(path));
+    Ok(paths)
+}
+
+/// Reads the next chunk of a local file that is at least `end` bytes long.
+pub(super) fn read(file: &dyn File, offset: u64, end: u64) -> io::Result<Vec<u8>> {
+    let mut chunk = vec![0; (end - offset).min(CHUNK_BYTES) as usize];
+    if file.read_at(&mut chunk, offset)? < chunk.len() {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    Ok(chunk)
+}
+
+fn fetch(mirror: &dyn Mirror, entry: &FileEntry, offset: u64) -> Result<Vec<u8>, MirrorError> {
+    mirror.read(entry.id, offset, (entry.length - offset).min(CHUNK_BYTES))
+}
+
+/// Returns a file's verified content, or `None` if it has been removed.
+fn fetch_whole(mirror: &dyn Mirror, entry: &FileEntry) -> Result<Option<Vec<u8>>, ReplicaError> {
+    let mut content = Vec::new();
+    while (content.len() as u64) < entry.length {
+        let chunk = fetch(mirror, entry, content.len() as u64)?;
+        if chunk.is_empty() {
+            return Ok(None);
+        }
+        content.extend(chunk);
+    }
+    if XxHash64::oneshot(0, &content) != entry.checksum {
+        return Err(ReplicaError::Damaged { path: entry.path.clone() });
+    }
+    Ok(Some(content))
+}

@@ -1,0 +1,286 @@
+//! The right to write to a mirror for one epoch: sends steps one at a time, repeats them, and sends heartbeats.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::{Duration, Instant};
+
+use super::marker::Marker;
+use super::pending::Pending;
+use super::{Head, Mirror, MirrorError, Receipt, Step};
+use crate::StoreError;
+use crate::planted::{Bug, is_planted};
+
+/// The pause before a failed step is repeated.
+const RETRY_PAUSE: Duration = Duration::from_millis(if cfg!(test) { 0 } else { 50 });
+
+/// The settings of a lease.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct LeaseOptions {
+    /// How long a standby waits for a silent holder. The holder sends a step every tenth of it, and gives up after half.
+    pub time: Duration,
+    /// The total file size above which the store takes no new messages.
+    pub bytes_max: Option<u64>,
+}
+
+impl LeaseOptions {
+    /// Returns the options for a lease time, without a size limit.
+    pub fn new(time: Duration) -> Self {
+        Self { time, bytes_max: None }
+    }
+}
+
+/// Why a lease has ended.
+#[derive(Debug, Clone, thiserror::Error)]
+#[non_exhaustive]
+pub enum LeaseEnd {
+    /// The database refused a step.
+    #[error("the database has refused a write, because this node no longer holds the lease")]
+    Fenced,
+    /// No step has succeeded for half the lease time.
+    #[error("no write to the database has succeeded for half the lease time: {0}")]
+    Expired(String),
+    /// The local disk has failed or hangs.
+    #[error("the local store has failed: {0}")]
+    LocalDisk(String),
+    /// The holder gave it up.
+    #[error("this node has released the lease")]
+    Released,
+}
+
+/// The lease on a mirror. Safety rests on the epoch, which the database checks in every step; the clock only decides
+/// when the holder gives up.
+#[derive(Debug)]
+pub struct Lease {
+    mirror: Arc<dyn Mirror>,
+    epoch: u64,
+    holder: u64,
+    options: LeaseOptions,
+    marker: Option<Marker>,
+    state: Mutex<Progress>,
+    stepped: Condvar,
+}
+
+#[derive(Debug)]
+struct Progress {
+    pending: Pending,
+    /// The last step that is durable.
+    seq: u64,
+    is_sending: bool,
+    succeeded_at: Instant,
+    /// Why the step under way is being repeated.
+    error: Option<MirrorError>,
+    hand_over: bool,
+    end: Option<LeaseEnd>,
+    /// When each operation on the local disk that is under way began, oldest first.
+    disk_operations: BTreeMap<u64, Instant>,
+}
+
+impl Lease {
+    /// Returns the lease that `head` grants. It has no heartbeat yet.
+    pub(crate) fn new(mirror: Arc<dyn Mirror>, head: &Head, options: LeaseOptions) -> Self {
+        let progress = Progress {
+            pending: Pending::new(head.epoch),
+            seq: head.seq,
+            is_sending: false,
+            succeeded_at: Instant::now(),
+            error: None,
+            hand_over: false,
+            end: None,
+            disk_operations: BTreeMap::new(),
+        };
+        let (epoch, holder) = (head.epoch, head.holder.unwrap_or_default());
+        Self { mirror, epoch, holder, options, marker: None, state: progress.into(), stepped: Condvar::new() }
+    }
+
+    /// Starts the heartbeat, which runs until the lease ends or is dropped. Each durable step is noted in `marker`.
+    pub(super) fn start(self, marker: Option<Marker>) -> Result<Arc<Self>, StoreError> {
+        let lease = Arc::new(Self { marker, ..self });
+        let (weak, period) = (Arc::downgrade(&lease), lease.options.time / 10);
+        let thread = std::thread::Builder::new().name("store-heartbeat".to_owned());
+        thread.spawn(move || send_heartbeats(&weak, period)).map_err(|error| StoreError::Io {
+            action: "start",
+            path: "the heartbeat thread".to_owned(),
+            error: error.to_string(),
+        })?;
+        Ok(lease)
+    }
+
+    /// Returns the epoch.
+    pub fn epoch(&self) -> u64 {
+        self.epoch
+    }
+
+    /// Returns the sequence number of the last durable step.
+    pub fn seq(&self) -> u64 {
+        self.lock().seq
+    }
+
+    /// Returns why the current step is being repeated, if it is.
+    pub fn error(&self) -> Option<MirrorError> {
+        self.lock().error.clone()
+    }
+
+    /// Whether an operator wants the lease handed to another node.
+    pub fn is_wanted_elsewhere(&self) -> bool {
+        self.lock().hand_over
+    }
+
+    /// Whether the files are larger than [`LeaseOptions::bytes_max`].
+    pub fn is_full(&self) -> bool {
+        self.options.bytes_max.is_some_and(|max| self.lock().pending.bytes() > max)
+    }
+
+    /// Returns why the lease has ended, if it has. An end is final.
+    pub fn end(&self) -> Option<LeaseEnd> {
+        self.check(&mut self.lock()).err()
+    }
+
+    /// Returns after a step that began after this call is durable, which proves that the lease was still held. Blocks.
+    pub fn confirm(&self) -> Result<(), LeaseEnd> {
+        self.send(self.lock(), None, &mut || {})
+    }
+
+    /// Ends the lease, and frees it in the database so that another node need not wait. Blocks.
+    pub fn release(&self) -> Result<(), MirrorError> {
+        self.finish(LeaseEnd::Released);
+        self.mirror.release(self.holder)
+    }
+
+    /// Ends the lease because the store has failed, unless it has ended already.
+    pub fn abandon(&self, failure: &StoreError) {
+        self.finish(LeaseEnd::LocalDisk(failure.to_string()));
+    }
+
+    fn finish(&self, end: LeaseEnd) {
+        self.lock().end.get_or_insert(end);
+        self.stepped.notify_all();
+    }
+
+    /// Notes a change for a later step. It never waits for the database.
+    pub(super) fn note<T>(&self, note: impl FnOnce(&mut Pending) -> T) -> T {
+        note(&mut self.lock().pending)
+    }
+
+    /// Runs an operation on the local disk. One that hangs ends the lease, so that a healthy node takes over.
+    pub(super) fn on_disk<T>(&self, operation: impl FnOnce() -> T) -> Result<T, LeaseEnd> {
+        let number = {
+            let mut state = self.lock();
+            self.check(&mut state)?;
+            let number = state.disk_operations.last_key_value().map_or(0, |(number, _)| number + 1);
+            state.disk_operations.insert(number, Instant::now());
+            number
+        };
+        let outcome = operation();
+        self.lock().disk_operations.remove(&number);
+        Ok(outcome)
+    }
+
+    /// Returns when the mirror has all creations, renames and removals, and the content of `file`.
+    pub(super) fn flush(&self, file: Option<u64>, meanwhile: &mut dyn FnMut()) -> Result<(), LeaseEnd> {
+        let mut state = self.lock();
+        file.into_iter().for_each(|file| state.pending.make_due(file));
+        if state.is_sending || state.pending.has_changes() || file.is_some_and(|id| state.pending.is_due(id))
+        {
+            return self.send(state, file, meanwhile);
+        }
+        self.check(&mut state)
+    }
+
+    /// Waits for the next step to begin and succeed, and for further ones while `file` is due. Whoever finds no step
+    /// under way sends the next one for all.
+    fn send<'a>(
+        &'a self,
+        mut state: MutexGuard<'a, Progress>,
+        file: Option<u64>,
+        meanwhile: &mut dyn FnMut(),
+    ) -> Result<(), LeaseEnd> {
+        let needed = state.seq + 1 + u64::from(state.is_sending);
+        loop {
+            self.check(&mut state)?;
+            if state.seq >= needed && !file.is_some_and(|id| state.pending.is_due(id)) {
+                return Ok(());
+            }
+            if state.is_sending {
+                let waited = self.stepped.wait_timeout(state, self.options.time / 10);
+                state = waited.unwrap_or_else(PoisonError::into_inner).0;
+                continue;
+            }
+            state.is_sending = true;
+            let (seq, changes) = (state.seq + 1, state.pending.next_step());
+            drop(state);
+            let outcome =
+                self.repeat(&Step { epoch: self.epoch, holder: self.holder, seq, changes }, meanwhile);
+            if let (Ok(_), Some(marker)) = (&outcome, &self.marker) {
+                marker.advance(seq);
+            }
+            state = self.lock();
+            state.is_sending = false;
+            match outcome {
+                Ok(hand_over) => {
+                    (state.seq, state.hand_over) = (seq, hand_over);
+                    (state.succeeded_at, state.error) = (Instant::now(), None);
+                    state.pending.confirm();
+                }
+                Err(end) => drop(state.end.get_or_insert(end)),
+            }
+            self.stepped.notify_all();
+        }
+    }
+
+    /// Sends a step until its outcome is known or the lease ends. Returns whether a handover is wanted.
+    fn repeat(&self, step: &Step, meanwhile: &mut dyn FnMut()) -> Result<bool, LeaseEnd> {
+        loop {
+            let error = match self.mirror.append(step, meanwhile) {
+                Ok(Receipt::Applied { hand_over }) => return Ok(hand_over),
+                Ok(Receipt::Fenced) => return Err(LeaseEnd::Fenced),
+                Err(MirrorError::Unconfirmed(_)) if is_planted(Bug::WarningIgnored) => return Ok(false),
+                Err(error) => error,
+            };
+            if is_planted(Bug::SettledByReading) && self.mirror.head().is_ok_and(|head| head.seq == step.seq)
+            {
+                return Ok(false);
+            }
+            let mut state = self.lock();
+            if state.error.as_ref() != Some(&error) {
+                tracing::warn!(%error, "a write to the database failed; retrying");
+            }
+            state.error = Some(error);
+            self.check(&mut state)?;
+            drop(state);
+            std::thread::sleep(RETRY_PAUSE);
+        }
+    }
+
+    fn check(&self, state: &mut Progress) -> Result<(), LeaseEnd> {
+        if state.end.is_none() {
+            let limit = self.options.time / 2;
+            // The sender syncs its file during a step, so a hanging disk also looks like a slow database.
+            let oldest = state.disk_operations.first_key_value().map(|(_, since)| since.elapsed());
+            if oldest.is_some_and(|waited| waited > self.options.time) {
+                state.end =
+                    Some(LeaseEnd::LocalDisk("a write has taken longer than the lease time".to_owned()));
+            } else if state.succeeded_at.elapsed() > limit {
+                let silent = "the database or the local disk is slow, or this process was suspended";
+                let cause = state.error.as_ref().map_or(silent.to_owned(), ToString::to_string);
+                state.end = Some(LeaseEnd::Expired(cause));
+            }
+        }
+        state.end.clone().map_or(Ok(()), Err)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Progress> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn send_heartbeats(lease: &Weak<Lease>, period: Duration) {
+    while let Some(lease) = lease.upgrade() {
+        let pause = period.saturating_sub(lease.lock().succeeded_at.elapsed());
+        if lease.end().is_some() || (pause.is_zero() && lease.confirm().is_err()) {
+            return;
+        }
+        drop(lease);
+        std::thread::sleep(pause);
+    }
+}

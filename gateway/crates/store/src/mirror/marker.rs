@@ -1,0 +1,88 @@
+//! The file `mirror`. It marks a data directory as a replica, which must not be served on its own, and records what
+//! the node knows about the database.
+
+use std::fs::{self, File, OpenOptions};
+use std::io;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::Path;
+
+use super::Head;
+use crate::StoreError;
+
+pub(crate) const NAME: &str = "mirror";
+
+/// Whether a data directory is a replica of a mirror.
+pub fn is_replica(directory: &Path) -> bool {
+    directory.join(NAME).exists()
+}
+
+/// The content of the file: one line of five numbers with 20 digits each.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Known {
+    /// A step that was durable in the database. A database that lacks it has been rolled back.
+    pub(super) seq: u64,
+    pub(super) store: u64,
+    pub(super) restored_at: u64,
+    /// The last lease that was held with this directory.
+    pub(super) epoch: u64,
+    pub(super) holder: u64,
+}
+
+impl Known {
+    pub(super) fn of_store(head: &Head) -> Self {
+        Self { store: head.store, restored_at: head.restored_at, ..Self::default() }
+    }
+
+    pub(super) fn read(directory: &Path) -> Result<Option<Self>, StoreError> {
+        let path = directory.join(NAME);
+        let bytes = match fs::read(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            bytes => bytes.map_err(failed("read", &path))?,
+        };
+        let text = String::from_utf8_lossy(&bytes);
+        let numbers: Result<Vec<u64>, _> = text.split_whitespace().map(str::parse).collect();
+        let Ok(&[seq, store, restored_at, epoch, holder]) = numbers.as_deref() else {
+            let error = "it is damaged; remove the directory, and it is fetched from the database again";
+            return Err(failed("read", &path)(io::Error::other(error)));
+        };
+        Ok(Some(Self { seq, store, restored_at, epoch, holder }))
+    }
+
+    /// Replaces the file atomically and durably.
+    pub(super) fn write(self, directory: &Path) -> Result<Marker, StoreError> {
+        let Self { seq, store, restored_at, epoch, holder } = self;
+        let (path, temporary) = (directory.join(NAME), directory.join("mirror.new"));
+        let line = format!("{seq:020} {store:020} {restored_at:020} {epoch:020} {holder:020}\n");
+        let write = || {
+            let file =
+                OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
+            file.write_all_at(line.as_bytes(), 0)?;
+            file.sync_all()?;
+            fs::rename(&temporary, &path)?;
+            File::open(directory)?.sync_all()?;
+            Ok(Marker(file))
+        };
+        write().map_err(failed("write", &path))
+    }
+}
+
+/// The open file.
+#[derive(Debug)]
+pub(super) struct Marker(File);
+
+impl Marker {
+    /// Records a durable step. The write is not synced and may fail, because a lower number is still true.
+    pub(super) fn advance(&self, seq: u64) {
+        let _ = self.0.write_all_at(format!("{seq:020}").as_bytes(), 0);
+    }
+}
+
+pub(super) fn remove(directory: &Path) -> Result<(), StoreError> {
+    let path = directory.join(NAME);
+    fs::remove_file(&path).and_then(|()| File::open(directory)?.sync_all()).map_err(failed("remove", &path))
+}
+
+pub(super) fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StoreError + use<> {
+    let path = path.display().to_string();
+    move |error| StoreError::Io { action, path, error: error.to_string() }
+}

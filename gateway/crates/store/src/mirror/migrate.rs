@@ -1,0 +1,152 @@
+//! Moves a store into a mirror, and out again. Each can be repeated after an interruption, and at no point can both
+//! the directory and the database be served.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::follower::{self, Follower};
+use super::marker::{self, Known};
+use super::{Head, Lease, LeaseOptions, Mirror, ReplicaError, State, random_token};
+use crate::files::real::RealFiles;
+use crate::files::{Files, failed};
+use crate::{StoreError, journal};
+
+/// Nobody waits to take over an import, so it may outlast a database failover.
+const IMPORT_LEASE: Duration = Duration::from_secs(120);
+
+/// What an import or export has copied.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Copied {
+    /// The number of files.
+    pub files: usize,
+    /// Their total length.
+    pub bytes: u64,
+    /// Whether the store takes a new identity at its next start.
+    pub is_restore: bool,
+}
+
+/// Copies a stopped store into a mirror whose state is [`State::Importing`], and makes the directory its replica.
+/// `before_live` stores whatever else the nodes need. Returns `None` if the import was already complete.
+///
+/// A directory that is a replica of another mirror is imported as a restore, because that mirror may have gone on.
+pub fn import(
+    directory: &Path,
+    mirror: Arc<dyn Mirror>,
+    before_live: &mut dyn FnMut() -> Result<(), ReplicaError>,
+) -> Result<Option<Copied>, ReplicaError> {
+    let files = RealFiles::new(directory);
+    let _lock = journal::lock_directory(&files)?;
+    let (known, seen) = (Known::read(directory)?, mirror.head()?);
+    let is_ours = known.is_some_and(|known| known.store == seen.store);
+    match seen.state {
+        State::Importing => {}
+        State::Live if is_ours => return Ok(None),
+        _ => return Err(refused("the schema already holds a store; drop it, or set another [ha] schema")),
+    }
+    // A directory that an interrupted import has marked is still the only copy.
+    if known.is_some_and(|known| !is_ours || known.seq > seen.seq) {
+        mark_as_restored(&files)?;
+    }
+    let head = take(mirror.as_ref(), &seen, random_token()?)?;
+    let lease = Lease::new(Arc::clone(&mirror), &head, LeaseOptions::new(IMPORT_LEASE)).start(None)?;
+    let (_, leftovers) = mirror.list()?;
+    lease.note(|pending| {
+        pending.adopt(leftovers.clone());
+        leftovers.iter().for_each(|entry| pending.remove(&entry.path));
+    });
+    let mut copied = Copied { is_restore: directory.join(journal::RESTORED).exists(), ..Copied::default() };
+    for path in follower::mirrored_paths(&files)? {
+        copied.bytes += upload(&files, &path, &lease)?;
+        copied.files += 1;
+    }
+    lease.flush(None, &mut || {})?;
+    before_live()?;
+    // A former replica may have a stale index, which epoch 0 discards.
+    let epoch = if known.is_some() { 0 } else { head.epoch };
+    Known { seq: lease.seq(), epoch, ..Known::of_store(&head) }.write(directory)?;
+    lease.release()?;
+    set_state(mirror.as_ref(), &head, State::Live)?;
+    Ok(Some(copied))
+}
+
+/// Retires a mirror and writes its store to an empty directory. It fences the holder of the lease, if there is one.
+/// `before_usable` writes whatever else the directory needs.
+pub fn export(
+    directory: &Path,
+    mirror: &dyn Mirror,
+    before_usable: &mut dyn FnMut() -> Result<(), ReplicaError>,
+) -> Result<Copied, ReplicaError> {
+    let is_empty = |entries: std::fs::ReadDir| {
+        entries.flatten().all(|entry| matches!(entry.file_name().to_str(), Some("lock" | "mirror.new")))
+    };
+    let (known, seen) = (Known::read(directory)?, mirror.head()?);
+    // Only an export records a token without an epoch.
+    let resumed = known.filter(|known| known.store == seen.store && known.epoch == 0 && known.holder != 0);
+    if resumed.is_none() && !std::fs::read_dir(directory).map_or(true, is_empty) {
+        return Err(ReplicaError::Refused(format!("{} is not empty", directory.display())));
+    }
+    match seen.state {
+        State::Live => {}
+        State::Retired if resumed.is_some_and(|known| Some(known.holder) == seen.holder) => {}
+        State::Retired => return Err(ReplicaError::Retired),
+        State::Importing => return Err(ReplicaError::Importing),
+        State::RolledBack => return Err(ReplicaError::RolledBack("a node has recorded this".to_owned())),
+    }
+    let files: Arc<dyn Files> = Arc::new(RealFiles::new(directory));
+    let _lock = journal::lock_directory(files.as_ref())?;
+    let holder = resumed.map_or_else(random_token, |known| Ok(known.holder))?;
+    Known { holder, ..Known::of_store(&seen) }.write(directory)?;
+    let head = take(mirror, &seen, holder)?;
+    set_state(mirror, &head, State::Retired)?;
+    let (_, list) = mirror.list()?;
+    let mut follower = Follower::new(files);
+    follower.catch_up(mirror, &list)?;
+    follower.sync_directories()?;
+    before_usable()?;
+    marker::remove(directory)?;
+    let is_restore = directory.join(journal::RESTORED).exists();
+    Ok(Copied { files: list.len(), bytes: list.iter().map(|entry| entry.length).sum(), is_restore })
+}
+
+fn upload(files: &dyn Files, path: &str, lease: &Lease) -> Result<u64, ReplicaError> {
+    let failure = || failed(files, "read", path);
+    let file = files.open(path).and_then(|file| file.ok_or(std::io::ErrorKind::NotFound.into()));
+    let file = file.map_err(failure())?;
+    let (length, id) = (file.length().map_err(failure())?, lease.note(|pending| pending.create(path)));
+    let mut offset = 0;
+    while offset < length {
+        let chunk = follower::read(file.as_ref(), offset, length).map_err(failure())?;
+        lease.note(|pending| pending.append(id, offset, chunk[..].into())).map_err(failure())?;
+        lease.flush(Some(id), &mut || {})?;
+        offset += chunk.len() as u64;
+    }
+    Ok(length)
+}
+
+fn mark_as_restored(files: &dyn Files) -> Result<(), StoreError> {
+    let mark = || {
+        if files.open(journal::RESTORED)?.is_none() {
+            files.create(journal::RESTORED, 0)?.sync()?;
+        }
+        files.sync_directory("")
+    };
+    mark().map_err(failed(files, "create", journal::RESTORED))
+}
+
+fn take(mirror: &dyn Mirror, seen: &Head, holder: u64) -> Result<Head, ReplicaError> {
+    mirror.take(seen, holder)?.ok_or_else(changed_meanwhile)
+}
+
+fn set_state(mirror: &dyn Mirror, head: &Head, state: State) -> Result<(), ReplicaError> {
+    if mirror.set_state(head, state)? { Ok(()) } else { Err(changed_meanwhile()) }
+}
+
+fn changed_meanwhile() -> ReplicaError {
+    refused("another node or command is using the schema; stop it and try again")
+}
+
+fn refused(why: &str) -> ReplicaError {
+    ReplicaError::Refused(why.to_owned())
+}

@@ -1,0 +1,141 @@
+//! The changes that the mirror does not have yet, and how they are cut into steps.
+
+use std::collections::{BTreeSet, HashMap};
+use std::hash::Hasher;
+use std::io;
+
+use bytes::BytesMut;
+use twox_hash::XxHash64;
+
+use super::{Change, FileEntry, STEP_BYTES_MAX};
+
+/// The files as the lease's holder has them.
+#[derive(Debug, Default)]
+pub(super) struct Pending {
+    ids: HashMap<String, u64>,
+    files: HashMap<u64, Tracked>,
+    last_id: u64,
+    /// Creations, renames and removals. The next step carries all of them.
+    changes: Vec<(u64, Change)>,
+    /// The files that somebody is syncing.
+    due: BTreeSet<u64>,
+    bytes: u64,
+}
+
+#[derive(Debug, Default)]
+struct Tracked {
+    length: u64,
+    unsent: BytesMut,
+    /// Covers the bytes that were sent. Files of earlier epochs have none, because nobody appends to them.
+    hasher: Option<XxHash64>,
+}
+
+impl Pending {
+    pub(super) fn new(epoch: u64) -> Self {
+        Self { last_id: epoch << 32, ..Self::default() }
+    }
+
+    /// Registers the files of earlier epochs.
+    pub(super) fn adopt(&mut self, entries: Vec<FileEntry>) {
+        for FileEntry { id, path, length, .. } in entries {
+            self.ids.insert(path, id);
+            self.files.insert(id, Tracked { length, ..Tracked::default() });
+            self.bytes += length;
+        }
+    }
+
+    pub(super) fn id_of(&self, path: &str) -> Option<u64> {
+        self.ids.get(path).copied()
+    }
+
+    pub(super) fn length_of(&self, id: u64) -> Option<u64> {
+        self.files.get(&id).map(|file| file.length)
+    }
+
+    /// The total length of the files.
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub(super) fn create(&mut self, path: &str) -> u64 {
+        self.remove(path);
+        self.last_id += 1;
+        let (id, hasher) = (self.last_id, XxHash64::default());
+        self.changes.push((id, Change::Create { path: path.to_owned() }));
+        self.ids.insert(path.to_owned(), id);
+        self.files.insert(id, Tracked { hasher: Some(hasher), ..Tracked::default() });
+        id
+    }
+
+    pub(super) fn rename(&mut self, from: &str, to: &str) {
+        let Some(id) = self.ids.remove(from) else { return };
+        self.remove(to);
+        self.ids.insert(to.to_owned(), id);
+        self.changes.push((id, Change::Rename { path: to.to_owned() }));
+    }
+
+    pub(super) fn remove(&mut self, path: &str) {
+        let Some(id) = self.ids.remove(path) else { return };
+        self.bytes -= self.files.remove(&id).map_or(0, |file| file.length);
+        self.due.remove(&id);
+        self.changes.push((id, Change::Remove));
+    }
+
+    pub(super) fn append(&mut self, id: u64, offset: u64, bytes: BytesMut) -> io::Result<()> {
+        let file = self.files.get_mut(&id).filter(|file| file.hasher.is_some() && file.length == offset);
+        let file = file.ok_or_else(not_an_append)?;
+        file.length += bytes.len() as u64;
+        self.bytes += bytes.len() as u64;
+        file.unsent.unsplit(bytes);
+        Ok(())
+    }
+
+    /// Includes a file's unsent bytes in the next steps.
+    pub(super) fn make_due(&mut self, id: u64) {
+        if self.files.get(&id).is_some_and(|file| !file.unsent.is_empty()) {
+            self.due.insert(id);
+        }
+    }
+
+    /// Whether the mirror has not confirmed all that was due of a file.
+    pub(super) fn is_due(&self, id: u64) -> bool {
+        self.due.contains(&id)
+    }
+
+    pub(super) fn has_changes(&self) -> bool {
+        !self.changes.is_empty()
+    }
+
+    /// Takes the changes of the next step. Short writes go first, so a large body cannot hold up the journal.
+    pub(super) fn next_step(&mut self) -> Vec<(u64, Change)> {
+        let mut changes = std::mem::take(&mut self.changes);
+        let mut due = Vec::from_iter(self.due.iter().copied());
+        due.sort_by_key(|id| self.files.get(id).map(|file| file.unsent.len()));
+        let mut room = STEP_BYTES_MAX;
+        for id in due {
+            let Some(Tracked { length, unsent, hasher: Some(hasher) }) = self.files.get_mut(&id) else {
+                continue;
+            };
+            let (offset, count) = (*length - unsent.len() as u64, unsent.len().min(room));
+            if count > 0 {
+                // Taking the whole buffer frees it; a split would keep it for as long as the file exists.
+                let bytes =
+                    if count == unsent.len() { std::mem::take(unsent) } else { unsent.split_to(count) };
+                hasher.write(&bytes);
+                room -= count;
+                changes
+                    .push((id, Change::Append { offset, bytes: bytes.freeze(), checksum: hasher.finish() }));
+            }
+        }
+        changes
+    }
+
+    /// Records that the last step is durable.
+    pub(super) fn confirm(&mut self) {
+        self.due.retain(|id| self.files.get(id).is_some_and(|file| !file.unsent.is_empty()));
+    }
+}
+
+pub(super) fn not_an_append() -> io::Error {
+    io::Error::new(io::ErrorKind::Unsupported, "a mirrored file can only be appended to")
+}

@@ -1,0 +1,170 @@
+//! A node's data directory as a copy of a mirror: it follows, notices a database that has lost data, and takes over.
+
+use std::io::ErrorKind;
+use std::ops::{ControlFlow, RangeInclusive};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::follower::{Follower, Pass};
+use super::marker::{self, Known, Marker};
+use super::{Head, Lease, LeaseOptions, Mirror, MirroredFiles, ReplicaError, State, random_token};
+use crate::files::real::RealFiles;
+use crate::files::{Files, Lock, still_ours};
+use crate::{Journal, OpenOptions, Recovered, StoreError, index, journal, tools};
+
+/// A locked data directory that follows a mirror.
+#[derive(Debug)]
+pub struct Replica {
+    directory: PathBuf,
+    mirror: Arc<dyn Mirror>,
+    files: Arc<dyn Files>,
+    lock: Arc<dyn Lock>,
+    follower: Follower,
+    marker: Option<Marker>,
+    /// The restore time and the last change of the head that the directory equals.
+    equals: Option<(u64, u64)>,
+    /// The token for the next lease. It stays the same while the outcome of taking that lease is unknown.
+    holder: u64,
+}
+
+/// A replica whose node holds the lease.
+#[derive(Debug, Clone)]
+pub struct Active {
+    files: Arc<MirroredFiles>,
+    lease: Arc<Lease>,
+}
+
+impl Active {
+    /// Returns the lease.
+    pub fn lease(&self) -> &Arc<Lease> {
+        &self.lease
+    }
+
+    /// Opens the store like [`Journal::open_indexed`]. Nothing is durable before the mirror has it.
+    pub fn open(
+        &self,
+        options: OpenOptions,
+        owners: RangeInclusive<u64>,
+    ) -> Result<(Journal, Recovered), StoreError> {
+        Journal::open_indexed_on(Arc::<MirroredFiles>::clone(&self.files), options, owners)
+    }
+}
+
+impl Replica {
+    /// Locks a directory that is empty or a replica, and creates it if it is missing.
+    pub fn open(directory: &Path, mirror: Arc<dyn Mirror>) -> Result<Self, ReplicaError> {
+        let files: Arc<dyn Files> = Arc::new(RealFiles::new(directory));
+        let lock = journal::lock_directory(files.as_ref())?;
+        if Known::read(directory)?.is_none() && directory.join("format").exists() {
+            return Err(ReplicaError::NotImported { directory: files.show("") });
+        }
+        Ok(Self {
+            directory: directory.to_owned(),
+            mirror,
+            follower: Follower::new(Arc::clone(&files)),
+            files,
+            lock,
+            marker: None,
+            equals: None,
+            holder: random_token()?,
+        })
+    }
+
+    /// Whether the directory is still the one that was locked. If not, the replica must be opened again.
+    pub fn is_in_place(&self) -> bool {
+        self.lock.is_in_place()
+    }
+
+    /// Whether this directory's own node took the lease, in an earlier run or in an attempt with an unknown outcome.
+    /// Nobody is using such a lease, so there is no need to wait for it.
+    pub fn held(&self, head: &Head) -> bool {
+        let earlier = Known::read(&self.directory).ok().flatten().map(|known| known.holder);
+        head.holder.is_some_and(|holder| holder == self.holder || Some(holder) == earlier)
+    }
+
+    /// Fetches what has changed. Returns the mirror's head, and whether the directory has all files as of that head.
+    ///
+    /// `observer` is told how many bytes remain, and can stop the call.
+    pub fn follow(
+        &mut self,
+        observer: &mut dyn FnMut(u64) -> ControlFlow<()>,
+    ) -> Result<(Head, bool), ReplicaError> {
+        still_ours(self.files.as_ref(), self.lock.as_ref())?;
+        let mut head = self.mirror.head()?;
+        self.check(&head)?;
+        if self.equals != Some((head.restored_at, head.changed)) {
+            self.equals = None;
+            let list;
+            (head, list) = self.mirror.list()?;
+            self.check(&head)?;
+            if self.follower.pass(self.mirror.as_ref(), &list, observer)? != Pass::Complete {
+                return Ok((head, false));
+            }
+            tools::check_format(&self.directory)?;
+            self.equals = Some((head.restored_at, head.changed));
+        }
+        Ok((head, true))
+    }
+
+    /// Takes the lease, unless the head has changed since `seen`, and then brings the directory up to date.
+    pub fn take_over(&mut self, seen: &Head, options: LeaseOptions) -> Result<Option<Active>, ReplicaError> {
+        let Some(head) = self.mirror.take(seen, self.holder)? else { return Ok(None) };
+        self.holder = random_token()?;
+        let before = self.check(&head)?;
+        let holder = head.holder.unwrap_or_default();
+        // The index is valid only if nobody else has changed the store since this directory served it.
+        if before.epoch + 1 != head.epoch {
+            self.remove_index()?;
+        }
+        (self.marker, self.equals) = (None, None);
+        let marker = Known { seq: head.seq, epoch: head.epoch, holder, ..before }.write(&self.directory)?;
+        let lease = Lease::new(Arc::clone(&self.mirror), &head, options).start(Some(marker))?;
+        let (_, list) = self.mirror.list()?;
+        self.follower.catch_up(self.mirror.as_ref(), &list)?;
+        // The store changes the files from here on, so the next pass verifies them all.
+        self.follower = Follower::new(Arc::clone(&self.files));
+        let files =
+            MirroredFiles::new(Arc::clone(&self.files), Arc::clone(&self.lock), Arc::clone(&lease), list);
+        Ok(Some(Active { files: Arc::new(files), lease }))
+    }
+
+    /// Checks that `head` continues what this directory knows, and records it. No file is changed before this.
+    fn check(&mut self, head: &Head) -> Result<Known, ReplicaError> {
+        let recorded = Known::read(&self.directory)?;
+        if recorded.is_some_and(|known| known.store != head.store) {
+            return Err(ReplicaError::OtherStore { directory: self.files.show("") });
+        }
+        let current = recorded.filter(|known| known.restored_at >= head.restored_at);
+        let known = current.unwrap_or(Known::of_store(head));
+        let steps =
+            || format!("this node has seen step {}, and the database is at step {}", known.seq, head.seq);
+        match head.state {
+            State::Importing => return Err(ReplicaError::Importing),
+            State::Retired => return Err(ReplicaError::Retired),
+            State::RolledBack => return Err(ReplicaError::RolledBack(steps())),
+            State::Live => {}
+        }
+        if head.seq < known.seq || head.restored_at < known.restored_at {
+            // Nodes that have seen less must not serve either.
+            if let Err(error) = self.mirror.set_state(head, State::RolledBack) {
+                tracing::warn!(%error, "cannot record in the database that it has been rolled back");
+            }
+            return Err(ReplicaError::RolledBack(steps()));
+        }
+        // The last step may be visible before a replica has it, but the one before it was acknowledged.
+        let known = Known { seq: known.seq.max(head.seq.saturating_sub(1)), ..known };
+        match &self.marker {
+            Some(marker) if current.is_some() => marker.advance(known.seq),
+            _ => self.marker = Some(known.write(&self.directory)?),
+        }
+        Ok(known)
+    }
+
+    fn remove_index(&self) -> Result<(), StoreError> {
+        let index = self.directory.join(index::DIRECTORY);
+        match std::fs::remove_dir_all(&index) {
+            Err(error) if error.kind() != ErrorKind::NotFound => Err(marker::failed("remove", &index)(error)),
+            _ => Ok(()),
+        }
+    }
+}
