@@ -1,0 +1,107 @@
+//! What the nodes share besides the store's files, and what operators do to a schema.
+
+use std::time::Duration;
+
+use store::mirror::{EMPTY_CHECKSUM, Head, MirrorError};
+
+use crate::Database;
+use crate::database::Failure;
+
+/// What a node has last reported.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct NodeRow {
+    /// Its name.
+    pub name: String,
+    /// Its report, which this crate does not interpret.
+    pub report: String,
+    /// The age of the report, by the database's clock.
+    pub age: Duration,
+}
+
+impl Database {
+    /// Stores this node's report, and forgets nodes that have been silent for a day.
+    pub fn report(&self, report: &str) -> Result<(), MirrorError> {
+        let sql = "WITH gone AS (DELETE FROM node WHERE name <> $1 AND reported_at < now() - interval '1 day') \
+             INSERT INTO node VALUES ($1, $2, now()) ON CONFLICT (name) DO UPDATE SET report = $2, reported_at = now() \
+             RETURNING set_config('synchronous_commit', 'local', true)";
+        self.query(sql, &[&self.options.node, &report])?;
+        Ok(())
+    }
+
+    /// Removes this node's report.
+    pub fn leave(&self) -> Result<(), MirrorError> {
+        let sql =
+            "DELETE FROM node WHERE name = $1 RETURNING set_config('synchronous_commit', 'local', true)";
+        self.query(sql, &[&self.options.node])?;
+        Ok(())
+    }
+
+    /// Returns the nodes' reports, ordered by name.
+    pub fn nodes(&self) -> Result<Vec<NodeRow>, MirrorError> {
+        let sql = "SELECT name, report, abs(extract(epoch FROM now() - reported_at) * 1000)::bigint FROM node ORDER BY 1";
+        let node = |row: tokio_postgres::Row| {
+            let age = Duration::from_millis(row.try_get::<_, i64>(2)?.cast_unsigned());
+            Ok(NodeRow { name: row.try_get(0)?, report: row.try_get(1)?, age })
+        };
+        Ok(self.query(sql, &[])?.into_iter().map(node).collect::<Result<_, Failure>>()?)
+    }
+
+    /// Fails unless the database's settings make a commit survive the loss of a machine.
+    pub fn check_durability(&self) -> Result<(), MirrorError> {
+        Ok(self.require_durability()?)
+    }
+
+    /// Returns the content of a shared file, if there is one.
+    pub fn shared_file(&self, name: &str) -> Result<Option<String>, MirrorError> {
+        let rows = self.query("SELECT content FROM shared_file WHERE name = $1", &[&name])?;
+        Ok(rows.first().map(|row| row.try_get(0)).transpose().map_err(Failure::from)?)
+    }
+
+    /// Durably replaces a shared file, if its content is still `expected` or already `content`. Returns whether it was.
+    pub fn replace_shared_file(
+        &self,
+        name: &str,
+        expected: Option<&str>,
+        content: &str,
+    ) -> Result<bool, MirrorError> {
+        let sql = "INSERT INTO shared_file VALUES ($1, $3) ON CONFLICT (name) DO UPDATE SET content = $3 \
+             WHERE shared_file.content IN ($2, $3) RETURNING true";
+        self.require_durability()?;
+        Ok(!self.commit(sql, &[&name, &expected, &content], &mut || {})?.is_empty())
+    }
+
+    /// Deletes about 16 MiB of the extents of removed files. Returns whether there was anything to do.
+    pub fn collect_garbage(&self) -> Result<bool, MirrorError> {
+        let sql = "WITH oldest AS (SELECT min(file) AS file FROM garbage), \
+             first AS (SELECT min(start) AS start FROM extent WHERE file = (SELECT file FROM oldest)), \
+             deleted AS (DELETE FROM extent WHERE file = (SELECT file FROM oldest) \
+                 AND start < (SELECT start FROM first) + (16 << 20)), \
+             finished AS (DELETE FROM garbage WHERE file = (SELECT file FROM oldest) AND NOT EXISTS (SELECT FROM extent \
+                 WHERE file = (SELECT file FROM oldest) AND start >= (SELECT start FROM first) + (16 << 20))) \
+             SELECT set_config('synchronous_commit', 'local', true) FROM oldest WHERE file IS NOT NULL";
+        Ok(!self.query(sql, &[])?.is_empty())
+    }
+
+    /// Asks the holder of the lease in `seen` to hand it to `successor`. Returns whether it still held the lease.
+    pub fn request_switch(&self, seen: &Head, successor: &str) -> Result<bool, MirrorError> {
+        let sql = "UPDATE head SET successor = $1 WHERE epoch = $2 AND holder IS NOT NULL RETURNING true";
+        Ok(!self.commit(sql, &[&successor, &seen.epoch.cast_signed()], &mut || {})?.is_empty())
+    }
+
+    /// Accepts the database's content as it is, although later writes may have been lost. It fences the holder, and makes
+    /// the next start take a new identity.
+    pub fn accept_restore(&self) -> Result<(), MirrorError> {
+        let sql = "WITH accepted AS (UPDATE head SET state = 'live', epoch = epoch + 1, holder = NULL, successor = NULL, \
+                 restored_at = greatest(restored_at + 1, (extract(epoch FROM now()) * 1000)::bigint) \
+                 WHERE state <> 'importing' RETURNING epoch), \
+             marked AS (INSERT INTO file SELECT epoch << 32, 'restored', 0, $1 FROM accepted ON CONFLICT DO NOTHING) \
+             SELECT FROM accepted";
+        if self.overrule(sql, &[&EMPTY_CHECKSUM.cast_signed()])?.is_empty() {
+            return Err(MirrorError::Unusable(
+                "the schema holds an incomplete import; run it again".to_owned(),
+            ));
+        }
+        Ok(())
+    }
+}

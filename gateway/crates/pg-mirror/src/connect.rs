@@ -1,0 +1,138 @@
+//! Opens a session on whichever server is the primary.
+
+use std::collections::HashMap;
+use std::error::Error;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpStream, UnixStream};
+use tokio::task::JoinSet;
+use tokio_postgres::config::{Host, SslMode};
+use tokio_postgres::error::SqlState;
+use tokio_postgres::tls::MakeTlsConnect;
+use tokio_postgres::{AsyncMessage, Client, Config, NoTls, Statement};
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+use crate::Options;
+use crate::servers::Server;
+
+type Failure = Box<dyn Error + Send + Sync>;
+
+/// A connection to a primary. Dropping it closes the socket without cancelling anything.
+#[derive(Debug)]
+pub(crate) struct Session {
+    pub(crate) client: Client,
+    statements: HashMap<&'static str, Statement>,
+    /// The last warning. A commit whose wait for a replica is cancelled succeeds with nothing but a warning.
+    warning: Arc<Mutex<Option<String>>>,
+    _connection: JoinSet<()>,
+}
+
+impl Session {
+    pub(crate) async fn prepare(&mut self, sql: &'static str) -> Result<Statement, tokio_postgres::Error> {
+        if let Some(statement) = self.statements.get(sql) {
+            return Ok(statement.clone());
+        }
+        let statement = self.client.prepare(sql).await?;
+        Ok(self.statements.entry(sql).or_insert(statement).clone())
+    }
+
+    /// Takes the warning that has arrived since the last call.
+    pub(crate) fn take_warning(&self) -> Option<String> {
+        self.warning.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+}
+
+/// Tries all servers at once, so that one that hangs delays nothing. The error says what is wrong with each.
+pub(crate) async fn primary(options: &Arc<Options>, patience: Duration) -> Result<Session, String> {
+    let mut attempts = JoinSet::new();
+    for server in options.servers.list.iter().cloned() {
+        let options = Arc::clone(options);
+        attempts.spawn(async move {
+            let outcome = tokio::time::timeout(patience, open(&options, &server)).await;
+            let outcome = outcome.unwrap_or_else(|_| Err("no response".into()));
+            outcome.map_err(|error| format!("{server}: {}", describe(error.as_ref())))
+        });
+    }
+    let mut failures = Vec::new();
+    while let Some(outcome) = attempts.join_next().await {
+        match outcome.unwrap_or_else(|panic| Err(panic.to_string())) {
+            Ok(session) => return Ok(session),
+            Err(failure) => failures.push(failure),
+        }
+    }
+    failures.sort();
+    Err(format!("cannot connect to a PostgreSQL primary ({})", failures.join("; ")))
+}
+
+async fn open(options: &Options, server: &Server) -> Result<Session, Failure> {
+    let mut config = options.servers.config.clone();
+    if let Some(password) = &options.password {
+        config.password(password());
+    }
+    if config.get_application_name().is_none() {
+        config.application_name(format!("mqe-gateway {}", options.node));
+    }
+    let uses_tls = options.servers.uses_tls(server, options.certificates != mqe_tls::Files::default());
+    config.ssl_mode(if uses_tls { SslMode::Require } else { SslMode::Disable });
+    let session = match &server.host {
+        Host::Unix(_) => log_in(&config, UnixStream::connect(server.to_string()).await?, NoTls).await?,
+        Host::Tcp(host) => {
+            let socket = match server.address {
+                Some(address) => TcpStream::connect((address, server.port)).await?,
+                None => TcpStream::connect((host.as_str(), server.port)).await?,
+            };
+            socket.set_nodelay(true)?;
+            if uses_tls {
+                let mut tls = mqe_tls::Connector::new(options.certificates.clone())?.client_config();
+                tls.alpn_protocols = vec![b"postgresql".to_vec()];
+                let tls =
+                    MakeTlsConnect::<TcpStream>::make_tls_connect(&mut MakeRustlsConnect::new(tls), host)?;
+                log_in(&config, socket, tls).await?
+            } else {
+                log_in(&config, socket, NoTls).await?
+            }
+        }
+    };
+    // These override whatever the role or the database sets.
+    let settings = "SELECT pg_is_in_recovery(), set_config('search_path', quote_ident($1), false), \
+         set_config('lock_timeout', $2, false), set_config('statement_timeout', '0', false), \
+         set_config('client_min_messages', 'warning', false), \
+         set_config('default_transaction_isolation', 'read committed', false)";
+    let lock_timeout = (options.timeout / 2).as_millis().max(1).to_string();
+    if session.client.query_one(settings, &[&options.schema, &lock_timeout]).await?.try_get(0)? {
+        return Err("it is a replica".into());
+    }
+    Ok(session)
+}
+
+async fn log_in<S, T>(config: &Config, socket: S, tls: T) -> Result<Session, tokio_postgres::Error>
+where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    T: tokio_postgres::tls::TlsConnect<S, Stream: Send + 'static>,
+{
+    let (client, mut connection) = config.connect_raw(socket, tls).await?;
+    let (warning, mut task) = (Arc::<Mutex<Option<String>>>::default(), JoinSet::new());
+    let last = Arc::clone(&warning);
+    task.spawn(async move {
+        // A notice is returned here before the responses that follow it reach the client.
+        while let Some(Ok(message)) = std::future::poll_fn(|context| connection.poll_message(context)).await {
+            if let AsyncMessage::Notice(notice) = message
+                && [SqlState::WARNING, SqlState::ADMIN_SHUTDOWN].contains(notice.code())
+            {
+                *last.lock().unwrap_or_else(PoisonError::into_inner) = Some(notice.message().to_owned());
+            }
+        }
+    });
+    Ok(Session { client, statements: HashMap::new(), warning, _connection: task })
+}
+
+/// Returns an error with its causes, or just the server's message.
+pub(crate) fn describe(error: &(dyn Error + 'static)) -> String {
+    if let Some(from_server) = error.downcast_ref().and_then(tokio_postgres::Error::as_db_error) {
+        return from_server.message().to_owned();
+    }
+    let causes = std::iter::successors(Some(error), |error| (*error).source());
+    causes.map(ToString::to_string).collect::<Vec<_>>().join(": ")
+}

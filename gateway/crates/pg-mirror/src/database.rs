@@ -1,0 +1,190 @@
+//! One connection to a gateway's schema: deadlines, reconnection, and the rules that make a commit count as durable.
+
+use std::fmt;
+use std::io;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use store::mirror::MirrorError;
+use tokio::runtime::Runtime;
+use tokio_postgres::Row;
+use tokio_postgres::error::SqlState;
+use tokio_postgres::types::ToSql;
+
+use crate::Servers;
+use crate::connect::{self, Session};
+
+/// A TLS handshake and a SCRAM login take several round trips and some processor time.
+const CONNECT_TIME_MIN: Duration = Duration::from_secs(2);
+
+pub(crate) type Parameters<'a> = &'a [&'a (dyn ToSql + Sync)];
+
+/// How to reach a gateway's schema.
+#[derive(Clone)]
+pub struct Options {
+    /// The connection string.
+    pub servers: Servers,
+    /// Returns the current password. It is called for each connection.
+    pub password: Option<Arc<dyn Fn() -> Vec<u8> + Send + Sync>>,
+    /// The files for TLS. They are read for each connection.
+    pub certificates: mqe_tls::Files,
+    /// The schema.
+    pub schema: String,
+    /// The gateway's name. The schema of another gateway is refused.
+    pub gateway: String,
+    /// This node's name.
+    pub node: String,
+    /// Whether the storage below PostgreSQL is replicated, so that it needs no synchronous replica.
+    pub is_replicated_externally: bool,
+    /// The time allowed for each statement. Connecting may take as long, and at least two seconds.
+    pub timeout: Duration,
+}
+
+impl fmt::Debug for Options {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Options").field("servers", &self.servers).finish_non_exhaustive()
+    }
+}
+
+/// A gateway's schema. It connects when it is first used and after each failure, and runs one call at a time.
+#[derive(Debug)]
+pub struct Database {
+    pub(crate) options: Arc<Options>,
+    session: Mutex<Option<Session>>,
+    /// It is `None` only while it is dropped.
+    runtime: Option<Runtime>,
+}
+
+/// Why a call failed.
+#[derive(Debug)]
+pub(crate) enum Failure {
+    Postgres(tokio_postgres::Error),
+    Other(MirrorError),
+}
+
+impl Failure {
+    pub(crate) fn is(&self, state: &SqlState) -> bool {
+        matches!(self, Self::Postgres(error) if error.code() == Some(state))
+    }
+}
+
+impl From<tokio_postgres::Error> for Failure {
+    fn from(error: tokio_postgres::Error) -> Self {
+        Self::Postgres(error)
+    }
+}
+
+impl From<Failure> for MirrorError {
+    fn from(failure: Failure) -> Self {
+        let hint =
+            if failure.is(&SqlState::DISK_FULL) { "; the database is full, so free some space" } else { "" };
+        match failure {
+            Failure::Postgres(error) => {
+                Self::Unavailable(format!("PostgreSQL: {}{hint}", connect::describe(&error)))
+            }
+            Failure::Other(error) => error,
+        }
+    }
+}
+
+impl Database {
+    /// Prepares a connection, without connecting yet.
+    pub fn new(options: Options) -> io::Result<Self> {
+        let mut runtime = tokio::runtime::Builder::new_multi_thread();
+        let runtime = runtime.worker_threads(1).thread_name("postgres").enable_io().enable_time().build()?;
+        Ok(Self { options: Arc::new(options), session: Mutex::default(), runtime: Some(runtime) })
+    }
+
+    /// Runs a statement whose commit need not be durable.
+    pub(crate) fn query(&self, sql: &'static str, parameters: Parameters<'_>) -> Result<Vec<Row>, Failure> {
+        self.run(async |session| {
+            let statement = session.prepare(sql).await?;
+            Ok(session.client.query(&statement, parameters).await?)
+        })
+    }
+
+    /// Runs a statement, and succeeds only if its commit would survive the loss of a machine.
+    pub(crate) fn commit(
+        &self,
+        sql: &'static str,
+        parameters: Parameters<'_>,
+        meanwhile: &mut dyn FnMut(),
+    ) -> Result<Vec<Row>, Failure> {
+        self.run(async |session| {
+            let (statement, check) = (session.prepare(sql).await?, session.prepare(DURABILITY).await?);
+            let external: Parameters<'_> = &[&self.options.is_replicated_externally];
+            // Switching replication off releases a waiting commit without a warning, so the settings are checked after
+            // it. Both statements are sent at once.
+            let (rows, checked, ()) = tokio::join!(
+                biased;
+                session.client.query(&statement, parameters),
+                session.client.query(&check, external),
+                async { meanwhile() }
+            );
+            if let Some(warning) = session.take_warning() {
+                return Err(Failure::Other(MirrorError::Unconfirmed(warning)));
+            }
+            let rows = rows?;
+            checked?;
+            Ok(rows)
+        })
+    }
+
+    /// Fails unless the settings make commits durable, so that a write which cannot count is not even tried.
+    pub(crate) fn require_durability(&self) -> Result<(), Failure> {
+        self.query(DURABILITY, &[&self.options.is_replicated_externally]).map(drop)
+    }
+
+    pub(crate) fn run<T>(
+        &self,
+        work: impl AsyncFnOnce(&mut Session) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let unavailable = |why: String| Failure::Other(MirrorError::Unavailable(why));
+        let runtime =
+            self.runtime.as_ref().ok_or_else(|| unavailable("the connection is closed".to_owned()))?;
+        let mut kept = self.session.lock().unwrap_or_else(PoisonError::into_inner);
+        let (session, timeout) =
+            (kept.take().filter(|session| !session.client.is_closed()), self.options.timeout);
+        let (session, outcome) = runtime.block_on(async {
+            let mut session = match session {
+                Some(session) => session,
+                None => match connect::primary(&self.options, timeout.max(CONNECT_TIME_MIN)).await {
+                    Ok(session) => session,
+                    Err(why) => return (None, Err(unavailable(why))),
+                },
+            };
+            match tokio::time::timeout(timeout, work(&mut session)).await {
+                // After other errors the server may no longer be the primary.
+                Ok(Err(failure)) if !failure.is(&SqlState::LOCK_NOT_AVAILABLE) => (None, Err(failure)),
+                Ok(outcome) => (Some(session), outcome),
+                Err(_) => {
+                    drop(session);
+                    let silent = || "PostgreSQL does not respond in time".to_owned();
+                    let diagnosis = tokio::time::timeout(timeout / 2, self.diagnose()).await;
+                    (None, Err(unavailable(diagnosis.ok().flatten().unwrap_or_else(silent))))
+                }
+            }
+        });
+        *kept = session;
+        outcome
+    }
+
+    /// Explains a statement that has not returned, if the cause is a missing replica.
+    async fn diagnose(&self) -> Option<String> {
+        let session = connect::primary(&self.options, self.options.timeout).await.ok()?;
+        let waiting = "SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND usename = current_user";
+        let is_waiting = !session.client.query(waiting, &[]).await.ok()?.is_empty();
+        is_waiting.then(|| NO_REPLICA.to_owned())
+    }
+}
+
+const DURABILITY: &str = "SELECT require_durability($1)";
+const NO_REPLICA: &str =
+    "PostgreSQL is waiting for a synchronous replica; start one, and see pg_stat_replication on the primary";
+
+impl Drop for Database {
+    /// A plain drop would panic inside an async task.
+    fn drop(&mut self) {
+        self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
+    }
+}
