@@ -147,3 +147,25 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: The system clock jumped. Correct it within ten minutes, or messages may expire.
+  - interval: 1m
+    input_series:
+      - {series: 'mqe_ha_active{instance="a"}', values: 1x20}
+      - {series: 'mqe_ha_standbys{instance="a"}', values: 1x5 0x15}
+      - {series: 'mqe_ha_active{instance="b"}', values: 0x20}
+      - {series: 'mqe_ha_standbys{instance="b"}', values: 0x20}
+      - {series: 'mqe_ha_problem{instance="b"}', values: 0x5 1x15}
+    alert_rule_test:
+      - {alertname: MqeNoStandby, eval_time: 9m}
+      - {alertname: MqeNodeWaiting, eval_time: 5m}
+      - alertname: MqeNoStandby
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: No standby would take over. See `mqe-gateway ha status`.
+      - alertname: MqeNodeWaiting
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: b}
+            exp_annotations:
+              summary: A node cannot follow, take over or write. Its log has the cause.

@@ -74,3 +74,15 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The system clock jumped. Correct it within ten minutes, or messages may expire.
+      - alert: MqeNoStandby
+        expr: mqe_ha_standbys == 0 and mqe_ha_active == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: No standby would take over. See `mqe-gateway ha status`.
+      - alert: MqeNodeWaiting
+        expr: mqe_ha_problem == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: A node cannot follow, take over or write. Its log has the cause.

@@ -10,6 +10,7 @@ mod metrics;
 mod operators;
 mod routes;
 mod serve;
+mod standby;
 mod token;
 
 #[cfg(test)]
@@ -20,9 +21,10 @@ use axum::http::StatusCode;
 
 use crate::audit::{Audit, Who};
 use crate::report::{
-    BackupReport, BackupRequest, DeviceDiagnosis, DeviceQuery, DeviceReport, ExitReport, HealthReport,
-    MessageContent, MessageQuery, MessageReport, MqscAnswer, MqscRequest, Operation, OperationReport, Page,
-    ParkedReport, RouteReport, SourceReport, StatusReport, StoreReport, TraceReport, TriggerReport,
+    BackupReport, BackupRequest, DeviceDiagnosis, DeviceQuery, DeviceReport, ExitReport, HaReport,
+    HealthReport, MessageContent, MessageQuery, MessageReport, MqscAnswer, MqscRequest, Operation,
+    OperationReport, Page, ParkedReport, RouteReport, SourceReport, StatusReport, StoreReport, TraceReport,
+    TriggerReport,
 };
 
 pub use crate::report::Problem;
@@ -34,6 +36,7 @@ pub(crate) use routes::openapi;
 pub(crate) use routes::{OfDevice, OfMessage, audited, audited_read};
 pub(crate) use serve::{Access, serve_monitoring, serve_with};
 pub use serve::{AdminBounds, serve, serve_bounded};
+pub(crate) use standby::StandbyAdmin;
 pub use token::{TOKEN_FILE, ensure_token, read_token};
 
 /// The path prefix of the JSON API. A breaking change requires a new version number.
@@ -51,6 +54,10 @@ pub const OPERATOR_HEADER: &str = "Mqe-Operator";
 pub trait AdminBackend: std::any::Any + Send + Sync {
     /// Returns whether recovery has finished and all listeners are accepting connections.
     fn ready(&self) -> bool;
+    /// Returns the roles of the nodes, if the store is mirrored.
+    fn ha(&self) -> Option<HaReport> {
+        None
+    }
     /// Returns the audit trail for operations and refused requests.
     fn audit(&self) -> Audit;
     /// Returns the service status.

@@ -5,6 +5,7 @@ mod check;
 mod demo;
 mod gen_certs;
 mod groups;
+mod ha;
 mod http;
 mod init;
 mod links;
@@ -97,6 +98,8 @@ enum Command {
     Operators(operators::OperatorsArgs),
     /// Check, inspect, back up, restore or salvage the message store
     Store(store::StoreArgs),
+    /// Show, switch, import or export a gateway that is mirrored into PostgreSQL
+    Ha(ha::HaArgs),
     /// Run MQSC commands to define, alter, display and delete objects
     Runmqsc(mq::runmqsc::RunmqscArgs),
     /// Export a queue manager's object definitions as MQSC
@@ -205,6 +208,7 @@ fn dispatch(registry: Registry) -> ExitCode {
         Command::Users(args) => users::run(&args),
         Command::Operators(args) => operators::run(&args),
         Command::Store(args) => store::run(&args),
+        Command::Ha(args) => ha::run(&args),
         Command::Dmpmqcfg(args) => mq::dmpmqcfg::run(&args),
         Command::Setmqaut(args) => mq::authority::set(&args),
         Command::Dspmqaut(args) => mq::authority::display(&args),

@@ -37,6 +37,7 @@ mod clock;
 mod core;
 mod dead_letters;
 mod device;
+mod ha;
 mod message_dump;
 mod mq;
 mod net;
@@ -46,7 +47,6 @@ mod service;
 #[allow(unreachable_pub, reason = "`config` exports a part of it")]
 mod settings;
 mod source;
-#[allow(dead_code, reason = "the service does not call it yet")]
 mod standby;
 mod supervisor;
 mod system;

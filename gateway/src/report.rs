@@ -2,6 +2,7 @@
 
 mod dead_letters;
 mod definitions;
+mod ha;
 mod health;
 pub(crate) mod human;
 mod index;
@@ -16,6 +17,8 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use dead_letters::{DeadLetter, DeadLetterContent, DeadLetterQuery, ReDriveRequest};
 pub(crate) use definitions::{definition_filter, full_type_name};
+pub(crate) use ha::FullStatus;
+pub use ha::{HaReport, NodeReport, NodeRole};
 pub use health::{CertificateHealth, ChannelHealth, HealthReport, StalledSource};
 pub use index::IndexReport;
 pub(crate) use operation::ADOPT;

@@ -10,6 +10,7 @@ mod initiator;
 mod listeners;
 mod machinery;
 mod move_messages;
+mod node;
 mod offline;
 mod operate;
 mod programs;
@@ -34,6 +35,7 @@ use backend::Backend;
 use command_server::CommandServer;
 use health::Health;
 use machinery::FromConfig;
+use node::Term;
 pub(crate) use offline::Offline;
 use programs::{Programs, Surroundings};
 pub(crate) use reload::Invocation;
@@ -58,7 +60,9 @@ use mq_wire::QMgrName;
 use mqe_exits::channel::ExitHost;
 use mqe_exits::{Chain, Registry, Rule};
 use qmgr::{ExitNames, RunRequest};
-use store::{Journal, OpenOptions, Recovered, Store};
+use store::mirror::Lease;
+use store::{Journal, OpenOptions, Recovered, Store, StoreError};
+use tokio::runtime::Runtime;
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -78,29 +82,64 @@ use crate::settings::{Config, SourceSection};
 use crate::supervisor::Supervisor;
 use crate::users::Users;
 
-/// Runs the service until a signal ends it, or the journal fails and cannot be recovered.
-pub(crate) async fn run(config: Config, invocation: Invocation) -> anyhow::Result<()> {
-    // First of all, so that a stop that comes during the start is one in order too.
-    let mut signals = Signals::listen()?;
-    clock::guard_against_jumps();
-    budget_descriptors(&config);
+/// Runs the service until a signal ends it, or it cannot go on. A node of a mirrored gateway applies `check` to its
+/// configuration, so that a standby does not find an error only when it takes over.
+pub(crate) fn run(config: Config, invocation: Invocation, check: node::Check) -> anyhow::Result<()> {
+    if config.ha.is_on() {
+        return node::run(config, invocation, check);
+    }
+    runtime()?.block_on(async {
+        // First of all, so that a stop that comes during the start is one in order too.
+        let mut signals = Signals::listen()?;
+        prepare_process(&config);
+        serve(Arc::new(config), invocation, &mut signals, None).await.map(drop)
+    })
+}
+
+fn runtime() -> anyhow::Result<Runtime> {
+    let workers =
+        std::thread::available_parallelism().map_or(WORKERS_MIN, |cores| cores.get().max(WORKERS_MIN));
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(workers).enable_all().build();
+    runtime.context("cannot start the runtime")
+}
+
+/// Why the service has ended without an error.
+enum Ended {
+    /// A signal has stopped it.
+    Stopped,
+    /// Its term as the active node is over.
+    SteppedDown,
+}
+
+/// Opens the store and serves it, alone or for one term as the active node.
+async fn serve(
+    config: Arc<Config>,
+    invocation: Invocation,
+    signals: &mut Signals,
+    term: Option<&Term>,
+) -> anyhow::Result<Ended> {
     let directory = config.store.directory.clone();
-    let config = Arc::new(config);
-    let (mut core, parts) =
-        start_core(&config, exit_names(&invocation.registry), offline::open_indexed).await?;
+    let active = term.map(|term| term.active.clone());
+    let lease = active.as_ref().map(|active| Arc::clone(active.lease()));
+    let open = move |options| match active {
+        Some(active) => active.open(options, mqe::area::OWNERS),
+        None => offline::open_indexed(options),
+    };
+    let (mut core, mut parts) = start_core(&config, exit_names(&invocation.registry), open, lease).await?;
+    parts.node = term.map(|term| Arc::clone(&term.state));
     core.keep_history(&config).context("cannot start the message history")?;
     let registry = &invocation.registry;
     let chain = start_chain(&config, registry).await?;
     let rule = undelivered_rule(&config, registry)?;
-    let sockets = Sockets::listen(&config)?;
+    let sockets = term.map_or_else(|| Sockets::listen(&config), |term| term.sockets.duplicate())?;
     let mut service = Service::new(&config, parts, Arc::new(chain), Arc::new(rule), invocation, sockets)?;
     let mut core_task = tokio::spawn(core.serve());
     let started = tokio::select! {
         outcome = service.start(&config) => outcome,
-        failed = &mut core_task => return Err(core_ended(failed)),
+        failed = &mut core_task => return Err(service.fail(failed).await),
         () = signals.end() => {
             service.end(Duration::ZERO).await;
-            return close(core_task).await;
+            return close_finally(core_task, term).await;
         }
     };
     if let Err(error) = started {
@@ -118,26 +157,22 @@ pub(crate) async fn run(config: Config, invocation: Invocation) -> anyhow::Resul
     });
     loop {
         tokio::select! {
-                    signal = signals.next() => match signal {
-                        Asked::End => break,
-                        Asked::Reload => {
-                            // Beside the service: a start of exits may take seconds.
-                            let reloader = Arc::clone(&service.backend.reloader);
-                            tasks.spawn_job("reload", async move {
-         systemd::reloading();
-         reloader.hang_up().await;
-         systemd::ready();
-        });
-                        }
-                    },
-                    failed = &mut core_task => return Err(core_ended(failed)),
-                    failed = tasks.failure() => {
-                        service.end(Duration::ZERO).await;
-                        // Tasks also return when the core has failed, and its error is the cause then.
-                        close(core_task).await?;
-                        return Err(failed.into());
-                    }
-                }
+            signal = signals.next() => match signal {
+                Asked::End => break,
+                Asked::Reload => service.reload_in_background(),
+            },
+            Some(()) = async { term?.over().await; Some(()) } => {
+                service.step_down().await;
+                return close(core_task).await.map(|()| Ended::SteppedDown);
+            }
+            failed = &mut core_task => return Err(service.fail(failed).await),
+            failed = tasks.failure() => {
+                service.end(Duration::ZERO).await;
+                // Tasks also return when the core has failed, and its error is the cause then.
+                close(core_task).await?;
+                return Err(failed.into());
+            }
+        }
     }
     tracing::info!("stopping");
     systemd::stopping();
@@ -154,14 +189,27 @@ pub(crate) async fn run(config: Config, invocation: Invocation) -> anyhow::Resul
             std::process::exit(0);
         }
     }
-    close(core_task).await?;
+    let ended = close_finally(core_task, term).await?;
     say_stage(&directory, Stage::Quiescing, &Endpoints { stage: Stage::Ended, ..endpoints });
     tracing::info!("stopped");
-    Ok(())
+    Ok(ended)
 }
 
-/// Sets up the budget of file descriptors, and logs if it is below the configured limits.
-fn budget_descriptors(config: &Config) {
+/// Closes the store after a signal to stop. A node stops even if it has lost the lease meanwhile.
+async fn close_finally(
+    core_task: JoinHandle<anyhow::Result<Core>>,
+    term: Option<&Term>,
+) -> anyhow::Result<Ended> {
+    match close(core_task).await {
+        Err(error) if term.is_some() => tracing::warn!("the store was not closed cleanly: {error:#}"),
+        closed => closed?,
+    }
+    Ok(Ended::Stopped)
+}
+
+/// Guards the clock and sets up the budget of file descriptors. Logs if that is below the configured limits.
+fn prepare_process(config: &Config) {
+    clock::guard_against_jumps();
     let configured =
         u64::from(config.limits.mq_connections_max) + u64::from(config.limits.device_connections_max);
     DESCRIPTORS.use_process_limit(configured);
@@ -189,6 +237,9 @@ pub(crate) fn undelivered_rule(config: &Config, registry: &Registry) -> anyhow::
     registry.rule(&gateway.undelivered, &gateway.undelivered_data, limit).context("invalid undelivered rule")
 }
 
+/// Threads of the runtime at least: one that is busy must not hold up all connections.
+const WORKERS_MIN: usize = 2;
+
 /// How long the answers to calls that a stop ends may take to their clients.
 const LAST_WORDS: Duration = Duration::from_millis(500);
 
@@ -206,13 +257,15 @@ pub(crate) struct Parts {
     in_force: FromConfig,
     outboxes: BTreeMap<String, Arc<OutboxBell>>,
     serving: Arc<AtomicBool>,
+    node: Option<Arc<node::NodeState>>,
 }
 
 /// The core with what the data directory holds, and the parts that others need.
 async fn start_core(
     config: &Arc<Config>,
     exits: ExitNames,
-    open: offline::Open,
+    open: impl FnOnce(OpenOptions) -> Result<(Journal, Recovered), StoreError> + Send + 'static,
+    lease: Option<Arc<Lease>>,
 ) -> anyhow::Result<(Core, Parts)> {
     let (announcer, durable) = Announcer::new();
     let options = OpenOptions {
@@ -221,7 +274,7 @@ async fn start_core(
     };
     let (journal, recovered): (Journal, Recovered) =
         tokio::task::spawn_blocking(move || open(options)).await.context("cannot open the store")??;
-    core_on(config, exits, Box::new(journal), recovered, announcer, durable).await
+    core_on(config, exits, Box::new(journal), recovered, announcer, durable, lease).await
 }
 
 pub(crate) async fn core_on(
@@ -231,6 +284,7 @@ pub(crate) async fn core_on(
     recovered: Recovered,
     announcer: Arc<Announcer>,
     durable: Durable,
+    lease: Option<Arc<Lease>>,
 ) -> anyhow::Result<(Core, Parts)> {
     let bodies = Bodies::new(config.limits.in_flight_bytes_max);
     let (arrived, commands, serving) = <(Arc<Notify>, Arc<Notify>, Arc<AtomicBool>)>::default();
@@ -267,6 +321,7 @@ pub(crate) async fn core_on(
         device_puts: config.device_puts(),
         device_rights: crate::core::DeviceRights::of(config),
         serving: Arc::clone(&serving),
+        lease,
         machinery: Arc::new(in_force.clone()),
     };
     let (core, identity) = Core::start(store, recovered, durable, wiring).await?;
@@ -283,6 +338,7 @@ pub(crate) async fn core_on(
         channel_requests,
         outboxes,
         serving,
+        node: None,
     };
     Ok((core, parts))
 }
@@ -391,6 +447,7 @@ impl Service {
         let backend = Arc::new(Backend {
             core: core.connection(),
             serving: parts.serving,
+            node: parts.node,
             listeners,
             devices: Arc::clone(&devices.count),
             health: Health::new(config, Arc::clone(&sources), Arc::clone(&certificates)),
@@ -525,13 +582,33 @@ impl Service {
         let Listeners { mq, devices, admin } = &self.backend.listeners;
         let (queue_manager, gateway) = &self.names;
         tracing::info!(queue_manager, gateway, mq, devices, admin, "ready");
-        let line = format!(
-            "ready queue-manager={queue_manager} gateway={gateway} mq={mq} devices={devices} admin={admin}{} data={}\n",
-            self.optional_listeners,
-            directory.display()
-        );
-        // Standard output may be closed, full or not being read, and the service must run regardless.
-        let _ = std::thread::Builder::new().spawn(move || io::stdout().write_all(line.as_bytes()));
+        self.backend.node.iter().for_each(|node| node.set_serving());
+        let start = format!("ready queue-manager={queue_manager} gateway={gateway}");
+        print_line(&start, &self.backend.listeners, &self.optional_listeners, directory);
+    }
+
+    /// Starting the exits may take seconds.
+    fn reload_in_background(&self) {
+        let reloader = Arc::clone(&self.backend.reloader);
+        self.tasks.spawn_job("reload", async move {
+            systemd::reloading();
+            reloader.hang_up().await;
+            systemd::ready();
+        });
+    }
+
+    /// Returns why the core has ended. A node that goes on as a standby stops its programs first.
+    async fn fail(self, ended: Result<anyhow::Result<Core>, tokio::task::JoinError>) -> anyhow::Error {
+        if self.backend.node.is_some() {
+            self.step_down().await;
+        }
+        core_ended(ended)
+    }
+
+    /// Ends without telling clients that the queue manager is stopping, so that they reconnect to the next node.
+    async fn step_down(self) {
+        self.connections.cancel();
+        self.end(Duration::ZERO).await;
     }
 
     /// Ends in order: no new connections, what is in flight until the grace is over, then all others.
@@ -568,6 +645,14 @@ impl Service {
         }
         tell(&core, Command::Stop).await;
     }
+}
+
+/// Prints the line that announces a role and its listeners.
+fn print_line(start: &str, Listeners { mq, devices, admin }: &Listeners, optional: &str, directory: &Path) {
+    let line =
+        format!("{start} mq={mq} devices={devices} admin={admin}{optional} data={}\n", directory.display());
+    // Standard output may be closed, full or not being read, and the service must run regardless.
+    let _ = std::thread::Builder::new().spawn(move || io::stdout().write_all(line.as_bytes()));
 }
 
 /// Sends a shutdown command. A core that has ended takes no commands, and needs none. One that recovers is waited for.

@@ -6,6 +6,7 @@
 mod admin;
 mod changes;
 mod class;
+mod ha;
 mod nearest;
 mod peer;
 mod problem;
@@ -37,6 +38,7 @@ use toml::de::{DeTable, DeValue};
 
 pub use admin::Admin;
 pub use class::{Destinations, DeviceClass};
+pub use ha::Ha;
 pub use nearest::{nearest, suggestion};
 pub use peer::PeerSection;
 pub use problem::{Location, Problem, Problems, Source};
@@ -50,9 +52,11 @@ pub use store::StoreSection;
 pub use tls::Tls;
 pub use values::{
     Address, Addresses, ByteOrder, CertificateName, DeliveryOrder, DevicePattern, LogFormat, LogLevel,
-    MessageContext, Onboarding, PutsWhenStopped, QueuePattern, Segments, Separator, TopicStyle, WhenFull,
+    MessageContext, Onboarding, PutsWhenStopped, QueuePattern, Replication, Segments, Separator, TopicStyle,
+    WhenFull,
 };
 
+pub(crate) use changes::settings_of;
 pub(crate) use secret_file::SecretFile;
 use section::read_section;
 
@@ -92,6 +96,8 @@ pub struct Config {
     pub tls: Tls,
     /// `[store]`
     pub store: StoreSection,
+    /// `[ha]`
+    pub ha: Ha,
     /// `[admin]`
     pub admin: Admin,
     /// `[log]`
@@ -118,6 +124,7 @@ impl Default for Config {
             peers: Vec::new(),
             tls: Tls::default(),
             store: StoreSection::default(),
+            ha: Ha::default(),
             admin: Admin::default(),
             log: Log::default(),
             limits: Limits::default(),
@@ -326,6 +333,7 @@ impl Config {
             Http::NAME => self.http = read_section(table, source),
             Tls::NAME => self.tls = read_section(table, source),
             StoreSection::NAME => self.store = read_section(table, source),
+            Ha::NAME => self.ha = read_section(table, source),
             Admin::NAME => self.admin = read_section(table, source),
             Log::NAME => self.log = read_section(table, source),
             Limits::NAME => self.limits = read_section(table, source),
@@ -375,6 +383,7 @@ impl Config {
         self.contradictions_of_devices(&mut problems);
         self.contradictions_of_peers(&mut problems);
         self.contradictions_of_tls(&mut problems);
+        self.contradictions_of_ha(&mut problems);
         for (index, exit) in self.exits.iter().enumerate() {
             let name = exit.display_name();
             if self.exits[..index].iter().any(|before| before.display_name() == name) {
@@ -444,6 +453,7 @@ pub fn sections() -> &'static [(&'static str, &'static [&'static str])] {
         (Http::NAME, Http::KEYS),
         (Tls::NAME, Tls::KEYS),
         (StoreSection::NAME, StoreSection::KEYS),
+        (Ha::NAME, Ha::KEYS),
         (Admin::NAME, Admin::KEYS),
         (Log::NAME, Log::KEYS),
         (Limits::NAME, Limits::KEYS),

@@ -1,10 +1,11 @@
 //! Authenticates admin requests by their bearer token, and enforces the operator's role.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use serde_json::Value;
@@ -57,13 +58,9 @@ pub(super) async fn check_token(
     if OPEN.contains(&request.uri().path()) {
         return next.run(request).await;
     }
-    let given = request.headers().get(header::AUTHORIZATION).map(HeaderValue::as_bytes);
-    let why = if given.is_some() { "invalid token" } else { "missing token" };
-    let guess = given.and_then(|value| {
-        let (scheme, token) = value.split_at_checked(7)?;
-        scheme.eq_ignore_ascii_case(b"bearer ").then_some(token)
-    });
-    if let Some(guess) = guess
+    let is_given = request.headers().contains_key(header::AUTHORIZATION);
+    let why = if is_given { "invalid token" } else { "missing token" };
+    if let Some(guess) = bearer_token(request.headers())
         && let Some(bearer) = identify(&shared, guess, VIA).await
     {
         request.extensions_mut().insert(bearer);
@@ -77,12 +74,27 @@ pub(super) async fn check_token(
     ([(header::WWW_AUTHENTICATE, "Bearer")], Problem::new(StatusCode::UNAUTHORIZED, detail)).into_response()
 }
 
+pub(super) fn bearer_token(headers: &HeaderMap) -> Option<&[u8]> {
+    let (scheme, token) = headers.get(header::AUTHORIZATION)?.as_bytes().split_at_checked(7)?;
+    scheme.eq_ignore_ascii_case(b"bearer ").then_some(token)
+}
+
 /// Reads the operators for each request, so a removal takes effect at once. While their file is invalid, none is admitted.
 pub(super) async fn identify(shared: &Shared, guess: &[u8], via: &'static str) -> Option<Bearer> {
-    if same_token(guess, shared.token.as_bytes()) {
+    identify_among(&shared.token, shared.operators.clone(), guess, via).await
+}
+
+/// Like [`identify`], for a data directory's own token and the operators in `operators`.
+pub(super) async fn identify_among(
+    token: &str,
+    operators: Option<PathBuf>,
+    guess: &[u8],
+    via: &'static str,
+) -> Option<Bearer> {
+    if same_token(guess, token.as_bytes()) {
         return Some(Bearer { name: None, role: Role::Admin, via });
     }
-    let directory = shared.operators.clone()?;
+    let directory = operators?;
     let operators = system::blocking(move || Operators::read(&directory)).await.ok()?;
     let operators =
         operators.inspect_err(|error| tracing::warn!("operator tokens are refused: {error:#}")).ok()?;

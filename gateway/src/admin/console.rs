@@ -30,6 +30,7 @@ use super::access::identify;
 use super::routes::Shared;
 use super::token::same_token;
 use crate::audit::{Entry, Who};
+use crate::report::HaReport;
 use action::Step;
 use api_client::ApiClient;
 use history::History;
@@ -97,13 +98,36 @@ pub(super) fn router(
         .route("/console/", get(overview))
         .route("/console/{page}", get(show).post(submit))
         .layer(DefaultBodyLimit::max(FORM_BYTES_MAX))
-        .layer(map_response(async |mut response: Response| {
-            for (name, value) in SECURITY_HEADERS {
-                response.headers_mut().insert(name, HeaderValue::from_static(value));
-            }
-            response
-        }))
+        .layer(map_response(add_security_headers))
         .with_state(Arc::new(console))
+}
+
+/// The console of a standby: one page with the roles of the nodes, which `/readyz` shows without a token too.
+pub(super) fn standby_router<S: Clone + Send + Sync + 'static>(
+    report: impl Fn() -> HaReport + Clone + Send + Sync + 'static,
+) -> Router<S> {
+    let page = move |name: Option<Path<String>>| {
+        let page =
+            || View::new().render(StatusCode::SERVICE_UNAVAILABLE, "standby", &json!({ "ha": report() }));
+        std::future::ready(name.and_then(|name| asset(&name)).unwrap_or_else(page))
+    };
+    Router::new()
+        .route("/console", get(async || Redirect::to("console/")))
+        .route("/console/", get(page.clone()))
+        .route("/console/{page}", axum::routing::any(page))
+        .layer(map_response(add_security_headers))
+}
+
+async fn add_security_headers(mut response: Response) -> Response {
+    for (name, value) in SECURITY_HEADERS {
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
+    }
+    response
+}
+
+fn asset(name: &str) -> Option<Response> {
+    let (_, kind, content) = ASSETS.iter().find(|(known, ..)| *known == name)?;
+    Some(([(header::CONTENT_TYPE, *kind)], *content).into_response())
 }
 
 async fn show(
@@ -113,8 +137,8 @@ async fn show(
     RawQuery(query): RawQuery,
     headers: HeaderMap,
 ) -> Response {
-    if let Some((_, kind, content)) = ASSETS.iter().find(|(name, ..)| *name == page) {
-        return ([(header::CONTENT_TYPE, *kind)], *content).into_response();
+    if let Some(asset) = asset(&page) {
+        return asset;
     }
     let query = query.unwrap_or_default();
     if page == "login" {

@@ -4,14 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::RangeInclusive;
 
+use axum::http::{HeaderMap, header};
+use axum::response::{IntoResponse, Response};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet, text};
 use prometheus_client::metrics::MetricType::{self as Kind, Counter, Gauge};
 use prometheus_client::registry::{Registry, Unit};
 
 use crate::report::{
-    CertificateHealth, ChannelHealth, ClassReport, ExitReport, HealthReport, HistogramReport, SourceReport,
-    StatusReport,
+    CertificateHealth, ChannelHealth, ClassReport, ExitReport, HaReport, HealthReport, HistogramReport,
+    NodeRole, SourceReport, StatusReport,
 };
 
 /// What OpenMetrics asks for.
@@ -187,6 +189,21 @@ const HEALTH: &[Metric<HealthReport>] = &[
     ("mqe_tls_handshakes_failed", Counter, "TLS handshakes that failed.", |h| h.tls_handshakes_failed),
 ];
 
+/// Only where the store is mirrored. They are all that a standby has.
+const HA: &[Metric<HaReport>] = &[
+    ("mqe_ha_active", Gauge, "1 on the active node, 0 on a standby.", |ha| {
+        (ha.own.role == NodeRole::Active).into()
+    }),
+    ("mqe_ha_epoch", Gauge, "The epoch of the lease, which rises with each takeover.", |ha| ha.own.epoch),
+    ("mqe_ha_lag_bytes", Gauge, "Bytes that this standby has still to fetch.", |ha| ha.own.lag_bytes),
+    ("mqe_ha_standbys", Gauge, "Other nodes that are following the database.", |ha| {
+        ha.standbys().filter(|standby| standby.problem.is_none()).count() as u64
+    }),
+    ("mqe_ha_problem", Gauge, "1 if this node cannot follow, take over or write.", |ha| {
+        ha.own.problem.is_some().into()
+    }),
+];
+
 /// Of each certificate file, with the label `file`.
 const CERTIFICATES: &[Metric<CertificateHealth>] = &[
     ("mqe_certificate_expiry_timestamp_seconds", Gauge, "When the certificate expires, as Unix time.", |c| {
@@ -298,8 +315,24 @@ pub(super) fn text(mut report: StatusReport, health: HealthReport) -> String {
     for counter in mqe::area::Counter::ALL {
         report.area.ends.entry(counter.name().to_owned()).or_default();
     }
+    encode(Figures(report, health))
+}
+
+/// The metrics of a standby as text.
+pub(super) fn standby_text(report: HaReport) -> String {
+    encode(Roles(report))
+}
+
+/// Returns the response with `open_metrics` in the format that the request accepts.
+pub(super) fn response(headers: &HeaderMap, open_metrics: String) -> Response {
+    let accept = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
+    let (content_type, text) = negotiate(accept, open_metrics);
+    ([(header::CONTENT_TYPE, content_type)], text).into_response()
+}
+
+fn encode(collector: impl Collector) -> String {
     let (mut registry, mut out) = (Registry::default(), String::new());
-    registry.register_collector(Box::new(Figures(report, health)));
+    registry.register_collector(Box::new(collector));
     // A String takes everything that is written to it.
     let _ = text::encode(&mut out, &registry);
     out
@@ -329,6 +362,15 @@ pub(super) fn negotiate(accept: &str, open_metrics: String) -> (&'static str, St
 }
 
 #[derive(Debug)]
+struct Roles(HaReport);
+
+impl Collector for Roles {
+    fn encode(&self, mut out: DescriptorEncoder) -> fmt::Result {
+        once(HA, &self.0, &mut out)
+    }
+}
+
+#[derive(Debug)]
 struct Figures(StatusReport, HealthReport);
 
 impl Collector for Figures {
@@ -338,9 +380,7 @@ impl Collector for Figures {
         // A gauge, because the type `info` is an error in Prometheus's own text format.
         let mut family = head("mqe_build_info", Gauge, "Version and identity of the service.", out)?;
         family.encode_family(&names)?.encode_gauge(&1_i64)?;
-        for (name, kind, help, value) in METRICS {
-            sample(name, *kind, value(report), head(name, *kind, help, out)?)?;
-        }
+        once(METRICS, report, out)?;
         each(SOURCES, &report.sources, out, |s| vec![("source", &s.name), ("kind", &s.kind)])?;
         let health = &self.1;
         let help = "1 if the source is running but making no progress.";
@@ -350,9 +390,8 @@ impl Collector for Figures {
                 health.stalled_sources.iter().any(|stalled| (&stalled.name, &stalled.kind) == (name, kind));
             family.encode_family(&[("source", name), ("kind", kind)])?.encode_gauge(&i64::from(stalled))?;
         }
-        for (name, kind, help, value) in HEALTH {
-            sample(name, *kind, value(health), head(name, *kind, help, out)?)?;
-        }
+        once(HEALTH, health, out)?;
+        health.ha.iter().try_for_each(|ha| once(HA, ha, out))?;
         each(CERTIFICATES, &health.certificates, out, |c| vec![("file", &c.file)])?;
         each(CHANNELS, &health.channels, out, |c| vec![("channel", &c.name)])?;
         let state: Metric<ChannelHealth> =
@@ -397,6 +436,13 @@ fn sample(name: &str, kind: Kind, value: u64, mut out: MetricEncoder) -> fmt::Re
         _ if name.ends_with("_seconds") => out.encode_gauge(&(value as f64 / 1e6)),
         _ => out.encode_gauge(&i64::try_from(value).unwrap_or(i64::MAX)),
     }
+}
+
+/// A table's metrics, without labels.
+fn once<T>(table: &[Metric<T>], of: &T, out: &mut DescriptorEncoder) -> fmt::Result {
+    table.iter().try_for_each(|(name, kind, help, value)| {
+        sample(name, *kind, value(of), head(name, *kind, help, out)?)
+    })
 }
 
 /// A table's metrics of each of several.

@@ -22,8 +22,8 @@ use super::api::{Api, Call, Nothing};
 use super::{API, AdminBackend, MQ_UPGRADE, Problem, metrics};
 use crate::audit::Entry;
 use crate::report::{
-    BackupReport, BackupRequest, MessageContent, MessageQuery, MessageReport, MqscAnswer, MqscRequest,
-    Operation, OperationReport, Page, RouteReport, TraceReport, TriggerReport,
+    BackupReport, BackupRequest, FullStatus, MessageContent, MessageQuery, MessageReport, MqscAnswer,
+    MqscRequest, Operation, OperationReport, Page, RouteReport, TraceReport, TriggerReport,
 };
 
 /// A command of MQSC has at most 32,768 characters, each of which may take six bytes in JSON.
@@ -86,7 +86,7 @@ fn monitoring(api: &mut Api) {
     api.open("/healthz", "Check that the process is alive", "text/plain", get(async || "alive\n"));
     api.open(
         "/readyz",
-        "Check readiness; returns 503 during startup, recovery and shutdown",
+        "Check readiness; returns 503 on a standby, and during startup, recovery and shutdown",
         "text/plain",
         get(ready),
     );
@@ -97,8 +97,16 @@ fn api(more: MoreRoutes) -> Api {
     let mut api = Api::new();
     monitoring(&mut api);
     api.get("/status", "status", "Get the service status", |call, Nothing {}, Nothing {}| async move {
-        Ok(call.backend.status().await)
+        Ok(FullStatus { status: call.backend.status().await, ha: call.backend.ha() })
     });
+    api.get(
+        "/ha",
+        "ha",
+        "Get the roles of the nodes; a standby answers it too",
+        |call, Nothing {}, Nothing {}| async move {
+            call.backend.ha().ok_or_else(|| Problem::not_found("the configuration has no [ha] postgres"))
+        },
+    );
     api.get("/store", "store", "Get store statistics", |call, Nothing {}, Nothing {}| async move {
         Ok(call.backend.store().await)
     });
@@ -174,16 +182,16 @@ struct Objects {
     name: String,
 }
 
-async fn ready(State(shared): State<Arc<Shared>>) -> Result<&'static str, Problem> {
-    let not_ready = || Problem::unavailable("not ready: the service is starting, recovering or stopping");
-    shared.backend.ready().then_some("ready\n").ok_or_else(not_ready)
+async fn ready(State(shared): State<Arc<Shared>>) -> Result<String, Problem> {
+    if !shared.backend.ready() {
+        return Err(Problem::unavailable("not ready: the service is starting, recovering or stopping"));
+    }
+    Ok(shared.backend.ha().map_or("ready\n".to_owned(), |ha| format!("ready: {ha}\n")))
 }
 
 async fn metrics_text(State(shared): State<Arc<Shared>>, headers: HeaderMap) -> Response {
     let (report, health) = shared.backend.status_and_health().await;
-    let accept = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
-    let (content_type, text) = metrics::negotiate(accept, metrics::text(report, health));
-    ([(header::CONTENT_TYPE, content_type)], text).into_response()
+    metrics::response(&headers, metrics::text(report, health))
 }
 
 /// Turns the connection into that of an MQ client with every permission, for tools that have an admin token.

@@ -124,7 +124,7 @@ pub(crate) async fn serve_monitoring(
     accept(listener, monitoring_router(Arc::new(shared)), None, (connections_max, tracker), stop).await;
 }
 
-async fn accept(
+pub(super) async fn accept(
     listener: TcpListener,
     router: Router,
     tls: Option<Acceptor>,

@@ -132,6 +132,7 @@ impl Dialler<'_> {
             channel.tell(ChannelCommand::Binds { run: channel.run, connection, tls }).await?;
         }
         let call = agree(self, &mut link).await?;
+        server.core.confirm_lease().await?;
         Ok((link, call))
     }
 

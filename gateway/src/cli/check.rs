@@ -18,7 +18,7 @@ use super::{PROGRAM, Said};
 use crate::core::{DEVELOPER_CHANNELS, developer_warning};
 use crate::remote::RemoteSettings;
 use crate::service::{Offline, read_script_file};
-use crate::settings::{Config, Location, Problem, QueueManager, suggestion};
+use crate::settings::{Config, Location, Problem, Problems, QueueManager, suggestion};
 
 /// The errors and the different notes of a script that are shown; the rest are counted.
 const ERRORS_MAX: usize = 40;
@@ -85,6 +85,16 @@ fn check(args: &CheckArgs, registry: &Registry) -> Findings {
     findings
 }
 
+/// Refuses a configuration that was parsed, but with which the service would not start.
+pub(super) fn refuse_unusable(config: &Config, registry: &Registry) -> anyhow::Result<()> {
+    let problems = refusals(config, registry).into_iter().map(Problem::of_values).collect();
+    let mut findings = Findings { problems, ..Findings::default() };
+    for script in config.queue_manager.mqsc.iter().filter(|_| !config.queue_manager.mqsc_continue) {
+        check_script(script, &config.queue_manager, &mut findings);
+    }
+    if findings.problems.is_empty() { Ok(()) } else { Err(Problems(findings.problems).into()) }
+}
+
 /// Returns the reasons why `run` would refuse a configuration that was parsed.
 fn refusals(config: &Config, registry: &Registry) -> Vec<String> {
     let describe = |result: anyhow::Result<()>| result.err().map(|error| format!("{error:#}"));
@@ -93,6 +103,16 @@ fn refusals(config: &Config, registry: &Registry) -> Vec<String> {
     found.extend(describe(crate::net::Certificates::load(config).map(drop)));
     found.extend(describe(refuse_exposed(config)));
     found.extend(describe(store::tools::check_format(&config.store.directory).map_err(Into::into)));
+    let directory = config.store.directory.display().to_string();
+    let is_replica = store::mirror::is_replica(&config.store.directory);
+    if config.ha.is_on() {
+        found.extend(describe(crate::ha::database(config).map(drop)));
+        if !is_replica && store::tools::is_data_directory(&config.store.directory) {
+            found.push(store::mirror::ReplicaError::NotImported { directory }.to_string());
+        }
+    } else if is_replica {
+        found.push(store::StoreError::Mirrored { directory }.to_string());
+    }
     let known: Vec<&str> = registry.kinds().collect();
     for (number, exit) in (1..).zip(&config.exits) {
         if !known.iter().any(|kind| *kind == exit.kind) {

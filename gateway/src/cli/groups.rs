@@ -15,7 +15,7 @@ const GROUPS: &[(&str, &[&str])] = &[
         "Monitor and operate",
         &["status", "sources", "channels", "exits", "explain-trigger", "accept-clock", "query"],
     ),
-    ("Store", &["store"]),
+    ("Store", &["store", "ha"]),
     (
         "MQ tools",
         &[

@@ -61,7 +61,7 @@ struct Named {
 pub(super) fn run(args: &OperatorsArgs) -> anyhow::Result<()> {
     match &args.command {
         OperatorsCommand::List { place, json } => {
-            let operators = Operators::read(&place.directory()?)?;
+            let operators = place.with_accounts(Operators::read)?;
             let entries = operators.iter().map(|(name, role)| json!({ "operator": name, "role": role }));
             let row = |entry: Value| {
                 ["operator", "role"].map(|key| entry[key].as_str().unwrap_or_default().to_owned()).to_vec()
@@ -75,16 +75,16 @@ pub(super) fn run(args: &OperatorsArgs) -> anyhow::Result<()> {
         OperatorsCommand::Add { named: Named { name, place }, role } => {
             check_word("operator", name, NAME_BYTES_MAX)?;
             let directory = place.directory()?;
-            let token = Operators::change(&directory, |operators| operators.add(name, *role))?;
+            let token = place.with_accounts(|files| Operators::change(files, |all| all.add(name, *role)))?;
             record(&directory, "add-operator", json!({ "operator": name, "role": role }))?;
             Ok(writeln!(io::stdout(), "{token}")?)
         }
         OperatorsCommand::Remove(Named { name, place }) => {
             let directory = place.directory()?;
-            let near =
-                crate::settings::suggestion(name, Operators::read(&directory)?.iter().map(|(name, _)| name));
+            let operators = place.with_accounts(Operators::read)?;
+            let near = crate::settings::suggestion(name, operators.iter().map(|(name, _)| name));
             anyhow::ensure!(
-                remove(&directory, name)?,
+                remove(place, name)?,
                 "operator {name} not found in {}{near}",
                 directory.display()
             );
@@ -94,12 +94,15 @@ pub(super) fn run(args: &OperatorsArgs) -> anyhow::Result<()> {
 }
 
 /// Removes an operator and records that. Returns whether the operator existed.
-pub(super) fn remove(directory: &Path, name: &str) -> anyhow::Result<bool> {
-    let exists = Operators::read(directory)?.iter().any(|(known, _)| known == name);
-    if !exists || !Operators::change(directory, |operators| Ok(operators.remove(name)))? {
-        return Ok(false);
+pub(super) fn remove(place: &Place, name: &str) -> anyhow::Result<bool> {
+    let existed = place.with_accounts(|files| {
+        let exists = Operators::read(files)?.iter().any(|(known, _)| known == name);
+        Ok(exists && Operators::change(files, |operators| Ok(operators.remove(name)))?)
+    })?;
+    if existed {
+        record(&place.directory()?, "remove-operator", json!({ "operator": name }))?;
     }
-    record(directory, "remove-operator", json!({ "operator": name })).map(|()| true)
+    Ok(existed)
 }
 
 fn record(directory: &Path, act: &str, details: Value) -> anyhow::Result<()> {

@@ -63,6 +63,14 @@ impl Place {
         }
     }
 
+    /// Runs `work` on the directory with the users and operators. Those of a mirrored gateway are in its database.
+    pub(super) fn with_accounts<T>(
+        &self,
+        work: impl FnOnce(&Path) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        crate::ha::accounts::with_files(&self.valid_settings(), &self.directory()?, work)
+    }
+
     /// An error elsewhere in the file must not cut an operator off from a running service. But the error may be what hides
     /// `[store] directory`, so the default is then accepted only if it holds a store, and with a warning.
     fn read_directory(&self) -> Result<PathBuf, Problems> {

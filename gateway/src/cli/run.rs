@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use anyhow::Context;
 use clap::Args;
 use mqe_exits::Registry;
 
@@ -13,9 +12,6 @@ use super::place::Place;
 use crate::service::{self, Invocation};
 use crate::settings::{Config, LogFormat, Overrides, QueueManager, Section};
 use crate::{telemetry, users};
-
-/// Threads of the runtime at least: one that is busy must not hold up all connections.
-const WORKERS_MIN: usize = 2;
 
 #[derive(Debug, Args)]
 #[command(
@@ -88,17 +84,8 @@ pub(super) fn run(args: &RunArgs, registry: Registry) -> anyhow::Result<()> {
     refuse_exposed(&config)?;
     telemetry::init_buffered(&config.log)?;
     warn_of_exposure(&config);
-    let workers =
-        std::thread::available_parallelism().map_or(WORKERS_MIN, |cores| cores.get().max(WORKERS_MIN));
-    tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(workers)
-        .enable_all()
-        .build()
-        .context("cannot start the runtime")?
-        .block_on(service::run(
-            config,
-            Invocation { file, overrides, registry: Arc::new(registry), is_tool: super::is_tool },
-        ))
+    let invocation = Invocation { file, overrides, registry: Arc::new(registry), is_tool: super::is_tool };
+    service::run(config, invocation, super::check::refuse_unusable)
 }
 
 /// Nobody is let in from outside by mistake.
@@ -125,7 +112,10 @@ pub(super) fn refuse_exposed(config: &Config) -> anyhow::Result<()> {
 }
 
 fn without_credentials(config: &Config) -> anyhow::Result<Vec<(&'static str, SocketAddr)>> {
-    let has_users = !users::read(&config.store.directory)?.is_empty();
+    let directory = &config.store.directory;
+    // A new node of a mirrored gateway gets its users from the database, and is checked again then.
+    let is_joining = config.ha.is_on() && !store::mirror::is_replica(directory);
+    let has_users = is_joining || !users::read(directory)?.is_empty();
     let mut exposed = config.exposed();
     exposed.retain(|(section, _)| !(has_users && *section == QueueManager::NAME));
     Ok(exposed)

@@ -102,17 +102,19 @@ pub(super) fn run(args: &UsersArgs) -> anyhow::Result<()> {
 fn apply(args: &UsersArgs) -> anyhow::Result<()> {
     match &args.command {
         UsersCommand::List { place, json } => {
-            let users = users::read(&place.directory()?)?;
+            let users = place.with_accounts(users::read)?;
             Ok(io::stdout().write_all(list(&users, *json).as_bytes())?)
         }
         UsersCommand::Add { named: Named { user, place }, groups, password_file } => {
             check_name(user)?;
             let groups = check_groups(groups)?;
             // Before anybody types a password in vain.
-            let directory = place.directory()?;
-            anyhow::ensure!(!users::read(&directory)?.contains_key(user), "user {user} already exists");
+            anyhow::ensure!(
+                !place.with_accounts(users::read)?.contains_key(user),
+                "user {user} already exists"
+            );
             let password = password_of(user, password_file.as_deref(), true)?;
-            users::change(&directory, |users| {
+            change(place, |users| {
                 anyhow::ensure!(!users.contains_key(user), "user {user} already exists");
                 users.insert(user.clone(), User::new(password.as_bytes(), groups)?);
                 Ok(())
@@ -120,28 +122,33 @@ fn apply(args: &UsersArgs) -> anyhow::Result<()> {
         }
         UsersCommand::Passwd { named: Named { user, place }, password_file } => {
             let directory = place.directory()?;
-            find(&mut users::read(&directory)?, user, &directory)?;
+            find(&mut place.with_accounts(users::read)?, user, &directory)?;
             let password = password_of(user, password_file.as_deref(), true)?;
-            users::change(&directory, |users| {
-                find(users, user, &directory)?.set_password(password.as_bytes())
-            })
+            change(place, |users| find(users, user, &directory)?.set_password(password.as_bytes()))
         }
         UsersCommand::Groups { named: Named { user, place }, groups } => {
             let (groups, directory) = (check_groups(groups)?, place.directory()?);
-            users::change(&directory, |users| {
+            change(place, |users| {
                 find(users, user, &directory)?.groups = groups;
                 Ok(())
             })
         }
         UsersCommand::Remove(Named { user, place }) => {
             let directory = place.directory()?;
-            users::change(&directory, |users| {
+            change(place, |users| {
                 find(users, user, &directory)?;
                 users.remove(user);
                 Ok(())
             })
         }
     }
+}
+
+pub(super) fn change(
+    place: &Place,
+    edit: impl FnOnce(&mut UserTable) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    place.with_accounts(|directory| users::change(directory, edit))
 }
 
 fn find<'a>(users: &'a mut UserTable, user: &str, directory: &Path) -> anyhow::Result<&'a mut User> {

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use mq_wire::{ChannelName, QMgrName};
 use qmgr::ConnId;
+use store::mirror::Lease;
 use store::{BodyFiles, Position, Room};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
@@ -33,6 +34,7 @@ pub(crate) struct Generation {
     pub(super) room: newest::Receiver<Room>,
     pub(super) services: bool,
     pub(super) audit: Audit,
+    pub(super) lease: Option<Arc<Lease>>,
 }
 
 /// A sender into the core. Each connection has its own, made with [`CoreHandle::connection`].
@@ -135,13 +137,23 @@ impl CoreHandle {
         self.ask(Lane::Control, |answer| Command::Channel { channel, answer }).await
     }
 
-    /// Records which queue manager a source has reached. The inner error says why the source must stop.
+    /// Returns once it is proved that this node still held the lease after this call began, and at once if the store is not
+    /// mirrored. A new connection to a queue manager or peer must not be used before that: it may be newer than the
+    /// connection of a node that has taken over.
+    pub(crate) async fn confirm_lease(&self) -> Result<(), Stopped> {
+        let Some(lease) = self.generation.lease.clone() else { return Ok(()) };
+        crate::system::blocking(move || lease.confirm().ok()).await.ok().flatten().ok_or(Stopped)
+    }
+
+    /// Records which queue manager a source has reached, and confirms the lease. The inner error says why the source must
+    /// stop.
     pub(crate) async fn source_connected(
         &self,
         source: &str,
         q_mgr: QMgrName,
         q_mgr_id: &str,
     ) -> Result<Result<(), String>, Stopped> {
+        self.confirm_lease().await?;
         let (source, q_mgr_id) = (source.to_owned(), q_mgr_id.to_owned());
         let connected = |answer| OutboxCommand::Connected { source, q_mgr, q_mgr_id, answer };
         self.ask(Lane::Control, |answer| Command::Outbox { command: connected(answer) }).await

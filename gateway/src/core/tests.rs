@@ -77,6 +77,7 @@ impl Machinery for TestMachinery {
 
 fn wiring(announcer: Arc<Announcer>) -> Wiring {
     Wiring {
+        lease: None,
         audit: crate::audit::Audit::default(),
         device_rights: crate::core::DeviceRights::of(&Default::default()),
         announcer,

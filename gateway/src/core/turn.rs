@@ -178,6 +178,7 @@ impl Core {
             body_files: store.body_files(),
             room: space.watch(),
             audit: wiring.audit.clone(),
+            lease: wiring.lease.clone(),
             services: queue_manager.starts_services(),
         });
         let now = clock::now().instant;

@@ -45,6 +45,8 @@ pub(crate) struct Wiring {
     pub(crate) device_rights: crate::core::DeviceRights,
     /// Whether the service has begun to serve, and does not stop yet: only then a failed journal is recovered.
     pub(crate) serving: Arc<AtomicBool>,
+    /// The lease, if the store is mirrored.
+    pub(crate) lease: Option<Arc<store::mirror::Lease>>,
     /// Makes queue manager and area, again after a failure.
     pub(crate) machinery: Arc<dyn Machinery>,
 }

@@ -42,7 +42,7 @@ pub(crate) struct RemoteSettings {
 impl RemoteSettings {
     /// From the configuration; a file that cannot be read is an error.
     pub(crate) fn of(config: &Config, source: &SourceSection) -> anyhow::Result<Self> {
-        let password_file = source.password_file.as_deref().map(|file| SecretFile::open(file, first_line));
+        let password_file = source.password_file.as_deref().map(SecretFile::password);
         let password = std::env::var("MQ_PASSWORD").ok().filter(|_| !source.user.is_empty());
         let endpoints = Endpoint::all_of(source)?;
         let uses_tls = endpoints.iter().any(|endpoint| endpoint.cipher.is_some());
@@ -79,13 +79,4 @@ impl RemoteSettings {
         };
         (options, self.connector.as_ref().and_then(|connector| endpoint.tls(connector)))
     }
-}
-
-fn first_line(bytes: &[u8]) -> anyhow::Result<&[u8]> {
-    Ok(std::str::from_utf8(bytes)
-        .context("it is not UTF-8 text; save it as UTF-8")?
-        .lines()
-        .next()
-        .unwrap_or_default()
-        .as_bytes())
 }

@@ -40,6 +40,9 @@ pub struct HealthReport {
     pub tls_handshakes_failed: u64,
     /// What sled holds.
     pub index: super::IndexReport,
+    /// The roles of the nodes, if the store is mirrored.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ha: Option<super::HaReport>,
 }
 
 /// The certificate that limits the life of a file: the first of a chain to expire, or the last of a CA bundle.

@@ -10,6 +10,7 @@ use store::tools::Snapshot;
 use tokio::sync::Mutex;
 
 use super::health::Health;
+use super::node::NodeState;
 use super::reload::Reloader;
 use super::route::Ways;
 use super::{commands, operate, trigger, watch};
@@ -20,10 +21,10 @@ use crate::core::{Command, ConnectionCount, Core, CoreHandle, Holder, OutboxComm
 use crate::mq::{self, MqServer};
 use crate::net::{Accepted, Pipe, Stream};
 use crate::report::{
-    BackupReport, BackupRequest, DeviceDiagnosis, DeviceQuery, DeviceReport, ExitReport, HealthReport,
-    Listeners, MessageContent, MessageQuery, MessageReport, MqscAnswer, MqscRequest, Operation,
-    OperationReport, Page, ParkedReport, RouteReport, SourceReport, StatusReport, StoreReport, TraceReport,
-    TriggerReport,
+    BackupReport, BackupRequest, DeviceDiagnosis, DeviceQuery, DeviceReport, ExitReport, HaReport,
+    HealthReport, Listeners, MessageContent, MessageQuery, MessageReport, MqscAnswer, MqscRequest, NodeRole,
+    Operation, OperationReport, Page, ParkedReport, RouteReport, SourceReport, StatusReport, StoreReport,
+    TraceReport, TriggerReport,
 };
 use crate::source::{self, Sources};
 use crate::supervisor::Supervisor;
@@ -33,6 +34,8 @@ pub(super) struct Backend {
     pub(super) core: CoreHandle,
     /// From `ready` until the stop begins.
     pub(super) serving: Arc<AtomicBool>,
+    /// Set if the store is mirrored.
+    pub(super) node: Option<Arc<NodeState>>,
     pub(super) listeners: Listeners,
     pub(super) devices: Arc<ConnectionCount>,
     pub(super) sources: Arc<Sources>,
@@ -61,7 +64,12 @@ impl Backend {
 #[async_trait]
 impl AdminBackend for Backend {
     fn ready(&self) -> bool {
-        self.serving.load(Ordering::Acquire) && !self.core.is_recovering()
+        let has_lease = self.ha().is_none_or(|ha| ha.own.role == NodeRole::Active);
+        self.serving.load(Ordering::Acquire) && !self.core.is_recovering() && has_lease
+    }
+
+    fn ha(&self) -> Option<HaReport> {
+        self.node.as_deref().map(NodeState::report)
     }
 
     fn audit(&self) -> Audit {
@@ -96,7 +104,12 @@ impl AdminBackend for Backend {
             }
         }
         let core = self.core.query(Core::health).await.unwrap_or_default();
-        let health = self.health.check(core, &mut report);
+        let health = HealthReport { ha: self.ha(), ..self.health.check(core, &mut report) };
+        for node in health.ha.iter().flat_map(|ha| std::iter::once(&ha.own).chain(&ha.others)) {
+            report
+                .problems
+                .extend(node.problem.iter().map(|problem| format!("node {}: {problem}", node.node)));
+        }
         (report, health)
     }
 

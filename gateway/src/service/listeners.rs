@@ -19,14 +19,8 @@ impl Service {
         token: String,
     ) -> anyhow::Result<()> {
         let backend: Arc<dyn AdminBackend> = Arc::<Backend>::clone(&self.backend);
-        let mut bounds = AdminBounds::from(&config.admin);
-        bounds.connections_max = bounds.connections_max.min(DESCRIPTORS.admin_connections_max());
-        if let Some(address) = config.admin.monitoring_listen {
-            // The error of `listen` would suggest a command-line option that this listener lacks.
-            let listener = net::listen("monitoring", address).ok().with_context(|| {
-                format!("[admin] monitoring_listen: cannot listen on {address}; it is in use, or not an address of this machine")
-            })?;
-            tracing::info!(address = %listener.local_addr()?, "serving health checks and metrics");
+        let bounds = admin_bounds(config);
+        if let Some(listener) = listen_for_monitoring(config)? {
             let serve = admin::serve_monitoring(listener, Arc::clone(&backend), bounds, self.last.clone());
             self.tasks.spawn("monitoring listener", serve);
         }
@@ -38,4 +32,19 @@ impl Service {
         self.tasks.spawn("admin listener", serve);
         Ok(())
     }
+}
+
+pub(super) fn admin_bounds(config: &Config) -> AdminBounds {
+    let bounds = AdminBounds::from(&config.admin);
+    AdminBounds { connections_max: bounds.connections_max.min(DESCRIPTORS.admin_connections_max()), ..bounds }
+}
+
+pub(super) fn listen_for_monitoring(config: &Config) -> anyhow::Result<Option<TcpListener>> {
+    let Some(address) = config.admin.monitoring_listen else { return Ok(None) };
+    // The error of `listen` would suggest a command-line option that this listener lacks.
+    let listener = net::listen("monitoring", address).ok().with_context(|| {
+        format!("[admin] monitoring_listen: cannot listen on {address}; it is in use, or not an address of this machine")
+    })?;
+    tracing::info!(address = %listener.local_addr()?, "serving health checks and metrics");
+    Ok(Some(listener))
 }

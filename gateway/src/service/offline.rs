@@ -17,7 +17,7 @@ use crate::report::{MqscAnswer, MqscRequest, RouteReport};
 use crate::settings::Config;
 
 /// A way to open the journal.
-pub(super) type Open = fn(OpenOptions) -> Result<(Journal, Recovered), StoreError>;
+type Open = fn(OpenOptions) -> Result<(Journal, Recovered), StoreError>;
 
 /// Opens the journal with the index of the devices' queues.
 pub(super) fn open_indexed(options: OpenOptions) -> Result<(Journal, Recovered), StoreError> {
@@ -46,7 +46,7 @@ impl Offline {
     fn open_with(config: Config, open: Open) -> anyhow::Result<Self> {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
         let config = Arc::new(config);
-        let (core, parts) = runtime.block_on(start_core(&config, qmgr::ExitNames::default(), open))?;
+        let (core, parts) = runtime.block_on(start_core(&config, qmgr::ExitNames::default(), open, None))?;
         let task = runtime.spawn(core.serve());
         Ok(Self { config, runtime, parts, task })
     }

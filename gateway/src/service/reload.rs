@@ -21,6 +21,7 @@ use crate::report::RemoveMode;
 use crate::settings::{Config, Overrides};
 
 /// How the service was started.
+#[derive(Clone)]
 pub(crate) struct Invocation {
     /// The configuration that was read; none if there was no file.
     pub(crate) file: Option<PathBuf>,

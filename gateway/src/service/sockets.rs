@@ -20,18 +20,44 @@ pub(crate) struct Sockets {
     pub(crate) admin: Option<TcpListener>,
 }
 
+/// Listening sockets that outlast a change of role, so that a node keeps its ports and refuses no connection meanwhile.
+pub(super) struct KeptSockets {
+    mq: std::net::TcpListener,
+    devices: std::net::TcpListener,
+    mqtt: Option<std::net::TcpListener>,
+    http: Option<std::net::TcpListener>,
+    admin: std::net::TcpListener,
+}
+
+impl KeptSockets {
+    pub(super) fn bind(config: &Config) -> anyhow::Result<Self> {
+        let bind = |what, address| anyhow::Ok(net::listen(what, address)?.into_std()?);
+        Ok(Self {
+            mq: bind("mq", config.queue_manager.listen)?,
+            devices: bind("devices", config.devices.listen)?,
+            mqtt: config.mqtt.listen.map(|address| bind("mqtt", address)).transpose()?,
+            http: config.http.listen.map(|address| bind("http", address)).transpose()?,
+            admin: bind("admin", config.admin.listen)?,
+        })
+    }
+
+    /// Returns handles on the same sockets for the current runtime.
+    pub(super) fn duplicate(&self) -> anyhow::Result<Sockets> {
+        let handle = |socket: &std::net::TcpListener| TcpListener::from_std(socket.try_clone()?);
+        let listener = |socket| handle(socket).map(net::Listener::Tcp);
+        Ok(Sockets {
+            mq: listener(&self.mq)?,
+            devices: listener(&self.devices)?,
+            mqtt: self.mqtt.as_ref().map(listener).transpose()?,
+            http: self.http.as_ref().map(listener).transpose()?,
+            admin: Some(handle(&self.admin)?),
+        })
+    }
+}
+
 impl Sockets {
     pub(super) fn listen(config: &Config) -> anyhow::Result<Self> {
-        let optional = |what, address: Option<SocketAddr>| {
-            address.map(|address| net::listen(what, address).map(net::Listener::Tcp)).transpose()
-        };
-        Ok(Self {
-            mq: net::Listener::Tcp(net::listen("mq", config.queue_manager.listen)?),
-            devices: net::Listener::Tcp(net::listen("devices", config.devices.listen)?),
-            mqtt: optional("mqtt", config.mqtt.listen)?,
-            http: optional("http", config.http.listen)?,
-            admin: Some(net::listen("admin", config.admin.listen)?),
-        })
+        KeptSockets::bind(config)?.duplicate()
     }
 
     /// The listeners that are off by default, as the `ready` line shows them.

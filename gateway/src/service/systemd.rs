@@ -32,6 +32,17 @@ pub(super) async fn feed_watchdog(core: CoreHandle) {
     }
 }
 
+/// Feeds the watchdog of a standby or a takeover, which have no core to ask.
+pub(super) async fn feed_watchdog_unless(is_serving: impl Fn() -> bool) {
+    let Some(limit) = sd_notify::watchdog_enabled() else { return };
+    loop {
+        if !is_serving() {
+            notify(&[NotifyState::Watchdog]);
+        }
+        tokio::time::sleep(limit / 4).await;
+    }
+}
+
 fn notify(states: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(states) {
         tracing::warn!(%error, "cannot notify systemd");

@@ -72,7 +72,7 @@ impl Running {
         let config = Arc::new(config);
         tokio::spawn(Arc::clone(&disk).run());
         let (core, parts) =
-            core_on(&config, ExitNames::default(), Box::new(store), recovered, announcer, durable)
+            core_on(&config, ExitNames::default(), Box::new(store), recovered, announcer, durable, None)
                 .await
                 .unwrap();
         let names = [config.gateway.name];

@@ -5,11 +5,12 @@ use std::path::PathBuf;
 
 use mq_client::Sni;
 use mq_wire::{QMgrName, QName, UserId};
+use pg_mirror::Servers;
 
 use super::{
     Address, Addresses, ByteOrder, CertificateName, Config, DeliveryOrder, Destinations, DevicePattern,
-    Devices, LogFormat, LogLevel, MessageContext, Onboarding, PutsWhenStopped, QueuePattern, Route, Section,
-    Segments, Separator, TopicStyle, WhenFull,
+    Devices, LogFormat, LogLevel, MessageContext, Onboarding, PutsWhenStopped, QueuePattern, Replication,
+    Route, Section, Segments, Separator, TopicStyle, WhenFull,
 };
 
 /// Bytes of a value that are shown: `listed` can have thousands of names.
@@ -54,6 +55,7 @@ impl Config {
             peers,
             tls,
             store,
+            ha,
             admin,
             log,
             limits,
@@ -71,6 +73,7 @@ impl Config {
             of_list(peers, &new.peers),
             of_section(tls, &new.tls),
             of_section(store, &new.store),
+            of_section(ha, &new.ha),
             of_section(admin, &new.admin),
             of_section(log, &new.log),
             of_section(limits, &new.limits),
@@ -83,6 +86,11 @@ impl Config {
         }
         lines
     }
+}
+
+/// Returns each key of a section with its value.
+pub(crate) fn settings_of<S: Section>(section: &S) -> Vec<(&'static str, String)> {
+    S::KEYS.iter().map(|key| (*key, section.shown(key))).collect()
 }
 
 fn of_section<S: Section>(old: &S, new: &S) -> Vec<String> {
@@ -142,6 +150,7 @@ macro_rules! shown_as_displayed {
 shown_as_displayed! {
     bool u32 u64 SocketAddr QMgrName QName UserId Address ByteOrder DeliveryOrder DevicePattern LogFormat LogLevel
     MessageContext Onboarding PutsWhenStopped Segments Separator WhenFull CertificateName Sni Route TopicStyle
+    Replication Servers
 }
 
 impl Shown for String {

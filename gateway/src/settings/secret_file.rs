@@ -23,6 +23,11 @@ impl SecretFile {
         Ok(Self { path: path.to_owned(), parse, last: Arc::new(Mutex::new(read(path, parse)?)) })
     }
 
+    /// Opens a file whose first line is a password.
+    pub(crate) fn password(path: &Path) -> anyhow::Result<Self> {
+        Self::open(path, first_line)
+    }
+
     /// Returns the secret that the file has now. While the file is missing or invalid, as in the middle of its
     /// replacement, that is the last valid one.
     pub(crate) fn current(&self) -> Vec<u8> {
@@ -41,6 +46,15 @@ impl fmt::Debug for SecretFile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("SecretFile").field(&self.path).finish()
     }
+}
+
+fn first_line(bytes: &[u8]) -> anyhow::Result<&[u8]> {
+    Ok(std::str::from_utf8(bytes)
+        .context("it is not UTF-8 text; save it as UTF-8")?
+        .lines()
+        .next()
+        .unwrap_or_default()
+        .as_bytes())
 }
 
 fn read(path: &Path, parse: Parse) -> anyhow::Result<Vec<u8>> {

@@ -113,7 +113,7 @@ fn mistakes_and_what_is_said_about_them() {
     check("[device]", "f.toml:1:2: unknown section `device`, did you mean `devices`?");
     check(
         "[zebra]",
-        "f.toml:1:2: unknown section `zebra`; expected one of queue_manager, gateway, park, devices, mqtt, http, tls, store, admin, log, limits, exit, source, class, peer",
+        "f.toml:1:2: unknown section `zebra`; expected one of queue_manager, gateway, park, devices, mqtt, http, tls, store, ha, admin, log, limits, exit, source, class, peer",
     );
     check("gateway = 1", "f.toml:1:11: `gateway` is a section: write [gateway] above its keys");
 }

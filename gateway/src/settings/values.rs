@@ -154,6 +154,16 @@ words! {
 }
 
 words! {
+    /// What keeps a second copy of the database.
+    pub enum Replication, "\"synchronous\" or \"external\"" {
+        /// PostgreSQL's synchronous replication, which every write checks.
+        Synchronous = "synchronous";
+        /// Replicated storage below PostgreSQL.
+        External = "external";
+    }
+}
+
+words! {
     /// How to handle device puts while a source is stopped.
     pub enum PutsWhenStopped, "\"keep\" or \"refuse\"" {
         /// Queue them in the outbox.

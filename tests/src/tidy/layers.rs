@@ -15,6 +15,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("mqe-tls", &["user-input"]),
     ("mq-client", &["mq-channel", "mq-wire", "mqe-tls", "user-input"]),
     // Only the batch and key types of the store.
+    ("pg-mirror", &["mqe-tls", "store"]),
     ("mqe", &["mq-wire", "store", "store-types"]),
     ("qmgr", &["mq-wire", "mqsc", "store"]),
     ("mqe-device", &["mq-wire", "mqe", "mqe-tls"]),
@@ -33,6 +34,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "mqe-tls",
             "mqe-version",
             "mqsc",
+            "pg-mirror",
             "qmgr",
             "store",
             "user-input",

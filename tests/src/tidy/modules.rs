@@ -9,7 +9,7 @@ const LAYERS: &[&[&str]] = &[
     &["outbox", "standby"],
     &["mq", "source", "dead_letters"],
     &["device", "channels", "remote"],
-    &["core", "admin"],
+    &["core", "admin", "ha"],
     &["net", "audit", "users", "telemetry", "supervisor"],
     &["settings", "report", "clock", "system", "words", "message_dump"],
 ];

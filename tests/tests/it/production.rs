@@ -199,7 +199,10 @@ fn every_metric_of_the_dashboard_and_the_alert_rules_exists() {
         .map(|name| std::fs::read_to_string(monitoring_file(name)).unwrap())
         .concat();
     let words = files.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
-    let used: BTreeSet<_> = words.filter(|word| word.starts_with("mqe_")).collect();
+    // The tests of high availability read the metrics that only a node has.
+    let of_nodes = ["mqe_ha_active", "mqe_ha_standbys", "mqe_ha_problem"];
+    let used: BTreeSet<_> =
+        words.filter(|word| word.starts_with("mqe_") && !of_nodes.contains(word)).collect();
     assert!(used.len() > 30, "{used:?}");
     assert_eq!(used.difference(&exported).collect::<Vec<_>>(), [&""; 0]);
     let kinds = files.split("kind=").skip(1).flat_map(|rest| rest.split("\\\"").nth(1).unwrap().split('|'));

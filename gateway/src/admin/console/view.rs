@@ -23,6 +23,7 @@ const TEMPLATES: &[(&str, &str)] = templates![
     "parts",
     "login",
     "error",
+    "standby",
     "confirm",
     "overview",
     "devices",

@@ -4,7 +4,7 @@ use clap::Args;
 
 use crate::cli::response::ReportArgs;
 use crate::cli::table::{bytes, table_of};
-use crate::report::{AreaReport, Listeners, StatusReport, StoreReport};
+use crate::report::{AreaReport, FullStatus, Listeners, StatusReport, StoreReport};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  mqe-gateway status\n  mqe-gateway status --json --data /var/lib/mqe")]
@@ -20,8 +20,9 @@ pub(in crate::cli) fn run(args: &StatusArgs) -> anyhow::Result<()> {
 /// The label and text of each line of the summary.
 type Lines = Vec<(&'static str, String)>;
 
-fn layout(r: &StatusReport) -> String {
-    let lines = [service_lines(r), area_lines(&r.area), store_lines(&r.store)].concat();
+fn layout(FullStatus { status: r, ha }: &FullStatus) -> String {
+    let roles = ha.iter().map(|ha| ("nodes", user_input::escape(&ha.to_string()).into_owned())).collect();
+    let lines = [service_lines(r), roles, area_lines(&r.area), store_lines(&r.store)].concat();
     let mut out: String = lines.iter().map(|(label, text)| format!("{label:<15}{text}\n")).collect();
     out.extend(tables(r).iter().map(|table| format!("\n{table}")));
     out.push('\n');
@@ -175,7 +176,7 @@ mod tests {
             problems: vec!["the listener is stopped: start it".to_owned()],
             ..Default::default()
         };
-        let text = layout(&report);
+        let text = layout(&FullStatus { status: report, ha: None });
         for part in [
             "queue manager  QM1\n",
             "up 1 h 1 min\n",

@@ -1,7 +1,5 @@
 //! `store replay`: applies to a restored store the revocations that the old audit trail has after the backup.
 
-use std::path::Path;
-
 use serde_json::json;
 use store::tools;
 
@@ -11,7 +9,6 @@ use crate::audit::{Audit, Entry, Who};
 use crate::cli::http::{Answer, ServiceArgs};
 use crate::cli::place::Place;
 use crate::report::Operation;
-use crate::users;
 
 /// Applies the plan, and returns sentences about what was done and what is left to do.
 pub(super) fn apply(plan: &Plan, place: &Place, tls: &mqe_tls::TlsArgs) -> anyhow::Result<Vec<String>> {
@@ -21,11 +18,16 @@ pub(super) fn apply(plan: &Plan, place: &Place, tls: &mqe_tls::TlsArgs) -> anyho
         "no store found in {}; specify the restored store with --data",
         directory.display()
     );
-    change_users(plan, &directory)?;
-    for name in &plan.removed_operators {
-        crate::cli::operators::remove(&directory, name)?;
-    }
     let is_running = tools::is_in_use(&directory)?;
+    anyhow::ensure!(
+        is_running || !store::mirror::is_replica(&directory),
+        "{} is mirrored; run this command on the active node",
+        directory.display()
+    );
+    change_users(plan, place)?;
+    for name in &plan.removed_operators {
+        crate::cli::operators::remove(place, name)?;
+    }
     if is_running {
         let service = ServiceArgs::of(None, place, tls);
         for operation in &plan.operations {
@@ -42,11 +44,11 @@ pub(super) fn apply(plan: &Plan, place: &Place, tls: &mqe_tls::TlsArgs) -> anyho
     Ok(sentences(plan, when))
 }
 
-fn change_users(plan: &Plan, directory: &Path) -> anyhow::Result<()> {
+fn change_users(plan: &Plan, place: &Place) -> anyhow::Result<()> {
     if plan.users.is_empty() {
         return Ok(());
     }
-    users::change(directory, |users| {
+    crate::cli::users::change(place, |users| {
         for (name, groups) in &plan.users {
             match (groups, users.get_mut(name)) {
                 (Some(groups), Some(user)) => user.groups.clone_from(groups),
@@ -55,7 +57,7 @@ fn change_users(plan: &Plan, directory: &Path) -> anyhow::Result<()> {
         }
         Ok(())
     })?;
-    let audit = Audit::new(directory, u64::MAX);
+    let audit = Audit::new(&place.directory()?, u64::MAX);
     for (user, groups) in &plan.users {
         let act = if groups.is_some() { "set-groups" } else { "remove-user" };
         let details = json!({ "user": user, "groups": groups });

@@ -104,7 +104,8 @@ impl Core {
                 .push(format!("a write to the journal has not completed for {seconds} s: check the disk"));
         }
         if report.store.short_of_room {
-            report.problems.push(NO_ROOM.to_owned());
+            let is_at_limit = self.wiring.lease.as_ref().is_some_and(|lease| lease.is_full());
+            report.problems.push(if is_at_limit { AT_LIMIT } else { NO_ROOM }.to_owned());
         }
         if let Some(recovered) = &report.store.recovered {
             report.problems.push(format!(
@@ -165,6 +166,8 @@ impl Core {
 /// What to do without room.
 const NO_ROOM: &str =
     "the disk is full and new messages are refused; free disk space, or drain queues and devices";
+const AT_LIMIT: &str = "the store has reached [ha] bytes_max, so new messages are refused while delivery continues: drain or \
+     purge messages, or raise the limit";
 
 /// A wall clock time for people.
 pub(in crate::core) fn time(wall_ms: u64) -> String {

@@ -186,7 +186,10 @@ impl Core {
 
     /// The next generation, after the journal has failed.
     async fn recover(self, error: Arc<StoreError>) -> anyhow::Result<Self> {
-        if !self.wiring.serving.load(Ordering::Acquire) || matches!(*error, StoreError::Replaced { .. }) {
+        // A mirrored store is recovered by a takeover.
+        let is_mirrored = self.wiring.lease.as_ref().inspect(|lease| lease.abandon(&error)).is_some();
+        let is_replaced = matches!(*error, StoreError::Replaced { .. });
+        if is_mirrored || is_replaced || !self.wiring.serving.load(Ordering::Acquire) {
             anyhow::bail!("cannot write the journal; only durable data was acknowledged: {error}");
         }
         tracing::error!(%error, "cannot write the journal; dropping all connections and recovering the store");

@@ -38,6 +38,11 @@ impl Core {
             return;
         }
         match room {
+            Room::Short if self.wiring.lease.as_ref().is_some_and(|lease| lease.is_full()) => {
+                tracing::error!(
+                    "the store has reached [ha] bytes_max; refusing new messages, while delivery continues"
+                );
+            }
             Room::Short => tracing::error!(
                 "the disk is full; refusing new messages until space is freed, while delivery continues"
             ),

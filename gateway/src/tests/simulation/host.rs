@@ -30,7 +30,8 @@ async fn run(config: Arc<Config>, disk: Arc<Disk>) -> turmoil::Result {
     let (store, recovered) = Faulty::start(&disk, Arc::clone(&announcer));
     tokio::spawn(sync(Arc::clone(&disk)));
     let (core, parts) =
-        core_on(&config, qmgr::ExitNames::default(), Box::new(store), recovered, announcer, durable).await?;
+        core_on(&config, qmgr::ExitNames::default(), Box::new(store), recovered, announcer, durable, None)
+            .await?;
     let registry = Arc::new(Registry::with_shipped());
     let names = config.gateway_names().to_vec();
     let chain = Chain::builder(&registry, config.chain()).gateway_names(names).as_tasks().start().await?;

@@ -1,0 +1,82 @@
+//! The admin listener of a standby: health checks, metrics and its role. Everything else gets 503.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::State;
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::{IntoResponse, Json, Response};
+use axum::routing::get;
+use mqe_tls::Acceptor;
+use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use super::access::{bearer_token, identify_among};
+use super::{API, Problem, console, metrics, serve};
+use crate::report::HaReport;
+
+/// What a standby's admin listener needs.
+pub(crate) struct StandbyAdmin {
+    pub(crate) report: Box<dyn Fn() -> HaReport + Send + Sync>,
+    pub(crate) token: String,
+    /// The data directory, whose operators are admitted too.
+    pub(crate) directory: PathBuf,
+    pub(crate) has_console: bool,
+    pub(crate) connections_max: usize,
+}
+
+type Standby = State<Arc<StandbyAdmin>>;
+
+impl StandbyAdmin {
+    /// Serves the admin listener until `stop` is cancelled.
+    pub(crate) async fn serve(
+        self: Arc<Self>,
+        listener: TcpListener,
+        tls: Option<Acceptor>,
+        stop: CancellationToken,
+    ) {
+        let mut router = monitoring().route(&format!("{API}/ha"), get(report));
+        if self.has_console {
+            let admin = Arc::clone(&self);
+            router = router.merge(console::standby_router(move || (admin.report)()));
+        }
+        let bounds = (self.connections_max, TaskTracker::new());
+        serve::accept(listener, router.with_state(self), tls, bounds, stop).await;
+    }
+
+    /// Serves health checks and metrics until `stop` is cancelled.
+    pub(crate) async fn serve_monitoring(self: Arc<Self>, listener: TcpListener, stop: CancellationToken) {
+        let bounds = (self.connections_max, TaskTracker::new());
+        serve::accept(listener, monitoring().with_state(self), None, bounds, stop).await;
+    }
+}
+
+fn monitoring() -> Router<Arc<StandbyAdmin>> {
+    let metrics = async |State(admin): Standby, headers: HeaderMap| {
+        metrics::response(&headers, metrics::standby_text((admin.report)()))
+    };
+    Router::new()
+        .route("/healthz", get(async || "alive\n"))
+        .route("/metrics", get(metrics))
+        .fallback(not_ready)
+}
+
+async fn not_ready(State(admin): Standby) -> Problem {
+    let report = (admin.report)();
+    let hint =
+        if report.own.problem.is_some() { "; it has a problem: see its log, or `query /ha`" } else { "" };
+    Problem::unavailable(format!("not ready: {report}{hint}"))
+}
+
+async fn report(State(admin): Standby, headers: HeaderMap) -> Response {
+    let guess = bearer_token(&headers).unwrap_or_default();
+    match identify_among(&admin.token, Some(admin.directory.clone()), guess, "admin-api").await {
+        Some(_) => Json((admin.report)()).into_response(),
+        None => {
+            let problem = Problem::new(StatusCode::UNAUTHORIZED, "missing or invalid token");
+            ([("www-authenticate", "Bearer")], problem).into_response()
+        }
+    }
+}

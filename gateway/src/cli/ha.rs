@@ -1,0 +1,205 @@
+//! `ha status|switch|import|export|restored`: operations on a mirrored gateway. They talk to the database, so they work on
+//! any node, whether it runs or not.
+
+mod status;
+
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::Context;
+use clap::{Args, Subcommand};
+use pg_mirror::Database;
+use store::mirror::{self, Copied, Head, Mirror, ReplicaError, State};
+use store::tools;
+
+use super::PROGRAM;
+use super::place::Place;
+use super::table::bytes;
+use crate::audit::{Audit, Entry, Who};
+use crate::clock;
+use crate::ha::{self, accounts};
+use crate::report::NodeRole;
+use crate::settings::Config;
+
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  mqe-gateway ha status --config mqe-gateway.toml")]
+pub(super) struct HaArgs {
+    #[command(subcommand)]
+    command: HaCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum HaCommand {
+    /// Show the nodes, their roles and their lag; exits with 1 if there is a problem
+    #[command(after_help = "Example:\n  mqe-gateway ha status --json")]
+    Status {
+        #[command(flatten)]
+        place: Place,
+        /// Print the status as JSON
+        #[arg(long)]
+        json: bool,
+    },
+    /// Hand the active role to a standby, and wait until it has taken the lease
+    #[command(after_help = "Example:\n  mqe-gateway ha switch --to node-b")]
+    Switch {
+        #[command(flatten)]
+        place: Place,
+        /// The standby [default: the one with the least lag]
+        #[arg(long, value_name = "NODE")]
+        to: Option<String>,
+    },
+    /// Move the store of a stopped gateway into an empty schema
+    #[command(after_help = "Example:\n  mqe-gateway ha import --config mqe-gateway.toml")]
+    Import {
+        #[command(flatten)]
+        place: Place,
+    },
+    /// Move the store out of the database into a standalone data directory
+    #[command(after_help = "Example:\n  mqe-gateway ha export /var/lib/mqe-standalone")]
+    Export {
+        /// A new or empty directory
+        #[arg(value_name = "DIR")]
+        to: PathBuf,
+        #[command(flatten)]
+        place: Place,
+    },
+    /// Accept a database that was restored or has lost writes; the store takes a new identity
+    #[command(after_help = "Example:\n  mqe-gateway ha restored --config mqe-gateway.toml")]
+    Restored {
+        #[command(flatten)]
+        place: Place,
+    },
+}
+
+pub(super) fn run(args: &HaArgs) -> anyhow::Result<()> {
+    let (HaCommand::Status { place, .. }
+    | HaCommand::Switch { place, .. }
+    | HaCommand::Import { place }
+    | HaCommand::Export { place, .. }
+    | HaCommand::Restored { place }) = &args.command;
+    let config = place.config()?;
+    let database = Arc::new(ha::database(&config)?);
+    anyhow::ensure!(
+        matches!(args.command, HaCommand::Import { .. }) || database.exists()?,
+        "the database has no store in schema {}; start a node, or run `{PROGRAM} ha import`",
+        config.ha_schema()
+    );
+    let (act, done) = match &args.command {
+        HaCommand::Status { json, .. } => return status::print(&config, &database, *json),
+        HaCommand::Switch { to, .. } => ("ha-switch", switch(&config, &database, to.as_deref())?),
+        HaCommand::Import { .. } => ("ha-import", import(&config, database)?),
+        HaCommand::Export { to, .. } => ("ha-export", export(&config, &database, to)?),
+        HaCommand::Restored { .. } => ("ha-restored", restored(&config, &database)?),
+    };
+    writeln!(io::stdout(), "{done}")?;
+    // An operator's machine may have the configuration, but no data directory.
+    if config.store.directory.is_dir() {
+        Audit::new(&config.store.directory, u64::MAX)
+            .record_blocking(&Entry::new(Who::this_process(), act, serde_json::json!({ "done": done })))
+            .context("it was done, but could not be recorded in the audit trail")?;
+    }
+    Ok(())
+}
+
+fn switch(config: &Config, database: &Database, to: Option<&str>) -> anyhow::Result<String> {
+    let (head, nodes) = (database.head()?, status::nodes(config, database)?);
+    anyhow::ensure!(head.holder.is_some(), "no node is active; see `{PROGRAM} ha status`");
+    if to == Some(&head.node) {
+        return Ok(format!("node {} is already active", head.node));
+    }
+    let standbys = nodes.iter().filter(|node| !node.is_silent).map(|node| &node.report);
+    let standbys = standbys.filter(|node| node.role == NodeRole::Standby && node.problem.is_none());
+    let chosen =
+        standbys.filter(|node| to.is_none_or(|to| to == node.node)).min_by_key(|node| node.lag_bytes);
+    let successor = chosen.map(|node| node.node.as_str()).with_context(|| {
+        let name = to.map(|to| format!(" named {to:?}")).unwrap_or_default();
+        format!("no standby{name} is following; see `{PROGRAM} ha status`")
+    })?;
+    anyhow::ensure!(
+        database.request_switch(&head, successor)?,
+        "the active node has just changed; try again"
+    );
+    let now = wait_for(config, database, 3, |now| now.epoch > head.epoch)?;
+    let now = now.with_context(|| format!("no node has taken over yet; see `{PROGRAM} ha status`"))?;
+    anyhow::ensure!(
+        now.node == successor,
+        "node {successor} did not take over in time; node {} has",
+        now.node
+    );
+    Ok(format!("node {successor} has taken over from {}, in epoch {}", head.node, now.epoch))
+}
+
+/// Reads the head until it satisfies `is_reached`, for at most this many lease times.
+fn wait_for(
+    config: &Config,
+    database: &Database,
+    leases: u32,
+    is_reached: impl Fn(&Head) -> bool,
+) -> anyhow::Result<Option<Head>> {
+    let deadline = clock::now().instant + config.ha.lease() * leases;
+    while clock::now().instant < deadline {
+        if let Some(head) = Some(database.head()?).filter(&is_reached) {
+            return Ok(Some(head));
+        }
+        std::thread::sleep(config.ha.lease() / 100);
+    }
+    Ok(None)
+}
+
+fn import(config: &Config, database: Arc<Database>) -> anyhow::Result<String> {
+    let directory = &config.store.directory;
+    anyhow::ensure!(tools::is_data_directory(directory), "no store found in {}", directory.display());
+    anyhow::ensure!(
+        !directory.join(tools::REPLAY_FILE).exists(),
+        "{} has operations from `store replay` pending; start the gateway once without [ha]",
+        directory.display()
+    );
+    anyhow::ensure!(
+        !tools::check(directory)?.is_damaged(),
+        "the store in {} is damaged; see `{PROGRAM} store check`",
+        directory.display()
+    );
+    database.create(State::Importing)?;
+    let mut upload_accounts = || accounts::upload(&database, directory).map_err(refused);
+    Ok(match mirror::import(directory, Arc::<Database>::clone(&database), &mut upload_accounts)? {
+        Some(copied) => format!("imported {} into schema {}", describe(copied), config.ha_schema()),
+        None => format!("{} has already been imported", directory.display()),
+    })
+}
+
+fn export(config: &Config, database: &Database, to: &Path) -> anyhow::Result<String> {
+    refuse_if_served(config, database)?;
+    let mut download_accounts = || accounts::download(database, to, &|| true).map_err(refused);
+    let copied = mirror::export(to, database, &mut download_accounts)?;
+    Ok(format!("exported {} to {}; run it without [ha]", describe(copied), to.display()))
+}
+
+fn restored(config: &Config, database: &Database) -> anyhow::Result<String> {
+    refuse_if_served(config, database)?;
+    database.accept_restore()?;
+    Ok("the database is accepted as it is; the nodes discard what else they have, and the store takes a new identity \
+        at its next start"
+        .to_owned())
+}
+
+/// Fencing a working gateway would be safe, but is unlikely to be what the operator wants.
+fn refuse_if_served(config: &Config, database: &Database) -> anyhow::Result<()> {
+    let head = database.head()?;
+    let is_held = head.holder.is_some() && head.state == State::Live;
+    anyhow::ensure!(
+        !is_held || wait_for(config, database, 1, |now| now.seq != head.seq)?.is_none(),
+        "node {} is active; stop all nodes first",
+        head.node
+    );
+    Ok(())
+}
+
+fn describe(copied: Copied) -> String {
+    let identity = if copied.is_restore { "takes a new identity" } else { "keeps its identity" };
+    format!("a store that {identity} ({} files, {})", copied.files, bytes(copied.bytes))
+}
+
+fn refused(error: anyhow::Error) -> ReplicaError {
+    ReplicaError::Refused(format!("{error:#}"))
+}

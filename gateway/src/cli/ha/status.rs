@@ -1,0 +1,107 @@
+//! `ha status`: the lease and the nodes as the database has them, and what is wrong.
+
+use std::io::{self, Write};
+
+use pg_mirror::Database;
+use serde::Serialize;
+use serde_json::json;
+use store::mirror::{Head, Mirror, ReplicaError, State};
+
+use crate::cli::Said;
+use crate::cli::table::{bytes, table_of};
+use crate::report::{NodeReport, NodeRole};
+use crate::settings::Config;
+
+/// A node's last report.
+#[derive(Serialize)]
+pub(super) struct Node {
+    #[serde(flatten)]
+    pub(super) report: NodeReport,
+    /// The age of the report.
+    age_ms: u128,
+    /// Whether the report is older than the lease time.
+    pub(super) is_silent: bool,
+}
+
+pub(super) fn nodes(config: &Config, database: &Database) -> anyhow::Result<Vec<Node>> {
+    let node = |row: pg_mirror::NodeRow| {
+        let report = serde_json::from_str(&row.report).unwrap_or_default();
+        let report = NodeReport { node: row.name, ..report };
+        Node { report, age_ms: row.age.as_millis(), is_silent: row.age > config.ha.lease() }
+    };
+    Ok(database.nodes()?.into_iter().map(node).collect())
+}
+
+pub(super) fn print(config: &Config, database: &Database, json: bool) -> anyhow::Result<()> {
+    let ((head, files), nodes) = (database.list()?, nodes(config, database)?);
+    let size: u64 = files.iter().map(|file| file.length).sum();
+    let mut problems = problems(&head, &nodes);
+    problems.extend(database.check_durability().err().map(|error| error.to_string()));
+    let (schema, active) = (config.ha_schema(), head.holder.map(|_| &head.node));
+    let text = if json {
+        let status = json!({
+            "schema": schema, "active": active, "epoch": head.epoch, "seq": head.seq, "files": files.len(),
+            "bytes": size, "nodes": nodes, "problems": problems, "notes": notes(&nodes),
+        });
+        format!("{status}\n")
+    } else {
+        let lease = active.map_or("free".to_owned(), |node| format!("held by {}", user_input::escape(node)));
+        let table = table_of(&["NODE", "ROLE", "STEP", "LAG", "VERSION", "REPORTED"], &nodes, |node| {
+            let NodeReport { node: name, role, seq, lag_bytes, version, .. } = &node.report;
+            let role = if node.is_silent { "unknown".to_owned() } else { role.to_string() };
+            let age = format!("{} s ago", node.age_ms / 1_000);
+            vec![name.clone(), role, seq.to_string(), bytes(*lag_bytes), version.clone(), age]
+        });
+        let line = |label: &str, text: &String| format!("{label}: {}\n", user_input::escape(text));
+        let mut verdict: String = notes(&nodes).iter().map(|note| line("note", note)).collect();
+        verdict.extend(problems.iter().map(|problem| line("PROBLEM", problem)));
+        verdict.push_str(if problems.is_empty() { "no problems found\n" } else { "" });
+        let (files, size, Head { epoch, seq, .. }) = (files.len(), bytes(size), head);
+        format!(
+            "schema  {schema}: {files} files, {size}\nlease   {lease}, epoch {epoch}, step {seq}\n\n{table}\n{verdict}"
+        )
+    };
+    io::stdout().write_all(text.as_bytes())?;
+    if problems.is_empty() { Ok(()) } else { Err(Said.into()) }
+}
+
+fn problems(head: &Head, nodes: &[Node]) -> Vec<String> {
+    let state = match head.state {
+        State::Live => None,
+        State::Importing => Some(ReplicaError::Importing),
+        State::Retired => Some(ReplicaError::Retired),
+        State::RolledBack => Some(ReplicaError::RolledBack("see the nodes' logs".to_owned())),
+    };
+    if let Some(state) = state {
+        return vec![state.to_string()];
+    }
+    let running = Vec::from_iter(nodes.iter().filter(|node| !node.is_silent).map(|node| &node.report));
+    let mut problems = Vec::new();
+    if head.holder.is_none()
+        || !running.iter().any(|node| node.node == head.node && node.role == NodeRole::Active)
+    {
+        problems.push("no node is active".to_owned());
+    }
+    if !running.iter().any(|node| node.role == NodeRole::Standby) {
+        problems.push("no standby is running, so nothing would take over".to_owned());
+    }
+    for node in &running {
+        problems.extend(node.problem.iter().map(|problem| format!("node {}: {problem}", node.node)));
+    }
+    problems
+}
+
+/// Lists what the nodes do not have in common. That may be intended, as during a rolling change.
+fn notes(nodes: &[Node]) -> Vec<String> {
+    let mut running = nodes.iter().filter(|node| !node.is_silent).map(|node| &node.report);
+    let (Some(first), mut notes) = (running.next(), Vec::new()) else { return Vec::new() };
+    for other in running {
+        let differing =
+            other.digests.iter().filter(|(part, it)| first.digests.get(*part).is_some_and(|own| own != *it));
+        notes.extend(
+            differing
+                .map(|(part, _)| format!("nodes {} and {} differ in their {part}", first.node, other.node)),
+        );
+    }
+    notes
+}

@@ -1,0 +1,50 @@
+//! What the service and the commands share of high availability: the connection to the database, and the files that
+//! are kept there besides the store (mirror.md).
+
+pub(crate) mod accounts;
+mod digests;
+
+use std::sync::Arc;
+
+use anyhow::Context;
+use pg_mirror::{Database, Options};
+
+pub(crate) use digests::digests;
+
+use crate::settings::{Config, Replication, SecretFile};
+
+/// Checks the files of `[ha]`, and prepares a connection to the database.
+pub(crate) fn database(config: &Config) -> anyhow::Result<Database> {
+    let ha = &config.ha;
+    let servers =
+        ha.postgres.clone().context("the configuration has no [ha] postgres; pass it with --config")?;
+    let password =
+        ha.password_file.as_deref().map(SecretFile::password).transpose().context("[ha] password_file")?;
+    let mut certificates = mqe_tls::Files::default();
+    (certificates.ca, certificates.cert) = (ha.ca_file.clone(), ha.cert_file.clone());
+    certificates.key.clone_from(&ha.key_file);
+    if certificates != mqe_tls::Files::default() {
+        mqe_tls::Connector::new(certificates.clone()).context("[ha]")?;
+    }
+    let options = Options {
+        servers,
+        password: password.map(|file| Arc::new(move || file.current()) as _),
+        certificates,
+        schema: config.ha_schema(),
+        gateway: config.gateway.name.to_string(),
+        node: node_name(config),
+        is_replicated_externally: ha.replication == Replication::External,
+        // The holder gives up after half the lease time, which leaves room to repeat a step on a new connection.
+        timeout: ha.lease() / 4,
+    };
+    Database::new(options).context("cannot start the database client")
+}
+
+/// Returns the effective name of this node.
+pub(crate) fn node_name(config: &Config) -> String {
+    if !config.ha.node.is_empty() {
+        return config.ha.node.clone();
+    }
+    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").or_else(|_| std::env::var("HOSTNAME"));
+    host.map_or_else(|_| "localhost".to_owned(), |host| host.trim().to_owned())
+}

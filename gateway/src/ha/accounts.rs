@@ -1,0 +1,107 @@
+//! The users and the operators of a mirrored gateway. The database holds their two files, and each node a copy.
+
+use std::path::Path;
+
+use anyhow::Context;
+use pg_mirror::Database;
+use store::mirror::is_replica;
+use store::tools::{OPERATORS_FILE, USERS_FILE, is_data_directory};
+
+use crate::settings::Config;
+use crate::users::rewrite;
+
+const FILES: [&str; 2] = [USERS_FILE, OPERATORS_FILE];
+
+/// A directory that joins a mirror has other accounts than the database.
+#[derive(Debug, thiserror::Error)]
+#[error("{0} differs from the copy in the database, which all nodes use; move it away")]
+pub(crate) struct Conflict(String);
+
+/// Gives the database the files of a directory that joins a mirror, unless it has others.
+pub(crate) fn join(database: &Database, directory: &Path) -> anyhow::Result<()> {
+    for name in FILES {
+        if let Some(text) = read(directory, name)?
+            && !database.replace_shared_file(name, None, &text)?
+        {
+            return Err(Conflict(directory.join(name).display().to_string()).into());
+        }
+    }
+    Ok(())
+}
+
+/// Replaces the database's files with those of a directory.
+pub(crate) fn upload(database: &Database, directory: &Path) -> anyhow::Result<()> {
+    for name in FILES {
+        let (old, new) = (database.shared_file(name)?, read(directory, name)?);
+        if old.is_some() || new.is_some() {
+            store(database, name, old.as_deref(), &new.unwrap_or_default())?;
+        }
+    }
+    Ok(())
+}
+
+/// Updates a directory's copies. Before one is replaced, `is_current` must confirm that the database has not been rolled
+/// back, because the copy would then be the better one.
+pub(crate) fn download(
+    database: &Database,
+    directory: &Path,
+    is_current: &dyn Fn() -> bool,
+) -> anyhow::Result<()> {
+    for name in FILES {
+        let shared = database.shared_file(name)?;
+        let local = read(directory, name).unwrap_or(Some(String::new()));
+        if shared.unwrap_or_default() != local.unwrap_or_default() && is_current() {
+            // It is read again under the file's lock, so that an older version cannot replace a newer one.
+            rewrite(directory, name, || Ok((database.shared_file(name)?.unwrap_or_default(), ())))?;
+            tracing::info!(file = name, "updated from the database");
+        }
+    }
+    Ok(())
+}
+
+/// Lets a command read or change the accounts in the directory that it is given. For a mirrored gateway that is a
+/// temporary copy, and the changes are durable in the database when this returns.
+pub(crate) fn with_files<T>(
+    config: &Config,
+    directory: &Path,
+    work: impl FnOnce(&Path) -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    let is_replica = is_replica(directory);
+    if !is_replica && (!config.ha.is_on() || is_data_directory(directory)) {
+        return work(directory);
+    }
+    let database = super::database(config).with_context(|| format!("{} is mirrored", directory.display()))?;
+    if !is_replica && !database.exists()? {
+        // The first node to start takes them along.
+        return work(directory);
+    }
+    let copy = tempfile::Builder::new().prefix("mqe-accounts-").tempdir()?;
+    download(&database, copy.path(), &|| true)?;
+    let before = FILES.map(|name| read(copy.path(), name));
+    let result = work(copy.path())?;
+    for (name, before) in FILES.into_iter().zip(before) {
+        let before = before?.unwrap_or_default();
+        if let Some(after) = read(copy.path(), name)?.filter(|after| *after != before) {
+            store(&database, name, Some(&before), &after)?;
+            if is_replica {
+                download(&database, directory, &|| true)?;
+            }
+        }
+    }
+    Ok(result)
+}
+
+fn store(database: &Database, name: &str, expected: Option<&str>, text: &str) -> anyhow::Result<()> {
+    let is_stored = database.replace_shared_file(name, expected, text);
+    let is_stored = is_stored.with_context(|| format!("{name} may or may not have been changed"))?;
+    anyhow::ensure!(is_stored, "{name} was changed concurrently; try again");
+    Ok(())
+}
+
+fn read(directory: &Path, name: &str) -> anyhow::Result<Option<String>> {
+    let file = directory.join(name);
+    match user_input::read(&file, user_input::Kind::ACCOUNTS) {
+        Err(error) if error.is_not_found() => Ok(None),
+        text => text.map(Some).with_context(|| format!("cannot read {}", file.display())),
+    }
+}

@@ -1,0 +1,59 @@
+//! Digests of what an operator deploys to each node, so that `ha status` can show a node that differs.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use sha2::{Digest, Sha256};
+
+use crate::settings::{Config, settings_of};
+
+/// Returns a short digest of each part. What may differ between nodes is left out: listen addresses, paths, resource
+/// limits and their own certificates.
+pub(crate) fn digests(config: &Config, admin_token: &str) -> BTreeMap<String, String> {
+    let sections = [
+        vec![settings_of(&config.queue_manager), settings_of(&config.gateway), settings_of(&config.park)],
+        vec![settings_of(&config.devices), settings_of(&config.mqtt), settings_of(&config.http)],
+        config.sources.iter().map(settings_of).collect(),
+        config.classes.iter().map(settings_of).collect(),
+        config.peers.iter().map(settings_of).collect(),
+    ];
+    let is_shared = |key: &str| !key.ends_with("_file") && !["listen", "mqsc"].contains(&key);
+    let shared = sections.into_iter().flatten().flatten().filter(|(key, _)| is_shared(key));
+    let settings =
+        shared.map(|(_, value)| value).chain([format!("{:?} {}", config.exits, config.ha.lease_ms)]);
+    let classes = config.classes.iter().filter_map(|class| class.devices.enrolment_key_file.as_ref());
+    let keys = config.peers.iter().map(|peer| &peer.secret_file).chain(classes);
+    let keys = keys.chain(&config.devices.enrolment_key_file).chain(&config.tls.client_ca_file);
+    let parts = [
+        ("configuration", digest(settings)),
+        ("admin token", digest([admin_token])),
+        ("MQSC scripts", of_files(&config.queue_manager.mqsc)),
+        ("keys and CAs", of_files(keys)),
+    ];
+    parts.into_iter().map(|(name, digest)| (name.to_owned(), digest)).collect()
+}
+
+fn of_files<'a>(files: impl IntoIterator<Item = &'a PathBuf>) -> String {
+    digest(files.into_iter().map(|file| std::fs::read::<&Path>(file).unwrap_or_default()))
+}
+
+/// It has 32 bits, which shows a difference but does not identify a secret.
+fn digest(parts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> String {
+    let hasher =
+        parts.into_iter().fold(Sha256::new(), |hasher, part| hasher.chain_update(Sha256::digest(part)));
+    hex::encode(&hasher.finalize()[..4])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_settings_that_must_be_equal_count() {
+        let of = |file: &str, text: &str| digests(&Config::parse(file.as_ref(), text).0, "token");
+        let local = "[store]\ndirectory = 'd'\n[devices]\nlisten = '127.0.0.1:1'\n[ha]\nnode = 'b'";
+        assert_eq!(of("a/f.toml", ""), of("b/f.toml", local));
+        let listed = |last: &str| format!("[devices]\nlisted = [{}'{last}']", "'DEVICE', ".repeat(50));
+        assert_ne!(of("f.toml", &listed("A")), of("f.toml", &listed("B")));
+    }
+}

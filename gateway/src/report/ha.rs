@@ -1,0 +1,101 @@
+//! The roles of a gateway's nodes.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{StatusReport, human};
+
+/// The response to `GET /v1/ha`: this node, and the others that it knows of.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct HaReport {
+    /// This node.
+    #[serde(flatten)]
+    pub own: NodeReport,
+    /// The other nodes that have reported within the lease time.
+    pub others: Vec<NodeReport>,
+}
+
+/// One node of a gateway.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct NodeReport {
+    /// The node's name.
+    pub node: String,
+    /// Its role.
+    pub role: NodeRole,
+    /// The epoch that it has last seen. It rises with each takeover.
+    pub epoch: u64,
+    /// The last step of the mirror that it has seen.
+    pub seq: u64,
+    /// Bytes that it had still to fetch when it last looked at the database; 0 on the active node.
+    pub lag_bytes: u64,
+    /// Why it cannot follow, take over or write.
+    pub problem: Option<String>,
+    /// The version of its program.
+    pub version: String,
+    /// Digests of what must be deployed alike to all nodes.
+    pub digests: BTreeMap<String, String>,
+}
+
+/// Whether a node serves.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum NodeRole {
+    /// It holds the lease.
+    Active,
+    /// It follows the database, and refuses clients.
+    #[default]
+    Standby,
+}
+
+/// The state of the service, as shown by `status`.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "StatusReport")]
+pub(crate) struct FullStatus {
+    #[serde(flatten)]
+    pub(crate) status: StatusReport,
+    /// The roles of the nodes, if the store is mirrored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) ha: Option<HaReport>,
+}
+
+impl HaReport {
+    /// Returns the other nodes that are standbys.
+    pub fn standbys(&self) -> impl Iterator<Item = &NodeReport> {
+        self.others.iter().filter(|other| other.role == NodeRole::Standby)
+    }
+}
+
+impl fmt::Display for NodeRole {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if *self == Self::Active { "active" } else { "standby" })
+    }
+}
+
+impl fmt::Display for NodeReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.role {
+            NodeRole::Active => write!(f, "node {} is active in epoch {}", self.node, self.epoch),
+            NodeRole::Standby => {
+                write!(f, "node {} is a standby, {} behind", self.node, human::bytes(self.lag_bytes))
+            }
+        }
+    }
+}
+
+/// Roles and lags in one line. It leaves out problems, so it may be shown without a token.
+impl fmt::Display for HaReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.own)?;
+        if self.others.is_empty() {
+            f.write_str("; no other node has reported")?;
+        }
+        self.others.iter().try_for_each(|other| write!(f, "; {other}"))
+    }
+}

@@ -1,0 +1,190 @@
+//! A node of a mirrored gateway: it is a standby, takes over, serves for as long as it holds the lease, and is a standby
+//! again (mirror.md).
+//!
+//! Each term as the active node has a runtime of its own. Shutting it down ends every task and connection of that term.
+
+mod chores;
+mod state;
+mod watcher;
+
+use std::sync::Arc;
+
+use anyhow::Context;
+use store::StoreError;
+use store::mirror::{Active, LeaseEnd};
+use tokio_util::sync::CancellationToken;
+
+pub(super) use state::NodeState;
+use watcher::Watcher;
+
+use super::signals::{Asked, Signals};
+use super::sockets::KeptSockets;
+use super::{Ended, Invocation, Sockets, listeners, systemd};
+use crate::admin::{self, Endpoints, Stage, StandbyAdmin};
+use crate::net::Certificates;
+use crate::settings::Config;
+use crate::{standby, system};
+
+/// Refuses a configuration with which the node could not serve.
+pub(crate) type Check = fn(&Config, &mqe_exits::Registry) -> anyhow::Result<()>;
+
+/// What the service needs to run as the active node.
+pub(super) struct Term {
+    pub(super) active: Active,
+    pub(super) state: Arc<NodeState>,
+    pub(super) sockets: Arc<KeptSockets>,
+}
+
+impl Term {
+    /// Returns when the lease has ended, or an operator wants it handed over.
+    pub(super) async fn over(&self) {
+        let lease = self.active.lease();
+        while lease.end().is_none() && !lease.is_wanted_elsewhere() {
+            tokio::time::sleep(self.state.poll_period()).await;
+        }
+    }
+}
+
+/// Runs the node until a signal ends it, or only an operator can help it.
+pub(super) fn run(config: Config, invocation: Invocation, check: Check) -> anyhow::Result<()> {
+    let runtime = super::runtime()?;
+    let _context = runtime.enter();
+    let mut signals = Signals::listen()?;
+    super::prepare_process(&config);
+    let state = Arc::new(NodeState::new(config, invocation, check));
+    let mut watcher = Watcher::new(Arc::clone(&state))?;
+    state.check(&state.config())?;
+    let sockets = Arc::new(KeptSockets::bind(&state.config())?);
+    let _chores = chores::start(Arc::clone(&state))?;
+    let watched = Arc::clone(&state);
+    runtime.spawn(systemd::feed_watchdog_unless(move || watched.is_serving()));
+    loop {
+        let active;
+        (watcher, active) = runtime.block_on(stand_by(watcher, &state, &sockets, &mut signals))?;
+        let Some(active) = active else { break };
+        let lease = Arc::clone(active.lease());
+        tracing::info!(epoch = lease.epoch(), "taking over");
+        state.reload();
+        state.set_lease(Some(Arc::clone(&lease)));
+        let term = Term { active, state: Arc::clone(&state), sockets: Arc::clone(&sockets) };
+        let ended = serve(&term, &mut signals);
+        if let Some(failure) = ended.as_ref().err().and_then(|error| error.downcast_ref::<StoreError>()) {
+            lease.abandon(failure);
+        }
+        let end = lease.end();
+        // A lease that has expired is left as it is, because the database is unlikely to answer.
+        if !matches!(end, Some(LeaseEnd::Fenced | LeaseEnd::Expired(_)))
+            && let Err(error) = lease.release()
+        {
+            tracing::warn!(%error, "cannot free the lease; a standby takes over when it expires");
+        }
+        state.set_lease(None);
+        match (ended, end) {
+            (Ok(Ended::Stopped), _) => break,
+            (Err(error), None) => return Err(error),
+            (Ok(Ended::SteppedDown), None) => tracing::info!("handing over, as an operator has requested"),
+            (_, Some(end)) => {
+                tracing::error!("stepping down: {end}");
+                watcher.stepped_down(&end);
+            }
+        }
+    }
+    Ok(())
+}
+
+fn serve(term: &Term, signals: &mut Signals) -> anyhow::Result<Ended> {
+    let (runtime, config) = (super::runtime()?, term.state.config());
+    let invocation = term.state.invocation.clone();
+    let ended = runtime.block_on(super::serve(Arc::clone(&config), invocation, signals, Some(term)));
+    runtime.shutdown_timeout(config.ha.lease());
+    ended
+}
+
+/// Follows the database and refuses clients. Returns the lease once it has been taken, or none after a signal to stop.
+async fn stand_by(
+    mut watcher: Watcher,
+    state: &Arc<NodeState>,
+    sockets: &KeptSockets,
+    signals: &mut Signals,
+) -> anyhow::Result<(Watcher, Option<Active>)> {
+    let stop = CancellationToken::new();
+    let _stop_on_return = stop.clone().drop_guard();
+    watcher.open_directory()?;
+    let mut refusing = Box::pin(refuse_clients(state, sockets.duplicate()?, stop.clone()));
+    let stopped = stop.clone();
+    let mut following = std::pin::pin!(system::blocking(move || {
+        let taken = watcher.follow_until_takeover(&stopped);
+        (watcher, taken)
+    }));
+    loop {
+        tokio::select! {
+            biased;
+            refused = &mut refusing => return Err(refused.err().context("the standby's listeners have stopped")?),
+            followed = &mut following => {
+                stop.cancel();
+                refusing.await?;
+                let (watcher, taken) = followed?;
+                return Ok((watcher, taken?));
+            }
+            signal = signals.next() => match signal {
+                Asked::End => break,
+                Asked::Reload => {
+                    systemd::reloading();
+                    state.reload();
+                    systemd::ready();
+                }
+            },
+        }
+    }
+    tracing::info!("stopping");
+    systemd::stopping();
+    stop.cancel();
+    let (watcher, taken) = following.await?;
+    if let Ok(Some(active)) = taken {
+        // If this fails, the lease expires.
+        let _ = system::blocking(move || active.lease().release()).await;
+    }
+    Ok((watcher, None))
+}
+
+/// Announces the standby, and answers on all its listeners until `stop` is cancelled.
+async fn refuse_clients(
+    state: &Arc<NodeState>,
+    sockets: Sockets,
+    stop: CancellationToken,
+) -> anyhow::Result<()> {
+    let config = state.config();
+    let directory = &config.store.directory;
+    let certificates = Arc::new(Certificates::load(&config)?);
+    let reporter = Arc::clone(state);
+    let admin = Arc::new(StandbyAdmin {
+        report: Box::new(move || reporter.report()),
+        token: admin::ensure_token(directory)?,
+        directory: directory.clone(),
+        has_console: config.admin.console,
+        connections_max: listeners::admin_bounds(&config).connections_max,
+    });
+    let endpoints = Endpoints {
+        queue_manager: config.queue_manager.name.to_string(),
+        gateway: config.gateway.name.to_string(),
+        stage: Stage::Running,
+        listeners: sockets.addresses()?,
+    };
+    admin::write_endpoints(directory, &endpoints)?;
+    let mut tasks = tokio::task::JoinSet::new();
+    if let Some(listener) = listeners::listen_for_monitoring(&config)? {
+        tasks.spawn(Arc::clone(&admin).serve_monitoring(listener, stop.clone()));
+    }
+    let (node, optional) = (state.report().own.node, sockets.optional_addresses()?);
+    let Sockets { mq, devices, mqtt, http, admin: listener } = sockets;
+    if let Some(listener) = listener {
+        tasks.spawn(admin.serve(listener, certificates.admin.clone(), stop.clone()));
+    }
+    tasks.spawn(Arc::clone(&certificates).poll(stop.clone()));
+    systemd::ready();
+    tracing::info!(node, "standby");
+    super::print_line(&format!("standby node={node}"), &endpoints.listeners, &optional, directory);
+    standby::refuse(&config, standby::Listeners { mq, devices, mqtt, http }, certificates, stop).await?;
+    tasks.join_all().await;
+    Ok(())
+}

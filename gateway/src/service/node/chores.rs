@@ -1,0 +1,77 @@
+//! A node's background work, on a connection of its own so that it never delays a step: it exchanges reports with the
+//! other nodes and, while active, updates the accounts and deletes the content of removed files.
+
+use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread::JoinHandle;
+
+use anyhow::Context;
+use pg_mirror::Database;
+
+use super::NodeState;
+use crate::ha::{self, accounts};
+use crate::{admin, clock};
+
+/// The digests need the configuration and its files read again, so they are computed only in one round of this many.
+const DIGEST_ROUNDS: u64 = 10;
+
+/// Stops the thread when it is dropped.
+pub(super) struct Chores(Option<(mpsc::Sender<()>, JoinHandle<()>)>);
+
+pub(super) fn start(state: Arc<NodeState>) -> anyhow::Result<Chores> {
+    let (database, (stop, stopped)) = (ha::database(&state.config())?, mpsc::channel());
+    let run = move || {
+        let mut is_connected = false;
+        for number in 0_u64.. {
+            if number.is_multiple_of(DIGEST_ROUNDS) || !is_connected {
+                update_digests(&state);
+            }
+            // The watcher or the lease reports a database that fails.
+            let outcome = round(&state, &database).inspect_err(|error| tracing::debug!("{error:#}"));
+            is_connected = outcome.is_ok();
+            if stopped.recv_timeout(state.lease_time() / 10) != Err(RecvTimeoutError::Timeout) {
+                break;
+            }
+        }
+        if is_connected {
+            // If this fails, the report shows its age.
+            let _ = database.leave();
+        }
+    };
+    let thread = std::thread::Builder::new().name("ha-chores".to_owned()).spawn(run);
+    Ok(Chores(Some((stop, thread.context("cannot start a thread")?))))
+}
+
+impl Drop for Chores {
+    fn drop(&mut self) {
+        if let Some((stop, thread)) = self.0.take() {
+            drop(stop);
+            let _ = thread.join();
+        }
+    }
+}
+
+fn update_digests(state: &NodeState) {
+    let config = state.wanted_config().map_or_else(|_| state.config(), Arc::new);
+    let token = admin::read_token(&config.store.directory).unwrap_or_default();
+    let digests = ha::digests(&config, &token);
+    state.edit(|report| report.own.digests = digests);
+}
+
+fn round(state: &NodeState, database: &Database) -> anyhow::Result<()> {
+    let own = state.report().own;
+    let rows = database.report(&serde_json::to_string(&own)?).and_then(|()| database.nodes());
+    let recent = rows.iter().flatten().filter(|row| row.name != own.node && row.age < state.lease_time());
+    let others = recent.filter_map(|row| serde_json::from_str(&row.report).ok()).collect();
+    state.edit(|report| report.others = others);
+    rows?;
+    let Some(lease) = state.lease() else { return Ok(()) };
+    let updated = accounts::download(database, &state.config().store.directory, &|| lease.confirm().is_ok());
+    if let Err(error) = updated {
+        tracing::warn!("cannot update the users and operators: {error:#}");
+    }
+    let deadline = clock::now().instant + state.lease_time() / 2;
+    let warn = |error: &_| tracing::warn!(%error, "cannot delete the rows of removed files; retrying");
+    while database.collect_garbage().inspect_err(warn)? && clock::now().instant < deadline {}
+    Ok(())
+}

@@ -1,0 +1,127 @@
+//! What the threads of a node share: its configuration, its role, and what it knows about the other nodes.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use store::mirror::Lease;
+
+use super::Check;
+use crate::ha;
+use crate::report::{HaReport, NodeReport, NodeRole};
+use crate::service::Invocation;
+use crate::settings::Config;
+
+pub(in crate::service) struct NodeState {
+    pub(super) invocation: Invocation,
+    check: Check,
+    lease_time: Duration,
+    current: Mutex<Current>,
+}
+
+struct Current {
+    config: Arc<Config>,
+    report: HaReport,
+    lease: Option<Arc<Lease>>,
+    is_serving: bool,
+}
+
+impl NodeState {
+    pub(super) fn new(config: Config, invocation: Invocation, check: Check) -> Self {
+        let version = env!("CARGO_PKG_VERSION").to_owned();
+        let own = NodeReport { node: ha::node_name(&config), version, ..NodeReport::default() };
+        let (lease_time, report) = (config.ha.lease(), HaReport { own, others: Vec::new() });
+        let current = Current { config: Arc::new(config), report, lease: None, is_serving: false };
+        Self { invocation, check, lease_time, current: current.into() }
+    }
+
+    pub(super) fn config(&self) -> Arc<Config> {
+        Arc::clone(&self.lock().config)
+    }
+
+    /// Refuses a configuration with which this node could not serve.
+    pub(super) fn check(&self, config: &Config) -> anyhow::Result<()> {
+        (self.check)(config, &self.invocation.registry)
+    }
+
+    /// Returns the configuration that a takeover would use now. The listeners, the directory and `[ha]` need a restart.
+    pub(super) fn wanted_config(&self) -> anyhow::Result<Config> {
+        let Invocation { file, overrides, .. } = &self.invocation;
+        let (old, mut new) = (self.config(), Config::load(file.as_deref(), overrides)?);
+        anyhow::ensure!(
+            (new.gateway.name, new.queue_manager.name) == (old.gateway.name, old.queue_manager.name),
+            "the names of the gateway and the queue manager cannot change"
+        );
+        (new.queue_manager.listen, new.devices.listen) = (old.queue_manager.listen, old.devices.listen);
+        (new.mqtt.listen, new.http.listen, new.admin.listen) =
+            (old.mqtt.listen, old.http.listen, old.admin.listen);
+        (new.store.directory, new.ha) = (old.store.directory.clone(), old.ha.clone());
+        Ok(new)
+    }
+
+    /// Reads the configuration again, as a restart would. An invalid one must not prevent a takeover.
+    pub(super) fn reload(&self) {
+        match self.wanted_config().and_then(|config| self.check(&config).map(|()| config)) {
+            Ok(config) => self.lock().config = Arc::new(config),
+            Err(error) => tracing::error!("keeping the previous configuration: {error:#}"),
+        }
+    }
+
+    pub(super) fn lease_time(&self) -> Duration {
+        self.lease_time
+    }
+
+    /// How often a standby reads the head, and the active node looks at its lease.
+    pub(super) fn poll_period(&self) -> Duration {
+        (self.lease_time / 100).max(Duration::from_millis(25))
+    }
+
+    pub(super) fn lease(&self) -> Option<Arc<Lease>> {
+        self.lock().lease.clone()
+    }
+
+    pub(super) fn set_lease(&self, lease: Option<Arc<Lease>>) {
+        let mut current = self.lock();
+        (current.lease, current.is_serving) = (lease, false);
+    }
+
+    /// Records that the takeover is complete.
+    pub(in crate::service) fn set_serving(&self) {
+        self.lock().is_serving = true;
+    }
+
+    pub(super) fn is_serving(&self) -> bool {
+        self.lock().is_serving
+    }
+
+    pub(super) fn edit<T>(&self, edit: impl FnOnce(&mut HaReport) -> T) -> T {
+        edit(&mut self.lock().report)
+    }
+
+    /// Records the standby's problem, and logs it if it is new.
+    pub(super) fn set_problem(&self, problem: Option<String>) {
+        let before = self.edit(|report| std::mem::replace(&mut report.own.problem, problem.clone()));
+        match problem {
+            problem if problem == before => {}
+            Some(problem) => tracing::warn!("the standby is waiting: {problem}"),
+            None => tracing::info!("the standby is following the database"),
+        }
+    }
+
+    pub(in crate::service) fn report(&self) -> HaReport {
+        let (mut report, lease) = (self.edit(|report| report.clone()), self.lease());
+        if let Some(lease) = lease.filter(|lease| lease.end().is_none()) {
+            let (epoch, seq, problem) =
+                (lease.epoch(), lease.seq(), lease.error().map(|error| error.to_string()));
+            report.own =
+                NodeReport { role: NodeRole::Active, epoch, seq, lag_bytes: 0, problem, ..report.own };
+        }
+        // A node that has lost the lease may not have been able to say so.
+        let epoch = report.own.epoch;
+        report.others.retain(|other| other.role == NodeRole::Standby || other.epoch >= epoch);
+        report
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Current> {
+        self.current.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,155 @@
+//! The work of a standby: it follows the database, and decides when to take the lease. All of it blocks.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Instant;
+
+use pg_mirror::Database;
+use store::mirror::{Active, Head, LeaseEnd, LeaseOptions, Mirror, Replica, ReplicaError, State, is_replica};
+use tokio_util::sync::CancellationToken;
+
+use super::NodeState;
+use crate::ha::{self, accounts};
+use crate::{admin, clock};
+
+pub(super) struct Watcher {
+    state: Arc<NodeState>,
+    database: Arc<Database>,
+    replica: Option<Replica>,
+    /// The head, and since when it has been read unchanged.
+    unchanged: Option<(Head, Instant)>,
+    /// After a failure of its own disk, a node lets the others go first.
+    not_before: Instant,
+    accounts_read_at: Option<Instant>,
+}
+
+/// The configuration does not fit the accounts in the database.
+#[derive(Debug, thiserror::Error)]
+#[error("{0:#}")]
+struct Unfit(anyhow::Error);
+
+impl Watcher {
+    pub(super) fn new(state: Arc<NodeState>) -> anyhow::Result<Self> {
+        let database = Arc::new(ha::database(&state.config())?);
+        let not_before = clock::now().instant;
+        let mut watcher =
+            Self { state, database, replica: None, unchanged: None, not_before, accounts_read_at: None };
+        watcher.open_directory()?;
+        Ok(watcher)
+    }
+
+    /// Locks the data directory, again if it has been removed or replaced.
+    pub(super) fn open_directory(&mut self) -> anyhow::Result<&mut Replica> {
+        let replica = match self.replica.take().filter(Replica::is_in_place) {
+            Some(replica) => replica,
+            None => {
+                Replica::open(&self.state.config().store.directory, Arc::<Database>::clone(&self.database))?
+            }
+        };
+        Ok(self.replica.insert(replica))
+    }
+
+    pub(super) fn stepped_down(&mut self, end: &LeaseEnd) {
+        self.state.edit(|report| report.own.problem = Some(end.to_string()));
+        if matches!(end, LeaseEnd::LocalDisk(_)) {
+            self.not_before = clock::now().instant + self.state.lease_time();
+        }
+    }
+
+    /// Returns the lease once it has been taken, or none when `stop` is cancelled. Temporary errors are retried.
+    pub(super) fn follow_until_takeover(
+        &mut self,
+        stop: &CancellationToken,
+    ) -> anyhow::Result<Option<Active>> {
+        self.unchanged = None;
+        while !stop.is_cancelled() {
+            let pause = match self.round(stop) {
+                Ok(Some(active)) => return Ok(Some(active)),
+                Ok(None) => {
+                    self.state.set_problem(None);
+                    self.state.poll_period()
+                }
+                Err(error) if is_permanent(&error) => return Err(error),
+                Err(error) => {
+                    self.state.set_problem(Some(format!("{error:#}")));
+                    self.state.lease_time() / 20
+                }
+            };
+            std::thread::sleep(pause);
+        }
+        Ok(None)
+    }
+
+    fn round(&mut self, stop: &CancellationToken) -> anyhow::Result<Option<Active>> {
+        let (began, before) = (clock::now().instant, self.unchanged.take());
+        let (head, is_complete) = self.follow(stop)?;
+        let since = before.filter(|(earlier, _)| *earlier == head).map_or(began, |(_, since)| since);
+        self.unchanged = Some((head.clone(), since));
+        anyhow::ensure!(
+            is_complete || since == began || stop.is_cancelled(),
+            "a file in the database is incomplete"
+        );
+        let (config, now) = (self.state.config(), clock::now().instant);
+        let is_meant_for_us = head.successor.as_ref().is_none_or(|node| *node == ha::node_name(&config));
+        let is_free = head.holder.is_none() || self.open_directory()?.held(&head);
+        let has_expired = began - since >= self.state.lease_time();
+        let takes = is_complete && now >= self.not_before && (is_free && is_meant_for_us || has_expired);
+        if takes || self.accounts_read_at.is_none_or(|at| now - at >= self.state.lease_time() / 10) {
+            self.read_accounts(&head)?;
+        }
+        if !takes || stop.is_cancelled() {
+            return Ok(None);
+        }
+        let mut options = LeaseOptions::new(self.state.lease_time());
+        options.bytes_max = Some(config.ha.bytes_max).filter(|max| *max > 0);
+        Ok(self.open_directory()?.take_over(&head, options)?)
+    }
+
+    fn follow(&mut self, stop: &CancellationToken) -> anyhow::Result<(Head, bool)> {
+        let (state, database) = (Arc::clone(&self.state), Arc::clone(&self.database));
+        let (config, replica) = (state.config(), self.open_directory()?);
+        let directory = &config.store.directory;
+        if !is_replica(directory) {
+            admin::ensure_token(directory)?;
+            database.create(State::Live)?;
+            // Another gateway's schema, or an import, must not get this directory's accounts.
+            if database.head()?.state == State::Live {
+                accounts::join(&database, directory)?;
+                accounts::download(&database, directory, &|| true)?;
+            }
+        }
+        let mut lag_at_start = None;
+        let followed = replica.follow(&mut |lag_bytes| {
+            lag_at_start.get_or_insert(lag_bytes);
+            state.edit(|report| report.own.lag_bytes = lag_bytes);
+            if stop.is_cancelled() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        });
+        if matches!(followed, Err(ReplicaError::Mirror(_))) && database.exists() == Ok(false) {
+            return Err(ReplicaError::OtherStore { directory: directory.display().to_string() }.into());
+        }
+        let (head, is_complete) = followed?;
+        state.edit(|report| {
+            (report.own.epoch, report.own.seq) = (head.epoch, head.seq);
+            report.own.lag_bytes = lag_at_start.unwrap_or_default();
+        });
+        Ok((head, is_complete))
+    }
+
+    fn read_accounts(&mut self, seen: &Head) -> anyhow::Result<()> {
+        let (config, database) = (self.state.config(), self.database.as_ref());
+        let is_current = || database.head().is_ok_and(|head| head.seq >= seen.seq);
+        accounts::download(database, &config.store.directory, &is_current)?;
+        // Whether the MQ listener may be exposed depends on the users, which a new node has only now.
+        if self.accounts_read_at.replace(clock::now().instant).is_none() {
+            self.state.check(&config).map_err(Unfit)?;
+        }
+        Ok(())
+    }
+}
+
+fn is_permanent(error: &anyhow::Error) -> bool {
+    let of_mirror = error.downcast_ref().cloned().map(ReplicaError::Mirror);
+    error.downcast_ref().or(of_mirror.as_ref()).is_some_and(ReplicaError::is_permanent)
+        || error.is::<accounts::Conflict>()
+        || error.is::<Unfit>()
+}

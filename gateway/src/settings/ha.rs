@@ -1,0 +1,140 @@
+//! The `[ha]` section.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use pg_mirror::Servers;
+use toml::de::DeValue;
+
+use super::section::section;
+use super::{Config, Problem, Replication, Setting};
+
+/// PostgreSQL cuts longer identifiers.
+const SCHEMA_BYTES_MAX: usize = 63;
+const NODE_BYTES_MAX: usize = 64;
+/// Space is freed a segment at a time, so a lower limit could pause intake for good.
+const SEGMENTS_MIN: u64 = 4;
+
+section! {
+    /// High availability: an active gateway and standbys, with the store mirrored into PostgreSQL.
+    pub struct Ha, "ha" {
+        /// The database's connection string. If empty, the gateway runs alone on its data directory.
+        postgres: Option<Servers> = None;
+        /// File whose first line is the database password, read on every connection.
+        password_file: Option<PathBuf> = None;
+        /// CAs that sign the database's certificates. If empty, the system's are used.
+        ca_file: Option<PathBuf> = None;
+        /// A client certificate for the database.
+        cert_file: Option<PathBuf> = None;
+        /// Its private key. If empty, it is read from cert_file.
+        key_file: Option<PathBuf> = None;
+        /// The gateway's schema. If empty, it is `mqe_` and the gateway's name.
+        schema: String = String::new();
+        /// This node's name. If empty, it is the host name.
+        node: String = String::new();
+        /// Milliseconds without a write from the active node after which a standby takes over.
+        lease_ms: u32 = 10_000, in 1_000..=600_000;
+        /// What keeps a second copy of the database.
+        replication: Replication = Replication::Synchronous;
+        /// Size of the mirrored files above which new messages are refused, in bytes; 0 is no limit.
+        bytes_max: u64 = 0, in 0..=1 << 50;
+    }
+}
+
+impl Setting for Option<Servers> {
+    fn read(value: &DeValue<'_>) -> Result<Self, String> {
+        let text = String::read(value)?;
+        (!text.is_empty()).then(|| text.parse::<Servers>().map_err(|error| error.to_string())).transpose()
+    }
+}
+
+impl Ha {
+    /// Whether the store is mirrored.
+    pub fn is_on(&self) -> bool {
+        self.postgres.is_some()
+    }
+
+    /// Returns the lease time.
+    pub fn lease(&self) -> Duration {
+        Duration::from_millis(self.lease_ms.into())
+    }
+}
+
+impl Config {
+    /// Returns the effective name of the gateway's schema.
+    pub fn ha_schema(&self) -> String {
+        if !self.ha.schema.is_empty() {
+            return self.ha.schema.clone();
+        }
+        let name = self.gateway.name.to_string().to_ascii_lowercase();
+        format!("mqe_{}", name.replace(|letter: char| !letter.is_ascii_alphanumeric(), "_"))
+    }
+
+    pub(super) fn contradictions_of_ha(&self, problems: &mut Vec<Problem>) {
+        let ha = &self.ha;
+        let is_identifier = |name: &str| {
+            let is_allowed = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_');
+            name.len() <= SCHEMA_BYTES_MAX && name.bytes().all(is_allowed) && !name.starts_with("pg_")
+        };
+        let has_certificates = ha.ca_file.is_some() || ha.cert_file.is_some();
+        let checks = [
+            (
+                !ha.is_on() && *ha != Ha::default(),
+                "its keys have no effect without postgres; set it, or remove them",
+            ),
+            (
+                !is_identifier(&ha.schema),
+                "schema must have at most 63 lowercase letters, digits and underscores, and not start with pg_",
+            ),
+            (
+                ha.node.len() > NODE_BYTES_MAX || !ha.node.bytes().all(|byte| byte.is_ascii_graphic()),
+                "node must have at most 64 ASCII characters without spaces",
+            ),
+            (ha.key_file.is_some() && ha.cert_file.is_none(), "key_file needs cert_file"),
+            (
+                has_certificates && ha.postgres.as_ref().is_some_and(Servers::disables_tls),
+                "ca_file and cert_file have no effect with sslmode=disable",
+            ),
+            (
+                (1..SEGMENTS_MIN * self.store.segment_bytes).contains(&ha.bytes_max),
+                "bytes_max must be 0, or at least four times [store] segment_bytes",
+            ),
+        ];
+        let failed = checks.into_iter().filter(|(is_wrong, _)| *is_wrong);
+        problems.extend(failed.map(|(_, message)| Problem::of_values(format!("[ha]: {message}"))));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn problems(keys: &str) -> String {
+        let (config, mut problems) = Config::parse("f.toml".as_ref(), &format!("[ha]\n{keys}"));
+        config.contradictions_of_ha(&mut problems);
+        problems.iter().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn settings_that_cannot_work_are_refused_without_showing_a_password() {
+        let on = "postgres = 'host=db user=gate sslmode=disable'\n";
+        assert_eq!(problems(on), "");
+        for (keys, expected) in [
+            ("node = 'a'".to_owned(), "without postgres"),
+            ("postgres = 'host=db user=gate password=hush'".to_owned(), "use password_file"),
+            (format!("{on}schema = 'a;b'"), "schema must"),
+            (format!("{on}node = 'a b'"), "node must"),
+            (format!("{on}ca_file = 'ca.pem'"), "sslmode=disable"),
+            (format!("{on}bytes_max = 1000"), "four times"),
+        ] {
+            let found = problems(&keys);
+            assert!(found.contains(expected) && !found.contains("hush"), "{keys}: {found}");
+        }
+    }
+
+    #[test]
+    fn the_default_schema_follows_the_name_of_the_gateway() {
+        let config = Config::parse("f.toml".as_ref(), "[gateway]\nname = 'EU.GATE1'").0;
+        assert_eq!(config.ha_schema(), "mqe_eu_gate1");
+    }
+}
