@@ -28,6 +28,7 @@ mod differential;
 mod escalation;
 mod failover;
 mod graceful_stop;
+mod ha;
 mod http;
 mod ibm_dump;
 mod ibm_mq;

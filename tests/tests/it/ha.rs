@@ -1,0 +1,133 @@
+//! Active and standby nodes on a real PostgreSQL: their commands, and the failures of nodes and of the database.
+
+mod commands;
+mod database;
+mod nodes;
+
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use integration_tests::ha::{Node, Nodes};
+use integration_tests::linked::app;
+use integration_tests::postgres::Cluster;
+use integration_tests::process::Finished;
+use integration_tests::service::Service;
+use integration_tests::wait;
+use serde_json::Value;
+
+use crate::{GATEWAY, tool};
+
+const QUEUE: &str = "DEV.QUEUE.1";
+const PATIENCE: Duration = Duration::from_secs(60);
+/// For tests in which the active node must not step down.
+const LONG_LEASE: &str = "[ha]\nlease_ms = 40000\n";
+const SMALL_SEGMENTS: &str = "[store]\nsegment_bytes = 1048576\n";
+
+fn node(cluster: &Cluster, name: &str, config: &str) -> Node {
+    Node::new(Service::prepare(GATEWAY), cluster, name, config)
+}
+
+fn start(cluster: &Cluster, count: usize, config: &str) -> Nodes {
+    Nodes::start(GATEWAY, cluster, count, config)
+}
+
+#[track_caller]
+fn put(node: &Service, text: &str) {
+    app(node).put_one(QUEUE, "", text.to_owned()).unwrap();
+}
+
+/// Puts in the background. The thread returns whether the put was acknowledged.
+fn begin_put(node: &Service, text: &str) -> JoinHandle<bool> {
+    let (mut app, text) = (app(node), text.to_owned());
+    std::thread::spawn(move || app.put_one(QUEUE, "", text).is_ok())
+}
+
+/// Gets all messages, and returns their texts without the padding.
+fn drain(node: &Service) -> Vec<String> {
+    app(node).drain(QUEUE).iter().map(|got| String::from_utf8_lossy(&got.data).trim().to_owned()).collect()
+}
+
+fn padded(text: &str, bytes: usize) -> String {
+    text.to_owned() + &" ".repeat(bytes)
+}
+
+fn report(node: &Service) -> Value {
+    serde_json::from_str(&node.get("/ha").1).unwrap()
+}
+
+/// Waits until the node is a standby that names this problem.
+#[track_caller]
+fn wait_until_waiting(node: &Service, problem: &str) {
+    wait::until(&format!("a standby that says {problem:?}"), PATIENCE, || {
+        let report: Value = serde_json::from_str(&node.try_get("/ha").ok()?.1).ok()?;
+        (report["role"] == "standby" && report["problem"].as_str()?.contains(problem)).then_some(())
+    });
+    assert_eq!(node.get("/readyz").0, 503);
+}
+
+/// Waits until a standby has seen everything that the database has now, and the step after it.
+fn wait_until_caught_up(cluster: &Cluster, standby: &Service) {
+    let seq: u64 = cluster.sql(cluster.primary(), "SELECT seq FROM mqe_gate1.head").parse().unwrap();
+    wait::until("the standby has caught up", PATIENCE, || {
+        (report(standby)["seq"].as_u64()? > seq).then_some(())
+    });
+}
+
+#[track_caller]
+fn assert_failed(finished: &Finished, expected: &str) {
+    assert!(!finished.status.success() && finished.stderr.contains(expected), "{expected:?} in {finished:?}");
+}
+
+/// Stops the node and checks its store.
+#[track_caller]
+fn assert_clean(node: &mut Node) {
+    node.stop().succeeded();
+    let report: Value = serde_json::from_str(&tool(node, &["store", "check", "--json"])).unwrap();
+    assert_eq!(report["damaged"], false, "{report:#}");
+}
+
+/// Stops a statement inside its transaction, with a trigger, until the test decides its outcome.
+struct Hold<'a>(&'a Cluster);
+
+impl<'a> Hold<'a> {
+    /// Holds the first statement that causes `event` on a row for which `condition` is true.
+    fn at(cluster: &'a Cluster, event: &str, condition: &str) -> Self {
+        cluster.sql(
+            0,
+            &format!(
+                "SET ROLE gate; SET search_path = mqe_gate1;
+                 CREATE TABLE held (is_released boolean); CREATE SEQUENCE hits; CREATE SEQUENCE counter;
+                 CREATE FUNCTION hold() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+                     IF nextval('hits') = 1 THEN
+                         WHILE NOT EXISTS (SELECT FROM held) LOOP PERFORM pg_sleep(0.02); END LOOP;
+                     END IF;
+                     RETURN NULL;
+                 END $$;
+                 CREATE TRIGGER hold AFTER {event} FOR EACH ROW WHEN ({condition}) EXECUTE FUNCTION hold();"
+            ),
+        );
+        Self(cluster)
+    }
+
+    fn is_reached(&self) -> bool {
+        self.0.sql(0, "SELECT is_called FROM mqe_gate1.hits") == "t"
+    }
+
+    /// Lets the statement commit, or rolls it back.
+    fn finish(self, commits: bool) {
+        let end = "SELECT pg_terminate_backend(pid, 30000) FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND usename = 'gate'";
+        if !commits {
+            self.0.wait_until_sql(0, end, "t");
+        }
+        self.0.sql(0, "INSERT INTO mqe_gate1.held VALUES (true)");
+    }
+}
+
+/// Removes the trigger of a finished [`Hold`].
+fn remove_hold(cluster: &Cluster) {
+    let drop = "SET search_path = mqe_gate1; DROP FUNCTION hold CASCADE; DROP TABLE held; DROP SEQUENCE hits, counter";
+    // It can lose a deadlock with a node's statement.
+    wait::until("the trigger is removed", PATIENCE, || {
+        cluster.try_sql(0, &format!("BEGIN; {drop}; COMMIT")).ok()
+    });
+}

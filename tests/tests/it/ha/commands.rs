@@ -1,0 +1,219 @@
+//! What an operator sees and does.
+
+use std::io::{Read, Write};
+
+use integration_tests::ha::Role;
+use integration_tests::process::{self, Process};
+use integration_tests::tls::Pki;
+use mq_wire::Reason;
+
+use super::*;
+use crate::{command, refused};
+
+/// Runs a command with the node's configuration.
+fn configured(node: &Node, args: &[&str]) -> String {
+    tool(node, &[args, &["--config", node.config_file().to_str().unwrap()]].concat())
+}
+
+/// Returns the whole response to a GET with this token.
+fn fetch(node: &Service, path: &str, token: &str) -> String {
+    let (mut socket, mut response) = (std::net::TcpStream::connect(node.admin()).unwrap(), String::new());
+    write!(socket, "GET {path} HTTP/1.0\r\nAuthorization: Bearer {token}\r\n\r\n").unwrap();
+    socket.read_to_string(&mut response).unwrap();
+    response
+}
+
+#[test]
+fn roles_and_lag_are_shown_everywhere_and_a_switch_exchanges_them() {
+    let Some(cluster) = Cluster::start(0) else { return };
+    let mut nodes = start(&cluster, 2, "[ha]\nlease_ms = 6000");
+    put(&nodes[0], "kept");
+    for (active, standby, epoch) in [(0, 1, 1), (1, 0, 2)] {
+        let [first, second] = [active, standby].map(|node| nodes[node].name().to_owned());
+        let (is_active, is_standby) = (
+            format!("node {first} is active in epoch {epoch}"),
+            format!("node {second} is a standby, 0 B behind"),
+        );
+        let says = |node: usize, status, text: String| {
+            wait::until(&text, PATIENCE, || {
+                Some(nodes[node].get("/readyz")).filter(|it| it.0 == status && it.1.contains(&text))
+            });
+        };
+        says(active, 200, format!("ready: {is_active}; {is_standby}"));
+        says(standby, 503, format!("not ready: {is_standby}; {is_active}"));
+        assert!(tool(&nodes[active], &["status"]).contains(&is_active));
+        assert!(refused(&nodes[standby], &["status"]).contains(&format!("node {second} is a standby")));
+        assert_eq!(nodes[active].status()["ha"]["others"][0]["role"], "standby");
+        assert_eq!([active, standby].map(|node| nodes[node].metric("mqe_ha_active")), [1.0, 0.0]);
+        assert_eq!(
+            [nodes[active].metric("mqe_ha_standbys"), nodes[standby].metric("mqe_ha_epoch")],
+            [1.0, epoch.into()]
+        );
+        assert_eq!((nodes[standby].metric("mqe_ha_problem"), nodes[standby].get("/healthz").0), (0.0, 200));
+        assert!(fetch(&nodes[standby], "/console/", "").contains(&format!("<td>{second} (this node)</td>")));
+        assert!(fetch(&nodes[standby], "/v1/ha", "wrong").contains(" 401 "));
+        let refusal = integration_tests::mq::Mq::connect(&nodes[standby].connect_options("DEV.APP.SVRCONN"));
+        assert_eq!(integration_tests::mq::reason(refusal), Reason(2543));
+
+        let status: Value =
+            serde_json::from_str(&nodes[0].ha(&["status", "--json"]).succeeded().stdout).unwrap();
+        assert_eq!(status["active"], first);
+        assert_eq!(status["notes"], serde_json::json!(["nodes a and b differ in their admin token"]));
+        assert_failed(&nodes[0].ha(&["switch", "--to", "nobody"]), "no standby named \"nobody\"");
+        assert!(
+            nodes[0].ha(&["switch"]).succeeded().stdout.starts_with(&format!("node {second} has taken over"))
+        );
+        nodes[standby].wait_until(Role::Active);
+        nodes[active].wait_until(Role::Standby);
+    }
+    assert_eq!(drain(&nodes[0]), ["kept"]);
+    nodes[1].stop().succeeded();
+    let alone = nodes[0].ha(&["status"]);
+    assert!(!alone.status.success() && alone.stdout.contains("PROBLEM: no standby is running"), "{alone:?}");
+}
+
+#[test]
+fn users_and_operators_are_changed_on_any_node_and_survive_a_takeover() {
+    let Some(cluster) = Cluster::start(0) else { return };
+    let first = node(&cluster, "a", "");
+    let early = configured(&first, &["operators", "add", "early", "--role", "admin"]);
+    let mut nodes = Nodes::start_all([first, node(&cluster, "b", "")]);
+    wait_until_caught_up(&cluster, &nodes[1]);
+    let password = nodes[1].folder().join("password");
+    std::fs::write(&password, "a long password").unwrap();
+    configured(&nodes[1], &["users", "add", "ann", "--password-file", password.to_str().unwrap()]);
+    let late = configured(&nodes[1], &["operators", "add", "late", "--role", "admin"]);
+    let admits = |node: &Node, token: &str| fetch(node, "/v1/ha", token.trim()).contains(" 200 ");
+    wait::until("the active node admits the operator", PATIENCE, || admits(&nodes[0], &late).then_some(()));
+    let without_database = command(&nodes[1], &["operators", "remove", "late", "--config", "/dev/null"]);
+    assert!(
+        String::from_utf8_lossy(&without_database.stderr).contains("is mirrored"),
+        "{without_database:?}"
+    );
+    configured(&nodes[0], &["operators", "remove", "late"]);
+    assert!(!admits(&nodes[0], &late));
+    nodes.0.iter_mut().for_each(Node::destroy);
+
+    let mut empty = node(&cluster, "c", "");
+    empty.start();
+    empty.wait_until(Role::Active);
+    assert!(admits(&empty, &early) && !admits(&empty, &late));
+    let mut options = empty.connect_options("DEV.APP.SVRCONN");
+    for (password, is_admitted) in [("a long password", true), ("another", false)] {
+        (options.user, options.password) =
+            ("ann".parse().unwrap(), Some(mq_channel::Password::new(password)));
+        assert_eq!(integration_tests::mq::Mq::connect(&options).is_ok(), is_admitted);
+    }
+}
+
+#[test]
+fn the_database_is_reached_over_verified_tls_with_the_current_password() {
+    let (Some(mut cluster), pki, other) = (Cluster::start(0), Pki::default(), Pki::default()) else { return };
+    let trusting = |pki: &Pki| format!("[ha]\nca_file = {:?}", pki.file("ca.pem"));
+    assert_failed(&node(&cluster, "a", &trusting(&pki)).ha(&["status"]), "sslmode=disable");
+    let without_mode = cluster.connection().replace("sslmode=disable", "");
+    let insisting = Node::at(Service::prepare(GATEWAY), (&without_mode, "external"), "a", &trusting(&pki));
+    assert_failed(&insisting.ha(&["status"]), "server does not support TLS");
+    cluster.use_tls(&pki);
+    assert_failed(&node(&cluster, "a", &trusting(&other)).ha(&["status"]), "invalid peer certificate");
+
+    let mut node = node(&cluster, "a", &trusting(&pki));
+    let file = node.folder().join("db.password");
+    std::fs::write(&file, "hush").unwrap();
+    node.start();
+    node.wait_until(Role::Standby);
+    wait_until_waiting(&node, "password authentication failed");
+    std::fs::write(&file, integration_tests::postgres::PASSWORD).unwrap();
+    node.wait_until(Role::Active);
+    let encrypted =
+        "SELECT bool_and(ssl) FROM pg_stat_ssl JOIN pg_stat_activity USING (pid) WHERE usename = 'gate'";
+    assert_eq!(cluster.sql(0, encrypted), "t");
+    assert!(!node.log().contains("hush") && !node.log().contains(integration_tests::postgres::PASSWORD));
+}
+
+#[test]
+fn an_unreplicated_database_and_the_schema_of_another_gateway_are_refused() {
+    let Some(cluster) = Cluster::start(0) else { return };
+    let mut strict = node(&cluster, "a", "[ha]\nreplication = 'synchronous'");
+    strict.start();
+    strict.wait_until(Role::Standby);
+    wait_until_waiting(&strict, "synchronous_standby_names is empty");
+    strict.stop().succeeded();
+    let _first = start(&cluster, 1, "");
+    let config = "[gateway]\nname = 'GATE2'\n[ha]\nschema = 'mqe_gate1'";
+    let mut other = Node::new(Service::prepare(GATEWAY).named("QM1", "GATE2"), &cluster, "b", config);
+    other.start();
+    assert_failed(&other.ended(), "belongs to gateway GATE1");
+}
+
+/// Kills a command at its `step`th change of the head, which then commits or not. Returns whether it got that far.
+fn is_killed_at(cluster: &Cluster, node: &Node, args: &[&str], step: usize) -> bool {
+    let hold = Hold::at(cluster, "UPDATE ON head", &format!("nextval('counter') = {step}"));
+    let folder = process::folder();
+    let mut running = Process::start("ha", node.ha_command(args), folder.path());
+    let is_held = wait::until("the command is held or done", PATIENCE, || {
+        hold.is_reached().then_some(true).or((!running.is_running()).then_some(false))
+    });
+    if is_held {
+        running.kill();
+        hold.finish(step.is_multiple_of(2));
+    }
+    remove_hold(cluster);
+    is_held
+}
+
+#[test]
+fn a_store_is_imported_and_exported_under_its_identity_and_no_kill_leaves_two_that_can_start() {
+    let Some(cluster) = Cluster::start(0) else { return };
+    let mut alone = Service::start(GATEWAY);
+    put(&alone, "imported");
+    let token = tool(&alone, &["operators", "add", "ann", "--role", "admin"]);
+    let mut first = Node::new(Service::prepare(GATEWAY).with_data(alone.data()), &cluster, "a", LONG_LEASE);
+    assert_failed(&first.ha(&["import"]), "in use");
+    alone.stop().succeeded();
+    first.start();
+    assert_failed(&first.ended(), "ha import");
+
+    // The triggers need the schema, so it gets the leftovers of another import first.
+    let mut scratch = Service::start(GATEWAY);
+    scratch.stop().succeeded();
+    Node::new(Service::prepare(GATEWAY).with_data(scratch.data()), &cluster, "x", "")
+        .ha(&["import"])
+        .succeeded();
+    cluster.sql(0, "UPDATE mqe_gate1.head SET state = 'importing'");
+    let is_live = || cluster.sql(0, "SELECT state FROM mqe_gate1.head") == "live";
+    let can_start = |directory: &std::path::Path| {
+        directory.join("format").exists() && !store::mirror::is_replica(directory)
+    };
+    let kills = (1..).take_while(|step| {
+        let is_killed = is_killed_at(&cluster, &first, &["import"], *step);
+        assert!(!(is_live() && can_start(&alone.data())), "step {step}");
+        is_killed
+    });
+    assert!(kills.count() > 4 && is_live());
+    alone.launch();
+    assert_failed(&alone.ended(), "is a copy of a store in PostgreSQL");
+
+    let mut second = node(&cluster, "b", "");
+    second.start();
+    second.wait_until(Role::Active);
+    put(&second, "mirrored");
+    let out = second.folder().join("exported");
+    let export = ["export", out.to_str().unwrap()];
+    assert_failed(&second.ha(&export), "stop all nodes first");
+    second.stop().succeeded();
+    let hasty = node(&cluster, "c", "[ha]\nlease_ms = 3000");
+    let kills = (1..).take_while(|step| {
+        let is_killed = is_killed_at(&cluster, &hasty, &export, *step);
+        assert!(!(is_live() && can_start(&out)), "step {step}");
+        is_killed
+    });
+    assert!(kills.count() > 1 && can_start(&out));
+    second.start();
+    assert_failed(&second.ended(), "ha export");
+    let mut exported = Service::prepare(GATEWAY).with_data(out);
+    exported.restart();
+    assert_eq!(drain(&exported), ["imported", "mirrored"]);
+    assert!(!(second.log() + &exported.log()).contains("has a new identity"));
+    assert!(fetch(&exported, "/v1/status", token.trim()).contains(" 200 "));
+}

@@ -1,0 +1,175 @@
+//! Nodes fail, and the database works.
+
+use std::ops::ControlFlow;
+use std::os::unix::fs::FileExt;
+use std::process::Command;
+use std::sync::Arc;
+
+use integration_tests::ha::Role;
+use integration_tests::{postgres, process, tools};
+use store::mirror::Replica;
+
+use super::*;
+
+#[test]
+fn a_node_destroyed_before_or_after_any_kind_of_step_loses_nothing_acknowledged() {
+    let places = [
+        ("INSERT ON extent", "true", 10),
+        ("INSERT ON file", "NEW.path LIKE 'journal/%'", 400_000),
+        ("UPDATE ON file", "NEW.path = 'checkpoint'", 400_000),
+        ("UPDATE ON file", "NEW.path LIKE 'bodies/%' AND NEW.length > 0", 3_000_000),
+    ];
+    let Some(cluster) = Cluster::start(0) else { return };
+    let mut nodes = start(&cluster, 2, SMALL_SEGMENTS);
+    for (number, (event, condition, bytes)) in places.into_iter().enumerate() {
+        for commits in
+            [false, true].into_iter().filter(|commits| tools::full() || *commits == (number % 2 == 0))
+        {
+            let active = nodes.active();
+
+            put(&nodes[active], "first");
+            let hold = Hold::at(&cluster, event, condition);
+            // Messages that are put and taken again make the store roll and checkpoint.
+            let (mut churn, filler) = (app(&nodes[active]), padded("", bytes));
+            let churn = std::thread::spawn(move || {
+                let Ok(queue) = churn.open("DEV.QUEUE.2", "", mq_wire::OpenOptions::INPUT_SHARED) else {
+                    return;
+                };
+                while churn.put_one("DEV.QUEUE.2", "", filler.clone()).is_ok()
+                    && churn.get(queue, mq_wire::GetOptions::NO_SYNCPOINT, Duration::ZERO).is_ok()
+                {
+                }
+            });
+            wait::until("the step is held", PATIENCE, || hold.is_reached().then_some(()));
+            nodes[active].destroy();
+            hold.finish(commits);
+            churn.join().unwrap();
+            nodes[active].start();
+            let next = nodes.active();
+            remove_hold(&cluster);
+            put(&nodes[next], "second");
+            assert_eq!(drain(&nodes[next]), ["first", "second"], "{condition}, commits: {commits}");
+        }
+    }
+    let active = nodes.active();
+    assert_clean(&mut nodes[active]);
+}
+
+#[test]
+fn of_three_standbys_one_takes_over_and_the_next_when_the_winner_dies_while_starting() {
+    let Some(cluster) = Cluster::start(0) else { return };
+    let mut nodes = start(&cluster, 4, "");
+    put(&nodes[0], "kept");
+    let hold = Hold::at(&cluster, "INSERT ON file", "NEW.id >> 32 > 1");
+    nodes[0].destroy();
+    wait::until("the winner's first step is held", PATIENCE, || hold.is_reached().then_some(()));
+    let winner = cluster.sql(0, "SELECT node FROM mqe_gate1.head");
+    nodes.0.iter_mut().find(|node| node.name() == winner).unwrap().destroy();
+    // The dead winner's backend keeps the lock on the head, so the next standby has to end it.
+    let active = nodes.active();
+    assert_eq!(drain(&nodes[active]), ["kept"]);
+    let roles: Vec<Role> = nodes.0.iter_mut().map(Node::role).filter(|role| *role != Role::Down).collect();
+    assert!(roles.len() == 2 && roles.contains(&Role::Standby), "{roles:?}");
+}
+
+#[test]
+fn a_clock_that_jumps_takes_no_lease_and_one_that_runs_fast_only_fences_the_holder() {
+    let (Some(cluster), Some(faketime)) = (Cluster::start(0), tools::program("faketime")) else { return };
+    let library =
+        Command::new(faketime).args(["-m", "-f", "+0", "printenv", "LD_PRELOAD"]).output().unwrap().stdout;
+    let shell = format!(
+        "echo +0 > offset\nexport LD_PRELOAD='{}' FAKETIME_TIMESTAMP_FILE=$PWD/offset FAKETIME_NO_CACHE=1 \
+         FAKETIME_DONT_FAKE_MONOTONIC=1 FAKETIME_FORCE_MONOTONIC_FIX=0",
+        String::from_utf8(library).unwrap().trim()
+    );
+    let jumping = Node::new(Service::prepare(GATEWAY).after_shell(&shell), &cluster, "b", LONG_LEASE);
+    let mut nodes = Nodes::start_all([node(&cluster, "a", LONG_LEASE), jumping]);
+    std::fs::write(nodes[1].folder().join("next"), "+400d\n").unwrap();
+    std::fs::rename(nodes[1].folder().join("next"), nodes[1].folder().join("offset")).unwrap();
+    put(&nodes[0], "before");
+    wait_until_caught_up(&cluster, &nodes[1]);
+    assert_eq!(report(&nodes[1])["epoch"], 1);
+    nodes[1].stop().succeeded();
+
+    // A lease shorter than the holder's heartbeat has the effect of a clock that runs fast.
+    let (mut hasty, mut old) = (node(&cluster, "c", "[ha]\nlease_ms = 3000"), app(&nodes[0]));
+    hasty.start();
+    hasty.wait_until(Role::Active);
+    assert!(old.put_one(QUEUE, "", "fenced").is_err());
+    nodes[0].wait_until(Role::Standby);
+    assert_eq!(drain(&hasty), ["before"]);
+}
+
+#[test]
+fn a_longer_journal_and_a_damaged_file_are_made_equal_to_the_database() {
+    let Some(cluster) = Cluster::start(0) else { return };
+    let mut nodes = start(&cluster, 2, "");
+    put(&nodes[0], "acknowledged");
+    wait_until_caught_up(&cluster, &nodes[1]);
+    let segment = std::fs::OpenOptions::new().write(true).open(nodes[1].data().join("journal/00000001.seg"));
+    segment.unwrap().write_all_at(b"damage", 200).unwrap();
+    let hold = Hold::at(&cluster, "INSERT ON extent", "position('only local' IN NEW.bytes) > 0");
+    let pending = begin_put(&nodes[0], "only local");
+    wait::until("the step is held", PATIENCE, || hold.is_reached().then_some(()));
+    nodes[0].kill();
+    hold.finish(false);
+    assert!(!pending.join().unwrap());
+    nodes[1].wait_until(Role::Active);
+    nodes[1].wait_until_logged("differs from the database");
+    put(&nodes[1], "later");
+    nodes[0].start();
+    nodes[0].wait_until(Role::Standby);
+    assert_clean(&mut nodes[1]);
+    nodes[0].wait_until(Role::Active);
+    assert_eq!(drain(&nodes[0]), ["acknowledged", "later"]);
+    assert_clean(&mut nodes[0]);
+}
+
+#[test]
+fn a_node_whose_directory_disappears_steps_down_and_fetches_it_again() {
+    let Some(cluster) = Cluster::start(0) else { return };
+    let mut nodes = start(&cluster, 2, "");
+    put(&nodes[0], "kept");
+    std::fs::rename(nodes[0].data(), nodes[0].folder().join("gone")).unwrap();
+    nodes[1].wait_until(Role::Active);
+    nodes[0].wait_until(Role::Standby);
+    nodes[1].stop().succeeded();
+    nodes[0].wait_until(Role::Active);
+    assert_eq!(drain(&nodes[0]), ["kept"]);
+}
+
+#[test]
+fn a_file_that_is_trimmed_while_it_is_fetched_is_dropped_and_its_rows_are_deleted() {
+    let Some(cluster) = Cluster::start(0) else { return };
+    let nodes = start(&cluster, 1, SMALL_SEGMENTS);
+    (0..3).for_each(|_| put(&nodes[0], &padded("large", 2_000_000)));
+    let options = pg_mirror::Options {
+        servers: cluster.connection().parse().unwrap(),
+        password: Some(Arc::new(|| postgres::PASSWORD.into())),
+        certificates: mqe_tls::Files::default(),
+        schema: "mqe_gate1".to_owned(),
+        gateway: "GATE1".to_owned(),
+        node: "test".to_owned(),
+        is_replicated_externally: true,
+        timeout: PATIENCE,
+    };
+    let directory = process::folder();
+    let mut replica =
+        Replica::open(directory.path(), Arc::new(pg_mirror::Database::new(options).unwrap())).unwrap();
+    let mut is_trimmed = false;
+    let mut trim = |_| {
+        if !std::mem::replace(&mut is_trimmed, true) {
+            assert_eq!(drain(&nodes[0]).len(), 3);
+            // A backup takes a checkpoint, after which the bodies are removed.
+            tool(&nodes[0], &["store", "backup", nodes[0].folder().join("backup").to_str().unwrap()]);
+            cluster.wait_until_sql(0, "SELECT count(*) FROM mqe_gate1.file WHERE path LIKE 'bodies/%'", "0");
+            cluster.wait_until_sql(0, "SELECT sum(length(bytes)) < 1000000 FROM mqe_gate1.extent", "t");
+        }
+        ControlFlow::Continue(())
+    };
+    assert!(!replica.follow(&mut trim).unwrap().1);
+    wait::until("a complete pass", PATIENCE, || replica.follow(&mut trim).unwrap().1.then_some(()));
+    drop(replica);
+    assert_eq!(std::fs::read_dir(directory.path().join("bodies")).unwrap().count(), 0);
+    assert!(!store::tools::check(directory.path()).unwrap().is_damaged());
+}
