@@ -132,7 +132,7 @@ fn a_chain_of_queue_managers_is_exact_through_kills() {
 }
 
 /// In one unit of work.
-fn put_numbers(first: &Service, q_mgr: &str, numbers: std::ops::Range<usize>) {
+pub(crate) fn put_numbers(first: &Service, q_mgr: &str, numbers: std::ops::Range<usize>) {
     let mut app = app(first);
     let handle = app.open("DEV.QUEUE.1", q_mgr, OpenOptions::OUTPUT).unwrap();
     for number in numbers {
@@ -142,7 +142,7 @@ fn put_numbers(first: &Service, q_mgr: &str, numbers: std::ops::Range<usize>) {
 }
 
 /// What is there.
-fn take(last: &Service, got: &mut Vec<usize>, wait: Duration) {
+pub(crate) fn take(last: &Service, got: &mut Vec<usize>, wait: Duration) {
     let mut app = app(last);
     let handle = app.open("DEV.QUEUE.1", "", OpenOptions::INPUT_SHARED).unwrap();
     while let Some(message) = app.get(handle, GetOptions::NO_SYNCPOINT, wait).unwrap() {

@@ -20,6 +20,7 @@ mod old_work;
 mod remote;
 mod scale;
 mod stops;
+mod takeovers;
 mod thermostat;
 mod triggers;
 mod world;
