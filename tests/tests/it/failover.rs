@@ -1,3 +1,124 @@
 //! Clients follow a gateway from node to node.
 
 mod cluster;
+mod examples;
+
+use std::process::Command;
+use std::time::Duration;
+
+use integration_tests::device::Device;
+use integration_tests::ha::{Nodes, Role};
+use integration_tests::jms::Api;
+use integration_tests::linked::{app, texts};
+use integration_tests::postgres::Cluster;
+use integration_tests::process::{self, Finished, Process};
+use integration_tests::service::Service;
+use integration_tests::{remote, tools};
+
+use crate::{DEVICE_SIM, GATEWAY};
+
+const TIME: Duration = Duration::from_secs(180);
+
+/// Starts two nodes, and lists the standby first.
+fn standby_and_active(cluster: &Cluster, config: &str) -> Nodes {
+    let mut nodes = Nodes::start(GATEWAY, cluster, 2, config);
+    nodes.0.reverse();
+    nodes
+}
+
+/// Runs a command of the gateway, whose words are separated by spaces.
+fn run(line: &str, input: &str) -> Finished {
+    let (mut command, folder) = (Command::new(GATEWAY), process::folder());
+    std::fs::write(folder.path().join("input"), input).unwrap();
+    command.args(line.split(' ')).stdin(std::fs::File::open(folder.path().join("input")).unwrap());
+    Process::run("tool", command, folder.path(), TIME)
+}
+
+#[test]
+fn tools_and_devices_pass_over_a_standby() {
+    let Some(cluster) = Cluster::start(0) else { return };
+    let nodes = standby_and_active(&cluster, "");
+    let connect = format!("--connect DEV.ADMIN.SVRCONN/TCP/{}", nodes.conname());
+    run(&format!("amqsput {connect} ORDERS%DEV1 GATE1"), "down\n").succeeded();
+    let device = Device::new(DEVICE_SIM, nodes.list(Service::devices), "DEV1", nodes[0].folder());
+    assert!(device.pull(1)[0].to_string().contains("down"));
+    device.push("DEV.QUEUE.1", &["up".to_owned()]);
+    assert!(
+        run(&format!("runmqsc {connect}"), "DISPLAY QSTATUS(DEV.QUEUE.1)\n").stdout.contains("CURDEPTH(1)")
+    );
+    assert_eq!(texts(&mut app(&nodes[1]), "DEV.QUEUE.1", 1), ["up"]);
+
+    // The active node's complaint counts for more than the standby's refusal.
+    let unknown = run(&format!("amqsput --connect NONE/TCP/{} Q", nodes.conname()), "");
+    assert!(unknown.stderr.contains("2540"), "{unknown:?}");
+    let alone = run(&format!("amqsput --connect {} Q", nodes[0].server("DEV.APP.SVRCONN")), "");
+    assert!(alone.stderr.contains("2543"), "{alone:?}");
+}
+
+#[test]
+fn admin_commands_find_the_active_node() {
+    let Some(cluster) = Cluster::start(0) else { return };
+    let mut nodes = standby_and_active(&cluster, "");
+    let list = nodes.list(Service::admin);
+    let admin = |node: &Service| format!("--admin {list} --data {}", node.data().display());
+    run(&format!("runmqsc {}", admin(&nodes[1])), "DEFINE QLOCAL(FOUND)\n").succeeded();
+    nodes[1].freeze();
+    nodes[0].wait_until(Role::Active);
+    let reversed =
+        format!("--admin {},{} --data {}", nodes[1].admin(), nodes[0].admin(), nodes[0].data().display());
+    assert!(run(&format!("dmpmqcfg {reversed}"), "").succeeded().stdout.contains("FOUND"));
+
+    nodes[1].resume();
+    nodes[1].wait_until(Role::Standby);
+    let standby = format!("--admin {0},{0} --data {1}", nodes[1].admin(), nodes[1].data().display());
+    let refused = run(&format!("status {standby}"), "");
+    assert!(refused.stderr.contains("no active node") && refused.stderr.contains("a standby"), "{refused:?}");
+}
+
+/// Here the nodes are the queue manager of another gateway's source.
+#[test]
+fn source_outbox_and_tools_follow_their_queue_manager() {
+    let Some(cluster) = Cluster::start(0) else { return };
+    let mut hq = standby_and_active(&cluster, "[queue_manager]\nname = 'HQ'\n[gateway]\nname = 'GATEHQ'\n");
+    remote::DEFINITIONS.lines().for_each(|command| drop(hq[1].mqsc(command)));
+    let connect = hq.0.iter().map(|node| node.server("DEV.ADMIN.SVRCONN")).collect::<Vec<_>>();
+    let mut gateway = Service::prepare(GATEWAY).with_config(&format!("[[source]]\nconnect = {connect:?}\n"));
+    gateway.restart();
+    let device = Device::new(DEVICE_SIM, gateway.devices(), "DEV1", gateway.folder());
+    let exchange = |hq: &mut Nodes, text: &str| {
+        let active = hq.active();
+        let put = format!("amqsput --persistent --connect DEV.APP.SVRCONN/TCP/{} Q%DEV1 GATE1", hq.conname());
+        run(&put, text).succeeded();
+        device.push("DEV.QUEUE.1@HQ", &[text.to_owned()]);
+        let pulled = device.start_pull(&["--max", "1", "--wait", "170"]).wait(TIME).succeeded();
+        assert!(pulled.stdout.contains(text), "{pulled:?}");
+        assert_eq!(texts(&mut app(&hq[active]), "DEV.QUEUE.1", 1), [text]);
+    };
+    exchange(&mut hq, "past the standby");
+    hq[1].destroy();
+    exchange(&mut hq, "after a kill");
+    // The time limits for an answer and for a connection add up to a minute and a half.
+    if tools::full() {
+        hq[1].start();
+        hq[1].wait_until(Role::Standby);
+        hq[0].freeze();
+        exchange(&mut hq, "past a frozen node");
+    }
+}
+
+#[test]
+fn ibm_jms_reconnects_through_its_connection_name_list() {
+    let (Some(java), Some(cluster)) = (crate::jms::client(Api::Javax), Cluster::start(0)) else { return };
+    let mut nodes = standby_and_active(&cluster, "");
+    let options = [
+        format!("-Dport={}", nodes[0].mq().port()),
+        format!("-Dnodes={}", nodes.conname()),
+        "-XX:TieredStopAtLevel=1".to_owned(),
+    ];
+    let mut application = java.start_with(&options, "Checks", &["Failover".to_owned()], nodes[0].folder());
+    assert_eq!(application.line(TIME).as_deref(), Some("one committed, one open"));
+    nodes[1].destroy();
+    nodes[0].wait_until(Role::Active);
+    app(&nodes[0]).put_one("DEV.QUEUE.2", "", "taken over").unwrap();
+    application.wait(TIME).succeeded();
+}

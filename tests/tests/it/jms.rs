@@ -20,7 +20,7 @@ const TIME: Duration = Duration::from_secs(600);
 const PASSWORD: &str = "longer-than-twelve-characters";
 const ALL_CHECKS: &[&str] = &["Sending", "Selecting", "Consuming"];
 
-fn client(api: Api) -> Option<&'static Java> {
+pub(crate) fn client(api: Api) -> Option<&'static Java> {
     static CLIENTS: [OnceLock<Option<Java>>; 2] = [OnceLock::new(), OnceLock::new()];
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("jms-{api:?}"));
     CLIENTS[api as usize].get_or_init(|| api.compile(&folder, &["jms"], Vec::new())).as_ref()
