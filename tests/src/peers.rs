@@ -19,52 +19,68 @@ const HANDSHAKE_FRAMES: usize = 2;
 /// After so many frames the next is held, and somebody is told.
 type Trap = Arc<Mutex<Option<(usize, Sender<Held>)>>>;
 
-/// A frame that is held. When this is dropped it is lost with its link.
+/// A frame that is held. A send lets it pass; when this is dropped without one, the frame is lost with its link.
 pub type Held = Sender<()>;
+
+/// Relays links between gateways, and can hold one of their frames.
+#[derive(Debug, Default)]
+pub struct Switch(Trap);
+
+impl Switch {
+    /// Returns an address that leads to the target through this switch.
+    pub fn to(&self, target: SocketAddr) -> SocketAddr {
+        relay(target, Arc::clone(&self.0))
+    }
+
+    /// Lets so many requests and answers pass, and holds the next.
+    pub fn hold_after(&self, frames: usize) -> Receiver<Held> {
+        let (tell, told) = mpsc::channel();
+        *self.0.lock().unwrap() = Some((frames, tell));
+        told
+    }
+}
 
 /// GATE1 and GATE2.
 #[derive(Debug)]
 pub struct Peers {
     /// The services.
     pub gates: [Service; 2],
-    program: &'static str,
-    trap: Trap,
+    /// Their links pass through it.
+    pub switch: Switch,
 }
 
 impl Peers {
     /// Starts both.
     pub fn start(program: &'static str) -> Self {
-        let (one, two, trap) = (Service::prepare(program), Service::prepare(program), Trap::default());
+        let (one, two, switch) = (Service::prepare(program), Service::prepare(program), Switch::default());
         let (at_one, at_two) = (one.devices(), two.devices());
         let gates = [(one, "GATE1", "GATE2", at_two), (two, "GATE2", "GATE1", at_one)].map(|(service, own, other, address)| {
             std::fs::write(service.folder().join(SECRET_FILE), "0123456789abcdef".repeat(2)).unwrap();
             let mut service = service.named("QM1", own).with_config(&format!(
                 "[gateway]\nname = '{own}'\n[store]\nsegment_bytes = 1048576\n[[peer]]\nname = '{other}'\naddress = '{}'\n\
                  address_for_devices = '{address}'\nsecret_file = '{SECRET_FILE}'",
-                switch(address, Arc::clone(&trap))
+                switch.to(address)
             ));
             service.restart();
             service
         });
-        Self { gates, program, trap }
-    }
-
-    /// Lets so many requests and answers pass, and holds the next.
-    pub fn hold_after(&self, frames: usize) -> Receiver<Held> {
-        let (tell, told) = mpsc::channel();
-        *self.trap.lock().unwrap() = Some((frames, tell));
-        told
+        Self { gates, switch }
     }
 
     /// `devices move` with these words, at one of the two.
     pub fn move_device(&self, at: usize, words: &str) -> Finished {
-        let mut command = Command::new(self.program);
-        command.args(["devices", "move"]).args(words.split(' ')).arg("--data").arg(self.gates[at].data());
-        Process::run("move", command, self.gates[at].folder(), Duration::from_secs(90))
+        move_device(&self.gates[at], words)
     }
 }
 
-fn switch(target: SocketAddr, trap: Trap) -> SocketAddr {
+/// Runs `devices move` with these words.
+pub fn move_device(gate: &Service, words: &str) -> Finished {
+    let mut command = Command::new(gate.program());
+    command.args(["devices", "move"]).args(words.split(' ')).arg("--data").arg(gate.data());
+    Process::run("move", command, gate.folder(), Duration::from_secs(90))
+}
+
+fn relay(target: SocketAddr, trap: Trap) -> SocketAddr {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let address = listener.local_addr().unwrap();
     thread::spawn(move || {
@@ -96,8 +112,9 @@ fn pass(mut from: &TcpStream, mut to: &TcpStream, trap: &Trap) -> io::Result<()>
         if let Some((_, tell)) = sprung {
             let (held, dropped) = mpsc::channel();
             tell.send(held).unwrap();
-            dropped.recv().unwrap_err();
-            break;
+            if dropped.recv().is_err() {
+                break;
+            }
         }
         to.write_all(&[&length[..], &frame].concat())?;
     }

@@ -174,7 +174,7 @@ fn a_device_is_adopted_when_its_old_gateway_is_lost_and_that_gateway_may_return(
     at_old.push("DEV.QUEUE.1", &["earlier reading".to_owned()]);
     put(&peers.gates[0], "transferred");
     // The answer to the batch is lost.
-    let trap = peers.hold_after(5);
+    let trap = peers.switch.hold_after(5);
     peers.move_device(0, "DEV1 --to GATE2 --wait 0").succeeded();
     let held = trap.recv_timeout(TIME).unwrap();
     put(&peers.gates[0], "left behind");
