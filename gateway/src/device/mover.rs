@@ -34,6 +34,8 @@ pub(super) async fn run(server: Arc<DeviceServer>, mut peer: Peer) {
 /// Answers the rounds of a gateway that has called.
 pub(super) async fn serve(core: &CoreHandle, link: &mut Link, pipe: &mut Pipe) -> anyhow::Result<()> {
     let (peer, conn) = (link.peer, ConnId(core.conn().0));
+    // Some answers need no write, and a node that was replaced would give them from an old state.
+    core.confirm_lease().await?;
     while let Some(bytes) = link.receive(pipe).await? {
         let mut requests = peer::decode_requests(&bytes)?;
         for (device, request) in &mut requests {
@@ -94,6 +96,8 @@ async fn carry(
 ) -> anyhow::Result<()> {
     let tls = peer.uses_tls.then(|| server.certificates.outbound()).transpose()?;
     let linked = Link::call(server.names.gateway, peer, tls.as_ref(), server.handshake_timeout).await?;
+    // The peer follows the newest link, which must not be that of a node that was replaced.
+    core.confirm_lease().await?;
     let ended = send_rounds(core, peer, linked, retry).await;
     let ended = ended.with_context(|| format!("the link to {} failed", peer.addresses[0]));
     if ended.is_err() {
