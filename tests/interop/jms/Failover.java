@@ -14,7 +14,7 @@ import javax.jms.MessageProducer;
 import javax.jms.Session;
 import javax.jms.TransactionRolledBackException;
 
-/** Reads the system property nodes, a connection name list. */
+/** Reads the system properties nodes, a connection name list, and anyQueueManager. */
 final class Failover {
     private Failover() { }
 
@@ -23,7 +23,8 @@ final class Failover {
         MQConnectionFactory factory = Rig.factory();
         factory.setConnectionNameList(System.getProperty("nodes"));
         factory.setQueueManager("QM1");
-        factory.setClientReconnectOptions(WMQConstants.WMQ_CLIENT_RECONNECT_Q_MGR);
+        factory.setClientReconnectOptions(
+                Boolean.getBoolean("anyQueueManager") ? WMQConstants.WMQ_CLIENT_RECONNECT : WMQConstants.WMQ_CLIENT_RECONNECT_Q_MGR);
         try (Connection connection = factory.createConnection()) {
             BlockingQueue<Message> heard = new LinkedBlockingQueue<>();
             Session listening = connection.createSession();

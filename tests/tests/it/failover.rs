@@ -7,13 +7,13 @@ use std::process::Command;
 use std::time::Duration;
 
 use integration_tests::device::Device;
-use integration_tests::ha::{Nodes, Role};
+use integration_tests::ha::{Node, Nodes, Role};
 use integration_tests::jms::Api;
 use integration_tests::linked::{app, texts};
 use integration_tests::postgres::Cluster;
 use integration_tests::process::{self, Finished, Process};
 use integration_tests::service::Service;
-use integration_tests::{remote, tools};
+use integration_tests::{remote, tools, wait};
 
 use crate::{DEVICE_SIM, GATEWAY};
 
@@ -43,9 +43,8 @@ fn tools_and_devices_pass_over_a_standby() {
     let device = Device::new(DEVICE_SIM, nodes.list(Service::devices), "DEV1", nodes[0].folder());
     assert!(device.pull(1)[0].to_string().contains("down"));
     device.push("DEV.QUEUE.1", &["up".to_owned()]);
-    assert!(
-        run(&format!("runmqsc {connect}"), "DISPLAY QSTATUS(DEV.QUEUE.1)\n").stdout.contains("CURDEPTH(1)")
-    );
+    let shown = run(&format!("runmqsc -c {connect}"), "DISPLAY QSTATUS(DEV.QUEUE.1)\n");
+    assert!(shown.stdout.contains("CURDEPTH(1)"), "{shown:?}");
     assert_eq!(texts(&mut app(&nodes[1]), "DEV.QUEUE.1", 1), ["up"]);
 
     // The active node's complaint counts for more than the standby's refusal.
@@ -106,18 +105,59 @@ fn source_outbox_and_tools_follow_their_queue_manager() {
     }
 }
 
+/// The node stays frozen, so the applications and the devices of each protocol must leave it by themselves.
 #[test]
-fn ibm_jms_reconnects_through_its_connection_name_list() {
+fn a_fleet_leaves_a_frozen_node() {
+    let Some(cluster) = Cluster::start(0) else { return };
+    let mut nodes = Nodes::start(GATEWAY, &cluster, 2, "[devices]\nheartbeat_seconds = 1\n");
+    let line = format!(
+        "fleet --gateway {} --mqtt {} --http {} --mq DEV.APP.SVRCONN/TCP/{} --timeout 2 --protocol mixed --direction both \
+         --devices 6 --messages 10 --online 1 --rate 20 --unit 3 --mq-connections 1 --seed 1",
+        nodes.list(Service::devices),
+        nodes.list(Service::mqtt),
+        nodes.list(Service::http),
+        nodes.conname(),
+    );
+    let mut command = Command::new(DEVICE_SIM);
+    command.args(line.split(' '));
+    let fleet = Process::start("fleet", command, nodes[1].folder());
+    let delivered = |node: &Service| node.status()["area"]["ends"]["delivered"].as_u64();
+    wait::until("a delivery", TIME, || delivered(&nodes[0]).filter(|count| *count > 0));
+    nodes[0].freeze();
+    fleet.wait(TIME).succeeded();
+    assert_eq!(delivered(&nodes[1]), Some(60));
+}
+
+#[test]
+fn ibm_jms_reconnects_to_its_queue_manager_after_a_node_is_lost() {
+    jms_reconnects(false, Node::destroy);
+}
+
+#[test]
+fn ibm_jms_reconnects_to_any_queue_manager_after_a_node_freezes() {
+    if tools::full() {
+        jms_reconnects(true, Node::freeze);
+    }
+}
+
+fn jms_reconnects(accepts_any: bool, fault: fn(&mut Node)) {
     let (Some(java), Some(cluster)) = (crate::jms::client(Api::Javax), Cluster::start(0)) else { return };
     let mut nodes = standby_and_active(&cluster, "");
+    nodes[1].mqsc("ALTER CHANNEL(DEV.APP.SVRCONN) CHLTYPE(SVRCONN) HBINT(5)");
+    // One list begins with the standby, the other with the node that fails.
+    let mut list: Vec<_> = nodes.conname().split(',').map(str::to_owned).collect();
+    list.rotate_left(usize::from(accepts_any));
     let options = [
         format!("-Dport={}", nodes[0].mq().port()),
-        format!("-Dnodes={}", nodes.conname()),
+        format!("-Dnodes={}", list.join(",")),
+        format!("-DanyQueueManager={accepts_any}"),
+        "-Dcom.ibm.mq.cfg.MQRCVBLKTO=15".to_owned(),
+        "-Dwait=150000".to_owned(),
         "-XX:TieredStopAtLevel=1".to_owned(),
     ];
     let mut application = java.start_with(&options, "Checks", &["Failover".to_owned()], nodes[0].folder());
     assert_eq!(application.line(TIME).as_deref(), Some("one committed, one open"));
-    nodes[1].destroy();
+    fault(&mut nodes[1]);
     nodes[0].wait_until(Role::Active);
     app(&nodes[0]).put_one("DEV.QUEUE.2", "", "taken over").unwrap();
     application.wait(TIME).succeeded();
