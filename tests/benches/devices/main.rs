@@ -222,13 +222,9 @@ async fn curve(active: usize) {
 /// A service that knows so many devices.
 fn registered(count: usize) -> Service {
     let names: Vec<String> = (0..count).map(swarm::name).collect();
-    let mut service = Service::prepare(GATEWAY).with_config("");
-    // A configuration file has at most 4 MiB.
-    for names in names.chunks(250_000) {
-        std::fs::write(service.config_file(), format!("[devices]\nlisted = {names:?}\n")).unwrap();
-        service.restart();
-        service.stop().succeeded();
-    }
+    let mut service = Service::prepare(GATEWAY).with_config(&format!("[devices]\nlisted = {names:?}\n"));
+    service.restart();
+    service.stop().succeeded();
     // They are in the store now; the list would only take memory.
     std::fs::write(service.config_file(), "").unwrap();
     let begun = Instant::now();

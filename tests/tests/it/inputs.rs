@@ -175,6 +175,13 @@ fn every_reader_refuses_an_oversized_file_within_a_gigabyte_of_memory() {
 }
 
 #[test]
+fn a_configuration_as_large_as_a_list_of_a_million_devices_is_read() {
+    let service = Service::prepare(GATEWAY);
+    fs::write(service.folder().join("f"), format!("#{}\n", " ".repeat(14_000_000))).unwrap();
+    expect(&service, "gw check --config f", true, "no problems");
+}
+
+#[test]
 fn errors_about_the_wrong_file_are_few_and_quote_no_secret() {
     let service = Service::start(GATEWAY);
     fs::write(service.folder().join("f"), format!("a{TOKEN} is,not here\n").repeat(2_000)).unwrap();

@@ -21,8 +21,8 @@ pub struct Kind {
 }
 
 impl Kind {
-    /// The configuration file.
-    pub const CONFIGURATION: Self = Self::new("a configuration file", 4 * MIB, false);
+    /// The configuration file. Its `listed` may name two million devices.
+    pub const CONFIGURATION: Self = Self::new("a configuration file", 32 * MIB, false);
     /// The users and operators files.
     pub const ACCOUNTS: Self = Self::new("a file of accounts", 8 * MIB, false);
     /// A password, token, key or shared secret.
