@@ -47,8 +47,8 @@ impl Session {
 /// Tries all servers at once, so that one that hangs delays nothing. The error says what is wrong with each.
 pub(crate) async fn primary(options: &Arc<Options>, patience: Duration) -> Result<Session, String> {
     let mut attempts = JoinSet::new();
-    for server in options.servers.list.iter().cloned() {
-        let options = Arc::clone(options);
+    for server in &options.servers.list {
+        let (options, server) = (Arc::clone(options), server.clone());
         attempts.spawn(async move {
             let outcome = tokio::time::timeout(patience, open(&options, &server)).await;
             let outcome = outcome.unwrap_or_else(|_| Err("no response".into()));

@@ -13,7 +13,7 @@ use crate::ha::{self, accounts};
 use crate::{admin, clock};
 
 /// The digests need the configuration and its files read again, so they are computed only in one round of this many.
-const DIGEST_ROUNDS: u64 = 10;
+const DIGEST_ROUNDS: u64 = 60;
 
 /// Stops the thread when it is dropped.
 pub(super) struct Chores(Option<(mpsc::Sender<()>, JoinHandle<()>)>);
@@ -23,7 +23,7 @@ pub(super) fn start(state: Arc<NodeState>) -> anyhow::Result<Chores> {
     let run = move || {
         let mut is_connected = false;
         for number in 0_u64.. {
-            if number.is_multiple_of(DIGEST_ROUNDS) || !is_connected {
+            if number.is_multiple_of(DIGEST_ROUNDS) {
                 update_digests(&state);
             }
             // The watcher or the lease reports a database that fails.

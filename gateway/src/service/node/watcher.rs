@@ -40,10 +40,13 @@ impl Watcher {
 
     /// Locks the data directory, again if it has been removed or replaced.
     pub(super) fn open_directory(&mut self) -> anyhow::Result<&mut Replica> {
+        let directory = &self.state.config().store.directory;
         let replica = match self.replica.take().filter(Replica::is_in_place) {
             Some(replica) => replica,
             None => {
-                Replica::open(&self.state.config().store.directory, Arc::<Database>::clone(&self.database))?
+                let replica = Replica::open(directory, Arc::<Database>::clone(&self.database))?;
+                admin::ensure_token(directory)?;
+                replica
             }
         };
         Ok(self.replica.insert(replica))
@@ -110,7 +113,6 @@ impl Watcher {
         let (config, replica) = (state.config(), self.open_directory()?);
         let directory = &config.store.directory;
         if !is_replica(directory) {
-            admin::ensure_token(directory)?;
             database.create(State::Live)?;
             // Another gateway's schema, or an import, must not get this directory's accounts.
             if database.head()?.state == State::Live {
