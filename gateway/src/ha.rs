@@ -16,8 +16,10 @@ use crate::settings::{Config, Replication, SecretFile};
 /// Checks the files of `[ha]`, and prepares a connection to the database.
 pub(crate) fn database(config: &Config) -> anyhow::Result<Database> {
     let ha = &config.ha;
-    let servers =
-        ha.postgres.clone().context("the configuration has no [ha] postgres; pass it with --config")?;
+    let servers = ha
+        .postgres
+        .clone()
+        .context("this needs a node's configuration, with [ha] postgres; pass that file with --config")?;
     let password =
         ha.password_file.as_deref().map(SecretFile::password).transpose().context("[ha] password_file")?;
     let mut certificates = mqe_tls::Files::default();

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use dead_letters::{DeadLetter, DeadLetterContent, DeadLetterQuery, ReDriveRequest};
 pub(crate) use definitions::{definition_filter, full_type_name};
-pub(crate) use ha::FullStatus;
+pub(crate) use ha::{FullStatus, problems_of_nodes};
 pub use ha::{HaReport, NodeReport, NodeRole};
 pub use health::{CertificateHealth, ChannelHealth, HealthReport, StalledSource};
 pub use index::IndexReport;

@@ -197,7 +197,7 @@ const HA: &[Metric<HaReport>] = &[
     ("mqe_ha_epoch", Gauge, "The epoch of the lease, which rises with each takeover.", |ha| ha.own.epoch),
     ("mqe_ha_lag_bytes", Gauge, "Bytes that this standby has still to fetch.", |ha| ha.own.lag_bytes),
     ("mqe_ha_standbys", Gauge, "Other nodes that are following the database.", |ha| {
-        ha.standbys().filter(|standby| standby.problem.is_none()).count() as u64
+        ha.standbys().count() as u64
     }),
     ("mqe_ha_problem", Gauge, "1 if this node cannot follow, take over or write.", |ha| {
         ha.own.problem.is_some().into()

@@ -46,6 +46,11 @@ impl StandbyAdmin {
         serve::accept(listener, router.with_state(self), tls, bounds, stop).await;
     }
 
+    async fn admits(&self, headers: &HeaderMap) -> bool {
+        let Some(guess) = bearer_token(headers) else { return false };
+        identify_among(&self.token, Some(self.directory.clone()), guess, "admin-api").await.is_some()
+    }
+
     /// Serves health checks and metrics until `stop` is cancelled.
     pub(crate) async fn serve_monitoring(self: Arc<Self>, listener: TcpListener, stop: CancellationToken) {
         let bounds = (self.connections_max, TaskTracker::new());
@@ -63,20 +68,21 @@ fn monitoring() -> Router<Arc<StandbyAdmin>> {
         .fallback(not_ready)
 }
 
-async fn not_ready(State(admin): Standby) -> Problem {
+/// The nodes' problems may name hosts and roles, so only operators get them.
+async fn not_ready(State(admin): Standby, headers: HeaderMap) -> Problem {
     let report = (admin.report)();
-    let hint =
-        if report.own.problem.is_some() { "; it has a problem: see its log, or `query /ha`" } else { "" };
-    Problem::unavailable(format!("not ready: {report}{hint}"))
+    let mut parts = vec![format!("not ready: {report}")];
+    if admin.admits(&headers).await {
+        parts.extend(report.problems());
+        parts.push("send commands to the active node".to_owned());
+    }
+    Problem::unavailable(parts.join("; "))
 }
 
 async fn report(State(admin): Standby, headers: HeaderMap) -> Response {
-    let guess = bearer_token(&headers).unwrap_or_default();
-    match identify_among(&admin.token, Some(admin.directory.clone()), guess, "admin-api").await {
-        Some(_) => Json((admin.report)()).into_response(),
-        None => {
-            let problem = Problem::new(StatusCode::UNAUTHORIZED, "missing or invalid token");
-            ([("www-authenticate", "Bearer")], problem).into_response()
-        }
+    if admin.admits(&headers).await {
+        return Json((admin.report)()).into_response();
     }
+    let problem = Problem::new(StatusCode::UNAUTHORIZED, "missing or invalid token");
+    ([("www-authenticate", "Bearer")], problem).into_response()
 }

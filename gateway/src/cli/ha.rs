@@ -103,7 +103,8 @@ pub(super) fn run(args: &HaArgs) -> anyhow::Result<()> {
 }
 
 fn switch(config: &Config, database: &Database, to: Option<&str>) -> anyhow::Result<String> {
-    let (head, nodes) = (database.head()?, status::nodes(config, database)?);
+    let head = database.head()?;
+    let nodes = status::nodes(config, database, &head)?;
     anyhow::ensure!(head.holder.is_some(), "no node is active; see `{PROGRAM} ha status`");
     if to == Some(&head.node) {
         return Ok(format!("node {} is already active", head.node));
@@ -114,7 +115,7 @@ fn switch(config: &Config, database: &Database, to: Option<&str>) -> anyhow::Res
         standbys.filter(|node| to.is_none_or(|to| to == node.node)).min_by_key(|node| node.lag_bytes);
     let successor = chosen.map(|node| node.node.as_str()).with_context(|| {
         let name = to.map(|to| format!(" named {to:?}")).unwrap_or_default();
-        format!("no standby{name} is following; see `{PROGRAM} ha status`")
+        format!("no standby{name} is available; see `{PROGRAM} ha status`")
     })?;
     anyhow::ensure!(
         database.request_switch(&head, successor)?,
@@ -163,7 +164,7 @@ fn import(config: &Config, database: Arc<Database>) -> anyhow::Result<String> {
     database.create(State::Importing)?;
     let mut upload_accounts = || accounts::upload(&database, directory).map_err(refused);
     Ok(match mirror::import(directory, Arc::<Database>::clone(&database), &mut upload_accounts)? {
-        Some(copied) => format!("imported {} into schema {}", describe(copied), config.ha_schema()),
+        Some(copied) => format!("imported the store into schema {} {}", config.ha_schema(), describe(copied)),
         None => format!("{} has already been imported", directory.display()),
     })
 }
@@ -172,7 +173,7 @@ fn export(config: &Config, database: &Database, to: &Path) -> anyhow::Result<Str
     refuse_if_served(config, database)?;
     let mut download_accounts = || accounts::download(database, to, &|| true).map_err(refused);
     let copied = mirror::export(to, database, &mut download_accounts)?;
-    Ok(format!("exported {} to {}; run it without [ha]", describe(copied), to.display()))
+    Ok(format!("exported the store to {} {}; run it without [ha]", to.display(), describe(copied)))
 }
 
 fn restored(config: &Config, database: &Database) -> anyhow::Result<String> {
@@ -196,8 +197,8 @@ fn refuse_if_served(config: &Config, database: &Database) -> anyhow::Result<()> 
 }
 
 fn describe(copied: Copied) -> String {
-    let identity = if copied.is_restore { "takes a new identity" } else { "keeps its identity" };
-    format!("a store that {identity} ({} files, {})", copied.files, bytes(copied.bytes))
+    let identity = if copied.is_restore { "it takes a new identity" } else { "its identity is unchanged" };
+    format!("({} files, {}); {identity}", copied.files, bytes(copied.bytes))
 }
 
 fn refused(error: anyhow::Error) -> ReplicaError {

@@ -95,7 +95,11 @@ pub(super) fn run(args: &UsersArgs) -> anyhow::Result<()> {
     Audit::new(&directory, u64::MAX)
         .record_blocking(&entry)
         .context("the change was made, but could not be recorded in the audit trail")?;
-    eprintln!("wrote {}", directory.join(users::USERS_FILE).display());
+    if store::mirror::is_replica(&directory) {
+        eprintln!("changed the users in the database");
+    } else {
+        eprintln!("wrote {}", directory.join(users::USERS_FILE).display());
+    }
     Ok(())
 }
 

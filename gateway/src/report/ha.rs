@@ -66,10 +66,33 @@ pub(crate) struct FullStatus {
 }
 
 impl HaReport {
-    /// Returns the other nodes that are standbys.
+    /// Returns the other nodes that are standbys without a problem.
     pub fn standbys(&self) -> impl Iterator<Item = &NodeReport> {
-        self.others.iter().filter(|other| other.role == NodeRole::Standby)
+        self.others.iter().filter(|other| other.role == NodeRole::Standby && other.problem.is_none())
     }
+
+    /// Returns the problems of all nodes.
+    pub fn problems(&self) -> Vec<String> {
+        problems_of_nodes(&Vec::from_iter(std::iter::once(&self.own).chain(&self.others)))
+    }
+}
+
+/// Returns the problems of the nodes that are running.
+pub(crate) fn problems_of_nodes(nodes: &[&NodeReport]) -> Vec<String> {
+    let mut problems = Vec::new();
+    if !nodes.iter().any(|node| node.role == NodeRole::Active) {
+        problems.push("no node is active".to_owned());
+    }
+    if !nodes.iter().any(|node| node.role == NodeRole::Standby) {
+        problems.push("no standby is running, so nothing would take over".to_owned());
+    }
+    for (at, NodeReport { node: name, problem, .. }) in nodes.iter().enumerate() {
+        if nodes[..at].iter().any(|earlier| earlier.node == *name) {
+            problems.push(format!("two nodes are named {name}: give each its own [ha] node"));
+        }
+        problems.extend(problem.iter().map(|problem| format!("node {name}: {problem}")));
+    }
+    problems
 }
 
 impl fmt::Display for NodeRole {
@@ -94,7 +117,7 @@ impl fmt::Display for HaReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.own)?;
         if self.others.is_empty() {
-            f.write_str("; no other node has reported")?;
+            f.write_str("; no other node is reporting")?;
         }
         self.others.iter().try_for_each(|other| write!(f, "; {other}"))
     }

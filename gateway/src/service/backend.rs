@@ -105,11 +105,7 @@ impl AdminBackend for Backend {
         }
         let core = self.core.query(Core::health).await.unwrap_or_default();
         let health = HealthReport { ha: self.ha(), ..self.health.check(core, &mut report) };
-        for node in health.ha.iter().flat_map(|ha| std::iter::once(&ha.own).chain(&ha.others)) {
-            report
-                .problems
-                .extend(node.problem.iter().map(|problem| format!("node {}: {problem}", node.node)));
-        }
+        report.problems.extend(health.ha.iter().flat_map(HaReport::problems));
         (report, health)
     }
 

@@ -140,6 +140,10 @@ async fn stand_by(
     systemd::stopping();
     stop.cancel();
     let (watcher, taken) = following.await?;
+    let directory = &state.config().store.directory;
+    if let Ok(endpoints) = admin::read_endpoints(directory) {
+        super::say_stage(directory, Stage::Running, &Endpoints { stage: Stage::Ended, ..endpoints });
+    }
     if let Ok(Some(active)) = taken {
         // If this fails, the lease expires.
         let _ = system::blocking(move || active.lease().release()).await;

@@ -78,10 +78,7 @@ impl Config {
         };
         let has_certificates = ha.ca_file.is_some() || ha.cert_file.is_some();
         let checks = [
-            (
-                !ha.is_on() && *ha != Ha::default(),
-                "its keys have no effect without postgres; set it, or remove them",
-            ),
+            (!ha.is_on() && *ha != Ha::default(), "its other keys have no effect without a valid postgres"),
             (
                 !is_identifier(&ha.schema),
                 "schema must have at most 63 lowercase letters, digits and underscores, and not start with pg_",
@@ -120,7 +117,7 @@ mod tests {
         let on = "postgres = 'host=db user=gate sslmode=disable'\n";
         assert_eq!(problems(on), "");
         for (keys, expected) in [
-            ("node = 'a'".to_owned(), "without postgres"),
+            ("node = 'a'".to_owned(), "without a valid postgres"),
             ("postgres = 'host=db user=gate password=hush'".to_owned(), "use password_file"),
             (format!("{on}schema = 'a;b'"), "schema must"),
             (format!("{on}node = 'a b'"), "node must"),

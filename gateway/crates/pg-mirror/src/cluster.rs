@@ -5,7 +5,7 @@ use std::time::Duration;
 use store::mirror::{EMPTY_CHECKSUM, Head, MirrorError};
 
 use crate::Database;
-use crate::database::Failure;
+use crate::database::{Failure, NO_REPLICA};
 
 /// What a node has last reported.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,26 +20,29 @@ pub struct NodeRow {
 }
 
 impl Database {
-    /// Stores this node's report, and forgets nodes that have been silent for a day.
-    pub fn report(&self, report: &str) -> Result<(), MirrorError> {
-        let sql = "WITH gone AS (DELETE FROM node WHERE name <> $1 AND reported_at < now() - interval '1 day') \
-             INSERT INTO node VALUES ($1, $2, now()) ON CONFLICT (name) DO UPDATE SET report = $2, reported_at = now() \
+    /// Stores this node's report. It forgets the earlier sessions of this node, and nodes that have been silent for a day.
+    pub fn report(&self, report: &str, silent_after: Duration) -> Result<(), MirrorError> {
+        let sql = "WITH gone AS (DELETE FROM node WHERE pid <> pg_backend_pid() AND (reported_at < now() - interval '1 day' \
+                 OR name = $1 AND (reported_at < now() - make_interval(secs => $3) \
+                     OR pid NOT IN (SELECT pid FROM pg_stat_activity)))) \
+             INSERT INTO node VALUES (pg_backend_pid(), $1, $2, now()) \
+             ON CONFLICT (pid) DO UPDATE SET name = $1, report = $2, reported_at = now() \
              RETURNING set_config('synchronous_commit', 'local', true)";
-        self.query(sql, &[&self.options.node, &report])?;
+        self.query(sql, &[&self.options.node, &report, &silent_after.as_secs_f64()])?;
         Ok(())
     }
 
-    /// Removes this node's report.
+    /// Removes this connection's report.
     pub fn leave(&self) -> Result<(), MirrorError> {
-        let sql =
-            "DELETE FROM node WHERE name = $1 RETURNING set_config('synchronous_commit', 'local', true)";
-        self.query(sql, &[&self.options.node])?;
+        let sql = "DELETE FROM node WHERE pid = pg_backend_pid() RETURNING set_config('synchronous_commit', 'local', true)";
+        self.query(sql, &[])?;
         Ok(())
     }
 
-    /// Returns the nodes' reports, ordered by name.
+    /// Returns the reports of all other connections, ordered by name.
     pub fn nodes(&self) -> Result<Vec<NodeRow>, MirrorError> {
-        let sql = "SELECT name, report, abs(extract(epoch FROM now() - reported_at) * 1000)::bigint FROM node ORDER BY 1";
+        let sql = "SELECT name, report, abs(extract(epoch FROM now() - reported_at) * 1000)::bigint \
+             FROM node WHERE pid <> pg_backend_pid() ORDER BY 1";
         let node = |row: tokio_postgres::Row| {
             let age = Duration::from_millis(row.try_get::<_, i64>(2)?.cast_unsigned());
             Ok(NodeRow { name: row.try_get(0)?, report: row.try_get(1)?, age })
@@ -47,9 +50,15 @@ impl Database {
         Ok(self.query(sql, &[])?.into_iter().map(node).collect::<Result<_, Failure>>()?)
     }
 
-    /// Fails unless the database's settings make a commit survive the loss of a machine.
+    /// Fails if the database's settings, or the lack of a replica, would keep a commit from counting.
     pub fn check_durability(&self) -> Result<(), MirrorError> {
-        Ok(self.require_durability()?)
+        self.require_durability()?;
+        if !self.options.is_replicated_externally
+            && self.query("SELECT FROM pg_stat_replication", &[])?.is_empty()
+        {
+            return Err(MirrorError::Unavailable(NO_REPLICA.to_owned()));
+        }
+        Ok(())
     }
 
     /// Returns the content of a shared file, if there is one.

@@ -19,6 +19,13 @@ use crate::servers::Server;
 
 type Failure = Box<dyn Error + Send + Sync>;
 
+/// Remedies for errors that the client library reports only as text.
+const HINTS: [(&str, &str); 3] = [
+    ("password missing", "; set [ha] password_file"),
+    ("UnknownIssuer", "; set [ha] ca_file to the CA of the server's certificate"),
+    ("does not support TLS", "; enable ssl on the server, or add sslmode=disable on a trusted network"),
+];
+
 /// A connection to a primary. Dropping it closes the socket without cancelling anything.
 #[derive(Debug)]
 pub(crate) struct Session {
@@ -63,7 +70,9 @@ pub(crate) async fn primary(options: &Arc<Options>, patience: Duration) -> Resul
         }
     }
     failures.sort();
-    Err(format!("cannot connect to a PostgreSQL primary ({})", failures.join("; ")))
+    let failures = failures.join("; ");
+    let hint = HINTS.iter().find(|(symptom, _)| failures.contains(symptom)).map_or("", |(_, hint)| hint);
+    Err(format!("cannot connect to a PostgreSQL primary ({failures}){hint}"))
 }
 
 async fn open(options: &Options, server: &Server) -> Result<Session, Failure> {

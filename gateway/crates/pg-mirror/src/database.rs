@@ -76,8 +76,18 @@ impl From<tokio_postgres::Error> for Failure {
 
 impl From<Failure> for MirrorError {
     fn from(failure: Failure) -> Self {
-        let hint =
-            if failure.is(&SqlState::DISK_FULL) { "; the database is full, so free some space" } else { "" };
+        let hints = [
+            (SqlState::DISK_FULL, "; the database is full, so free some space"),
+            (
+                SqlState::LOCK_NOT_AVAILABLE,
+                "; an earlier commit is probably waiting for a synchronous replica",
+            ),
+            (
+                SqlState::INSUFFICIENT_PRIVILEGE,
+                "; the role must own the schema, or have CREATE on the database",
+            ),
+        ];
+        let hint = hints.iter().find(|(state, _)| failure.is(state)).map_or("", |(_, hint)| hint);
         match failure {
             Failure::Postgres(error) => {
                 Self::Unavailable(format!("PostgreSQL: {}{hint}", connect::describe(&error)))
@@ -179,7 +189,7 @@ impl Database {
 }
 
 const DURABILITY: &str = "SELECT require_durability($1)";
-const NO_REPLICA: &str =
+pub(crate) const NO_REPLICA: &str =
     "PostgreSQL is waiting for a synchronous replica; start one, and see pg_stat_replication on the primary";
 
 impl Drop for Database {

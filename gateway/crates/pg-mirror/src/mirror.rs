@@ -28,7 +28,9 @@ const END_BLOCKERS: &str = "SELECT pg_terminate_backend(pid) FROM (SELECT DISTIN
 impl Database {
     /// Whether the schema has been created.
     pub fn exists(&self) -> Result<bool, MirrorError> {
-        Ok(!self.query("SELECT WHERE to_regclass('head') IS NOT NULL", &[])?.is_empty())
+        // Unlike the search path, a qualified name fails in a schema that the role may not use.
+        let sql = "SELECT WHERE to_regclass(quote_ident($1) || '.head') IS NOT NULL";
+        Ok(!self.query(sql, &[&self.options.schema])?.is_empty())
     }
 
     /// Creates the schema with an empty store, unless it exists.

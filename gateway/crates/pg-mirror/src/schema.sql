@@ -37,8 +37,13 @@ CREATE TABLE garbage (file bigint PRIMARY KEY);
 -- Small files that any node may change: the users and the operators.
 CREATE TABLE shared_file (name text PRIMARY KEY, content text NOT NULL);
 
--- What each node last reported. Writes to an unlogged table do not wait for a replica.
-CREATE UNLOGGED TABLE node (name text PRIMARY KEY, report text NOT NULL, reported_at timestamptz NOT NULL);
+-- What each node last reported, by its session, so that two nodes with one name both show.
+CREATE UNLOGGED TABLE node (
+    pid         integer PRIMARY KEY,
+    name        text NOT NULL,
+    report      text NOT NULL,
+    reported_at timestamptz NOT NULL
+);
 
 -- Fails unless a commit of this session survives the loss of a machine.
 CREATE FUNCTION require_durability(is_replicated_externally boolean) RETURNS void LANGUAGE plpgsql AS $$

@@ -36,7 +36,7 @@ pub enum ConnectionStringError {
     )]
     Syntax,
     /// It holds a password.
-    #[error("the connection string must not hold the password; use password_file")]
+    #[error("the connection string must not contain the password; use password_file")]
     Password,
     /// It lacks a key.
     #[error("the connection string needs a {0}")]

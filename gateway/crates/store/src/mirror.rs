@@ -201,9 +201,9 @@ pub enum ReplicaError {
          seen the highest step, or accept the loss with `mqe-gateway ha restored`"
     )]
     RolledBack(String),
-    /// The directory is a replica of another store than the database holds.
+    /// The directory is a replica of a different store from the one in the database.
     #[error(
-        "{directory} belongs to another store than the database holds; check [ha] postgres and schema. If the \
+        "{directory} belongs to a different store from the one in the database; check [ha] postgres and schema. If the \
          database has lost the store, run `mqe-gateway ha import` into an empty schema. If the directory is obsolete, \
          remove it"
     )]
@@ -225,7 +225,7 @@ pub enum ReplicaError {
     Importing,
     /// The store has been exported.
     #[error(
-        "the store has left the database through `mqe-gateway ha export`; run that directory without [ha], or revive \
+        "the store was exported with `mqe-gateway ha export`; run that directory without [ha], or reactivate \
          the database's copy under a new identity with `mqe-gateway ha restored`"
     )]
     Retired,

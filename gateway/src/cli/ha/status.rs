@@ -9,7 +9,7 @@ use store::mirror::{Head, Mirror, ReplicaError, State};
 
 use crate::cli::Said;
 use crate::cli::table::{bytes, table_of};
-use crate::report::{NodeReport, NodeRole};
+use crate::report::{NodeReport, NodeRole, problems_of_nodes};
 use crate::settings::Config;
 
 /// A node's last report.
@@ -23,17 +23,23 @@ pub(super) struct Node {
     pub(super) is_silent: bool,
 }
 
-pub(super) fn nodes(config: &Config, database: &Database) -> anyhow::Result<Vec<Node>> {
+pub(super) fn nodes(config: &Config, database: &Database, head: &Head) -> anyhow::Result<Vec<Node>> {
     let node = |row: pg_mirror::NodeRow| {
-        let report = serde_json::from_str(&row.report).unwrap_or_default();
-        let report = NodeReport { node: row.name, ..report };
+        let mut report =
+            NodeReport { node: row.name, ..serde_json::from_str(&row.report).unwrap_or_default() };
+        // Just after a takeover, the head is newer than the reports.
+        if report.epoch < head.epoch || head.holder.is_none() {
+            let holds = head.holder.is_some() && report.node == head.node;
+            report.role = if holds { NodeRole::Active } else { NodeRole::Standby };
+        }
         Node { report, age_ms: row.age.as_millis(), is_silent: row.age > config.ha.lease() }
     };
     Ok(database.nodes()?.into_iter().map(node).collect())
 }
 
 pub(super) fn print(config: &Config, database: &Database, json: bool) -> anyhow::Result<()> {
-    let ((head, files), nodes) = (database.list()?, nodes(config, database)?);
+    let (head, files) = database.list()?;
+    let nodes = nodes(config, database, &head)?;
     let size: u64 = files.iter().map(|file| file.length).sum();
     let mut problems = problems(&head, &nodes);
     problems.extend(database.check_durability().err().map(|error| error.to_string()));
@@ -75,20 +81,7 @@ fn problems(head: &Head, nodes: &[Node]) -> Vec<String> {
     if let Some(state) = state {
         return vec![state.to_string()];
     }
-    let running = Vec::from_iter(nodes.iter().filter(|node| !node.is_silent).map(|node| &node.report));
-    let mut problems = Vec::new();
-    if head.holder.is_none()
-        || !running.iter().any(|node| node.node == head.node && node.role == NodeRole::Active)
-    {
-        problems.push("no node is active".to_owned());
-    }
-    if !running.iter().any(|node| node.role == NodeRole::Standby) {
-        problems.push("no standby is running, so nothing would take over".to_owned());
-    }
-    for node in &running {
-        problems.extend(node.problem.iter().map(|problem| format!("node {}: {problem}", node.node)));
-    }
-    problems
+    problems_of_nodes(&Vec::from_iter(nodes.iter().filter(|node| !node.is_silent).map(|node| &node.report)))
 }
 
 /// Lists what the nodes do not have in common. That may be intended, as during a rolling change.

@@ -60,8 +60,9 @@ fn update_digests(state: &NodeState) {
 
 fn round(state: &NodeState, database: &Database) -> anyhow::Result<()> {
     let own = state.report().own;
-    let rows = database.report(&serde_json::to_string(&own)?).and_then(|()| database.nodes());
-    let recent = rows.iter().flatten().filter(|row| row.name != own.node && row.age < state.lease_time());
+    let rows =
+        database.report(&serde_json::to_string(&own)?, state.lease_time()).and_then(|()| database.nodes());
+    let recent = rows.iter().flatten().filter(|row| row.age < state.lease_time());
     let others = recent.filter_map(|row| serde_json::from_str(&row.report).ok()).collect();
     state.edit(|report| report.others = others);
     rows?;

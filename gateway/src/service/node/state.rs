@@ -61,7 +61,14 @@ impl NodeState {
     /// Reads the configuration again, as a restart would. An invalid one must not prevent a takeover.
     pub(super) fn reload(&self) {
         match self.wanted_config().and_then(|config| self.check(&config).map(|()| config)) {
-            Ok(config) => self.lock().config = Arc::new(config),
+            Ok(config) => {
+                let changes = self.config().changes(&config);
+                tracing::info!(
+                    ?changes,
+                    "read the configuration again; listeners, the directory and [ha] need a restart"
+                );
+                self.lock().config = Arc::new(config);
+            }
             Err(error) => tracing::error!("keeping the previous configuration: {error:#}"),
         }
     }

@@ -21,6 +21,8 @@ pub(super) struct Watcher {
     /// After a failure of its own disk, a node lets the others go first.
     not_before: Instant,
     accounts_read_at: Option<Instant>,
+    /// Why a takeover would have to wait for the database.
+    obstacle: Option<String>,
 }
 
 /// The configuration does not fit the accounts in the database.
@@ -32,8 +34,15 @@ impl Watcher {
     pub(super) fn new(state: Arc<NodeState>) -> anyhow::Result<Self> {
         let database = Arc::new(ha::database(&state.config())?);
         let not_before = clock::now().instant;
-        let mut watcher =
-            Self { state, database, replica: None, unchanged: None, not_before, accounts_read_at: None };
+        let mut watcher = Self {
+            state,
+            database,
+            replica: None,
+            unchanged: None,
+            not_before,
+            accounts_read_at: None,
+            obstacle: None,
+        };
         watcher.open_directory()?;
         Ok(watcher)
     }
@@ -69,7 +78,7 @@ impl Watcher {
             let pause = match self.round(stop) {
                 Ok(Some(active)) => return Ok(Some(active)),
                 Ok(None) => {
-                    self.state.set_problem(None);
+                    self.state.set_problem(self.obstacle.clone());
                     self.state.poll_period()
                 }
                 Err(error) if is_permanent(&error) => return Err(error),
@@ -99,6 +108,7 @@ impl Watcher {
         let takes = is_complete && now >= self.not_before && (is_free && is_meant_for_us || has_expired);
         if takes || self.accounts_read_at.is_none_or(|at| now - at >= self.state.lease_time() / 10) {
             self.read_accounts(&head)?;
+            self.obstacle = self.database.check_durability().err().map(|error| error.to_string());
         }
         if !takes || stop.is_cancelled() {
             return Ok(None);

@@ -63,11 +63,18 @@ fn roles_and_lag_are_shown_everywhere_and_a_switch_exchanges_them() {
         assert!(
             nodes[0].ha(&["switch"]).succeeded().stdout.starts_with(&format!("node {second} has taken over"))
         );
+        nodes[0].ha(&["status"]).succeeded();
         nodes[standby].wait_until(Role::Active);
         nodes[active].wait_until(Role::Standby);
     }
     assert_eq!(drain(&nodes[0]), ["kept"]);
+    let mut namesake = node(&cluster, "a", "[ha]\nlease_ms = 6000");
+    namesake.start();
+    nodes[0].wait_until_problem("two nodes are named a");
+    namesake.stop().succeeded();
     nodes[1].stop().succeeded();
+    assert!(tool(&nodes[1], &["dspmq"]).contains("Ended normally"));
+    nodes[0].wait_until_problem("no standby is running");
     let alone = nodes[0].ha(&["status"]);
     assert!(!alone.status.success() && alone.stdout.contains("PROBLEM: no standby is running"), "{alone:?}");
 }
@@ -140,10 +147,26 @@ fn an_unreplicated_database_and_the_schema_of_another_gateway_are_refused() {
     wait_until_waiting(&strict, "synchronous_standby_names is empty");
     strict.stop().succeeded();
     let _first = start(&cluster, 1, "");
+    cluster.sql(0, "CREATE SCHEMA closed");
+    assert_failed(
+        &node(&cluster, "c", "[ha]\nschema = 'closed'").ha(&["status"]),
+        "the role must own the schema",
+    );
     let config = "[gateway]\nname = 'GATE2'\n[ha]\nschema = 'mqe_gate1'";
     let mut other = Node::new(Service::prepare(GATEWAY).named("QM1", "GATE2"), &cluster, "b", config);
     other.start();
     assert_failed(&other.ended(), "belongs to gateway GATE1");
+}
+
+#[test]
+fn a_schema_of_version_1_opens_whole() {
+    let Some(cluster) = Cluster::start(0) else { return };
+    let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/mirror-1/dump.sql.gz");
+    let dump = std::process::Command::new("gzip").args(["-dc", fixture]).output().unwrap().stdout;
+    cluster.sql(0, &format!("SET ROLE gate; {}", String::from_utf8(dump).unwrap()));
+    let nodes = start(&cluster, 1, "");
+    assert_eq!(drain(&nodes[0]), ["written by schema version 1"]);
+    assert!(configured(&nodes[0], &["operators", "list"]).contains("ann"));
 }
 
 /// Kills a command at its `step`th change of the head, which then commits or not. Returns whether it got that far.

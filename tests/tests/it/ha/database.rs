@@ -99,7 +99,8 @@ fn without_replicas_the_nodes_wait_and_say_why_and_the_primary_may_be_lost_with_
     put(&nodes[0], "first");
     [1, 2].into_iter().for_each(|replica| cluster.stop_server(replica));
     assert!(!begin_put(&nodes[0], "unknown").join().unwrap());
-    wait_until_waiting(&nodes[0], "waiting for a synchronous replica");
+    nodes.0.iter().for_each(|node| wait_until_waiting(node, "waiting for a synchronous replica"));
+    assert!(crate::refused(&nodes[1], &["status"]).contains("waiting for a synchronous replica"));
     [1, 2].into_iter().for_each(|replica| cluster.start_server(replica));
     let active = wait::until("a node serves again", PATIENCE, || {
         let active = nodes.active_now()?;
@@ -138,8 +139,8 @@ fn promoting_a_lagging_replica_stops_the_nodes_and_the_best_directory_is_importe
     assert_failed(&nodes[0].ha(&["import"]), "already holds a store");
     cluster.sql(2, "DROP SCHEMA mqe_gate1 CASCADE");
     nodes[0].start();
-    assert_failed(&nodes[0].ended(), "belongs to another store");
-    assert!(nodes[0].ha(&["import"]).succeeded().stdout.contains("takes a new identity"));
+    assert_failed(&nodes[0].ended(), "belongs to a different store");
+    assert!(nodes[0].ha(&["import"]).succeeded().stdout.contains("it takes a new identity"));
     empty.start();
     empty.wait_until(Role::Active);
     assert_eq!(drain(&empty), ["on all", "lost by the database"]);

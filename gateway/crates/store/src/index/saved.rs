@@ -20,7 +20,7 @@ const OPENING_NOTE: &str = "opening";
 /// Why a start does not use the index.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Unusable {
-    #[error("there is none")]
+    #[error("no index exists")]
     Missing,
     #[error("the previous start ended while it opened the index")]
     Interrupted,

@@ -85,7 +85,8 @@ pub fn export(
     // Only an export records a token without an epoch.
     let resumed = known.filter(|known| known.store == seen.store && known.epoch == 0 && known.holder != 0);
     if resumed.is_none() && !std::fs::read_dir(directory).map_or(true, is_empty) {
-        return Err(ReplicaError::Refused(format!("{} is not empty", directory.display())));
+        let occupied = ReplicaError::Refused(format!("{} is not empty", directory.display()));
+        return Err(if seen.state == State::Retired { ReplicaError::Retired } else { occupied });
     }
     match seen.state {
         State::Live => {}

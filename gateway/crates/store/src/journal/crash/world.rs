@@ -139,9 +139,9 @@ impl World {
         self.journal = None;
         self.tamper_with_index();
         if self.random.one_in(2) {
-            self.files.kill()
+            self.files.kill();
         } else {
-            self.files.power_loss()
+            self.files.power_loss();
         }
         self.lose_machines();
     }
