@@ -6,7 +6,7 @@ use std::process::Command;
 use std::sync::Arc;
 
 use integration_tests::ha::Role;
-use integration_tests::{postgres, process, tools};
+use integration_tests::{postgres, process, remote, tools};
 use store::mirror::Replica;
 
 use super::*;
@@ -172,4 +172,28 @@ fn a_file_that_is_trimmed_while_it_is_fetched_is_dropped_and_its_rows_are_delete
     drop(replica);
     assert_eq!(std::fs::read_dir(directory.path().join("bodies")).unwrap().count(), 0);
     assert!(!store::tools::check(directory.path()).unwrap().is_damaged());
+}
+
+#[test]
+fn a_source_opens_nothing_on_a_new_connection_before_a_further_step() {
+    let Some(cluster) = Cluster::start(0) else { return };
+    let mut hq = remote::queue_manager(GATEWAY);
+    hq.restart();
+    let connect = hq.server("DEV.ADMIN.SVRCONN");
+    let config = format!("[ha]\nlease_ms = 600000\n[[source]]\nname = 'hq'\nconnect = '{connect}'");
+    let nodes = start(&cluster, 1, &config);
+    // The second connection has nothing to record in the store, so only the lease can hold it up.
+    nodes[0].wait_until_source("remote", "RUNNING");
+    hq.stop().succeeded();
+    let hold = Hold::at(&cluster, "UPDATE ON head", "true");
+    hq.restart();
+    let readers = || hq.mqsc("DISPLAY QLOCAL(GATE1) IPPROCS");
+    wait::until("a connection that waits for a step", PATIENCE, || {
+        assert!(readers().contains("IPPROCS(0)"));
+        (nodes[0].source("remote")["state"] == "STARTING" && hold.is_reached()).then_some(())
+    });
+    assert!(readers().contains("IPPROCS(0)"));
+    hold.finish(true);
+    nodes[0].wait_until_source("remote", "RUNNING");
+    assert!(readers().contains("IPPROCS(1)"));
 }
