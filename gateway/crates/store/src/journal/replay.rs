@@ -103,8 +103,12 @@ impl Replay {
         let alive = self.messages.entries.iter().filter(|entry| entry.is_alive);
         let restored = alive.filter(|entry| !is_covered(summaries, &entry.message)).count() as u64;
         let summed: u64 = summaries.values().map(|summary| summary.messages).sum();
+        // A prepared unit has deleted nothing yet, so the count cannot show that its messages were loaded.
+        let is_restored =
+            |id: &Id| self.messages.get(*id).is_some_and(|message| !is_covered(summaries, message));
+        let has_prepared_kills = self.prepared.values().flat_map(|(kills, _)| kills).all(is_restored);
         is_planted(Bug::SummariesUncounted)
-            || (!self.has_missed_a_kill && restored + summed == self.ledger.messages())
+            || (!self.has_missed_a_kill && has_prepared_kills && restored + summed == self.ledger.messages())
     }
 
     /// A segment of a checkpoint's list.

@@ -91,6 +91,23 @@ fn sled_is_reused_and_rebuilt_when_it_is_missing_foreign_or_newer() {
 }
 
 #[test]
+fn an_older_index_does_not_hide_a_message_that_a_prepared_unit_deletes() {
+    let [directory, older] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let index = directory.path().join("index");
+    let held = add_and_offload(directory.path())[0][0];
+    copy(&index, older.path());
+    let (mut journal, _) = open_indexed(directory.path());
+    journal.queue_index().unwrap().load(held.owner);
+    let mut batch = journal.begin();
+    let (unit, kills) = (batch.new_unit(), vec![Kill { id: held.id, place: held.place }]);
+    batch.prepare(crate::Prepare { unit, kills: kills.clone(), note: Bytes::new() });
+    journal.submit(batch);
+    journal.close().unwrap();
+    copy(older.path(), &index);
+    assert_eq!(open_indexed(directory.path()).1.prepared[0].kills, kills);
+}
+
+#[test]
 fn damage_to_any_of_sleds_files_loses_nothing() {
     let [original, directory] = [(); 2].map(|()| tempfile::tempdir().unwrap());
     add_and_offload(original.path());
