@@ -267,7 +267,7 @@ impl Journal {
         // What became real matters to a replay only.
         let mut real = Vec::new();
         let ledger = &mut self.ledger;
-        ledger.next_batch();
+        ledger.release_last_bodies();
         for (op, place) in batch.ops.iter().zip(&batch.places) {
             let place = *place;
             match op {

@@ -435,12 +435,7 @@ impl Ledger {
         self.segments.values().map(Segment::live_bytes).sum()
     }
 
-    /// A batch will be entered.
-    pub(crate) fn next_batch(&mut self) {
-        self.bodies.next_batch();
-    }
-
-    /// Lets go of the body files that the last batch has deleted. Otherwise they would stay until the next batch.
+    /// Releases the body files that the last batch deleted. Call it before the next batch, and when the store is idle.
     pub(crate) fn release_last_bodies(&mut self) {
         self.bodies.next_batch();
     }
