@@ -190,7 +190,11 @@ fn short_buffers() {
 }
 
 fn name_like() -> impl Strategy<Value = Vec<u8>> {
-    prop::collection::vec(prop::sample::select(b"AZaz09./_%  %\0\xff".to_vec()), 0..=48)
+    let part = |length_max| {
+        prop::collection::vec(prop::sample::select(b"AZaz09./_%  %\0\xff".to_vec()), 0..=length_max)
+    };
+    let marked = (part(4), prop::sample::select(vec!["%/", "%//"]), part(4));
+    prop_oneof![3 => part(48), 1 => marked.prop_map(|(queue, mark, device)| [queue, mark.into(), device].concat())]
 }
 
 proptest! {
@@ -233,7 +237,10 @@ proptest! {
             let separator = if ebcdic { 0x6C } else { b'%' };
             let input = trim(&before[8..56]);
             let at = input.iter().position(|b| *b == separator).unwrap();
-            let joined = [trim(&input[..at]), vec![separator], input[at + 1..].to_vec()].concat();
+            // `QUEUE%//DEVICE` names the device exactly, and the mark is dropped.
+            let (mark, device) = (if ebcdic { [0x61; 2] } else { *b"//" }, &input[at + 1..]);
+            let device = device.strip_prefix(&mark).filter(|name| !name.is_empty()).unwrap_or(device);
+            let joined = [trim(&input[..at]), vec![separator], device.to_vec()].concat();
             prop_assert_eq!([q, vec![separator], q_mgr].concat(), joined);
             // (d)
             prop_assert_eq!(rewritten(&after, &options).0, Outcome::NoSeparator);
