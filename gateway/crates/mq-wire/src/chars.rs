@@ -139,8 +139,12 @@ impl<const N: usize> Field for Chars<N> {
     }
     fn write_as_read(&self, out: &mut BytesMut, coding: Coding) {
         self.write(out, coding);
-        let zeros = N.saturating_sub(usize::from(self.zeros_from));
+        let mut zeros = N.saturating_sub(usize::from(self.zeros_from));
         let end = out.len();
+        if coding.ccsid == Ccsid::UTF_8 {
+            // Bytes that were not valid UTF-8 grow when they are written, and the zeros must not overwrite them.
+            zeros = out[end - zeros..].iter().rev().take_while(|byte| **byte == b' ').count();
+        }
         out[end - zeros..].fill(0);
     }
 }
@@ -346,6 +350,14 @@ mod tests {
         assert_eq!(found("A-B"), Some('-'));
         assert!(matches!(ChannelName::new(&"A".repeat(21)), Err(NameError::TooLong { max: 20, .. })));
         assert_eq!(ChannelName::new(&"A".repeat(20)).unwrap().to_string(), "A".repeat(20));
+    }
+
+    #[test]
+    fn zero_padding_does_not_cut_text_that_has_grown() {
+        let coding = Coding { order: ByteOrder::Big, ccsid: Ccsid::UTF_8 };
+        let mut out = BytesMut::new();
+        Writer::as_read(&mut out, coding).field(&Chars::<6>::read(b"\xe4\xf6\0\0\0\0", coding));
+        assert_eq!(out, "äö\0\0".as_bytes());
     }
 
     proptest! {
