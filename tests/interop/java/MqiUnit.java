@@ -142,6 +142,21 @@ final class MqiUnit extends MqiMessages {
     }
 
     private void order() {
+        at("UNIT-017", t -> {
+            MQQueue q = queue(t, A);
+            put(q, persistent("x"), CMQC.MQPMO_SYNCPOINT);
+            none(t, queue(t, t.connect(), A));
+            t.mark(() -> t.same("text", "x", text(q, SYNC)));
+            t.qm().commit();
+            none(t, q);
+        });
+        at("UNIT-018", t -> {
+            MQQueue q = queue(t, A);
+            put(q, persistent("x"), CMQC.MQPMO_SYNCPOINT);
+            get(q, SYNC);
+            t.mark(() -> t.qm().backout());
+            none(t, q);
+        });
         at("UNIT-020", t -> {
             MQQueue q = with(t, "a", "b", "c", "d");
             get(q, SYNC);

@@ -9,6 +9,7 @@ pub(super) mod marks;
 pub(super) mod mismatch;
 pub(super) mod offer;
 pub(super) mod open;
+pub(super) mod own_puts;
 pub(super) mod put;
 pub(super) mod read_first;
 pub(super) mod scan;

@@ -13,6 +13,7 @@ use crate::authority::Rights;
 use crate::message::order::PutOrder;
 use crate::monitoring::statistics::Account;
 use crate::mqi::get::Progress;
+use crate::mqi::own_puts::OwnPuts;
 use crate::mqi::verb::{Connect, Entrance, Now};
 use crate::mqi::waiting::Turn;
 use crate::queue::Directory;
@@ -46,6 +47,8 @@ pub(crate) struct Unit {
     pub(crate) id: Option<UnitId>,
     pub(crate) puts: Vec<Id>,
     pub(crate) gets: Vec<Id>,
+    /// A message that the unit has put and retrieved again is in both lists.
+    pub(crate) own: OwnPuts,
     /// Trigger messages that its puts made.
     pub(crate) triggers: usize,
     /// Where handles were in their groups when the unit began, of those that went on in it.

@@ -328,28 +328,31 @@ impl QueueManager {
             true => self.connections.get(&conn).and_then(|c| c.handles.get(&plan.handle)?.cursor),
             false => None,
         };
+        let want = Want { at: cursor.or(plan.want.at), ..plan.want };
+        let own_puts = self.show_own_puts(now, conn, plan, &want);
         let Some(local) = self.directory.local_mut(plan.queue) else {
             return Outcome::Failed(Reason::Q_DELETED);
         };
         let mut expired = Vec::new();
         let found = match (plan.which.under_cursor(), cursor) {
             (true, None) => Search::Nothing,
-            (true, at) => {
-                let want = Want { at, ..plan.want };
+            (true, Some(_)) => {
                 let found = local.find(&want, &plan.unmarked_for, None, now.wall_ms, &mut expired);
                 found.map_or(Search::Nothing, Search::Found)
             }
             _ => local.select((conn, plan.handle), plan, now.wall_ms, &mut expired),
         };
         self.expired.take(plan.queue, local, &expired);
-        match found {
+        let outcome = match found {
             Search::Found(key) => self.hand_out(now, conn, call, plan, key, batch),
             Search::Nothing => Outcome::Nothing,
             Search::NeedsScan => {
                 self.scans.want(plan.queue, (conn, plan.handle));
                 Outcome::NeedsScan
             }
-        }
+        };
+        self.hide_own_puts(own_puts);
+        outcome
     }
 
     pub(crate) fn nothing(&self, plan: Plan, reason: Reason) -> Answer {

@@ -82,7 +82,7 @@ impl QueueManager {
         if connection.unit.gets.len() == before {
             return false;
         }
-        self.give_back_read(now, ids, batch, out);
+        self.give_back_read(now, conn, ids, batch, out);
         true
     }
 

@@ -17,7 +17,7 @@ use crate::queue::{Local, bury};
 /// A get that took a message whose record is being read.
 #[derive(Debug)]
 pub(crate) struct Reading {
-    /// The message and its further segments, which are held.
+    /// The message and its further segments, which are held. Empty if the get must start again.
     pub(crate) ids: Vec<Id>,
     pub(crate) in_unit: bool,
     /// Whether a report on the delivery is wanted.
@@ -54,15 +54,17 @@ impl QueueManager {
             (Some(check), Some(md)) => !check.fits(md),
             _ => false,
         };
-        let answered = if record.is_none() {
+        let answered = if reading.ids.is_empty() {
+            self.serve(now, conn, call, reading.plan, batch, out)
+        } else if record.is_none() {
             // It stays: one segment that cannot be read must not take the others with it.
-            self.give_back_read(now, reading.ids, batch, out);
+            self.give_back_read(now, conn, reading.ids, batch, out);
             Err(Reason::OBJECT_DAMAGED)
         } else if other {
             // The hash was the same and the id is not: the get goes on behind this message.
             let mut plan = reading.plan;
             plan.after = Some(place_of(reading.got.token).1);
-            self.give_back_read(now, reading.ids, batch, out);
+            self.give_back_read(now, conn, reading.ids, batch, out);
             self.serve(now, conn, call, plan, batch, out)
         } else {
             let record = record.filter(|_| reading.cod);
@@ -132,10 +134,12 @@ impl QueueManager {
     pub(crate) fn give_back_read(
         &mut self,
         now: Now,
-        ids: Vec<Id>,
+        conn: ConnId,
+        mut ids: Vec<Id>,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) {
+        ids.retain(|id| !self.return_own_put(conn, *id));
         let uncount =
             |local: &mut Local, _| local.uncommitted_gets = local.uncommitted_gets.saturating_sub(1);
         self.place_again(now, ids, uncount, batch, out);
@@ -147,7 +151,7 @@ impl QueueManager {
         let calls: Vec<(ConnId, CallId)> = calls.map(|(who, _)| *who).collect();
         for who in calls {
             if let Some(reading) = self.reading.remove(&who) {
-                self.give_back_read(now, reading.ids, batch, out);
+                self.give_back_read(now, conn, reading.ids, batch, out);
             }
         }
     }

@@ -107,35 +107,46 @@ impl Local {
         }
         if has_skipped && plan.waits() { Search::NeedsScan } else { Search::Nothing }
     }
+
+    /// Adds up to `count` messages that the handle's selector has not examined.
+    fn add_to_scan(&mut self, who: Who, count: usize, messages: &mut BTreeMap<Key, ScannedMessage>) {
+        let Some(selection) = self.selections.get_mut(&who) else { return };
+        for key in selection.next_to_scan(&mut self.index, count) {
+            let Some(entry) = self.index.get(key) else { continue };
+            let message = messages.entry(key).or_insert_with(|| ScannedMessage {
+                id: entry.id,
+                place: entry.place,
+                body_length: entry.body_length,
+                key,
+                backouts: entry.backouts,
+                selectors: Vec::new(),
+            });
+            message.selectors.push((who, Arc::clone(&selection.selector), false));
+        }
+    }
 }
 
 impl QueueManager {
     /// Returns a scan that the owner must run. Call it until it returns `None`, whenever the messages put so far can be read.
     pub fn next_scan(&mut self) -> Option<Scan> {
-        let Scans { wanted, running } = &mut self.scans;
         loop {
+            let Scans { wanted, running } = &mut self.scans;
             let queue = *wanted.keys().find(|queue| !running.contains(queue))?;
             let handles = wanted.remove(&queue)?;
-            let Some(Local { selections, index, .. }) = self.directory.local_mut(queue) else { continue };
+            if self.directory.local(queue).is_none() {
+                continue;
+            }
             let share = (MESSAGES_MAX / handles.len()).max(SHARE_MIN);
             let mut messages = BTreeMap::new();
             for who in handles {
-                let Some(selection) = selections.get_mut(&who) else { continue };
-                for key in selection.next_to_scan(index, share) {
-                    let Some(entry) = index.get(key) else { continue };
-                    let message = messages.entry(key).or_insert_with(|| ScannedMessage {
-                        id: entry.id,
-                        place: entry.place,
-                        body_length: entry.body_length,
-                        key,
-                        backouts: entry.backouts,
-                        selectors: Vec::new(),
-                    });
-                    message.selectors.push((who, Arc::clone(&selection.selector), false));
+                let own_puts = self.show_all_own_puts(who.0, queue);
+                if let Some(local) = self.directory.local_mut(queue) {
+                    local.add_to_scan(who, share, &mut messages);
                 }
+                self.hide_own_puts(own_puts);
             }
             // Even an empty scan runs, because its end is what lets the gets continue.
-            running.insert(queue);
+            self.scans.running.insert(queue);
             return Some(Scan { queue, messages: messages.into_values().collect() });
         }
     }

@@ -19,16 +19,22 @@ impl QueueManager {
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) -> Answer {
+        self.interrupt_reads_of_own_puts(now, conn, batch, out);
         let Some(connection) = self.connections.get_mut(&conn) else { return Answer::now(done()) };
-        let unit = std::mem::take(&mut connection.unit);
+        let mut unit = std::mem::take(&mut connection.unit);
         if let Some(id) = unit.id {
             self.tallies.commit(id);
         }
         if unit.messages() == 0 {
             return Answer::now(done());
         }
-        let unit = self.held.end(unit);
         let mut commit = Commit { unit: unit.id.filter(|_| !unit.puts.is_empty()), ..Commit::default() };
+        // The same commit record stores and deletes a message that the unit has put and retrieved.
+        unit.puts.retain(|id| !unit.own.taken.contains(id));
+        for id in &unit.own.taken {
+            self.triggers.settled(*id, true);
+        }
+        let unit = self.held.end(unit);
         self.add_deaths(&unit, &mut commit);
         for held in unit.puts.iter().filter(|held| self.directory.local(held.queue).is_some()) {
             self.specials.write(&held.entry, &mut commit);
@@ -51,6 +57,8 @@ impl QueueManager {
 
     /// Backs out the unit of work of a connection: what it put never was, what it got is back at its place.
     pub(crate) fn back_out(&mut self, now: Now, conn: ConnId, batch: &mut Batch, out: &mut Vec<Effect>) {
+        self.interrupt_reads_of_own_puts(now, conn, batch, out);
+        self.back_out_own_gets(conn);
         let Some(connection) = self.connections.get_mut(&conn) else { return };
         let mut unit = std::mem::take(&mut connection.unit);
         connection.restore_orders(std::mem::take(&mut unit.orders));

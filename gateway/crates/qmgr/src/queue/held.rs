@@ -51,7 +51,7 @@ impl Table {
         ids.into_iter().filter_map(|id| self.take(id)).collect()
     }
 
-    /// Takes all that a unit holds.
+    /// Takes all that a unit holds. A message that is among both its puts and its gets is returned as a put.
     pub(crate) fn end(&mut self, unit: Unit) -> Ended {
         let Unit { id, puts, gets, .. } = unit;
         Ended { id, puts: self.take_all(puts), gets: self.take_all(gets) }

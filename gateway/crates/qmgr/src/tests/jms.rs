@@ -98,6 +98,19 @@ const NUMBER: &str = "JMS_IBM_Feedback - 65536";
 const NONE: Result<i32, Reason> = Err(Reason::NO_MSG_AVAILABLE);
 
 #[test]
+fn a_selector_finds_the_puts_of_its_own_unit() {
+    let mut world = World::new();
+    let [own, other] = [(); 2].map(|()| world.consumer(&format!("{NUMBER} >= 1")));
+    world.producer = (own.0, world.qm.open_all(own.0, "Q"));
+    for (number, delay_ms) in [(0, 0), (1, 60_000), (2, 0), (3, 0)] {
+        assert_eq!(world.put(number, persistent(), PutOptions::SYNCPOINT, delay_ms), Reason::NONE);
+    }
+    assert_eq!((world.next(other), world.next(own), world.next(other)), (NONE, Ok(2), NONE));
+    world.qm.commit(own.0);
+    assert_eq!((world.next(other), world.next(own)), (Ok(3), NONE));
+}
+
+#[test]
 fn a_deep_queue_is_scanned_once_in_steps_while_others_are_served() {
     let mut world = World::new();
     world.put_all(0..3_000);

@@ -256,8 +256,9 @@ impl Run {
             let taken = self.qm.as_ref().unwrap().read(*got);
             let number: u32 = text(&taken.body).parse().unwrap();
             if sync {
-                assert!(self.there.contains(&number) && !self.gone.contains(&number), "{number}");
-                app.gets.insert(number);
+                let is_visible = self.there.contains(&number) || app.puts.contains(&number);
+                assert!(is_visible && !self.gone.contains(&number), "{number}");
+                assert!(app.gets.insert(number), "{number} was retrieved twice");
             } else {
                 self.leave(number);
             }

@@ -56,6 +56,8 @@ struct Model {
     queue: BTreeMap<Place, Message>,
     puts: [BTreeMap<Place, Message>; CONNECTIONS],
     gets: [BTreeMap<Place, Message>; CONNECTIONS],
+    /// How many of its own puts each unit of work has retrieved.
+    own_gets: [u64; CONNECTIONS],
     cursors: [Option<Place>; CONNECTIONS],
     next: u32,
 }
@@ -64,10 +66,12 @@ impl Model {
     fn commit(&mut self, conn: usize) {
         self.queue.append(&mut self.puts[conn]);
         self.gets[conn].clear();
+        self.own_gets[conn] = 0;
     }
 
     fn back_out(&mut self, conn: usize) {
         self.puts[conn].clear();
+        self.own_gets[conn] = 0;
         for (place, message) in std::mem::take(&mut self.gets[conn]) {
             self.queue.insert(place, Message { backouts: message.backouts + 1, ..message });
         }
@@ -76,7 +80,12 @@ impl Model {
     /// What is expected of a get: the number and the backout count of the message.
     fn get(&mut self, conn: usize, sync: bool, wanted: Option<u8>) -> Option<(u32, i32)> {
         let fits = |message: &Message| wanted.is_none_or(|priority| priority == message.priority);
-        let place = *self.queue.iter().find(|(_, message)| fits(message))?.0;
+        let visible = self.queue.iter().chain(self.puts[conn].iter().filter(|_| sync));
+        let place = visible.filter(|(_, message)| fits(message)).map(|(place, _)| *place).min()?;
+        if self.puts[conn].remove(&place).is_some() {
+            self.own_gets[conn] += 1;
+            return Some((place.1, 0));
+        }
         let message = self.queue.remove(&place)?;
         if sync {
             self.gets[conn].insert(place, message);
@@ -86,7 +95,9 @@ impl Model {
 
     fn browse(&mut self, conn: usize, first: bool) -> Option<(u32, i32)> {
         let cursor = self.cursors[conn].filter(|_| !first);
-        let (place, message) = self.queue.iter().find(|(place, _)| cursor.is_none_or(|at| **place > at))?;
+        let visible = self.queue.iter().chain(&self.puts[conn]);
+        let behind = visible.filter(|(place, _)| cursor.is_none_or(|at| **place > at));
+        let (place, message) = behind.min_by_key(|(place, _)| **place)?;
         self.cursors[conn] = Some(*place);
         Some((place.1, message.backouts))
     }
@@ -98,7 +109,7 @@ impl Model {
             self.queue.append(&mut self.gets[conn]);
         }
         self.queue.retain(|_, message| message.persistent);
-        self.cursors = Default::default();
+        (self.cursors, self.own_gets) = Default::default();
     }
 }
 
@@ -184,6 +195,7 @@ impl Run {
         let view = self.qm().view("Q");
         let count = |maps: &[BTreeMap<Place, Message>]| maps.iter().map(BTreeMap::len).sum::<usize>() as u64;
         let (puts, gets) = (count(&self.model.puts), count(&self.model.gets));
+        let gets = gets + self.model.own_gets.iter().sum::<u64>();
         assert_eq!((view.depth, view.uncommitted), (self.model.queue.len() as u64 + puts, puts + gets));
     }
 

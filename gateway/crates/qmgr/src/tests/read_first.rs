@@ -84,6 +84,35 @@ fn what_is_being_read_is_held_for_its_call() {
 }
 
 #[test]
+fn a_unit_that_ends_during_the_read_of_its_own_put_restarts_the_get() {
+    for commits in [true, false] {
+        let (mut qm, conn, handle, reports) = start();
+        qm.put_md(conn, handle, asking(ReportOptions::COD), PutOptions::SYNCPOINT, "x");
+        qm.reads_late = true;
+        let call = qm.send(conn, Verb::Get(Box::new(request(handle, GetOptions::SYNCPOINT, 0))));
+        let Reply::ReadFirst(_) = qm.answer(call).reply else { panic!("no read was requested") };
+        qm.call(conn, if commits { Verb::Commit } else { Verb::Back });
+        qm.reads_late = false;
+        qm.turn(|qm, now, batch, out| qm.record_read(now, conn, call, None, batch, out));
+        assert_eq!(qm.taken(call).is_ok(), commits);
+        qm.commit(conn);
+        assert_eq!(report(&mut qm, conn, reports).is_ok(), commits);
+        assert_eq!((qm.depth("Q"), qm.view("Q").uncommitted), (0, 0));
+    }
+}
+
+#[test]
+fn an_unreadable_own_put_stays_uncommitted() {
+    let (mut qm, conn, handle, _) = start();
+    qm.put_sync(conn, handle, "x");
+    let id = qm.get(conn, handle, GetOptions::SYNCPOINT).unwrap().got.id;
+    qm.turn(|qm, now, batch, out| qm.unreadable(now, conn, vec![id], batch, out));
+    assert_eq!(qm.next(conn, handle), Err(Reason::NO_MSG_AVAILABLE));
+    qm.commit(conn);
+    assert_eq!(qm.drain(conn, handle), ["x"]);
+}
+
+#[test]
 fn what_cannot_be_read_stays() {
     let (mut qm, conn, handle, reports) = start();
     put(&mut qm, conn, handle, asking(ReportOptions::COD), "x");

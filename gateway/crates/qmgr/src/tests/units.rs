@@ -15,14 +15,55 @@ fn two_connections() -> (Qm, (ConnId, i32), (ConnId, i32)) {
 }
 
 #[test]
-fn nobody_sees_an_uncommitted_put() {
+fn an_uncommitted_put_is_invisible_outside_its_unit() {
     let (mut qm, (one, put), (other, get)) = two_connections();
     qm.put_sync(one, put, "a");
     qm.put(one, put, "b");
-    assert_eq!(qm.next(one, put).unwrap(), "b", "the one who put it neither");
+    assert_eq!(qm.next(one, put).unwrap(), "b", "a get without syncpoint is outside the unit");
     assert_eq!(qm.next(other, get), Err(Reason::NO_MSG_AVAILABLE));
     assert!(qm.commit(one).needs.is_some());
     assert_eq!(qm.next(other, get).unwrap(), "a");
+}
+
+#[test]
+fn a_unit_gets_its_own_put() {
+    type End = fn(&mut Qm, ConnId);
+    let ends: [(End, &[&str]); 3] =
+        [(|qm, conn| drop(qm.commit(conn)), &["b"]), (Qm::back, &["old"]), (|_, _| {}, &["old"])];
+    for (end, left) in ends {
+        let (mut qm, (one, handle), (other, reader)) = two_connections();
+        qm.put(one, handle, "old");
+        qm.put_sync(one, handle, "a");
+        qm.put_sync(one, handle, "b");
+        let mut get = |options| qm.get(one, handle, options).map(|taken| text(&taken.body));
+        assert_eq!(get(GetOptions::SYNCPOINT).unwrap(), "old");
+        assert_eq!(get(GetOptions::BROWSE_FIRST | GetOptions::LOCK), Err(Reason::NO_MSG_AVAILABLE));
+        assert_eq!(get(GetOptions::BROWSE_FIRST).unwrap(), "a");
+        assert_eq!(get(GetOptions::MSG_UNDER_CURSOR | GetOptions::SYNCPOINT_IF_PERSISTENT).unwrap(), "a");
+        assert_eq!(get(GetOptions::BROWSE_NEXT).unwrap(), "b");
+        assert_eq!(qm.get(other, reader, GetOptions::SYNCPOINT).unwrap_err(), Reason::NO_MSG_AVAILABLE);
+        assert_eq!(qm.depth("Q"), 1);
+        end(&mut qm, one);
+        let mut qm = qm.restart();
+        let conn = qm.connect();
+        let handle = qm.open_all(conn, "Q");
+        assert_eq!(qm.drain(conn, handle), left);
+    }
+}
+
+#[test]
+fn a_unit_reassembles_its_own_segments() {
+    let (mut qm, (one, handle), _) = two_connections();
+    for (msg_flags, body) in [(MessageFlags::SEGMENT, "a"), (MessageFlags::LAST_SEGMENT, "b")] {
+        let md = Mqmd { version: 2, msg_flags, ..persistent() };
+        qm.put_md(one, handle, md, PutOptions::SYNCPOINT | PutOptions::LOGICAL_ORDER, body);
+    }
+    let mut whole = request(handle, GetOptions::SYNCPOINT | GetOptions::COMPLETE_MSG, 0);
+    (whole.md_version, whole.gmo.version) = (2, 2);
+    assert_eq!(text(&qm.get_with(one, whole).unwrap().body), "ab");
+    qm.commit(one);
+    assert_eq!((qm.depth("Q"), qm.view("Q").uncommitted), (0, 0));
+    assert!(qm.restart().store().recovered().messages.is_empty());
 }
 
 #[test]

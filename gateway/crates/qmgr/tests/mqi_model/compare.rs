@@ -24,7 +24,7 @@ pub(crate) struct Pair {
     features: Features,
     model: Model,
     engine: Engine,
-    last: VecDeque<String>,
+    last: VecDeque<(usize, Call, Step)>,
 }
 
 impl Pair {
@@ -73,7 +73,7 @@ impl Pair {
         if self.last.len() >= self.shown {
             self.last.pop_front();
         }
-        self.last.push_back(format!("{:>6} {call:?}\n         -> {:?}", self.step, Brief(&expected)));
+        self.last.push_back((self.step, call.clone(), expected.clone()));
         let (a, mut b) = (shown(expected.clone()), shown(came));
         if b.outcome.cc == 2 && a.also.contains(&b.outcome.reason) {
             b.outcome.reason = a.outcome.reason;
@@ -84,8 +84,8 @@ impl Pair {
             return Ok(expected.outcome);
         }
         let mut text = format!("seed {} step {}\n", self.seed, self.step);
-        for line in &self.last {
-            let _ = writeln!(text, "{line}");
+        for (number, call, step) in &self.last {
+            let _ = writeln!(text, "{number:>6} {call:?}\n         -> {:?}", Brief(step));
         }
         let _ = write!(text, "expected {a:?}\ncame     {b:?}");
         for name in should.keys().chain(is.keys()).collect::<BTreeSet<_>>() {

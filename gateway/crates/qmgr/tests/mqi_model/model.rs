@@ -37,6 +37,8 @@ pub(crate) enum State {
     Available,
     PutBy(Conn),
     GotBy(Conn),
+    /// Put and retrieved in the same unit of work.
+    PutAndGotBy(Conn),
 }
 
 #[derive(Clone, Debug)]
@@ -221,7 +223,11 @@ impl Model {
     /// Everything of a queue that has to wait on nobody: CURDEPTH counts puts in doubt, and not gets in doubt (what IBM
     /// documents of CurrentQDepth).
     pub(crate) fn depth(&self, object: usize) -> usize {
-        self.objects[object].messages.iter().filter(|m| !matches!(m.state, State::GotBy(_))).count()
+        self.objects[object]
+            .messages
+            .iter()
+            .filter(|m| matches!(m.state, State::Available | State::PutBy(_)))
+            .count()
     }
 
     /// CURDEPTH of all queues that have messages.
@@ -233,8 +239,12 @@ impl Model {
 
     /// Messages in doubt of a connection, on all queues.
     pub(crate) fn uncommitted(&self, conn: Conn) -> usize {
-        let mine = |m: &&Message| m.state == State::PutBy(conn) || m.state == State::GotBy(conn);
-        self.objects.iter().map(|object| object.messages.iter().filter(mine).count()).sum()
+        let calls = |m: &Message| match m.state {
+            State::PutBy(by) | State::GotBy(by) if by == conn => 1,
+            State::PutAndGotBy(by) if by == conn => 2,
+            _ => 0,
+        };
+        self.objects.iter().flat_map(|object| &object.messages).map(calls).sum()
     }
 
     /// The order of a queue: by priority and arrival, or by arrival alone (MSGDLVSQ).

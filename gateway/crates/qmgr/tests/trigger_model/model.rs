@@ -317,12 +317,13 @@ impl Model {
             return false;
         }
         let messages = &mut self.queues[queue].messages;
-        let highest = messages.iter().filter(|m| m.state == State::There).map(|m| m.priority).max();
-        let Some(at) = messages.iter().position(|m| m.state == State::There && Some(m.priority) == highest)
-        else {
+        let is_visible = |m: &Message| m.state == State::There || in_unit && m.state == State::PutBy(conn);
+        let highest = messages.iter().filter(|m| is_visible(m)).map(|m| m.priority).max();
+        let Some(at) = messages.iter().position(|m| is_visible(m) && Some(m.priority) == highest) else {
             return false;
         };
-        if in_unit {
+        // A unit's own put is gone after both a commit and a backout.
+        if in_unit && messages[at].state == State::There {
             messages[at].state = State::GotBy(conn);
         } else {
             messages.remove(at);

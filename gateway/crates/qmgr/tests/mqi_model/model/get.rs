@@ -119,7 +119,7 @@ impl Model {
         let logical = options & GMO_LOGICAL_ORDER != 0;
         if options & (GMO_UNDER_CURSOR | GMO_BROWSE_UNDER_CURSOR) != 0 {
             let under = handle.cursor.and_then(|(_, serial)| self.message(object, serial));
-            let Some(message) = under.filter(|m| self.visible(m, hobj)).cloned() else {
+            let Some(message) = under.filter(|m| self.visible(m, hobj, options)).cloned() else {
                 return Some(Outcome::failed(2034));
             };
             let progress = handle.getting.as_ref().filter(|_| !browse && !logical);
@@ -152,8 +152,12 @@ impl Model {
         options & GMO_SYNCPOINT != 0 || options & GMO_IF_PERSISTENT != 0 && message.md.persistence == 1
     }
 
-    fn visible(&self, message: &Message, hobj: Hobj) -> bool {
-        message.state == State::Available
+    /// Whether a call with these options can see the message. A unit of work sees its own puts, but cannot lock them.
+    pub(crate) fn visible(&self, message: &Message, hobj: Hobj, options: i32) -> bool {
+        let is_in_unit =
+            options & GMO_BROWSES != 0 && options & GMO_LOCK == 0 || Self::in_syncpoint(options, message);
+        let is_own = || is_in_unit && message.state == State::PutBy(self.handles[&hobj].conn);
+        (message.state == State::Available || is_own())
             && message.locked_by.is_none_or(|by| by == hobj)
             && message.expires.is_none_or(|expires| expires > self.now)
     }
@@ -175,7 +179,7 @@ impl Model {
         let logical = options & GMO_LOGICAL_ORDER != 0;
         let going_on = progress.filter(|p| logical && p.unfinished());
         for message in &self.objects[object].messages {
-            if !self.visible(message, hobj) {
+            if !self.visible(message, hobj, options) {
                 continue;
             }
             let md = &message.md;
@@ -210,21 +214,21 @@ impl Model {
             }
             if going_on.is_none()
                 && options & GMO_ALL_MSGS != 0
-                && !self.group_complete(object, hobj, message)
+                && !self.group_complete(object, hobj, options, message)
             {
                 continue;
             }
             // All messages means all segments too, of each logical message that is begun.
             let begins = going_on.is_none_or(|progress| !progress.in_message);
             let all_segments = options & (GMO_ALL_SEGMENTS | GMO_ALL_MSGS) != 0;
-            if begins && all_segments && self.segments(object, hobj, message, false).is_none() {
+            if begins && all_segments && self.segments(object, hobj, options, message, false).is_none() {
                 continue;
             }
             if options & GMO_COMPLETE_MSG != 0 && segment {
                 if md.offset != 0 {
                     continue;
                 }
-                let Some(serials) = self.segments(object, hobj, message, true) else { continue };
+                let Some(serials) = self.segments(object, hobj, options, message, true) else { continue };
                 return Some(
                     serials.iter().filter_map(|serial| self.message(object, *serial)).cloned().collect(),
                 );
@@ -413,7 +417,11 @@ impl Model {
             if taken(message) {
                 message.locked_by = None;
                 message.marked = None;
-                message.state = State::GotBy(conn);
+                message.state = if message.state == State::Available {
+                    State::GotBy(conn)
+                } else {
+                    State::PutAndGotBy(conn)
+                };
             }
         }
         // A message that comes back is nobody's old acquaintance.

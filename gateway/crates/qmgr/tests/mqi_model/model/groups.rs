@@ -1,7 +1,7 @@
 //! Groups and segments: what IBM documents under "Logical and physical ordering", MQPMO_LOGICAL_ORDER, MQGMO_LOGICAL_ORDER,
 //! MQGMO_COMPLETE_MSG, MQGMO_ALL_MSGS_AVAILABLE, and the reasons 2185, 2241, 2242, 2245, 2253.
 
-use super::{Message, Model, State};
+use super::{Message, Model};
 use crate::calls::value::*;
 use crate::calls::{Hobj, Id, Md, NO_ID};
 
@@ -139,16 +139,13 @@ impl Model {
         Ok((warning, hobj.map(|_| Some(Progress::after(md, length, synced, logical)))))
     }
 
-    fn usable(message: &Message, hobj: Hobj) -> bool {
-        message.state == State::Available && message.locked_by.is_none_or(|by| by == hobj)
-    }
-
     /// The segments of a logical message in order, if all of them can be had. Reports are `put_together` only with those of
     /// their kind ("Reports and segmented messages").
     pub(crate) fn segments(
         &self,
         object: usize,
         hobj: Hobj,
+        options: i32,
         first: &Message,
         put_together: bool,
     ) -> Option<Vec<u64>> {
@@ -159,7 +156,7 @@ impl Model {
         let mut found = Vec::new();
         let mut offset = 0;
         loop {
-            let mut all = self.objects[object].messages.iter().filter(|m| Self::usable(m, hobj));
+            let mut all = self.objects[object].messages.iter().filter(|m| self.visible(m, hobj, options));
             let next = all.find(|m| {
                 m.md.flags & MF_SEGMENT != 0
                     && m.md.group_id == first.md.group_id
@@ -180,13 +177,13 @@ impl Model {
     }
 
     /// Whether all messages of this one's group can be had, with all their segments.
-    pub(crate) fn group_complete(&self, object: usize, hobj: Hobj, message: &Message) -> bool {
+    pub(crate) fn group_complete(&self, object: usize, hobj: Hobj, options: i32, message: &Message) -> bool {
         if message.md.flags & MF_IN_GROUP == 0 {
-            return self.segments(object, hobj, message, false).is_some();
+            return self.segments(object, hobj, options, message, false).is_some();
         }
         let mut seq = 1;
         loop {
-            let mut all = self.objects[object].messages.iter().filter(|m| Self::usable(m, hobj));
+            let mut all = self.objects[object].messages.iter().filter(|m| self.visible(m, hobj, options));
             let member = all.find(|m| {
                 m.md.flags & MF_IN_GROUP != 0
                     && m.md.group_id == message.md.group_id
@@ -194,7 +191,7 @@ impl Model {
                     && m.md.offset == 0
             });
             let Some(member) = member else { return false };
-            if self.segments(object, hobj, member, false).is_none() {
+            if self.segments(object, hobj, options, member, false).is_none() {
                 return false;
             }
             if member.md.flags & MF_LAST_IN_GROUP != 0 {

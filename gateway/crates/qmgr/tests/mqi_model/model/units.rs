@@ -19,7 +19,7 @@ impl Model {
             handle.before_unit = None;
         }
         for object in &mut self.objects {
-            object.messages.retain(|m| m.state != State::GotBy(conn));
+            object.messages.retain(|m| m.state != State::GotBy(conn) && m.state != State::PutAndGotBy(conn));
             let deleted = object.deleted;
             object.messages.retain(|m| !deleted || m.state != State::PutBy(conn));
             for message in &mut object.messages {
@@ -42,7 +42,7 @@ impl Model {
             }
         }
         for object in &mut self.objects {
-            object.messages.retain(|m| m.state != State::PutBy(conn));
+            object.messages.retain(|m| m.state != State::PutBy(conn) && m.state != State::PutAndGotBy(conn));
             let deleted = object.deleted;
             object.messages.retain(|m| !deleted || m.state != State::GotBy(conn));
             for message in &mut object.messages {

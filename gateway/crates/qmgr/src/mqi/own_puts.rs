@@ -1,0 +1,153 @@
+//! Lets a unit of work get and browse the messages that it has put and not yet committed.
+//!
+//! An uncommitted put is not in its queue's index. It is inserted there for the duration of one call of its own connection,
+//! so that matching, groups and selectors treat it like any other message, and no other connection ever sees it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Included, Unbounded};
+
+use mq_wire::GetOptions;
+use store::{Batch, Id};
+
+use crate::manager::QueueManager;
+use crate::mqi::connection::Unit;
+use crate::mqi::get::{InUnit, Plan};
+use crate::mqi::verb::{CallId, ConnId, Effect, Now};
+use crate::queue::held::Held;
+use crate::queue::index::{Entry, Key, Want};
+use crate::queue::special::Specials;
+
+/// The puts of a unit of work, as its own gets see them.
+#[derive(Debug, Default)]
+pub(crate) struct OwnPuts {
+    /// How many of the unit's puts are in `available` or `taken`. Most units never need them, so they are filled on demand.
+    indexed: usize,
+    /// By queue and position.
+    available: BTreeMap<(u64, Key), Id>,
+    /// Puts that the unit has retrieved again. Their queues count them as uncommitted gets.
+    pub(crate) taken: BTreeSet<Id>,
+}
+
+/// Uncommitted puts that are temporarily in the index of a queue.
+#[must_use = "other connections see these messages until `hide_own_puts` is called"]
+pub(crate) struct Shown {
+    conn: ConnId,
+    queue: u64,
+    messages: Vec<(Key, Id)>,
+}
+
+impl QueueManager {
+    /// Inserts the connection's uncommitted puts that a get or browse may return. `want` includes the browse cursor.
+    pub(crate) fn show_own_puts(&mut self, now: Now, conn: ConnId, plan: &Plan, want: &Want) -> Shown {
+        let is_reassembled = plan.has(GetOptions::COMPLETE_MSG);
+        let is_visible = |entry: &Entry, specials: &Specials| match plan.unit {
+            _ if entry.is_expired(now.wall_ms) || specials.due_after(entry, now).is_some() => false,
+            // A browse lock outlasts the unit of work, so only committed messages can be locked.
+            _ if plan.browses() => !plan.has(GetOptions::LOCK),
+            // The first segment decides whether all are retrieved in the unit, and it may be non-persistent.
+            InUnit::IfPersistent if is_reassembled => false,
+            unit => unit.is(entry.persistent()),
+        };
+        let after = plan.after.filter(|_| !plan.which.under_cursor());
+        let needs_all = is_reassembled || plan.looks_around() || want.group_id.is_some();
+        self.show_puts(conn, plan.queue, (!needs_all).then_some((want, after)), is_visible)
+    }
+
+    /// Inserts all of the connection's uncommitted puts on a queue, so that its selectors can examine them.
+    pub(crate) fn show_all_own_puts(&mut self, conn: ConnId, queue: u64) -> Shown {
+        self.show_puts(conn, queue, None, |_, _| true)
+    }
+
+    /// Removes the messages from the index again, and records those that the call has retrieved.
+    pub(crate) fn hide_own_puts(&mut self, Shown { conn, queue, messages }: Shown) {
+        for (key, id) in messages {
+            let Some(local) = self.directory.local_mut(queue) else { return };
+            // Selector results and browse marks are kept for the next call.
+            if let Some(entry) = local.index.remove(key) {
+                local.uncommitted_puts.add(entry.priority);
+            } else if let Some(connection) = self.connections.get_mut(&conn) {
+                connection.unit.own.available.remove(&(queue, key));
+                connection.unit.own.taken.insert(id);
+            }
+        }
+    }
+
+    /// Undoes the get of a message that the unit has put. Returns `false` for any other message.
+    pub(crate) fn return_own_put(&mut self, conn: ConnId, id: Id) -> bool {
+        let Some(connection) = self.connections.get_mut(&conn) else { return false };
+        let own = &mut connection.unit.own;
+        let Some(held) = self.held.get(id).filter(|_| own.taken.remove(&id)) else { return false };
+        own.available.insert((held.queue, held.key), id);
+        if let Some(local) = self.directory.local_mut(held.queue) {
+            local.uncommitted_gets = local.uncommitted_gets.saturating_sub(1);
+            local.uncommitted_puts.add(held.entry.priority);
+            local.selections.values_mut().for_each(|selection| selection.inserted(held.key));
+        }
+        true
+    }
+
+    /// Takes the unit's puts back from gets whose records are still being read, because the unit is about to end. These
+    /// gets start again when their read completes.
+    pub(crate) fn interrupt_reads_of_own_puts(
+        &mut self,
+        now: Now,
+        conn: ConnId,
+        batch: &mut Batch,
+        out: &mut Vec<Effect>,
+    ) {
+        let Some(connection) = self.connections.get(&conn) else { return };
+        let calls = self.reading.range_mut((conn, CallId(0))..=(conn, CallId(u64::MAX)));
+        let lists = calls.map(|(_, reading)| &mut reading.ids);
+        let affected = lists.filter(|ids| ids.iter().any(|id| connection.unit.own.taken.contains(id)));
+        let ids = affected.flat_map(std::mem::take).collect();
+        self.give_back_read(now, conn, ids, batch, out);
+    }
+
+    /// Prepares the backout of a unit: the messages that it has put and retrieved are deleted like its other puts.
+    pub(crate) fn back_out_own_gets(&mut self, conn: ConnId) {
+        let Some(connection) = self.connections.get(&conn) else { return };
+        for id in connection.unit.own.taken.clone() {
+            self.return_own_put(conn, id);
+        }
+        let own = self.connections.get(&conn).map(|connection| &connection.unit.own);
+        for (queue, key) in own.into_iter().flat_map(|own| own.available.keys()) {
+            // Drops the selector results and browse marks.
+            self.directory.local_mut(*queue).and_then(|local| local.remove(*key));
+        }
+    }
+
+    /// With `first_match`, inserts only the first message that matches behind a position, so that the cost of a simple get
+    /// does not depend on the size of the unit.
+    fn show_puts(
+        &mut self,
+        conn: ConnId,
+        queue: u64,
+        first_match: Option<(&Want, Option<Key>)>,
+        is_visible: impl Fn(&Entry, &Specials) -> bool,
+    ) -> Shown {
+        let mut shown = Shown { conn, queue, messages: Vec::new() };
+        let local = self.directory.local_mut(queue).filter(|local| local.uncommitted_puts.all() > 0);
+        let Some((local, connection)) = local.zip(self.connections.get_mut(&conn)) else { return shown };
+        let Unit { puts, own, .. } = &mut connection.unit;
+        let new = puts.iter().skip(own.indexed).filter_map(|id| self.held.get(*id));
+        own.available.extend(new.map(|held| ((held.queue, held.key), held.entry.id)));
+        own.indexed = puts.len();
+        let after = first_match.and_then(|(_, after)| after);
+        let start = after.map_or(Included((queue, Key { class: 0, order: 0 })), |key| Excluded((queue, key)));
+        for ((_, key), id) in own.available.range((start, Unbounded)).take_while(|((of, _), _)| *of == queue)
+        {
+            let Some(Held { entry, .. }) = self.held.get(*id) else { continue };
+            let fits = first_match.is_none_or(|(want, _)| local.index.fits(want, *key, entry));
+            if fits && is_visible(entry, &self.specials) {
+                local.uncommitted_puts.take(entry.priority);
+                local.index.insert(*key, *entry, self.specials.of(entry));
+                local.marks.comes(*key);
+                shown.messages.push((*key, *id));
+                if first_match.is_some() {
+                    break;
+                }
+            }
+        }
+        shown
+    }
+}
