@@ -115,6 +115,7 @@ impl ReceiveExit for Audit {
         }
         let header = message.xqh().ok();
         let md = header.as_ref().map(|header| &header.msg_desc);
+        let content = message.payload_after_mqmde().ok();
         let time = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let line = json!({
             "time_ms": u64::try_from(time.as_millis()).unwrap_or(u64::MAX),
@@ -131,8 +132,8 @@ impl ReceiveExit for Audit {
             "put_time": md.map(|md| format!("{}{}", md.put_date.text(), md.put_time.text())),
             "persistent": md.map(|md| md.persistence == Persistence::PERSISTENT),
             "priority": md.map(|md| md.priority),
-            "format": md.map(|md| md.format.text()),
-            "bytes": message.payload().map_or(message.bytes().len(), <[u8]>::len),
+            "format": content.map(|(described, _)| described.format.text()),
+            "bytes": content.map_or(message.bytes(), |(_, data)| data).len(),
         });
         self.write(&format!("{line}\n"))
             .map_err(|error| ExitError::failed(format!("cannot write the audit file: {error}")))?;
@@ -155,7 +156,8 @@ mod tests {
         let mut harness = Harness::new(exit);
         harness.init().await.unwrap();
         for number in 0..30 {
-            let mut message = TestMessage::to("ORDERS", "DEV1").payload(vec![b'x'; number]).build();
+            let mut message =
+                TestMessage::to("ORDERS", "DEV1").payload(vec![b'x'; number]).in_group().build();
             assert_eq!(harness.run(&mut message).await.unwrap(), ExitResponse::Ok);
         }
         let read = |name: &str| std::fs::read_to_string(folder.path().join(name)).unwrap();
@@ -169,7 +171,7 @@ mod tests {
             (first["queue"].as_str(), first["queue_manager"].as_str()),
             (Some("ORDERS"), Some("DEV1"))
         );
-        assert_eq!(first["direction"], "from-mq");
+        assert_eq!((&first["direction"], &first["format"]), (&json!("from-mq"), &json!("MQSTR")));
     }
 
     #[tokio::test]

@@ -4,7 +4,7 @@ use std::io::Read;
 
 use async_trait::async_trait;
 use flate2::read::{DeflateDecoder, MultiGzDecoder, ZlibDecoder};
-use mq_wire::{Described, Reason, properties_length};
+use mq_wire::{Reason, properties_length};
 
 use crate::{DataOptions, ExitContext, ExitError, ExitMessage, ExitResponse, ReceiveExit};
 
@@ -69,10 +69,9 @@ impl ReceiveExit for Decompress {
         _: &mut ExitContext,
         message: &mut ExitMessage,
     ) -> Result<ExitResponse, ExitError> {
-        let described = Described::by(&message.xqh()?.msg_desc);
-        let payload = message.payload()?;
-        let properties = properties_length(described, payload);
-        let (head, data) = payload.split_at_checked(properties).unwrap_or((&[], payload));
+        let (described, content) = message.payload_after_mqmde()?;
+        let data = content.get(properties_length(described, content)..).unwrap_or(content);
+        let head_length = message.payload()?.len() - data.len();
         let unpacked = match self.unpack(data) {
             Ok(unpacked) if unpacked.len() as u64 > self.max => {
                 let why = format!("the decompressed data exceeds {} bytes", self.max);
@@ -85,8 +84,9 @@ impl ReceiveExit for Decompress {
                 return Ok(ExitResponse::SuppressFunction { reason: Reason::FORMAT_ERROR, why });
             }
         };
-        let whole = [head, &unpacked].concat();
-        message.payload_mut()?.replace(&whole);
+        let mut payload = message.payload_mut()?;
+        payload.truncate(head_length);
+        payload.append(&unpacked);
         Ok(ExitResponse::Ok)
     }
 }
@@ -139,6 +139,14 @@ mod tests {
             let unpacked = run(&format!("format={name}"), packed(format, &data)).await;
             assert_eq!(unpacked, Ok(data.clone()), "{name}");
         }
+    }
+
+    #[tokio::test]
+    async fn an_mqmde_is_kept() {
+        let grouped = |payload: &[u8]| TestMessage::to("Q", "DEV1").payload(payload).in_group().build();
+        let mut message = grouped(&packed(Format::Gzip, b"data"));
+        Harness::new(Decompress::from_data("").unwrap()).run(&mut message).await.unwrap();
+        assert_eq!(message.bytes(), grouped(b"data").bytes());
     }
 
     #[tokio::test]

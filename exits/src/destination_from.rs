@@ -157,10 +157,10 @@ impl ReceiveExit for DestinationFrom {
         if cx.direction() != Direction::FromMq || !ours {
             return Ok(ExitResponse::Ok);
         }
-        let described = Described::by(&header.msg_desc);
+        let (described, payload) = message.payload_after_mqmde()?;
         let undelivered =
             |why| Ok(ExitResponse::SuppressFunction { reason: Reason::UNKNOWN_REMOTE_Q_MGR, why });
-        match self.destination(described, message.payload()?) {
+        match self.destination(described, payload) {
             Ok(Some((queue, device))) => {
                 let mut header = message.xqh_mut()?;
                 header.remote_q_mgr_name = device;
@@ -213,7 +213,9 @@ mod tests {
         assert_eq!(destination("device=bytes:2+8", to("x,DEV7    ,rest")).await, pair("ORDERS", "DEV7"));
         // DEV7 in EBCDIC.
         let ebcdic = to([0xC4, 0xC5, 0xE5, 0xF7]).descriptor(|md| md.ccsid = Ccsid(500));
-        assert_eq!(destination("device=bytes:0+4", ebcdic).await, pair("ORDERS", "DEV7"));
+        assert_eq!(destination("device=bytes:0+4", ebcdic.clone()).await, pair("ORDERS", "DEV7"));
+        assert_eq!(destination("device=bytes:0+4", ebcdic.in_group()).await, pair("ORDERS", "DEV7"));
+        assert_eq!(destination("device=json:/to/queue", to(json).in_group()).await, pair("ORDERS", "INBOX"));
     }
 
     #[tokio::test]
@@ -226,7 +228,10 @@ mod tests {
             (md.format, md.encoding, md.ccsid) = (of.format, of.encoding, of.ccsid);
         });
         assert_eq!(destination("device=property:device", message.clone()).await, pair("ORDERS", "DEV9"));
-        assert_eq!(destination("device=bytes:0+4", message).await, pair("ORDERS", "data"));
+        assert_eq!(destination("device=bytes:0+4", message.clone()).await, pair("ORDERS", "data"));
+        let grouped = message.in_group();
+        assert_eq!(destination("device=property:device", grouped.clone()).await, pair("ORDERS", "DEV9"));
+        assert_eq!(destination("device=bytes:0+4", grouped).await, pair("ORDERS", "data"));
     }
 
     /// The header of the properties has another code page than the data behind it.

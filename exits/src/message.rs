@@ -4,9 +4,11 @@ use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use mq_wire::{Chars, Coding, DecodeError, FieldInfo, FormatName, Mqmd, Mqxqh, Reader, Writer};
+use mq_wire::{
+    Chars, Coding, DecodeError, Described, FieldInfo, FormatName, Mqmd, Mqmde, Mqxqh, Reader, Writer,
+};
 
-use crate::Origin;
+use crate::{Direction, Origin};
 
 /// A message as the channel delivered it: its transmission queue descriptor, and bytes that start with the MQXQH. Cloning is
 /// cheap until the message is modified.
@@ -112,6 +114,22 @@ impl ExitMessage {
             Mqxqh::decode(&mut reader)?;
         }
         Ok(&self.bytes()[Mqxqh::LENGTH..])
+    }
+
+    /// Returns the payload as the application put it, and its format. On a transmission queue, an MQMDE precedes the data of
+    /// a message that is in a group or allows segmentation. A device's put never gets one.
+    pub(crate) fn payload_after_mqmde(&self) -> Result<(Described, &[u8]), DecodeError> {
+        let (described, payload) = (Described::by(&self.xqh()?.msg_desc), self.payload()?);
+        if described.format != FormatName::MD_EXTENSION || self.origin.direction() != Direction::FromMq {
+            return Ok((described, payload));
+        }
+        let mut reader =
+            Reader::new(payload, Coding::of_header(described.encoding, described.ccsid, payload));
+        // The gateway refuses a message with a malformed MQMDE after the exits.
+        let Ok(Mqmde { format, encoding, ccsid, .. }) = Mqmde::decode(&mut reader) else {
+            return Ok((described, payload));
+        };
+        Ok((Described { format, encoding, ccsid }, reader.rest()))
     }
 
     /// Returns a mutable view of the bytes after the MQXQH.

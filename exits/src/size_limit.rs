@@ -36,7 +36,7 @@ impl ReceiveExit for SizeLimit {
         _: &mut ExitContext,
         message: &mut ExitMessage,
     ) -> Result<ExitResponse, ExitError> {
-        let bytes = message.payload()?.len();
+        let bytes = message.payload_after_mqmde()?.1.len();
         if bytes <= self.max {
             return Ok(ExitResponse::Ok);
         }
@@ -54,9 +54,11 @@ mod tests {
     async fn what_is_longer_is_refused() {
         let mut harness = Harness::new(SizeLimit::from_data("max=4").unwrap());
         for (payload, passes) in [("", true), ("four", true), ("fives", false)] {
-            let mut message = TestMessage::to("Q", "DEV1").payload(payload).build();
-            let response = harness.run(&mut message).await.unwrap();
-            assert_eq!(response == ExitResponse::Ok, passes, "{payload}: {response:?}");
+            let message = TestMessage::to("Q", "DEV1").payload(payload);
+            for message in [message.clone(), message.in_group()] {
+                let response = harness.run(&mut message.build()).await.unwrap();
+                assert_eq!(response == ExitResponse::Ok, passes, "{payload}: {response:?}");
+            }
         }
     }
 

@@ -73,6 +73,19 @@ impl TestMessage {
         self
     }
 
+    /// Puts the message in a group, so that an MQMDE precedes its data. Call it after the payload and descriptor are set.
+    #[cfg(test)]
+    pub(crate) fn in_group(mut self) -> Self {
+        let md = &mut self.header.msg_desc;
+        let mqmde =
+            mq_wire::Mqmde { msg_flags: mq_wire::MessageFlags::LAST_MSG_IN_GROUP, ..mq_wire::Mqmde::of(md) };
+        (md.format, md.encoding, md.ccsid) = (FormatName::MD_EXTENSION, Encoding::NATIVE, Ccsid::UTF_8);
+        let mut bytes = BytesMut::new();
+        mqmde.encode(&mut Writer::new(&mut bytes, Coding::NATIVE));
+        self.payload.splice(..0, bytes);
+        self
+    }
+
     /// Marks the message as put by `device`.
     #[must_use]
     pub fn from_device(self, device: &str) -> Self {

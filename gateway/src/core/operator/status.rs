@@ -59,8 +59,8 @@ impl Core {
         let why =
             self.lasting.parked_why.as_ref().map_or_else(String::new, |why| format!(" (most recent: {why})"));
         Some(format!(
-            "{} messages are parked under the gateway's own name because neither their destination nor a dead-letter queue \
-             accepted them{why}: fix the cause, then run `mqe-gateway park release --device {}`",
+            "{} messages are parked under the gateway's own name because they could not be \
+             delivered{why}: fix the cause, then run `mqe-gateway park release --device {}`",
             parked.messages, parked.device
         ))
     }
