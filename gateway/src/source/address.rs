@@ -28,7 +28,8 @@ pub(crate) fn delivery(
     expiry_ms: u64,
 ) -> Delivery {
     let undeliverable = |reason, why: &str| Delivery::Undeliverable { reason, why: why.to_owned() };
-    let Some((xqh, payload)) = split(message) else {
+    let outer_expiry = message.descriptor().expiry;
+    let Some((mut xqh, payload)) = split(message) else {
         return undeliverable(Reason::XQH_ERROR, "the transmission queue header is missing or malformed");
     };
     let flags = MessageFlags::SEGMENT | MessageFlags::LAST_SEGMENT | MessageFlags::MSG_IN_GROUP;
@@ -38,9 +39,13 @@ pub(crate) fn delivery(
         return undeliverable(Reason::SEGMENTS_NOT_SUPPORTED, "grouped and segmented messages are refused");
     }
     let (queue, q_mgr) = (xqh.remote_q_name, addressing.q_mgr);
+    let new_expiry = changed_expiry(original, xqh.msg_desc.expiry, outer_expiry);
+    xqh.msg_desc.expiry = new_expiry.unwrap_or(-1);
     let mut message = DeviceMessage::from_mq(queue, q_mgr, &xqh.msg_desc, payload, clock::now().wall_ms);
-    // The embedded descriptor has the expiry of the time of the put; what counts is when the store says it is over.
-    message.expiry_ms = Some(expiry_ms).filter(|at| *at > 0);
+    if new_expiry.is_none() {
+        // The embedded descriptor has the lifetime at the time of the put, so the source's deadline applies instead.
+        message.expiry_ms = Some(expiry_ms).filter(|at| *at > 0);
+    }
     let (via_queue, via_qmgr) = addressed_to(original);
     let message = Box::new(message.with_via(via_queue, via_qmgr).with_properties_apart());
     if addressing.names.contains(&xqh.remote_q_mgr_name) {
@@ -53,6 +58,19 @@ pub(crate) fn delivery(
             undeliverable(Reason::UNKNOWN_REMOTE_Q_MGR, &why)
         }
     }
+}
+
+/// Returns the expiry that an exit has set in the application's descriptor, or else in that of the transmission queue.
+fn changed_expiry(original: &ExitMessage, inner: i32, outer: i32) -> Option<i32> {
+    // Only this field is decoded, because this runs for every message.
+    const EXPIRY_OFFSET: usize = Mqxqh::MSG_DESC_OFFSET + 16;
+    let mut reader =
+        Reader::new(original.bytes().get(EXPIRY_OFFSET..).unwrap_or_default(), original.coding());
+    if reader.field("MQMD", "Expiry").unwrap_or(-1) != inner {
+        return Some(inner);
+    }
+    // `ExitMessage::wrap` copies the inner value to the outer descriptor, which is not a change.
+    (outer != original.descriptor().expiry && outer != inner).then_some(outer)
 }
 
 /// Where the application sent it: for those who look for it.
@@ -71,4 +89,42 @@ pub(crate) fn addressed_to(original: &ExitMessage) -> (QName, QMgrName) {
 pub(crate) fn parked_whole(original: &ExitMessage, q_mgr: QMgrName) -> DeviceMessage {
     let DeadLetter { queue, q_mgr: dead_q_mgr, md, body, .. } = dead_letter(original, None, Reason::NONE);
     DeviceMessage::from_mq(queue, q_mgr, &md, body, clock::now().wall_ms).with_via(queue, dead_q_mgr)
+}
+
+#[cfg(test)]
+mod tests {
+    use mq_wire::{Ccsid, Encoding};
+    use mqe_exits::testing::TestMessage;
+
+    use super::*;
+
+    #[test]
+    fn an_exit_can_change_the_expiry() {
+        const DEADLINE_MS: u64 = 5;
+        type Exit = fn(&mut ExitMessage);
+        let name = QMgrName::new("QM1").unwrap();
+        let addressing = Addressing { q_mgr: name, names: [name].into(), refuses_segments: false };
+        let mut original = TestMessage::to("Q", "DEV1")
+            .coded(Encoding::BIG, Ccsid(500))
+            .descriptor(|md| md.expiry = 900)
+            .build();
+        original.descriptor_mut().expiry = 300;
+        let expiry_ms = |exit: Exit| {
+            let mut message = original.clone();
+            exit(&mut message);
+            match delivery(message, &addressing, &original, DEADLINE_MS) {
+                Delivery::Device { message, .. } => message.expiry_ms,
+                other => panic!("{other:?}"),
+            }
+        };
+        assert_eq!(expiry_ms(|_| {}), Some(DEADLINE_MS));
+        let rebuild: Exit = |old| *old = ExitMessage::wrap(old.origin().clone(), &old.xqh().unwrap(), b"new");
+        assert_eq!(expiry_ms(rebuild), Some(DEADLINE_MS));
+        assert_eq!(expiry_ms(|message| message.xqh_mut().unwrap().msg_desc.expiry = -1), None);
+        let inner: Exit = |message| message.xqh_mut().unwrap().msg_desc.expiry = 10;
+        for exit in [inner, |message| message.descriptor_mut().expiry = 10] {
+            let (before, at, after) = (clock::now().wall_ms, expiry_ms(exit).unwrap(), clock::now().wall_ms);
+            assert!((before + 1_000..=after + 1_000).contains(&at), "{at}");
+        }
+    }
 }
