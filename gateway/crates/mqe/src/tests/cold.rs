@@ -9,9 +9,17 @@ use crate::area::{Cleared, ColdWork, Counter, Undelivered};
 /// A budget with which one of them may stay.
 const ONE: u64 = 450;
 
-/// Devices 0 to 2, each with ten messages.
+/// An area that evicts, with ten messages for each of the devices 0 to 2.
 fn filled(index_bytes_max: u64) -> Pair {
-    let mut pair = Pair::with(|settings| settings.index_bytes_max = index_bytes_max);
+    fill(Pair::with(|settings| settings.index_bytes_max = index_bytes_max))
+}
+
+/// The same with offloading, and no memory for offline devices.
+fn offloading() -> Pair {
+    fill(Pair::with(|settings| settings.index_bytes_max = 0).offloading())
+}
+
+fn fill(mut pair: Pair) -> Pair {
     for number in 0..30 {
         pair.offer(name((number % 3) as usize), &message(number, (number % 2) as u8)).unwrap();
     }
@@ -54,7 +62,7 @@ fn idle_devices_leave_until_the_budget_is_kept() {
 
 #[test]
 fn who_is_connected_stays_and_who_comes_gets_everything() {
-    let mut pair = filled(0);
+    let mut pair = offloading();
     pair.connect(0);
     pair.devices[0].decide = super::pair::Decide::Hold;
     pair.settle();
@@ -76,7 +84,8 @@ fn who_is_connected_stays_and_who_comes_gets_everything() {
     assert_eq!((pair.have(device).len(), have), (12, given));
     assert_eq!(pair.have(device)[0], 100, "by priority, whatever was where");
     assert_eq!(away(&pair), [0, 0, 10]);
-    assert!(pair.kept.keys().all(|(number, _)| *number == 3), "what came back is kept no more");
+    pair.crash_gateway();
+    assert_eq!(away(&pair), [0, 0, 10], "a start does not load offloaded queues");
 }
 
 /// The device comes while its entries go, and goes while they come.
@@ -142,7 +151,7 @@ fn what_expires_comes_back_for_it() {
 #[test]
 fn a_purge_takes_what_is_away() {
     for crash in [false, true] {
-        let mut pair = filled(ONE);
+        let mut pair = offloading();
         calm(&mut pair);
         let gone = (0..3).find(|device| pair.area.device(&name(*device)).unwrap().away > 0).unwrap();
         pair.offer(name(gone), &message(400, 0)).unwrap();
@@ -168,7 +177,7 @@ fn a_purge_takes_what_is_away() {
 
 #[test]
 fn moves_of_what_is_away_are_left_to_the_store() {
-    let mut pair = filled(ONE);
+    let mut pair = offloading();
     calm(&mut pair);
     pair.compact(|_| true);
     pair.sync_all();
@@ -256,7 +265,7 @@ fn what_the_index_has_lost_comes_from_the_store() {
 /// Neither index nor store can give them: the device waits, others do not, and it is tried again.
 #[test]
 fn who_cannot_be_served_is_told_to_come_later() {
-    let mut pair = filled(0);
+    let mut pair = offloading();
     calm(&mut pair);
     let conn = pair.connect(0);
     pair.carry_up(conn, 1_000);
@@ -282,7 +291,8 @@ fn a_full_device_waits_for_its_entries() {
     let mut pair = Pair::with(|settings| {
         settings.index_bytes_max = 0;
         settings.classes.default.messages_max = 5;
-    });
+    })
+    .offloading();
     for number in 0..5 {
         let mut mortal = message(number, 0);
         mortal.expiry_ms = (number < 2).then_some(pair.wall_ms + 5_000);

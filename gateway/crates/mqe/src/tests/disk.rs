@@ -8,7 +8,7 @@ use store::{
     UnitId,
 };
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone)]
 pub(super) struct Disk {
     batches: u32,
     pending: VecDeque<(Position, Vec<Op>, Vec<Moved>)>,
@@ -135,6 +135,13 @@ impl Disk {
     /// The messages of an owner that are on disk.
     pub(super) fn messages_of(&self, owner: OwnerId) -> Vec<RecoveredMessage> {
         self.messages.values().filter(|message| message.owner == owner).copied().collect()
+    }
+
+    /// Like [`Self::messages_of`], as if all submitted batches were synced.
+    pub(super) fn submitted_messages_of(&self, owner: OwnerId) -> Vec<RecoveredMessage> {
+        let mut synced = self.clone();
+        while synced.sync() {}
+        synced.messages_of(owner)
     }
 
     pub(super) fn durable(&self) -> Position {

@@ -86,11 +86,11 @@ fn the_lowest_priority_is_displaced_and_only_by_what_becomes_real() {
 
 #[test]
 fn a_limit_that_was_lowered_is_reached_in_steps_also_from_outside_of_memory() {
-    let mut pair = limited(2_000, WhenFull::DropOldest);
+    let mut pair = limited(2_000, WhenFull::DropOldest).offloading();
     pair.give_all(1..=1_500);
     (pair.settings.classes.default.messages_max, pair.settings.index_bytes_max) = (2, 0);
     pair.crash_gateway();
-    pair.after(1);
+    (0..2).for_each(|_| pair.after(1));
     assert_eq!(pair.view().away, 1_500);
     pair.give(1_501, 0);
     pair.settle();
@@ -104,7 +104,8 @@ fn a_limit_that_was_lowered_is_reached_in_steps_also_from_outside_of_memory() {
 fn a_full_class_holds_up_nobody_else_and_the_total_makes_all_wait() {
     let mut pair = Pair::with_class(|class, settings| {
         (class.total_messages_max, settings.total_messages_max, settings.index_bytes_max) = (3, 4, 0);
-    });
+    })
+    .offloading();
     for device in [0, 0, 1, 10_000] {
         pair.offer(name(device), &message(1, 0)).unwrap();
     }
@@ -117,7 +118,7 @@ fn a_full_class_holds_up_nobody_else_and_the_total_makes_all_wait() {
     check(&mut pair);
     pair.crash_gateway();
     check(&mut pair);
-    pair.after(1);
+    (0..2).for_each(|_| pair.after(1));
     assert_eq!(pair.view().away, 2);
     check(&mut pair);
     pair.visit(Decide::Store);

@@ -300,7 +300,7 @@ fn a_device_whose_entries_have_left_memory_moves() {
     world.crash(A);
     world.gates[A].give(1, 0);
     world.order(A, B).unwrap();
-    world.pass(1);
+    (0..2).for_each(|_| world.pass(1));
     world.gates[A].settle();
     assert_eq!(world.gates[A].view().away, 1);
     world.steps(A, B, ASKED);

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use mq_wire::{Persistence, QMgrName, QName, Reason};
-use store::{Batch, Commit, Position, UnitId};
+use store::{Batch, Commit, OwnerId, Position, Summary, UnitId};
 
 use super::disk::Disk;
 use super::ledger::Ledger;
@@ -94,7 +94,9 @@ pub(super) struct Pair {
     pub(super) letters: VecDeque<AreaEffect>,
     pub(super) ledger: Ledger,
     pub(super) cold: VecDeque<ColdWork>,
-    /// Entries that are not in memory, by number and part.
+    /// Set if queues are offloaded: the summary of each, and the position from which it survives a crash.
+    pub(super) offloaded: Option<BTreeMap<OwnerId, (Summary, Position)>>,
+    /// Entries that were evicted, by number and part.
     pub(super) kept: BTreeMap<(u32, u32), Bytes>,
     /// Nothing can be kept any more, and what was kept cannot be read.
     pub(super) index_broken: bool,
@@ -154,6 +156,7 @@ impl Pair {
             letters: VecDeque::new(),
             ledger: Ledger::default(),
             cold: VecDeque::new(),
+            offloaded: None,
             kept: BTreeMap::new(),
             index_broken: false,
             gets_early: false,
@@ -282,7 +285,8 @@ impl Pair {
         self.letters.clear();
         self.cold.clear();
         self.kept.clear();
-        let recovered = self.disk.crash();
+        let mut recovered = self.disk.crash();
+        let summaries = self.take_summaries(&mut recovered);
         self.prepared.clear();
         for prepared in &recovered.prepared {
             let note = std::str::from_utf8(&prepared.note).unwrap();
@@ -297,6 +301,7 @@ impl Pair {
         let now = self.now();
         let mut batch = self.disk.begin();
         self.area = Area::new(self.settings.clone(), &recovered, now, &mut batch).unwrap();
+        summaries.into_iter().for_each(|summaries| self.area.start_offloading(summaries).unwrap());
         self.disk.submit(&batch);
         // Durable before anything is served (store.md#start-and-recovery).
         self.sync_all();
@@ -375,6 +380,7 @@ impl Pair {
         if self.area.poll_timeout().is_some_and(|at| at <= self.time) {
             self.turn(Area::handle_timeout);
         }
+        self.offload();
     }
 
     pub(super) fn view(&self) -> DeviceView {

@@ -57,7 +57,8 @@ impl Run {
             if faults.evictions {
                 settings.index_bytes_max = 0;
             }
-        });
+        })
+        .offloading();
         pair.gets_early = seed % 2 == 1;
         pair.connect(0);
         let mut dice = Dice(seed);
@@ -147,11 +148,7 @@ impl Run {
             }
             87..89 => self.pair.finish_letter(),
             89 => self.pair.out_of_exits(),
-            90 => {
-                self.pair.index_broken = self.dice.roll(20) == 0;
-                self.pair.cold_step();
-                self.pair.index_broken = false;
-            }
+            90 => drop(self.pair.cold_step()),
             91 => {
                 self.pair.puts = match self.dice.roll(4) {
                     0 if faults.refusals => Puts::Busy,

@@ -81,9 +81,9 @@ fn acceptance_11_a_long_removal_goes_on_after_a_crash_and_ends_each_message_once
 
 #[test]
 fn a_removal_fetches_entries_that_are_not_in_memory() {
-    let mut pair = Pair::with(|settings| settings.index_bytes_max = 0);
+    let mut pair = Pair::with(|settings| settings.index_bytes_max = 0).offloading();
     pair.give_all(0..3);
-    pair.after(1);
+    (0..2).for_each(|_| pair.after(1));
     assert_eq!((pair.view().away, retire(&mut pair, Removal::Purge, false)), (3, Ok(false)));
     pair.gateway_timeout();
     (0..2).for_each(|_| pair.after(1));

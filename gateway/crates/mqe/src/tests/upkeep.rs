@@ -1,11 +1,47 @@
-//! What the owner of the area does beside its messages: tells of moves, and keeps entries that leave memory.
+//! The store's part in the tests of the area: compaction, and queues that leave memory.
+//!
+//! The gateway offloads queues. Eviction is used only by callers of the library that do not start offloading.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+
+use store::{OwnerId, Recovered, Summary};
 
 use super::pair::Pair;
-use crate::area::{ColdWork, cold_entries, owner_of};
+use crate::area::{ColdWork, cold_entries, owner_of, unsettled_owners};
 
 impl Pair {
+    /// Turns offloading on, also for later starts. Call it before the first message.
+    pub(super) fn offloading(mut self) -> Self {
+        self.offloaded = Some(BTreeMap::new());
+        self.area.start_offloading(Vec::new()).unwrap();
+        self
+    }
+
+    /// Offloads the queues that are due.
+    pub(super) fn offload(&mut self) {
+        let (now, position) = (self.now(), self.disk.newest());
+        let Some(offloaded) = &mut self.offloaded else { return };
+        let count = self.area.offload(now, |owner, summary| _ = offloaded.insert(owner, (summary, position)));
+        self.evictions += count as usize;
+    }
+
+    /// Replaces the messages of offloaded queues with their summaries, as the gateway's start does, and checks the summaries.
+    pub(super) fn take_summaries(&mut self, recovered: &mut Recovered) -> Option<Vec<(OwnerId, Summary)>> {
+        let (offloaded, unsettled) = (self.offloaded.as_mut()?, unsettled_owners(recovered));
+        offloaded.retain(|owner, (summary, position)| {
+            summary.messages > 0 && *position <= self.disk.durable() && !unsettled.contains(owner)
+        });
+        for (owner, (summary, _)) in &*offloaded {
+            let mut stored = Summary::EMPTY;
+            let summarised = recovered
+                .messages
+                .extract_if(.., |message| message.owner == *owner && message.id <= summary.last);
+            summarised.for_each(|message| stored.add(&message));
+            assert_eq!(*summary, stored, "the summary of {owner:?}");
+        }
+        Some(offloaded.iter().map(|(owner, (summary, _))| (*owner, *summary)).collect())
+    }
+
     /// Compaction writes some of the live messages again at other places.
     pub(super) fn compact(&mut self, wanted: impl Fn(usize) -> bool) {
         let ids = self.disk.movable();
@@ -33,6 +69,11 @@ impl Pair {
                 } else {
                     self.kept.remove(&(number, part));
                 }
+            }
+            ColdWork::Load { number, last, ended, .. } if self.offloaded.is_some() => {
+                self.offloaded.as_mut().unwrap().remove(&owner_of(number));
+                let entries = cold_entries(&self.disk.submitted_messages_of(owner_of(number)), last, &ended);
+                self.turn(|area, _, batch, out| area.loaded(number, &entries, batch, out)).unwrap();
             }
             ColdWork::Load { number, parts, last, ended } => {
                 let anew = (self.disk.pending() == 0 || self.index_broken).then(|| {

@@ -56,6 +56,7 @@ impl World {
                     .map(|other| (gate(other), other.to_string()))
                     .collect();
             })
+            .offloading()
         });
         let time = gates[D].time;
         gates.iter_mut().for_each(|gate| gate.time = time);
@@ -195,7 +196,10 @@ impl World {
     pub(super) fn finish(&mut self) {
         for _ in 0..1_000 {
             let ways: Vec<_> = self.links.keys().copied().collect();
-            self.gates.iter_mut().for_each(Pair::sync_all);
+            for gate in &mut self.gates {
+                while gate.cold_step() {}
+                gate.sync_all();
+            }
             if ways.iter().filter(|(from, to)| self.step(*from, *to)).count() == 0 {
                 if ways.iter().all(|(from, to)| self.gates[*from].area.peer_due(gate(*to)).is_none()) {
                     return;

@@ -40,6 +40,7 @@ impl Pair {
     /// Time passes, and the gateway does all that is due then.
     pub(in super::super) fn after(&mut self, seconds: u64) {
         self.pass(Duration::from_secs(seconds));
+        self.offload();
         for _ in 0..1_000 {
             self.settle();
             if self.area.poll_timeout().is_none_or(|at| at > self.time) {
