@@ -16,6 +16,8 @@ mod token;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
+
 use async_trait::async_trait;
 use axum::http::StatusCode;
 
@@ -100,6 +102,50 @@ pub trait AdminBackend: std::any::Any + Send + Sync {
     async fn definitions(&self, kind: &str, name: &str) -> Result<String, String>;
     /// Performs an operation. The error explains why it was refused.
     async fn operate(&self, operation: Operation) -> Result<OperationReport, String>;
+
+    // The listener calls the following forms. Unlike those above, they can report that the service is unavailable.
+
+    #[doc(hidden)]
+    async fn try_status(&self) -> Result<(StatusReport, HealthReport), Problem> {
+        Ok(self.status_and_health().await)
+    }
+    #[doc(hidden)]
+    async fn try_store(&self) -> Result<StoreReport, Problem> {
+        Ok(self.store().await)
+    }
+    #[doc(hidden)]
+    async fn try_sources(&self) -> Result<Vec<SourceReport>, Problem> {
+        Ok(self.sources().await)
+    }
+    #[doc(hidden)]
+    async fn try_parked(&self) -> Result<Vec<ParkedReport>, Problem> {
+        Ok(self.parked().await)
+    }
+    #[doc(hidden)]
+    async fn try_route(&self, queue: &str, q_mgr: &str) -> Result<RouteReport, Problem> {
+        Ok(self.route(queue, q_mgr).await?)
+    }
+    #[doc(hidden)]
+    async fn try_trigger(&self, queue: &str) -> Result<TriggerReport, Problem> {
+        self.trigger(queue).await.map_err(Problem::of_lookup)
+    }
+    #[doc(hidden)]
+    async fn try_mqsc(&self, request: &MqscRequest, who: Who) -> Result<MqscAnswer, Problem> {
+        Ok(self.mqsc(request, who).await?)
+    }
+    #[doc(hidden)]
+    async fn try_definitions(&self, kind: &str, name: &str) -> Result<String, Problem> {
+        Ok(self.definitions(kind, name).await?)
+    }
+    #[doc(hidden)]
+    async fn try_operate(&self, operation: Operation) -> Result<OperationReport, Problem> {
+        Ok(self.operate(operation).await?)
+    }
+    /// Like [`trace`](Self::trace), with the number of events of each kind, including those that are not listed.
+    #[doc(hidden)]
+    async fn trace_with_totals(&self, id: &str) -> Result<(TraceReport, BTreeMap<String, u64>), Problem> {
+        Ok((self.trace(id).await?, BTreeMap::new()))
+    }
 }
 
 /// The reason a backup failed.

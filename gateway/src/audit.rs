@@ -16,6 +16,7 @@ use jiff::Timestamp;
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use crate::report::Problem;
 use crate::{clock, system};
 
 /// What operators did.
@@ -122,6 +123,20 @@ impl Entry {
         Self { outcome: "refused", reason: Some(reason.to_string()), ..self }
     }
 
+    /// Marks an operation that may or may not have been applied.
+    pub(crate) fn unknown(self, reason: impl ToString) -> Self {
+        Self { outcome: "unknown", ..self.refused(reason) }
+    }
+
+    /// Adds the outcome of an operation, and its result.
+    pub(crate) fn performed<T: Serialize>(self, outcome: &Result<T, Problem>) -> Self {
+        let entry = match outcome {
+            Err(problem) if problem.is_unavailable() => self.unknown(problem),
+            _ => self.ended(outcome),
+        };
+        entry.with_result(json!(outcome.as_ref().ok()))
+    }
+
     /// Done or refused, as this says.
     pub(crate) fn ended<T, E: std::fmt::Display>(self, outcome: &Result<T, E>) -> Self {
         match outcome {
@@ -160,15 +175,15 @@ impl Audit {
     }
 
     /// Records an act before and after its work. The first line is synced, so that no crash leaves an act without one.
-    pub(crate) async fn perform<T: Serialize, E: std::fmt::Display>(
+    pub(crate) async fn perform<T: Serialize>(
         &self,
         entry: Entry,
-        work: impl Future<Output = Result<T, E>>,
-    ) -> Result<T, E> {
+        work: impl Future<Output = Result<T, Problem>>,
+    ) -> Result<T, Problem> {
         // A full disk must not keep an operator from making room: the line is in the log then.
         let _ = self.record(entry.clone().asked()).await;
         let outcome = work.await;
-        self.record_unsynced(entry.ended(&outcome).with_result(json!(outcome.as_ref().ok()))).await;
+        self.record_unsynced(entry.performed(&outcome)).await;
         outcome
     }
 

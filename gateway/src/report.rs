@@ -27,9 +27,11 @@ pub use operation::{
     SourceAct, TriggerConditionReport, TriggerPastReport, TriggerReport,
 };
 pub use problem::Problem;
+pub(crate) use problem::RequestError;
 pub use registry::{ClassReport, DeviceIdentity, DeviceToken, Intake, RemoveMode};
 pub(crate) use store::RECORD_KINDS;
 pub use store::{BackupReport, BackupRequest, HistogramReport, SegmentReport, StoreReport};
+pub(crate) use watch::FullTrace;
 pub use watch::{
     DeviceDiagnosis, DeviceOrder, DeviceQuery, MessageContent, MessageQuery, MessageReport, Page, TraceEvent,
     TraceReport,

@@ -22,8 +22,8 @@ use super::api::{Api, Call, Nothing};
 use super::{API, AdminBackend, MQ_UPGRADE, Problem, metrics};
 use crate::audit::Entry;
 use crate::report::{
-    BackupReport, BackupRequest, FullStatus, MessageContent, MessageQuery, MessageReport, MqscAnswer,
-    MqscRequest, Operation, OperationReport, Page, RouteReport, TraceReport, TriggerReport,
+    BackupReport, BackupRequest, FullStatus, FullTrace, MessageContent, MessageQuery, MessageReport,
+    MqscAnswer, MqscRequest, Operation, OperationReport, Page, RouteReport, TriggerReport,
 };
 
 /// A command of MQSC has at most 32,768 characters, each of which may take six bytes in JSON.
@@ -97,7 +97,7 @@ fn api(more: MoreRoutes) -> Api {
     let mut api = Api::new();
     monitoring(&mut api);
     api.get("/status", "status", "Get the service status", |call, Nothing {}, Nothing {}| async move {
-        Ok(FullStatus { status: call.backend.status().await, ha: call.backend.ha() })
+        Ok(FullStatus { status: call.backend.try_status().await?.0, ha: call.backend.ha() })
     });
     api.get(
         "/ha",
@@ -108,7 +108,7 @@ fn api(more: MoreRoutes) -> Api {
         },
     );
     api.get("/store", "store", "Get store statistics", |call, Nothing {}, Nothing {}| async move {
-        Ok(call.backend.store().await)
+        call.backend.try_store().await
     });
     api.get("/devices", "devices", "List devices", |call, Nothing {}, query| async move {
         call.backend.devices(query).await
@@ -120,10 +120,10 @@ fn api(more: MoreRoutes) -> Api {
     api.get("/devices/{device}/messages/{id}", "message", "Get a message and its content", message);
     api.get("/trace/{id}", "trace", "Get the delivery history of a message", trace);
     api.get("/sources", "sources", "List sources and outboxes", |call, Nothing {}, Nothing {}| async move {
-        Ok(call.backend.sources().await)
+        call.backend.try_sources().await
     });
     api.get("/park", "park", "List parked messages by device", |call, Nothing {}, Nothing {}| async move {
-        Ok(call.backend.parked().await)
+        call.backend.try_parked().await
     });
     api.get("/exits", "exits", "List the exits", |call, Nothing {}, Nothing {}| async move {
         Ok(call.backend.exits())
@@ -189,9 +189,9 @@ async fn ready(State(shared): State<Arc<Shared>>) -> Result<String, Problem> {
     Ok(shared.backend.ha().map_or("ready\n".to_owned(), |ha| format!("ready: {ha}\n")))
 }
 
-async fn metrics_text(State(shared): State<Arc<Shared>>, headers: HeaderMap) -> Response {
-    let (report, health) = shared.backend.status_and_health().await;
-    metrics::response(&headers, metrics::text(report, health))
+async fn metrics_text(State(shared): State<Arc<Shared>>, headers: HeaderMap) -> Result<Response, Problem> {
+    let (report, health) = shared.backend.try_status().await?;
+    Ok(metrics::response(&headers, metrics::text(report, health)))
 }
 
 /// Turns the connection into that of an MQ client with every permission, for tools that have an admin token.
@@ -258,22 +258,24 @@ pub(crate) async fn audited_read<T>(
     content
 }
 
-async fn trace(call: Call, of: Traced, _: Nothing) -> Result<TraceReport, Problem> {
-    call.backend.trace(&of.id).await
+async fn trace(call: Call, of: Traced, _: Nothing) -> Result<FullTrace, Problem> {
+    let (trace, totals) = call.backend.trace_with_totals(&of.id).await?;
+    let events_omitted = totals.values().sum::<u64>().saturating_sub(trace.events.len() as u64);
+    Ok(FullTrace { trace, events_omitted, totals })
 }
 
 async fn route(call: Call, _: Nothing, to: Address) -> Result<RouteReport, Problem> {
-    Ok(call.backend.route(&to.queue, &to.q_mgr).await?)
+    call.backend.try_route(&to.queue, &to.q_mgr).await
 }
 
 async fn trigger(call: Call, _: Nothing, of: OfQueue) -> Result<TriggerReport, Problem> {
     mq_wire::QName::new(&of.queue).map_err(|error| Problem::malformed(error.to_string()))?;
-    call.backend.trigger(&of.queue).await.map_err(Problem::of_lookup)
+    call.backend.try_trigger(&of.queue).await
 }
 
 async fn definitions(call: Call, _: Nothing, of: Objects) -> Result<String, Problem> {
     crate::report::definition_filter(&of.kind, &of.name).map_err(Problem::malformed)?;
-    Ok(call.backend.definitions(&of.kind, &of.name).await?)
+    call.backend.try_definitions(&of.kind, &of.name).await
 }
 
 async fn mqsc(call: Call, request: MqscRequest) -> Result<MqscAnswer, Problem> {
@@ -282,25 +284,25 @@ async fn mqsc(call: Call, request: MqscRequest) -> Result<MqscAnswer, Problem> {
     {
         call.require_admin("mqsc")?;
     }
-    Ok(call.backend.mqsc(&request, call.who).await?)
+    call.backend.try_mqsc(&request, call.who).await
 }
 
 async fn backup(call: Call, to: BackupRequest) -> Result<BackupReport, Problem> {
-    Ok(audited(&call, "backup", json!(to), call.backend.backup(to)).await?)
+    audited(&call, "backup", json!(to), async { Ok(call.backend.backup(to).await?) }).await
 }
 
 async fn operate(call: Call, operation: Operation) -> Result<OperationReport, Problem> {
     let (act, details) = crate::audit::act_and_details(&operation);
-    Ok(audited(&call, &act, details, call.backend.operate(operation)).await?)
+    audited(&call, &act, details, call.backend.try_operate(operation)).await
 }
 
 /// Performs an operator's act, and records it in the audit trail.
-pub(crate) async fn audited<T: serde::Serialize, E: std::fmt::Display>(
+pub(crate) async fn audited<T: serde::Serialize>(
     call: &Call,
     act: &str,
     details: Value,
-    work: impl Future<Output = Result<T, E>>,
-) -> Result<T, E> {
+    work: impl Future<Output = Result<T, Problem>>,
+) -> Result<T, Problem> {
     call.backend.audit().perform(Entry::new(call.who.clone(), act, details), work).await
 }
 

@@ -56,6 +56,8 @@ pub(crate) struct Plan {
     pub(crate) moved: BTreeSet<String>,
     /// MQSC commands that changed rights.
     pub(crate) rights: Vec<String>,
+    /// The operations that a running service refused, with its reasons.
+    pub(crate) not_applied: Vec<String>,
     /// Why the plan may be incomplete.
     pub(crate) warnings: Vec<String>,
 }
@@ -241,6 +243,23 @@ impl Device {
     }
 }
 
+/// Returns the device that an operation of a plan applies to.
+pub(crate) fn device_of(operation: &Operation) -> &str {
+    match operation {
+        Operation::AddDevice { device }
+        | Operation::RevokeDevice { device }
+        | Operation::DisableDevice { device, .. }
+        | Operation::EnableDevice { device } => device,
+        _ => "",
+    }
+}
+
+/// Returns whether a refused operation was unnecessary, given the HTTP status of a lookup of its device. A plan does not know
+/// which devices the backup has, so it may add one that exists, or revoke one that does not.
+pub(crate) fn was_unnecessary(operation: &Operation, lookup_status: u16) -> bool {
+    lookup_status == if matches!(operation, Operation::AddDevice { .. }) { 200 } else { 404 }
+}
+
 /// Returns the operations that wait for the next start of this data directory.
 pub(crate) fn pending(directory: &Path) -> anyhow::Result<Option<Vec<Operation>>> {
     let file = directory.join(REPLAY_FILE);
@@ -254,23 +273,24 @@ pub(crate) fn pending(directory: &Path) -> anyhow::Result<Option<Vec<Operation>>
 
 /// Adds operations for the next start, durably.
 pub(crate) fn defer(directory: &Path, operations: &[Operation]) -> anyhow::Result<()> {
-    let all = [&pending(directory)?.unwrap_or_default(), operations].concat();
-    let (file, unfinished) = (directory.join(REPLAY_FILE), directory.join(format!("{REPLAY_FILE}.new")));
-    let write = || {
-        let mut new = File::create(&unfinished)?;
-        new.write_all(&serde_json::to_vec_pretty(&all)?)?;
-        new.sync_all()?;
-        fs::rename(&unfinished, &file)?;
-        File::open(directory)?.sync_all()
-    };
-    write().with_context(|| format!("cannot write {}", file.display()))
+    replace(directory, &[&pending(directory)?.unwrap_or_default(), operations].concat())
 }
 
-/// Removes the operations that were applied, durably: a later start must not revoke a token that was issued since.
-pub(crate) fn forget(directory: &Path) -> anyhow::Result<()> {
-    let file = directory.join(REPLAY_FILE);
-    let removed = fs::remove_file(&file).and_then(|()| File::open(directory)?.sync_all());
-    removed.with_context(|| format!("cannot remove {}", file.display()))
+/// Replaces the operations for the next start, durably. Without any, the file is removed.
+pub(crate) fn replace(directory: &Path, operations: &[Operation]) -> anyhow::Result<()> {
+    let (file, unfinished) = (directory.join(REPLAY_FILE), directory.join(format!("{REPLAY_FILE}.new")));
+    let write = || {
+        if operations.is_empty() {
+            fs::remove_file(&file)?;
+        } else {
+            let mut new = File::create(&unfinished)?;
+            new.write_all(&serde_json::to_vec_pretty(operations)?)?;
+            new.sync_all()?;
+            fs::rename(&unfinished, &file)?;
+        }
+        File::open(directory)?.sync_all()
+    };
+    write().with_context(|| format!("cannot update {}", file.display()))
 }
 
 fn timestamp<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Timestamp, D::Error> {
@@ -317,8 +337,10 @@ mod tests {
             (11, "revoke-device", "done", "ACROSS"),
             (12, "revoke-device", "refused", "REFUSED"),
             (13, "revoke-device", "asked", "CRASHED"),
+            (14, "revoke-device", "asked", "UNKNOWN"),
+            (14, "revoke-device", "unknown", "UNKNOWN"),
         ]);
-        assert_eq!(revoked(&plan), ["ACROSS", "CRASHED"]);
+        assert_eq!(revoked(&plan), ["ACROSS", "CRASHED", "UNKNOWN"]);
     }
 
     #[test]

@@ -9,6 +9,7 @@ use qmgr::{DoubtReport, PingPlan};
 
 use super::{ChannelServer, calling};
 use crate::core::{ChannelCommand, Command, Lane};
+use crate::report::RequestError;
 
 /// What an operator wants to become of a batch in doubt.
 #[derive(Debug, Clone, Copy)]
@@ -23,13 +24,13 @@ pub(crate) struct Order {
 }
 
 /// Does it. Says what is known, and what was done; an error says what to do instead.
-pub(crate) async fn resolve(server: &ChannelServer, order: Order) -> Result<Vec<String>, String> {
+pub(crate) async fn resolve(server: &ChannelServer, order: Order) -> Result<Vec<String>, RequestError> {
     let core = server.core.newest().await?;
     let name = Name::from(order.channel);
     let ask = |answer| Command::MessageChannel(ChannelCommand::Plan { name, answer });
     let found = core.ask(Lane::Control, ask).await?;
     let (plan, Some(doubt)) = found.map_err(|refusal| refusal.to_string())? else {
-        return Err(format!("channel {name} has no in-doubt batch to resolve"));
+        return Err(format!("channel {name} has no in-doubt batch to resolve").into());
     };
     let said = partner_says(server, order.channel, &plan, &doubt).await;
     let mut lines = explain(name, &doubt, &said);
@@ -42,7 +43,7 @@ pub(crate) async fn resolve(server: &ChannelServer, order: Order) -> Result<Vec<
     let (outcome, needs) =
         super::ask(&core, |answer| ChannelCommand::Resolve { name, doubt, commit, answer }).await?;
     outcome.map_err(|refusal| refusal.to_string())?;
-    core.durable(Some(needs)).await.map_err(|_| "the journal failed; retry the request".to_owned())?;
+    core.durable(Some(needs)).await?;
     lines.push(format!("the messages were {what}"));
     tracing::warn!(channel = %name, commit, "in-doubt batch resolved by an operator");
     Ok(lines)

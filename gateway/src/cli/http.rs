@@ -60,7 +60,7 @@ pub(super) struct Answer {
 
 /// The service answered an operation with an error.
 #[derive(Debug, thiserror::Error)]
-#[error("not done: {why} (status {status})")]
+#[error("{}: {why} (status {status})", if self.is_refusal() { "not done" } else { "outcome unknown" })]
 pub(super) struct NotDone {
     why: String,
     status: u16,
@@ -167,7 +167,7 @@ impl ServiceArgs {
         match answer.status {
             200 => serde_json::from_str(&answer.body).context("the response is not a valid MQSC result"),
             409 => Ok(MqscAnswer { text: answer.body, failed: true, after: None }),
-            status => anyhow::bail!("not done: {} (status {status})", answer.body.trim()),
+            status => Err(NotDone { why: answer.body.trim().to_owned(), status }.into()),
         }
     }
 

@@ -160,9 +160,15 @@ pub(super) fn run(args: &StoreArgs) -> anyhow::Result<()> {
         }
         StoreCommand::Restore { from, replay, data } => restore(from, replay.as_deref(), data),
         StoreCommand::Replay { old, since, data, tls } => {
-            let plan = History::read(old)?.since(*since);
-            let sentences = replay::apply(&plan, &data.place, tls)?;
-            Ok(print(data.json, || json!(plan), || sentences.join("\n") + "\n")?)
+            let mut plan = History::read(old)?.since(*since);
+            let sentences = replay::apply(&mut plan, &data.place, tls)?;
+            print(data.json, || json!(plan), || sentences.join("\n") + "\n")?;
+            let failed = plan.not_applied.len();
+            anyhow::ensure!(
+                failed == 0,
+                "{failed} operations were not applied; fix the causes and run the command again"
+            );
+            Ok(())
         }
         StoreCommand::Salvage { from, to, json } => {
             let report = shown("salvage", || tools::salvage(from, to));
@@ -198,9 +204,9 @@ fn restore(from: &Path, old: Option<&Path>, data: &DataArgs) -> anyhow::Result<(
         );
     }
     let (mut json, mut text) = (show::restore_json(&report), show::restore(&report));
-    if let Some(plan) = plan {
+    if let Some(mut plan) = plan {
         // No service is running on a new store.
-        let sentences = replay::apply(&plan, &data.place, &TlsArgs::default());
+        let sentences = replay::apply(&mut plan, &data.place, &TlsArgs::default());
         let sentences =
             sentences.with_context(|| format!("the backup was restored, but `{command}` is still needed"))?;
         show::sentences(&mut text, "From the audit trail:", &sentences);

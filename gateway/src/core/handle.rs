@@ -21,6 +21,7 @@ use super::newest;
 use super::storage::durable::{Durable, NotDurable};
 use super::turn::{Core, reply};
 use crate::audit::Audit;
+use crate::report::{Problem, RequestError};
 
 /// What belongs to one generation of the core's state.
 #[derive(Debug)]
@@ -271,15 +272,21 @@ impl Drop for Counted {
     }
 }
 
-/// The message for an operator whose request the core did not answer.
-impl From<Stopped> for String {
+impl From<Stopped> for RequestError {
     fn from(_: Stopped) -> Self {
-        "the service is stopping or its journal failed; retry the request".to_owned()
+        Self::Unavailable("the service is stopping or its journal failed; retry the request".to_owned())
     }
 }
 
-impl From<Stopped> for crate::report::Problem {
+impl From<NotDurable> for RequestError {
+    fn from(_: NotDurable) -> Self {
+        let why = "the journal failed, and the change may or may not have been stored; retry the request";
+        Self::Unavailable(why.to_owned())
+    }
+}
+
+impl From<Stopped> for Problem {
     fn from(stopped: Stopped) -> Self {
-        Self::unavailable(stopped)
+        RequestError::from(stopped).into()
     }
 }

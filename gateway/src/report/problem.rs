@@ -32,6 +32,42 @@ pub(crate) struct Body {
     reason: Option<i32>,
 }
 
+/// Why an operator's request did not succeed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum RequestError {
+    /// The request was not applied.
+    #[error("{0}")]
+    Refused(String),
+    /// The service could not finish the request, which may or may not have been applied.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+impl From<String> for RequestError {
+    fn from(why: String) -> Self {
+        Self::Refused(why)
+    }
+}
+
+impl From<Problem> for RequestError {
+    fn from(problem: Problem) -> Self {
+        if problem.is_unavailable() {
+            Self::Unavailable(problem.detail)
+        } else {
+            Self::Refused(problem.detail)
+        }
+    }
+}
+
+impl From<RequestError> for Problem {
+    fn from(error: RequestError) -> Self {
+        match error {
+            RequestError::Refused(why) => why.into(),
+            RequestError::Unavailable(why) => Self::unavailable(why),
+        }
+    }
+}
+
 /// Finds the reason code in a sentence, where it reads `2085 (MQRC_UNKNOWN_OBJECT_NAME)`. The backend's errors are text.
 fn reason_in(detail: &str) -> Option<i32> {
     detail.split_once(" (MQRC_")?.0.rsplit(' ').next()?.parse().ok()
@@ -58,6 +94,11 @@ impl Problem {
 
     pub(crate) fn unavailable(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, detail)
+    }
+
+    /// Returns whether the service could not finish the request. The outcome of an operation is then unknown.
+    pub(crate) fn is_unavailable(&self) -> bool {
+        self.status == StatusCode::SERVICE_UNAVAILABLE.as_u16()
     }
 }
 

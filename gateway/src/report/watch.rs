@@ -1,5 +1,7 @@
 //! Questions about devices and their messages, and the answers. Times are milliseconds since 1970.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -149,6 +151,20 @@ pub struct TraceReport {
     pub history_since_ms: u64,
     /// Maximum number of events that memory holds before they are written to disk.
     pub history_events_max: usize,
+}
+
+/// The delivery history of a message.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "TraceReport")]
+pub(crate) struct FullTrace {
+    #[serde(flatten)]
+    pub(crate) trace: TraceReport,
+    /// Number of older events that the history has but `events` does not list.
+    #[serde(default)]
+    pub(crate) events_omitted: u64,
+    /// Number of events of each kind, including the omitted ones.
+    #[serde(default)]
+    pub(crate) totals: BTreeMap<String, u64>,
 }
 
 /// An event in a message's history.

@@ -1,5 +1,6 @@
 //! What the admin listener asks: most is for the core, the rest is counted around it.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,7 +14,7 @@ use super::health::Health;
 use super::node::NodeState;
 use super::reload::Reloader;
 use super::route::Ways;
-use super::{commands, operate, trigger, watch};
+use super::{commands, operate, startup, trigger, watch};
 use crate::admin::{AdminBackend, BackupError, Problem};
 use crate::audit::{Audit, Who};
 use crate::clock;
@@ -76,12 +77,8 @@ impl AdminBackend for Backend {
         self.core.audit().clone()
     }
 
-    async fn status(&self) -> StatusReport {
-        self.status_and_health().await.0
-    }
-
-    async fn status_and_health(&self) -> (StatusReport, HealthReport) {
-        let core = self.core.inquire(|answer| Command::Status { answer }).await.unwrap_or_default();
+    async fn try_status(&self) -> Result<(StatusReport, HealthReport), Problem> {
+        let core = self.core.inquire(|answer| Command::Status { answer }).await?;
         let mut report = StatusReport {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             uptime_s: clock::now().instant.duration_since(self.started).as_secs(),
@@ -90,23 +87,24 @@ impl AdminBackend for Backend {
             mq_connections_total: self.mq_server.count.total(),
             device_connections: self.devices.now(),
             device_connections_total: self.devices.total(),
-            sources: self.sources().await,
+            sources: self.try_sources().await?,
             exits: source::exit_reports(&self.chain),
             ..core
         };
         report.gateway.clone_from(&self.gateway);
         report.store.directory = self.directory.display().to_string();
         report.problems.extend(self.core.audit().problem());
+        report.problems.extend(startup::replay_problem(&self.directory));
         for source in &report.sources {
             if let Some(reason) = source.reason.as_ref().filter(|reason| !report.problems.contains(reason)) {
                 let (name, kind, queue) = (&source.name, &source.kind, &source.queue);
                 report.problems.push(format!("source {name} ({kind}, {queue}): {}: {reason}", source.state));
             }
         }
-        let core = self.core.query(Core::health).await.unwrap_or_default();
+        let core = self.core.query(Core::health).await?;
         let health = HealthReport { ha: self.ha(), ..self.health.check(core, &mut report) };
         report.problems.extend(health.ha.iter().flat_map(HaReport::problems));
-        (report, health)
+        Ok((report, health))
     }
 
     fn serve_mq(&self, stream: tokio::net::TcpStream, peer: std::net::SocketAddr) {
@@ -119,9 +117,9 @@ impl AdminBackend for Backend {
         self.serve_operator(Stream::Tls(Box::new(stream)), peer);
     }
 
-    async fn store(&self) -> StoreReport {
-        let report = self.core.query(Core::store_report).await.unwrap_or_default();
-        StoreReport { directory: self.directory.display().to_string(), ..report }
+    async fn try_store(&self) -> Result<StoreReport, Problem> {
+        let report = self.core.query(Core::store_report).await?;
+        Ok(StoreReport { directory: self.directory.display().to_string(), ..report })
     }
 
     async fn backup(&self, request: BackupRequest) -> Result<BackupReport, BackupError> {
@@ -171,48 +169,95 @@ impl AdminBackend for Backend {
         watch::message(&self.core, Holder::Device(watch::device_name(device)?), id).await
     }
 
-    async fn trace(&self, id: &str) -> Result<TraceReport, Problem> {
+    async fn trace_with_totals(&self, id: &str) -> Result<(TraceReport, BTreeMap<String, u64>), Problem> {
         watch::trace(&self.core, id).await
     }
 
-    async fn sources(&self) -> Vec<SourceReport> {
+    async fn try_sources(&self) -> Result<Vec<SourceReport>, Problem> {
         let depths = |answer| Command::Outbox { command: OutboxCommand::Depths { answer } };
-        let depths = self.core.inquire(depths).await.unwrap_or_default();
+        let depths = self.core.inquire(depths).await?;
         let mut reports = self.sources.reports();
         for report in reports.iter_mut().filter(|report| report.kind == "outbox") {
             if let Some((_, depth)) = depths.iter().find(|(name, _)| *name == report.name) {
                 (report.waiting, report.waiting_bytes) = (depth.messages as u64, depth.bytes);
             }
         }
-        reports
+        Ok(reports)
     }
 
-    async fn parked(&self) -> Vec<ParkedReport> {
-        self.core.query(Core::parked_reports).await.unwrap_or_default()
+    async fn try_parked(&self) -> Result<Vec<ParkedReport>, Problem> {
+        Ok(self.core.query(Core::parked_reports).await?)
     }
 
     fn exits(&self) -> Vec<ExitReport> {
         source::exit_reports(&self.chain)
     }
 
-    async fn route(&self, queue: &str, q_mgr: &str) -> Result<RouteReport, String> {
-        self.ways.explain(queue, q_mgr).await
+    async fn try_route(&self, queue: &str, q_mgr: &str) -> Result<RouteReport, Problem> {
+        Ok(self.ways.explain(queue, q_mgr).await?)
     }
 
-    async fn trigger(&self, queue: &str) -> Result<TriggerReport, String> {
+    async fn try_trigger(&self, queue: &str) -> Result<TriggerReport, Problem> {
         trigger::explain(self, queue).await
     }
 
+    async fn try_mqsc(&self, request: &MqscRequest, who: Who) -> Result<MqscAnswer, Problem> {
+        Ok(commands::run(&self.core.connection(), &self.reloader.certificates, request, who).await?)
+    }
+
+    async fn try_definitions(&self, kind: &str, name: &str) -> Result<String, Problem> {
+        let (kinds, pattern) = crate::report::definition_filter(kind, name)?;
+        Ok(commands::definitions(&self.core.connection(), kinds, pattern).await?)
+    }
+
+    async fn try_operate(&self, operation: Operation) -> Result<OperationReport, Problem> {
+        Ok(operate::operate(self, operation).await?)
+    }
+
+    // The trait requires the following forms, which lose the kind of an error. The listener does not call them.
+
+    async fn status(&self) -> StatusReport {
+        self.status_and_health().await.0
+    }
+
+    async fn status_and_health(&self) -> (StatusReport, HealthReport) {
+        let failed = |problem: Problem| StatusReport { problems: vec![problem.detail], ..Default::default() };
+        self.try_status().await.unwrap_or_else(|problem| (failed(problem), HealthReport::default()))
+    }
+
+    async fn store(&self) -> StoreReport {
+        self.try_store().await.unwrap_or_default()
+    }
+
+    async fn trace(&self, id: &str) -> Result<TraceReport, Problem> {
+        Ok(self.trace_with_totals(id).await?.0)
+    }
+
+    async fn sources(&self) -> Vec<SourceReport> {
+        self.try_sources().await.unwrap_or_default()
+    }
+
+    async fn parked(&self) -> Vec<ParkedReport> {
+        self.try_parked().await.unwrap_or_default()
+    }
+
+    async fn route(&self, queue: &str, q_mgr: &str) -> Result<RouteReport, String> {
+        self.try_route(queue, q_mgr).await.map_err(|problem| problem.detail)
+    }
+
+    async fn trigger(&self, queue: &str) -> Result<TriggerReport, String> {
+        self.try_trigger(queue).await.map_err(|problem| problem.detail)
+    }
+
     async fn mqsc(&self, request: &MqscRequest, who: Who) -> Result<MqscAnswer, String> {
-        commands::run(&self.core.connection(), &self.reloader.certificates, request, who).await
+        self.try_mqsc(request, who).await.map_err(|problem| problem.detail)
     }
 
     async fn definitions(&self, kind: &str, name: &str) -> Result<String, String> {
-        let (kinds, pattern) = crate::report::definition_filter(kind, name)?;
-        commands::definitions(&self.core.connection(), kinds, pattern).await
+        self.try_definitions(kind, name).await.map_err(|problem| problem.detail)
     }
 
     async fn operate(&self, operation: Operation) -> Result<OperationReport, String> {
-        operate::operate(self, operation).await
+        self.try_operate(operation).await.map_err(|problem| problem.detail)
     }
 }

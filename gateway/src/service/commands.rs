@@ -16,7 +16,7 @@ use super::move_messages::move_messages;
 use crate::audit::{Entry, Who};
 use crate::core::{Command, CoreHandle, Lane, MqscResult, Shown, Stopped};
 use crate::net::Certificates;
-use crate::report::{MqscAnswer, MqscRequest, Page, Problem};
+use crate::report::{MqscAnswer, MqscRequest, Page, Problem, RequestError};
 
 /// Bytes of text at which an answer ends, and whoever asked goes on from there.
 const TEXT_BYTES: usize = 64 * 1024;
@@ -33,7 +33,7 @@ pub(crate) async fn run(
     certificates: &Arc<Certificates>,
     request: &MqscRequest,
     who: Who,
-) -> Result<MqscAnswer, String> {
+) -> Result<MqscAnswer, RequestError> {
     let command = mqsc::read_command(&request.command).map_err(|errors| {
         let errors: Vec<_> = errors.iter().map(ToString::to_string).collect();
         errors.join("\n")
@@ -134,7 +134,13 @@ pub(crate) async fn execute(
 ) -> Result<Outcome, Stopped> {
     let entry = Entry::new(who, "mqsc", serde_json::json!({ "command": command.to_string() }));
     let refreshes = command == MqscCommand::RefreshSecurity;
-    let mut outcome = apply(core, command, user).await?;
+    let mut outcome = match apply(core, command, user).await {
+        Ok(outcome) => outcome,
+        Err(stopped) => {
+            core.audit().record_unsynced(entry.unknown(RequestError::from(stopped))).await;
+            return Err(stopped);
+        }
+    };
     if refreshes
         && !matches!(outcome, Outcome::Failed(_))
         && let Err(error) = certificates.reload().await
@@ -239,11 +245,15 @@ async fn give_way() {
 }
 
 /// Definitions of all objects of these kinds and names, as commands that make them again.
-pub(crate) async fn definitions(core: &CoreHandle, kinds: Kinds, pattern: Pattern) -> Result<String, String> {
+pub(crate) async fn definitions(
+    core: &CoreHandle,
+    kinds: Kinds,
+    pattern: Pattern,
+) -> Result<String, Stopped> {
     let mut text = String::new();
     for kind in kinds.iter() {
         let mut steps = Steps::new(core, Display::of(Kinds::of(&[kind]), pattern, Show::All), None);
-        while let Some(objects) = steps.next().await.map_err(|_| "the service is stopping".to_owned())? {
+        while let Some(objects) = steps.next().await? {
             for object in objects {
                 let attributes: Attributes = object.attributes.into_iter().collect();
                 // It goes with whoever made it.

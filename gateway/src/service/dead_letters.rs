@@ -69,7 +69,13 @@ async fn re_drive(call: Call, request: ReDriveRequest) -> Result<OperationReport
     let run = async {
         let (connection, queue) = connect(&call, request.queue.as_deref()).await?;
         let mut report = Report::default();
-        work(connection, Some(queue), settings, &mut report).await.map_err(|error| format!("{error:#}"))?;
+        if let Err(error) = work(connection, Some(queue), settings, &mut report).await {
+            // Letters are committed in batches, so a run that has started may have moved some.
+            let is_unknown =
+                !report.lines.is_empty() || error.downcast_ref().is_some_and(ClientError::is_broken);
+            let why = format!("{error:#}");
+            return Err(if is_unknown { Problem::unavailable(why) } else { why.into() });
+        }
         Ok(OperationReport { done: report.into_lines() })
     };
     audited(&call, "re-drive", json!(request), run).await
@@ -120,7 +126,11 @@ fn message_id(text: &str) -> Result<MsgId, Problem> {
 }
 
 fn refused(error: ClientError) -> Problem {
-    Problem::of_lookup(error.to_string())
+    if error.is_broken() {
+        Problem::unavailable(error.to_string())
+    } else {
+        Problem::of_lookup(error.to_string())
+    }
 }
 
 /// Keeps the first lines of a re-drive's report and the last, which has the totals.

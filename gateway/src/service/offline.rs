@@ -12,8 +12,8 @@ use tokio::task::JoinHandle;
 use super::route::Ways;
 use super::{Parts, close, commands, start_chain, start_core};
 use crate::audit::Who;
-use crate::core::{Command, Core, Lane};
-use crate::report::{MqscAnswer, MqscRequest, RouteReport};
+use crate::core::{Command, Core, Lane, Stopped};
+use crate::report::{MqscAnswer, MqscRequest, RequestError, RouteReport};
 use crate::settings::Config;
 
 /// A way to open the journal.
@@ -52,12 +52,12 @@ impl Offline {
     }
 
     /// Does a command of MQSC. Blocks.
-    pub(crate) fn mqsc(&self, request: &MqscRequest) -> Result<MqscAnswer, String> {
+    pub(crate) fn mqsc(&self, request: &MqscRequest) -> Result<MqscAnswer, RequestError> {
         self.runtime.block_on(commands::run(&self.parts.core, &Arc::default(), request, Who::this_process()))
     }
 
     /// Definitions as commands. Blocks.
-    pub(crate) fn definitions(&self, kinds: Kinds, pattern: Pattern) -> Result<String, String> {
+    pub(crate) fn definitions(&self, kinds: Kinds, pattern: Pattern) -> Result<String, Stopped> {
         self.runtime.block_on(commands::definitions(&self.parts.core, kinds, pattern))
     }
 

@@ -7,24 +7,28 @@ use mq_wire::ChannelName;
 use super::backend::Backend;
 use crate::channels;
 use crate::core::{Command, Lane, OutboxCommand};
-use crate::report::{ClearedOutbox, Operation, OperationReport, SourceAct};
+use crate::report::{ClearedOutbox, Operation, OperationReport, RequestError, SourceAct};
 use crate::source::{SourceControl, SourceKind, Wanted};
 
 /// Does it; an error says what to do instead.
-pub(super) async fn operate(backend: &Backend, operation: Operation) -> Result<OperationReport, String> {
+pub(super) async fn operate(
+    backend: &Backend,
+    operation: Operation,
+) -> Result<OperationReport, RequestError> {
     match operation {
         Operation::Source { name, act, new_queue_manager, outbox } => {
             source(backend, name.as_deref(), act, new_queue_manager, outbox).await
         }
         Operation::RemoveMessage { device, id, force } => {
             let done = super::watch::remove(&backend.core, &device, id, force).await;
-            Ok(OperationReport { done: vec![done.map_err(|problem| problem.detail)?] })
+            Ok(OperationReport { done: vec![done?] })
         }
         Operation::Reload { remove, dry_run } => {
             let reloader = Arc::clone(&backend.reloader);
             // A task, so that it is not left half done when whoever asked goes away.
             let reloaded = tokio::spawn(async move { reloader.reload(remove, dry_run).await }).await;
-            reloaded.map_err(|error| error.to_string())?.map(|done| OperationReport { done })
+            let done = reloaded.map_err(|panic| RequestError::Unavailable(panic.to_string()))??;
+            Ok(OperationReport { done })
         }
         Operation::ReloadExits => {
             let done = backend.reloader.exits().await.map_err(|error| format!("{error:#}"))?;
@@ -39,9 +43,7 @@ pub(super) async fn operate(backend: &Backend, operation: Operation) -> Result<O
             let core = backend.core.newest().await?;
             let operate = |answer| Command::Operate { operation, answer };
             let (report, needs) = core.ask(Lane::Control, operate).await??;
-            core.durable(Some(needs))
-                .await
-                .map_err(|_| "the journal failed; retry the request".to_owned())?;
+            core.durable(Some(needs)).await?;
             Ok(report)
         }
     }
@@ -53,7 +55,7 @@ async fn source(
     act: SourceAct,
     new_queue_manager: bool,
     outbox: Option<ClearedOutbox>,
-) -> Result<OperationReport, String> {
+) -> Result<OperationReport, RequestError> {
     let controls: Vec<_> = backend.sources.named(name).collect();
     if controls.is_empty() {
         let known: Vec<String> = backend.sources.all().map(|control| control.name()).collect();
@@ -61,11 +63,12 @@ async fn source(
             "unknown source {}; available sources: {}",
             name.unwrap_or_default(),
             known.join(", ")
-        ));
+        )
+        .into());
     }
     let mut done = Vec::new();
     if new_queue_manager || outbox.is_some() {
-        let name = name.ok_or("specify a source name")?;
+        let name = name.ok_or_else(|| "specify a source name".to_owned())?;
         // A sync message of the outbox that was cleared stops the outbox alone.
         let concerned =
             |kind: SourceKind| kind == SourceKind::Outbox || new_queue_manager && kind == SourceKind::Remote;
@@ -75,7 +78,8 @@ async fn source(
             return Err(format!(
                 "source {name} ({kind}) is not stopped; --outbox and --new-queue-manager apply only to a \
                  stopped source"
-            ));
+            )
+            .into());
         }
         done.extend(settle(backend, name, new_queue_manager, outbox).await?);
     }
@@ -99,7 +103,7 @@ async fn settle(
     name: &str,
     new_queue_manager: bool,
     outbox: Option<ClearedOutbox>,
-) -> Result<Vec<String>, String> {
+) -> Result<Vec<String>, RequestError> {
     let core = backend.core.newest().await?;
     let (mut done, source) = (Vec::new(), name.to_owned());
     let mut needs = None;
@@ -117,7 +121,7 @@ async fn settle(
         needs = Some(core.ask(Lane::Control, replaced).await?);
         done.push(format!("source {name} was reset and will accept the next queue manager it connects to"));
     }
-    core.durable(needs).await.map_err(|_| "the journal failed; retry the request".to_owned())?;
+    core.durable(needs).await?;
     done.iter().for_each(|line| tracing::warn!(what = line, "operator action"));
     Ok(done)
 }

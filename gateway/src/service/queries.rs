@@ -65,7 +65,7 @@ async fn parked_message(call: Call, of: OfMessage, _: Nothing) -> Result<Message
 }
 
 async fn health(call: Call, _: Nothing, _: Nothing) -> Result<HealthReport, Problem> {
-    Ok(backend(&call)?.status_and_health().await.1)
+    Ok(backend(&call)?.try_status().await?.1)
 }
 
 async fn index(call: Call, _: Nothing, _: Nothing) -> Result<IndexReport, Problem> {
@@ -81,9 +81,9 @@ async fn accept_clock(call: Call, _: Nothing) -> Result<OperationReport, Problem
         let jump = clock::accept_jump()
             .ok_or("the system clock has not jumped: there is nothing to accept".to_owned())?;
         let done = format!("accepted the system clock jump of {:+} s", jump.by_ms / 1_000);
-        Ok::<_, String>(OperationReport { done: vec![done] })
+        Ok(OperationReport { done: vec![done] })
     };
-    Ok(audited(&call, "accept-clock", Value::Null, accept).await?)
+    audited(&call, "accept-clock", Value::Null, accept).await
 }
 
 fn backend(call: &Call) -> Result<Arc<Backend>, Problem> {

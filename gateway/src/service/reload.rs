@@ -17,7 +17,7 @@ use crate::core::{Command, CoreHandle, DeviceRights, Lane, Reconfiguration};
 use crate::device;
 use crate::net::Certificates;
 use crate::remote::RemoteSettings;
-use crate::report::RemoveMode;
+use crate::report::{Problem, RemoveMode, RequestError};
 use crate::settings::{Config, Overrides};
 
 /// How the service was started.
@@ -56,20 +56,23 @@ impl Reloader {
         &self,
         remove: Option<RemoveMode>,
         dry_run: bool,
-    ) -> Result<Vec<String>, String> {
+    ) -> Result<Vec<String>, RequestError> {
         let extent = if dry_run { Extent::DryRun } else { Extent::Changes };
-        self.follow(remove, extent).await.map_err(|error| format!("{error:#}"))
+        self.follow(remove, extent).await.map_err(request_error)
     }
 
     /// SIGHUP.
     pub(super) async fn hang_up(&self) {
-        let outcome = self.follow(None, Extent::ChangesAndExits).await.map_err(|error| format!("{error:#}"));
+        let outcome =
+            self.follow(None, Extent::ChangesAndExits).await.map_err(request_error).map_err(Problem::from);
         let entry = Entry::new(Who::named("signal", "SIGHUP"), "reload", serde_json::Value::Null);
-        let entry = entry.ended(&outcome).with_result(serde_json::json!(outcome.as_ref().ok()));
-        self.core.audit().record_unsynced(entry).await;
+        self.core.audit().record_unsynced(entry.performed(&outcome)).await;
         match outcome {
             Ok(_) => tracing::info!("SIGHUP: the configuration was reloaded"),
-            Err(error) => tracing::error!(error, "SIGHUP: the configuration was not reloaded"),
+            Err(error) if error.is_unavailable() => {
+                tracing::error!(%error, "SIGHUP: the reload did not finish");
+            }
+            Err(error) => tracing::error!(error = error.detail, "SIGHUP: the configuration was not reloaded"),
         }
     }
 
@@ -156,7 +159,7 @@ impl Reloader {
         new: &FromConfig,
         remove: Option<RemoveMode>,
         dry_run: bool,
-    ) -> anyhow::Result<Vec<String>> {
+    ) -> Result<Vec<String>, RequestError> {
         let listed = |config: &Config| {
             config.devices.listed.iter().filter_map(|name| DeviceName::try_from(*name).ok()).collect()
         };
@@ -171,11 +174,8 @@ impl Reloader {
         });
         let core = self.core.newest().await?;
         let (done, needs) = core.ask(Lane::Control, |answer| Command::Reconfigure { new, answer }).await?;
-        core.durable(Some(needs))
-            .await
-            .ok()
-            .context("the journal failed and the changes may be partly applied; reload again")?;
-        done.map_err(anyhow::Error::msg)
+        core.durable(Some(needs)).await?;
+        Ok(done?)
     }
 
     async fn go_on_with(&self, chain: Chain) -> String {
@@ -183,6 +183,11 @@ impl Reloader {
         self.chain.reload(chain).await;
         format!("exits restarted: {}", exits.join(", "))
     }
+}
+
+/// Any error other than the core's is found before the configuration changes.
+fn request_error(error: anyhow::Error) -> RequestError {
+    error.downcast().unwrap_or_else(|error| RequestError::Refused(format!("{error:#}")))
 }
 
 /// A class that only inherits its key adds none.

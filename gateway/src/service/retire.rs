@@ -73,8 +73,11 @@ async fn retire(backend: &Backend, device: String) {
         Operation::RemoveDevice { device: device.clone(), mode: RemoveMode::Return, force: false };
     let (act, details) = act_and_details(&operation);
     let entry = Entry::new(Who::named("gateway", "retirement"), &act, details);
-    match backend.audit().perform(entry, backend.operate(operation)).await {
+    match backend.audit().perform(entry, backend.try_operate(operation)).await {
         Ok(_) => tracing::info!(device, "retired a device that was not seen for retire_after_seconds"),
-        Err(error) => tracing::warn!(device, error, "cannot retire the device"),
+        Err(error) if error.is_unavailable() => {
+            tracing::warn!(device, %error, "the device may not have been retired");
+        }
+        Err(error) => tracing::warn!(device, error = error.detail, "cannot retire the device"),
     }
 }

@@ -9,7 +9,7 @@ use qmgr::RouteOutcome;
 
 use crate::clock;
 use crate::core::{CoreHandle, Delivery};
-use crate::report::RouteReport;
+use crate::report::{RequestError, RouteReport};
 use crate::settings::Config;
 use crate::source::{Addressing, delivery};
 
@@ -45,16 +45,15 @@ impl Ways {
     }
 
     /// Says each step, and where a message would end.
-    pub(super) async fn explain(&self, queue: &str, q_mgr: &str) -> Result<RouteReport, String> {
+    pub(super) async fn explain(&self, queue: &str, q_mgr: &str) -> Result<RouteReport, RequestError> {
         let queue = QName::new(queue).map_err(|error| format!("invalid queue name {queue:?}: {error}"))?;
         let q_mgr = match q_mgr.trim() {
             "" => QMgrName::BLANK,
             name => QMgrName::new(name)
                 .map_err(|error| format!("invalid queue manager name {name:?}: {error}"))?,
         };
-        let stopped = |_| "the service is stopping; retry the request".to_owned();
         let found = self.core.query(move |core| core.queue_manager.explain_route(queue, q_mgr));
-        let found = found.await.map_err(stopped)?;
+        let found = found.await?;
         let mut steps = found.steps;
         let (queue, q_mgr) = match found.outcome {
             RouteOutcome::Remote { queue, q_mgr, transmission_queue } if self.drains(transmission_queue) => {
@@ -97,14 +96,14 @@ impl Ways {
             Addressing { q_mgr: self.q_mgr, names: Arc::clone(&self.names), refuses_segments: false };
         let ends = match delivery(passed, &addressing, &message, 0) {
             Delivery::Device { device, message } => {
-                let route = self.core.query(move |core| core.device_route(&device)).await.map_err(stopped)?;
+                let route = self.core.query(move |core| core.device_route(&device)).await?;
                 steps.push(format!("{route}."));
                 let whom = if device.is_class() { "each member of" } else { "device" };
                 format!("queue {} at {whom} {device}", message.queue)
             }
             Delivery::Queue { message } => {
                 let queue = message.queue;
-                self.core.query(move |core| core.own_queue_route(&queue)).await.map_err(stopped)?
+                self.core.query(move |core| core.own_queue_route(&queue)).await?
             }
             Delivery::Undeliverable { reason, why } => format!("undelivered: {why} ({reason})"),
             other => format!("{other:?}"),

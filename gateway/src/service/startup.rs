@@ -1,11 +1,13 @@
 //! The last steps of a start before the listeners accept: operations that a restore has left, and warnings.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::Context;
 use serde_json::json;
 use store::tools::REPLAY_FILE;
 
+use super::watch;
 use crate::audit::{Entry, Who, replay};
 use crate::core::{Command, Core, CoreHandle, Lane};
 use crate::system;
@@ -18,23 +20,44 @@ pub(super) async fn before_serving(core: &CoreHandle, directory: &Path) -> anyho
     Ok(())
 }
 
-/// Applies the operations of `store replay`. Their file goes when they are durable; repeating them does no harm.
+/// Returns the problem for `status` if the start could not apply all operations of `store replay`.
+pub(super) fn replay_problem(directory: &Path) -> Option<String> {
+    let file = directory.join(REPLAY_FILE);
+    file.exists().then(|| {
+        format!(
+            "the operations in {} were not applied, so revoked or disabled devices may be able to connect; fix \
+             the cause that the log names and restart, or apply them yourself and delete the file",
+            file.display()
+        )
+    })
+}
+
+/// Applies the operations of `store replay`. Their file keeps only the devices for which one failed: a later start must not
+/// revoke another device's token that was issued since.
 async fn apply_replay(core: &CoreHandle, directory: &Path) -> anyhow::Result<()> {
-    let Some(operations) = replay::pending(directory)? else { return Ok(()) };
-    let mut needs = None;
-    for operation in operations {
-        let (act, details) = crate::audit::act_and_details(&operation);
-        match core.ask(Lane::Control, |answer| Command::Operate { operation, answer }).await? {
+    let Some(mut operations) = replay::pending(directory)? else { return Ok(()) };
+    let (mut needs, mut failed) = (None, BTreeSet::new());
+    for operation in &operations {
+        let (act, details) = crate::audit::act_and_details(operation);
+        let entry = Entry::new(Who::named("data-directory", REPLAY_FILE), &act, details);
+        let operate = |answer| Command::Operate { operation: operation.clone(), answer };
+        match core.ask(Lane::Control, operate).await? {
             Ok((report, position)) => {
                 needs = Some(position);
-                let entry = Entry::new(Who::named("data-directory", REPLAY_FILE), &act, details);
                 core.audit().record_unsynced(entry.with_result(json!(report))).await;
             }
-            // The plan does not know which devices the backup has.
-            Err(why) => tracing::info!(act, why, "an operation was not replayed"),
+            Err(why) => {
+                let device = replay::device_of(operation);
+                let status = watch::device(core, device).await.map_or_else(|problem| problem.status, |_| 200);
+                if !replay::was_unnecessary(operation, status) {
+                    tracing::error!(act, device, why, "an operation of `store replay` was not applied");
+                    failed.insert(device.to_owned());
+                }
+            }
         }
     }
     core.durable(needs).await.ok().context("the journal failed")?;
+    operations.retain(|operation| failed.contains(replay::device_of(operation)));
     let directory = directory.to_owned();
-    system::blocking(move || replay::forget(&directory)).await?
+    system::blocking(move || replay::replace(&directory, &operations)).await?
 }

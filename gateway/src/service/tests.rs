@@ -3,6 +3,7 @@
 
 mod channels;
 mod command_server;
+mod failures;
 mod mqtt;
 mod order;
 mod reload;

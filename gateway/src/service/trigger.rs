@@ -5,15 +5,14 @@ use qmgr::{ConditionFound, TriggerRecord};
 
 use super::backend::Backend;
 use crate::core::Command;
-use crate::report::{TriggerConditionReport, TriggerPastReport, TriggerReport};
+use crate::report::{Problem, TriggerConditionReport, TriggerPastReport, TriggerReport};
 
 /// Why the next message on a queue would start something, or would not.
-pub(super) async fn explain(backend: &Backend, queue: &str) -> Result<TriggerReport, String> {
+pub(super) async fn explain(backend: &Backend, queue: &str) -> Result<TriggerReport, Problem> {
     let name = QName::new(queue).map_err(|error| format!("invalid queue name {queue:?}: {error}"))?;
-    let stopped = |_| "the service is stopping; retry the request".to_owned();
     let ask = |answer| Command::ExplainTrigger { queue: name, answer };
-    let explained = backend.core.inquire(ask).await.map_err(stopped)?;
-    let explained = explained.map_err(|reason| format!("queue {name}: {reason}"))?;
+    let explained = backend.core.inquire(ask).await?;
+    let explained = explained.map_err(|reason| Problem::of_lookup(format!("queue {name}: {reason}")))?;
     Ok(TriggerReport {
         queue: explained.queue.to_string(),
         triggers: explained.unmet.is_none(),

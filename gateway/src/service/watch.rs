@@ -1,5 +1,8 @@
 //! Devices and their messages for operators: the core finds them, and bodies are read here.
 
+use std::collections::BTreeMap;
+use std::num::NonZeroU16;
+
 use base64::prelude::{BASE64_STANDARD, Engine};
 use mq_wire::MsgId;
 use mqe::area::{Happened, MessageState, Sought, Traced};
@@ -91,7 +94,10 @@ pub(super) async fn remove(
         .await
 }
 
-pub(super) async fn trace(core: &CoreHandle, name: &str) -> Result<TraceReport, Problem> {
+pub(super) async fn trace(
+    core: &CoreHandle,
+    name: &str,
+) -> Result<(TraceReport, BTreeMap<String, u64>), Problem> {
     let sought = name.parse().ok().map(Sought::Id).or_else(|| Uid::from_text(name).map(Sought::Uid));
     // JMS writes a MsgId so.
     let sought = sought.or_else(|| MsgId::from_hex(name.trim_start_matches("ID:")).map(Sought::MsgId));
@@ -106,14 +112,25 @@ pub(super) async fn trace(core: &CoreHandle, name: &str) -> Result<TraceReport, 
     let search = inspect(core, |answer| Inspection::History { search, answer }).await;
     let search =
         search.map_err(|_| Problem::unavailable("the message history is busy: retry the request"))?;
-    let (events, (history_since_ms, history_events_max)) =
-        durably(core, |answer| Inspection::Trace { search, answer }).await?;
-    let held_for = match sought.filter(|_| events.is_empty()) {
+    let found = durably(core, |answer| Inspection::Trace { search, answer }).await?;
+    let held_for = match sought.filter(|_| found.events.is_empty()) {
         Some(sought) => holder(core, sought).await?.map(|name| name.to_string()),
         None => None,
     };
-    let events = events.into_iter().map(event).collect();
-    Ok(TraceReport { events, held_for, history_since_ms, history_events_max })
+    let mut totals = BTreeMap::new();
+    for (happened, count) in found.totals {
+        *totals.entry(event_name(happened).0.to_owned()).or_default() += count;
+    }
+    let events = found.events.into_iter().map(event).collect();
+    Ok((
+        TraceReport {
+            events,
+            held_for,
+            history_since_ms: found.since_ms,
+            history_events_max: found.events_max,
+        },
+        totals,
+    ))
 }
 
 /// Finds the device that has a message: in memory, or else in the queue index.
@@ -141,8 +158,9 @@ async fn inspect<T>(
     core.ask(Lane::Control, |answer| Command::Inspect(inspection(answer))).await
 }
 
-fn event(Traced { at_ms, id, device, happened }: Traced) -> TraceEvent {
-    let (event, reason) = match happened {
+/// Returns the name of an event, and its reason code.
+fn event_name(happened: Happened) -> (&'static str, Option<NonZeroU16>) {
+    match happened {
         Happened::Stored => ("stored", None),
         Happened::Parked => ("parked", None),
         Happened::Withdrawn => ("withdrawn", None),
@@ -150,7 +168,11 @@ fn event(Traced { at_ms, id, device, happened }: Traced) -> TraceEvent {
         Happened::WaitsAgain => ("waits_again", None),
         Happened::Ended(how, reason) => (how.name(), reason),
         Happened::Discarded(reason) => ("discarded", reason),
-    };
+    }
+}
+
+fn event(Traced { at_ms, id, device, happened }: Traced) -> TraceEvent {
+    let (event, reason) = event_name(happened);
     let (id, device) = (id.map(|id| id.to_string()), device.map(|device| device.to_string()));
     TraceEvent { at_ms, event: event.to_owned(), id, device, reason: reason.map(u16::from) }
 }

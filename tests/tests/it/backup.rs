@@ -13,8 +13,9 @@ use integration_tests::frames::Frames;
 use integration_tests::service::{STOP, Service};
 use integration_tests::{linked, remote, wait};
 use mqe::frame::{ErrorCode, Frame, Hello};
+use serde_json::json;
 
-use crate::{DEVICE_SIM, GATEWAY, refused, tool, user};
+use crate::{DEVICE_SIM, GATEWAY, command, refused, tool, user};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -159,6 +160,33 @@ fn revocations_after_the_backup_are_replayed() {
     assert!(refused(&service, &["store", "replay", "backup", "--since", since]).contains("no audit trail"));
     tool(&service, &["store", "replay", "old", "--since", since]);
     assert_replayed(&service);
+}
+
+#[test]
+fn a_replay_reports_and_keeps_what_was_refused() {
+    let mut service = Service::start(GATEWAY);
+    give(&service, &["enrol"], &["PUMP1"], "first");
+    // The gateway's own name cannot be a device, and UNKNOWN needs no revocation.
+    let acts = [("revoke-device", "GATE1"), ("revoke-device", "PUMP1"), ("remove-device", "UNKNOWN")];
+    let line = |(act, device)| {
+        let details = json!({ "device": device });
+        json!({ "time": "2020-01-02T00:00:00Z", "act": act, "outcome": "done", "who": {}, "details": details }).to_string()
+    };
+    fs::write(service.folder().join("trail.jsonl"), acts.map(line).join("\n")).unwrap();
+    let replay = ["store", "replay", "trail.jsonl", "--since", "2020-01-01T00:00:00Z"];
+    let online = command(&service, &replay);
+    let report = String::from_utf8(online.stdout).unwrap();
+    assert!(report.starts_with("Devices revoked now: PUMP1\nFAILED: add-device GATE1: not done"), "{report}");
+    assert_eq!((online.status.code(), report.lines().count()), (Some(1), 2));
+
+    service.stop();
+    tool(&service, &replay);
+    service.restart();
+    let kept = fs::read_to_string(service.data().join("replay.json")).unwrap();
+    assert!(kept.matches("GATE1").count() == 2 && kept.matches("\"do\"").count() == 2, "{kept}");
+    assert!(service.status()["problems"].to_string().contains("replay.json were not applied"));
+    fs::remove_file(service.data().join("replay.json")).unwrap();
+    assert_eq!(service.status()["problems"], json!([]));
 }
 
 #[test]

@@ -245,6 +245,15 @@ fn messages_whose_entries_have_left_memory_are_listed_and_removed() {
 }
 
 #[test]
+fn a_long_trace_counts_the_events_that_it_omits() {
+    let service = Service::start(GATEWAY);
+    put(&service, "Q%DEV1", 1_002, b"x");
+    let trace = json(&service, "trace DEV1");
+    assert_eq!((&trace["events_omitted"], &trace["totals"]["stored"]), (&2.into(), &1_002.into()));
+    has(tool(&service, &["trace", "DEV1"]), "2 earlier events are not shown; all events: 1002 stored");
+}
+
+#[test]
 fn trace_tells_the_way_of_a_message_by_any_of_its_names() {
     let mut service = Service::start(GATEWAY);
     put(&service, "Q%DEV1", 1, b"x");

@@ -56,7 +56,7 @@ impl History {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
-            let status = backend.status().await;
+            let Ok((status, _)) = backend.try_status().await else { continue };
             let mut samples = lock(&self.samples);
             if samples.len() == SAMPLES_MAX {
                 samples.pop_front();

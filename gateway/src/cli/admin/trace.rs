@@ -8,7 +8,7 @@ use mq_wire::Reason;
 use crate::cli::http::path_part;
 use crate::cli::response::{self, ReportArgs};
 use crate::cli::table::{table_of, time, time_and_age};
-use crate::report::{TraceEvent, TraceReport};
+use crate::report::{FullTrace, TraceEvent};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  mqe-gateway trace 1-17\n  mqe-gateway trace DEV00042\n\n\
@@ -26,7 +26,7 @@ pub(in crate::cli) struct TraceArgs {
 pub(in crate::cli) fn run(args: &TraceArgs) -> anyhow::Result<()> {
     let TraceArgs { id, output: ReportArgs { service, json } } = args;
     let text = service.get_json(&format!("/trace/{}", path_part(id)))?;
-    let report: TraceReport = response::parse(&text)?;
+    let FullTrace { trace: report, events_omitted, totals } = response::parse(&text)?;
     let since = time_and_age(report.history_since_ms, crate::clock::now().wall_ms);
     let reach = format!("the history goes back to {since}");
     let mut out = io::stdout().lock();
@@ -36,6 +36,11 @@ pub(in crate::cli) fn run(args: &TraceArgs) -> anyhow::Result<()> {
         writeln!(out, "the message is waiting for {device}: see `messages {device} --show {id}`\n{reach}")?;
     } else if !report.events.is_empty() {
         writeln!(out, "{}\n{reach}", table_of(&["TIME", "DEVICE", "ID", "EVENT"], &report.events, row))?;
+        if events_omitted > 0 {
+            let totals = totals.iter().map(|(event, count)| format!("{count} {}", event.replace('_', " ")));
+            let totals = totals.collect::<Vec<_>>().join(", ");
+            writeln!(out, "{events_omitted} earlier events are not shown; all events: {totals}")?;
+        }
     }
     anyhow::ensure!(
         report.held_for.is_some() || !report.events.is_empty(),

@@ -6,12 +6,12 @@ use store::tools;
 use super::show::some;
 use crate::audit::replay::{self, Plan};
 use crate::audit::{Audit, Entry, Who};
-use crate::cli::http::{Answer, ServiceArgs};
+use crate::cli::http::{NotDone, ServiceArgs, path_part};
 use crate::cli::place::Place;
 use crate::report::Operation;
 
 /// Applies the plan, and returns sentences about what was done and what is left to do.
-pub(super) fn apply(plan: &Plan, place: &Place, tls: &mqe_tls::TlsArgs) -> anyhow::Result<Vec<String>> {
+pub(super) fn apply(plan: &mut Plan, place: &Place, tls: &mqe_tls::TlsArgs) -> anyhow::Result<Vec<String>> {
     let directory = place.directory()?;
     anyhow::ensure!(
         tools::is_data_directory(&directory),
@@ -29,19 +29,33 @@ pub(super) fn apply(plan: &Plan, place: &Place, tls: &mqe_tls::TlsArgs) -> anyho
         crate::cli::operators::remove(place, name)?;
     }
     if is_running {
-        let service = ServiceArgs::of(None, place, tls);
-        for operation in &plan.operations {
-            // 409 is expected: the plan does not know which devices the backup has.
-            let Answer { status, body } =
-                service.ask("POST", "/operate", &serde_json::to_string(operation)?)?;
-            let is_settled = status == 200 || (status == 409 && !body.contains("retry the request"));
-            anyhow::ensure!(is_settled, "failed: {} (status {status})", body.trim());
-        }
+        send_operations(plan, &ServiceArgs::of(None, place, tls))?;
     } else if !plan.operations.is_empty() {
         replay::defer(&directory, &plan.operations)?;
     }
     let when = if is_running { "now" } else { "at the next startup, before connections are accepted" };
     Ok(sentences(plan, when))
+}
+
+/// Sends the operations to a running service, and keeps in the plan only those that were applied.
+fn send_operations(plan: &mut Plan, service: &ServiceArgs) -> anyhow::Result<()> {
+    for operation in std::mem::take(&mut plan.operations) {
+        let device = replay::device_of(&operation);
+        match service.operated(&operation) {
+            Ok(_) => plan.operations.push(operation),
+            Err(error) if error.downcast_ref().is_some_and(NotDone::is_refusal) => {
+                let lookup = service.get(&format!("/devices/{}", path_part(device)))?;
+                if !replay::was_unnecessary(&operation, lookup.status) {
+                    let (act, _) = crate::audit::act_and_details(&operation);
+                    plan.not_applied.push(format!("{act} {device}: {error}"));
+                }
+            }
+            Err(error) => {
+                return Err(error.context(format!("stopped at device {device}; run the command again")));
+            }
+        }
+    }
+    Ok(())
 }
 
 fn change_users(plan: &Plan, place: &Place) -> anyhow::Result<()> {
@@ -106,9 +120,11 @@ fn sentences(plan: &Plan, when: &str) -> Vec<String> {
     let listed = lists.iter().filter(|(_, names)| !names.is_empty());
     let mut sentences: Vec<String> = listed.map(|(what, names)| format!("{what}: {}", some(names))).collect();
     sentences.extend(plan.rights.iter().map(|command| format!("Run this MQSC command again: {command}")));
+    sentences.extend(plan.not_applied.iter().map(|operation| format!("FAILED: {operation}")));
     if sentences.is_empty() {
         sentences.push(
-            "The audit trail records no changes to credentials or permissions since that time".to_owned(),
+            "The audit trail records no changes to this store's credentials or permissions since that time"
+                .to_owned(),
         );
     }
     sentences.extend(plan.warnings.iter().map(|warning| format!("WARNING: {warning}")));

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use mqe::DeviceName;
-use mqe::area::{HistorySearch, MessageState, MessageView, Sought, Traced, device_of_owner};
+use mqe::area::{Happened, HistorySearch, MessageState, MessageView, Sought, Traced, device_of_owner};
 use store::{BodyRef, Candidates, Id, Lookup, Position};
 use tokio::sync::oneshot;
 
@@ -30,7 +30,7 @@ pub(crate) enum Inspection {
     /// Offers a search the stored history.
     History { search: HistorySearch, answer: oneshot::Sender<HistorySearch> },
     /// The events that the search has found, and how far the history reaches.
-    Trace { search: HistorySearch, answer: oneshot::Sender<(Vec<Traced>, (u64, usize))> },
+    Trace { search: HistorySearch, answer: oneshot::Sender<TraceResult> },
     /// Starts a search of the queue index for a message.
     SearchIndex { sought: Sought, answer: oneshot::Sender<Option<Lookup>> },
     /// The device of the live message among the results of that search.
@@ -39,6 +39,17 @@ pub(crate) enum Inspection {
     Holder { sought: Sought, after: Option<DeviceName>, answer: oneshot::Sender<Option<(DeviceName, bool)>> },
     /// The position that the answers so far depend on.
     Position { answer: oneshot::Sender<Position> },
+}
+
+/// The result of a search of the message history.
+#[derive(Debug)]
+pub(crate) struct TraceResult {
+    /// The newest events, oldest first.
+    pub(crate) events: Vec<Traced>,
+    /// The number of all matching events of each kind.
+    pub(crate) totals: Vec<(Happened, u64)>,
+    pub(crate) since_ms: u64,
+    pub(crate) events_max: usize,
 }
 
 /// Whose messages are inspected.
@@ -90,9 +101,10 @@ impl Core {
                 let (since_ms, events_max) = self.area.history_reach();
                 let stored_since_ms =
                     self.lasting.history.as_ref().and_then(|history| history.figures().0.since_ms);
+                let (events, totals) = self.area.finish_search_with_totals(search);
                 reply(
                     answer,
-                    (self.area.finish_search(search), (stored_since_ms.unwrap_or(since_ms), events_max)),
+                    TraceResult { events, totals, since_ms: stored_since_ms.unwrap_or(since_ms), events_max },
                 );
             }
             Inspection::SearchIndex { sought, answer } => {

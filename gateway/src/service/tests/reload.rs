@@ -9,7 +9,13 @@ pub(super) const FILE: &str = "reloaded.toml";
 
 async fn reload(running: &Running, text: &str) -> Result<Vec<String>, String> {
     std::fs::write(running.folder.path().join(FILE), text).unwrap();
-    running.service.backend.reloader.reload(Some(RemoveMode::Refuse), false).await
+    running
+        .service
+        .backend
+        .reloader
+        .reload(Some(RemoveMode::Refuse), false)
+        .await
+        .map_err(|error| error.to_string())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -124,6 +124,8 @@ pub struct HistorySearch {
     tag: Option<u64>,
     device: Option<u32>,
     found: VecDeque<Event>,
+    /// Counts of all matching events, including those that `found` has dropped.
+    totals: Vec<(Happened, u64)>,
 }
 
 impl HistorySearch {
@@ -148,6 +150,10 @@ impl HistorySearch {
             || Some(event.number) == self.device
             || (event.id != NO_ID && self.ids.contains(&event.id))
         {
+            match self.totals.iter_mut().find(|(happened, _)| *happened == event.happened) {
+                Some((_, count)) => *count += 1,
+                None => self.totals.push((event.happened, 1)),
+            }
             if self.found.len() == TRACED_MAX {
                 self.found.pop_front();
             }
@@ -192,9 +198,9 @@ impl History {
         }
     }
 
-    fn search(&self, mut search: HistorySearch) -> VecDeque<Event> {
+    fn search(&self, mut search: HistorySearch) -> HistorySearch {
         self.events.iter().for_each(|event| search.consider(*event));
-        search.found
+        search
     }
 }
 
@@ -234,13 +240,20 @@ impl Area {
 
     /// Offers a search the events in the ring, and returns what it has found, the oldest first.
     pub fn finish_search(&self, search: HistorySearch) -> Vec<Traced> {
+        self.finish_search_with_totals(search).0
+    }
+
+    /// Like [`Area::finish_search`], and also counts all events of each kind, including those too old to be returned.
+    #[doc(hidden)]
+    pub fn finish_search_with_totals(&self, search: HistorySearch) -> (Vec<Traced>, Vec<(Happened, u64)>) {
         let traced = |Event { at_ms, id, number, happened, .. }| Traced {
             at_ms,
             id: (id != NO_ID).then_some(id),
             device: self.name_of(number),
             happened,
         };
-        self.history.search(search).into_iter().map(traced).collect()
+        let HistorySearch { found, totals, .. } = self.history.search(search);
+        (found.into_iter().map(traced).collect(), totals)
     }
 
     /// Empties the ring if it has at least `count` events, or is half full.
@@ -279,12 +292,16 @@ mod tests {
         history.first(1, Id::new(1, 2), &MsgId([8; 24]), Happened::Stored);
         history.note(1, id, Happened::HandedOut);
         assert_eq!(
-            (history.search(HistorySearch::of(Sought::MsgId(msg_id))).len(), history.since_ms),
+            (history.search(HistorySearch::of(Sought::MsgId(msg_id))).found.len(), history.since_ms),
             (2, 5)
         );
         history.note(1, id, Happened::WaitsAgain);
         assert_eq!(
-            (history.search(HistorySearch::of(Sought::Id(id))).len(), history.events.len(), history.since_ms),
+            (
+                history.search(HistorySearch::of(Sought::Id(id))).found.len(),
+                history.events.len(),
+                history.since_ms
+            ),
             (2, 3, 10)
         );
         let mut none = History::new(0, 5);
