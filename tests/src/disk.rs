@@ -9,6 +9,8 @@ use std::process::Command;
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use tempfile::TempDir;
 
+use crate::tools;
+
 const MIB: u64 = 1 << 20;
 /// Of the file systems that are made here, and of their loop devices' pages.
 const BLOCK: u64 = 4096;
@@ -124,12 +126,7 @@ impl Disk {
     }
 
     fn prepare(image: &str) -> Option<Self> {
-        let path = std::env::var_os("PATH").unwrap_or_default();
-        let is_there = |name: &&str| std::env::split_paths(&path).any(|folder| folder.join(name).is_file());
-        if let Some(missing) = PROGRAMS.iter().find(|name| !is_there(name)) {
-            skipped(&format!("the program {missing} is not on the PATH"));
-            return None;
-        }
+        PROGRAMS.iter().try_for_each(|name| tools::program(name).map(drop))?;
         let folder = tempfile::tempdir().unwrap();
         Some(Self { mounts: Vec::new(), image: folder.path().join(image), folder })
     }
@@ -216,9 +213,13 @@ impl Drop for Disk {
     }
 }
 
-/// In the gate too: where it may not mount, it cannot.
+/// Skips a test that cannot mount a file system. In CI that needs explicit permission.
 fn skipped(why: &str) {
-    eprintln!("skipped: no file system can be mounted here, so no disk can be made full or broken: {why}");
+    let why = format!("cannot mount a file system ({why})");
+    match std::env::var_os("MQE_ALLOW_NO_MOUNT") {
+        Some(_) => tools::report_skip(&why),
+        None => tools::missing(&why),
+    }
 }
 
 /// A piece of a file and where it is on the device, in blocks.

@@ -1,5 +1,6 @@
 //! What a test needs from outside of the workspace, and how long it may take.
 
+use std::io::Write;
 use std::path::PathBuf;
 
 /// Whether the full counts are wanted (`MQE_TESTS=full`).
@@ -12,8 +13,7 @@ pub fn count<T>(full_count: T, short_count: T) -> T {
     if full() { full_count } else { short_count }
 }
 
-/// Where a program is, or `None` after a sentence on standard error. With `CI=true` a missing one fails the test: what
-/// the gate does not run, nobody runs.
+/// Returns the path of a program, or `None` after calling [`missing`].
 #[track_caller]
 pub fn program(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
@@ -24,9 +24,17 @@ pub fn program(name: &str) -> Option<PathBuf> {
     found
 }
 
-/// Says that a test is skipped and why; with `CI=true` it fails.
+/// Reports that the current test is skipped because something is missing. If `CI` is set, the test fails instead.
 #[track_caller]
 pub fn missing(what: &str) {
-    assert!(std::env::var("CI").as_deref() != Ok("true"), "{what}: the gate needs it");
-    eprintln!("skipped: {what}");
+    let is_ci = std::env::var("CI").is_ok_and(|value| !["", "0", "false"].contains(&value.as_str()));
+    assert!(!is_ci, "{what}; tests are not skipped when CI is set");
+    report_skip(what);
+}
+
+/// Reports a skip that is also allowed in CI.
+pub fn report_skip(why: &str) {
+    // The harness would capture `eprintln!`, and hide it because the test passes.
+    let line = format!("SKIPPED {}: {why}\n", std::thread::current().name().unwrap_or("a test"));
+    std::io::stderr().write_all(line.as_bytes()).unwrap();
 }

@@ -83,7 +83,7 @@ fn wait_for_role(members: &[Member], role: &str) -> usize {
 #[test]
 fn a_fleet_is_exact_through_a_failover_of_the_database() {
     if !tools::full() {
-        return eprintln!("skipped: Patroni runs only with MQE_TESTS=full");
+        return tools::report_skip("Patroni runs only with MQE_TESTS=full, as in .ci/soak");
     }
     let (Some(programs), Some(patroni), Some(etcd)) =
         (postgres::programs(), tools::program("patroni"), tools::program("etcd"))

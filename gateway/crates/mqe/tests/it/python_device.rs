@@ -149,8 +149,10 @@ fn device(gateway: &mut Gateway, listener: &TcpListener, state: &Path, more: &[&
 #[test]
 fn a_device_in_python_gets_and_puts_everything_once() {
     if Command::new("python3").arg("--version").output().is_err() {
-        assert!(std::env::var_os("CI").is_none(), "python3 is missing: install it");
-        eprintln!("skipped: python3 is not installed");
+        let is_ci = std::env::var("CI").is_ok_and(|value| !["", "0", "false"].contains(&value.as_str()));
+        assert!(!is_ci, "python3 is not installed; tests are not skipped when CI is set");
+        // The harness would capture `eprintln!`.
+        std::io::stderr().write_all(b"SKIPPED python_device: python3 is not installed\n").unwrap();
         return;
     }
     let name = DeviceName::new("DEV00001").unwrap();
