@@ -18,7 +18,7 @@ pub fn until<T>(what: &str, within: Duration, mut condition: impl FnMut() -> Opt
     }
 }
 
-/// Lets a random span go by before the next blow: chance, not order, is what a test wants from it.
+/// Sleeps, to space out polls or to inject a fault at a random moment. Never use it to wait for something to happen.
 pub fn pause(span: Duration) {
     let deadline = Instant::now() + span;
     while let Some(rest) = deadline.checked_duration_since(Instant::now()).filter(|rest| !rest.is_zero()) {

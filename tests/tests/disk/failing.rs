@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use integration_tests::disk::Disk;
 use integration_tests::ledger::Ledger;
@@ -45,7 +45,9 @@ fn a_sync_that_fails_is_recovered_in_the_process() {
     let rounds = tools::count(30, 2);
     for round in 1..=rounds {
         work.goes_on(rng.random_range(50..400));
+        let deadline = Instant::now() + 5 * TIME;
         while recoveries(&service) < round {
+            assert!(Instant::now() < deadline, "no sync failed in round {round}");
             let written = |service: &Service| service.status()["store"]["written_bytes"].as_u64().unwrap();
             let broken_at = written(&service);
             let is_broken = break_newest(&mut service, &disk);

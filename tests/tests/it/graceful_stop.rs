@@ -1,8 +1,8 @@
-//! SIGTERM: what is committed stays, what is not does not, and the process ends well within its grace period.
+//! SIGTERM: what is committed stays, what is not does not, and the process stops in order.
 
 use std::sync::mpsc::channel;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use integration_tests::mq::{Mq, persistent};
 use integration_tests::service::Service;
@@ -12,12 +12,12 @@ use mq_wire::{GetOptions, OpenOptions, PutOptions, Reason};
 
 use crate::GATEWAY;
 
-/// The grace period of a service (`[limits] grace_seconds`), and some time to end in order.
-const GRACE: Duration = Duration::from_secs(15);
+const PATIENCE: Duration = Duration::from_secs(60);
 
 #[test]
 fn a_stop_keeps_what_was_committed_and_nothing_else() {
-    let mut service = Service::start(GATEWAY);
+    let mut service = Service::prepare(GATEWAY).with_config("[limits]\ngrace_seconds = 1");
+    service.restart();
     let options = service.connect_options("DEV.APP.SVRCONN");
     // A get that waits for a minute.
     let (waits, done) = channel();
@@ -30,8 +30,8 @@ fn a_stop_keeps_what_was_committed_and_nothing_else() {
             app.get(handle, GetOptions::FAIL_IF_QUIESCING, Duration::from_secs(60)).map(|got| got.is_some())
         })
     };
-    done.recv_timeout(GRACE).unwrap();
-    wait::until("an open handle", GRACE, || {
+    done.recv_timeout(PATIENCE).unwrap();
+    wait::until("an open handle", PATIENCE, || {
         let status = service.status();
         let queue =
             status["queues"].as_array().unwrap().iter().find(|queue| queue["name"] == "DEV.QUEUE.2").cloned();
@@ -48,10 +48,9 @@ fn a_stop_keeps_what_was_committed_and_nothing_else() {
     let got = app.get(handle, GetOptions::SYNCPOINT, Duration::ZERO).unwrap().unwrap();
     assert_eq!(&got.data[..], b"first");
 
-    let begun = Instant::now();
     let ended = service.stop();
     assert_eq!(ended.status.code(), Some(0), "{}", ended.stderr);
-    assert!(begun.elapsed() < GRACE, "it took {:?}", begun.elapsed());
+    assert!(ended.stderr.contains("grace period expired"), "{}", ended.stderr);
     assert!(ended.stderr.contains("stopped"), "{}", ended.stderr);
     // 2161 where it was told, 2009 where it was cut.
     let outcome = waiter.join().unwrap();
@@ -74,9 +73,10 @@ fn a_stop_keeps_what_was_committed_and_nothing_else() {
 
 #[test]
 fn an_idle_service_stops_at_once() {
-    let mut service = Service::start(GATEWAY);
-    let begun = Instant::now();
+    // Waiting for this grace period would exceed the deadline of `stop`.
+    let mut service = Service::prepare(GATEWAY).with_config("[limits]\ngrace_seconds = 3600");
+    service.restart();
     let ended = service.stop();
     assert_eq!(ended.status.code(), Some(0), "{}", ended.stderr);
-    assert!(begun.elapsed() < Duration::from_secs(5), "it took {:?}", begun.elapsed());
+    assert!(!ended.stderr.contains("did not stop in time"), "{}", ended.stderr);
 }
