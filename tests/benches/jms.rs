@@ -27,14 +27,14 @@ fn main() {
     let _brokers = JOURNAL_BUFFER_NS.map(|timeout| {
         let (folder, port) = (process::folder(), free_address().port().to_string());
         let mut broker =
-            java.start_with(&[""; 0], "Artemis", &[port.clone(), timeout.to_owned()], folder.path());
+            java.start_measured(&[""; 0], "Artemis", &[port.clone(), timeout.to_owned()], folder.path());
         while broker.line(TIME).unwrap() != "ready" {}
         args.push(port);
         (broker, folder)
     });
     let options = [format!("-Dport={}", service.mq().port())];
     let output =
-        java.start_with(&options, "Throughput", &args, service.folder()).wait(TIME).succeeded().stdout;
+        java.start_measured(&options, "Throughput", &args, service.folder()).wait(TIME).succeeded().stdout;
     let mut rates: BTreeMap<(&str, &str, usize), Vec<f64>> = BTreeMap::new();
     for line in output.lines() {
         let words: Vec<_> = line.split(' ').collect();

@@ -11,6 +11,8 @@ use crate::tools;
 const VERSION: &str = "9.4.1.0";
 /// Compiling the programs.
 const COMPILE: Duration = Duration::from_secs(120);
+/// JVM options for short programs, whose time goes into starting up and not into running.
+pub const QUICK_START: [&str; 3] = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData"];
 
 /// Compiled programs, ready to be run.
 #[derive(Debug, Clone)]
@@ -35,6 +37,7 @@ impl Java {
         entries.push(classes.display().to_string());
         let class_path = entries.join(":");
         let mut command = Command::new(javac);
+        command.args(QUICK_START.map(|option| format!("-J{option}"))).arg("-proc:none");
         command.args(options).args(["-encoding", "UTF-8", "-cp", &class_path, "-d"]).arg(&classes);
         command.args(files(sources, "java"));
         Process::run("javac", command, folder, COMPILE).succeeded();
@@ -43,12 +46,23 @@ impl Java {
 
     /// Starts a program in a folder, where IBM's classes may also leave their own log.
     pub fn start(&self, program: &str, args: &[String], folder: &Path) -> Process {
-        // Short programs: starting up quickly is worth more than running fast.
-        self.start_with(&["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"], program, args, folder)
+        self.start_with(&[""; 0], program, args, folder)
     }
 
-    /// Starts a program with these options of the JVM.
+    /// Starts a program with these further options of the JVM.
     pub fn start_with(
+        &self,
+        options: &[impl AsRef<str>],
+        program: &str,
+        args: &[String],
+        folder: &Path,
+    ) -> Process {
+        let options: Vec<&str> = options.iter().map(AsRef::as_ref).chain(QUICK_START).collect();
+        self.start_measured(&options, program, args, folder)
+    }
+
+    /// Starts a program whose speed is measured, with only these options of the JVM.
+    pub fn start_measured(
         &self,
         options: &[impl AsRef<std::ffi::OsStr>],
         program: &str,
@@ -64,7 +78,7 @@ impl Java {
     /// Runs a program whose speed is measured, as Java runs it by default.
     #[track_caller]
     pub fn run_fast(&self, program: &str, args: &[String], folder: &Path, within: Duration) -> Finished {
-        self.start_with(&[""; 0], program, args, folder).wait(within)
+        self.start_measured(&[""; 0], program, args, folder).wait(within)
     }
 
     /// Runs a program to its end.

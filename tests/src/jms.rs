@@ -73,7 +73,7 @@ pub fn maven(project: &Path, args: &[&str], log_folder: &Path) -> Option<()> {
     command.args(["--batch-mode", "--quiet", "--file"]).arg(project.join("pom.xml")).args(args);
     command.env(
         "MAVEN_OPTS",
-        format!("{} -XX:TieredStopAtLevel=1", std::env::var("MAVEN_OPTS").unwrap_or_default()),
+        format!("{} {}", std::env::var("MAVEN_OPTS").unwrap_or_default(), java::QUICK_START.join(" ")),
     );
     let ended = Process::run("mvn", command, log_folder, MAVEN);
     assert!(ended.status.success(), "{}{}", ended.stdout, ended.stderr);

@@ -22,11 +22,18 @@ pub use tree::{File, read_tree};
 pub fn problems(files: &[File]) -> Vec<String> {
     let members = members(files);
     let mut problems = manifests(&members);
-    problems.extend(layers(&packages(&members), &members));
-    problems.extend(modules::module_layers(files));
-    problems.extend(links::dangling_references(files));
-    problems.extend(openings_and_lengths(files));
-    problems.extend(placeholders(files));
-    problems.extend(machine_paths(files));
+    let checks = [
+        modules::module_layers,
+        links::dangling_references,
+        openings_and_lengths,
+        placeholders,
+        machine_paths,
+    ];
+    // Each check reads every file, so they run in parallel.
+    std::thread::scope(|scope| {
+        let running = checks.map(|check| scope.spawn(move || check(files)));
+        problems.extend(layers(&packages(&members), &members));
+        problems.extend(running.into_iter().flat_map(|check| check.join().unwrap()));
+    });
     problems
 }

@@ -149,6 +149,14 @@ fn without_comments_and_literals(text: &str) -> String {
     let mut at = 0;
     while let Some(first) = text[at..].chars().next() {
         let rest = &text[at..];
+        // Most text cannot start a comment or a literal, and is copied in one piece.
+        let plain = rest.bytes().position(|byte| matches!(byte, b'/' | b'"' | b'\'' | b'r' | b'b' | b'c'));
+        if plain != Some(0) {
+            let length = plain.unwrap_or(rest.len());
+            out.push_str(&rest[..length]);
+            at += length;
+            continue;
+        }
         let after_word = out.ends_with(|c: char| c.is_alphanumeric() || c == '_');
         let length = if rest.starts_with("//") {
             rest.find('\n').unwrap_or(rest.len())
@@ -173,7 +181,7 @@ fn without_comments_and_literals(text: &str) -> String {
 
 /// The same text with everything but line ends blank.
 fn blank(text: &str) -> String {
-    text.chars().map(|c| if c == '\n' { '\n' } else { ' ' }).collect()
+    text.split('\n').map(|line| " ".repeat(line.chars().count())).collect::<Vec<_>>().join("\n")
 }
 
 fn block_comment(text: &str) -> usize {

@@ -153,7 +153,6 @@ fn jms_reconnects(accepts_any: bool, fault: fn(&mut Node)) {
         format!("-DanyQueueManager={accepts_any}"),
         "-Dcom.ibm.mq.cfg.MQRCVBLKTO=15".to_owned(),
         "-Dwait=150000".to_owned(),
-        "-XX:TieredStopAtLevel=1".to_owned(),
     ];
     let mut application = java.start_with(&options, "Checks", &["Failover".to_owned()], nodes[0].folder());
     assert_eq!(application.line(TIME).as_deref(), Some("one committed, one open"));

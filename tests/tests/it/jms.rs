@@ -34,7 +34,7 @@ fn log_in(service: &Service) -> Vec<String> {
 
 #[track_caller]
 fn run(java: &Java, service: &Service, mut options: Vec<String>, program: &str, args: &[&str]) -> String {
-    options.extend([format!("-Dport={}", service.mq().port()), "-XX:TieredStopAtLevel=1".to_owned()]);
+    options.push(format!("-Dport={}", service.mq().port()));
     let args: Vec<_> = args.iter().map(ToString::to_string).collect();
     java.start_with(&options, program, &args, service.folder()).wait(TIME).succeeded().stdout
 }

@@ -4,14 +4,13 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
 use std::time::Duration;
 
-use integration_tests::java::Java;
 use integration_tests::service::Service;
 use integration_tests::tools;
 
 use crate::GATEWAY;
+use crate::interop::java;
 
 /// The first line of a table of cases.
 const HEADER: &str = "id\tverb\toptions\tstate\tcc\treason\tsection";
@@ -181,17 +180,6 @@ fn table(text: &str) -> Vec<Row> {
         }
     };
     text.lines().skip(1).filter(|line| !line.trim().is_empty()).map(row).collect()
-}
-
-/// Compiled once for all tests.
-fn java() -> Option<&'static Java> {
-    static JAVA: OnceLock<Option<Java>> = OnceLock::new();
-    let prepare = || {
-        let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("mqi-it");
-        std::fs::create_dir_all(&folder).unwrap();
-        Java::prepare(&folder)
-    };
-    JAVA.get_or_init(prepare).as_ref()
 }
 
 #[track_caller]

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::process::Command;
 
+use integration_tests::java::QUICK_START;
 use integration_tests::process::Process;
 
 use super::*;
@@ -30,7 +31,8 @@ fn the_example_loses_nothing_in_a_kill_and_shuts_down() {
     let mut command = Command::new(java);
     command
         .current_dir(service.folder())
-        .args(["-XX:TieredStopAtLevel=1", "-jar"])
+        .args(QUICK_START)
+        .arg("-jar")
         .arg(example.join("target/orders-1.jar"));
     command.args([
         format!("--ibm.mq.connName=127.0.0.1({})", service.mq().port()),
