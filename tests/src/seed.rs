@@ -1,6 +1,4 @@
-//! Random numbers that can be had again: the seed is printed first, and again when the test fails.
-
-use std::time::{SystemTime, UNIX_EPOCH};
+//! Reproducible random numbers. The seed is printed at the start, and again if the test fails.
 
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -14,14 +12,9 @@ pub struct Seed {
 }
 
 impl Seed {
-    /// The seed of `MQE_SEED`, or a new one.
+    /// Takes the seed from `MQE_SEED`. The default is fixed, so that every run makes the same choices.
     pub fn new(test: &'static str) -> Self {
-        let given = std::env::var("MQE_SEED").ok().and_then(|text| text.parse().ok());
-        let fresh = || {
-            let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-            u64::from(now.subsec_nanos()) << 20 ^ now.as_secs()
-        };
-        let number = given.unwrap_or_else(fresh);
+        let number = std::env::var("MQE_SEED").map_or(1, |text| text.parse().expect("MQE_SEED is a number"));
         eprintln!("{test}: seed {number}");
         Self { test, number }
     }
