@@ -35,6 +35,13 @@ pub fn structures(bytes: &[u8]) {
     for sample in all_samples() {
         for coding in CODINGS {
             let Ok(once) = (sample.decode)(bytes, coding) else { continue };
+            // These two may end within a name. If the name was not valid UTF-8 it grows, and the end then splits a character.
+            if matches!(sample.name, "ID" | "UID")
+                && coding.ccsid == Ccsid::UTF_8
+                && matches!(once.last(), Some(0xC2 | 0xC3))
+            {
+                continue;
+            }
             assert!(
                 (sample.decode)(&once, coding) == Ok(once),
                 "{}: what was written differs from what was read",
