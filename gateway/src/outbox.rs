@@ -294,6 +294,7 @@ impl OutboxTask {
             }
             Err(failed) => return Ok(Err(failed)),
         }
+        open.letters.count_dropped(core).await?;
         match open.link.connection.commit().await.map_err(Failed::from) {
             Ok(()) => open.sync.committed(),
             // Whatever the reason is, the sync message says on a new connection what became of it.

@@ -168,6 +168,9 @@ const HEALTH: &[Metric<HealthReport>] = &[
     ("mqe_clock_jump_seconds", Gauge, "Size of the jump of the system clock that is being ignored.", |h| {
         h.clock_jump_s.unsigned_abs() * 1_000_000
     }),
+    ("mqe_reports_dropped", Counter, "Reports that no reply-to or dead-letter queue accepted.", |h| {
+        h.reports_dropped
+    }),
     ("mqe_log_lines_dropped", Counter, "Log lines that could not be written.", |h| h.log_lines_dropped),
     ("mqe_log_lines_suppressed", Counter, "Log lines withheld by the rate limit.", |h| {
         h.log_lines_suppressed

@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::channels::{self, ToChannels};
 use super::command::{ChannelTerms, Command, LockedBody, MqscResult, ToDevice, ToMq};
+use super::delivery::dropped_reports::DroppedReports;
 use super::delivery::outbox::{NextBatch, Targets};
 use super::delivery::remote::Remotes;
 use super::delivery::tokens::Tokens;
@@ -79,8 +80,7 @@ pub(crate) struct Core {
     pub(super) let_go: Position,
     /// The last batch that is with the store.
     submitted: Position,
-    /// Reports that the queue manager had dropped when it was last asked.
-    reports_dropped: u64,
+    pub(super) dropped_reports: DroppedReports,
     pub(super) devices: HashMap<mqe::ConnId, mpsc::UnboundedSender<Box<ToDevice>>>,
     maintained: Instant,
     last_write: LastWrite,
@@ -167,6 +167,7 @@ impl Core {
             remotes,
             targets,
             last_write,
+            dropped_reports,
             ..
         } = made;
         let (sender, lanes) = lanes::lanes();
@@ -208,7 +209,7 @@ impl Core {
             waiting: Vec::new(),
             let_go: Position::default(),
             submitted: Position::default(),
-            reports_dropped: 0,
+            dropped_reports,
             devices: HashMap::new(),
             maintained: now,
             last_write,
@@ -363,17 +364,9 @@ impl Core {
 
     pub(super) fn submit(&mut self, turn: Turn) {
         let Turn { now, mut batch, mq, area, locked, channels, outbox, unawaited, .. } = turn;
+        self.dropped_reports.collect(&mut self.queue_manager, &mut batch);
         self.last_write.save(now.wall_ms, &mut batch);
         let position = batch.position();
-        let dropped = self.queue_manager.reports_dropped();
-        if dropped > self.reports_dropped {
-            let reports = dropped - self.reports_dropped;
-            tracing::warn!(
-                reports,
-                "reports dropped: both their reply-to queue and the dead-letter queue refused them"
-            );
-            self.reports_dropped = dropped;
-        }
         let newest = self.store.submit(batch);
         self.submitted = newest;
         self.give_to_links(now.instant, newest);

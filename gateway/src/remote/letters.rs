@@ -5,12 +5,12 @@ use mq_client::ClientError;
 use mq_wire::{
     Feedback, Mqod, Mqpmo, ObjectName, OpenOptions, Persistence, PutOptions, QName, Reason, ReportOptions,
 };
-use qmgr::{ReportKind, ReportMessage, report_message};
+use qmgr::{DroppedReport, ReportKind, ReportMessage, report_message};
 
 use super::link::{Failed, Link};
 use super::reasons::is_temporary;
 use crate::clock;
-use crate::core::{DeadLetter, dead_letter_message};
+use crate::core::{Command, CoreHandle, DeadLetter, Lane, OutboxCommand, Stopped, dead_letter_message};
 
 /// The dead-letter queue, opened when it is first needed.
 #[derive(Debug)]
@@ -18,6 +18,8 @@ pub(crate) struct Letters {
     queue: Option<QName>,
     /// Its handle, and whether the message's own context may be set.
     handle: Option<(i32, bool)>,
+    /// The reports dropped in the open unit of work.
+    dropped: Vec<DroppedReport>,
 }
 
 pub(crate) fn qmgr_now() -> qmgr::Now {
@@ -27,7 +29,23 @@ pub(crate) fn qmgr_now() -> qmgr::Now {
 
 impl Letters {
     pub(crate) fn new(queue: Option<QName>) -> Self {
-        Self { queue, handle: None }
+        Self { queue, handle: None, dropped: Vec::new() }
+    }
+
+    /// Counts the dropped reports durably. This precedes MQCMIT, so a crash can count a report twice but never miss it.
+    pub(crate) async fn count_dropped(&mut self, core: &CoreHandle) -> Result<(), Stopped> {
+        if self.dropped.is_empty() {
+            return Ok(());
+        }
+        let reports = std::mem::take(&mut self.dropped);
+        let count = |answer| Command::Outbox { command: OutboxCommand::ReportsDropped { reports, answer } };
+        let needs = core.ask(Lane::Complete, count).await?;
+        core.durable(Some(needs)).await.map_err(|_| Stopped)
+    }
+
+    /// Forgets the dropped reports of a unit of work that was backed out.
+    pub(crate) fn backed_out(&mut self) {
+        self.dropped.clear();
     }
 
     /// Puts a dead letter, unless the message wants to be discarded, and the report of the exception. If the dead-letter queue
@@ -74,7 +92,7 @@ impl Letters {
                         format!("cannot put a report to {queue}: {why}; {letter_why}"),
                     ));
                 }
-                tracing::warn!(%queue, %q_mgr, why, "undeliverable report dropped");
+                self.dropped.push(DroppedReport::new(&dead.md, (queue, q_mgr), reason));
                 Ok(())
             }
             Err(failed) => Err(failed),

@@ -14,6 +14,8 @@ pub struct HealthReport {
     pub channels: Vec<ChannelHealth>,
     /// Messages on the dead-letter queue of the embedded queue manager.
     pub dead_letters: u64,
+    /// Reports that neither their reply-to queue nor a dead-letter queue accepted, since the data directory was created.
+    pub reports_dropped: u64,
     /// Messages on a gateway queue, or in an outbox, that nothing drains.
     pub undrained_messages: u64,
     /// Size in seconds of the system clock jump that is being ignored, or 0.

@@ -52,13 +52,23 @@ impl Health {
 
     /// Adds the problems found to `status`, and returns the measurements.
     pub(super) fn check(&self, core: CoreHealth, status: &mut StatusReport) -> HealthReport {
-        let CoreHealth { mut channels, dead_letter_queue, outboxes, index } = core;
+        let CoreHealth { mut channels, dead_letter_queue, outboxes, index, dropped_reports } = core;
         channels.sort_by_key(|channel| (!channel.stalled, channel.state == "INACTIVE"));
         channels.truncate(CHANNELS_MAX);
         let mut report = HealthReport { channels, index, ..HealthReport::default() };
         let mut problems = Vec::new();
         self.check_progress(&mut report, &mut problems);
         self.check_dead_letters(dead_letter_queue, status, &mut report, &mut problems);
+        report.reports_dropped = dropped_reports.total;
+        if let Some(last) =
+            dropped_reports.last.filter(|_| self.has_risen("reports", dropped_reports.since_start))
+        {
+            problems.push(format!(
+                "{} reports were dropped since the start because their reply-to queue and the dead-letter queue refused \
+                 them, most recently {last}: free space on these queues, or correct the reply-to queue",
+                dropped_reports.since_start
+            ));
+        }
         self.check_undrained(&outboxes, status, &mut report, &mut problems);
         self.check_resources(&mut report, &mut problems);
         self.check_certificates(&mut report, &mut problems);

@@ -328,6 +328,7 @@ impl TransmissionQueue for RemoteQueue {
         let Some(open) = &mut self.open else {
             return Err(Pause::Retry { why: LOST.to_owned(), after: Duration::ZERO });
         };
+        open.letters.count_dropped(&core).await?;
         match open.link.connection.commit().await.map_err(Failed::from) {
             Ok(()) => {
                 open.sync.iter_mut().for_each(SyncQueue::committed);
@@ -379,6 +380,7 @@ impl TransmissionQueue for RemoteQueue {
         }
         open.taken.clear();
         open.done.clear();
+        open.letters.backed_out();
         open.sync.iter_mut().for_each(SyncQueue::backed_out);
         if open.link.connection.back().await.is_err() {
             self.open = None;

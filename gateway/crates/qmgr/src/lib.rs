@@ -86,7 +86,7 @@ pub use clock::put_date_time;
 pub use error::{RecordError, StartError};
 pub use local::{ChannelView, Holder, Locked, PutContext, PutOutcome, Putter, QueueView, UnitPut};
 pub use manager::QueueManager;
-pub use message::report::{ReportKind, ReportMessage, Undelivered, report_message};
+pub use message::report::{DroppedReport, ReportKind, ReportMessage, Undelivered, report_message};
 pub use monitoring::events::{Event, Qualifier};
 pub use mqi::mismatch::Mismatch;
 pub use mqi::scan::{Scan, ScannedMessage};

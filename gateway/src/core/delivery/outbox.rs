@@ -105,6 +105,8 @@ pub(crate) enum OutboxCommand {
     Cleared { source: String, drained: bool, answer: oneshot::Sender<(usize, Position)> },
     /// An operator says that the queue manager was replaced: nothing of the last batch with the old one can come again.
     Replaced { source: String, answer: oneshot::Sender<Position> },
+    /// Counts reports that a source or outbox drops in its open unit of work.
+    ReportsDropped { reports: Vec<qmgr::DroppedReport>, answer: oneshot::Sender<Position> },
     /// What waits in all of them.
     Depths { answer: oneshot::Sender<Vec<(String, Depth)>> },
 }
@@ -197,6 +199,10 @@ impl Core {
                 let TargetState { committed, .. } = self.outbox.state(&source);
                 self.outbox.begin(&source, "", committed, &mut commit);
                 self.remote_replaced(&source, turn);
+                reply(answer, needs);
+            }
+            OutboxCommand::ReportsDropped { reports, answer } => {
+                self.dropped_reports.add(reports.len() as u64, reports, &mut turn.batch);
                 reply(answer, needs);
             }
             OutboxCommand::Depths { answer } => {

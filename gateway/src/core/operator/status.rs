@@ -3,6 +3,7 @@
 use jiff::Timestamp;
 use mqe::area::{Counter, Credential, DeviceView};
 
+use crate::core::delivery::dropped_reports::DroppedReports;
 use crate::core::storage::cold::ColdCounts;
 use crate::core::storage::history::Recorder;
 use crate::core::turn::Core;
@@ -21,6 +22,7 @@ pub(crate) struct CoreHealth {
     /// The entries in each outbox, including those of sources that are no longer configured.
     pub(crate) outboxes: Vec<(String, u64)>,
     pub(crate) index: crate::report::IndexReport,
+    pub(crate) dropped_reports: DroppedReports,
 }
 
 impl Core {
@@ -40,6 +42,7 @@ impl Core {
             dead_letter_queue: self.queue_manager.dead_letter_queue().map(|queue| queue.to_string()),
             outboxes: outboxes.collect(),
             index: self.index_report(),
+            dropped_reports: self.dropped_reports.clone(),
         }
     }
 

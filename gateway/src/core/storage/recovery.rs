@@ -23,6 +23,7 @@ use super::durable::Durable;
 use super::history::Recorder;
 use crate::clock::{self, Moment};
 use crate::core::Identity;
+use crate::core::delivery::dropped_reports::DroppedReports;
 use crate::core::delivery::outbox::Targets;
 use crate::core::delivery::remote::Remotes;
 use crate::core::delivery::tokens::Tokens;
@@ -60,6 +61,7 @@ pub(in crate::core) struct Made {
     pub(in crate::core) remotes: Remotes,
     pub(in crate::core) targets: Targets,
     pub(in crate::core) last_write: LastWrite,
+    pub(in crate::core) dropped_reports: DroppedReports,
     first: Position,
 }
 
@@ -102,9 +104,10 @@ impl Made {
         let remotes = Remotes::recover(&recovered, &mut machines.area)?;
         let tokens = Tokens::recover(&recovered);
         let targets = Targets::recover(&recovered);
+        let dropped_reports = DroppedReports::recover(&recovered);
         drop(recovered);
         let first = store.submit(batch);
-        Ok(Self { store, machines, tokens, remotes, targets, last_write, first })
+        Ok(Self { store, machines, tokens, remotes, targets, last_write, dropped_reports, first })
     }
 
     /// Announces how far the start is on disk, and awaits its first batch. The committer tells only of what comes: a

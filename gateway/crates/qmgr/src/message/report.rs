@@ -6,6 +6,8 @@
 //! A report never asks for reports. It goes only where a device and the user of its message may put
 //! (`authority/on_behalf`).
 
+use std::fmt;
+
 use bytes::Bytes;
 use mq_wire::{
     ApplType, Chars, Coding, CorrelId, Feedback, FormatName, MessageFlags, Mqmd, Mqxqh, MsgId, MsgType,
@@ -115,6 +117,40 @@ pub struct ReportMessage {
     pub body: Bytes,
 }
 
+/// Identifies a report that neither its reply-to queue nor the dead-letter queue accepted.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DroppedReport {
+    feedback: Feedback,
+    correl_id: CorrelId,
+    reply_to: (QName, QMgrName),
+    reason: Reason,
+}
+
+impl DroppedReport {
+    /// Describes a report with this descriptor, which its reply-to queue refused for `reason`.
+    pub fn new(report: &Mqmd, reply_to: (QName, QMgrName), reason: Reason) -> Self {
+        Self { feedback: report.feedback, correl_id: report.correl_id, reply_to, reason }
+    }
+}
+
+impl fmt::Display for DroppedReport {
+    /// The report's CorrelId is the MsgId of its message, or its CorrelId with MQRO_PASS_CORREL_ID.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { feedback, correl_id, reply_to: (queue, q_mgr), reason } = self;
+        let kind = match *feedback {
+            Feedback::COA => "COA",
+            Feedback::COD => "COD",
+            Feedback::EXPIRATION => "expiry",
+            _ => "exception",
+        };
+        write!(f, "the {kind} report on message ")?;
+        correl_id.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))?;
+        write!(f, " for {queue} at {q_mgr}: {reason}")
+    }
+}
+
 /// The report that a message asks for, made by `this`; `expiry` is what is left of the message's, in tenths of a second.
 /// None if it asks for none.
 pub fn report_message(
@@ -193,6 +229,12 @@ impl QueueManager {
     /// Reports that ended nowhere: neither their queue nor the dead-letter queue took them.
     pub fn reports_dropped(&self) -> u64 {
         self.tallies.committed.reports_dropped
+    }
+
+    /// Returns the reports that were dropped since the last call, up to a limit.
+    #[doc(hidden)]
+    pub fn take_dropped_reports(&mut self) -> Vec<DroppedReport> {
+        self.tallies.take_dropped_reports()
     }
 
     /// Reports that a message was delivered, in the unit of work of the connection that got it; or at once, with what
@@ -294,14 +336,12 @@ impl QueueManager {
             self.put_own(now, to, Rights::Device, (report.clone(), report_data.clone()), unit, batch, held)
         });
         let reason = put.err()?;
+        let dropped = DroppedReport::new(&report, to, reason);
         let dispensable = report.report.contains(ReportOptions::DISCARD_MSG);
         let dead = !dispensable
             && self.dead_letter(now, to, reason, (report, report_data), unit, batch, held).is_ok();
         if !dead {
-            match unit {
-                Some(unit) => self.tallies.of(unit).reports_dropped += 1,
-                None => self.tallies.committed.reports_dropped += 1,
-            }
+            self.tallies.drop_report(unit, dropped);
         }
         (!dead && !dispensable).then_some(reason)
     }

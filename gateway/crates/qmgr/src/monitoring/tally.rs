@@ -4,6 +4,11 @@ use std::collections::BTreeMap;
 
 use store::UnitId;
 
+use crate::DroppedReport;
+
+/// The dropped reports that are kept until the owner takes them. Further ones are only counted.
+const LISTED_MAX: usize = 1_000;
+
 /// What became of messages that could not be delivered.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Tally {
@@ -22,12 +27,26 @@ pub(crate) struct Tally {
 pub(crate) struct Tallies {
     pub(crate) committed: Tally,
     open: BTreeMap<UnitId, Tally>,
+    /// The reports dropped by open units, and under `None` those that are final.
+    dropped_reports: BTreeMap<Option<UnitId>, Vec<DroppedReport>>,
 }
 
 impl Tallies {
     /// The counts of an open unit.
     pub(crate) fn of(&mut self, unit: UnitId) -> &mut Tally {
         self.open.entry(unit).or_default()
+    }
+
+    pub(crate) fn drop_report(&mut self, unit: Option<UnitId>, report: DroppedReport) {
+        match unit {
+            Some(unit) => self.of(unit).reports_dropped += 1,
+            None => self.committed.reports_dropped += 1,
+        }
+        self.list(unit, [report]);
+    }
+
+    pub(crate) fn take_dropped_reports(&mut self) -> Vec<DroppedReport> {
+        self.dropped_reports.remove(&None).unwrap_or_default()
     }
 
     pub(crate) fn commit(&mut self, unit: UnitId) {
@@ -39,9 +58,18 @@ impl Tallies {
         self.committed.discarded += discarded;
         self.committed.dropped += dropped;
         self.committed.reports_dropped += reports_dropped;
+        if let Some(reports) = self.dropped_reports.remove(&Some(unit)) {
+            self.list(None, reports);
+        }
     }
 
     pub(crate) fn back_out(&mut self, unit: UnitId) {
         self.open.remove(&unit);
+        self.dropped_reports.remove(&Some(unit));
+    }
+
+    fn list(&mut self, unit: Option<UnitId>, reports: impl IntoIterator<Item = DroppedReport>) {
+        let listed = self.dropped_reports.entry(unit).or_default();
+        listed.extend(reports.into_iter().take(LISTED_MAX - listed.len()));
     }
 }
