@@ -104,6 +104,16 @@ impl Registry {
         self.add_rule(kind, false, constructor)
     }
 
+    /// Registers a rule that runs in its caller's task, without a thread or a time limit. A simulation needs that.
+    #[doc(hidden)]
+    pub fn register_inline_rule(
+        &mut self,
+        kind: &str,
+        constructor: impl Fn(&str) -> Result<Arc<dyn UndeliveredRule>, ExitError> + Send + Sync + 'static,
+    ) -> &mut Self {
+        self.add_rule(kind, true, constructor)
+    }
+
     fn add_rule(
         &mut self,
         kind: &str,

@@ -56,7 +56,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::Context;
-use mq_wire::QMgrName;
 use mqe_exits::channel::ExitHost;
 use mqe_exits::{Chain, Registry, Rule};
 use qmgr::{ExitNames, RunRequest};
@@ -224,10 +223,13 @@ fn prepare_process(config: &Config) {
 }
 
 /// The exits of the configuration.
-async fn start_chain(config: &Config, registry: &Registry) -> anyhow::Result<Chain> {
-    let instances = NonZeroUsize::new(config.gateway.exit_instances as usize);
-    let names: Vec<QMgrName> = config.gateway_names().to_vec();
-    Chain::start(registry, config.chain(), names, instances).await.context("cannot start the exits")
+pub(crate) async fn start_chain(config: &Config, registry: &Registry) -> anyhow::Result<Chain> {
+    let builder = Chain::builder(registry, config.chain())
+        .gateway_names(config.gateway_names().to_vec())
+        .instances(NonZeroUsize::new(config.gateway.exit_instances as usize));
+    #[cfg(test)]
+    let builder = if turmoil::in_simulation() { builder.as_tasks() } else { builder };
+    builder.start().await.context("cannot start the exits")
 }
 
 /// What decides about messages that cannot be delivered.
@@ -573,6 +575,12 @@ impl Service {
     /// Whether it serves: only then a failed journal is recovered.
     pub(crate) fn serving(&self, serving: bool) {
         self.backend.serving.store(serving, Ordering::Release);
+    }
+
+    /// Returns the admin API's backend and the task supervisor, for the simulation.
+    #[cfg(test)]
+    pub(crate) fn controls(&self) -> (Arc<dyn admin::AdminBackend>, Supervisor) {
+        (self.backend.clone(), self.tasks.clone())
     }
 
     /// The line that scripts wait for.

@@ -53,7 +53,7 @@ impl PipeIo {
             Stream::Tcp(stream) => Ok(Pin::new(stream)),
             Stream::Tls(stream) => Ok(Pin::new(&mut **stream)),
             #[cfg(test)]
-            Stream::Simulated(_) => Err(io::ErrorKind::Unsupported.into()),
+            Stream::Simulated(stream) => Ok(Pin::new(stream)),
         }
     }
 

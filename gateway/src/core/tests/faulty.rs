@@ -45,6 +45,8 @@ struct State {
     let_go: Vec<bool>,
     /// What was synced.
     synced: MemStore,
+    /// The operations synced since a test last took them, if it records them.
+    recorded: Option<Vec<Op>>,
 }
 
 impl Faulty {
@@ -79,6 +81,7 @@ impl Disk {
             to_move: Vec::new(),
             let_go: Vec::new(),
             synced: MemStore::new(None).0,
+            recorded: None,
         };
         Self { state: Mutex::new(state), work: Notify::new() }
     }
@@ -160,6 +163,15 @@ impl Disk {
         self.state().synced.body(id, Place::default()).read().ok().map(|record| record.body)
     }
 
+    /// Starts to record the synced operations for [`Self::take_synced`].
+    pub(crate) fn record_synced(&self) {
+        self.state().recorded = Some(Vec::new());
+    }
+
+    pub(crate) fn take_synced(&self) -> Vec<Op> {
+        self.state().recorded.as_mut().map(std::mem::take).unwrap_or_default()
+    }
+
     /// Returns when something was submitted, or may have been.
     pub(crate) async fn submitted(&self) {
         self.work.notified().await;
@@ -180,7 +192,7 @@ impl Disk {
         let mut state = self.state();
         let written = written.min(state.pending.len());
         let batches: Vec<_> = state.pending.drain(..written).collect();
-        batches.into_iter().for_each(|(position, ops)| state.synced.replay(position, ops));
+        batches.into_iter().for_each(|(position, ops)| state.write(position, ops));
         state.pending.clear();
     }
 
@@ -196,7 +208,7 @@ impl Disk {
             let number = state.batches;
             state.failed = state.fail_at.remove(&number);
             if !state.failed {
-                state.synced.replay(position, ops);
+                state.write(position, ops);
             }
             ((!state.failed).then_some(position), Arc::clone(&state.announcer))
         };
@@ -225,6 +237,11 @@ fn io_error() -> StoreError {
 }
 
 impl State {
+    fn write(&mut self, position: Position, ops: Vec<Op>) {
+        self.recorded.iter_mut().for_each(|recorded| recorded.extend_from_slice(&ops));
+        self.synced.replay(position, ops);
+    }
+
     fn start(&mut self) -> (MemStore, Recovered) {
         self.pending.clear();
         self.failed = false;

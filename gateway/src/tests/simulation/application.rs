@@ -1,145 +1,273 @@
-//! The applications at the queue manager: one puts messages for devices, one gets what devices put, both in units of work.
+//! The MQ applications: a sender of the messages for devices, and a reader of devices' puts, reports and dead letters.
+//!
+//! Each unit of work includes a marker message. After a broken commit the marker shows the outcome, so the history holds only
+//! what was committed.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mq_client::{ClientError, ConnectOptions};
-use mq_wire::{GetOptions, Mqgmo, Mqmd, Mqod, Mqpmo, OpenOptions, Persistence, PutOptions};
+use mq_client::{ClientError, ConnectOptions, Connection, Got};
+use mq_wire::{
+    Ccsid, Coding, CorrelId, Described, Feedback, FormatName, GetOptions, GroupId, MatchOptions,
+    MessageFlags, Mqdlh, Mqgmo, Mqmd, Mqod, Mqpmo, MsgId, MsgType, OpenOptions, Persistence, Properties,
+    PropertyValue, PutOptions, Reader, ReportOptions,
+};
 
-use super::context;
-use super::device;
-use super::ledger::{Ledger, Message, Outcome, Up};
+use super::context::{chance, moment, roll};
+use super::history::{Event, ReportKind};
 use super::net;
+use super::operator::DEAD_LETTER_QUEUE;
+use super::run::Run;
+use super::scenario::{REMOVED_DEVICE, device_name};
+use super::workload::{Message, Route, find_tag};
 
-/// Milliseconds between two units of work at most, and before it connects again.
-const UNIT_EVERY_MAX: u64 = 600;
-const PAUSE_MAX: u64 = 3_000;
-/// Messages of a unit at most.
-const UNIT_MAX: u64 = 12;
+/// The property that some messages carry. Its value is the message's number.
+pub(super) const PROPERTY: &str = "number";
 
-/// What outlives a crash.
+const RECONNECT_MS_MAX: u64 = 2_000;
+const READ_EVERY_MS_MAX: u64 = 2_000;
+const UNIT_MESSAGES_MAX: u64 = 12;
+const BUFFER_BYTES: u32 = 2 << 20;
+
+type Events = Vec<(usize, Event)>;
+
+/// An application, with the state that survives its crashes.
 #[derive(Debug)]
-pub(crate) struct Application {
-    pub(crate) ledger: Rc<RefCell<Ledger>>,
-    pub(crate) devices: usize,
-    pub(crate) messages: u32,
-    /// The number of the next message.
-    pub(crate) next: Cell<u32>,
+pub(super) struct Application {
+    run: Arc<Run>,
+    host: &'static str,
+    units: Cell<usize>,
+    /// The events of the last unit of work, while its outcome is unknown.
+    in_doubt: RefCell<Option<Events>>,
+}
+
+/// A connection, and its handle on the queue of markers.
+struct Session {
+    connection: Connection,
+    markers: i32,
 }
 
 impl Application {
-    pub(crate) fn is_done(&self) -> bool {
-        self.next.get() > self.messages
+    pub(super) fn new(run: &Arc<Run>, host: &'static str) -> Rc<Self> {
+        Rc::new(Self { run: Arc::clone(run), host, units: Cell::new(0), in_doubt: RefCell::new(None) })
     }
 
-    /// Puts until all is put.
-    pub(crate) async fn put(self: Rc<Self>) -> turmoil::Result {
-        while !self.is_done() {
-            if let Err(error) = self.put_units().await {
-                tracing::debug!(%error, "putting again");
-                tokio::time::sleep(context::moment(PAUSE_MAX)).await;
-            }
+    pub(super) fn is_in_doubt(&self) -> bool {
+        self.in_doubt.borrow().is_some()
+    }
+
+    pub(super) async fn send(self: Rc<Self>) {
+        while let Err(error) = self.send_units().await {
+            tracing::debug!(%error, "the sender reconnects");
+            tokio::time::sleep(moment(RECONNECT_MS_MAX)).await;
         }
+    }
+
+    pub(super) async fn read(self: Rc<Self>) {
+        while let Err(error) = self.read_units().await {
+            tracing::debug!(%error, "the reader reconnects");
+            tokio::time::sleep(moment(RECONNECT_MS_MAX)).await;
+        }
+    }
+
+    async fn send_units(&self) -> Result<(), ClientError> {
+        let mut session = self.connect("SENDER.UNITS").await?;
+        let messages = self.run.scenario.messages.iter();
+        let unsent =
+            messages.filter(|message| !message.recipients().is_empty() && !self.run.is_sent(message.number));
+        while let Some(first) = unsent.clone().next() {
+            self.run.until_due(first).await;
+            let unit = unsent.clone().take_while(|message| message.due <= first.due.max(self.run.now()));
+            let mut events = Events::new();
+            for message in unit.take(1 + roll(UNIT_MESSAGES_MAX) as usize) {
+                let (od, md, data) = to_mq(message);
+                session.connection.put1(od, md, in_unit(), data).await?;
+                events.push((message.number, Event::Accepted));
+            }
+            self.finish_unit(&mut session, events).await?;
+        }
+        session.connection.disconnect().await
+    }
+
+    async fn read_units(&self) -> Result<(), ClientError> {
+        let mut session = self.connect("READER.UNITS").await?;
+        let mut handles = Vec::new();
+        for queue in ["SALES", "REPORTS", DEAD_LETTER_QUEUE] {
+            handles.push(session.connection.open(named(queue), OpenOptions::INPUT_EXCLUSIVE).await?.handle);
+        }
+        let gmo = Mqgmo { options: GetOptions::SYNCPOINT, ..Mqgmo::default() };
+        loop {
+            let mut events = Events::new();
+            for handle in &handles {
+                for _ in 0..2 * UNIT_MESSAGES_MAX {
+                    let md = Mqmd { version: 2, ..Mqmd::default() };
+                    let Some(got) = session.connection.get(*handle, md, gmo.clone(), BUFFER_BYTES).await?
+                    else {
+                        break;
+                    };
+                    events.push(self.interpret(got));
+                }
+            }
+            if !events.is_empty() {
+                self.finish_unit(&mut session, events).await?;
+            }
+            tokio::time::sleep(moment(READ_EVERY_MS_MAX)).await;
+        }
+    }
+
+    /// Connects and resolves the last unit of work. The exclusive open fails until the previous connection has ended.
+    async fn connect(&self, markers: &str) -> Result<Session, ClientError> {
+        let options = ConnectOptions::parse(&format!("DEV.ADMIN.SVRCONN/TCP/{}(1414)", self.host)).unwrap();
+        let mut connection =
+            net::connect(&ConnectOptions { connect_timeout: Duration::from_secs(5), ..options }).await?;
+        let options = OpenOptions::INPUT_EXCLUSIVE | OpenOptions::BROWSE | OpenOptions::OUTPUT;
+        let markers = connection.open(named(markers), options).await?.handle;
+        if self.is_in_doubt() {
+            let (options, match_options) = (GetOptions::BROWSE_FIRST, MatchOptions::CORREL_ID);
+            let gmo = Mqgmo { version: 2, options, match_options, ..Mqgmo::default() };
+            let is_committed = connection.get(markers, self.marker(), gmo, 100).await?.is_some();
+            self.resolve(is_committed);
+        }
+        Ok(Session { connection, markers })
+    }
+
+    /// Commits the unit of work, or sometimes backs it out.
+    async fn finish_unit(&self, session: &mut Session, events: Events) -> Result<(), ClientError> {
+        if chance(10) {
+            return session.connection.back().await;
+        }
+        self.units.set(self.units.get() + 1);
+        session.connection.put(session.markers, self.marker(), in_unit(), Bytes::new()).await?;
+        self.in_doubt.replace(Some(events));
+        session.connection.commit().await?;
+        self.resolve(true);
         Ok(())
     }
 
-    async fn put_units(&self) -> Result<(), ClientError> {
-        let mut connection = net::connect(&options()).await?;
-        while !self.is_done() {
-            let count = (1 + context::roll(UNIT_MAX) as u32).min(self.messages + 1 - self.next.get());
-            let first = self.next.replace(self.next.get() + count);
-            let unit: Vec<(u32, usize)> = (first..first + count)
-                .map(|number| (number, context::roll(self.devices as u64) as usize))
-                .collect();
-            for (number, device) in &unit {
-                let od = Mqod {
-                    object_name: format!("ORDERS%{}", device::name(*device)).parse().unwrap(),
-                    object_q_mgr_name: "GATE1".parse().unwrap(),
-                    ..Mqod::default()
-                };
-                let md = Mqmd { persistence: Persistence::PERSISTENT, ..Mqmd::default() };
-                let pmo = Mqpmo { options: PutOptions::SYNCPOINT, ..Mqpmo::default() };
-                // What is put and not committed goes with the connection.
-                connection.put1(od, md, pmo, Bytes::from(Message::Down(*number).text())).await?;
-            }
-            let unit = self.ledger.borrow_mut().put(&unit);
-            if context::roll(10) == 0 {
-                connection.back().await?;
-                self.ledger.borrow_mut().put_ended(unit, Outcome::BackedOut);
-            } else {
-                match connection.commit().await {
-                    Ok(()) => self.ledger.borrow_mut().put_ended(unit, Outcome::Committed),
-                    Err(error) => {
-                        if !matches!(error, ClientError::OutcomeUnknown { .. }) {
-                            self.ledger.borrow_mut().put_ended(unit, Outcome::BackedOut);
-                        }
-                        return Err(error);
-                    }
-                }
-            }
-            tokio::time::sleep(context::moment(UNIT_EVERY_MAX)).await;
-        }
-        connection.disconnect().await
-    }
-
-    /// Gets for ever.
-    pub(crate) async fn get(self: Rc<Self>) -> turmoil::Result {
-        loop {
-            if let Err(error) = self.get_units().await {
-                tracing::debug!(%error, "getting again");
-                tokio::time::sleep(context::moment(PAUSE_MAX)).await;
-            }
+    fn marker(&self) -> Mqmd {
+        Mqmd {
+            correl_id: CorrelId(id(b'U', self.units.get())),
+            persistence: Persistence::PERSISTENT,
+            ..Mqmd::default()
         }
     }
 
-    async fn get_units(&self) -> Result<(), ClientError> {
-        let mut connection = net::connect(&options()).await?;
-        let od = Mqod { object_name: "DEV.QUEUE.1".parse().unwrap(), ..Mqod::default() };
-        let queue = connection.open(od, OpenOptions::INPUT_EXCLUSIVE).await?.handle;
-        let gmo = Mqgmo {
-            options: GetOptions::SYNCPOINT | GetOptions::WAIT,
-            wait_interval: 1_000,
-            ..Mqgmo::default()
+    fn resolve(&self, is_committed: bool) {
+        for (number, event) in self.in_doubt.take().filter(|_| is_committed).unwrap_or_default() {
+            self.run.record(number, event);
+        }
+    }
+
+    /// Identifies a message that was got, and checks its content.
+    fn interpret(&self, Got { md, mut data, .. }: Got) -> (usize, Event) {
+        let header = (md.format == FormatName::DEAD_LETTER_HEADER).then(|| {
+            let header =
+                Mqdlh::decode(&mut Reader::new(&data, Coding::of_header(md.encoding, md.ccsid, &data)));
+            data = data.slice(Mqdlh::length(1)..);
+            header.unwrap()
+        });
+        if md.msg_type == MsgType::REPORT {
+            return self.interpret_report(&md, &data);
+        }
+        let (number, data) = find_tag(&data).expect("every message has a tag");
+        let message = &self.run.scenario.messages[number];
+        let Some(header) = header else {
+            self.run.require(message, data == message.changed_data(), "the application got other data");
+            return (number, Event::Got);
         };
-        loop {
-            let mut unit: Vec<Up> = Vec::new();
-            for _ in 0..=context::roll(UNIT_MAX) {
-                let Some(got) = connection.get(queue, Mqmd::default(), gmo.clone(), 1_000).await? else {
-                    break;
-                };
-                match Message::of(&got.data) {
-                    Some(Message::Up(up)) => unit.push(up),
-                    other => panic!("the application got {other:?}"),
-                }
+        self.run.require(message, is_whole(message, data), "the dead letter has other data");
+        let destination = format!("{} {}", header.dest_q_name, header.dest_q_mgr_name);
+        let named = (0..=REMOVED_DEVICE).find(|device| destination.contains(&device_name(*device)));
+        // A letter has the address that the application used, even if an exit has redirected the message.
+        let recipients = message.recipients();
+        let device = if recipients.len() == 1 { Some(recipients.start) } else { named };
+        (number, Event::DeadLetter { device, reason: header.reason })
+    }
+
+    fn interpret_report(&self, md: &Mqmd, data: &[u8]) -> (usize, Event) {
+        use ReportOptions as R;
+        let number = usize::from(u16::from_be_bytes([md.correl_id.0[1], md.correl_id.0[2]]));
+        let message = &self.run.scenario.messages[number];
+        let (kind, with_data, with_full_data) = match md.feedback {
+            Feedback::COA => (ReportKind::Arrival, R::COA_WITH_DATA, R::COA_WITH_FULL_DATA),
+            Feedback::COD => (ReportKind::Delivery, R::COD_WITH_DATA, R::COD_WITH_FULL_DATA),
+            Feedback::EXPIRATION => {
+                (ReportKind::Expiration, R::EXPIRATION_WITH_DATA, R::EXPIRATION_WITH_FULL_DATA)
             }
-            if unit.is_empty() {
-                continue;
+            _ => (ReportKind::Exception, R::EXCEPTION_WITH_DATA, R::EXCEPTION_WITH_FULL_DATA),
+        };
+        let has = |option| message.report.contains(option);
+        let correl_id = id(if has(R::PASS_CORREL_ID) { b'C' } else { b'M' }, number);
+        let has_ids = md.correl_id.0 == correl_id && (md.msg_id.0 == id(b'M', number)) == has(R::PASS_MSG_ID);
+        self.run.require(message, has_ids, "a report has the wrong MsgId or CorrelId");
+        let has_data = match find_tag(data) {
+            Some((_, data)) if has(with_full_data) => is_whole(message, data),
+            Some((_, data)) => {
+                has(with_data)
+                    && data.len() >= message.data().len().min(100)
+                    && message.changed_data().starts_with(data)
             }
-            let unit = self.ledger.borrow_mut().got(unit);
-            if context::roll(10) == 0 {
-                connection.back().await?;
-                self.ledger.borrow_mut().get_ended(unit, Outcome::BackedOut);
-            } else {
-                match connection.commit().await {
-                    Ok(()) => self.ledger.borrow_mut().get_ended(unit, Outcome::Committed),
-                    Err(error) => {
-                        if !matches!(error, ClientError::OutcomeUnknown { .. }) {
-                            self.ledger.borrow_mut().get_ended(unit, Outcome::BackedOut);
-                        }
-                        return Err(error);
-                    }
-                }
-            }
-            tokio::time::sleep(context::moment(UNIT_EVERY_MAX)).await;
-        }
+            None => !has(with_data),
+        };
+        self.run.require(message, has_data, "a report has the wrong data");
+        (number, Event::Report(kind))
     }
 }
 
-fn options() -> ConnectOptions {
-    ConnectOptions {
-        connect_timeout: Duration::from_secs(10),
-        ..ConnectOptions::parse("DEV.APP.SVRCONN/TCP/hq(1414)").unwrap()
+/// Whether `data` is that of the message, before or after the exits.
+fn is_whole(message: &Message, data: &[u8]) -> bool {
+    data == message.data() || data == message.changed_data()
+}
+
+fn to_mq(message: &Message) -> (Mqod, Mqmd, Bytes) {
+    let address =
+        if let Route::ToDevice(device) = message.route { device_name(device) } else { "/shops".to_owned() };
+    let od = Mqod { object_q_mgr_name: "GATE1".parse().unwrap(), ..named(&format!("ORDERS%{address}")) };
+    let mut md = Mqmd {
+        version: 2,
+        report: message.report,
+        expiry: message.expiry.map_or(-1, |expiry| (expiry.as_millis() / 100) as i32),
+        format: FormatName::STRING,
+        ccsid: Ccsid::UTF_8,
+        priority: message.priority,
+        persistence: if message.is_non_persistent {
+            Persistence::NOT_PERSISTENT
+        } else {
+            Persistence::PERSISTENT
+        },
+        msg_id: MsgId(id(b'M', message.number)),
+        correl_id: CorrelId(id(b'C', message.number)),
+        reply_to_q: if message.has_unknown_reply_queue { "UNKNOWN" } else { "REPORTS" }.parse().unwrap(),
+        ..Mqmd::default()
+    };
+    if message.is_grouped {
+        (md.group_id, md.msg_flags) = (GroupId(id(b'G', message.number)), MessageFlags::LAST_MSG_IN_GROUP);
     }
+    let mut data = message.data();
+    if message.has_property {
+        let mut properties = Properties::default();
+        properties.set(PROPERTY, PropertyValue::Int32(message.number as i32)).unwrap();
+        let of = Described { format: md.format, encoding: md.encoding, ccsid: md.ccsid };
+        (Described { format: md.format, encoding: md.encoding, ccsid: md.ccsid }, data) =
+            mq_wire::rfh2_of(&properties, of, &data);
+    }
+    (od, md, data)
+}
+
+/// Returns an identifier that consists of a letter and a number.
+pub(super) fn id(letter: u8, number: usize) -> [u8; 24] {
+    let mut id = [letter; 24];
+    id[1..3].copy_from_slice(&(number as u16).to_be_bytes());
+    id
+}
+
+fn named(queue: &str) -> Mqod {
+    Mqod { object_name: queue.parse().unwrap(), ..Mqod::default() }
+}
+
+fn in_unit() -> Mqpmo {
+    Mqpmo { options: PutOptions::SYNCPOINT, ..Mqpmo::default() }
 }

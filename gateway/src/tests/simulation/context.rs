@@ -5,6 +5,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, Weak};
+use std::task::Waker;
 use std::time::Duration;
 
 use mq_wire::SegmentType;
@@ -21,6 +22,17 @@ struct Context {
     cuts: BTreeMap<(IpAddr, IpAddr), u64>,
     trace: Vec<Sent>,
     aim: Option<Aim>,
+    /// The send buffer of each direction of a connection, by sender and receiver.
+    buffers: BTreeMap<(SocketAddr, SocketAddr), Weak<Mutex<SendBuffer>>>,
+    has_panicked: bool,
+}
+
+/// The bytes that one end has written and the other has not read.
+#[derive(Debug, Default)]
+pub(super) struct SendBuffer {
+    pub(super) bytes: usize,
+    pub(super) is_closed: bool,
+    pub(super) writer: Option<Waker>,
 }
 
 /// A fault that waits for the so many-th send on a link, to come while those bytes are on their way.
@@ -77,6 +89,8 @@ impl Guard {
             cuts: BTreeMap::new(),
             trace: Vec::new(),
             aim: None,
+            buffers: BTreeMap::new(),
+            has_panicked: false,
         };
         CONTEXT.with(|current| current.replace(Some(context)));
         Self(())
@@ -103,6 +117,15 @@ pub(crate) fn roll(sides: u64) -> u64 {
     with(|context| context.chance.random_range(0..sides)).unwrap_or_default()
 }
 
+/// Returns `true` with this probability in percent.
+pub(super) fn chance(percent: u64) -> bool {
+    roll(100) < percent
+}
+
+pub(super) fn pick<T: Copy>(choices: &[T]) -> T {
+    choices[roll(choices.len() as u64) as usize]
+}
+
 /// Up to so many milliseconds.
 pub(crate) fn moment(milliseconds_max: u64) -> Duration {
     Duration::from_micros(roll(milliseconds_max * 1000 + 1))
@@ -119,6 +142,26 @@ pub(super) fn opened(host: IpAddr, socket: &Arc<Socket>) {
         context.sockets.retain(|(_, socket)| socket.strong_count() > 0);
         context.sockets.push((host, Arc::downgrade(socket)));
     });
+}
+
+/// Returns the send buffer of one direction of a connection, which both ends share.
+pub(super) fn send_buffer(from: SocketAddr, to: SocketAddr) -> Arc<Mutex<SendBuffer>> {
+    let shared = |context: &mut Context| {
+        context.buffers.retain(|_, buffer| buffer.strong_count() > 0);
+        let buffer = context.buffers.get(&(from, to)).and_then(Weak::upgrade).unwrap_or_default();
+        context.buffers.insert((from, to), Arc::downgrade(&buffer));
+        buffer
+    };
+    with(shared).unwrap_or_default()
+}
+
+/// Records that a task has panicked, which its runtime would hide.
+pub(super) fn set_panicked() {
+    with(|context| context.has_panicked = true);
+}
+
+pub(super) fn take_panic() -> bool {
+    with(|context| std::mem::take(&mut context.has_panicked)).unwrap_or_default()
 }
 
 /// The sockets of a host, in the order in which they were opened.
@@ -156,7 +199,9 @@ fn link(a: IpAddr, b: IpAddr) -> (IpAddr, IpAddr) {
 
 pub(super) fn sent(from: SocketAddr, to: SocketAddr, bytes: &[u8]) {
     let at = turmoil::sim_elapsed().unwrap_or_default();
-    let sent = Sent { at, from, to, length: bytes.len(), checksum: crc32fast::hash(bytes) };
+    // The Date header of an HTTP response has the real time.
+    let checksum = if from.port() == super::host::HTTP_PORT { 0 } else { crc32fast::hash(bytes) };
+    let sent = Sent { at, from, to, length: bytes.len(), checksum };
     with(|context| {
         context.trace.push(sent);
         let on_link = |aim: &&mut Aim| aim.link == link(from.ip(), to.ip()) && aim.at.is(bytes);

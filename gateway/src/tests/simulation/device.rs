@@ -1,192 +1,200 @@
-//! A device: the machine that devices run, a disk that outlives it, and puts of its own.
+//! What the simulated devices of every protocol have in common: the firmware's reaction to a message, its puts, and its link.
+
+mod http;
+mod mqtt;
+mod native;
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
 use std::io;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mq_wire::{Persistence, QMgrName, QName};
-use mqe::device_end::{Action, Device as Machine, DeviceRecord, DeviceSettings, DeviceState};
-use mqe::frame::PutOutcome;
-use mqe::{DeviceMessage, DeviceName};
+use bytes::BytesMut;
+use mq_wire::Reason;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::context;
-use super::ledger::{Ledger, Message};
+use super::context::{chance, moment};
+use super::feature::Feature;
+use super::history::Event;
 use super::net::Stream;
+use super::run::Run;
+use super::scenario::{self, Protocol, device_name};
+use super::workload::{ExitAction, Message, Reaction, Route, find_tag};
 use crate::clock;
 
-const CONNECT_MAX: Duration = Duration::from_secs(10);
-/// Milliseconds between two connections at most, between two puts, and for a write.
-const PAUSE_MAX: u64 = 3_000;
-const PUT_EVERY_MAX: u64 = 2_000;
-const WRITE_MAX: u64 = 3;
+/// The reason with which devices reject a message. An MQTT reason code has to select it.
+pub(super) const REJECTED: Reason = Reason::FORMAT_ERROR;
 
-/// What outlives a crash.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const RECONNECT_MS_MAX: u64 = 2_000;
+/// While faults are injected, a device stays online and offline for up to these times.
+const ONLINE_MS_MAX: u64 = 20_000;
+const OFFLINE_MS_MAX: u64 = 12_000;
+
+/// A device, with the state that survives its crashes.
+#[derive(Debug)]
+pub(super) struct Device {
+    run: Arc<Run>,
+    index: usize,
+    native: RefCell<mqe::device_end::DeviceState>,
+    mqtt: RefCell<mqtt::State>,
+    http: RefCell<http::State>,
+}
+
+/// What a protocol shows of a message. A field is `None` if the protocol does not carry it.
 #[derive(Debug, Default)]
-pub(crate) struct DeviceDisk {
-    state: DeviceState,
-}
-
-impl DeviceDisk {
-    /// Whether nothing waits for an answer.
-    pub(crate) fn is_settled(&self) -> bool {
-        self.state.noted.is_empty() && self.state.refusals.is_empty() && self.state.outbox.is_empty()
-    }
-}
-
-pub(crate) struct Device {
-    pub(crate) number: usize,
-    pub(crate) disk: Rc<RefCell<DeviceDisk>>,
-    pub(crate) ledger: Rc<RefCell<Ledger>>,
-    /// So many messages it puts in all its lives.
-    pub(crate) puts: u64,
-    /// The messages that it did not want yet.
-    pub(crate) released: RefCell<BTreeSet<u32>>,
-}
-
-pub(crate) fn name(number: usize) -> String {
-    format!("DEV{number:05}")
-}
-
-/// Why a connection is over.
-enum Over {
-    Socket(io::Error),
-    /// The gateway said so, and when to come again.
-    Ended(Option<Duration>),
-}
-
-impl From<io::Error> for Over {
-    fn from(error: io::Error) -> Self {
-        Self::Socket(error)
-    }
+struct Arrival<'a> {
+    data: &'a [u8],
+    property: Option<Option<String>>,
+    has_expiry: Option<bool>,
+    group: Option<[u8; 24]>,
+    can_refuse: bool,
 }
 
 impl Device {
-    /// Lives until its host crashes.
-    pub(crate) async fn live(self) {
-        let settings = DeviceSettings {
-            window_messages: 1 + context::roll(8) as u32,
-            confirm_batch: 1 + context::roll(4) as usize,
-            wait_ms: 3_000,
-            handshake_timeout: CONNECT_MAX,
-            ..DeviceSettings::new(DeviceName::new(&name(self.number)).unwrap())
+    pub(super) fn new(run: &Arc<Run>, index: usize) -> Rc<Self> {
+        let (native, mqtt, http) = Default::default();
+        Rc::new(Self { run: Arc::clone(run), index, native, mqtt, http })
+    }
+
+    /// Runs until the host crashes.
+    pub(super) async fn live(self: Rc<Self>) {
+        let device = &*self;
+        let put_over_http = self.reconnect(|| http::put(device));
+        match self.plan().protocol {
+            Protocol::Native => native::live(device).await,
+            Protocol::Mqtt(client) => self.reconnect(|| mqtt::connect(device, client)).await,
+            Protocol::Http => {
+                _ = tokio::join!(biased; self.reconnect(|| http::receive(device)), put_over_http)
+            }
+            Protocol::MqttAndHttp(client) => {
+                tokio::join!(biased; self.reconnect(|| mqtt::connect(device, client)), put_over_http);
+            }
+        }
+    }
+
+    fn name(&self) -> String {
+        device_name(self.index)
+    }
+
+    fn plan(&self) -> scenario::Device {
+        self.run.scenario.devices[self.index]
+    }
+
+    async fn reconnect<F: Future<Output = io::Result<()>>>(&self, connection: impl Fn() -> F) {
+        loop {
+            self.stay_online(connection()).await;
+        }
+    }
+
+    /// Runs a connection until it fails or the device goes offline, and then waits for the time to reconnect.
+    async fn stay_online(&self, connection: impl Future<Output = io::Result<()>>) {
+        let goes_offline = async {
+            tokio::time::sleep(moment(ONLINE_MS_MAX)).await;
+            if self.run.faults_have_stopped() || chance(30) {
+                std::future::pending().await
+            }
         };
-        let mut machine = Machine::new(now(), settings, self.disk.borrow().state.clone()).with_early_get();
-        loop {
-            let pause = match self.connection(&mut machine).await {
-                Over::Ended(Some(pause)) => pause,
-                Over::Ended(None) => context::moment(PAUSE_MAX),
-                Over::Socket(error) => {
-                    tracing::debug!(device = self.number, %error, "connection over");
-                    context::moment(PAUSE_MAX)
-                }
-            };
-            machine.disconnected();
-            tokio::time::sleep(pause).await;
-        }
-    }
-
-    async fn connection(&self, machine: &mut Machine) -> Over {
-        match self.converse(machine).await {
-            Err(over) => over,
-            Ok(never) => match never {},
-        }
-    }
-
-    async fn converse(&self, machine: &mut Machine) -> Result<std::convert::Infallible, Over> {
-        let connected = tokio::time::timeout(CONNECT_MAX, Stream::connect("gateway", 7414)).await;
-        let mut stream = connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))?;
-        machine.connected(now());
-        let mut buffer = [0; 4096];
-        let mut put_at = now() + context::moment(PUT_EVERY_MAX);
-        loop {
-            self.act(machine).await?;
-            while let Some(bytes) = machine.poll_output() {
-                stream.write_all(&bytes).await?;
+        let pause_ms_max = tokio::select! {
+            biased;
+            outcome = connection => {
+                tracing::debug!(device = self.name(), ?outcome, "the connection ended");
+                RECONNECT_MS_MAX
             }
-            let timeout = machine.poll_timeout();
-            let may_put = machine.state().next_sequence.0 <= self.puts;
-            tokio::select! {
-                biased;
-                read = stream.read(&mut buffer) => match read? {
-                    0 => return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into()),
-                    length => machine.handle_bytes(now(), &buffer[..length]),
-                },
-                () = clock::until(timeout) => machine.handle_timeout(now()),
-                () = clock::until(Some(put_at)), if may_put => {
-                    put_at = now() + context::moment(PUT_EVERY_MAX);
-                    self.put(machine);
-                }
-            }
-        }
+            () = goes_offline => OFFLINE_MS_MAX,
+        };
+        tokio::time::sleep(moment(pause_ms_max)).await;
     }
 
-    fn put(&self, machine: &mut Machine) {
-        let text = Message::Up((self.number, machine.state().next_sequence.0)).text();
-        let mut message = DeviceMessage::new(QName::new("DEV.QUEUE.1").unwrap(), text.into());
-        message.descriptor.persistence = Persistence::PERSISTENT;
-        machine.put(now(), message.queue, QMgrName::new("HQ").unwrap(), &message);
+    /// Returns this device's puts over HTTP, or those over its other protocol.
+    fn puts(&self, by_http: bool) -> impl Iterator<Item = &Message> {
+        self.run.scenario.messages.iter().filter(move |message| {
+            matches!(message.route, Route::FromDevice { device, over_http, .. } if device == self.index && over_http == by_http)
+        })
     }
 
-    async fn act(&self, machine: &mut Machine) -> Result<(), Over> {
-        while let Some(action) = machine.poll_action() {
-            match action {
-                Action::Persist { token, records } => {
-                    self.write(&records).await;
-                    machine.persisted(now(), token);
-                }
-                Action::Deliver { head, envelope, payload } => {
-                    let number = match Message::of(&payload) {
-                        Some(Message::Down(number)) => number,
-                        other => panic!("device {} got {other:?}", self.number),
-                    };
-                    if self.is_unwanted(number) {
-                        machine.release(now(), head.uid);
-                        continue;
-                    }
-                    let noted = DeviceRecord::Noted { uid: head.uid, envelope, payload };
-                    self.write(&[noted]).await;
-                    self.ledger.borrow_mut().arrived(number, self.number);
-                    machine.stored(now(), head.uid);
-                }
-                Action::PutDecided { sequence, outcome } => {
-                    let taken = outcome == PutOutcome::Taken;
-                    self.ledger.borrow_mut().device_put_answered((self.number, sequence.0), taken);
-                }
-                Action::Empty => {}
-                Action::Ended { retry_after, .. } => return Err(Over::Ended(retry_after)),
-            }
+    /// Checks a message that has arrived, and decides what to do with it. Fails if the firmware crashes.
+    fn read(&self, arrival: &Arrival<'_>) -> io::Result<(usize, Reaction)> {
+        let (run, device) = (&self.run, self.index);
+        let (number, _) = find_tag(arrival.data).expect("every message has a tag");
+        let message = &run.scenario.messages[number];
+        let earlier =
+            run.history().events_of(number).filter(|event| **event == Event::Read { device }).count();
+        run.record(number, Event::Read { device });
+
+        run.require(message, arrival.data == message.changed_data(), "a device received other data");
+        let property = message.has_property.then(|| number.to_string());
+        run.require(
+            message,
+            arrival.property.as_ref().is_none_or(|found| *found == property),
+            "wrong properties",
+        );
+        let expires = message.expiry.is_some() || message.exit == ExitAction::SetExpiry;
+        let has_expiry = |found| found == expires || found && run.scenario.has(Feature::AgeLimit);
+        run.require(message, arrival.has_expiry.is_none_or(has_expiry), "wrong expiry");
+        let group = if message.is_grouped { super::application::id(b'G', number) } else { [0; 24] };
+        run.require(message, arrival.group.is_none_or(|found| found == group), "wrong group");
+
+        let reaction = match message.reaction {
+            Reaction::Crash => return Err(io::Error::other("the firmware crashed")),
+            Reaction::Release(times) if earlier >= times as usize => Reaction::Store,
+            reaction if arrival.can_refuse => reaction,
+            _ => Reaction::Store,
+        };
+        Ok((number, reaction))
+    }
+
+    fn stored(&self, message: usize) {
+        self.run.record(message, Event::Stored { device: self.index });
+    }
+
+    fn put_decided(&self, message: usize, is_accepted: bool) {
+        self.run.record(message, if is_accepted { Event::Accepted } else { Event::Refused });
+    }
+}
+
+/// Returns the queue to which a device puts a message.
+fn queue_of(message: &Message) -> &'static str {
+    if matches!(message.route, Route::FromDevice { to_unknown_queue: true, .. }) {
+        "UNKNOWN"
+    } else {
+        "SALES"
+    }
+}
+
+/// A connection to the gateway whose download may be slow.
+struct Link {
+    stream: Stream,
+    input: BytesMut,
+    rate: Option<u64>,
+    next_read: Instant,
+}
+
+impl Link {
+    async fn connect(device: &Device, port: u16) -> io::Result<Self> {
+        let stream = tokio::time::timeout(CONNECT_TIMEOUT, Stream::connect("gateway", port)).await??;
+        Ok(Self { stream, input: BytesMut::new(), rate: device.plan().link_rate, next_read: now() })
+    }
+
+    /// Appends to the input. Cancel safe.
+    async fn read(&mut self) -> io::Result<()> {
+        if self.rate.is_some() {
+            clock::until(Some(self.next_read)).await;
         }
+        let mut buffer = [0; 8_192];
+        let bytes_max = self.rate.map_or(buffer.len(), |rate| rate as usize / 4);
+        let length = self.stream.read(&mut buffer[..bytes_max]).await?;
+        if length == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        self.input.extend_from_slice(&buffer[..length]);
+        self.next_read = now() + Duration::from_secs(length as u64) / self.rate.unwrap_or(1) as u32;
         Ok(())
     }
 
-    /// Whether it releases a message: one in twenty, and what comes before another that it has released and that is ahead
-    /// of it, since releases let later ones through.
-    fn is_unwanted(&self, number: u32) -> bool {
-        let mut released = self.released.borrow_mut();
-        let first = released.first().copied();
-        let unwanted = first.is_some_and(|first| first < number)
-            || (!released.contains(&number) && context::roll(20) == 0);
-        if unwanted {
-            released.insert(number)
-        } else {
-            released.remove(&number)
-        };
-        unwanted
-    }
-
-    /// Takes its time; a crash before the end leaves nothing.
-    async fn write(&self, records: &[DeviceRecord]) {
-        tokio::time::sleep(context::moment(WRITE_MAX)).await;
-        let mut disk = self.disk.borrow_mut();
-        for record in records {
-            disk.state.apply(record);
-            if let DeviceRecord::Put { sequence, .. } = record {
-                self.ledger.borrow_mut().device_put((self.number, sequence.0));
-            }
-        }
+    async fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.stream.write_all(bytes).await
     }
 }
 

@@ -1,63 +1,126 @@
-//! A service on a simulated host: all of it but signals, administration and the threads, on a disk that outlives it.
+//! A service on a simulated host, with a disk that survives its crashes. It lacks only signals, the admin listener and threads.
 
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use mqe_exits::{Chain, Registry};
-
-use super::context;
+use super::feature::Feature;
 use super::net::Listener;
+use super::operator::Operator;
+use super::run::Run;
+use super::scenario::service_config;
+use super::{context, exits};
 use crate::core::Announcer;
 use crate::core::tests::faulty::{Disk, Faulty};
 use crate::net;
-use crate::service::{Invocation, Service, Sockets, core_on, undelivered_rule};
+use crate::service::{Invocation, Service, Sockets, core_on, start_chain, undelivered_rule};
 use crate::settings::{Config, Overrides};
 
-/// Milliseconds that a sync takes at most, and one in three.
-const SYNC_MAX: u64 = 4;
-const LONG_SYNC_MAX: u64 = 300;
+pub(super) const MQ_PORT: u16 = 1414;
+pub(super) const NATIVE_PORT: u16 = 7414;
+pub(super) const MQTT_PORT: u16 = 1883;
+pub(super) const HTTP_PORT: u16 = 8080;
 
-/// Runs until its host crashes, or its disk fails in a start: then only the next start may decide (store.md#a-full-or-failing-disk). What else
-/// ends it is a fault.
-pub(crate) async fn serve(config: Arc<Config>, disk: Arc<Disk>) -> turmoil::Result {
-    match run(config, Arc::clone(&disk)).await {
-        Err(_) if disk.has_failed() => Ok(()),
-        outcome => outcome,
+const QUEUES: &str = "DEFINE QLOCAL(GATE1) USAGE(XMITQ)\nDEFINE QLOCAL(MQE.SYNCQ) DEFPSIST(YES)\n\
+    DEFINE QLOCAL(REPORTS)\nDEFINE QLOCAL(SALES)\nDEFINE QLOCAL(SENDER.UNITS)\nDEFINE QLOCAL(READER.UNITS)\n";
+
+/// The longest sync in milliseconds, and that of every third one.
+const SYNC_MS_MAX: u64 = 4;
+const SLOW_SYNC_MS_MAX: u64 = 300;
+
+#[derive(Debug)]
+pub(super) struct Host {
+    pub(super) name: &'static str,
+    pub(super) run: Arc<Run>,
+    pub(super) disk: Arc<Disk>,
+    folder: PathBuf,
+}
+
+impl Host {
+    pub(super) fn new(name: &'static str, run: &Arc<Run>, parent: &Path) -> Self {
+        let (folder, disk) = (parent.join(name), Arc::new(Disk::new(Announcer::new().0)));
+        std::fs::create_dir(&folder).unwrap();
+        std::fs::write(folder.join("queues.mqsc"), QUEUES).unwrap();
+        run.history().watch(name, Arc::clone(&disk));
+        let host = Self { name, run: Arc::clone(run), disk, folder };
+        host.write_config(Some(0));
+        host
+    }
+
+    pub(super) fn is_gateway(&self) -> bool {
+        self.name == "gateway"
+    }
+
+    /// Writes the configuration file with one of the scenario's sets of limits, or with none.
+    pub(super) fn write_config(&self, limits: Option<usize>) {
+        let text = if self.is_gateway() {
+            self.run.scenario.gateway_config(&self.folder, limits)
+        } else {
+            assert!(self.run.scenario.has(Feature::RemoteSource));
+            service_config("HQ", &self.folder) + "[gateway]\nname = 'GATEHQ'\nlocal = false\n"
+        };
+        std::fs::write(self.config_file(), text).unwrap();
+    }
+
+    /// Runs until the host crashes. A service may exit only if its disk fails during a start.
+    pub(super) async fn serve(self: Arc<Self>) -> turmoil::Result {
+        match self.run_service().await {
+            Err(_) if self.disk.has_failed() => Ok(()),
+            outcome => outcome,
+        }
+    }
+
+    fn config_file(&self) -> PathBuf {
+        self.folder.join("service.toml")
+    }
+
+    async fn run_service(&self) -> turmoil::Result {
+        let (file, overrides) = (self.config_file(), Overrides::default());
+        let config = Arc::new(Config::load(Some(&file), &overrides)?);
+        let (announcer, durable) = Announcer::new();
+        let (store, recovered) = Faulty::start(&self.disk, Arc::clone(&announcer));
+        tokio::spawn(sync(Arc::clone(&self.disk)));
+        let (core, parts) = core_on(
+            &config,
+            qmgr::ExitNames::default(),
+            Box::new(store),
+            recovered,
+            announcer,
+            durable,
+            None,
+        )
+        .await?;
+        let registry = Arc::new(exits::registry(&self.run));
+        let (chain, rule) = (start_chain(&config, &registry).await?, undelivered_rule(&config, &registry)?);
+        let invocation = Invocation { file: Some(file), overrides, registry, is_tool: |_| false };
+        let listen = async |port| Listener::bind(port).await.map(net::Listener::Simulated);
+        let sockets = Sockets {
+            mq: listen(MQ_PORT).await?,
+            devices: listen(NATIVE_PORT).await?,
+            mqtt: Some(listen(MQTT_PORT).await?),
+            http: Some(listen(HTTP_PORT).await?),
+            admin: None,
+        };
+        let mut service = Service::new(&config, parts, Arc::new(chain), Arc::new(rule), invocation, sockets)?;
+        let core = tokio::spawn(core.serve());
+        service.start(&config).await?;
+        service.serving(true);
+        let (admin, tasks) = service.controls();
+        let operator = Operator { host: self, admin };
+        tokio::select! {
+            biased;
+            ended = core => Err(ended?.err().map_or_else(|| "the core stopped".into(), Into::into)),
+            failure = tasks.failure() => Err(failure.into()),
+            never = operator.work() => match never {},
+        }
     }
 }
 
-async fn run(config: Arc<Config>, disk: Arc<Disk>) -> turmoil::Result {
-    let (announcer, durable) = Announcer::new();
-    let (store, recovered) = Faulty::start(&disk, Arc::clone(&announcer));
-    tokio::spawn(sync(Arc::clone(&disk)));
-    let (core, parts) =
-        core_on(&config, qmgr::ExitNames::default(), Box::new(store), recovered, announcer, durable, None)
-            .await?;
-    let registry = Arc::new(Registry::with_shipped());
-    let names = config.gateway_names().to_vec();
-    let chain = Chain::builder(&registry, config.chain()).gateway_names(names).as_tasks().start().await?;
-    let rule = undelivered_rule(&config, &registry)?;
-    let invocation = Invocation { file: None, overrides: Overrides::default(), registry, is_tool: |_| false };
-    let sockets = Sockets {
-        mq: net::Listener::Simulated(Listener::bind(config.queue_manager.listen.port()).await?),
-        devices: net::Listener::Simulated(Listener::bind(config.devices.listen.port()).await?),
-        mqtt: None,
-        http: None,
-        admin: None,
-    };
-    let mut service = Service::new(&config, parts, Arc::new(chain), Arc::new(rule), invocation, sockets)?;
-    let core = tokio::spawn(core.serve());
-    service.start(&config).await?;
-    service.serving(true);
-    core.await??;
-    Err("the core ended".into())
-}
-
-/// The committer's work.
+/// Does the work of the store's committer.
 async fn sync(disk: Arc<Disk>) {
     loop {
         disk.submitted().await;
         loop {
-            let longest = if context::roll(3) == 0 { LONG_SYNC_MAX } else { SYNC_MAX };
+            let longest = if context::roll(3) == 0 { SLOW_SYNC_MS_MAX } else { SYNC_MS_MAX };
             tokio::time::sleep(context::moment(longest)).await;
             if !disk.sync() {
                 break;

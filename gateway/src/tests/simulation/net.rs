@@ -18,11 +18,15 @@ use tokio::sync::Notify;
 use tokio::time::Sleep;
 use turmoil::net::{TcpListener, TcpStream};
 
-use super::context::{self, Socket};
+use super::context::{self, SendBuffer, Socket};
+use super::host::{HTTP_PORT, MQTT_PORT, NATIVE_PORT};
 use crate::clock;
 
 /// How often a socket looks whether its peer can be reached; the real one does it after a minute.
 const PROBE_EVERY: Duration = Duration::from_secs(5);
+
+/// The bytes that the gateway can write to a device before that reads them.
+const SEND_BUFFER_BYTES: usize = 24 << 10;
 
 /// Connects to a queue manager.
 pub(crate) async fn connect(options: &ConnectOptions) -> Result<Connection, ClientError> {
@@ -112,6 +116,18 @@ pub(crate) struct Stream {
     /// How often its link had been cut when it was connected.
     cuts: u64,
     probe: Pin<Box<Sleep>>,
+    outgoing: Arc<Mutex<SendBuffer>>,
+    incoming: Arc<Mutex<SendBuffer>>,
+}
+
+impl Drop for Stream {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            context::set_panicked();
+        }
+        self.incoming.lock().unwrap().is_closed = true;
+        self.count_read(0);
+    }
 }
 
 impl Stream {
@@ -120,7 +136,32 @@ impl Stream {
         let cuts = context::cuts(local.ip(), peer.ip());
         let socket = Arc::new(Mutex::new(Some(socket)));
         context::opened(local.ip(), &socket);
-        Ok(Self { socket, local, peer, cuts, probe: Box::pin(tokio::time::sleep(PROBE_EVERY)) })
+        let (outgoing, incoming) = (context::send_buffer(local, peer), context::send_buffer(peer, local));
+        let probe = Box::pin(tokio::time::sleep(PROBE_EVERY));
+        Ok(Self { socket, local, peer, cuts, probe, outgoing, incoming })
+    }
+
+    /// Returns how many bytes fit into the send buffer. If none do, the waker is woken when that changes.
+    fn capacity(&self, waker: Option<&Waker>) -> usize {
+        let mut buffer = self.outgoing.lock().unwrap();
+        if buffer.is_closed || ![NATIVE_PORT, MQTT_PORT, HTTP_PORT].contains(&self.local.port()) {
+            return usize::MAX;
+        }
+        if buffer.bytes == SEND_BUFFER_BYTES && waker.is_some() {
+            buffer.writer = waker.cloned();
+        }
+        SEND_BUFFER_BYTES - buffer.bytes
+    }
+
+    fn count_written(&self, bytes: &[u8]) {
+        self.outgoing.lock().unwrap().bytes += bytes.len();
+        context::sent(self.local, self.peer, bytes);
+    }
+
+    fn count_read(&self, bytes: usize) {
+        let mut buffer = self.incoming.lock().unwrap();
+        buffer.bytes = buffer.bytes.saturating_sub(bytes);
+        buffer.writer.take().into_iter().for_each(Waker::wake);
     }
 
     pub(crate) async fn connect(host: &str, port: u16) -> io::Result<Self> {
@@ -142,6 +183,7 @@ impl Stream {
                 ready |= Ready::READABLE;
             }
             if interest.is_writable()
+                && self.capacity(Some(cx.waker())) > 0
                 && let Poll::Ready(outcome) = pin!(socket.writable()).poll(cx)
             {
                 outcome?;
@@ -166,12 +208,17 @@ impl Stream {
             Poll::Ready(outcome) => outcome?,
         }
         buffer.extend_from_slice(read.filled());
+        self.count_read(read.filled().len());
         Ok(read.filled().len())
     }
 
     pub(crate) fn try_write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let written = self.with(|socket| socket.try_write(bytes))?;
-        context::sent(self.local, self.peer, &bytes[..written]);
+        let capacity = self.capacity(None);
+        if capacity == 0 {
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
+        let written = self.with(|socket| socket.try_write(&bytes[..bytes.len().min(capacity)]))?;
+        self.count_written(&bytes[..written]);
         Ok(written)
     }
 
@@ -198,15 +245,23 @@ impl AsyncRead for Stream {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         self.probe(cx)?;
-        self.with(|socket| Ok(Pin::new(socket).poll_read(cx, buf)))?
+        let before = buf.filled().len();
+        ready!(self.with(|socket| Ok(Pin::new(socket).poll_read(cx, buf)))?)?;
+        self.count_read(buf.filled().len() - before);
+        Poll::Ready(Ok(()))
     }
 }
 
 impl AsyncWrite for Stream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.probe(cx)?;
+        let capacity = self.capacity(Some(cx.waker()));
+        if capacity == 0 {
+            return Poll::Pending;
+        }
+        let bytes = &bytes[..bytes.len().min(capacity)];
         let written = ready!(self.with(|socket| Ok(Pin::new(socket).poll_write(cx, bytes)))?)?;
-        context::sent(self.local, self.peer, &bytes[..written]);
+        self.count_written(&bytes[..written]);
         Poll::Ready(Ok(written))
     }
 

@@ -1,0 +1,127 @@
+//! A device that speaks the native protocol, with the state machine of the device library.
+
+use std::io;
+use std::time::Duration;
+
+use mq_wire::{Persistence, QMgrName};
+use mqe::device_end::{Action, Device as Machine, DeviceRecord, DeviceSettings};
+use mqe::fields::Value;
+use mqe::frame::PutOutcome;
+use mqe::{DeviceMessage, DeviceName, Sequence};
+
+use super::{Arrival, CONNECT_TIMEOUT, Device, Link, REJECTED, now, queue_of};
+use crate::clock;
+use crate::tests::simulation::application::PROPERTY;
+use crate::tests::simulation::context::{chance, moment, pick, roll};
+use crate::tests::simulation::host::NATIVE_PORT;
+use crate::tests::simulation::workload::{Message, Reaction};
+
+const WRITE_MS_MAX: u64 = 3;
+
+pub(super) async fn live(device: &Device) {
+    let mut machine = start(device);
+    loop {
+        // A connection that is cancelled or crashes may leave the machine ahead of the disk.
+        let mut is_consistent = false;
+        device.stay_online(connect(device, &mut machine, &mut is_consistent)).await;
+        if is_consistent {
+            machine.disconnected();
+        } else {
+            machine = start(device);
+        }
+    }
+}
+
+fn start(device: &Device) -> Machine {
+    let settings = DeviceSettings {
+        window_messages: 1 + roll(8) as u32,
+        confirm_batch: 1 + roll(4) as usize,
+        wait_ms: 3_000,
+        handshake_timeout: CONNECT_TIMEOUT,
+        part_bytes: pick(&[0, 16 << 10, 64 << 10]),
+        ..DeviceSettings::new(DeviceName::new(&device.name()).unwrap())
+    };
+    let machine = Machine::new(now(), settings, device.native.borrow().clone());
+    if chance(50) { machine.with_early_get() } else { machine }
+}
+
+async fn connect(device: &Device, machine: &mut Machine, is_consistent: &mut bool) -> io::Result<()> {
+    let mut link = Link::connect(device, NATIVE_PORT).await?;
+    machine.connected(now());
+    loop {
+        *is_consistent = false;
+        let is_open = act(device, machine).await?;
+        *is_consistent = true;
+        if !is_open {
+            return Ok(());
+        }
+        while let Some(bytes) = machine.poll_output() {
+            link.write(&bytes).await?;
+        }
+        let put = put_with(device, machine.state().next_sequence);
+        tokio::select! {
+            biased;
+            read = link.read() => machine.handle_bytes(now(), &read.map(|()| link.input.split())?),
+            () = clock::until(machine.poll_timeout()) => machine.handle_timeout(now()),
+            Some(put) = async { device.run.until_due(put?).await; put } => {
+                let mut message = DeviceMessage::new(queue_of(put).parse().unwrap(), put.data());
+                message.descriptor.persistence = Persistence::PERSISTENT;
+                machine.put(now(), message.queue, QMgrName::BLANK, &message);
+            }
+        }
+    }
+}
+
+fn put_with(device: &Device, sequence: Sequence) -> Option<&Message> {
+    device.puts(false).nth(sequence.0 as usize - 1)
+}
+
+/// Performs the machine's actions. Returns whether the connection is still open.
+async fn act(device: &Device, machine: &mut Machine) -> io::Result<bool> {
+    while let Some(action) = machine.poll_action() {
+        match action {
+            Action::Persist { token, records } => {
+                write(device, &records).await;
+                machine.persisted(now(), token);
+            }
+            Action::Deliver { head, envelope, payload } => {
+                let message = DeviceMessage::from_envelope(&envelope, payload.clone()).unwrap();
+                let (number, reaction) = device.read(&Arrival {
+                    data: &payload,
+                    property: Some(message.properties.get(PROPERTY).map(|value| match value {
+                        Value::Int(number) => number.to_string(),
+                        other => format!("{other:?}"),
+                    })),
+                    has_expiry: Some(head.remaining_ms.is_some()),
+                    group: Some(message.descriptor.group_id.0),
+                    can_refuse: true,
+                })?;
+                match reaction {
+                    Reaction::Reject => machine.reject(now(), head.uid, REJECTED),
+                    Reaction::Release(_) if chance(50) => machine.release(now(), head.uid),
+                    Reaction::Release(_) => machine.defer(now(), head.uid, Duration::from_secs(1)),
+                    _ => {
+                        write(device, &[DeviceRecord::Noted { uid: head.uid, envelope, payload }]).await;
+                        device.stored(number);
+                        machine.stored(now(), head.uid);
+                    }
+                }
+            }
+            Action::PutDecided { sequence, outcome } => {
+                device.put_decided(put_with(device, sequence).unwrap().number, outcome == PutOutcome::Taken);
+            }
+            Action::Empty => {}
+            Action::Ended { why, .. } => {
+                tracing::debug!(device = device.name(), %why, "the session ended");
+                return Ok(false);
+            }
+        }
+    }
+    Ok(true)
+}
+
+/// Writes to the device's disk. A crash before the end writes nothing.
+async fn write(device: &Device, records: &[DeviceRecord]) {
+    tokio::time::sleep(moment(WRITE_MS_MAX)).await;
+    records.iter().for_each(|record| device.native.borrow_mut().apply(record));
+}

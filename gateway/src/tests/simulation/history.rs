@@ -1,0 +1,144 @@
+//! The record of a run: what applications, devices and the operator observed, and what the disks synced.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mq_wire::Reason;
+use store::{Id, Op, UnitId};
+
+use super::workload::find_tag;
+use crate::core::tests::faulty::Disk;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum ReportKind {
+    Arrival,
+    Delivery,
+    Expiration,
+    Exception,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Event {
+    /// The application committed its put, or the gateway acknowledged a device's put.
+    Accepted,
+    /// The gateway refused a device's put.
+    Refused,
+    /// A device sent its put at QoS 0, which has no acknowledgement.
+    SentOnce,
+    /// The exit refused the message, failed or stalled.
+    StoppedByExit,
+    /// A device read the message. It may still release or reject it.
+    Read {
+        device: usize,
+    },
+    Stored {
+        device: usize,
+    },
+    /// The application got a device's put.
+    Got,
+    /// The application got a dead letter. `device` is `None` for a device's put and for a whole class.
+    DeadLetter {
+        device: Option<usize>,
+        reason: Reason,
+    },
+    Report(ReportKind),
+    /// A record with the message's data became durable.
+    Written {
+        host: &'static str,
+        id: Id,
+    },
+    Deleted {
+        host: &'static str,
+        id: Id,
+    },
+
+    // These concern no single message.
+    /// A service crashed or its disk failed, which loses non-persistent messages.
+    Restart {
+        host: String,
+    },
+    /// The operator asked to delete the waiting messages of a device, or of any device.
+    Purge {
+        device: Option<usize>,
+    },
+    /// The operator asked that a device refuse new messages.
+    RefuseIntake {
+        device: usize,
+    },
+    /// The operator released the messages that were parked under the gateway's name, so they are put again.
+    PutAgain,
+    Note(String),
+    Violation(String),
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Entry {
+    pub(super) at: Duration,
+    pub(super) message: Option<usize>,
+    pub(super) event: Event,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct History {
+    pub(super) entries: Vec<Entry>,
+    pub(super) now: Duration,
+    pub(super) has_violation: bool,
+    disks: Vec<WatchedDisk>,
+}
+
+#[derive(Debug)]
+struct WatchedDisk {
+    host: &'static str,
+    disk: Arc<Disk>,
+    /// The message of each tagged record.
+    records: BTreeMap<Id, usize>,
+    uncommitted: BTreeMap<UnitId, Vec<Id>>,
+}
+
+impl History {
+    pub(super) fn watch(&mut self, host: &'static str, disk: Arc<Disk>) {
+        disk.record_synced();
+        self.disks.push(WatchedDisk { host, disk, records: BTreeMap::new(), uncommitted: BTreeMap::new() });
+    }
+
+    pub(super) fn add(&mut self, message: Option<usize>, event: Event) {
+        tracing::info!(?message, ?event, "history");
+        self.has_violation |= matches!(event, Event::Violation(_));
+        self.entries.push(Entry { at: self.now, message, event });
+    }
+
+    pub(super) fn events_of(&self, message: usize) -> impl Iterator<Item = &Event> {
+        self.entries.iter().filter(move |entry| entry.message == Some(message)).map(|entry| &entry.event)
+    }
+
+    /// Adds the records that the disks have synced since the last call.
+    pub(super) fn read_disks(&mut self) {
+        let mut events = Vec::new();
+        for WatchedDisk { host, disk, records, uncommitted } in &mut self.disks {
+            for op in disk.take_synced() {
+                let (written, deleted) = match op {
+                    Op::Message(stored, message) => {
+                        let Some((number, _)) = find_tag(&message.body) else { continue };
+                        records.insert(stored.id, number);
+                        let Some(unit) = message.unit else {
+                            events.push((number, Event::Written { host, id: stored.id }));
+                            continue;
+                        };
+                        uncommitted.entry(unit).or_default().push(stored.id);
+                        continue;
+                    }
+                    Op::Commit(commit) => (
+                        commit.unit.and_then(|unit| uncommitted.remove(&unit)).unwrap_or_default(),
+                        commit.kills,
+                    ),
+                    _ => continue,
+                };
+                events.extend(written.into_iter().map(|id| (records[&id], Event::Written { host, id })));
+                let deleted = deleted.iter().filter_map(|kill| records.remove_entry(&kill.id));
+                events.extend(deleted.map(|(id, number)| (number, Event::Deleted { host, id })));
+            }
+        }
+        events.into_iter().for_each(|(number, event)| self.add(Some(number), event));
+    }
+}

@@ -1,0 +1,148 @@
+//! The model: checks the history of a run against the manual's guarantees. It shares no code with the services.
+//!
+//! 1. Every accepted message has exactly one accounted outcome for each recipient, and a cause for it.
+//! 2. Messages arrive in order.
+//! 3. Every requested report arrives once, or is counted as dropped.
+//! 4. Nothing is acknowledged before it is durable.
+//!
+//! `world` checks that everything drains. Applications and devices check each message's content when they receive it.
+
+mod order;
+mod outcome;
+#[cfg(test)]
+mod tests;
+
+use super::feature::Feature;
+use super::history::{Entry, Event};
+use super::scenario::{Scenario, Session};
+use super::workload::{Message, Route};
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Violation {
+    /// The messages whose history explains it.
+    pub(super) messages: Vec<usize>,
+    pub(super) text: String,
+}
+
+/// The services' counters of what no application sees.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Counters {
+    pub(super) reports_dropped: u64,
+    pub(super) purged: u64,
+    pub(super) displaced: u64,
+    pub(super) delivered: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Guarantee {
+    AtMostOnce,
+    AtLeastOnce,
+    ExactlyOnce,
+}
+
+struct Model<'a> {
+    scenario: &'a Scenario,
+    history: &'a [Entry],
+    /// The events of each message.
+    events: Vec<Vec<&'a Event>>,
+    violations: Vec<Violation>,
+}
+
+pub(super) fn check(scenario: &Scenario, history: &[Entry], counters: Counters) -> Vec<Violation> {
+    let observed = history.iter().filter_map(|entry| match &entry.event {
+        Event::Violation(text) => {
+            Some(Violation { messages: Vec::from_iter(entry.message), text: text.clone() })
+        }
+        _ => None,
+    });
+    let mut model = Model {
+        scenario,
+        history,
+        events: vec![Vec::new(); scenario.messages.len()],
+        violations: Vec::new(),
+    };
+    for entry in history {
+        entry.message.into_iter().for_each(|number| model.events[number].push(&entry.event));
+    }
+    model.check_durability();
+    model.check_order();
+    let observed: Vec<_> = observed.collect();
+    // A run that has stopped early has messages without an outcome.
+    if observed.is_empty() {
+        model.check_puts_of_devices();
+        model.check_outcomes(counters);
+    }
+    [observed, model.violations].concat()
+}
+
+impl Model<'_> {
+    fn require(&mut self, message: &Message, condition: bool, otherwise: impl Into<String>) {
+        if !condition {
+            self.violations.push(Violation { messages: vec![message.number], text: otherwise.into() });
+        }
+    }
+
+    fn count(&self, message: &Message, event: &Event) -> usize {
+        self.events[message.number].iter().filter(|other| **other == event).count()
+    }
+
+    fn occurred(&self, matches: impl Fn(&Event) -> bool) -> bool {
+        self.history.iter().any(|entry| matches(&entry.event))
+    }
+
+    /// Returns the guarantee of a device's protocol. That of HTTP is always exactly once.
+    fn guarantee(&self, device: usize) -> Guarantee {
+        match self.scenario.devices.get(device).and_then(|device| device.mqtt()) {
+            Some(client) if client.qos == 0 => Guarantee::AtMostOnce,
+            Some(client) if client.qos == 1 || client.session != Session::Persistent => {
+                Guarantee::AtLeastOnce
+            }
+            _ => Guarantee::ExactlyOnce,
+        }
+    }
+
+    fn check_durability(&mut self) {
+        for message in self.scenario.messages.iter().filter(|message| !message.is_non_persistent) {
+            let is_written = |event: &&&Event| matches!(event, Event::Written { .. });
+            let first = self.events[message.number]
+                .iter()
+                .find(|event| is_written(event) || ***event == Event::Accepted);
+            self.require(
+                message,
+                first != Some(&&Event::Accepted),
+                "it was acknowledged before it was durable",
+            );
+        }
+    }
+
+    fn check_puts_of_devices(&mut self) {
+        for message in &self.scenario.messages {
+            let Route::FromDevice { device, over_http, to_unknown_queue } = message.route else { continue };
+            let guarantee = if over_http { Guarantee::ExactlyOnce } else { self.guarantee(device) };
+            let letters = self.events[message.number]
+                .iter()
+                .filter(|event| matches!(event, Event::DeadLetter { .. }))
+                .count();
+            let (accepted, refused) =
+                (self.count(message, &Event::Accepted), self.count(message, &Event::Refused));
+            let copies = self.count(message, &Event::Got) + letters;
+
+            // A QoS 0 publication that finds its queue full does not wait.
+            let may_be_full = [Feature::BlockedPutQueue, Feature::RemoteSource, Feature::FullDisk];
+            let has_cause = to_unknown_queue
+                || self.count(message, &Event::StoppedByExit) > 0
+                || guarantee == Guarantee::AtMostOnce
+                    && may_be_full.iter().any(|feature| self.scenario.has(*feature));
+            self.require(message, has_cause || refused + letters == 0, "the put was refused without a cause");
+            self.require(message, accepted == 0 || copies > 0, "the put was acknowledged, but is lost");
+            if guarantee != Guarantee::AtLeastOnce {
+                self.require(message, copies <= 1, format!("the put arrived {copies} times"));
+                self.require(
+                    message,
+                    refused == 0 || accepted + copies == 0,
+                    "the put was both refused and accepted",
+                );
+            }
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! Checks order as fleet.md#order defines it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Model, Violation};
+use crate::tests::simulation::history::Event;
+use crate::tests::simulation::workload::{ExitAction, Message, Route};
+
+/// A sequence of messages that keep their order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Stream {
+    ToDevice(usize),
+    FromDevice { device: usize, over_http: bool },
+}
+
+impl Model<'_> {
+    /// Only a message's first arrival counts, because a repeat or a release lets later ones pass.
+    pub(super) fn check_order(&mut self) {
+        let mut arrived: BTreeMap<Stream, BTreeSet<usize>> = BTreeMap::new();
+        let mut was_put_again = false;
+        for entry in self.history {
+            was_put_again |= entry.event == Event::PutAgain;
+            let Some(message) = entry.message.map(|number| &self.scenario.messages[number]) else { continue };
+            let stream = match (&entry.event, message.route) {
+                (Event::Read { device }, _) => Stream::ToDevice(*device),
+                (Event::Got, Route::FromDevice { device, over_http, .. }) => {
+                    Stream::FromDevice { device, over_http }
+                }
+                _ => continue,
+            };
+            let earlier = arrived.entry(stream).or_default();
+            // A message that an operator puts again is a new message.
+            if !earlier.insert(message.number) || was_put_again && self.may_be_refused_at_source(message) {
+                continue;
+            }
+            let mut later =
+                earlier.range(message.number + 1..).map(|number| &self.scenario.messages[*number]);
+            if let Some(later) = later.find(|later| !may_overtake(later, message)) {
+                let text =
+                    format!("{stream:?}: message {} overtook message {}", later.number, message.number);
+                self.violations.push(Violation { messages: vec![message.number, later.number], text });
+            }
+        }
+    }
+}
+
+fn may_overtake(later: &Message, earlier: &Message) -> bool {
+    let after_exits = |message: &Message| match message.exit {
+        ExitAction::SetPriority(priority) => priority,
+        _ => message.priority,
+    };
+    let is_to_class = |message: &Message| message.recipients().len() > 1;
+    later.priority > earlier.priority
+        || after_exits(later) > after_exits(earlier)
+        || is_to_class(earlier) && !is_to_class(later)
+}

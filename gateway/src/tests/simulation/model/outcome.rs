@@ -1,0 +1,295 @@
+//! Accounts for each copy of each message for devices, and for the reports on it.
+//!
+//! Reports do not name their device, so the copies of a class message are accounted for by number.
+
+use mq_wire::{Reason, ReportOptions};
+use mqe_exits::{STOPPED_BY_MSG_EXIT, UndeliveredAction};
+
+use super::{Counters, Guarantee, Model, Violation};
+use crate::tests::simulation::device::REJECTED;
+use crate::tests::simulation::exits::final_action;
+use crate::tests::simulation::feature::Feature::*;
+use crate::tests::simulation::history::{Event, ReportKind};
+use crate::tests::simulation::scenario::{MEMBERS, RELEASES_MAX, REMOVED_DEVICE, Session, UNKNOWN_DEVICE};
+use crate::tests::simulation::workload::{ExitAction, Message, Reaction};
+
+bitflags::bitflags! {
+    /// The counters that can account for something that no application saw.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+    struct Counted: u8 {
+        const REPORTS_DROPPED = 1;
+        const PURGED = 2;
+        const DISPLACED = 4;
+    }
+}
+
+/// What became of the copies of a message.
+#[derive(Debug, Default)]
+struct Copies {
+    /// Stored by a device, and certainly known to the gateway as delivered.
+    confirmed: usize,
+    /// Stored by a device whose confirmation may have been lost, so that the copy had another outcome too.
+    unconfirmed: usize,
+    /// For a device at QoS 0, and not stored by it.
+    maybe_sent: usize,
+    dead_letters: usize,
+    /// Neither stored nor dead-lettered.
+    missing: usize,
+}
+
+impl Model<'_> {
+    pub(super) fn check_outcomes(&mut self, counters: Counters) {
+        let mut unseen: Vec<(usize, Counted)> = Vec::new();
+        let (mut delivered_min, mut delivered_max) = (0, 0);
+        for message in self.scenario.messages.iter().filter(|message| !message.recipients().is_empty()) {
+            let copies = self.check_copies(message);
+            let dropped = self.check_reports(message, &copies);
+            unseen.extend(std::iter::repeat_n((message.number, Counted::REPORTS_DROPPED), dropped));
+            let unexplained = self.unexplained(message, &copies);
+            if let Some(counted) = self.counters_for(message).filter(|_| unexplained > 0) {
+                self.require(
+                    message,
+                    !counted.is_empty(),
+                    "it is lost: no delivery, dead letter, report or counter",
+                );
+                unseen.extend(std::iter::repeat_n((message.number, counted), unexplained));
+            }
+            delivered_min += if message.is_non_persistent { 0 } else { copies.confirmed as u64 };
+            delivered_max += (copies.confirmed + copies.unconfirmed + copies.maybe_sent) as u64;
+        }
+        if !(delivered_min..=delivered_max).contains(&counters.delivered) {
+            let text = format!(
+                "{} deliveries were counted, not {delivered_min} to {delivered_max}",
+                counters.delivered
+            );
+            self.violations.push(Violation { messages: Vec::new(), text });
+        }
+        self.check_counters(&unseen, counters);
+    }
+
+    /// The counters suffice if each set of them covers all that only this set can account for (Hall's theorem).
+    fn check_counters(&mut self, unseen: &[(usize, Counted)], counters: Counters) {
+        let values = [counters.reports_dropped, counters.purged, counters.displaced];
+        for set in (1..=Counted::all().bits()).map(Counted::from_bits_retain) {
+            let total: u64 =
+                Counted::all().iter().zip(values).filter(|(one, _)| set.contains(*one)).map(|(_, n)| n).sum();
+            let covered = unseen.iter().filter(|(_, counted)| !counted.is_empty() && set.contains(*counted));
+            let messages: Vec<usize> = covered.map(|(number, _)| *number).collect();
+            if messages.len() as u64 > total {
+                let text = format!(
+                    "{} messages or reports are missing, but {set:?} is only {total}",
+                    messages.len()
+                );
+                return self.violations.push(Violation { messages, text });
+            }
+        }
+    }
+
+    fn check_copies(&mut self, message: &Message) -> Copies {
+        let letters = self.events[message.number].iter().filter_map(|event| match event {
+            Event::DeadLetter { device, reason } => Some((*device, *reason)),
+            _ => None,
+        });
+        let letters: Vec<_> = letters.collect();
+        for (device, reason) in &letters {
+            let has_cause = self.has_cause(message, *device, *reason);
+            self.require(message, has_cause, format!("it became a dead letter without a cause: {reason}"));
+        }
+        let mut copies = Copies { dead_letters: letters.len(), ..Copies::default() };
+        for device in 0..=REMOVED_DEVICE {
+            let stored = self.count(message, &Event::Stored { device });
+            if !message.recipients().contains(&device) {
+                self.require(
+                    message,
+                    self.count(message, &Event::Read { device }) == 0,
+                    "it reached the wrong device",
+                );
+                continue;
+            }
+            let guarantee = self.guarantee(device);
+            let reasons = letters.iter().filter(|(named, _)| named.is_none_or(|named| named == device));
+            let reasons: Vec<Reason> = reasons.map(|(_, reason)| *reason).collect();
+            // At QoS 0 the deletion follows the transmission, so a crash can repeat it.
+            let may_repeat = guarantee != Guarantee::ExactlyOnce;
+            self.require(
+                message,
+                stored <= 1 || may_repeat,
+                format!("device {device} stored it {stored} times"),
+            );
+            self.require(message, reasons.len() <= 1, "it has several dead letters");
+            let is_exclusive = stored == 0 || reasons.iter().all(|reason| *reason == Reason::OUTCOME_PENDING);
+            self.require(message, is_exclusive, "it was both delivered and dead-lettered");
+            match (stored, reasons.len()) {
+                (0, 0) if guarantee == Guarantee::AtMostOnce => copies.maybe_sent += 1,
+                (0, 0) => copies.missing += 1,
+                (0, _) => {}
+                _ if self.may_stay_unconfirmed(message, device) => copies.unconfirmed += 1,
+                _ => copies.confirmed += 1,
+            }
+        }
+        copies
+    }
+
+    /// Checks that no report is unrequested or repeated, and returns how many are missing.
+    fn check_reports(&mut self, message: &Message, copies: &Copies) -> usize {
+        let Copies { confirmed, unconfirmed, maybe_sent, dead_letters, missing } = *copies;
+        let unknown = missing + maybe_sent + unconfirmed;
+        let may_expire = self.may_expire(message);
+        // A dead letter that expires before it is read has both of these reports.
+        let may_fail = self.may_be_refused(message) || self.scenario.has(WhenFullDropOldest);
+        let expected = [
+            (ReportKind::Arrival, ReportOptions::COA, (confirmed + unconfirmed).min(1), 1),
+            (ReportKind::Delivery, ReportOptions::COD, confirmed, confirmed + unconfirmed),
+            (ReportKind::Expiration, ReportOptions::EXPIRATION, 0, if may_expire { unknown } else { 0 }),
+            (
+                ReportKind::Exception,
+                ReportOptions::EXCEPTION,
+                dead_letters,
+                dead_letters + if may_fail { unknown } else { 0 },
+            ),
+        ];
+        let mut dropped = 0;
+        for (kind, option, least, most) in expected {
+            let (least, most) = if message.report.contains(option) { (least, most) } else { (0, 0) };
+            let count = self.count(message, &Event::Report(kind));
+            self.require(
+                message,
+                count <= most,
+                format!("it has {count} {kind:?} reports, not at most {most}"),
+            );
+            dropped += least.saturating_sub(count);
+        }
+        if self.reports_may_vanish(message) { 0 } else { dropped }
+    }
+
+    /// Returns the number of missing copies that no report accounts for.
+    fn unexplained(&self, message: &Message, copies: &Copies) -> usize {
+        let exceptions =
+            self.count(message, &Event::Report(ReportKind::Exception)).saturating_sub(copies.dead_letters);
+        // An exception report alone is an outcome only if there is to be no dead letter, or that may have expired.
+        let ends_alone = self.may_be_discarded(message)
+            || self.scenario.has(WhenFullDropOldest)
+            || self.may_expire(message);
+        let reported = self.count(message, &Event::Report(ReportKind::Expiration))
+            + if ends_alone { exceptions } else { 0 };
+        // A class message that ends before it is copied has one outcome for all members.
+        let is_whole = copies.confirmed + copies.unconfirmed + copies.dead_letters == 0;
+        (if is_whole { copies.missing.min(1) } else { copies.missing }).saturating_sub(reported)
+    }
+
+    /// Returns the counters that can account for a missing copy, or `None` if its sender allowed it to end silently.
+    fn counters_for(&self, message: &Message) -> Option<Counted> {
+        let requests = |option| message.report.contains(option) && !self.reports_may_vanish(message);
+        let (may_expire, may_be_discarded) = (self.may_expire(message), self.may_be_discarded(message));
+        if self.may_be_lost_in_restart(message)
+            || may_expire && !requests(ReportOptions::EXPIRATION)
+            || may_be_discarded && !requests(ReportOptions::EXCEPTION)
+        {
+            return None;
+        }
+        // Otherwise a message is discarded only together with the storing of its exception report.
+        let report_is_dispensable =
+            message.report.contains(ReportOptions::PASS_DISCARD_AND_EXPIRY | ReportOptions::DISCARD_MSG);
+        let may_be_displaced = self.scenario.has(WhenFullDropOldest);
+        let mut counted = Counted::empty();
+        counted.set(Counted::REPORTS_DROPPED, may_expire || may_be_discarded && report_is_dispensable);
+        counted.set(Counted::PURGED, self.may_be_purged(message));
+        counted.set(
+            Counted::DISPLACED,
+            may_be_displaced && (!requests(ReportOptions::EXCEPTION) || report_is_dispensable),
+        );
+        Some(counted)
+    }
+
+    /// Whether the run gives a cause for a dead letter with this reason.
+    fn has_cause(&self, message: &Message, device: Option<usize>, reason: Reason) -> bool {
+        let has = |feature| self.scenario.has(feature);
+        let is_stopped = self.count(message, &Event::StoppedByExit) > 0;
+        match reason {
+            Reason::Q_FULL => {
+                has(DeviceLimit) || has(ClassLimit) && device.is_some_and(|device| device < MEMBERS)
+            }
+            // The fleet and compat rules wait for space.
+            Reason::Q_SPACE_NOT_AVAILABLE => has(GatewayLimit) && (has(DlqRule) || has(CustomRule)),
+            Reason::PUT_INHIBITED => device.is_some_and(|device| {
+                device == REMOVED_DEVICE || self.occurred(|event| *event == Event::RefuseIntake { device })
+            }),
+            Reason::UNKNOWN_REMOTE_Q_MGR => device == Some(UNKNOWN_DEVICE) || device == Some(REMOVED_DEVICE),
+            Reason::Q_DELETED => device == Some(REMOVED_DEVICE),
+            Reason::SEGMENTS_NOT_SUPPORTED => has(GroupsRefused) && message.is_grouped,
+            Reason::OUTCOME_PENDING => has(InDoubtLimit),
+            REJECTED => message.reaction == Reaction::Reject,
+            // A bad link alone never reaches a delivery limit, and neither does a neighbour of a poison message.
+            Reason::BACKOUT_THRESHOLD_REACHED => match message.reaction {
+                Reaction::Release(times) => times >= RELEASES_MAX,
+                reaction => reaction == Reaction::Crash,
+            },
+            STOPPED_BY_MSG_EXIT => is_stopped,
+            _ => is_stopped && matches!(message.exit, ExitAction::Fail(_) | ExitAction::Stall(_)),
+        }
+    }
+
+    pub(super) fn may_be_refused_at_source(&self, message: &Message) -> bool {
+        let reasons = [
+            Reason::Q_FULL,
+            Reason::Q_SPACE_NOT_AVAILABLE,
+            Reason::PUT_INHIBITED,
+            Reason::UNKNOWN_REMOTE_Q_MGR,
+            Reason::SEGMENTS_NOT_SUPPORTED,
+            STOPPED_BY_MSG_EXIT,
+        ];
+        self.has_any_cause(message, &reasons)
+    }
+
+    fn may_be_refused(&self, message: &Message) -> bool {
+        let later = [Reason::OUTCOME_PENDING, REJECTED, Reason::BACKOUT_THRESHOLD_REACHED];
+        self.may_be_refused_at_source(message) || self.has_any_cause(message, &later)
+    }
+
+    fn has_any_cause(&self, message: &Message, reasons: &[Reason]) -> bool {
+        message
+            .recipients()
+            .any(|device| reasons.iter().any(|reason| self.has_cause(message, Some(device), *reason)))
+    }
+
+    fn may_be_discarded(&self, message: &Message) -> bool {
+        let by_rule = self.scenario.has(CustomRule) && final_action(message) == UndeliveredAction::Discard;
+        by_rule && self.may_be_refused_at_source(message)
+            || message.report.contains(ReportOptions::DISCARD_MSG) && self.may_be_refused(message)
+    }
+
+    fn may_expire(&self, message: &Message) -> bool {
+        message.expiry.is_some() || message.exit == ExitAction::SetExpiry || self.scenario.has(AgeLimit)
+    }
+
+    fn may_be_purged(&self, message: &Message) -> bool {
+        self.occurred(|event| match event {
+            Event::Purge { device: Some(device) } => message.recipients().contains(device),
+            Event::Purge { device: None } => self.may_be_refused_at_source(message),
+            _ => false,
+        })
+    }
+
+    fn may_be_lost_in_restart(&self, message: &Message) -> bool {
+        message.is_non_persistent && self.occurred(|event| matches!(event, Event::Restart { .. }))
+    }
+
+    /// Whether a report inherits an expiry or a lack of persistence from its message.
+    fn reports_may_vanish(&self, message: &Message) -> bool {
+        self.may_be_lost_in_restart(message)
+            || self.may_expire(message) && message.report.contains(ReportOptions::PASS_DISCARD_AND_EXPIRY)
+    }
+
+    /// Whether a copy can end otherwise although its device has stored it.
+    fn may_stay_unconfirmed(&self, message: &Message, device: usize) -> bool {
+        let client = self.scenario.devices[device].mqtt();
+        // The messages in flight of a discarded session wait again.
+        let may_wait_again = client.is_some_and(|client| client.session != Session::Persistent);
+        let may_end_while_waiting =
+            self.may_expire(message) || self.may_be_purged(message) || self.scenario.has(WhenFullDropOldest);
+        self.guarantee(device) == Guarantee::AtMostOnce
+            || self.scenario.has(InDoubtLimit)
+            || self.may_be_lost_in_restart(message)
+            || may_wait_again && may_end_while_waiting
+    }
+}

@@ -1,0 +1,199 @@
+//! The operator of a service. While faults are injected, it acts at random. Afterwards it only repairs the queues that it
+//! blocked and the obstacles that `status`, `devices list` and `park list` show, so anything else has to recover by itself.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::context::{chance, moment, pick, roll};
+use super::feature::Feature::*;
+use super::history::Event;
+use super::host::Host;
+use super::run::Status;
+use super::scenario::{REMOVED_DEVICE, UNKNOWN_DEVICE, device_name};
+use crate::admin::AdminBackend;
+use crate::audit::Who;
+use crate::report::{DeviceQuery, Intake, MessageQuery, Operation, ParkAct, RemoveMode, SourceAct};
+
+pub(super) const DEAD_LETTER_QUEUE: &str = "DEV.DEAD.LETTER.QUEUE";
+const UNBLOCKED: &str = "MAXDEPTH(5000) PUT(ENABLED)";
+const ACTION_EVERY_MS_MAX: u64 = 2_500;
+
+pub(super) struct Operator<'a> {
+    pub(super) host: &'a Host,
+    pub(super) admin: Arc<dyn AdminBackend>,
+}
+
+impl Operator<'_> {
+    pub(super) async fn work(&self) -> Infallible {
+        let run = &self.host.run;
+        while !run.faults_have_stopped() {
+            self.block_or_unblock_queues().await;
+            if self.host.is_gateway() {
+                self.act_at_random().await;
+            }
+            tokio::time::sleep(moment(ACTION_EVERY_MS_MAX)).await;
+        }
+        for queue in ["REPORTS", "SALES", DEAD_LETTER_QUEUE] {
+            while !self.alter(queue, UNBLOCKED).await {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+        }
+        loop {
+            let status = self.read_status().await;
+            if self.host.is_gateway() {
+                self.remove_obstacles(&status).await;
+            }
+            run.status.lock().unwrap().insert(self.host.name, status);
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    }
+
+    async fn block_or_unblock_queues(&self) {
+        let queues = [
+            (BlockedReplyQueue, "REPORTS"),
+            (BlockedPutQueue, "SALES"),
+            (BlockedDeadLetterQueue, DEAD_LETTER_QUEUE),
+        ];
+        for (feature, queue) in queues {
+            if self.host.run.scenario.has(feature) && chance(30) {
+                self.alter(
+                    queue,
+                    pick(&["MAXDEPTH(0)", "MAXDEPTH(1)", "PUT(DISABLED)", UNBLOCKED, UNBLOCKED]),
+                )
+                .await;
+            }
+        }
+    }
+
+    async fn act_at_random(&self) {
+        let (run, scenario) = (&self.host.run, &self.host.run.scenario);
+        if scenario.has(Reloads) && chance(30) {
+            self.reload(Some(roll(2) as usize)).await;
+        }
+        if scenario.has(UnknownDevice) && chance(5) {
+            self.operate(Operation::AddDevice { device: device_name(UNKNOWN_DEVICE) }).await;
+        }
+        if scenario.has(RemovedDevice) && chance(10) {
+            let mode = pick(&[RemoveMode::Return, RemoveMode::Purge, RemoveMode::Drain]);
+            if mode == RemoveMode::Purge {
+                run.note(Event::Purge { device: Some(REMOVED_DEVICE) });
+            }
+            self.remove_device(mode).await;
+        }
+        if chance(30) {
+            self.control_sources(SourceAct::Start).await;
+        }
+        if !scenario.has(OperatorActions) {
+            return;
+        }
+        let index = roll(scenario.devices.len() as u64) as usize;
+        let device = device_name(index);
+        let operation = match roll(16) {
+            0..=1 => Operation::PauseDevice { device },
+            2..=4 => Operation::ResumeDevice { device },
+            5 => Operation::DisableDevice { device, intake: Intake::Keep },
+            6 => {
+                run.note(Event::RefuseIntake { device: index });
+                Operation::DisableDevice { device, intake: Intake::Refuse }
+            }
+            7..=9 => Operation::EnableDevice { device },
+            10 => {
+                run.note(Event::Purge { device: Some(index) });
+                Operation::PurgeDevice { device }
+            }
+            11 => {
+                let messages = self.admin.messages(&device, MessageQuery::default()).await;
+                let Some(message) = messages.ok().and_then(|mut page| page.items.pop()) else { return };
+                run.note(Event::Purge { device: Some(index) });
+                Operation::RemoveMessage { device, id: message.id, force: false }
+            }
+            12 if chance(30) => {
+                run.note(Event::Purge { device: None });
+                Operation::Park { act: ParkAct::Purge, device: None }
+            }
+            13 => Operation::ReloadExits,
+            _ => return self.control_sources(pick(&[SourceAct::Stop, SourceAct::Pause])).await,
+        };
+        self.operate(operation).await;
+    }
+
+    async fn read_status(&self) -> Status {
+        let at = self.host.run.now();
+        let (report, health) = self.admin.status_and_health().await;
+        let mut diagnoses = Vec::new();
+        let waiting = self.admin.devices(DeviceQuery { waiting: true, ..DeviceQuery::default() }).await;
+        for device in waiting.into_iter().flat_map(|page| page.items) {
+            let why = self.admin.device(&device.name).await.map(|diagnosis| diagnosis.why);
+            diagnoses.push(format!("{}: {:?}", device.name, why.unwrap_or_default()));
+        }
+        Status { at, report, health, diagnoses }
+    }
+
+    async fn remove_obstacles(&self, status: &Status) {
+        let is_named =
+            |reason: &String| status.report.problems.iter().any(|problem| problem.contains(reason));
+        let halted =
+            status.report.sources.iter().filter(|source| ["STOPPED", "PAUSED"].contains(&&*source.state));
+        if let Some(reason) =
+            halted.filter_map(|source| source.reason.as_ref()).find(|reason| is_named(reason))
+        {
+            if reason.starts_with("by rule") {
+                self.reload(None).await;
+                self.operate(Operation::AddDevice { device: device_name(REMOVED_DEVICE) }).await;
+            }
+            self.control_sources(SourceAct::Start).await;
+        }
+        for parked in self.admin.parked().await {
+            if parked.device == status.report.gateway {
+                self.reload(None).await;
+                self.host.run.note(Event::PutAgain);
+            }
+            self.operate(Operation::Park { act: ParkAct::Release, device: Some(parked.device) }).await;
+        }
+        let Ok(devices) = self.admin.devices(DeviceQuery::default()).await else { return };
+        let unknown = device_name(UNKNOWN_DEVICE);
+        if !devices.items.iter().any(|device| device.name == unknown) {
+            self.operate(Operation::AddDevice { device: unknown }).await;
+        }
+        for device in devices.items {
+            if device.name == device_name(REMOVED_DEVICE) && device.waiting > 0 {
+                self.remove_device(RemoveMode::Return).await;
+            } else if device.paused {
+                self.operate(Operation::ResumeDevice { device: device.name }).await;
+            } else if device.state.starts_with("disabled") {
+                self.operate(Operation::EnableDevice { device: device.name }).await;
+            }
+        }
+    }
+
+    async fn remove_device(&self, mode: RemoveMode) {
+        self.operate(Operation::RemoveDevice { device: device_name(REMOVED_DEVICE), mode, force: false })
+            .await;
+    }
+
+    async fn control_sources(&self, act: SourceAct) {
+        self.operate(Operation::Source { name: None, act, new_queue_manager: false, outbox: None }).await;
+    }
+
+    async fn reload(&self, limits: Option<usize>) {
+        self.host.write_config(limits);
+        self.host.run.note(Event::Note(format!("the configuration file has the limits {limits:?}")));
+        self.operate(Operation::Reload { remove: None, dry_run: false }).await;
+    }
+
+    async fn operate(&self, operation: Operation) {
+        self.host.run.note(Event::Note(format!("{operation:?}")));
+        if let Err(error) = self.admin.operate(operation).await {
+            self.host.run.note(Event::Note(format!("the operation failed: {error}")));
+        }
+    }
+
+    /// Returns whether the queue was altered.
+    async fn alter(&self, queue: &str, attributes: &str) -> bool {
+        let command = format!("ALTER QLOCAL({queue}) {attributes}");
+        self.host.run.note(Event::Note(format!("{}: {command}", self.host.name)));
+        let answer = self.admin.mqsc(&command.as_str().into(), Who::named("token", "operator")).await;
+        answer.is_ok_and(|answer| !answer.failed)
+    }
+}

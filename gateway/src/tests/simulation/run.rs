@@ -1,0 +1,75 @@
+//! What the hosts of one run share. It survives their crashes.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+
+use super::history::{Event, History};
+use super::scenario::Scenario;
+use super::workload::Message;
+use super::world::FAULT_PERIOD;
+use crate::report::{HealthReport, StatusReport};
+
+#[derive(Debug)]
+pub(super) struct Run {
+    pub(super) scenario: Scenario,
+    history: Mutex<History>,
+    /// The latest status of each service, once the faults have stopped.
+    pub(super) status: Mutex<BTreeMap<&'static str, Status>>,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Status {
+    pub(super) at: Duration,
+    pub(super) report: StatusReport,
+    pub(super) health: HealthReport,
+    /// What `devices show` says about the devices that have messages.
+    pub(super) diagnoses: Vec<String>,
+}
+
+impl Run {
+    pub(super) fn new(scenario: Scenario) -> Self {
+        Self { scenario, history: Mutex::default(), status: Mutex::default() }
+    }
+
+    pub(super) fn history(&self) -> MutexGuard<'_, History> {
+        self.history.lock().unwrap()
+    }
+
+    pub(super) fn now(&self) -> Duration {
+        self.history().now
+    }
+
+    pub(super) fn faults_have_stopped(&self) -> bool {
+        self.now() >= FAULT_PERIOD
+    }
+
+    /// Records an event of a message, after everything that is durable by now.
+    pub(super) fn record(&self, message: usize, event: Event) {
+        let mut history = self.history();
+        history.read_disks();
+        history.add(Some(message), event);
+    }
+
+    pub(super) fn note(&self, event: Event) {
+        self.history().add(None, event);
+    }
+
+    /// Records a violation unless the condition holds.
+    pub(super) fn require(&self, message: &Message, condition: bool, otherwise: &str) {
+        if !condition {
+            self.record(message.number, Event::Violation(otherwise.to_owned()));
+        }
+    }
+
+    /// Whether the sender of a message has finished with it.
+    pub(super) fn is_sent(&self, message: usize) -> bool {
+        self.history()
+            .events_of(message)
+            .any(|event| matches!(event, Event::Accepted | Event::Refused | Event::SentOnce))
+    }
+
+    pub(super) async fn until_due(&self, message: &Message) {
+        tokio::time::sleep(message.due.saturating_sub(self.now())).await;
+    }
+}

@@ -1,0 +1,289 @@
+//! The configuration and the devices that a seed chooses.
+//!
+//! Each feature is switched on or off for a whole run. A run with few features lets the model check them strictly, and one
+//! with many tests how they combine.
+
+use std::collections::BTreeSet;
+use std::fmt::Write;
+use std::path::Path;
+
+use super::context::{chance, pick, roll};
+use super::feature::Feature::{self, *};
+use super::workload::{self, Message};
+
+/// The first devices are the members of the class.
+pub(super) const MEMBERS: usize = 3;
+/// A device that the gateway does not know until the operator adds it.
+pub(super) const UNKNOWN_DEVICE: usize = 6;
+/// A device that never connects, and that the operator removes.
+pub(super) const REMOVED_DEVICE: usize = 7;
+pub(super) const RELEASES_MAX: u32 = 3;
+pub(super) const EXIT_TIME_LIMIT_MS: u64 = 400;
+pub(super) const AGE_SECONDS_MAX: u64 = 8;
+
+pub(super) fn device_name(device: usize) -> String {
+    format!("{}{device}", if device < MEMBERS { "SHOP" } else { "DEV" })
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Protocol {
+    Native,
+    Mqtt(MqttClient),
+    Http,
+    /// It receives over MQTT, and puts over both protocols.
+    MqttAndHttp(MqttClient),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct MqttClient {
+    pub(super) is_v5: bool,
+    pub(super) qos: u8,
+    pub(super) session: Session,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Session {
+    Persistent,
+    Clean,
+    /// It expires a few seconds after a disconnection. MQTT 5 only.
+    Expiring,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Device {
+    pub(super) protocol: Protocol,
+    /// The download rate in bytes per second, if the link is slow.
+    pub(super) link_rate: Option<u64>,
+}
+
+impl Device {
+    pub(super) fn mqtt(&self) -> Option<MqttClient> {
+        match self.protocol {
+            Protocol::Mqtt(client) | Protocol::MqttAndHttp(client) => Some(client),
+            Protocol::Native | Protocol::Http => None,
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Scenario {
+    pub(super) features: BTreeSet<Feature>,
+    /// The devices that connect, including [`UNKNOWN_DEVICE`].
+    pub(super) devices: Vec<Device>,
+    /// Indexed by message number.
+    pub(super) messages: Vec<Message>,
+    /// The gateway's configuration without its limits.
+    settings: String,
+    /// The limits at the start, and the ones that reloads alternate with them.
+    limits: [Limits; 2],
+}
+
+/// Lines for the sections that a reload applies.
+#[derive(Debug, Default)]
+struct Limits {
+    devices: String,
+    class: String,
+    park: String,
+}
+
+impl Scenario {
+    pub(super) fn generate() -> Self {
+        let mut scenario = Self::default();
+        scenario.choose_features();
+        scenario.choose_devices();
+        scenario.settings = scenario.choose_settings();
+        scenario.limits[0] = scenario.choose_limits();
+        if scenario.has(Reloads) {
+            scenario.limits[1] = scenario.choose_limits();
+        }
+        scenario.messages = workload::generate(&scenario);
+        scenario
+    }
+
+    pub(super) fn has(&self, feature: Feature) -> bool {
+        self.features.contains(&feature)
+    }
+
+    /// Returns the host of the queue manager that the applications use.
+    pub(super) fn source_host(&self) -> &'static str {
+        if self.has(RemoteSource) { "hq" } else { "gateway" }
+    }
+
+    /// Returns the gateway's configuration with the first or second set of limits, or with none.
+    pub(super) fn gateway_config(&self, folder: &Path, limits: Option<usize>) -> String {
+        let none = Limits::default();
+        let Limits { devices, class, park } = limits.map_or(&none, |index| &self.limits[index]);
+        let listed = (0..=REMOVED_DEVICE).filter(|device| *device != UNKNOWN_DEVICE);
+        let listed: Vec<String> = listed.map(device_name).collect();
+        let order = if self.has(Fifo) { "fifo" } else { "priority" };
+        format!(
+            "{}{}[devices]\nonboarding = 'listed'\nlisted = {listed:?}\nheartbeat_seconds = 5\nqos_min = 0\n\
+             releases_max = {RELEASES_MAX}\norder = '{order}'\n{devices}\
+             [[class]]\nname = 'shops'\npattern = 'SHOP*'\n{class}[park]\n{park}",
+            service_config("QM1", folder),
+            self.settings
+        )
+    }
+
+    fn choose_features(&mut self) {
+        self.features.insert(pick(&[LocalSource, RemoteSource]));
+        self.features.insert(pick(&[FleetRule, CompatRule, DlqRule, CustomRule]));
+        let percent = pick(&[20, 40, 70]);
+        let common = [
+            ExitRefuses,
+            ExitFails,
+            ExitStalls,
+            ExitChanges,
+            Priorities,
+            Expiry,
+            Properties,
+            Groups,
+            LargeMessages,
+            ClassMessages,
+            DeviceLimit,
+            GatewayLimit,
+            BlockedReplyQueue,
+            BlockedDeadLetterQueue,
+            BlockedPutQueue,
+            ByteRate,
+            SlowLink,
+            PoisonMessages,
+            Reloads,
+            OperatorActions,
+            UnknownDevice,
+            Rejections,
+            Releases,
+        ];
+        let rare = [
+            ExitStopsSource,
+            ClassLimit,
+            AgeLimit,
+            InDoubtLimit,
+            Fifo,
+            NonPersistent,
+            UnknownReplyQueue,
+            RemovedDevice,
+            FullDisk,
+        ];
+        self.features.extend(common.into_iter().filter(|_| chance(percent)));
+        self.features.extend(rare.into_iter().filter(|_| chance(percent / 2)));
+        self.features.extend([Reports, Crashes, BrokenLinks, FailingDisk].into_iter().filter(|_| chance(75)));
+        let is_fast = !self.has(ByteRate) && !self.has(SlowLink);
+        let dependent = [
+            (PutWait, self.has(RemoteSource)),
+            (BodyFiles, self.has(LargeMessages) && is_fast),
+            // The other rules would retry such a message for ever.
+            (GroupsRefused, self.has(Groups) && (self.has(FleetRule) || self.has(DlqRule))),
+        ];
+        self.features.extend(
+            dependent.iter().filter(|(_, applies)| *applies && chance(30)).map(|(feature, _)| feature),
+        );
+    }
+
+    fn choose_devices(&mut self) {
+        for device in 0..UNKNOWN_DEVICE + usize::from(self.has(UnknownDevice)) {
+            let is_v5 = chance(50);
+            let sessions = [Session::Persistent, Session::Persistent, Session::Clean, Session::Expiring];
+            let session = pick(&sessions[..3 + usize::from(is_v5)]);
+            let client = MqttClient { is_v5, qos: pick(&[0, 1, 1, 2, 2, 2]), session };
+            let (protocol, feature) = match roll(8) {
+                0..=2 => (Protocol::Native, Native),
+                3..=5 => (Protocol::Mqtt(client), Mqtt),
+                6 => (Protocol::Http, Http),
+                _ => (Protocol::MqttAndHttp(client), TwoProtocols),
+            };
+            self.features.insert(feature);
+            if matches!(feature, Mqtt | TwoProtocols) {
+                self.features.extend([
+                    if is_v5 { Mqtt5 } else { Mqtt311 },
+                    [Qos0, Qos1, Qos2][usize::from(client.qos)],
+                    [PersistentSession, CleanSession, ExpiringSession][session as usize],
+                ]);
+            }
+            let is_slow = self.has(SlowLink) && (device == 0 || chance(40));
+            self.devices.push(Device { protocol, link_rate: is_slow.then(|| 2_000 + roll(6_000)) });
+        }
+    }
+
+    fn choose_settings(&self) -> String {
+        let batch = pick(&[1, 3, 10, 50]);
+        let rule = match () {
+            () if self.has(FleetRule) => "'fleet'".to_owned(),
+            () if self.has(DlqRule) => "'dlq'".to_owned(),
+            () if self.has(CustomRule) => "'scripted'".to_owned(),
+            () => format!("'compat'\nundelivered_data = 'first=1 max=2 tries={}'", pick(&[2, 5, 10])),
+        };
+        let segments = if self.has(GroupsRefused) { "refuse" } else { "carry" };
+        let mut text = format!(
+            "[gateway]\nlocal = {}\nbatch_messages_max = {batch}\nundelivered = {rule}\nsegments = '{segments}'\n\
+             exit_instances = {}\n[[exit]]\nkind = 'destination-rewrite'\n[[exit]]\nkind = 'scripted'\n\
+             time_limit_ms = {EXIT_TIME_LIMIT_MS}\non_failure = '{}'\n\
+             [mqtt]\nack_seconds_max = 8\n",
+            self.has(LocalSource),
+            1 + roll(3),
+            pick(&["dead-letter", "dead-letter", "pass", "stop"]),
+        );
+        if self.has(ByteRate) {
+            let (scope, rate) = pick(&[("device", 2_000), ("device", 8_000), ("fleet", 8_000)]);
+            writeln!(text, "[limits]\n{scope}_bytes_per_second_max = {rate}").unwrap();
+        }
+        if self.has(RemoteSource) {
+            writeln!(
+                text,
+                "[[source]]\nname = 'hq'\nconnect = 'DEV.ADMIN.SVRCONN/TCP/hq(1414)'\nwait_seconds = 2\n\
+                 batch_messages_max = {batch}\npipelined_gets = {}\nasynchronous_puts = {}\nput_wait = {}\n\
+                 outbox_messages_max = {}",
+                chance(50),
+                chance(50),
+                self.has(PutWait),
+                pick(&[3, 1_000, 1_000]),
+            )
+            .unwrap();
+        }
+        text
+    }
+
+    fn choose_limits(&mut self) -> Limits {
+        let mut limits = Limits::default();
+        let mut set = |line: String| writeln!(limits.devices, "{line}").unwrap();
+        if self.has(DeviceLimit) {
+            let (policy, feature) = pick(&[
+                ("reject", WhenFullReject),
+                ("expired-first", WhenFullExpiredFirst),
+                ("drop-oldest", WhenFullDropOldest),
+            ]);
+            self.features.insert(feature);
+            set(format!("when_full = '{policy}'"));
+            set(if chance(70) {
+                format!("messages_max = {}", 1 + roll(4))
+            } else {
+                format!("bytes_max = {}", pick(&[1_500, 45_000]))
+            });
+        }
+        if self.has(GatewayLimit) {
+            // A message above the limit would wait for ever, which `status` reports.
+            set(if self.has(BodyFiles) || chance(70) {
+                format!("total_messages_max = {}", 2 + roll(10))
+            } else {
+                format!("total_bytes_max = {}", if self.has(LargeMessages) { 50_000 } else { 4_000 })
+            });
+        }
+        if self.has(AgeLimit) {
+            set(format!("age_seconds_max = {AGE_SECONDS_MAX}"));
+        }
+        if self.has(InDoubtLimit) {
+            set(format!("in_doubt_seconds_max = {}", 3 + roll(10)));
+        }
+        if self.has(ClassLimit) {
+            limits.class = format!("total_messages_max = {}\n", 2 + roll(6));
+        }
+        limits.park = format!("messages_max = {}\n", pick(&[0, 2, 1_000, 1_000]));
+        limits
+    }
+}
+
+/// Returns the sections that the gateway and the remote queue manager have in common.
+pub(super) fn service_config(name: &str, folder: &Path) -> String {
+    let script = folder.join("queues.mqsc");
+    format!("[store]\ndirectory = {folder:?}\n[queue_manager]\nname = '{name}'\nmqsc = [{script:?}]\n")
+}

@@ -1,0 +1,224 @@
+//! The messages of a run. Each has a number, and a tag with that number at the start of its data.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use mq_wire::ReportOptions;
+
+use super::context::{chance, moment, pick, roll};
+use super::feature::Feature::*;
+use super::scenario::{MEMBERS, Protocol, REMOVED_DEVICE, Scenario};
+use super::world::FAULT_PERIOD;
+
+const TAG: &[u8] = b"<message ";
+const TAG_DIGITS: usize = 4;
+/// What a changing exit appends to the data.
+pub(super) const SUFFIX: &[u8] = b" changed";
+/// The expiry that an exit sets.
+pub(super) const EXIT_EXPIRY: Duration = Duration::from_secs(5);
+/// A count of attempts that lasts until the operator repairs the cause.
+pub(super) const ALWAYS: u32 = u32::MAX;
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Route {
+    ToDevice(usize),
+    #[default]
+    ToClass,
+    FromDevice {
+        device: usize,
+        over_http: bool,
+        to_unknown_queue: bool,
+    },
+}
+
+/// What the scripted exit does with a message. The counts are of its first attempts.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum ExitAction {
+    #[default]
+    Pass,
+    Refuse(u32),
+    Fail(u32),
+    /// Exceeds its time limit.
+    Stall(u32),
+    /// Takes long, but within its time limit.
+    Delay,
+    StopSource(u32),
+    AppendSuffix,
+    SetExpiry,
+    SetPriority(i32),
+    Redirect(usize),
+}
+
+/// What a device does with a message, as far as its protocol allows.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Reaction {
+    #[default]
+    Store,
+    /// Releases it this many times, and then stores it.
+    Release(u32),
+    Reject,
+    /// The firmware crashes whenever it has read the message.
+    Crash,
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Message {
+    pub(super) number: usize,
+    pub(super) route: Route,
+    /// When its sender first tries to put it.
+    pub(super) due: Duration,
+    pub(super) filler_bytes: usize,
+    pub(super) priority: i32,
+    pub(super) expiry: Option<Duration>,
+    pub(super) report: ReportOptions,
+    pub(super) has_unknown_reply_queue: bool,
+    pub(super) is_non_persistent: bool,
+    pub(super) has_property: bool,
+    pub(super) is_grouped: bool,
+    pub(super) exit: ExitAction,
+    pub(super) reaction: Reaction,
+}
+
+impl Message {
+    /// Returns the data as its sender puts it.
+    pub(super) fn data(&self) -> Bytes {
+        let mut data = [TAG, format!("{:0TAG_DIGITS$}>", self.number).as_bytes()].concat();
+        // A period of 23 bytes exposes parts that are swapped or repeated.
+        let period: Vec<u8> = (0..23).map(|at| b'a' + ((self.number + at) % 26) as u8).collect();
+        data.extend_from_slice(&period.repeat(self.filler_bytes / 23 + 1)[..self.filler_bytes]);
+        data.into()
+    }
+
+    /// Returns the data after the exits.
+    pub(super) fn changed_data(&self) -> Bytes {
+        let suffix = if self.exit == ExitAction::AppendSuffix { SUFFIX } else { b"" };
+        [&self.data(), suffix].concat().into()
+    }
+
+    /// Returns the devices that should receive it.
+    pub(super) fn recipients(&self) -> std::ops::Range<usize> {
+        match (self.route, self.exit) {
+            (Route::FromDevice { .. }, _) => 0..0,
+            (_, ExitAction::Redirect(device)) | (Route::ToDevice(device), _) => device..device + 1,
+            (Route::ToClass, _) => 0..MEMBERS,
+        }
+    }
+}
+
+/// Finds a tag behind any headers. Returns the message's number and the bytes from the tag on.
+pub(super) fn find_tag(bytes: &[u8]) -> Option<(usize, &[u8])> {
+    let tagged = &bytes[bytes.windows(TAG.len()).take(2_048).position(|window| window == TAG)?..];
+    let digits = tagged.get(TAG.len()..TAG.len() + TAG_DIGITS)?;
+    Some((str::from_utf8(digits).ok()?.parse().ok()?, tagged))
+}
+
+/// Returns the messages in the order in which their senders put them.
+pub(super) fn generate(scenario: &Scenario) -> Vec<Message> {
+    let mut messages: Vec<Message> = Vec::new();
+    // Bursts put several messages for one device into one batch.
+    for _ in 0..8 + roll(12) {
+        let (due, favourite) = (moment(FAULT_PERIOD.as_millis() as u64), recipient(scenario));
+        for _ in 0..=roll(8) {
+            let route = if chance(60) { favourite } else { recipient(scenario) };
+            messages.push(Message { route, due, ..to_device(scenario) });
+        }
+    }
+    for (device, plan) in scenario.devices.iter().enumerate() {
+        for _ in 0..roll(4) {
+            let due = moment(FAULT_PERIOD.as_millis() as u64);
+            for _ in 0..=roll(3) {
+                let over_http = match plan.protocol {
+                    Protocol::MqttAndHttp(_) => chance(50),
+                    protocol => protocol == Protocol::Http,
+                };
+                let route = Route::FromDevice { device, over_http, to_unknown_queue: chance(5) };
+                messages.push(Message {
+                    route,
+                    due,
+                    exit: exit_action(scenario, false),
+                    ..Message::default()
+                });
+            }
+        }
+    }
+    messages.sort_by_key(|message| message.due);
+    for (number, message) in messages.iter_mut().enumerate() {
+        (message.number, message.filler_bytes) = (number, roll(200) as usize);
+    }
+    let count = messages.len() as u64;
+    for _ in 0..if scenario.has(LargeMessages) { 3 } else { 0 } {
+        messages[roll(count) as usize].filler_bytes = 20_000 + roll(20_000) as usize;
+    }
+    if scenario.has(BodyFiles) {
+        messages[roll(count) as usize].filler_bytes = store::BODY_FILE_BYTES + 1;
+    }
+    if scenario.has(PoisonMessages) {
+        messages[roll(count) as usize].reaction = Reaction::Crash;
+    }
+    messages
+}
+
+fn recipient(scenario: &Scenario) -> Route {
+    match roll(8) {
+        0 if scenario.has(ClassMessages) => Route::ToClass,
+        1 if scenario.has(RemovedDevice) => Route::ToDevice(REMOVED_DEVICE),
+        _ => Route::ToDevice(roll(scenario.devices.len() as u64) as usize),
+    }
+}
+
+fn to_device(scenario: &Scenario) -> Message {
+    let sometimes = |feature, percent| scenario.has(feature) && chance(percent);
+    let reaction = match () {
+        () if sometimes(Rejections, 10) => Reaction::Reject,
+        () if sometimes(Releases, 10) => Reaction::Release(pick(&[1, 2, ALWAYS])),
+        () => Reaction::Store,
+    };
+    Message {
+        priority: if sometimes(Priorities, 60) { pick(&[1, 5, 9]) } else { 0 },
+        expiry: sometimes(Expiry, 30).then(|| Duration::from_millis(100 * pick(&[1, 3, 10, 30, 100]))),
+        report: if sometimes(Reports, 70) { report_options() } else { ReportOptions::empty() },
+        has_unknown_reply_queue: sometimes(UnknownReplyQueue, 20),
+        is_non_persistent: sometimes(NonPersistent, 20),
+        has_property: sometimes(Properties, 50),
+        is_grouped: sometimes(Groups, 20),
+        exit: exit_action(scenario, true),
+        reaction,
+        ..Message::default()
+    }
+}
+
+fn report_options() -> ReportOptions {
+    use ReportOptions as R;
+    let reports = [
+        [R::COA, R::COA_WITH_DATA, R::COA_WITH_FULL_DATA],
+        [R::COD, R::COD_WITH_DATA, R::COD_WITH_FULL_DATA],
+        [R::EXPIRATION, R::EXPIRATION_WITH_DATA, R::EXPIRATION_WITH_FULL_DATA],
+        [R::EXCEPTION, R::EXCEPTION_WITH_DATA, R::EXCEPTION_WITH_FULL_DATA],
+    ];
+    let flags = [
+        (R::DISCARD_MSG, 40),
+        (R::PASS_MSG_ID, 20),
+        (R::PASS_CORREL_ID, 20),
+        (R::PASS_DISCARD_AND_EXPIRY, 15),
+    ];
+    let reports = reports.iter().filter(|_| chance(65)).map(|forms| pick(forms));
+    reports.chain(flags.iter().filter(|(_, percent)| chance(*percent)).map(|(flag, _)| *flag)).collect()
+}
+
+fn exit_action(scenario: &Scenario, is_to_device: bool) -> ExitAction {
+    let attempts = pick(&[1, 1, 2, ALWAYS]);
+    match roll(40) {
+        0..=4 if scenario.has(ExitRefuses) => ExitAction::Refuse(attempts),
+        5..=6 if scenario.has(ExitFails) => ExitAction::Fail(attempts),
+        7 if scenario.has(ExitStalls) => ExitAction::Stall(attempts),
+        8..=11 if scenario.has(ExitStalls) => ExitAction::Delay,
+        12..=13 if scenario.has(ExitStopsSource) => ExitAction::StopSource(1),
+        14..=17 if scenario.has(ExitChanges) => ExitAction::AppendSuffix,
+        18..=23 if scenario.has(ExitChanges) && is_to_device => pick(&[
+            ExitAction::SetExpiry,
+            ExitAction::SetPriority(7),
+            ExitAction::Redirect(roll(scenario.devices.len() as u64) as usize),
+        ]),
+        _ => ExitAction::Pass,
+    }
+}
