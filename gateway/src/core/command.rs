@@ -1,5 +1,6 @@
 //! The commands that the core accepts, and the responses it sends to connections.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -90,7 +91,7 @@ pub(crate) enum Command {
     Unlock { holder: Holder },
     /// Move locked messages to where they go, in one unit; those that are refused stay, and with each those behind it
     /// that are for the same device.
-    HandOver { holder: Holder, deliveries: Vec<HandOver>, answer: oneshot::Sender<HandedOver> },
+    HandOver { holder: Holder, deliveries: VecDeque<HandOver>, answer: oneshot::Sender<HandedOver> },
     /// What the journal knows of a remote source.
     RemoteState { source: String, answer: oneshot::Sender<RemoteState> },
     /// A remote source begins, with this number in its sync message.
@@ -352,7 +353,7 @@ pub(crate) struct HandedOver {
     /// What was refused, and still is where it was; in order.
     pub(crate) refused: Vec<Refused>,
     /// All that was not moved, in order: what was refused, and what waits behind it.
-    pub(crate) left: Vec<HandOver>,
+    pub(crate) left: VecDeque<HandOver>,
     /// When this is on disk, the rest has happened.
     pub(crate) needs: Position,
 }

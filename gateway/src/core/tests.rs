@@ -7,7 +7,7 @@ mod outbox;
 pub(crate) mod read_first;
 mod recovery;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
@@ -225,8 +225,8 @@ impl Harness {
     }
 
     #[track_caller]
-    fn hand_over(&mut self, deliveries: Vec<HandOver>) -> (HandedOver, Vec<Op>) {
-        let (answer, mut answered) = oneshot::channel();
+    fn hand_over(&mut self, deliveries: impl Into<VecDeque<HandOver>>) -> (HandedOver, Vec<Op>) {
+        let ((answer, mut answered), deliveries) = (oneshot::channel(), deliveries.into());
         let ops = self.turn(Command::HandOver { holder: HOLDER, deliveries, answer });
         (answered.try_recv().unwrap(), ops)
     }
@@ -443,16 +443,15 @@ fn without_a_dead_letter_queue_the_message_stays_and_the_others_go() {
     harness.put("ORDERS%DEV1", "GATE1", "for somebody");
     let locked = harness.lock();
     let handed_over = harness.hand_over_by_rule(Harness::deliveries(&locked));
-    assert_eq!(handed_over.moved, 1);
     assert_eq!(handed_over.refused[0].reason, Reason::UNKNOWN_OBJECT_NAME);
-    assert_eq!((handed_over.left.len(), harness.waiting("DEV1")), (1, 1));
+    assert_eq!((handed_over.moved, handed_over.left.len()), (0, 2));
     assert_eq!(harness.lock().len(), 0, "it stays locked, out of the way of others");
     harness.turn(Command::Unlock { holder: HOLDER });
-    assert_eq!(harness.lock().len(), 1, "and can be tried again");
+    assert_eq!(harness.lock().len(), 2, "and can be tried again");
 }
 
 #[test]
-fn what_is_for_a_device_stays_behind_what_it_refused() {
+fn nothing_passes_a_refused_message() {
     let mut harness = Harness::new();
     for number in 0..5 {
         harness.put("ORDERS%DEV1", "GATE1", &format!("{number}"));
@@ -461,7 +460,7 @@ fn what_is_for_a_device_stays_behind_what_it_refused() {
     let locked = harness.lock();
     // Three fit. The fourth is refused, and the fifth must not pass it.
     let (handed_over, _) = harness.hand_over(Harness::deliveries(&locked));
-    assert_eq!((handed_over.moved, handed_over.refused.len(), handed_over.left.len()), (4, 1, 2));
+    assert_eq!((handed_over.moved, handed_over.refused.len(), handed_over.left.len()), (3, 1, 3));
     let refused = &handed_over.refused[0];
     assert_eq!((refused.reason, refused.by), (Reason::Q_FULL, RefusedBy::Destination));
     assert_eq!(refused.key, handed_over.left[0].key);
@@ -469,7 +468,7 @@ fn what_is_for_a_device_stays_behind_what_it_refused() {
     let mut left = handed_over.left;
     left[0].delivery = Delivery::DeadLetter(Reason::Q_FULL);
     let (handed_over, _) = harness.hand_over(left);
-    assert_eq!((handed_over.dead_lettered, handed_over.refused.len(), handed_over.left.len()), (1, 1, 1));
+    assert_eq!((handed_over.dead_lettered, handed_over.refused.len(), handed_over.left.len()), (1, 1, 2));
 }
 
 #[test]

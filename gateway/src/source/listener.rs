@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::control::{SourceControl, State, Wanted, rest, something_else};
 use super::exits::{Addressed, Exits};
-use super::undelivered::{Decision, Undelivered};
+use super::undelivered::Undelivered;
 use crate::clock;
 use crate::core::{BatchLimits, CoreHandle, HandOver, HandedOver, Stopped, TakenKey};
 
@@ -103,12 +103,11 @@ pub(crate) trait TransmissionQueue: Send {
         limits: BatchLimits,
     ) -> impl Future<Output = Result<Vec<Taken>, Pause>> + Send;
 
-    /// Moves what was taken to where it goes, in one unit. If something is refused this is called again with what is left
-    /// (local) or with all of the batch (remote: nothing is done before nothing is refused), other deliveries in place of
-    /// those that were refused.
+    /// Moves the taken messages in one transaction. A local queue moves those ahead of the first refusal, and a remote one moves
+    /// none if any is refused. The caller replaces the refused deliveries and calls this again with what is left.
     fn hand_over(
         &mut self,
-        deliveries: Vec<HandOver>,
+        deliveries: VecDeque<HandOver>,
     ) -> impl Future<Output = Result<HandedOver, Pause>> + Send;
 
     /// The name of the queue manager.
@@ -268,7 +267,7 @@ impl<Q: TransmissionQueue> Listener<Q> {
                 continue;
             }
             if !batch.is_empty() {
-                match self.move_batch(batch, uncounted).await {
+                match self.move_batch(batch.into(), uncounted).await {
                     Ok(Moved::All) => {}
                     Ok(Moved::After { first, later }) => {
                         if first > 0 {
@@ -363,38 +362,25 @@ impl<Q: TransmissionQueue> Listener<Q> {
     /// Hands a batch over; what is refused goes where the rule says.
     async fn move_batch(
         &mut self,
-        mut batch: Vec<HandOver>,
+        mut batch: VecDeque<HandOver>,
         uncounted: &mut Uncounted,
     ) -> Result<Moved, Pause> {
-        let mut later = None;
         self.undelivered.begin();
         loop {
-            let handed_over = self.queue.hand_over(batch).await?;
-            let HandedOver { refused, left, .. } = &handed_over;
+            let HandedOver { refused, left, .. } = uncounted.add(self.queue.hand_over(batch).await?);
             if refused.is_empty() {
-                uncounted.add(handed_over);
                 self.undelivered.moved_on();
-                return Ok(later.map_or(Moved::All, |later| Moved::After { first: 0, later }));
+                return Ok(Moved::All);
             }
-            let decided = self.undelivered.decide(self.queue.q_mgr(), left, refused).await;
-            let HandedOver { left, .. } = uncounted.add(handed_over);
-            match decided {
-                Decision::Again(deliveries) => {
-                    batch = left;
-                    for (handed, delivery) in batch.iter_mut().zip(deliveries) {
-                        if let Some(delivery) = delivery {
-                            handed.delivery = delivery;
-                        }
-                    }
-                }
-                Decision::Later { at, pause } if self.queue.is_all_or_nothing() || at == 0 => {
-                    return Ok(Moved::After { first: at, later: pause });
-                }
-                Decision::Later { at, pause } => {
-                    // Those before it are for nobody who waits.
-                    batch = left;
-                    batch.truncate(at);
-                    later.get_or_insert(pause);
+            batch = left;
+            let mut remaining = batch.iter_mut().enumerate();
+            for refused in &refused {
+                let Some((at, handed)) = remaining.find(|(_, handed)| handed.key == refused.key) else {
+                    break;
+                };
+                match self.undelivered.decide(self.queue.q_mgr(), handed, refused).await {
+                    Ok(delivery) => handed.delivery = delivery,
+                    Err(later) => return Ok(Moved::After { first: at, later }),
                 }
             }
         }

@@ -1,6 +1,7 @@
 //! The source for transmission queues of the embedded queue manager. It drains them with core commands: lock,
 //! transfer, unlock.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -123,7 +124,7 @@ impl TransmissionQueue for LocalQueue {
         }
     }
 
-    async fn hand_over(&mut self, deliveries: Vec<HandOver>) -> Result<HandedOver, Pause> {
+    async fn hand_over(&mut self, deliveries: VecDeque<HandOver>) -> Result<HandedOver, Pause> {
         let holder = self.holder;
         let hand_over = |answer| Command::HandOver { holder, deliveries, answer };
         let handed_over = self.core()?.ask(Lane::Complete, hand_over).await?;

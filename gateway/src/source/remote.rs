@@ -16,7 +16,7 @@
 mod gets;
 mod recovery;
 
-use std::collections::HashSet;
+use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -290,7 +290,7 @@ impl TransmissionQueue for RemoteQueue {
         Ok(piece)
     }
 
-    async fn hand_over(&mut self, deliveries: Vec<HandOver>) -> Result<HandedOver, Pause> {
+    async fn hand_over(&mut self, deliveries: VecDeque<HandOver>) -> Result<HandedOver, Pause> {
         // What the queue manager has to do comes first: it may refuse it.
         match self.letters(&deliveries).await {
             Ok(refused) if refused.is_empty() => {}
@@ -424,7 +424,7 @@ impl RemoteQueue {
     }
 
     /// Dead letters and reports of exceptions, in the unit of work. What the queue manager does not take is refused.
-    async fn letters(&mut self, deliveries: &[HandOver]) -> Result<Vec<Refused>, Failed> {
+    async fn letters(&mut self, deliveries: &VecDeque<HandOver>) -> Result<Vec<Refused>, Failed> {
         let Some(open) = &mut self.open else { return Err(Failed::Gone(LOST.to_owned())) };
         let mut refused = Vec::new();
         for handed in deliveries {

@@ -54,15 +54,6 @@ struct Tried {
     dead_letter: bool,
 }
 
-/// What is to be done with what was not moved.
-#[derive(Debug)]
-pub(super) enum Decision {
-    /// Try again, with these deliveries in place of the old ones.
-    Again(Vec<Option<Delivery>>),
-    /// The message at this place waits, and all behind it.
-    Later { at: usize, pause: Pause },
-}
-
 impl Undelivered {
     pub(crate) fn new(rule: Arc<Rule>, gateway: DeviceName) -> Self {
         Self { rule, gateway, stuck: None, tried: HashMap::new() }
@@ -84,30 +75,8 @@ impl Undelivered {
         self.tried.clear();
     }
 
-    /// Decides about what was refused of what is left.
+    /// Returns where a refused message goes instead, or why it waits and holds back all messages behind it.
     pub(super) async fn decide(
-        &mut self,
-        q_mgr: QMgrName,
-        left: &[HandOver],
-        refused: &[Refused],
-    ) -> Decision {
-        let refused: HashMap<TakenKey, &Refused> =
-            refused.iter().map(|refused| (refused.key, refused)).collect();
-        let mut deliveries = Vec::with_capacity(left.len());
-        for (at, handed) in left.iter().enumerate() {
-            let Some(refused) = refused.get(&handed.key) else {
-                deliveries.push(None);
-                continue;
-            };
-            match self.decide_one(q_mgr, handed, refused).await {
-                Ok(delivery) => deliveries.push(Some(delivery)),
-                Err(pause) => return Decision::Later { at, pause },
-            }
-        }
-        Decision::Again(deliveries)
-    }
-
-    async fn decide_one(
         &mut self,
         source_q_mgr: QMgrName,
         handed: &HandOver,

@@ -1,7 +1,7 @@
 //! Transfers a batch from a transmission queue to devices in one transaction with one commit record
 //! (exactly-once.md#sources).
 
-use std::collections::HashSet;
+use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
 use mq_wire::{
@@ -75,47 +75,37 @@ impl HandedOver {
 }
 
 impl Core {
-    /// Moves locked messages to where they go. What is refused stays locked, and what is for the same device stays
-    /// behind it; what is not locked any more is somebody else's.
+    /// Moves locked messages in order, up to the first that is refused. That one and all behind it stay locked, because nothing
+    /// may overtake a message whose outcome is undecided.
     pub(in crate::core) fn hand_over(
         &mut self,
         holder: Holder,
-        deliveries: Vec<HandOver>,
+        mut deliveries: VecDeque<HandOver>,
         turn: &mut Turn,
     ) -> HandedOver {
         let mut handed_over = HandedOver { needs: turn.batch.position(), ..HandedOver::default() };
         let unit = turn.batch.new_unit();
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
-        let mut held: HashSet<DeviceName> = HashSet::new();
-        for handed in deliveries {
+        while let Some(handed) = deliveries.front() {
             let id = Id::from_u64(handed.key.0);
-            // The second look: without the lock the message may have gone, and would be there twice.
-            if !self.queue_manager.is_locked(holder, id) {
-                continue;
-            }
-            let device = match &handed.delivery {
-                Delivery::Device { device, .. } => Some(*device),
-                _ => None,
-            };
-            if device.is_some_and(|device| held.contains(&device)) {
-                handed_over.left.push(handed);
-                continue;
-            }
-            match self.deliver(&handed, unit, &mut commit, turn) {
-                Ok(went) => {
-                    handed_over.count(went);
-                    self.trace_undelivered(&handed, went);
-                    self.queue_manager.take_locked(holder, &[id], &mut commit);
-                }
-                Err(refusal) => {
-                    handed_over.refused.push(refusal.of_message(handed.key));
-                    handed_over.left.push(handed);
-                    held.extend(device);
+            // A message that has lost its lock may have been got by an application, and would exist twice.
+            if self.queue_manager.is_locked(holder, id) {
+                match self.deliver(handed, unit, &mut commit, turn) {
+                    Ok(went) => {
+                        handed_over.count(went);
+                        self.trace_undelivered(handed, went);
+                        self.queue_manager.take_locked(holder, &[id], &mut commit);
+                    }
+                    Err(refusal) => {
+                        handed_over.refused.push(refusal.of_message(handed.key));
+                        break;
+                    }
                 }
             }
+            deliveries.pop_front();
         }
         self.make_real(commit, turn);
-        handed_over
+        HandedOver { left: deliveries, ..handed_over }
     }
 
     /// What no device takes has its end in the history too.

@@ -10,7 +10,7 @@
 //! The note of a prepared transaction holds `R`, the version, the batch number, the source, the devices whose
 //! message had expired, and the message ids.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use mq_wire::{MsgId, Reason};
@@ -56,7 +56,7 @@ pub(crate) struct PreparedBatch {
 pub(crate) struct RemoteBatch {
     pub(crate) source: String,
     /// All of the unit of work, also those that the core has nothing to do with.
-    pub(crate) deliveries: Vec<HandOver>,
+    pub(crate) deliveries: VecDeque<HandOver>,
     pub(crate) msg_ids: Vec<MsgId>,
 }
 

@@ -113,7 +113,7 @@ impl Cold {
         let lock = |answer| Command::Lock { queue, further: Arc::default(), holder: HOLDER, limits, answer };
         let locked = core.ask(Lane::Intake, lock).await.unwrap().unwrap();
         let deliveries = Harness::deliveries(&locked);
-        let hand_over = |answer| Command::HandOver { holder: HOLDER, deliveries, answer };
+        let hand_over = |answer| Command::HandOver { holder: HOLDER, deliveries: deliveries.into(), answer };
         let handed_over = core.ask(Lane::Intake, hand_over).await.unwrap();
         assert_eq!(handed_over.moved as usize, locked.len());
         core.durable(Some(handed_over.needs)).await.unwrap();

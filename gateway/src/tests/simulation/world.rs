@@ -297,7 +297,8 @@ impl World<'_> {
 
 fn backlog(Status { report, .. }: &Status) -> Option<String> {
     let area = &report.area;
-    let is_permanent = |name: &str| name.ends_with(".UNITS") || name.ends_with(".EVENT") || name == "MQE.SYNCQ";
+    let is_permanent =
+        |name: &str| name.ends_with(".UNITS") || name.ends_with(".EVENT") || name == "MQE.SYNCQ";
     let queue = report.queues.iter().find(|queue| queue.depth > 0 && !is_permanent(&queue.name));
     let source = report.sources.iter().find(|source| source.waiting > 0 || source.state != "RUNNING");
     let fanning_out: u64 = area.classes.iter().map(|class| class.fanning_out).sum();
