@@ -378,6 +378,8 @@ pub(crate) enum RefusedBy {
     Park,
     /// The dead-letter queue.
     DeadLetterQueue,
+    /// The reply-to queue and the dead-letter queue, which refused the exception report of a message that was to be discarded.
+    ReportQueues,
 }
 
 /// What became of a command of a script, and the position at which it is durable.

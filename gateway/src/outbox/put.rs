@@ -2,14 +2,14 @@
 //! or skips it if it has expired.
 
 use bytes::Bytes;
-use mq_wire::{Chars, Mqmd, Mqod, Mqpmo, ObjectName, PutOptions, Reason, ReportOptions};
+use mq_wire::{Chars, Feedback, Mqmd, Mqod, Mqpmo, ObjectName, PutOptions, Reason, ReportOptions};
 use mqe::outbox::{EntryKind, OutboxEntry};
 use qmgr::{ReportKind, ReportMessage, report_message};
 
 use super::Open;
 use crate::clock;
 use crate::core::{DeadLetter, EXPIRED, EndedHere};
-use crate::remote::{Failed, RemoteSettings, is_temporary, qmgr_now};
+use crate::remote::{Failed, Refusal, RemoteSettings, is_temporary, qmgr_now};
 use crate::report::SourceReport;
 use crate::settings::MessageContext;
 
@@ -94,7 +94,16 @@ impl Open {
             }
             EntryKind::Report => {
                 let (queue, q_mgr) = (message.queue, entry.q_mgr);
-                return self.report(ReportMessage { queue, q_mgr, md, body }, End::Put).await;
+                let report = ReportMessage { queue, q_mgr, md, body };
+                if matches!(report.md.feedback, Feedback::COA | Feedback::COD | Feedback::EXPIRATION) {
+                    return self.report(report, End::Put).await;
+                }
+                // An exception report may be all that is left of its message, so it is never dropped.
+                return Ok(match self.letters.try_report(&mut self.link, &report).await? {
+                    None => Put::Done(End::Put),
+                    Some(Refusal { reason, .. }) if is_temporary(reason) => Put::Later(reason),
+                    Some(Refusal { reason, why, .. }) => Put::Never(reason, why),
+                });
             }
             EntryKind::DeadLetter(reason) => Some((reason, String::new())),
         };
@@ -117,11 +126,13 @@ impl Open {
         let dead = DeadLetter { reason, queue, q_mgr, md, body, file: None };
         Ok(match self.letters.put(&mut self.link, &dead, false).await? {
             None => Put::Done(if discarded { End::Discarded } else { End::DeadLettered }),
-            Some((refused, letter_why)) if is_for_ever(refused) => match entry.kind {
-                EntryKind::Put => Put::Never(reason, format!("{why}; {letter_why}")),
-                _ => Put::Never(refused, letter_why),
-            },
-            Some((reason, why)) => {
+            Some(Refusal { reason: refused, why: letter_why, .. }) if is_for_ever(refused) => {
+                match entry.kind {
+                    EntryKind::Put => Put::Never(reason, format!("{why}; {letter_why}")),
+                    _ => Put::Never(refused, letter_why),
+                }
+            }
+            Some(Refusal { reason, why, .. }) => {
                 tracing::warn!(source = settings.name, %reason, why, "the remote dead-letter queue refused the message");
                 Put::Later(reason)
             }
@@ -175,6 +186,7 @@ fn is_for_ever(reason: Reason) -> bool {
     matches!(
         reason,
         Reason::UNKNOWN_OBJECT_NAME
+            | Reason::UNKNOWN_REMOTE_Q_MGR
             | Reason::NOT_AUTHORIZED
             | Reason::MSG_TOO_BIG_FOR_Q
             | Reason::MSG_TOO_BIG_FOR_Q_MGR

@@ -10,7 +10,9 @@ use qmgr::{DroppedReport, ReportKind, ReportMessage, report_message};
 use super::link::{Failed, Link};
 use super::reasons::is_temporary;
 use crate::clock;
-use crate::core::{Command, CoreHandle, DeadLetter, Lane, OutboxCommand, Stopped, dead_letter_message};
+use crate::core::{
+    Command, CoreHandle, DeadLetter, Lane, OutboxCommand, RefusedBy, Stopped, dead_letter_message,
+};
 
 /// The dead-letter queue, opened when it is first needed.
 #[derive(Debug)]
@@ -20,6 +22,14 @@ pub(crate) struct Letters {
     handle: Option<(i32, bool)>,
     /// The reports dropped in the open unit of work.
     dropped: Vec<DroppedReport>,
+}
+
+/// Why a dead letter or report was not put.
+#[derive(Debug)]
+pub(crate) struct Refusal {
+    pub(crate) reason: Reason,
+    pub(crate) why: String,
+    pub(crate) by: RefusedBy,
 }
 
 pub(crate) fn qmgr_now() -> qmgr::Now {
@@ -48,23 +58,24 @@ impl Letters {
         self.dropped.clear();
     }
 
-    /// Puts a dead letter, unless the message wants to be discarded, and the report of the exception. If the dead-letter queue
-    /// does not take it, that is given.
+    /// Puts a dead letter and the requested exception report, or only the report if the message is to be discarded. After a
+    /// refusal nothing has been put, and the message must be kept.
     pub(crate) async fn put(
         &mut self,
         link: &mut Link,
         dead: &DeadLetter,
         discard: bool,
-    ) -> Result<Option<(Reason, String)>, Failed> {
+    ) -> Result<Option<Refusal>, Failed> {
         let now = qmgr_now();
         let kind = ReportKind::Exception(Feedback(dead.reason.0));
         let report = report_message(now, link.q_mgr, kind, &dead.md, &dead.body, dead.md.expiry);
-        if !discard && !dead.md.report.contains(ReportOptions::DISCARD_MSG) {
-            let (md, body) = dead_letter_message(dead, now.wall_ms);
-            let refused = self.letter(link, md, body).await?;
-            if refused.is_some() {
-                return Ok(refused);
-            }
+        if discard || dead.md.report.contains(ReportOptions::DISCARD_MSG) {
+            let Some(report) = report else { return Ok(None) };
+            return self.try_report(link, &report).await;
+        }
+        let (md, body) = dead_letter_message(dead, now.wall_ms);
+        if let Some((reason, why)) = self.letter(link, md, body).await? {
+            return Ok(Some(Refusal { reason, why, by: RefusedBy::DeadLetterQueue }));
         }
         if let Some(report) = report {
             self.report(link, report).await?;
@@ -72,31 +83,44 @@ impl Letters {
         Ok(None)
     }
 
-    /// Puts a report where it belongs, else to the dead-letter queue, else nowhere. A persistent report is not dropped
-    /// while either refusal is temporary: that is [`Failed::Refused`], and the caller retries.
+    /// Puts a report, or drops it if no queue accepts it. A persistent report is not dropped while either refusal is temporary:
+    /// that is [`Failed::Refused`], and the caller retries.
     pub(crate) async fn report(&mut self, link: &mut Link, report: ReportMessage) -> Result<(), Failed> {
-        let ReportMessage { queue, q_mgr, md, body } = report;
+        let Some(Refusal { reason, why, .. }) = self.try_report(link, &report).await? else { return Ok(()) };
+        if is_temporary(reason) && report.md.persistence == Persistence::PERSISTENT {
+            return Err(Failed::Refused(reason, why));
+        }
+        self.dropped.push(DroppedReport::new(&report.md, (report.queue, report.q_mgr), reason));
+        Ok(())
+    }
+
+    /// Puts a report to its reply-to queue, or else to the dead-letter queue. A refusal has a temporary reason if either queue gave
+    /// one. A report that has inherited MQRO_DISCARD_MSG is dropped instead.
+    pub(crate) async fn try_report(
+        &mut self,
+        link: &mut Link,
+        report: &ReportMessage,
+    ) -> Result<Option<Refusal>, Failed> {
+        let ReportMessage { queue, q_mgr, md, body } = report.clone();
         let od = Mqod { object_name: ObjectName::from(queue), object_q_mgr_name: q_mgr, ..Mqod::default() };
         let pmo =
             Mqpmo { options: PutOptions::SYNCPOINT | PutOptions::FAIL_IF_QUIESCING, ..Mqpmo::default() };
-        match link.connection.put1(od, md.clone(), pmo, body.clone()).await.map_err(Failed::from) {
-            Ok(_) => Ok(()),
-            Err(Failed::Refused(reason, why)) => {
-                let dead = DeadLetter { reason, queue, q_mgr, md, body, file: None };
-                let (md, body) = dead_letter_message(&dead, clock::now().wall_ms);
-                let Some((refused, letter_why)) = self.letter(link, md, body).await? else { return Ok(()) };
-                let temporary = [reason, refused].into_iter().find(|reason| is_temporary(*reason));
-                if let Some(reason) = temporary.filter(|_| dead.md.persistence == Persistence::PERSISTENT) {
-                    return Err(Failed::Refused(
-                        reason,
-                        format!("cannot put a report to {queue}: {why}; {letter_why}"),
-                    ));
-                }
-                self.dropped.push(DroppedReport::new(&dead.md, (queue, q_mgr), reason));
-                Ok(())
-            }
-            Err(failed) => Err(failed),
+        let (reason, why) =
+            match link.connection.put1(od, md.clone(), pmo, body.clone()).await.map_err(Failed::from) {
+                Ok(_) => return Ok(None),
+                Err(Failed::Refused(reason, why)) => (reason, why),
+                Err(failed) => return Err(failed),
+            };
+        let dead = DeadLetter { reason, queue, q_mgr, md, body, file: None };
+        let (md, body) = dead_letter_message(&dead, clock::now().wall_ms);
+        let Some((of_letter, letter_why)) = self.letter(link, md, body).await? else { return Ok(None) };
+        if report.md.report.contains(ReportOptions::DISCARD_MSG) {
+            self.dropped.push(DroppedReport::new(&report.md, (queue, q_mgr), reason));
+            return Ok(None);
         }
+        let reason = if is_temporary(of_letter) && !is_temporary(reason) { of_letter } else { reason };
+        let why = format!("cannot put a report to {queue}: {why}; {letter_why}");
+        Ok(Some(Refusal { reason, why, by: RefusedBy::ReportQueues }))
     }
 
     /// Puts a letter; why not, if the queue does not take it.

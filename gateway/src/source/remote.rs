@@ -31,11 +31,10 @@ use super::listener::{Pause, Piece, Taken, TransmissionQueue};
 use crate::clock;
 use crate::core::BatchLimits;
 use crate::core::{
-    Command, CoreHandle, Delivery, EXPIRED, HandOver, HandedOver, Lane, Refused, RefusedBy, RemoteBatch,
-    TakenKey,
+    Command, CoreHandle, Delivery, EXPIRED, HandOver, HandedOver, Lane, Refused, RemoteBatch, TakenKey,
 };
 use crate::remote::{
-    Backoff, Failed, Letters, Link, RemoteSettings, SyncQueue, UnitLimit, is_temporary, qmgr_now,
+    Backoff, Failed, Letters, Link, Refusal, RemoteSettings, SyncQueue, UnitLimit, is_temporary, qmgr_now,
     supports_properties,
 };
 
@@ -441,8 +440,7 @@ impl RemoteQueue {
                 None => {
                     open.done.insert(handed.key);
                 }
-                Some((reason, why)) => {
-                    let by = RefusedBy::DeadLetterQueue;
+                Some(Refusal { reason, why, by }) => {
                     refused.push(Refused {
                         key: handed.key,
                         reason,

@@ -4,7 +4,8 @@
 //! ```text
 //!  the device ──refuses──> rule ──> park ──full──> dead-letter queue ──refuses──> retry (RETRYING)
 //!                           ├─────> dead-letter queue ──refuses──> park ──full──> retry (RETRYING)
-//!                           └─────> discard | retry | stop
+//!                           ├─────> discard ──its report has to wait──> retry (RETRYING)
+//!                           └─────> retry | stop
 //! ```
 
 use std::collections::HashMap;
@@ -88,7 +89,7 @@ impl Undelivered {
         }
         // Nor are these: they pass without anybody's help, and a dead letter would be for good.
         if refused.reason == Reason::STORAGE_NOT_AVAILABLE
-            || refused.by == RefusedBy::Park && refused.temporary
+            || matches!(refused.by, RefusedBy::Park | RefusedBy::ReportQueues) && refused.temporary
         {
             self.attempt(handed.original.descriptor().msg_id);
             let (queue, q_mgr) = address::addressed_to(&handed.original);
@@ -109,7 +110,7 @@ impl Undelivered {
         });
         match refused.by {
             RefusedBy::Destination => {}
-            RefusedBy::DeadLetterQueue => {
+            RefusedBy::DeadLetterQueue | RefusedBy::ReportQueues => {
                 tried.dead_letter = true;
                 return self.without_rule(source_q_mgr, handed, refused);
             }

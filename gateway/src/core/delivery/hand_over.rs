@@ -127,7 +127,6 @@ impl Core {
         turn: &mut Turn,
     ) -> Result<Went, Refusal> {
         let HandOver { original, file, delivery, .. } = handed;
-        let letter = |reason| crate::core::dead_letter(original, file.clone(), reason);
         match delivery {
             Delivery::Device { device, message } => self.device_in_unit(device, message, unit, commit, turn),
             Delivery::Park { device, message, why } => {
@@ -141,23 +140,17 @@ impl Core {
                 .map_err(|reason| Refusal::by_reason(reason, "the outbox", RefusedBy::Destination)),
             Delivery::Queue { message } => self.own_queue(message, unit, commit, turn),
             Delivery::Undeliverable { reason, why } => Err(Refusal::undeliverable(*reason, why)),
-            Delivery::DeadLetter(reason) => {
-                let dead = letter(*reason);
-                let went = Went::of_dead_letter(&dead);
-                self.put_dead_letter(dead, commit, turn)
-                    .map_err(|reason| {
-                        Refusal::by_reason(reason, "the dead-letter queue", RefusedBy::DeadLetterQueue)
-                    })
-                    .map(|()| went)
-            }
-            Delivery::Discard(reason) => {
-                let dead = letter(*reason);
-                let (now, feedback) = (turn.qmgr_now(), Feedback(reason.0));
-                let batch = &mut turn.batch;
-                self.queue_manager
-                    .exception_report(now, &dead.md, &dead.body, feedback, commit, batch)
-                    .map_err(|reason| Refusal::by_reason(reason, "a report", RefusedBy::Destination))
-                    .map(|_| Went::Discarded)
+            Delivery::DeadLetter(reason) | Delivery::Discard(reason) => {
+                let dead = crate::core::dead_letter(original, file.clone(), *reason);
+                if matches!(delivery, Delivery::Discard(_)) || Went::of_dead_letter(&dead) == Went::Discarded
+                {
+                    let refused =
+                        |reason| Refusal::by_reason(reason, "its exception report", RefusedBy::ReportQueues);
+                    return self.discard(&dead, commit, turn).map(|()| Went::Discarded).map_err(refused);
+                }
+                let refused =
+                    |reason| Refusal::by_reason(reason, "the dead-letter queue", RefusedBy::DeadLetterQueue);
+                self.put_dead_letter(dead, commit, turn).map(|()| Went::DeadLettered).map_err(refused)
             }
         }
     }
@@ -281,13 +274,26 @@ impl Core {
         commit: &mut Commit,
         turn: &mut Turn,
     ) -> Result<(), Reason> {
-        let (md, body, feedback) = (dead.md.clone(), dead.body.clone(), Feedback(dead.reason.0));
-        if !md.report.contains(ReportOptions::DISCARD_MSG) {
-            self.letter(dead, commit, turn)?;
+        if dead.md.report.contains(ReportOptions::DISCARD_MSG) {
+            return self.discard(&dead, commit, turn);
         }
+        let (md, body, feedback) = (dead.md.clone(), dead.body.clone(), Feedback(dead.reason.0));
+        self.letter(dead, commit, turn)?;
         // Behind the letter: one that is refused leaves the message where it is, and nothing to report.
         let now = turn.qmgr_now();
         self.queue_manager.exception_report(now, &md, &body, feedback, commit, &mut turn.batch).map(drop)
+    }
+
+    /// Puts the exception report that a message requests, so that this transaction may discard the message.
+    fn discard(&mut self, dead: &DeadLetter, commit: &mut Commit, turn: &mut Turn) -> Result<(), Reason> {
+        let (now, feedback) = (turn.qmgr_now(), Feedback(dead.reason.0));
+        self.queue_manager.report_before_discarding(
+            now,
+            (&dead.md, &dead.body),
+            feedback,
+            commit,
+            &mut turn.batch,
+        )
     }
 
     /// Puts just the letter; status says whether the dead-letter queue takes letters.

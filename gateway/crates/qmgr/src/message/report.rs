@@ -187,7 +187,7 @@ impl QueueManager {
     }
 
     /// Works like [`Self::report_in_unit`]. If neither the reply-to queue nor the dead-letter queue accepts the report, returns the
-    /// reply-to queue's reason, so that the caller can drop the unit and try again later.
+    /// reason, a temporary one if either queue gave one, so that the caller can drop the unit and try again later.
     pub fn try_report_in_unit(
         &mut self,
         now: Now,
@@ -224,6 +224,30 @@ impl QueueManager {
         self.hold_for_owner(unit, held, commit);
         let discard = md.report.contains(ReportOptions::DISCARD_MSG);
         Ok(if discard { Undelivered::Discard } else { Undelivered::DeadLetter })
+    }
+
+    /// Puts the exception report, if requested, of a message that the same unit of work is to discard. If no queue accepts the
+    /// report, this writes nothing and returns the reason, and the message must be kept.
+    #[doc(hidden)]
+    pub fn report_before_discarding(
+        &mut self,
+        now: Now,
+        (md, body): (&Mqmd, &Bytes),
+        feedback: Feedback,
+        commit: &mut Commit,
+        batch: &mut Batch,
+    ) -> Result<(), Reason> {
+        let (unit, kind) = (commit.unit.ok_or(Reason::UOW_NOT_AVAILABLE)?, ReportKind::Exception(feedback));
+        if !kind.is_wanted(md) {
+            return Ok(());
+        }
+        let mut held = Vec::new();
+        match self.put_report(now, kind, (md, body), md.expiry, Some(unit), batch, &mut held) {
+            Err(refused) if !is_dispensable(md) => return Err(refused.reason),
+            Err(refused) => self.tallies.drop_report(Some(unit), refused),
+            Ok(()) => self.hold_for_owner(unit, held, commit),
+        }
+        Ok(())
     }
 
     /// Reports that ended nowhere: neither their queue nor the dead-letter queue took them.
@@ -313,7 +337,7 @@ impl QueueManager {
     }
 
     /// Makes a report and writes it, in the unit if there is one. What was written is added to `held`.
-    /// Returns the reply-to queue's reason if no queue accepted the report, unless the report allows being discarded.
+    /// If no queue accepts the report, counts it as dropped, and returns the reason unless the report allows being discarded.
     #[expect(clippy::too_many_arguments, reason = "the message, the report on it, and where it is written")]
     pub(crate) fn report(
         &mut self,
@@ -325,6 +349,24 @@ impl QueueManager {
         batch: &mut Batch,
         held: &mut Vec<Held>,
     ) -> Option<Reason> {
+        let refused = self.put_report(now, kind, (md, data), expiry, unit, batch, held).err()?;
+        let reason = refused.reason;
+        self.tallies.drop_report(unit, refused);
+        (!is_dispensable(md)).then_some(reason)
+    }
+
+    /// Puts a report to its reply-to queue, or else to the dead-letter queue.
+    #[expect(clippy::too_many_arguments, reason = "the message, the report on it, and where it is written")]
+    fn put_report(
+        &mut self,
+        now: Now,
+        kind: ReportKind,
+        (md, data): (&Mqmd, &Bytes),
+        expiry: i32,
+        unit: Option<UnitId>,
+        batch: &mut Batch,
+        held: &mut Vec<Held>,
+    ) -> Result<(), DroppedReport> {
         let report_data = kind.data(md, data);
         let msg_id = self.new_msg_id(batch.start());
         let report = describe(now, self.settings.name, kind, md, data.len(), expiry, msg_id);
@@ -335,16 +377,24 @@ impl QueueManager {
         let put = allowed.and_then(|()| {
             self.put_own(now, to, Rights::Device, (report.clone(), report_data.clone()), unit, batch, held)
         });
-        let reason = put.err()?;
-        let dropped = DroppedReport::new(&report, to, reason);
-        let dispensable = report.report.contains(ReportOptions::DISCARD_MSG);
-        let dead = !dispensable
-            && self.dead_letter(now, to, reason, (report, report_data), unit, batch, held).is_ok();
-        if !dead {
-            self.tallies.drop_report(unit, dropped);
+        let Err(reason) = put else { return Ok(()) };
+        let refused = DroppedReport::new(&report, to, reason);
+        if is_dispensable(md) {
+            return Err(refused);
         }
-        (!dead && !dispensable).then_some(reason)
+        let is_blocked = |reason| matches!(reason, Reason::Q_FULL | Reason::PUT_INHIBITED);
+        self.dead_letter(now, to, reason, (report, report_data), unit, batch, held).map_err(|of_letter| {
+            DroppedReport {
+                reason: if is_blocked(of_letter) && !is_blocked(reason) { of_letter } else { reason },
+                ..refused
+            }
+        })
     }
+}
+
+/// Whether the reports on a message inherit its MQRO_DISCARD_MSG.
+fn is_dispensable(md: &Mqmd) -> bool {
+    md.report.contains(ReportOptions::PASS_DISCARD_AND_EXPIRY | ReportOptions::DISCARD_MSG)
 }
 
 /// The descriptor and the data of a message that asks for the report.

@@ -137,6 +137,9 @@ impl Core {
         let is_embedded = reply_to == this && self.source_of(&this).is_none();
         if reply_to.is_blank() || is_embedded || self.wiring.names.contains(&reply_to) {
             let (manager, batch) = (&mut self.queue_manager, &mut turn.batch);
+            if md.report.contains(ReportOptions::DISCARD_MSG) {
+                return manager.report_before_discarding(now, (md, body), feedback, commit, batch);
+            }
             return manager.exception_report(now, md, body, feedback, commit, batch).map(drop);
         }
         let unit = commit.unit.ok_or(Reason::UOW_NOT_AVAILABLE)?;
