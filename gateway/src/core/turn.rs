@@ -97,6 +97,8 @@ pub(crate) struct Core {
     pub(super) reads: Reads,
     /// Why the dead-letter queue refused the last letter, for status; none if it took it.
     pub(super) letters_refused: Option<Reason>,
+    /// The message whose pending report or dead letter was refused last, and why.
+    pub(super) pending_refused: Option<(Id, Reason)>,
     /// Message channels that wait for messages.
     pub(super) channels: channels::Waiting,
     pub(super) links: Links,
@@ -223,6 +225,7 @@ impl Core {
             index_is_ready: true,
             reads: Reads::new(),
             letters_refused: None,
+            pending_refused: None,
             channels: channels::Waiting::default(),
             links: Links::default(),
             wiring,
@@ -313,6 +316,7 @@ impl Core {
     }
 
     pub(super) fn begin(&mut self) -> Turn {
+        self.measure_stored_bytes();
         let now = clock::now();
         Turn {
             now,
@@ -416,6 +420,7 @@ impl Core {
         }
         if maintain {
             self.maintained = now;
+            self.space.needs_measuring = true;
             self.record_history(1);
             DESCRIPTORS.set_segments(self.store.stat().segments);
             if self.store.in_flight() == 0 || self.store.durable() != self.synced.0 {

@@ -75,6 +75,7 @@ impl Core {
             }
         };
         if owed == Owed::Copies {
+            self.space.needs_measuring |= message.file.is_some();
             return self.area.fan_out(
                 turn.mqe_now(),
                 (id, device),
@@ -88,8 +89,10 @@ impl Core {
         if let Err(reason) = self.put_owed(&device, message, owed, &mut commit, turn) {
             tracing::warn!(%device, %id, ?owed, %reason, "cannot put a pending report or dead letter yet");
             self.drop_unit(unit, turn);
+            self.pending_refused = Some((id, reason));
             return self.area.unpaid(id, turn.now.instant);
         }
+        self.pending_refused.take_if(|(refused, _)| *refused == id);
         if self.area.paid(id, &mut commit) {
             self.make_real(commit, turn);
         } else {

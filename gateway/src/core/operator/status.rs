@@ -97,6 +97,19 @@ impl Core {
                 reason.meaning().unwrap_or("see the reason code")
             ));
         }
+        report.problems.extend(self.pending_refused.filter(|_| report.area.owed > 0).map(|(_, reason)| {
+            format!(
+                "{} reports or dead letters are waiting to be put; the last was refused with {reason}: free space on its \
+                 reply-to queue, the dead-letter queue or the outbox",
+                report.area.owed
+            )
+        }));
+        report.problems.extend(self.area.blocked_fan_outs().map(|(class, copies)| {
+            format!(
+                "a message to {class} has reached {copies} members and waits for space: raise [devices] total_bytes_max or \
+                 total_messages_max, free disk space, or wait for devices to pull their messages"
+            )
+        }));
         report.problems.extend(self.parked_for_no_device());
         self.report_channels(&mut report);
         let unsynced = crate::clock::now().instant.saturating_duration_since(self.synced.1);

@@ -14,11 +14,13 @@ const OF_AREA: u64 = 1 << 63;
 #[derive(Debug)]
 pub(in crate::core) struct Space {
     room: newest::Sender<Room>,
+    /// Whether the device store needs a new measurement of the stored bytes.
+    pub(in crate::core) needs_measuring: bool,
 }
 
 impl Space {
     pub(in crate::core) fn new() -> Self {
-        Self { room: newest::channel(Room::Enough).0 }
+        Self { room: newest::channel(Room::Enough).0, needs_measuring: true }
     }
 
     pub(in crate::core) fn watch(&self) -> newest::Receiver<Room> {
@@ -51,6 +53,14 @@ impl Core {
         self.queue_manager.set_room(room);
         self.area.set_room(room);
         self.space.room.change(|known| *known = room);
+    }
+
+    /// Tells the device store how many bytes are stored, if that is due. No batch may be open.
+    pub(in crate::core) fn measure_stored_bytes(&mut self) {
+        if std::mem::take(&mut self.space.needs_measuring) {
+            let stat = self.store.stat();
+            self.area.set_stored_bytes((stat.body_files > 0).then(|| stat.live_bytes + stat.body_bytes));
+        }
     }
 
     /// Adds what compaction has read to the batch.

@@ -100,6 +100,9 @@ impl Area {
             commit.remove(keys::fan_out(number));
         }
         if waits {
+            if bytes > 0 {
+                self.debts.restart_back_off(id);
+            }
             self.unpaid(id, now.instant);
         } else if more {
             self.debts.renew(id, Owed::Copies, now.instant, &mut commit);
@@ -121,6 +124,15 @@ impl Area {
         let number = DeviceName::of_class(class).ok().and_then(|address| self.devices.number(&address));
         let Some(record) = number.and_then(|number| self.devices.get(number)) else { return 0 };
         record.queue.len() + usize::from(self.is_copying(record.number))
+    }
+
+    /// Returns the address of each class whose copying waits for space, with the number of copies made so far.
+    #[doc(hidden)]
+    pub fn blocked_fan_outs(&self) -> impl Iterator<Item = (DeviceName, u32)> {
+        self.fan_outs.iter().filter_map(|(number, progress)| {
+            let progress = progress.filter(|progress| self.debts.is_delayed(progress.id))?;
+            Some((self.devices.get(*number)?.name, progress.copies))
+        })
     }
 
     /// The number of a class's hidden record, which is made with its first message.

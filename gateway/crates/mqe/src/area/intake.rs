@@ -257,6 +257,7 @@ impl Area {
             found.bytes += u64::from(entry.length());
         }
         self.bytes += u64::from(entry.length());
+        self.crowded.stored_bytes.iter_mut().for_each(|bytes| *bytes += u64::from(entry.length()));
         self.units.entry(unit).or_default().stored.push(Written { number, entry });
         self.uid(entry.id)
     }

@@ -24,6 +24,8 @@ pub(super) struct Crowded {
     pub(super) told: BTreeMap<u32, NoticeKind>,
     /// Those of which more must be displaced.
     pub(super) over: BTreeSet<u32>,
+    /// An upper bound of the bytes that the devices' messages take in the store, if some may share a body file.
+    pub(super) stored_bytes: Option<u64>,
 }
 
 impl Area {
@@ -35,6 +37,13 @@ impl Area {
     /// Each class with what its members hold.
     pub fn class_usage(&self) -> impl Iterator<Item = (&Class, Usage)> {
         self.classes().named.iter().enumerate().map(|(at, class)| (class, self.devices.usage(Some(at))))
+    }
+
+    /// Sets the bytes that the whole store holds, or `None` if it has no body files. The gateway-wide limit counts no more than
+    /// that, so a body that many copies share counts once. Call it between batches.
+    #[doc(hidden)]
+    pub fn set_stored_bytes(&mut self, bytes: Option<u64>) {
+        self.crowded.stored_bytes = bytes;
     }
 
     /// Whether a device takes a message of this length. A refusal that is the device's own is counted.
@@ -86,8 +95,9 @@ impl Area {
 
     /// Whether all devices together have room for a message of this length, with some of what they hold left out of account.
     pub(super) fn total_room(&self, bytes: u64, spared: Usage) -> Result<(), Undelivered> {
-        if (self.bytes - spared.bytes).saturating_add(bytes) > self.settings.total_bytes_max {
-            return Err(Undelivered::AllFull { bytes: self.bytes });
+        let held = self.bytes.min(self.crowded.stored_bytes.unwrap_or(u64::MAX));
+        if held.saturating_sub(spared.bytes).saturating_add(bytes) > self.settings.total_bytes_max {
+            return Err(Undelivered::AllFull { bytes: held });
         }
         let messages = self.devices.usage(None).messages;
         if messages - spared.messages >= self.settings.total_messages_max {

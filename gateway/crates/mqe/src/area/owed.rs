@@ -169,6 +169,15 @@ impl Debts {
         self.all.contains_key(&id)
     }
 
+    /// Whether an attempt has failed, so that the entry waits for another.
+    pub(super) fn is_delayed(&self, id: Id) -> bool {
+        self.all.get(&id).is_some_and(|debt| debt.tries > 0)
+    }
+
+    pub(super) fn restart_back_off(&mut self, id: Id) {
+        self.all.entry(id).and_modify(|debt| debt.tries = 0);
+    }
+
     pub(super) fn set_place(&mut self, id: Id, place: Place) -> bool {
         self.found(id, place)
     }
