@@ -248,8 +248,8 @@ pub struct Area {
     hosted: hosted::Hosted,
     retiring: retire::Retiring,
     crowded: limits::Crowded,
-    /// How often a device has released a message.
-    releases: BTreeMap<(u32, Id), u8>,
+    /// The unsuccessful deliveries of each message that has had any.
+    attempts: BTreeMap<(u32, Id), give_up::Attempts>,
     fan_outs: fan_out::FanOuts,
     notices: notices::Notices,
     links: BTreeMap<ConnId, u32>,

@@ -9,6 +9,7 @@ use store::{Batch, Commit, Id, OwnerId, Position};
 use super::clear::Clearing;
 use super::counters::{Counter, Counters, Counts};
 use super::history::Ended;
+use super::hosted::Protocol;
 use super::index::{Index, NEVER};
 use super::keys;
 use super::owed::{Debts, Owed};
@@ -106,9 +107,41 @@ pub(super) struct Live {
     pub(super) doubt: BTreeMap<Id, InDoubt>,
     pub(super) mark: Mark,
     pub(super) tombs: BTreeSet<Id>,
+    /// The connection that messages are delivered to.
     pub(super) link: Option<Link>,
+    /// A second connection, which can only put and settle. Exactly one of the two is HTTP.
+    pub(super) second_link: Option<Box<Link>>,
     pub(super) timer: Option<Instant>,
     pub(super) clearing: Option<Box<Clearing>>,
+}
+
+impl Live {
+    /// Adds a connection, and returns the one that it replaces: HTTP replaces only HTTP.
+    pub(super) fn attach(&mut self, link: Link) -> Option<Link> {
+        let replaced = self.detach(|old| old.is_http() == link.is_http());
+        match self.link {
+            Some(_) => self.second_link = Some(Box::new(link)),
+            None => self.link = Some(link),
+        }
+        replaced
+    }
+
+    /// Removes the connection that matches.
+    pub(super) fn detach(&mut self, matches: impl Fn(&Link) -> bool) -> Option<Link> {
+        self.prefer(&matches);
+        let removed = self.link.take_if(|link| matches(link))?;
+        self.link = self.second_link.take().map(|link| *link);
+        Some(removed)
+    }
+
+    /// Makes the connection that matches the one that messages are delivered to.
+    pub(super) fn prefer(&mut self, matches: impl Fn(&Link) -> bool) {
+        if let Some((link, second)) = self.link.as_mut().zip(self.second_link.as_deref_mut())
+            && matches(second)
+        {
+            std::mem::swap(link, second);
+        }
+    }
 }
 
 /// A message that was handed out and not decided.
@@ -156,15 +189,17 @@ impl Mark {
     }
 }
 
-/// The newest session of a device.
+/// A connection of a device.
 #[derive(Debug)]
 pub(super) struct Link {
     pub(super) conn: ConnId,
     pub(super) session: SessionId,
     pub(super) incarnation: Incarnation,
     pub(super) resumed: bool,
-    /// Whether the gateway keeps the protocol state, in a hosted session.
-    pub(super) is_hosted: bool,
+    /// `None` is the native protocol. The state of the others is in a hosted session.
+    pub(super) protocol: Option<Protocol>,
+    /// A message that was sent repeatedly and never settled. Nothing follows it while it is in doubt.
+    pub(super) suspect: Option<Id>,
     pub(super) get: Option<WaitingGet>,
     /// The put that was answered BUSY and not repeated.
     pub(super) busy: Option<Sequence>,
@@ -174,6 +209,12 @@ pub(super) struct Link {
     pub(super) put_waits: BTreeMap<Sequence, (RequestId, Instant)>,
     /// The newest position at which something of the device changed: "already gone" and "none" depend on it (exactly-once.md#general-rules).
     pub(super) newest: Position,
+}
+
+impl Link {
+    pub(super) fn is_http(&self) -> bool {
+        self.protocol == Some(Protocol::Http)
+    }
 }
 
 /// A GET that waits for a message.
@@ -217,6 +258,27 @@ impl Device {
 
     pub(super) fn link_mut(&mut self) -> Option<&mut Link> {
         self.live.as_mut()?.link.as_mut()
+    }
+
+    pub(super) fn links(&self) -> impl Iterator<Item = &Link> {
+        self.live.iter().flat_map(|live| live.link.iter().chain(live.second_link.as_deref()))
+    }
+
+    pub(super) fn links_mut(&mut self) -> impl Iterator<Item = &mut Link> {
+        self.live.iter_mut().flat_map(|live| live.link.iter_mut().chain(live.second_link.as_deref_mut()))
+    }
+
+    pub(super) fn link_of(&self, conn: ConnId) -> Option<&Link> {
+        self.links().find(|link| link.conn == conn)
+    }
+
+    pub(super) fn link_of_mut(&mut self, conn: ConnId) -> Option<&mut Link> {
+        self.links_mut().find(|link| link.conn == conn)
+    }
+
+    /// Returns whether the device has a message that it has neither confirmed nor refused.
+    pub(super) fn is_unsettled(&self, id: Id) -> bool {
+        self.live.as_ref().and_then(|live| live.doubt.get(&id)).is_some_and(|doubt| doubt.rejected.is_none())
     }
 
     pub(super) fn in_doubt(&self) -> usize {
@@ -284,13 +346,13 @@ impl Device {
 
     /// What answers to its newest session depend on.
     pub(super) fn newest(&self) -> Position {
-        self.link().map_or(Position::default(), |link| link.newest)
+        self.links().map(|link| link.newest).max().unwrap_or_default()
     }
 
     /// Something of it changes at this position.
     pub(super) fn changed(&mut self, position: Position, newest: &mut Position) {
         *newest = position.max(*newest);
-        if let Some(link) = self.link_mut() {
+        for link in self.links_mut() {
             link.newest = position.max(link.newest);
         }
     }

@@ -96,6 +96,7 @@ impl Area {
         self.retire_some(now, batch, out);
         self.begin_fan_outs(now, batch);
         self.tidy_marks(batch);
+        self.save_session_ends(batch);
         self.evict_some(now);
         if self.sweep.paused_until.is_none() {
             self.look_at_parked(now, batch);
@@ -210,7 +211,8 @@ impl Area {
         // A letter to the dead-letter queue is tried again whether the device is there or not.
         let again = live.doubt.values().filter(|doubt| resumed || doubt.rejected.is_some());
         let again = again.filter_map(|doubt| doubt.sent).min().map(|sent| sent + resend_after);
-        let put = live.link.as_ref().and_then(|link| link.put_waits.values().map(|(_, until)| *until).min());
+        let links = live.link.iter().chain(live.second_link.as_deref());
+        let put = links.flat_map(|link| link.put_waits.values()).map(|(_, until)| *until).min();
         let overdue = live.doubt.values().filter_map(|doubt| doubt.overdue).min();
         let overdue = overdue.filter(|_| !device.flags.is(Flags::HELD));
         let at = [wait, again, put, overdue].into_iter().flatten().min();

@@ -1,44 +1,127 @@
-//! Messages that a device never settles: those it releases again and again (the poison limit), and those that
-//! stay in doubt (forced ends; exactly-once.md#gateway-to-device). Only the device's own word counts as a failure; a bad link never does.
+//! Messages that a device never settles: those that it releases repeatedly, those that it receives and never acknowledges,
+//! and those that stay in doubt (exactly-once.md#messages-that-are-never-settled). A bad link never counts as a failure.
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use mq_wire::Reason;
 use store::{Batch, Commit, Id};
 
 use super::counters::Counter;
+use super::queue::Entry;
 use super::{Area, NoticeKind, Owed, keys};
-use crate::Now;
+use crate::{DeviceName, Now, Uid};
+
+/// After this many unanswered deliveries a message is a suspect, and is delivered alone.
+const UNANSWERED_MAX: u8 = 2;
+/// The number of failures of a message that has reached the delivery limit.
+const EXHAUSTED: u8 = u8::MAX;
+
+/// The unsuccessful deliveries of one message.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Attempts {
+    pub(super) releases: u8,
+    /// How often the device received the whole message and did not settle it.
+    failures: u8,
+    /// What is left of a suspect's time in doubt, so that a clean start does not restart it. Not stored.
+    pub(super) time_left: Option<Duration>,
+}
+
+impl Attempts {
+    pub(super) fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        Some(Self {
+            releases: *bytes.first()?,
+            failures: bytes.get(1).copied().unwrap_or(0),
+            time_left: None,
+        })
+    }
+
+    fn to_bytes(self) -> Vec<u8> {
+        [self.releases].into_iter().chain((self.failures > 0).then_some(self.failures)).collect()
+    }
+}
+
+/// Returns whether the latest delivery of a message, which `entry` already counts, must be the last one in flight.
+pub(super) fn is_suspect(all: &BTreeMap<(u32, Id), Attempts>, number: u32, entry: &Entry) -> bool {
+    let Attempts { releases, failures, .. } = all.get(&(number, entry.id)).copied().unwrap_or_default();
+    failures > 0 || entry.deliveries().saturating_sub(releases) > UNANSWERED_MAX
+}
 
 impl Area {
+    /// Counts a delivery that the device received whole, with no other in flight, and did not settle. After `limit` of them,
+    /// the message becomes a dead letter instead of being delivered again.
+    #[doc(hidden)]
+    pub fn count_failed_delivery(&mut self, device: &DeviceName, uid: Uid, limit: u8, batch: &mut Batch) {
+        let Ok(number) = self.own_number(device) else { return };
+        let uid = self.local_names(number).get(&uid).copied().unwrap_or(uid);
+        let is_there =
+            |device: &super::device::Device| device.is_unsettled(uid.id) || device.find(uid.id).is_some();
+        if limit == 0 || uid != self.uid(uid.id) || !self.devices.get(number).is_some_and(is_there) {
+            return;
+        }
+        let mut commit = Commit::default();
+        self.change_attempts(number, uid.id, &mut commit, |attempts| {
+            let failures = attempts.failures.saturating_add(1);
+            attempts.failures = if failures < limit { failures } else { EXHAUSTED };
+        });
+        self.commit(commit, batch);
+    }
+
+    /// Dead-letters the messages that have reached the delivery limit. The device has had its chance to settle them.
+    pub(super) fn end_exhausted(&mut self, number: u32, commit: &mut Commit) {
+        let exhausted =
+            self.attempts.range(of_device(number)).filter(|(_, attempts)| attempts.failures == EXHAUSTED);
+        for id in exhausted.map(|((_, id), _)| *id).collect::<Vec<_>>() {
+            self.end_poison(number, id, "was received but not acknowledged deliveries_max times", commit);
+        }
+    }
+
     /// The device releases a message. That counts if it is in doubt; at the limit it ends, and a dead letter is owed.
     pub(super) fn count_release(&mut self, number: u32, id: Id, commit: &mut Commit) {
-        let Some(device) = self.devices.get_mut(number) else { return };
-        let Some(doubt) = device.live().doubt.get(&id).filter(|doubt| doubt.rejected.is_none()) else {
-            return;
-        };
-        let entry = doubt.entry;
-        let count = self.releases.get(&(number, id)).map_or(1, |count| count.saturating_add(1));
+        let Some(device) = self.devices.get(number).filter(|device| device.is_unsettled(id)) else { return };
+        let count =
+            self.attempts.get(&(number, id)).map_or(1, |attempts| attempts.releases.saturating_add(1));
         if count < self.settings.classes.policy(&device.name).releases_max {
-            self.releases.insert((number, id), count);
-            commit.set(keys::releases(number, id), vec![count]);
+            // A device that releases a message has survived it.
+            self.change_attempts(number, id, commit, |attempts| {
+                *attempts = Attempts { releases: count, ..Attempts::default() };
+            });
         } else {
-            device.live().doubt.remove(&id);
-            self.bytes -= u64::from(entry.length());
-            let owed = Owed::DeadLetter(Reason::BACKOUT_THRESHOLD_REACHED);
-            let end =
-                device.end_owing(&entry, Counter::DeadLettered, owed, self.latest, &mut self.debts, commit);
-            self.history.ended(end);
-            let text = format!("message {id} was released {count} times; moving it to the dead-letter queue");
-            self.notices.tell(device.name, NoticeKind::Poison, text);
-            self.forget_release(number, id, commit);
+            self.end_poison(number, id, &format!("was released {count} times"), commit);
         }
         // More than one for each that comes, so that a connection that never ends gathers none.
         self.forget_releases(number, 2, commit);
     }
 
+    pub(super) fn change_attempts(
+        &mut self,
+        number: u32,
+        id: Id,
+        commit: &mut Commit,
+        change: impl FnOnce(&mut Attempts),
+    ) {
+        let attempts = self.attempts.entry((number, id)).or_default();
+        change(attempts);
+        commit.set(keys::releases(number, id), attempts.to_bytes());
+    }
+
+    fn end_poison(&mut self, number: u32, id: Id, why: &str, commit: &mut Commit) {
+        let Some(device) = self.devices.get_mut(number).filter(|device| device.is_unsettled(id)) else {
+            return;
+        };
+        let Some(entry) = device.live().doubt.remove(&id).map(|doubt| doubt.entry) else { return };
+        self.bytes -= u64::from(entry.length());
+        let owed = Owed::DeadLetter(Reason::BACKOUT_THRESHOLD_REACHED);
+        let end = device.end_owing(&entry, Counter::DeadLettered, owed, self.latest, &mut self.debts, commit);
+        self.history.ended(end);
+        let text = format!("message {id} {why}; moving it to the dead-letter queue");
+        self.notices.tell(device.name, NoticeKind::Poison, text);
+        self.forget_release(number, id, commit);
+    }
+
     pub(super) fn forget_release(&mut self, number: u32, id: Id, commit: &mut Commit) {
-        if self.releases.remove(&(number, id)).is_some() {
+        if self.attempts.remove(&(number, id)).is_some() {
             commit.remove(keys::releases(number, id));
         }
     }
@@ -47,7 +130,7 @@ impl Area {
     pub(super) fn forget_releases(&mut self, number: u32, oldest: usize, commit: &mut Commit) {
         let Some(device) = self.devices.get(number) else { return };
         let in_doubt = |id: &Id| device.live.as_ref().is_some_and(|live| live.doubt.contains_key(id));
-        let ids = self.releases.range(of_device(number)).take(oldest).map(|((_, id), _)| *id);
+        let ids = self.attempts.range(of_device(number)).take(oldest).map(|((_, id), _)| *id);
         let ended: Vec<Id> = ids.filter(|id| !in_doubt(id) && device.find(*id).is_none()).collect();
         for id in ended {
             self.forget_release(number, id, commit);

@@ -5,7 +5,8 @@ use std::time::Duration;
 use store::{Batch, Commit};
 
 use super::counters::Counter;
-use super::device::{InDoubt, WaitingGet};
+use super::device::{InDoubt, Link, WaitingGet};
+use super::give_up::is_suspect;
 use super::history::Happened;
 use super::queue::Entry;
 use super::settle::uid_of;
@@ -84,6 +85,7 @@ impl Area {
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
     ) -> bool {
+        self.select_receiver(number, batch, out);
         let link = self.devices.get_mut(number).and_then(|device| device.link_mut());
         let Some(WaitingGet { request, messages, bytes, .. }) = link.and_then(|link| link.get) else {
             return false;
@@ -119,12 +121,11 @@ impl Area {
     ) -> Given {
         let device = self.devices.get(number).filter(|device| !device.standing().paused);
         let Some(link) = device.and_then(|device| device.link()) else { return Given::default() };
-        let (conn, is_hosted) = (link.conn, link.is_hosted);
+        let (conn, is_hosted) = (link.conn, link.protocol.is_some());
         let repeated = if is_hosted { self.repeat_slots(number, now, out) } else { 0 };
         let room = self.room_in_doubt(number);
         let Some(device) = self.devices.get_mut(number) else { return Given::default() };
-        let overdue =
-            self.settings.classes.policy(&device.name).in_doubt_age_max.map(|limit| now.instant + limit);
+        let age_max = self.settings.classes.policy(&device.name).in_doubt_age_max;
         let messages = window.messages.min(room);
         let waiting_bytes = device.queue.bytes();
         let mut commit = Commit::default();
@@ -158,7 +159,14 @@ impl Area {
             raised |= live.mark.when_ms != now.wall_ms;
             // MQTT allows a repeat only on a new connection.
             let sent = (!is_hosted).then_some(now.instant);
+            let time_left =
+                self.attempts.get_mut(&(number, entry.id)).and_then(|attempts| attempts.time_left.take());
+            let overdue = age_max.map(|limit| now.instant + time_left.unwrap_or(limit));
             live.doubt.insert(entry.id, InDoubt { entry, sent, overdue, rejected: None });
+            if let Some(link) = live.link.as_mut().filter(|_| is_suspect(&self.attempts, number, &entry)) {
+                link.suspect = Some(entry.id);
+                break;
+            }
         }
         self.index.left(device, waiting_bytes);
         if raised {
@@ -187,10 +195,11 @@ impl Area {
     pub(super) fn room_in_doubt(&self, number: u32) -> u32 {
         let Some(device) = self.devices.get(number) else { return 0 };
         let room = self.settings.in_doubt_max.saturating_sub(device.in_doubt() as u32);
-        let hosted = device.link().filter(|link| link.is_hosted);
-        hosted
-            .and_then(|_| self.hosted.sessions.get(&number))
-            .map_or(room, |session| room.min(session.room()))
+        match device.link() {
+            Some(link) if link.suspect.is_some_and(|id| device.is_unsettled(id)) => 0,
+            Some(Link { protocol: Some(protocol), .. }) => room.min(self.hosted_room(device, *protocol)),
+            _ => room,
+        }
     }
 
     /// Sends again what was not confirmed in time, at most one window at once; it stays in doubt (exactly-once.md#gateway-to-device). What the
@@ -228,6 +237,10 @@ impl Area {
             self.history.note(number, doubt.entry.id, Happened::HandedOut);
         }
         let Some(conn) = conn else { return };
+        if let Some(link) = device.link_mut().filter(|_| !again.is_empty()) {
+            // The connection has survived its suspect, so the messages behind it need not wait any longer.
+            link.suspect = None;
+        }
         // As they were handed out first.
         again.sort_by_key(|entry| (std::cmp::Reverse(entry.priority), entry.id));
         for entry in &again {

@@ -3,20 +3,26 @@
 //! A native device says in RESUME what it has stored. These devices cannot, so each message that is handed out gets a durable
 //! [`Slot`] with a packet id. It stays in doubt across connections and restarts, and is repeated under the same id.
 //!
+//! MQTT and HTTP keep their states apart, and a device can have one connection of each. `receiver` decides which of them
+//! gets the messages.
+//!
 //! The caller's path: [`Area::login`], [`Area::introduce`], [`Area::hello`]; on WELCOME, [`Area::take_joined`]; then
 //! [`Area::steps`]. Puts take the native path, with sequence numbers that the caller assigns.
 
+mod receiver;
 mod session;
 mod steps;
 mod wills;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use store::{Batch, Commit, Id};
 
 use super::counters::Counter;
-use super::{Area, keys};
+use super::device::Link;
+use super::give_up::is_suspect;
+use super::{Area, NoticeKind, keys};
 use crate::frame::Put;
 use crate::{ConnId, DeviceId, DeviceName, Incarnation, Sequence, Uid};
 
@@ -25,11 +31,16 @@ pub use session::{CORRELATIONS_MAX, Claim, Filters, Protocol, Slot};
 pub use steps::Step;
 pub use wills::WillId;
 
+/// The incarnation of HTTP puts that the device does not number. It is never issued.
+pub(super) const UNNUMBERED: Incarnation = Incarnation(0);
+/// The most sessions that one step saves.
+const STEP_MAX: usize = 1_000;
+
 /// What a device asks for when it opens a hosted session.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Join {
-    /// The device's protocol. A session of another protocol is discarded.
+    /// The device's protocol. The other fields apply only to MQTT.
     pub protocol: Protocol,
     /// Whether to discard the stored session. Waiting messages are not part of it.
     pub clean: bool,
@@ -57,6 +68,9 @@ pub struct Joined {
     pub correlations: Vec<Bytes>,
     /// The sequence number for the next put.
     pub next_put: Sequence,
+    /// Whether wills of earlier connections must be put first; see [`Area::owed_wills`].
+    #[doc(hidden)]
+    pub owes_wills: bool,
 }
 
 /// The state of all hosted sessions.
@@ -67,8 +81,20 @@ pub(super) struct Hosted {
     /// What was introduced for a HELLO that has not been answered.
     pub(super) introduced: BTreeMap<ConnId, (DeviceId, Option<Box<Join>>)>,
     pub(super) joined: BTreeMap<ConnId, Joined>,
-    /// When the area started. No session's expiry counts from before, since its connection may have lasted until then.
-    pub(super) started_ms: u64,
+    /// Sessions whose stored state lacks the time at which their connection ended.
+    pub(super) unsaved: BTreeSet<u32>,
+}
+
+impl Hosted {
+    /// Starts the expiry of the recovered sessions that were connected when the gateway stopped.
+    pub(super) fn started(&mut self, now_ms: u64) {
+        for (number, session) in &mut self.sessions {
+            if session.can_expire() && session.ended_ms.is_none() {
+                session.ended_ms = Some(now_ms);
+                self.unsaved.insert(*number);
+            }
+        }
+    }
 }
 
 impl Area {
@@ -84,64 +110,99 @@ impl Area {
         self.hosted.joined.remove(&conn)
     }
 
-    /// Returns the protocol of a device's hosted session, and whether its newest connection has asked for messages.
+    /// Returns the hosted protocol that a device uses, and whether its connection has asked for messages.
     pub fn hosted_session(&self, device: &DeviceName) -> Option<(Protocol, bool)> {
-        let session = self.hosted.sessions.get(&self.number(device).ok()?)?;
-        Some((session.protocol, session.qos.is_some()))
+        let number = self.number(device).ok()?;
+        let session = self.hosted.sessions.get(&number)?;
+        let protocol = self.devices.get(number)?.link().map_or(session.receiver, |link| link.protocol)?;
+        Some((protocol, protocol == Protocol::Http || session.qos.is_some()))
     }
 
-    /// Opens or resumes the session of a connection that has just become the device's link. `absent_since_ms` is when its
-    /// previous connection ended.
-    pub(super) fn join(&mut self, number: u32, join: Join, absent_since_ms: Option<u64>, batch: &mut Batch) {
-        let mut commit = Commit::default();
-        let now_ms = self.history.now_ms;
-        // Last-seen times are rounded down to seconds.
-        let since_ms = absent_since_ms.unwrap_or(0).max(self.hosted.started_ms);
-        let absent_s = now_ms.saturating_sub(since_ms) / 1_000;
-        let stored = self.hosted.sessions.remove(&number);
-        let is_same_protocol = stored.as_ref().is_some_and(|session| session.protocol == join.protocol);
+    /// Opens or resumes the session of a connection that has just become one of the device's links.
+    pub(super) fn join(&mut self, number: u32, conn: ConnId, join: Join, batch: &mut Batch) {
+        let (mut commit, stored) = (Commit::default(), self.hosted.sessions.remove(&number));
+        let (is_new, is_mqtt) = (stored.is_none(), join.protocol == Protocol::Mqtt);
         let mut session = stored.unwrap_or_default();
         let resumed =
-            is_same_protocol && !join.clean && session.expiry_s > 0 && absent_s <= session.expiry_s.into();
-
-        self.check_slots(number, &mut session, &mut commit);
-        if !resumed {
-            session.clear(number, &mut commit);
-        }
-        (session.protocol, session.expiry_s) = (join.protocol, join.expiry_s);
-        (session.window, session.qos) = (join.window, None);
-        session.save(number, &mut commit);
-        self.return_unslotted(number, &session, !resumed, &mut commit);
-        self.forget_releases(number, usize::MAX, &mut commit);
-        self.resumed_after_move(number, &mut commit);
-        self.hosted.wills.device_returned(number, resumed, now_ms, &mut commit);
-
-        let slots = session.slots.iter().map(|slot| (*slot, self.known_uid(number, slot.id))).collect();
+            if is_mqtt { !join.clean && !self.session_has_expired(number, &session) } else { !is_new };
         let Some(device) = self.devices.get_mut(number) else { return };
-        if !is_same_protocol {
+        let was_native = device.last_session.0 > 0 && !session.has_mqtt;
+        if is_mqtt && !session.has_mqtt {
             device.given = Incarnation(device.given.0 + 1);
             device.in_force = device.given;
             device.set_record(&mut commit);
+            if was_native {
+                let text =
+                    "it changed from the native protocol to MQTT; its native store now needs `devices reset`";
+                self.notices.tell(device.name, NoticeKind::PossiblyBoth, text);
+            }
+        } else if device.given == UNNUMBERED {
+            // A move checks this to find out whether the device has connected here.
+            device.given = Incarnation(1);
+            device.set_record(&mut commit);
         }
-        let incarnation = device.in_force;
+        if session.receiver.is_none() && (is_mqtt || !was_native) {
+            session.receiver = Some(join.protocol);
+        }
+        let incarnation = if is_mqtt { device.in_force } else { UNNUMBERED };
         let last_put =
             device.puts.iter().find(|(of, _)| *of == incarnation).map_or(0, |(_, mark)| mark.high());
-        let Some(link) = device.link_mut() else { return };
-        (link.incarnation, link.resumed, link.is_hosted) = (incarnation, true, true);
-        if let Some((put, delay_s)) = join.will {
-            self.hosted.wills.add(WillId(number, link.session.0), put, delay_s, &mut commit);
+        let Some(link) = device.link_of_mut(conn) else { return };
+        (link.incarnation, link.resumed) = (incarnation, true);
+        let will = WillId(number, link.session.0);
+
+        let receives = session.receiver == Some(join.protocol);
+        if receives {
+            self.restore_slots(number, &mut session, !resumed, &mut commit);
         }
+        let mut owes_wills = false;
+        if is_mqtt {
+            if !resumed {
+                session.clear(number, &mut commit);
+            }
+            (session.has_mqtt, session.expiry_s, session.ended_ms) = (true, join.expiry_s, None);
+            (session.window, session.qos) = (join.window, None);
+            owes_wills = self.hosted.wills.device_returned(number, resumed, self.history.now_ms, &mut commit);
+            if let Some((put, delay_s)) = join.will {
+                self.hosted.wills.add(will, put, delay_s, &mut commit);
+            }
+        }
+        session.save(number, &mut commit);
+        let slots = session.slots.iter().filter(|_| receives);
         let joined = Joined {
             resumed,
             filters: session.filters,
-            slots,
+            slots: slots.map(|slot| (*slot, self.known_uid(number, slot.id))).collect(),
             claims: session.claims.clone(),
             correlations: session.correlations.values().cloned().collect(),
             next_put: Sequence(last_put + 1),
+            owes_wills,
         };
-        self.hosted.joined.insert(link.conn, joined);
+        self.hosted.joined.insert(conn, joined);
         self.hosted.sessions.insert(number, session);
-        device.commit(commit, batch, &mut self.newest);
+        if let Some(device) = self.devices.get_mut(number) {
+            device.commit(commit, batch, &mut self.newest);
+        }
+    }
+
+    /// Returns whether there is no MQTT session to resume. The device must have no other MQTT connection.
+    fn session_has_expired(&self, number: u32, session: &Session) -> bool {
+        // A move brings only the last-seen time, which is rounded down to seconds.
+        let ended_ms = session.ended_ms.or_else(|| self.seen.of(number)).unwrap_or(self.history.now_ms);
+        let absent_s = self.history.now_ms.saturating_sub(ended_ms) / 1_000;
+        session.expiry_s == 0 || absent_s > session.expiry_s.into()
+    }
+
+    /// Prepares the messages in flight for a new receiver, or with `discard` returns them to the queue.
+    fn restore_slots(&mut self, number: u32, session: &mut Session, discard: bool, commit: &mut Commit) {
+        self.end_exhausted(number, commit);
+        self.check_slots(number, session, commit);
+        if discard {
+            session.slots.clear();
+        }
+        self.return_unslotted(number, session, discard, commit);
+        self.forget_releases(number, usize::MAX, commit);
+        self.resumed_after_move(number, commit);
     }
 
     /// Prepares the slots for a new connection.
@@ -172,7 +233,13 @@ impl Area {
             commit.remove(keys::tombstone(number, id));
         }
         let undecided = live.doubt.extract_if(.., |id, doubt| doubt.rejected.is_none() && !has_slot(id));
-        let undecided = undecided.collect();
+        let undecided: Vec<_> = undecided.collect();
+        for (id, doubt) in &undecided {
+            if is_suspect(&self.attempts, number, &doubt.entry) {
+                let time_left = doubt.overdue.map(|at| at.saturating_duration_since(self.latest));
+                self.attempts.entry((number, *id)).or_default().time_left = time_left;
+            }
+        }
         self.wait_again(number, undecided, is_new);
     }
 
@@ -202,9 +269,26 @@ impl Area {
         }
     }
 
-    /// The device's connection has ended, so the delay of its will begins.
-    pub(super) fn link_lost(&mut self, number: u32) {
-        let expiry_s = self.hosted.sessions.get(&number).map_or(0, |session| session.expiry_s);
-        self.hosted.wills.connection_lost(number, expiry_s, self.history.now_ms);
+    /// Starts the session's expiry and the will's delay, if it is an MQTT connection that has ended.
+    pub(super) fn link_lost(&mut self, number: u32, link: &Link) {
+        let session = self.hosted.sessions.get_mut(&number);
+        let Some(session) = session.filter(|_| link.protocol == Some(Protocol::Mqtt)) else { return };
+        session.qos = None;
+        self.hosted.wills.connection_lost(number, session.expiry_s, self.history.now_ms);
+        if !std::mem::take(&mut session.is_stopping) && session.can_expire() {
+            session.ended_ms = Some(self.history.now_ms);
+            self.hosted.unsaved.insert(number);
+        }
+    }
+
+    /// Stores when MQTT connections ended, so that a restart does not revive expired sessions.
+    pub(super) fn save_session_ends(&mut self, batch: &mut Batch) {
+        let mut commit = Commit::default();
+        for number in std::iter::from_fn(|| self.hosted.unsaved.pop_first()).take(STEP_MAX) {
+            if let Some(session) = self.hosted.sessions.get(&number) {
+                session.save(number, &mut commit);
+            }
+        }
+        self.commit(commit, batch);
     }
 }

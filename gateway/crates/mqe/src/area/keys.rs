@@ -5,7 +5,7 @@
 //! | `dD` name | version, number, incarnations given and in force, session of the last RESUME, flags; its standing, unless that is the default |
 //! | `dA` number | digest of the former token, while a rotation is open |
 //! | `dB` number | of a class: id of the message that is being copied, first number that is too new, copies made, last name served |
-//! | `dH` number id | how often the message was released |
+//! | `dH` number id | how often the message was released; then, unless 0, how often it was received and not settled |
 //! | `dM` number | mark: when, then priority and order key of each; 255 and the id of those below it that were not handed out |
 //! | `dS` id | when the messages from this id on began to come |
 //! | `dL` chunk | when 64 devices were last there, in seconds |
@@ -19,7 +19,7 @@
 //! | `dW` number id | the uid under which the device may have a message that came in doubt |
 //! | `dG` name | of a device that was removed: the moves that had brought it, for a month |
 //! | `dU` number | the device's id, if that differs from its name |
-//! | `dQ` number | hosted session: protocol, expiry, last packet id, incarnation of numbered puts, subscriptions, slots |
+//! | `dQ` number | hosted session: protocols, expiry, last packet id, incarnation of numbered puts, subscriptions, slots; when the MQTT connection ended, if it has |
 //! | `dR` number packet | the put that holds a QoS 2 packet id of the device: sequence, digest |
 //! | `dZ` number serial | correlation data of a request of the device |
 //! | `dY` number session | a will: a PUT frame without its length, whose request id is the delay |

@@ -141,7 +141,7 @@ impl Area {
         }
         // So that the number is not given again: what an old journal says of it is of this device.
         commit.set(keys::NEXT_NUMBER, self.next_number.to_be_bytes().to_vec());
-        if let Some(link) = found.link() {
+        for link in found.links() {
             let (conn, needs) = (link.conn, Some(batch.position()));
             let frame = Frame::error(ErrorCode::UNKNOWN_DEVICE, 0, format!("device {device} was removed"));
             out.push(AreaEffect::Frame { conn, needs, request: RequestId(0), frame });

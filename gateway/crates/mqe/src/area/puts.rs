@@ -16,6 +16,7 @@ use store::{Batch, Commit, Id, Room};
 
 use super::counters::Counter;
 use super::device::Device;
+use super::hosted::UNNUMBERED;
 use super::sessions::spread_ms;
 use super::{Area, AreaEffect, Role, keys};
 use crate::frame::{ErrorCode, Frame, PutOutcome};
@@ -229,7 +230,7 @@ impl Area {
         let credit = self.settings.limits.put_credit.min(CREDIT_MAX as u32);
         let Some(device) = self.devices.get_mut(number) else { return PutCheck::Done };
         let (name, newest) = (device.name, device.newest());
-        let Some(link) = device.link() else { return PutCheck::Done };
+        let Some(link) = device.link_of(conn) else { return PutCheck::Done };
         let (busy, in_flight, incarnation) = (link.busy, link.puts_in_flight, link.incarnation);
         // Also waits for its answer on this very connection: it counts once.
         let repeated = link.put_waits.contains_key(&sequence);
@@ -254,7 +255,7 @@ impl Area {
                 let retry_ms = BUSY_RETRY_MS + spread_ms(conn);
                 let frame = Frame::PutAnswer(sequence, PutOutcome::Busy(retry_ms));
                 out.push(AreaEffect::Frame { conn, needs: None, request, frame });
-                if let Some(link) = device.link_mut() {
+                if let Some(link) = device.link_of_mut(conn) {
                     link.busy = Some(sequence);
                 }
                 return PutCheck::Done;
@@ -270,7 +271,7 @@ impl Area {
             Look::Waits => PutCheck::Waits,
             Look::Seen(_) | Look::TooOld => PutCheck::Done,
         };
-        if let Some(link) = device.link_mut() {
+        if let Some(link) = device.link_of_mut(conn) {
             if busy == Some(sequence) {
                 link.busy = None;
             }
@@ -307,7 +308,9 @@ impl Area {
     pub fn put_waits(&mut self, now: Now, conn: ConnId, request: RequestId, sequence: Sequence) {
         let until = now.instant + Duration::from_millis(self.settings.limits.wait_ms_max.into());
         let Some(number) = self.links.get(&conn).copied() else { return };
-        let Some(link) = self.devices.get_mut(number).and_then(Device::link_mut) else { return };
+        let Some(link) = self.devices.get_mut(number).and_then(|device| device.link_of_mut(conn)) else {
+            return;
+        };
         link.put_waits.insert(sequence, (request, until));
         self.set_timer(number);
     }
@@ -338,7 +341,7 @@ impl Area {
             let needs = Some(device.newest());
             let outcome = refused.map_or(PutOutcome::Taken, PutOutcome::Refused);
             let sequence = Sequence(sequence);
-            let Some(link) = device.link_mut().filter(|link| link.incarnation == incarnation) else {
+            let Some(link) = device.links_mut().find(|link| link.incarnation == incarnation) else {
                 continue;
             };
             if let Some((request, _)) = link.put_waits.remove(&sequence) {
@@ -380,18 +383,17 @@ impl Area {
 
     /// Puts that have waited as long as they may: with one told BUSY all behind it come again.
     pub(super) fn end_put_waits(&mut self, number: u32, now: Instant, out: &mut Vec<AreaEffect>) {
-        let Some(link) = self.devices.get_mut(number).and_then(Device::link_mut) else { return };
-        if !link.put_waits.values().any(|(_, until)| *until <= now) {
-            return;
-        }
-        let waits = std::mem::take(&mut link.put_waits);
-        let conn = link.conn;
-        link.puts_in_flight = link.puts_in_flight.saturating_sub(waits.len() as u32);
-        let lowest = waits.first_key_value().map(|(sequence, _)| *sequence);
-        link.busy = [link.busy, lowest].into_iter().flatten().min();
-        for (sequence, (request, _)) in waits {
-            let frame = Frame::PutAnswer(sequence, PutOutcome::Busy(BUSY_RETRY_MS + spread_ms(conn)));
-            out.push(AreaEffect::Frame { conn, needs: None, request, frame });
+        let links = self.devices.get_mut(number).into_iter().flat_map(Device::links_mut);
+        for link in links.filter(|link| link.put_waits.values().any(|(_, until)| *until <= now)) {
+            let waits = std::mem::take(&mut link.put_waits);
+            let conn = link.conn;
+            link.puts_in_flight = link.puts_in_flight.saturating_sub(waits.len() as u32);
+            let lowest = waits.first_key_value().map(|(sequence, _)| *sequence);
+            link.busy = [link.busy, lowest].into_iter().flatten().min();
+            for (sequence, (request, _)) in waits {
+                let frame = Frame::PutAnswer(sequence, PutOutcome::Busy(BUSY_RETRY_MS + spread_ms(conn)));
+                out.push(AreaEffect::Frame { conn, needs: None, request, frame });
+            }
         }
     }
 
@@ -413,7 +415,7 @@ impl Area {
             device.changed(batch.position(), &mut self.newest);
         }
         let needs = Some(device.newest());
-        if let Some(link) = device.link_mut() {
+        if let Some(link) = device.link_of_mut(conn) {
             link.puts_in_flight = link.puts_in_flight.saturating_sub(1);
         }
         out.push(AreaEffect::Frame { conn, needs, request, frame: Frame::PutAnswer(sequence, outcome) });
@@ -451,9 +453,9 @@ impl Area {
         let Some(device) = self.links.get(&conn).and_then(|number| self.devices.get_mut(*number)) else {
             return;
         };
-        let Some(incarnation) = device.link().map(|link| link.incarnation) else { return };
+        let Some(incarnation) = device.link_of(conn).map(|link| link.incarnation) else { return };
         let (seen, newest) = (look(&device.puts, incarnation, sequence), device.newest());
-        let Some(link) = device.link_mut() else { return };
+        let Some(link) = device.link_of_mut(conn) else { return };
         link.puts_in_flight = link.puts_in_flight.saturating_sub(1);
         if let Look::Seen(outcome) = seen {
             // Decided on another way: holding the others for it would hold them for ever.
@@ -466,6 +468,32 @@ impl Area {
         out.push(AreaEffect::Frame { conn, needs: None, request, frame });
     }
 
+    /// Withdraws a put that was answered BUSY and will not be repeated, so that later puts can proceed. Returns whether it is
+    /// still undecided, or `None` if the connection has lost its session.
+    #[doc(hidden)]
+    pub fn withdraw_put(&mut self, conn: ConnId, sequence: Sequence) -> Option<bool> {
+        let device = self.devices.get_mut(*self.links.get(&conn)?)?;
+        let link = device.link_of_mut(conn)?;
+        link.busy.take_if(|busy| *busy == sequence);
+        let incarnation = link.incarnation;
+        Some(look(&device.puts, incarnation, sequence) == Look::New)
+    }
+
+    /// Counts puts that the put history does not record, in the unit of this commit.
+    #[doc(hidden)]
+    pub fn count_puts(&mut self, device: &DeviceName, counter: Counter, count: u64, commit: &mut Commit) {
+        let Some(device) = self.devices.number(device).and_then(|number| self.devices.get_mut(number)) else {
+            return;
+        };
+        device.count(counter, count);
+        // The reserve of a full disk is for draining it. The next change of the counters stores this one too.
+        if self.room != Room::Short {
+            let key = keys::counters(device.number);
+            commit.changes.retain(|change| change.key != key);
+            device.commit_counters(commit);
+        }
+    }
+
     fn decide(
         &mut self,
         conn: ConnId,
@@ -476,7 +504,7 @@ impl Area {
         let Some(device) = self.links.get(&conn).and_then(|number| self.devices.get_mut(*number)) else {
             return Err(PutGone::Fenced);
         };
-        let Some(link) = device.link() else { return Err(PutGone::Fenced) };
+        let Some(link) = device.link_of(conn) else { return Err(PutGone::Fenced) };
         // A put that went through the exits while one before it was told BUSY: order says that it waits.
         if link.busy.is_some_and(|busy| sequence > busy) {
             return Err(PutGone::Seen(PutOutcome::Busy(BUSY_RETRY_MS)));
@@ -487,7 +515,7 @@ impl Area {
             Look::Seen(outcome) => return Err(PutGone::Seen(outcome)),
             // Told BUSY it comes again, and finds that it waits.
             Look::Waits => {
-                if let Some(link) = device.link_mut() {
+                if let Some(link) = device.link_of_mut(conn) {
                     link.busy = Some(sequence);
                 }
                 return Err(PutGone::Seen(PutOutcome::Busy(BUSY_RETRY_MS)));
@@ -495,7 +523,7 @@ impl Area {
             Look::TooOld => return Err(PutGone::Fenced),
         }
         if self.room == Room::Short {
-            if let Some(link) = device.link_mut() {
+            if let Some(link) = device.link_of_mut(conn) {
                 link.busy = Some(sequence);
             }
             return Err(PutGone::Seen(PutOutcome::Busy(BUSY_RETRY_MS + spread_ms(conn))));
@@ -504,9 +532,11 @@ impl Area {
             let mut puts = std::mem::take(&mut device.puts).into_vec();
             puts.push((incarnation, PutMark::default()));
             puts.sort_by_key(|(of, _)| *of);
-            // The oldest go, but never one that is in use: an HTTP device has two.
-            let (surplus, in_use) =
-                (puts.len().saturating_sub(INCARNATIONS_MAX), [incarnation, device.in_force]);
+            // The oldest go, but never one that is in use: HTTP has two of its own.
+            let numbered =
+                self.hosted.sessions.get(&device.number).map_or(UNNUMBERED, |session| session.sequenced);
+            let in_use = [incarnation, device.in_force, numbered, UNNUMBERED];
+            let surplus = puts.len().saturating_sub(INCARNATIONS_MAX);
             for (of, mark) in puts.extract_if(.., |(of, _)| !in_use.contains(of)).take(surplus) {
                 commit.remove(keys::puts(device.number, of));
                 for (_, id) in mark.waits() {

@@ -14,6 +14,7 @@ use super::device::{Flags, InDoubt, number_of};
 use super::devices::Devices;
 use super::expire::Sweep;
 use super::fan_out::Progress;
+use super::give_up::Attempts;
 use super::history::{Happened, History};
 use super::hosted::{Hosted, WillId};
 use super::index::Index;
@@ -88,10 +89,10 @@ impl Area {
             period: Period::new(now.instant),
             former_tokens: BTreeMap::new(),
             ids: BTreeMap::new(),
-            hosted: Hosted { started_ms: now.wall_ms, ..Hosted::default() },
+            hosted: Hosted::default(),
             retiring: Retiring::new(now.instant),
             crowded: Default::default(),
-            releases: BTreeMap::new(),
+            attempts: BTreeMap::new(),
             fan_outs: BTreeMap::new(),
             notices: Default::default(),
             links: BTreeMap::new(),
@@ -125,6 +126,7 @@ impl Area {
         for (key, value) in ours().filter(|(key, _)| !key.starts_with(keys::DEVICE)) {
             area.recover_key(key, value, now)?;
         }
+        area.hosted.started(now.wall_ms);
         area.recover_messages(&recovered.messages, now, batch)?;
         area.adopt_prepared(&recovered.prepared);
         let mut commit = Commit::default();
@@ -299,7 +301,8 @@ impl Area {
                 self.fan_outs.insert(number, Some(Progress::from_bytes(value).ok_or_else(unknown)?));
             }
             Some(keys::RELEASES) => {
-                self.releases.insert((number, Id::from_u64(more)), *value.first().ok_or_else(unknown)?);
+                self.attempts
+                    .insert((number, Id::from_u64(more)), Attempts::from_bytes(value).ok_or_else(unknown)?);
             }
             Some(keys::STAY) => {
                 let role = self.moves.recover_stay(number, value).map_err(unreadable)?;

@@ -16,6 +16,7 @@ impl Area {
     /// Whether there is something to do that waits for no time.
     pub(super) fn has_chores(&self) -> bool {
         !self.resting.is_empty()
+            || !self.hosted.unsaved.is_empty()
             || !self.clearing.is_empty()
             || !self.crowded.over.is_empty()
             || self.next_fan_out().is_some()

@@ -122,12 +122,14 @@ impl Area {
         // For a returning device, WELCOME promises nothing new but its login, so it need not wait for other devices' writes.
         let is_routine = known && self.moves.view(number).is_none();
         let mut needs = Some(if is_routine { *self.standings_changed.get_or_insert(newest) } else { newest });
-        let old = device.live().link.replace(Link {
+        let protocol = join.as_ref().map(|join| join.protocol);
+        let old = device.live().attach(Link {
             conn,
             session,
             incarnation,
             resumed: false,
-            is_hosted: false,
+            protocol,
+            suspect: None,
             get: None,
             busy: None,
             puts_in_flight: 0,
@@ -141,11 +143,10 @@ impl Area {
             self.links.remove(&old.conn);
             let text = "a newer connection of this device took over";
             fence(old.conn, RequestId(0), text, out);
-            self.seen.note(number, self.history.now_ms);
-            self.link_lost(number);
+            self.link_lost(number, &old);
         }
         if let Some(join) = join {
-            self.join(number, *join, self.seen.of(number), batch);
+            self.join(number, conn, *join, batch);
             needs = Some(self.newest);
         }
         self.links.insert(conn, number);
@@ -163,6 +164,7 @@ impl Area {
             partial: None,
         });
         out.push(AreaEffect::Frame { conn, needs, request, frame });
+        self.select_receiver(number, batch, out);
         self.set_timer(number);
     }
 
@@ -178,7 +180,7 @@ impl Area {
     ) {
         let Some(number) = self.newest_session(conn, request, out) else { return };
         let Some(device) = self.devices.get_mut(number) else { return };
-        let Some(link) = device.link() else { return };
+        let Some(link) = device.link_of(conn) else { return };
         if link.resumed {
             // What was handed out since may be on its way: it cannot be taken back on this connection.
             let text = "a second RESUME on one connection";
@@ -189,7 +191,7 @@ impl Area {
             let text = "a newer incarnation of the device is active";
             return self.end(conn, request, ErrorCode::INCARNATION, text, out);
         }
-        if let Some(link) = device.link_mut() {
+        if let Some(link) = device.link_of_mut(conn) {
             link.resumed = true;
         }
         let mut commit = Commit::default();
@@ -222,6 +224,9 @@ impl Area {
             }
         }
 
+        self.end_exhausted(number, &mut commit);
+        let had_slots = self.yield_to_native(number, &mut commit);
+
         let Some(device) = self.devices.get_mut(number) else { return };
         let live = device.live();
         let tombs = std::mem::take(&mut live.tombs);
@@ -246,8 +251,7 @@ impl Area {
         if !tombs.is_empty() {
             device.count(Counter::Late, tombs.len() as u64);
         }
-        self.wait_again(number, undecided, is_new_store);
-        self.end_hosted(number, &mut commit);
+        self.wait_again(number, undecided, is_new_store || had_slots);
         self.resumed_after_move(number, &mut commit);
         let Some(device) = self.devices.get_mut(number) else { return };
         device.commit(commit, batch, &mut self.newest);
@@ -281,16 +285,14 @@ impl Area {
         self.hosted.introduced.remove(&conn);
         self.hosted.joined.remove(&conn);
         let Some(number) = self.links.remove(&conn) else { return };
-        self.link_lost(number);
         self.seen.note(number, self.history.now_ms);
-        if let Some(device) = self.devices.get_mut(number) {
-            if device.link().is_some_and(|link| link.conn == conn) {
-                device.live().link = None;
-                device.flags.set(Flags::RECENT, true);
-            }
-            self.set_timer(number);
-            self.rest(number);
+        let Some(device) = self.devices.get_mut(number) else { return };
+        if let Some(link) = device.live().detach(|link| link.conn == conn) {
+            device.flags.set(Flags::RECENT, true);
+            self.link_lost(number, &link);
         }
+        self.set_timer(number);
+        self.rest(number);
     }
 
     /// No session that this store has given is higher, but for what moves have added.
@@ -320,7 +322,7 @@ impl Area {
         out: &mut Vec<AreaEffect>,
     ) -> Option<u32> {
         let number = self.newest_session(conn, request, out)?;
-        let resumed = self.devices.get(number)?.link().is_some_and(|link| link.resumed);
+        let resumed = self.devices.get(number)?.link_of(conn).is_some_and(|link| link.resumed);
         if !resumed {
             let frame = Frame::error(ErrorCode::NOT_RESUMED, 0, "RESUME comes first");
             out.push(AreaEffect::Frame { conn, needs: None, request, frame });

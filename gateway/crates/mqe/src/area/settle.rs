@@ -81,7 +81,7 @@ impl Area {
             .ended(Ended { reason: found.rejected, ..device.end(&found.entry, Counter::Rejected, commit) });
         device.commit_counters(commit);
         device.changed(batch.position(), &mut self.newest);
-        if let Some(link) = device.link().filter(|link| link.resumed) {
+        for link in device.links().filter(|link| link.resumed) {
             let (conn, needs) = (link.conn, Some(device.newest()));
             let frame = Frame::Rejected(self.moves.known_as(number, uid), RejectOutcome::DeadLettered);
             out.push(AreaEffect::Frame { conn, needs, request: RequestId(0), frame });

@@ -9,7 +9,7 @@ use store::{Commit, Position};
 
 use super::pair::{Pair, name, number_of};
 use super::random::Dice;
-use crate::area::{AreaEffect, Claim, Join, Joined, PutCheck, Slot, Step};
+use crate::area::{AreaEffect, Claim, Counter, Join, Joined, PutCheck, Slot, Step};
 use crate::frame::{Frame, Hello, PutOutcome};
 use crate::{ConnId, RequestId, Sequence, Uid};
 
@@ -176,4 +176,59 @@ fn a_message_that_is_ended_by_force_frees_its_packet_id_with_pubrel() {
     client.connect(&mut pair);
     client.finish(&mut pair);
     assert_eq!((client.got, pair.view().tombstones), (vec![1], 0));
+}
+
+/// Lets time pass, and runs the timers.
+fn pass(pair: &mut Pair, seconds: u64) {
+    pair.pass(Duration::from_secs(seconds));
+    pair.area.set_wall_clock(pair.wall_ms);
+    pair.area.set_time(pair.now());
+    pair.gateway_timeout();
+    pair.sync_all();
+}
+
+/// Opens a session and asks for messages. Returns whether it was resumed, and what is sent.
+fn join(pair: &mut Pair, conn: ConnId, join: Join) -> (bool, Vec<Uid>) {
+    let get = Step::Get { request: RequestId(2), qos: Some(1), bytes: u32::MAX, wait: Duration::ZERO };
+    let mut out = Vec::new();
+    let joined = pair.turn(|area, now, batch, _| {
+        area.introduce(conn, name(0).into(), Some(Box::new(join)));
+        area.hello(conn, RequestId(0), &Hello::new(name(0)), batch, &mut out);
+        area.steps(now, (conn, RequestId(0)), &[get], batch, &mut out);
+        area.take_joined(conn)
+    });
+    pair.sync_all();
+    let uid = |effect| if let AreaEffect::Message { head, .. } = effect { Some(head.uid) } else { None };
+    (joined.unwrap().resumed, out.into_iter().filter_map(uid).collect())
+}
+
+#[test]
+fn a_restart_renews_only_the_sessions_that_were_connected() {
+    for (is_connected, restarts, is_resumed) in [(false, 1, false), (true, 1, true), (true, 2, false)] {
+        let (mut pair, brief) = (Pair::new(), Join { expiry_s: 4, ..Join::default() });
+        join(&mut pair, ConnId(1), brief.clone());
+        if !is_connected {
+            pair.area.closed(ConnId(1));
+        }
+        for _ in 0..restarts {
+            pass(&mut pair, 7);
+            pair.crash_gateway();
+        }
+        assert_eq!(join(&mut pair, ConnId(2), brief).0, is_resumed, "{is_connected} {restarts}");
+    }
+}
+
+#[test]
+fn the_in_doubt_limit_ends_a_suspect_and_spares_its_neighbour() {
+    for clean in [true, false] {
+        let limit = Some(Duration::from_secs(4));
+        let mut pair = Pair::with(|settings| settings.classes.default.in_doubt_age_max = limit);
+        let [poison, innocent] = [1, 2].map(|number| pair.give(number, 0));
+        let terms = Join { clean, expiry_s: u32::MAX, window: 16, ..Join::default() };
+        let sent = (0..10).find_map(|attempt| {
+            pass(&mut pair, 1);
+            Some(join(&mut pair, ConnId(attempt), terms.clone()).1).filter(|sent| !sent.contains(&poison))
+        });
+        assert_eq!((sent, pair.view().counters.get(Counter::Forced)), (Some(vec![innocent]), 1), "{clean}");
+    }
 }

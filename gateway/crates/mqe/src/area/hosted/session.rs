@@ -15,7 +15,7 @@ const WHAT: &str = "hosted session";
 /// Requests of one device whose correlation data is kept.
 pub const CORRELATIONS_MAX: usize = 64;
 
-/// The protocol of a hosted session. The numbers are stored.
+/// A protocol whose state is kept in a hosted session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum Protocol {
@@ -89,31 +89,40 @@ impl Claim {
 /// Claims and correlation data have keys of their own, so that a put does not rewrite the rest.
 #[derive(Debug, Default)]
 pub(in crate::area) struct Session {
-    pub(super) protocol: Protocol,
+    /// The protocol that the slots belong to; `None` is the native one, which has none.
+    pub(super) receiver: Option<Protocol>,
+    /// Whether the device has connected with MQTT since it last used the native protocol.
+    pub(super) has_mqtt: bool,
+    /// The MQTT session's expiry.
     pub(super) expiry_s: u32,
+    /// When the MQTT connection ended. A session that was connected when the gateway stopped counts from the next start.
+    pub(super) ended_ms: Option<u64>,
+    /// Whether the gateway is closing the MQTT connection in order to stop. Not stored.
+    pub(super) is_stopping: bool,
     /// Outlives the session, so that a late acknowledgement does not match a new message.
     last_packet: u16,
     /// The newest incarnation under which an HTTP device has numbered its own puts.
-    pub(super) sequenced: Incarnation,
+    pub(in crate::area) sequenced: Incarnation,
     pub(super) filters: Filters,
     pub(super) slots: Vec<Slot>,
     pub(super) claims: BTreeMap<u16, Claim>,
     pub(super) correlations: BTreeMap<u64, Bytes>,
-    /// The window of the current connection. Not stored.
+    /// The window of the current MQTT connection. Not stored.
     pub(super) window: u32,
-    /// The QoS at which the current connection wants new messages. Not stored.
+    /// The QoS at which the current MQTT connection wants new messages. Not stored.
     pub(super) qos: Option<u8>,
 }
 
 impl Session {
-    /// How many more messages the window takes.
+    /// Returns how many more messages the receiver's window takes.
     pub(super) fn free(&self) -> u32 {
-        self.window.saturating_sub(self.slots.iter().filter(|slot| slot.sent).count() as u32)
+        let window = if self.receiver == Some(Protocol::Http) { 1 } else { self.window };
+        window.saturating_sub(self.slots.iter().filter(|slot| slot.sent).count() as u32)
     }
 
-    /// How many new messages the connection takes.
-    pub(in crate::area) fn room(&self) -> u32 {
-        self.qos.map_or(0, |_| self.free())
+    /// Returns whether the time at which the MQTT connection ended matters.
+    pub(super) fn can_expire(&self) -> bool {
+        (1..u32::MAX).contains(&self.expiry_s)
     }
 
     /// Gives a message a slot, and returns what its effect carries.
@@ -124,14 +133,15 @@ impl Session {
                 break;
             }
         }
-        let qos = self.qos.unwrap_or(1);
+        let qos = self.qos.filter(|_| self.receiver == Some(Protocol::Mqtt)).unwrap_or(1);
         let slot = Slot { packet: self.last_packet, qos, received: false, id, sent: true };
         self.slots.push(slot);
         slot.to_request()
     }
 
+    /// Discards the MQTT session's subscriptions and claims.
     pub(super) fn clear(&mut self, number: u32, commit: &mut Commit) {
-        (self.slots, self.filters) = Default::default();
+        (self.expiry_s, self.ended_ms, self.filters) = Default::default();
         for packet in std::mem::take(&mut self.claims).into_keys() {
             commit.remove(keys::claim(number, packet));
         }
@@ -140,6 +150,7 @@ impl Session {
     pub(in crate::area) fn save(&self, number: u32, commit: &mut Commit) {
         let mut value = Vec::with_capacity(20 + 12 * self.slots.len());
         self.write(&mut value);
+        self.ended_ms.filter(|_| self.can_expire()).inspect(|ended_ms| value.put_u64(*ended_ms));
         commit.set(keys::session(number), value);
     }
 
@@ -169,13 +180,20 @@ impl Session {
             self.claims.insert(more as u16, Claim::read(&mut cursor)?);
         } else {
             self.read(&mut cursor)?;
+            self.ended_ms = (cursor.left() > 0).then(|| cursor.u64(WHAT)).transpose()?;
         }
         cursor.finish(WHAT)
     }
 
     fn write(&self, out: &mut Vec<u8>) {
-        out.put_u8(self.protocol as u8);
-        out.put_u32(self.expiry_s);
+        out.put_u8(match (self.receiver, self.has_mqtt) {
+            (Some(Protocol::Mqtt), _) => 0,
+            (Some(Protocol::Http), false) => 1,
+            (Some(Protocol::Http), true) => 2,
+            (None, _) => 3,
+        });
+        // A gateway that keeps only one protocol's state reads this as the expiry of the HTTP session.
+        out.put_u32(if self.has_mqtt { self.expiry_s } else { u32::MAX });
         out.put_u16(self.last_packet);
         out.put_u32(self.sequenced.0);
         out.extend(self.filters.map(|qos| qos.unwrap_or(u8::MAX)));
@@ -187,12 +205,14 @@ impl Session {
     }
 
     fn read(&mut self, cursor: &mut Cursor<'_>) -> Result<(), DecodeError> {
-        self.protocol = match cursor.u8(WHAT)? {
-            0 => Protocol::Mqtt,
-            1 => Protocol::Http,
+        (self.receiver, self.has_mqtt) = match cursor.u8(WHAT)? {
+            0 => (Some(Protocol::Mqtt), true),
+            1 => (Some(Protocol::Http), false),
+            2 => (Some(Protocol::Http), true),
+            3 => (None, false),
             found => return Err(cursor.error(WHAT, DecodeErrorKind::Code { found })),
         };
-        self.expiry_s = cursor.u32(WHAT)?;
+        self.expiry_s = Some(cursor.u32(WHAT)?).filter(|_| self.has_mqtt).unwrap_or(0);
         self.last_packet = cursor.u16(WHAT)?;
         self.sequenced = Incarnation(cursor.u32(WHAT)?);
         self.filters = cursor.array(WHAT)?.map(|qos| (qos <= 2).then_some(qos));

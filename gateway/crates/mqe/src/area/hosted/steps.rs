@@ -5,12 +5,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use store::{Batch, Commit};
 
-use super::{Claim, Filters, Protocol, Session, WillId};
-use crate::area::device::Device;
+use super::{Claim, Filters, Session, UNNUMBERED, WillId};
+use crate::area::device::WaitingGet;
+use crate::area::give_up::is_suspect;
 use crate::area::hand_out::{Window, message_head};
 use crate::area::history::Happened;
 use crate::area::{Area, AreaEffect, keys};
-use crate::frame::{Frame, Refusal};
+use crate::frame::{ErrorCode, Frame, Refusal};
 use crate::{ConnId, Incarnation, Now, RequestId, Uid};
 
 /// One action of a device in a hosted session.
@@ -50,6 +51,9 @@ pub enum Step {
         /// How long to wait for a message.
         wait: Duration,
     },
+    /// The gateway is about to close the connection in order to stop, which does not start the session's expiry.
+    #[doc(hidden)]
+    Stopping,
 }
 
 impl Area {
@@ -64,11 +68,15 @@ impl Area {
     ) {
         self.latest = now.instant;
         let Some(number) = self.resumed_session(conn, request, out) else { return };
+        let Some(link) = self.devices.get(number).and_then(|device| device.link_of(conn)) else { return };
+        let (protocol, is_http, will) = (link.protocol, link.is_http(), WillId(number, link.session.0));
         let Some(mut session) = self.hosted.sessions.remove(&number) else { return };
+        // The slots of the other protocol are out of this connection's reach.
+        let foreign_slots = (session.receiver != protocol).then(|| std::mem::take(&mut session.slots));
         let (mut commit, mut changed, mut gone) = (Commit::default(), false, Vec::new());
         let mut get = None;
         for step in steps {
-            changed |= !matches!(step, Step::Get { .. } | Step::Unclaim(_));
+            changed |= !matches!(step, Step::Get { .. } | Step::Unclaim(_) | Step::Stopping);
             match *step {
                 Step::Settle { uid, packet, refusal } => {
                     if !self.settle_slot(number, &mut session, (uid, packet), refusal, &mut commit, out) {
@@ -88,22 +96,21 @@ impl Area {
                 Step::Subscribe(filters) => session.filters = filters,
                 Step::Disconnect { keep_will, expiry_s } => {
                     (session.expiry_s, session.window) = (expiry_s.unwrap_or(session.expiry_s), 0);
-                    if let Some(link) = self.devices.get(number).and_then(Device::link).filter(|_| !keep_will)
-                    {
-                        self.hosted.wills.remove(WillId(number, link.session.0), &mut commit);
+                    if !keep_will {
+                        self.hosted.wills.remove(will, &mut commit);
                     }
                 }
                 Step::Get { request, qos, bytes, wait } => {
-                    session.qos = qos;
-                    if session.protocol == Protocol::Http {
-                        // Each request stands alone: its response may be the first that reaches the device.
-                        session.slots.retain(|slot| self.is_in_doubt(number, slot.id));
-                        session.slots.iter_mut().for_each(|slot| slot.sent = false);
+                    if !is_http {
+                        session.qos = qos;
                     }
-                    get = Some((Window { request, messages: session.window, bytes }, wait));
+                    let messages = if is_http { 1 } else { session.window };
+                    get = Some((Window { request, messages, bytes }, wait));
                 }
+                Step::Stopping => session.is_stopping = true,
             }
         }
+        session.slots.extend(foreign_slots.into_iter().flatten());
         if changed {
             session.save(number, &mut commit);
         }
@@ -115,11 +122,21 @@ impl Area {
         let confirmed = (request.0 != 0).then_some(Frame::Confirmed { ended: 0 });
         out.extend(rejected.chain(confirmed).map(|frame| AreaEffect::Frame { conn, needs, request, frame }));
         if let Some((window, wait)) = get {
-            self.ask_for_window(number, now, window, wait, batch, out);
-        } else {
-            self.serve_waiting(number, now, batch, out);
-            self.set_timer(number);
+            self.select_receiver(number, batch, out);
+            if is_http && let Err(why) = self.receive_over_http(number, batch) {
+                let frame = Frame::error(ErrorCode::FENCED, 0, why);
+                out.push(AreaEffect::Frame { conn, needs: None, request: window.request, frame });
+            } else if let Some(live) = self.devices.get_mut(number).map(|device| device.live())
+                && let Some(link) = live.second_link.as_mut().filter(|link| link.conn == conn)
+            {
+                let Window { request, messages, bytes } = window;
+                link.get = Some(WaitingGet { request, messages, bytes, until: now.instant + wait });
+            } else {
+                return self.ask_for_window(number, now, window, wait, batch, out);
+            }
         }
+        self.serve_waiting(number, now, batch, out);
+        self.set_timer(number);
     }
 
     /// Returns false for the rejection of a message that is gone.
@@ -162,15 +179,25 @@ impl Area {
         else {
             return 0;
         };
-        let link = device.link().filter(|link| link.is_hosted);
-        let Some((conn, needs)) = link.map(|link| (link.conn, link.newest)) else { return 0 };
+        let link = device.link().filter(|link| link.protocol == session.receiver);
+        let Some((conn, suspect)) = link.map(|link| (link.conn, link.suspect)) else { return 0 };
+        let (needs, mut suspect) = (device.newest(), suspect.filter(|id| device.is_unsettled(*id)));
+        let age_max = self.settings.classes.policy(&device.name).in_doubt_age_max;
         let (free, mut repeats) = (session.free() as usize, Vec::new());
         for slot in session.slots.iter_mut().filter(|slot| !slot.sent) {
-            if let Some(doubt) = device.live().doubt.get_mut(&slot.id).filter(|_| repeats.len() < free) {
-                slot.sent = true;
-                doubt.entry.delivered();
-                repeats.push((slot.to_request(), doubt.entry));
+            let Some(doubt) = device.live().doubt.get_mut(&slot.id) else { continue };
+            if suspect.is_some() || repeats.len() >= free {
+                // The device cannot acknowledge what is withheld from it, so its time in doubt starts again.
+                doubt.overdue = age_max.map(|limit| now.instant + limit);
+                continue;
             }
+            slot.sent = true;
+            doubt.entry.delivered();
+            repeats.push((slot.to_request(), doubt.entry));
+            suspect = Some(slot.id).filter(|_| is_suspect(&self.attempts, number, &doubt.entry));
+        }
+        if let Some(link) = device.link_mut() {
+            link.suspect = suspect;
         }
         for (request, entry) in &repeats {
             self.history.note(number, entry.id, Happened::HandedOut);
@@ -221,7 +248,9 @@ impl Area {
         let number = *self.links.get(&conn)?;
         let (session, device) = self.hosted.sessions.get_mut(&number).zip(self.devices.get_mut(number))?;
         if let Some(reserved) = reserved {
-            if reserved <= device.in_force || !(session.sequenced..=device.given).contains(&reserved) {
+            let is_used = reserved == device.in_force || device.puts.iter().any(|(of, _)| *of == reserved);
+            let is_new = reserved > session.sequenced && reserved <= device.given && !is_used;
+            if reserved == UNNUMBERED || (reserved != session.sequenced && !is_new) {
                 return Some(false);
             }
             if std::mem::replace(&mut session.sequenced, reserved) != reserved {
@@ -230,8 +259,8 @@ impl Area {
                 device.commit(commit, batch, &mut self.newest);
             }
         }
-        let incarnation = reserved.unwrap_or(device.in_force);
-        let link = device.link_mut()?;
+        let incarnation = reserved.unwrap_or(UNNUMBERED);
+        let link = device.link_of_mut(conn)?;
         (link.incarnation, link.busy) = (incarnation, None);
         Some(true)
     }

@@ -15,7 +15,7 @@ use crate::{DeviceName, RequestId};
 const RESTART_GRACE_MS: u64 = 60_000;
 /// When a will that was handed to the caller and has not ended is due again.
 const RETRY_MS: u64 = 5_000;
-/// Wills of one device that can wait for room in their queue. Beyond that, the oldest is dropped.
+/// Wills of one device that are kept. Each connection ends the earlier ones, so more remain only if all of these broke first.
 const PER_DEVICE_MAX: usize = 8;
 /// Wills that one call hands out.
 const STEP_MAX: usize = 256;
@@ -91,7 +91,14 @@ impl Wills {
         }
     }
 
-    pub(super) fn device_returned(&mut self, number: u32, resumed: bool, now_ms: u64, commit: &mut Commit) {
+    /// Cancels the wills that a new connection makes obsolete, and returns whether others remain.
+    pub(super) fn device_returned(
+        &mut self,
+        number: u32,
+        resumed: bool,
+        now_ms: u64,
+        commit: &mut Commit,
+    ) -> bool {
         for (id, state, _) in self.of(number).into_iter().filter(|(.., due_ms)| *due_ms > now_ms) {
             match state {
                 State::Delayed if !resumed => self.schedule(id, State::Owed, now_ms),
@@ -99,6 +106,7 @@ impl Wills {
                 State::Armed | State::Owed => {}
             }
         }
+        !self.of(number).is_empty()
     }
 
     fn schedule(&mut self, id: WillId, state: State, due_ms: u64) {
@@ -124,6 +132,14 @@ impl Area {
             Some((id, self.name_of(id.0)?, self.hosted.wills.all.get(&id)?.put.clone()))
         };
         due.into_iter().filter_map(take).collect()
+    }
+
+    /// Returns the wills of a device's earlier connections, oldest first. They must end before its next publication.
+    #[doc(hidden)]
+    pub fn owed_wills(&self, device: &DeviceName) -> Vec<(WillId, DeviceName, Put)> {
+        let wills = self.number(device).map(|number| self.hosted.wills.of(number)).unwrap_or_default();
+        let owed = wills.into_iter().filter(|(_, state, _)| *state != State::Armed);
+        owed.filter_map(|(id, ..)| Some((id, *device, self.hosted.wills.all.get(&id)?.put.clone()))).collect()
     }
 
     /// Returns whether a will has yet to be put.

@@ -208,8 +208,9 @@ impl Area {
                 }
             };
             if passage.releases > 0 {
-                self.releases.insert((number, id), passage.releases);
-                commit.set(keys::releases(number, id), vec![passage.releases]);
+                self.change_attempts(number, id, &mut commit, |attempts| {
+                    attempts.releases = passage.releases
+                });
             }
             uids.push(passage.uid);
             ids.push(id);

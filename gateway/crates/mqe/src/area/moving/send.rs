@@ -226,7 +226,7 @@ impl Area {
             let uid = self.uid(entry.id);
             let live = device.live.as_deref().filter(|live| live.doubt.contains_key(&entry.id));
             let doubt = live.map(|live| (self.moves.known_as(number, uid), live.mark.when_ms));
-            let releases = self.releases.get(&(number, entry.id)).copied().unwrap_or(0);
+            let releases = self.attempts.get(&(number, entry.id)).map_or(0, |attempts| attempts.releases);
             messages.push((
                 Passage { uid, expiry_ms: entry.expiry_ms, releases, doubt },
                 (entry.id, entry.place),
