@@ -2,6 +2,7 @@
 
 mod descriptors;
 mod pipe_io;
+mod send_queue;
 mod tls;
 
 use std::io;
@@ -23,7 +24,9 @@ use tokio_util::task::TaskTracker;
 
 use descriptors::Slot;
 pub(crate) use descriptors::{DESCRIPTORS, Use};
-pub(crate) use pipe_io::Allowance;
+pub(crate) use pipe_io::{Allowance, Receipt};
+pub(crate) use send_queue::SendQueue;
+use send_queue::{Stall, was_read_to_the_end};
 pub(crate) use tls::{Certificates, handshake_counts};
 
 use crate::clock;
@@ -339,6 +342,8 @@ pub(crate) struct Pipe {
     ended: bool,
     /// Whether a peer that sends something does not count as stalled.
     patient: bool,
+    /// Whether a blocked write waits while the kernel's buffers drain.
+    tolerates_slow_link: bool,
     /// The room for the next read.
     read_bytes: usize,
     /// Whether the peer has sent anything.
@@ -357,6 +362,7 @@ impl Pipe {
             buffer,
             ended: false,
             patient: false,
+            tolerates_slow_link: false,
             read_bytes,
             heard: false,
             wanted_tls: false,
@@ -444,6 +450,20 @@ impl Pipe {
         self.patient = true;
     }
 
+    /// Makes a blocked write wait as long as the peer accepts data, however slowly.
+    pub(crate) fn tolerate_slow_link(&mut self) {
+        self.tolerates_slow_link = true;
+    }
+
+    pub(crate) fn send_queue(&self) -> Option<SendQueue> {
+        SendQueue::of(self.stream.socket()?)
+    }
+
+    /// Returns whether the peer had read everything. Call it when [`Pipe::read`] has returned the end of the stream.
+    pub(crate) fn was_read_to_the_end(&self) -> bool {
+        was_read_to_the_end(self.stream.socket())
+    }
+
     /// What came next; none at the end. Cancel safe. An idle connection holds no buffer.
     pub(crate) async fn read(&mut self) -> io::Result<Option<Bytes>> {
         while self.buffer.is_empty() && !self.ended {
@@ -463,12 +483,17 @@ impl Pipe {
     /// for each other.
     pub(crate) async fn write(&mut self, mut bytes: Bytes, stall_max: Duration) -> io::Result<()> {
         let mut deadline = clock::now().instant + stall_max;
-        let mut left_then = bytes.len();
+        let (mut left_then, mut stall) = (bytes.len(), Stall::default());
         while bytes.has_remaining() || self.tls().is_some_and(mqe_tls::Stream::has_buffered_output) {
             let reads = !self.ended && self.buffer.len() < READ_WHILE_WRITING_BYTES_MAX;
             let interest = if reads { Interest::READABLE | Interest::WRITABLE } else { Interest::WRITABLE };
             let Ok(ready) = tokio::time::timeout_at(deadline.into(), self.stream.ready(interest)).await
             else {
+                if self.tolerates_slow_link && stall.is_excused(self.stream.socket(), !self.buffer.is_empty())
+                {
+                    deadline = clock::now().instant + stall_max;
+                    continue;
+                }
                 let text = format!("the remote end read almost nothing for {} s", stall_max.as_secs());
                 return Err(io::Error::new(io::ErrorKind::TimedOut, text));
             };
@@ -480,7 +505,7 @@ impl Pipe {
                         bytes.advance(written);
                         if left_then - bytes.len() >= WRITE_BYTES_MIN {
                             deadline = clock::now().instant + stall_max;
-                            left_then = bytes.len();
+                            (left_then, stall) = (bytes.len(), Stall::default());
                         }
                     }
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}

@@ -3,14 +3,14 @@
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
-use super::{Pipe, Stream};
+use super::{Pipe, Stall, Stream};
 
 trait Duplex: AsyncRead + AsyncWrite + Unpin {}
 
@@ -23,7 +23,35 @@ pub(crate) struct PipeIo {
     stall_max: Duration,
     /// Runs while a write makes no progress.
     stalled: Option<Pin<Box<Sleep>>>,
+    stall: Stall,
     allowance: Allowance,
+    receipt: Receipt,
+    is_shut_down: bool,
+}
+
+/// Reports whether a peer read everything before it closed a pipe that a library owns.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Receipt(Arc<ReceiptState>);
+
+#[derive(Debug, Default)]
+struct ReceiptState {
+    is_requested: AtomicBool,
+    is_confirmed: AtomicBool,
+}
+
+impl Receipt {
+    /// Sets whether to find out, for which a shutdown waits for the peer's.
+    pub(crate) fn request(&self, is_requested: bool) {
+        self.0.is_requested.store(is_requested, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_confirmed(&self) -> bool {
+        self.0.is_confirmed.load(Ordering::Relaxed)
+    }
+
+    fn is_requested(&self) -> bool {
+        self.0.is_requested.load(Ordering::Relaxed)
+    }
 }
 
 /// How many more bytes a peer may send. It bounds what a library buffers for a peer that has not logged in.
@@ -43,11 +71,16 @@ impl Allowance {
 impl Pipe {
     /// Converts a pipe from which nothing has been read.
     pub(crate) fn into_io(self, stall_max: Duration, allowance: Allowance) -> PipeIo {
-        PipeIo { pipe: self, stall_max, stalled: None, allowance }
+        let (stall, receipt) = Default::default();
+        PipeIo { pipe: self, stall_max, stalled: None, stall, allowance, receipt, is_shut_down: false }
     }
 }
 
 impl PipeIo {
+    pub(crate) fn receipt(&self) -> Receipt {
+        self.receipt.clone()
+    }
+
     fn stream(&mut self) -> io::Result<Pin<&mut dyn Duplex>> {
         match &mut self.pipe.stream {
             Stream::Tcp(stream) => Ok(Pin::new(stream)),
@@ -59,11 +92,21 @@ impl PipeIo {
 
     fn unless_stalled<T>(&mut self, cx: &mut Context<'_>, poll: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if poll.is_ready() {
-            self.stalled = None;
+            (self.stalled, self.stall) = Default::default();
+            if matches!(poll, Poll::Ready(Err(_))) {
+                self.receipt.request(false);
+            }
             return poll;
         }
         let limit = self.stall_max;
         ready!(self.stalled.get_or_insert_with(|| Box::pin(tokio::time::sleep(limit))).as_mut().poll(cx));
+        let socket = self.pipe.stream.socket();
+        let has_input =
+            socket.is_some_and(|socket| rustix::io::ioctl_fionread(socket).is_ok_and(|bytes| bytes > 0));
+        if self.stall.is_excused(socket, has_input) {
+            self.stalled = None;
+            return self.unless_stalled(cx, poll);
+        }
         let text = format!("the remote end read nothing for {} s", limit.as_secs());
         Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, text)))
     }
@@ -76,7 +119,11 @@ impl AsyncRead for PipeIo {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
-        ready!(self.stream()?.poll_read(cx, buffer))?;
+        ready!(self.stream()?.poll_read(cx, buffer)).inspect_err(|_| self.receipt.request(false))?;
+        if buffer.filled().len() == before && self.receipt.is_requested() {
+            self.receipt.request(false);
+            self.receipt.0.is_confirmed.store(self.pipe.was_read_to_the_end(), Ordering::Relaxed);
+        }
         let spend = |left: usize| left.checked_sub(buffer.filled().len() - before);
         let spent = self.allowance.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, spend);
         Poll::Ready(
@@ -111,7 +158,15 @@ impl AsyncWrite for PipeIo {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let poll = self.stream()?.poll_shutdown(cx);
+        if !self.is_shut_down {
+            let poll = self.stream()?.poll_shutdown(cx);
+            ready!(self.unless_stalled(cx, poll))?;
+            self.is_shut_down = true;
+        }
+        if !self.receipt.is_requested() {
+            return Poll::Ready(Ok(()));
+        }
+        let poll = self.as_mut().poll_read(cx, &mut ReadBuf::new(&mut [0]));
         self.unless_stalled(cx, poll)
     }
 }

@@ -1,0 +1,140 @@
+//! Asks the kernel how much of what was written has reached the peer. A completed write says nothing about that, because
+//! socket buffers hold minutes of data for a slow link.
+
+use std::io::{self, Read};
+use std::net::{IpAddr, SocketAddr};
+
+use socket2::{Domain, Protocol, Socket, Type};
+use tokio::net::TcpStream;
+
+/// From sock_diag(7) and netlink(7).
+const AF_NETLINK: i32 = 16;
+const NETLINK_SOCK_DIAG: i32 = 4;
+const SOCK_DIAG_BY_FAMILY: u16 = 20;
+const NLM_F_REQUEST: u16 = 1;
+const REQUEST_BYTES: u32 = 72;
+/// The offset of `idiag_wqueue` in a response.
+const WQUEUE_OFFSET: usize = 76;
+
+/// A queue of up to this length counts as empty: it can hold the response to a ping, or the end of the stream.
+const EMPTY_BYTES_MAX: u32 = 32;
+/// The bytes that a peer must accept between two checks of a blocked write.
+const PROGRESS_BYTES_MIN: u32 = 1024;
+/// How many checks in a row a peer that sends but does not read survives.
+const EXCUSES_MAX: u8 = 8;
+
+/// Identifies the send queue of a TCP connection.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct SendQueue {
+    local: SocketAddr,
+    peer: SocketAddr,
+}
+
+impl SendQueue {
+    pub(super) fn of(socket: &TcpStream) -> Option<Self> {
+        Some(Self { local: socket.local_addr().ok()?, peer: socket.peer_addr().ok()? })
+    }
+
+    /// Returns the bytes that the peer's TCP has not acknowledged, if there are any and the kernel reports them.
+    pub(crate) fn backlog(self) -> Option<u32> {
+        self.query().ok().filter(|bytes| *bytes > EMPTY_BYTES_MAX)
+    }
+
+    fn query(self) -> io::Result<u32> {
+        let family = i32::from(Domain::for_address(self.local)) as u8;
+        let request = [
+            &REQUEST_BYTES.to_ne_bytes()[..],
+            &SOCK_DIAG_BY_FAMILY.to_ne_bytes(),
+            &NLM_F_REQUEST.to_ne_bytes(),
+            // Sequence number and port id.
+            &[0; 8],
+            &[family, i32::from(Protocol::TCP) as u8, 0, 0],
+            // Any state.
+            &[0xFF; 4],
+            &self.local.port().to_be_bytes(),
+            &self.peer.port().to_be_bytes(),
+            &octets(self.local.ip()),
+            &octets(self.peer.ip()),
+            // Any interface, and no cookie.
+            &[0; 4],
+            &[0xFF; 8],
+        ];
+        let mut netlink = Socket::new(AF_NETLINK.into(), Type::DGRAM, Some(NETLINK_SOCK_DIAG.into()))?;
+        // The kernel responds before `send` returns.
+        netlink.set_nonblocking(true)?;
+        netlink.send(&request.concat())?;
+        let mut response = [0; 256];
+        let length = netlink.read(&mut response)?;
+        // Without the connection the response is an error, or describes the listener, whose peer port is 0.
+        let is_found = response[4..6] == SOCK_DIAG_BY_FAMILY.to_ne_bytes()
+            && response[22..24] == self.peer.port().to_be_bytes();
+        let bytes =
+            response[..length].get(WQUEUE_OFFSET..).and_then(<[u8]>::first_chunk).filter(|_| is_found);
+        bytes.copied().map(u32::from_ne_bytes).ok_or_else(|| io::ErrorKind::NotFound.into())
+    }
+}
+
+/// Returns whether a peer that has ended its stream had read all that was written. A socket that is closed with unread
+/// data, or receives more afterwards, resets the connection.
+pub(super) fn was_read_to_the_end(socket: Option<&TcpStream>) -> bool {
+    socket.is_none_or(|socket| {
+        SendQueue::of(socket).and_then(SendQueue::backlog).is_none()
+            && matches!(socket.take_error(), Ok(None))
+    })
+}
+
+/// Tells a slow reader from a stalled one while a write is blocked. The socket becomes writable only when a third of its
+/// buffer has drained.
+#[derive(Debug, Default)]
+pub(super) struct Stall {
+    backlog: Option<u32>,
+    excuses: u8,
+}
+
+impl Stall {
+    /// Returns whether to wait for another period. `has_input` is whether the peer has sent anything meanwhile.
+    pub(super) fn is_excused(&mut self, socket: Option<&TcpStream>, has_input: bool) -> bool {
+        let backlog = socket.and_then(SendQueue::of).and_then(SendQueue::backlog);
+        let before = std::mem::replace(&mut self.backlog, backlog);
+        if backlog
+            .is_some_and(|now| before.is_none_or(|before| before.saturating_sub(now) >= PROGRESS_BYTES_MIN))
+        {
+            self.excuses = 0;
+            return true;
+        }
+        self.excuses += 1;
+        has_input && self.excuses <= EXCUSES_MAX
+    }
+}
+
+fn octets(address: IpAddr) -> [u8; 16] {
+    match address {
+        IpAddr::V4(address) => (u128::from(address.to_bits()) << 96).to_be_bytes(),
+        IpAddr::V6(address) => address.octets(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncReadExt;
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_slow_reader_is_told_from_a_stalled_one() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut reader = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let (writer, _) = listener.accept().await.unwrap();
+        writer.writable().await.unwrap();
+        while writer.try_write(&[0; 1 << 16]).is_ok() {}
+
+        let mut stall = Stall::default();
+        assert!(stall.is_excused(Some(&writer), false), "the first check only measures");
+        while stall.is_excused(Some(&writer), false) {}
+        assert!(stall.is_excused(Some(&writer), true));
+        assert!(!was_read_to_the_end(Some(&writer)));
+        reader.read_exact(&mut vec![0; 1 << 18]).await.unwrap();
+        assert!(stall.is_excused(Some(&writer), false));
+    }
+}
