@@ -9,6 +9,7 @@ mod lobby;
 mod metadata;
 mod mover;
 mod mqtt;
+mod pacing;
 mod peer_link;
 mod policy;
 mod puts;

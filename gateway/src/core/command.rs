@@ -247,9 +247,12 @@ pub(crate) struct PutTerms {
     pub(crate) claim: Option<(u16, mqe::area::Claim)>,
     /// Correlation data to keep for its reply.
     pub(crate) correlation: Option<Bytes>,
-    /// For a device that cannot be told of a refusal: the dead letter to write instead. Without the right to the destination
-    /// there is none, and the session ends.
+    /// For a device that cannot be told of a refusal: the dead letter to write instead.
     pub(crate) letter: Option<Box<DevicePutBody>>,
+    /// Whether a put that is not permitted is refused without that dead letter.
+    pub(crate) no_letter_if_forbidden: bool,
+    /// Whether a refusal ends the session, because the device's protocol has no other way to report it.
+    pub(crate) refusal_closes: bool,
 }
 
 /// A put of a device that came through the exits.

@@ -6,16 +6,36 @@ pub(super) mod moving;
 pub(super) mod registry;
 pub(super) mod rights;
 
-use mq_wire::{ApplName, ApplType, Chars, MsgId, QMgrName, QName, Reason};
-use mqe::area::{Accepted, PutGone, Undelivered};
+use mq_wire::{ApplName, ApplType, Chars, MsgId, MsgType, QMgrName, QName, Reason, ReportOptions};
+use mqe::area::{Accepted, Counter, PutGone, Undelivered};
+use mqe::fields::Value;
 use mqe::frame::{FRAME_BYTES_MAX, Frame, PutOutcome};
 use mqe::{ConnId, DeviceMessage, DeviceName, RequestId, Uid};
 use qmgr::{PutContext, Putter, Rights, UnitPut};
 use store::{BodyRef, Commit, Id, Record, UnitId};
 
-use super::command::{Command, DeadLetter, DeviceLogin, DevicePut, DevicePutBody, RejectedMessage};
+use super::command::{Command, DeadLetter, DeviceLogin, DevicePut, DevicePutBody, PutTerms, RejectedMessage};
 use super::lanes::Lane;
 use super::turn::{Core, Turn};
+use crate::settings::QueueAddress;
+
+/// The property with the authenticated id of the device that put a message.
+const SENDER_PROPERTY: &str = "_device_id";
+/// The property with the destination of a dead letter whose device was not permitted to put there.
+const DESTINATION_PROPERTY: &str = "_mqtt_destination";
+
+/// A put, or its dead letter, in a unit that is not committed yet.
+struct Written {
+    unit: UnitId,
+    commit: Commit,
+    msg_id: MsgId,
+    /// A reply token that must be forgotten if the unit is dropped.
+    new_token: Option<QName>,
+    /// Why it is a dead letter.
+    lettered: Option<Reason>,
+    /// The outbox entry for whose end the response waits, or why nothing was written.
+    outcome: Result<Option<Id>, Reason>,
+}
 
 impl Core {
     /// A request of a device, all but its puts.
@@ -60,34 +80,19 @@ impl Core {
 
     /// Decides a put; false if it found no room and nothing was decided.
     fn device_put(&mut self, conn: ConnId, put: DevicePut, turn: &mut Turn) -> bool {
-        let DevicePut { request, sequence, device, body, terms } = put;
-        let unit = turn.batch.new_unit();
-        let mut commit = Commit { unit: Some(unit), ..Commit::default() };
-        let mut new_token = None;
-        let mut msg_id = body.as_ref().map(|body| body.message.descriptor.msg_id).unwrap_or_default();
-        let mut written = body.and_then(|body| {
-            self.write_put(device, body, (&mut msg_id, &mut new_token), (unit, &mut commit), turn)
-        });
-        let (can_refuse, mut lettered) = (terms.letter.is_none(), None);
-        if let (Err(reason), Some(letter)) = (written, terms.letter)
-            && !is_temporary(reason)
-            && reason != Reason::NOT_AUTHORIZED
-        {
-            lettered = Some(reason);
-            written = self.dead_letter_instead(device, *letter, reason, &mut commit, turn).map(|()| None);
-        }
-        let entry = match written {
+        let DevicePut { request, sequence, device, body, mut terms } = put;
+        let mut written = self.write_or_dead_letter(device, body, &mut terms, true, turn);
+        let entry = match written.outcome {
             Ok(entry) => entry,
             Err(reason) => {
-                new_token.iter().for_each(|token| self.tokens.forget(token));
-                self.drop_unit(unit, turn);
+                self.discard(&written, turn);
                 if is_temporary(reason) {
                     self.area.put_busy(conn, request, sequence, busy_retry_ms(conn), &mut turn.area);
                     return false;
                 }
-                self.note_refused_put(device, "a put", &msg_id, reason);
+                self.note_refused_put(device, "a put", &written.msg_id, reason);
                 self.area.put_refused(conn, request, sequence, reason, &mut turn.batch, &mut turn.area);
-                if !can_refuse {
+                if terms.refusal_closes {
                     // The device will repeat this put for ever, and with it any later one that was taken.
                     self.area.closed(conn);
                 }
@@ -95,73 +100,125 @@ impl Core {
             }
         };
         let decided = match entry {
-            Some(entry) => self.area.put_in_unit_with_entry(conn, sequence, entry, &mut commit),
-            None => self.area.put_in_unit(conn, sequence, &mut commit),
+            Some(entry) => self.area.put_in_unit_with_entry(conn, sequence, entry, &mut written.commit),
+            None => self.area.put_in_unit(conn, sequence, &mut written.commit),
         };
-        if decided.is_ok() {
-            self.area.remember_put(conn, terms.claim, terms.correlation, &mut commit);
-            match lettered {
-                Some(reason) => {
-                    self.note_refused_put(device, "a put, which is now a dead letter,", &msg_id, reason);
-                }
-                None => self.area.note_put(&device, &msg_id, None),
-            }
-        }
-        match decided {
-            Ok(()) if entry.is_some() => {
-                self.make_real(commit, turn);
-                self.area.put_waits(turn.mqe_now(), conn, request, sequence);
-            }
+        let outcome = match decided {
             Ok(()) => {
-                self.make_real(commit, turn);
-                let (batch, out) = (&turn.batch, &mut turn.area);
-                self.area.put_answer(conn, request, sequence, PutOutcome::Taken, batch, out);
+                self.area.remember_put(conn, terms.claim, terms.correlation, &mut written.commit);
+                self.commit_put(device, written, turn);
+                if entry.is_some() {
+                    self.area.put_waits(turn.mqe_now(), conn, request, sequence);
+                    return true;
+                }
+                PutOutcome::Taken
             }
             Err(gone) => {
-                new_token.iter().for_each(|token| self.tokens.forget(token));
-                self.drop_unit(unit, turn);
-                if let PutGone::Seen(outcome) = gone {
-                    let (batch, out) = (&turn.batch, &mut turn.area);
-                    self.area.put_answer(conn, request, sequence, outcome, batch, out);
-                }
+                self.discard(&written, turn);
+                let PutGone::Seen(outcome) = gone else { return true };
+                outcome
             }
-        }
+        };
+        self.area.put_answer(conn, request, sequence, outcome, &turn.batch, &mut turn.area);
         true
     }
 
-    /// Writes a put and its reply token in a unit. Sets `new_token` if the token must be forgotten with the unit.
-    fn write_put(
+    /// Writes a put in a new unit. If it is refused and has a dead letter, writes that instead, unless the refusal is
+    /// temporary and the put `can_wait`.
+    fn write_or_dead_letter(
         &mut self,
         device: DeviceName,
-        body: DevicePutBody,
-        (msg_id, new_token): (&mut MsgId, &mut Option<QName>),
-        (unit, commit): (UnitId, &mut Commit),
+        body: Result<DevicePutBody, Reason>,
+        terms: &mut PutTerms,
+        can_wait: bool,
         turn: &mut Turn,
-    ) -> Result<Option<Id>, Reason> {
-        if let Some((token, queue)) = body.token
-            && self.tokens.add(token, device, queue, commit)?
+    ) -> Written {
+        let unit = turn.batch.new_unit();
+        let mut commit = Commit { unit: Some(unit), ..Commit::default() };
+        let (mut new_token, mut lettered) = (None, None);
+        let mut msg_id = body.as_ref().map(|body| body.message.descriptor.msg_id).unwrap_or_default();
+        let mut outcome = body.and_then(|mut body| {
+            self.add_sender(device, &mut body.message)?;
+            if let Some((token, queue)) = body.token
+                && self.tokens.add(token, device, queue, &mut commit)?
+            {
+                new_token = Some(token);
+            }
+            self.device_message(device, body, &mut msg_id, (unit, &mut commit), turn)
+        });
+        if let (Err(reason), Some(letter)) = (outcome, terms.letter.take())
+            && !(can_wait && is_temporary(reason))
         {
-            *new_token = Some(token);
+            lettered = Some(reason);
+            let dead = self.dead_letter_for(device, *letter, reason, terms, turn);
+            outcome = dead.and_then(|dead| self.put_dead_letter(dead, &mut commit, turn)).map(|()| None);
         }
-        self.device_message(device, body, msg_id, (unit, commit), turn)
+        Written { unit, commit, msg_id, new_token, lettered, outcome }
     }
 
-    /// Writes the dead letter for a put that was refused with `reason`.
-    fn dead_letter_instead(
-        &mut self,
+    fn commit_put(&mut self, device: DeviceName, mut written: Written, turn: &mut Turn) {
+        match written.lettered {
+            Some(reason) => {
+                self.note_refused_put(device, "a put, which is now a dead letter,", &written.msg_id, reason);
+            }
+            None => self.area.note_put(&device, &written.msg_id, None),
+        }
+        if written.lettered == Some(Reason::NOT_AUTHORIZED) {
+            self.area.count_puts(&device, Counter::PutNotAuthorized, 1, &mut written.commit);
+        }
+        self.make_real(written.commit, turn);
+    }
+
+    fn discard(&mut self, written: &Written, turn: &mut Turn) {
+        written.new_token.iter().for_each(|token| self.tokens.forget(token));
+        self.drop_unit(written.unit, turn);
+    }
+
+    /// Adds the device's id to its message if its class asks for that, replacing any value that the device has set.
+    fn add_sender(&self, device: DeviceName, message: &mut DeviceMessage) -> Result<(), Reason> {
+        if !self.rules(&device).sender_property {
+            return Ok(());
+        }
+        let id = self.area.id_of(&device).unwrap_or(device.into());
+        // The original headers would be passed on in place of the properties.
+        message.headers = None;
+        message
+            .properties
+            .set(SENDER_PROPERTY, Value::Unicode(id.to_string()))
+            .map_err(|_| Reason::PROPERTIES_TOO_BIG)
+    }
+
+    /// Returns the dead letter for a put that was refused with `reason`.
+    fn dead_letter_for(
+        &self,
         device: DeviceName,
         body: DevicePutBody,
         reason: Reason,
-        commit: &mut Commit,
-        turn: &mut Turn,
-    ) -> Result<(), Reason> {
-        // An administrator may send it on from the dead-letter queue.
-        self.authorise_put(device, &body)?;
-        let DevicePutBody { queue, q_mgr, message, .. } = body;
+        terms: &PutTerms,
+        turn: &Turn,
+    ) -> Result<DeadLetter, Reason> {
+        let is_forbidden = reason == Reason::NOT_AUTHORIZED
+            || (!body.queue.is_blank() && self.authorise_put(device, &body).is_err());
+        if is_forbidden && terms.no_letter_if_forbidden {
+            return Err(Reason::NOT_AUTHORIZED);
+        }
+        let DevicePutBody { mut queue, mut q_mgr, mut message, .. } = body;
+        if is_forbidden && !queue.is_blank() {
+            // Neither a re-drive nor a report may reach a queue that the device cannot put to.
+            let destination = Value::Unicode(QueueAddress { queue, q_mgr }.to_string());
+            message
+                .properties
+                .set(DESTINATION_PROPERTY, destination)
+                .map_err(|_| Reason::PROPERTIES_TOO_BIG)?;
+            let md = &mut message.descriptor;
+            (queue, md.reply_to_q, md.report) = (QName::BLANK, QName::BLANK, ReportOptions::default());
+            (q_mgr, md.reply_to_q_mgr, md.msg_type) = (QMgrName::BLANK, QMgrName::BLANK, MsgType::DATAGRAM);
+        }
+        self.add_sender(device, &mut message)?;
         let q_mgr = if q_mgr.is_blank() { self.queue_manager.name() } else { q_mgr };
         let left = message.to_mq(turn.now.wall_ms).unwrap_or_else(|| message.descriptor.clone());
         let (md, body) = message.joined(left);
-        self.put_dead_letter(DeadLetter { reason, queue, q_mgr, md, body, file: message.file }, commit, turn)
+        Ok(DeadLetter { reason, queue, q_mgr, md, body, file: message.file })
     }
 
     /// Tells the log, `trace` and `devices show`.

@@ -4,16 +4,16 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use mqe::area::{Caller, Join, Joined};
 use mqe::frame::{ErrorCode, Frame, Hello};
 use mqe::parts::PART_BYTES;
-use mqe::{ConnId, DeviceId, RequestId, Uid};
+use mqe::{ConnId, DeviceId, DeviceName, RequestId, Uid};
 use mqe_tls::Certificate;
 use store::{BodyRef, Position, Record};
 use tokio::sync::mpsc;
 
+use super::pacing::Backlog;
 use super::traffic::{Flow, Later};
 use super::{DeviceServer, secure};
 use crate::clock;
@@ -97,20 +97,10 @@ impl Origin {
     }
 }
 
-/// A protocol's output, which must not hold back data while its connection waits for a turn or for memory.
+/// A protocol's output.
 pub(super) trait Outlet {
     /// Writes what has been gathered.
     async fn flush(&mut self) -> io::Result<()>;
-
-    /// Shows the device that the gateway is alive, where the protocol allows that unasked.
-    fn show_life(&mut self) {}
-}
-
-/// For a protocol that gathers nothing.
-impl Outlet for () {
-    async fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
 }
 
 /// One device's connection to the core.
@@ -120,6 +110,7 @@ pub(super) struct Attachment<'a> {
     pub(super) conn: ConnId,
     /// The core never waits for a connection. What waits here is bounded by the windows of the device's requests.
     pub(super) answers: mpsc::UnboundedReceiver<Box<ToDevice>>,
+    pub(super) backlog: Backlog<'a>,
     pub(super) flow: Flow<'a>,
     /// Budget for the bodies that were read and are not with the socket yet.
     pub(super) shares: Vec<Share>,
@@ -131,23 +122,24 @@ impl<'a> Attachment<'a> {
         let (conn, (out, answers)) = (ConnId(core.conn().0), mpsc::unbounded_channel());
         let farewell = Farewell::new(Arc::clone(core), Command::DeviceClosed { conn });
         core.send(Lane::Control, Command::DeviceOpened { conn, out }).await?;
-        Ok(Self { server, core, conn, answers, flow: server.traffic.flow(), shares: Vec::new(), farewell })
+        let (backlog, flow) = (Backlog::default(), server.traffic.flow());
+        Ok(Self { server, core, conn, answers, backlog, flow, shares: Vec::new(), farewell })
     }
 
     /// Gives back its part of what connections share, and tells the core.
     pub(super) async fn close(self) {
-        drop((self.flow, self.shares));
+        drop((self.backlog, self.flow, self.shares));
         self.farewell.say().await;
     }
 
     /// Applies the limits on connections and logins, and passes the login to the core.
-    pub(super) async fn log_in(
-        &mut self,
-        outlet: &mut impl Outlet,
-        login: DeviceLogin,
-    ) -> Result<(), Failure> {
+    pub(super) async fn log_in(&mut self, login: DeviceLogin) -> Result<(), Failure> {
         match self.flow.admit(clock::now().instant) {
-            Ok(turn) => self.pause(outlet, turn).await?,
+            Ok(turn) if turn.is_zero() => {}
+            Ok(turn) => {
+                let wait = clock::until(Some(clock::now().instant + turn));
+                self.server.quiesce.run_until_cancelled(wait).await.ok_or(Stopped)?;
+            }
             Err(Later { why, retry_after }) => {
                 tracing::warn!("refused: {why}");
                 return Err(Refusal::new(ErrorCode::LATER, retry_after.as_millis() as u32, why).into());
@@ -167,7 +159,7 @@ impl<'a> Attachment<'a> {
     ) -> Result<(Joined, Arc<TopicRules>, Option<Position>), Failure> {
         let hello = Hello { token: bytes::Bytes::copy_from_slice(token), ..Hello::new(id.name()) };
         let login = DeviceLogin { request: RequestId(0), id, hello, caller, join: Some(Box::new(join)) };
-        self.log_in(&mut (), login).await?;
+        self.log_in(login).await?;
         let mut moved_to = None;
         loop {
             match *self.answers.recv().await.ok_or(Stopped)? {
@@ -183,34 +175,32 @@ impl<'a> Attachment<'a> {
     }
 
     /// Sends a command about the hosted session.
-    pub(super) async fn tell(&self, command: HostedCommand) -> Result<(), Stopped> {
+    pub(super) async fn tell(&mut self, command: HostedCommand) -> Result<(), Stopped> {
         self.core.send(Lane::Complete, Command::Hosted(command)).await
     }
 
+    /// Returns when the core has applied this connection's commands.
+    pub(super) async fn barrier(&mut self) -> Result<(), Stopped> {
+        self.core.ask(Lane::Complete, |answer| Command::Hosted(HostedCommand::Barrier { answer })).await
+    }
+
     /// Returns when what an answer depends on is on disk.
-    pub(super) async fn durable(&self, needs: Option<Position>) -> Result<(), Failure> {
+    pub(super) async fn durable(&mut self, needs: Option<Position>) -> Result<(), Failure> {
         self.core.durable(needs).await.map_err(|_| Failure::NotDurable)
     }
 
-    /// Reads a message once its hand-out is durable, the byte rates allow it and there is memory for it.
-    pub(super) async fn read(
+    /// Reports that the device received a whole message, with no other in flight, and did not settle it.
+    pub(super) async fn count_failed_delivery(
         &mut self,
-        outlet: &mut impl Outlet,
-        needs: Position,
-        (uid, body, bytes): (Uid, BodyRef, u32),
-    ) -> Result<Record, Failure> {
+        device: DeviceName,
+        uid: Uid,
+    ) -> Result<(), Stopped> {
+        self.tell(HostedCommand::FailedDelivery { device, uid }).await
+    }
+
+    /// Reads a message once its delivery is durable.
+    pub(super) async fn read(&mut self, needs: Position, uid: Uid, body: BodyRef) -> Result<Record, Failure> {
         self.durable(Some(needs)).await?;
-        while let Some(wait) = self.flow.pay(clock::now().instant, bytes.into(), self.answers.len() as u64) {
-            self.pause(outlet, wait).await?;
-        }
-        let share = match self.server.bodies.try_share(bytes as usize) {
-            Some(share) => Some(share),
-            None => {
-                self.flush(outlet).await?;
-                self.server.bodies.share(bytes as usize).await
-            }
-        };
-        self.shares.extend(share);
         match core::read(body).await {
             Ok(record) => Ok(record),
             Err(error) => Err(self.damaged(uid, error.to_string()).await),
@@ -218,7 +208,7 @@ impl<'a> Attachment<'a> {
     }
 
     /// A message cannot be read. It stays in doubt, and those behind it wait until an operator has looked.
-    pub(super) async fn damaged(&self, uid: Uid, error: String) -> Failure {
+    pub(super) async fn damaged(&mut self, uid: Uid, error: String) -> Failure {
         let what = format!("message {uid} for a device: {error}");
         if let Err(stopped) = self.core.send(Lane::Control, Command::Damaged { id: uid.id, what }).await {
             return stopped.into();
@@ -231,19 +221,6 @@ impl<'a> Attachment<'a> {
     pub(super) async fn flush(&mut self, outlet: &mut impl Outlet) -> io::Result<()> {
         outlet.flush().await?;
         self.shares = Vec::new();
-        Ok(())
-    }
-
-    /// Waits for its turn. Nothing is read meanwhile, not even pings.
-    async fn pause(&mut self, outlet: &mut impl Outlet, mut left: Duration) -> Result<(), Failure> {
-        while !left.is_zero() {
-            outlet.show_life();
-            self.flush(outlet).await?;
-            let step = left.min(Duration::from_millis(self.server.limits.heartbeat_ms.into()));
-            left -= step;
-            let wait = clock::until(Some(clock::now().instant + step));
-            self.server.quiesce.run_until_cancelled(wait).await.ok_or(Stopped)?;
-        }
         Ok(())
     }
 }

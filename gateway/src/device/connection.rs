@@ -1,6 +1,7 @@
 //! The task that serves one connection in the native protocol. It drives the protocol state machine, sends requests and
 //! confirms to the core, and runs puts through the exits.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -9,7 +10,7 @@ use mq_wire::QMgrName;
 use mqe::frame::{ErrorCode, Frame, Hello, PutOutcome};
 use mqe::gateway_end::{DeviceConnection, DeviceEvent, EndReason};
 use mqe::parts::Uploader;
-use mqe::{ConnId, DeviceName, RequestId};
+use mqe::{ConnId, DeviceName, RequestId, Uid};
 use tracing::Instrument;
 
 use super::attachment::{
@@ -71,7 +72,8 @@ pub(super) async fn serve(server: Arc<DeviceServer>, accepted: Accepted) {
             waiter: Some(waiter),
             device: None,
             paused_until: None,
-            slow_until: None,
+            pong_at: None,
+            unsettled: BTreeSet::new(),
             room: Room::default(),
         };
         let outcome = tokio::select! {
@@ -121,12 +123,6 @@ impl Outlet for Wire {
     async fn flush(&mut self) -> io::Result<()> {
         self.pipe.write_from(|| self.machine.poll_output(), self.write_stall).await
     }
-
-    fn show_life(&mut self) {
-        if self.uploader.is_some() {
-            self.machine.send(RequestId(0), &Frame::Pong);
-        }
-    }
 }
 
 struct Connection<'a> {
@@ -145,8 +141,9 @@ struct Connection<'a> {
     device: Option<DeviceName>,
     /// It has asked too much: nothing is read before.
     paused_until: Option<Instant>,
-    /// Messages were slow to leave: none is repeated before.
-    slow_until: Option<Instant>,
+    pong_at: Option<Instant>,
+    /// The messages that were sent on this connection and that the device has not answered.
+    unsettled: BTreeSet<Uid>,
     room: Room<'a>,
 }
 
@@ -174,6 +171,7 @@ impl<'a> Connection<'a> {
         let mut alarm = clock::Alarm::new();
         loop {
             self.events().await?;
+            let pong_at = self.pong_while_delayed();
             self.flush().await?;
             if self.wire.machine.is_ended() {
                 return Ok(());
@@ -185,8 +183,8 @@ impl<'a> Connection<'a> {
                 self.work = Some(Box::pin(puts::deliver(core, conn, server, puts)));
             }
             let reads = self.may_read();
-            // Who is not listened to is not silent.
-            let timeout = self.paused_until.or(self.wire.machine.poll_timeout());
+            // Do not time out a device while its reads are paused or its messages are delayed.
+            let timeout = self.paused_until.or(pong_at).or(self.wire.machine.poll_timeout());
             tokio::select! {
                 biased;
                 () = &mut stop => return Err(Stopped.into()),
@@ -197,10 +195,10 @@ impl<'a> Connection<'a> {
                     self.wire.machine.close();
                 }
                 outcome = worked(&mut self.work) => outcome?,
-                Some(answer) = self.attachment.answers.recv() => self.answer(answer).await?,
+                answer = self.attachment.next_answer() => self.answer(answer?).await?,
                 read = self.wire.pipe.read(), if reads => match read? {
                     Some(bytes) => self.wire.machine.handle_bytes(clock::now().instant, &bytes),
-                    None => return Err(Failure::Closed.into()),
+                    None => return self.closed().await,
                 },
                 () = self.room.comes() => {}
                 () = evicted(&mut self.waiter) => return Err(Failure::Evicted.into()),
@@ -210,6 +208,35 @@ impl<'a> Connection<'a> {
                 },
             }
         }
+    }
+
+    /// Sends a PONG every heartbeat while messages are delayed, and returns when the next is due.
+    fn pong_while_delayed(&mut self) -> Option<Instant> {
+        if self.attachment.backlog.is_empty() && self.pong_at.is_none() {
+            return None;
+        }
+        let now = clock::now().instant;
+        self.wire.machine.handle_bytes(now, &[]);
+        if self
+            .pong_at
+            .take_if(|at| *at <= now || self.attachment.backlog.is_empty())
+            .is_some_and(|at| at <= now)
+        {
+            self.wire.machine.send(RequestId(0), &Frame::Pong);
+        }
+        let heartbeat = Duration::from_millis(self.server.limits.heartbeat_ms.into());
+        (!self.attachment.backlog.is_empty()).then(|| *self.pong_at.get_or_insert(now + heartbeat))
+    }
+
+    /// Counts a failed delivery if the device read its only message and then closed the socket.
+    async fn closed(&mut self) -> Result<(), Ended> {
+        if let Some((device, uid)) = self.device.zip(self.unsettled.pop_first())
+            && self.unsettled.is_empty()
+            && self.wire.pipe.was_read_to_the_end()
+        {
+            self.attachment.count_failed_delivery(device, uid).await?;
+        }
+        Err(Failure::Closed.into())
     }
 
     /// Whether more may be read now; asks for room if that is all that is missing.
@@ -235,7 +262,7 @@ impl<'a> Connection<'a> {
         let log_in = async {
             let login =
                 DeviceLogin { request, id, hello, caller: origin.caller(self.server, id)?, join: None };
-            self.attachment.log_in(&mut self.wire, login).await
+            self.attachment.log_in(login).await
         };
         match log_in.await {
             Err(Failure::Refused(refusal)) => Err(self.refuse(request, &refusal.to_frame()).await),
@@ -280,6 +307,10 @@ impl<'a> Connection<'a> {
                 return Ok(None);
             }
             Frame::Get { ref mut bytes, .. } => *bytes = self.attachment.flow.window(*bytes),
+            Frame::Confirm(ref uids) => uids.iter().for_each(|uid| _ = self.unsettled.remove(uid)),
+            Frame::Reject { uid, .. } | Frame::Release(uid) | Frame::Defer { uid, .. } => {
+                self.unsettled.remove(&uid);
+            }
             _ => {}
         }
         let pause = self.attachment.flow.requested(now);
@@ -343,7 +374,7 @@ impl<'a> Connection<'a> {
         Ok(self.attachment.flush(&mut self.wire).await?)
     }
 
-    /// One thing after the other, each when it is durable: the order in which the core made them.
+    /// Sends the answers that are ready, each when it is durable.
     async fn answer(&mut self, answer: Box<ToDevice>) -> Result<(), Ended> {
         let begun = clock::now().instant;
         let mut next = Some(answer);
@@ -355,11 +386,10 @@ impl<'a> Connection<'a> {
                     self.note(&mut frame);
                     self.wire.machine.send(request, &frame);
                 }
-                // On a slow link the repeat is due before the device can have confirmed, and would keep the link full for ever.
-                ToDevice::Message { request: RequestId(0), head, .. }
-                    if head.resent && self.slow_until.is_some_and(|until| begun < until) => {}
                 ToDevice::Message { needs, request, head, body, bytes } => {
-                    let record = self.attachment.read(&mut self.wire, needs, (head.uid, body, bytes)).await?;
+                    let record = self.attachment.read(needs, head.uid, body).await?;
+                    // A repeat may cross the device's confirm.
+                    self.unsettled.extend((request != RequestId(0)).then_some(head.uid));
                     self.wire.machine.send_message(request, head, record.envelope, record.body);
                     bytes_gathered += bytes as usize;
                 }
@@ -371,20 +401,19 @@ impl<'a> Connection<'a> {
             }
             // A window goes out in few writes.
             let gathers = bytes_gathered < GATHER_BYTES_MAX && clock::now().instant < begun + SLOW;
-            next = if gathers { self.attachment.answers.try_recv().ok() } else { None };
+            next = if gathers { self.attachment.try_next_answer() } else { None };
         }
         self.flush().await?;
         let now = clock::now().instant;
         if bytes_gathered > 0 && now >= begun + SLOW {
-            self.slow_until = Some(now + SLOW_FOR);
+            self.attachment.backlog.note_slow(now);
         }
         Ok(())
     }
 }
 
-/// A link is slow if what is written together takes this long, and counts as that for so long.
+/// A link is slow if what is written together takes this long.
 const SLOW: Duration = Duration::from_secs(1);
-const SLOW_FOR: Duration = Duration::from_secs(30);
 
 async fn evicted(waiter: &mut Option<Waiter<'_>>) {
     match waiter {

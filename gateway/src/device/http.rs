@@ -5,7 +5,7 @@
 mod routes;
 mod session;
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use axum::Router;
 use bytes::Bytes;
@@ -13,7 +13,7 @@ use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
-use mqe::ConnId;
+use mqe::{ConnId, DeviceName, Uid};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
@@ -21,7 +21,8 @@ pub(super) use routes::router;
 
 use super::attachment::Origin;
 use super::{DeviceServer, secure};
-use crate::net::{Accepted, Allowance};
+use crate::core::{Command, HostedCommand, Lane};
+use crate::net::{Accepted, Allowance, Receipt, SendQueue};
 use crate::telemetry;
 
 /// The limits on a request's head.
@@ -38,6 +39,27 @@ struct Connection {
     /// Cancelled by the first request with valid credentials, which takes the socket out of the lobby.
     logged_in: CancellationToken,
     allowance: Allowance,
+    send_queue: Option<SendQueue>,
+    receipt: Receipt,
+    /// The message in the last response, if it had been delivered before.
+    repeated: Arc<Mutex<Option<(DeviceName, Uid)>>>,
+}
+
+impl Connection {
+    /// Records the repeated message that a response carries, and returns that of the previous one.
+    fn replace_repeated(&self, message: Option<(DeviceName, Uid)>) -> Option<(DeviceName, Uid)> {
+        self.receipt.request(message.is_some());
+        std::mem::replace(&mut self.repeated.lock().unwrap_or_else(PoisonError::into_inner), message)
+    }
+
+    /// Reports that the client has read the last response. That counts as a failed delivery unless it settles the message.
+    async fn response_was_read(&self, server: &DeviceServer) {
+        if let Some((device, uid)) = self.replace_repeated(None) {
+            let failed = Command::Hosted(HostedCommand::FailedDelivery { device, uid });
+            // A core that has stopped counts nothing.
+            let _ = server.core.connection().send(Lane::Control, failed).await;
+        }
+    }
 }
 
 /// Serves one socket.
@@ -50,10 +72,12 @@ pub(super) async fn serve(server: Arc<DeviceServer>, router: Router, accepted: A
             return;
         };
         let (router, logged_in) = (TowerToHyperService::new(router), CancellationToken::new());
+        let (allowance, send_queue) = (Allowance::unlimited(), pipe.send_queue());
+        let io = pipe.into_io(server.write_stall, allowance.clone());
+        let (receipt, repeated) = (io.receipt(), Arc::default());
         let connection =
-            Connection { origin, logged_in: logged_in.clone(), allowance: Allowance::unlimited() };
-        let io = TokioIo::new(pipe.into_io(server.write_stall, connection.allowance.clone()));
-        let service = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
+            Connection { origin, logged_in: logged_in.clone(), allowance, send_queue, receipt, repeated };
+        let service = service_fn(|mut request: hyper::Request<hyper::body::Incoming>| {
             request.extensions_mut().insert(connection.clone());
             router.call(request)
         });
@@ -62,7 +86,7 @@ pub(super) async fn serve(server: Arc<DeviceServer>, router: Router, accepted: A
             .header_read_timeout(server.handshake_timeout)
             .max_headers(HEADERS_MAX)
             .max_buf_size(HEAD_BYTES_MAX)
-            .serve_connection(io, service)
+            .serve_connection(TokioIo::new(io), service)
             .with_upgrades();
         let mut served = std::pin::pin!(served);
         let evicted = async {
@@ -80,6 +104,9 @@ pub(super) async fn serve(server: Arc<DeviceServer>, router: Router, accepted: A
                 server.stop.run_until_cancelled(served).await.unwrap_or(Ok(()))
             }
         };
+        if connection.receipt.is_confirmed() {
+            connection.response_was_read(&server).await;
+        }
         if let Err(error) = outcome {
             tracing::debug!(%error, "connection closed");
         }

@@ -1,12 +1,14 @@
 //! MQTT 3.1.1 and 5 for devices, over TCP, TLS and WebSocket (mqtt.md).
 //!
-//! This file opens and closes a connection. `session` runs it, with `inbound` for the device's publications; `topics` and
-//! `publish` map them to MQ; `wire` reads and writes packets.
+//! This file opens and closes a connection. `session` runs it, with `inbound` for the device's publications and
+//! `flights` for its deliveries; `topics` and `publish` map them to MQ; `wire` reads and writes packets.
 
+mod flights;
 mod inbound;
 mod publish;
 mod reason;
 mod session;
+mod succession;
 mod topics;
 mod wills;
 mod wire;
@@ -22,8 +24,9 @@ use mqe::{ConnId, DeviceId};
 use rmqtt_codec::v5::{Connect, ConnectAck, Packet};
 use tracing::Instrument;
 
+pub(super) use succession::Succession;
 pub(super) use wills::put_wills;
-pub(super) use wire::Socket;
+pub(super) use wire::{Socket, Upgraded};
 
 use super::attachment::{Attachment, Failure, Origin, Outlet};
 use super::lobby::Waiter;
@@ -111,16 +114,21 @@ async fn converse(
             Fault::new(reason::CLIENT_ID_NOT_VALID, format!("invalid client id: {error}"))
         })?;
         id = Some(device);
+        let (place, caught_up) = server.traffic.succession.enter(device.name(), ConnId(core.conn().0));
+        // An earlier connection may be stuck writing to a dead link.
+        let _ = Box::pin(tokio::time::timeout(server.handshake_timeout / 2, caught_up)).await;
         let (mut attachment, has_will) = (Attachment::open(server, core).await?, connect.last_will.is_some());
         let run = async {
             let mut session = Box::pin(accept(&mut attachment, &mut wire, (device, origin), connect)).await?;
-            session.run(&mut attachment, &mut wire).await
+            session.run(&mut attachment, &mut wire, &place).await
         };
         let outcome = tokio::select! {
             biased;
             () = core.ended() => Err(Failure::Recovery.into()),
             outcome = run => outcome,
         };
+        // The next connection must not overtake this one's last commands. A core that has stopped has none.
+        let _ = attachment.barrier().await;
         attachment.close().await;
         if has_will {
             server.wills.notify_one();
@@ -176,6 +184,9 @@ async fn accept<'a>(
     }
     let credentials = (id, connect.password.as_deref().unwrap_or_default(), origin.caller(server, id)?);
     let (joined, rules, needs) = attachment.join(credentials, join).await?;
+    if joined.owes_wills {
+        wills::put_owed(attachment.core, server, id.name()).await?;
+    }
 
     let topics = Topics::new(id, rules, server.names.q_mgr);
     let bytes_max = server.limits.frame_bytes_max;

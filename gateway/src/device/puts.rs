@@ -42,11 +42,13 @@ pub(super) struct Submission {
     pub(super) terms: PutTerms,
     /// Whether the device can be told of a refusal. If not, see [`PutTerms::letter`].
     pub(super) can_refuse: bool,
+    /// Why it was refused before it reached the exits. It is submitted only for a dead letter without a destination.
+    pub(super) refusal: Option<Reason>,
 }
 
 impl Submission {
     pub(super) fn native(request: RequestId, put: Put) -> Self {
-        Self { request, put, terms: PutTerms::default(), can_refuse: true }
+        Self { request, put, terms: PutTerms::default(), can_refuse: true, refusal: None }
     }
 }
 
@@ -65,24 +67,37 @@ pub(super) async fn deliver(
     if new.is_empty() {
         return Ok(());
     }
-    let bodies =
-        through_exits(core, server, new.iter().map(|(device, new)| (*device, new.put.clone()))).await;
-    let puts = new.into_iter().zip(bodies).map(|((device, new), body)| {
-        let Submission { request, put, mut terms, can_refuse } = new;
-        let sequence = put.sequence;
+    core.send(Lane::Intake, Command::DevicePuts { conn, puts: prepare(core, server, new).await }).await
+}
+
+/// Runs puts through the exits, and adds a dead letter to each whose device cannot be told of a refusal.
+pub(super) async fn prepare(
+    core: &CoreHandle,
+    server: &DeviceServer,
+    puts: Vec<(DeviceName, Submission)>,
+) -> Vec<DevicePut> {
+    let valid = puts.iter().filter(|(_, new)| new.refusal.is_none());
+    let valid: Vec<_> = valid.map(|(device, new)| (*device, new.put.clone())).collect();
+    let mut bodies = through_exits(core, server, valid).await.into_iter();
+    let puts = puts.into_iter().filter_map(|(device, new)| {
+        let Submission { request, put, mut terms, can_refuse, refusal } = new;
+        let (sequence, body) = (put.sequence, refusal.map(Err).or_else(|| bodies.next())?);
         if !can_refuse {
             terms.letter = body.clone().or_else(|_| as_sent(&device, put, server.names)).ok().map(Box::new);
         }
-        DevicePut { request, sequence, device, body, terms }
+        if let Some(letter) = terms.letter.as_mut().filter(|_| refusal.is_some()) {
+            letter.queue = QName::BLANK;
+        }
+        Some(DevicePut { request, sequence, device, body, terms })
     });
-    core.send(Lane::Intake, Command::DevicePuts { conn, puts: puts.collect() }).await
+    puts.collect()
 }
 
 /// Runs puts through the exits, and returns for each what is to be put or why it is refused.
-pub(super) async fn through_exits(
+async fn through_exits(
     core: &CoreHandle,
     server: &DeviceServer,
-    puts: impl IntoIterator<Item = (DeviceName, Put)>,
+    puts: Vec<(DeviceName, Put)>,
 ) -> Vec<Result<DevicePutBody, Reason>> {
     let names = server.names;
     let (mut waiting, mut messages) = (Vec::new(), Vec::new());

@@ -22,6 +22,7 @@ pub(super) async fn receive<'a>(
     (acceptor, needs_tls): (Option<&Acceptor>, Bytes),
 ) -> Option<(Pipe, Origin, Waiter<'a>)> {
     tracing::debug!("connected");
+    pipe.tolerate_slow_link();
     let mut waiter = server.traffic.lobby.enter(conn, over_limit.is_some());
     if let Some(acceptor) = acceptor {
         // Boxed, so that the task keeps no room for it.

@@ -11,6 +11,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::bucket::Bucket;
 use super::lobby::Lobby;
+use super::mqtt::Succession;
 use crate::core::Bodies;
 use crate::net::{DESCRIPTORS, Use};
 use crate::settings::Limits;
@@ -28,6 +29,7 @@ const RETRY_MAX: Duration = Duration::from_secs(300);
 #[derive(Debug)]
 pub(crate) struct Traffic {
     pub(super) lobby: Lobby,
+    pub(super) succession: Succession,
     /// The budget for long frames on their way in.
     pub(super) incoming: Bodies,
     uploads: Mutex<Uploads>,
@@ -67,6 +69,7 @@ impl Traffic {
         let hellos = Bucket::new(limits.hellos_per_second_max.into());
         Self {
             lobby: Lobby::new(limits.device_connections_max),
+            succession: Succession::default(),
             incoming: Bodies::new(limits.incoming_bytes_max / 2),
             uploads: Mutex::new(Uploads::new(limits.incoming_bytes_max / 2)),
             places: Semaphore::new(limits.device_connections_max as usize),
@@ -143,6 +146,11 @@ impl Flow<'_> {
         let sharers = self.traffic.backlogged.load(Ordering::Relaxed).max(1);
         let share = QUANTUM.max(self.traffic.limits.in_flight_bytes_max / sharers);
         asked.min(u32::try_from(share).unwrap_or(u32::MAX))
+    }
+
+    /// Credits the bytes of a message that was paid for and not sent.
+    pub(super) fn refund(&mut self, bytes: u64) {
+        self.credit = self.credit.saturating_add(bytes);
     }
 
     /// Pays for a message, the first of about so many. None: it may go; else ask again after that time. Tokens are taken a

@@ -36,15 +36,18 @@ impl Section for DeviceClass {
         "in_doubt_seconds_max",
         "retire_after_seconds",
         "releases_max",
+        "deliveries_max",
         "order",
         "user",
         "may_put",
         "may_reply_to",
+        "sender_property",
         "topics",
         "qos",
         "qos_min",
         "routes",
         "topic_properties",
+        "disconnect_on_refusal",
     ];
 
     fn set(&mut self, key: &str, value: &DeValue<'_>) -> Result<(), String> {

@@ -154,6 +154,8 @@ section! {
         may_put: Vec<Destinations> = vec![Destinations::any()];
         /// Reply-to queues that devices can specify besides their own, in the same form as may_put.
         may_reply_to: Vec<Destinations> = vec![Destinations::any()];
+        /// Whether each message from a device gets the property _device_id with the device's authenticated id.
+        sender_property: bool = false;
         /// Maximum number of messages per device, including those in doubt.
         messages_max: u64 = 100_000, in 1..=999_999_999;
         /// Maximum total size of one device's messages, in bytes.
@@ -175,6 +177,9 @@ section! {
         /// Poison message limit: a message that its device releases this many times is dead-lettered with
         /// reason 2362.
         releases_max: u32 = 10, in 1..=100;
+        /// Delivery limit: a message that its device receives this many times without acknowledging it is
+        /// dead-lettered with reason 2362; 0 means no limit.
+        deliveries_max: u32 = 10, in 0..=100;
         /// Delivery order: "priority" or "fifo".
         order: DeliveryOrder = DeliveryOrder::Priority;
         /// The topics of MQTT devices: "devices" or "telemetry".
@@ -187,6 +192,8 @@ section! {
         routes: Vec<Route> = Vec::new();
         /// Whether a publication's topic, QoS and retain flag become message properties.
         topic_properties: bool = false;
+        /// Whether an MQTT 3.1.1 client is disconnected for a publication that has no route or is not permitted.
+        disconnect_on_refusal: bool = false;
         /// Idle time after which a device sends a PING, in seconds.
         heartbeat_seconds: u32 = 60, in 1..=3600;
         /// Maximum number of messages returned for one device request.

@@ -1,5 +1,7 @@
 //! HTTP devices: receiving, settling and putting, across kills, and what is refused.
 
+mod with_mqtt;
+
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
@@ -10,7 +12,7 @@ use integration_tests::service::Service;
 use mq_wire::Reason;
 use serde_json::Value;
 
-use crate::mqtt::{enrol, send, start, wait_until_shown};
+use crate::mqtt::{dead_letters, enrol, send, start, wait_until_shown};
 use crate::tool;
 
 #[derive(Debug)]
@@ -197,6 +199,44 @@ fn each_refusal_has_its_status_and_reason() {
     tool(&service, &["devices", "revoke", "DEV-1"]);
     assert_eq!(ask(&service, "GET messages/next", &[&bearer], "").status, 401);
     assert_eq!(service.depth("DEV.QUEUE.1"), 0);
+}
+
+#[test]
+fn a_put_is_not_refused_for_what_is_temporary() {
+    let service = start("");
+    let put = || ask(&service, "POST queues/DEV.QUEUE.1", &[], "kept");
+    assert_eq!(put().status, 201);
+    let broken = begin(&service, "POST queues/DEV.QUEUE.1", &["Content-Length: 100"], "half");
+    broken.shutdown(std::net::Shutdown::Write).unwrap();
+    assert_eq!(finish(broken).status, 408);
+    tool(&service, &["devices", "disable", "DEV-1"]);
+    let response = put();
+    assert_eq!((response.status, next(&service).status), (503, 403));
+    assert!(response.body.contains("disabled") && !response.header("retry-after").is_empty());
+}
+
+#[test]
+fn a_put_is_served_while_a_message_waits_for_its_rate() {
+    let service = start("[limits]\ndevice_bytes_per_second_max = 1000\n");
+    send(&service, "DEV_1", &[&"x".repeat(200_000)]);
+    let _poll = begin(&service, "GET messages/next", &[], "");
+    wait_until_shown(&service, "DEV-1", "not confirmed yet");
+    assert_eq!(ask(&service, "POST queues/DEV.QUEUE.1", &[], "up").status, 201);
+}
+
+#[test]
+fn a_message_that_is_read_and_never_settled_is_isolated() {
+    let service = start("");
+    send(&service, "DEV_1", &["poison", "innocent"]);
+    let attempts = (0..40).take_while(|_| next(&service).body == "poison").count();
+    assert!((11..40).contains(&attempts), "{attempts}");
+    assert_eq!(dead_letters(&service, 1), [(Reason::BACKOUT_THRESHOLD_REACHED, "poison".into())]);
+
+    // Responses that are broken off do not count.
+    for _ in 0..15 {
+        begin(&service, "GET messages/next", &[], "").read_exact(&mut [0; 20]).unwrap();
+    }
+    assert_eq!(next(&service).body, "innocent");
 }
 
 #[test]

@@ -2,6 +2,8 @@
 
 mod bad_input;
 mod clients;
+mod deliveries;
+mod publications;
 
 use std::time::Duration;
 
@@ -31,6 +33,14 @@ pub(crate) fn send(service: &Service, name: &str, messages: &[&str]) {
         app.put_one(&format!("CMD%{name}"), "GATE1", message.to_string()).unwrap();
     }
     service.wait_until_handed_over();
+}
+
+/// Waits for so many dead letters, and takes their reasons and data.
+#[track_caller]
+pub(crate) fn dead_letters(service: &Service, count: u64) -> Vec<(Reason, bytes::Bytes)> {
+    wait::until("dead letters", TIME, || (service.depth("DEV.DEAD.LETTER.QUEUE") >= count).then_some(()));
+    let letters = app(service).drain("DEV.DEAD.LETTER.QUEUE");
+    letters.iter().map(dead_letter).map(|(header, data)| (header.reason, data)).collect()
 }
 
 /// Enrols a device, and returns its token.
@@ -148,9 +158,7 @@ fn the_client_sets_the_window_and_the_packet_size_and_can_refuse_messages() {
         client.sync();
         client.send(Packet::PubAck(PubAck { pkid, reason, properties: None }));
     }
-    wait::until("two dead letters", TIME, || (service.depth("DEV.DEAD.LETTER.QUEUE") == 2).then_some(()));
-    let reasons: Vec<_> =
-        app(&service).drain("DEV.DEAD.LETTER.QUEUE").iter().map(|got| dead_letter(got).0.reason).collect();
+    let reasons: Vec<_> = dead_letters(&service, 2).into_iter().map(|(reason, _)| reason).collect();
     assert!(
         reasons.contains(&Reason::MSG_TOO_BIG_FOR_Q) && reasons.contains(&Reason::FORMAT_ERROR),
         "{reasons:?}"
@@ -240,7 +248,7 @@ fn a_full_queue_holds_puts_in_order_while_pings_go_on() {
 
 #[test]
 fn a_refused_put_is_explained_and_with_3_1_1_becomes_a_dead_letter() {
-    let service = start("[devices]\nmay_put = ['DEV.*']\n");
+    let service = start("[devices]\nmay_put = ['DEV.*']\ndisconnect_on_refusal = true\n");
     let mut client = Client::connect(&service, connect("DEV1", true), false);
     let (code, text) = client.put(qos_1("devices/DEV1/out/DEV.NONE", "x"));
     assert!(code == PubAckReason::TopicNameInvalid && text.contains("2085"), "{text}");

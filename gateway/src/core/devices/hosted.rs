@@ -1,14 +1,14 @@
 //! The core's commands for MQTT and HTTP devices, whose protocol state it keeps in hosted sessions.
 
-use mq_wire::{MsgId, Reason};
-use mqe::area::{Step, WillId};
+use mq_wire::Reason;
+use mqe::area::{Counter, Step, WillId};
 use mqe::frame::Put;
-use mqe::{ConnId, DeviceName, Incarnation, RequestId};
+use mqe::{ConnId, DeviceName, Incarnation, RequestId, Uid};
 use store::{Commit, Position, Room};
 use tokio::sync::oneshot;
 
 use super::is_temporary;
-use crate::core::command::DevicePutBody;
+use crate::core::command::DevicePut;
 use crate::core::turn::{Core, Turn, reply};
 
 /// A command about a hosted session. Without a session, answers are dropped.
@@ -24,8 +24,18 @@ pub(crate) enum HostedCommand {
     Refused { device: DeviceName, what: &'static str, why: String },
     /// Asks for wills that are due.
     DueWills { answer: oneshot::Sender<Vec<(WillId, DeviceName, Put)>> },
-    /// A will that has been through the exits.
-    Will { will: WillId, device: DeviceName, body: Result<Box<DevicePutBody>, Reason> },
+    /// Asks for the wills that must end before a device's new connection publishes.
+    OwedWills { device: DeviceName, answer: oneshot::Sender<Vec<(WillId, DeviceName, Put)>> },
+    /// A will that has been through the exits. Unless it `can_wait`, a full queue makes it a dead letter.
+    Will { will: WillId, put: Box<DevicePut>, can_wait: bool },
+    /// QoS 0 publications that were answered BUSY, or would be. They are put or dead-lettered now.
+    Diverted { conn: ConnId, puts: Vec<DevicePut> },
+    /// QoS 0 publications that were lost with their session.
+    Dropped { device: DeviceName, count: u64 },
+    /// See [`mqe::area::Area::count_failed_delivery`]. It applies to the native protocol too.
+    FailedDelivery { device: DeviceName, uid: Uid },
+    /// Answers once the connection's earlier commands have been applied.
+    Barrier { answer: oneshot::Sender<()> },
 }
 
 impl Core {
@@ -48,39 +58,62 @@ impl Core {
                 self.inspector.refusals.note_of(device, what, &why);
             }
             HostedCommand::DueWills { answer } => reply(answer, self.area.take_due_wills(turn.now.wall_ms)),
-            HostedCommand::Will { will, device, body } => self.put_will(will, device, body, turn),
+            HostedCommand::OwedWills { device, answer } => reply(answer, self.area.owed_wills(&device)),
+            HostedCommand::Will { will, put, can_wait } => {
+                if self.area.has_will(will) {
+                    self.put_unacknowledged(*put, Some(will), can_wait, turn);
+                }
+            }
+            HostedCommand::Diverted { conn, puts } => {
+                for put in puts {
+                    match self.area.withdraw_put(conn, put.sequence) {
+                        Some(true) => self.put_unacknowledged(put, None, false, turn),
+                        // It is in an outbox already.
+                        Some(false) => {}
+                        None => self.drop_puts(put.device, 1, None, turn),
+                    }
+                }
+            }
+            HostedCommand::Dropped { device, count } => self.drop_puts(device, count, None, turn),
+            HostedCommand::FailedDelivery { device, uid } => {
+                let limit = self.rules(&device).deliveries_max;
+                self.area.count_failed_delivery(&device, uid, limit, &mut turn.batch);
+            }
+            HostedCommand::Barrier { answer } => reply(answer, ()),
         }
     }
 
-    /// Puts a will and removes it in one unit. One that finds no room stays, and is due again later.
-    fn put_will(
-        &mut self,
-        will: WillId,
-        device: DeviceName,
-        body: Result<Box<DevicePutBody>, Reason>,
-        turn: &mut Turn,
-    ) {
-        if !self.area.has_will(will) || self.store.room() == Room::Short {
+    /// Puts a will or a QoS 0 publication, outside the put history. It is put, dead-lettered or counted as refused, and a will
+    /// is removed in the same unit. Only one that `can_wait` stays after a temporary refusal.
+    fn put_unacknowledged(&mut self, put: DevicePut, will: Option<WillId>, can_wait: bool, turn: &mut Turn) {
+        let DevicePut { device, mut body, mut terms, .. } = put;
+        if self.store.room() == Room::Short {
+            (body, terms.letter) = (Err(Reason::MEDIUM_FULL), None);
+        }
+        let mut written = self.write_or_dead_letter(device, body, &mut terms, can_wait, turn);
+        let Err(reason) = written.outcome else {
+            will.into_iter().for_each(|will| self.area.end_will(will, &mut written.commit));
+            self.area.count_puts(&device, Counter::PutTaken, 1, &mut written.commit);
+            return self.commit_put(device, written, turn);
+        };
+        self.discard(&written, turn);
+        if can_wait && is_temporary(reason) {
             return;
         }
-        let unit = turn.batch.new_unit();
-        let mut commit = Commit { unit: Some(unit), ..Commit::default() };
-        let (mut msg_id, mut token) = (MsgId::default(), None);
-        let written = body.and_then(|body| {
-            self.write_put(device, *body, (&mut msg_id, &mut token), (unit, &mut commit), turn)
-        });
-        let Err(reason) = written else {
-            self.area.note_put(&device, &msg_id, None);
-            self.area.end_will(will, &mut commit);
-            return self.make_real(commit, turn);
-        };
-        token.iter().for_each(|token| self.tokens.forget(token));
-        self.drop_unit(unit, turn);
-        if !is_temporary(reason) {
-            self.note_refused_put(device, "its will", &msg_id, reason);
-            let mut commit = Commit::default();
-            self.area.end_will(will, &mut commit);
-            turn.batch.commit(commit);
-        }
+        self.note_refused_put(
+            device,
+            if will.is_some() { "its will" } else { "a put" },
+            &written.msg_id,
+            reason,
+        );
+        self.drop_puts(device, 1, will, turn);
+    }
+
+    /// Counts puts that were neither put nor dead-lettered, and removes the will that one of them was.
+    fn drop_puts(&mut self, device: DeviceName, count: u64, will: Option<WillId>, turn: &mut Turn) {
+        let mut commit = Commit::default();
+        self.area.count_puts(&device, Counter::PutRefused, count, &mut commit);
+        will.into_iter().for_each(|will| self.area.end_will(will, &mut commit));
+        turn.batch.commit(commit);
     }
 }

@@ -24,6 +24,7 @@ impl Core {
     pub(in crate::core) fn device_hello(&mut self, conn: ConnId, login: DeviceLogin, turn: &mut Turn) {
         let DeviceLogin { request, id, hello, caller, join } = login;
         let (before, device) = (turn.area.len(), hello.device);
+        self.area.set_time(turn.mqe_now());
         if self.area.login(turn.mqe_now(), (conn, request), &hello, caller, &mut turn.batch, &mut turn.area) {
             let will = join.as_ref().and_then(|join| join.will.as_ref());
             let may_put = |(will, _): &(Put, u32)| {
@@ -44,7 +45,7 @@ impl Core {
         self.welcome_at_once(turn, before);
     }
 
-    fn rules(&self, device: &DeviceName) -> &Rules {
+    pub(super) fn rules(&self, device: &DeviceName) -> &Rules {
         self.wiring.device_rights.of_class(self.area.classes().index_of(device))
     }
 

@@ -25,6 +25,8 @@ pub(crate) struct Rules {
     may_put: Vec<Destinations>,
     may_reply_to: Vec<Destinations>,
     pub(crate) separator: char,
+    pub(super) deliveries_max: u8,
+    pub(super) sender_property: bool,
     pub(crate) topics: Arc<TopicRules>,
 }
 
@@ -36,6 +38,7 @@ pub(crate) struct TopicRules {
     pub(crate) qos_min: u8,
     pub(crate) routes: Vec<Route>,
     pub(crate) topic_properties: bool,
+    pub(crate) disconnect_on_refusal: bool,
 }
 
 impl TopicRules {
@@ -46,6 +49,7 @@ impl TopicRules {
             qos_min: devices.qos_min as u8,
             routes: devices.routes.clone(),
             topic_properties: devices.topic_properties,
+            disconnect_on_refusal: devices.disconnect_on_refusal,
         })
     }
 }
@@ -68,6 +72,8 @@ impl DeviceRights {
             may_put: devices.may_put.clone(),
             may_reply_to: devices.may_reply_to.clone(),
             separator: config.gateway.separator.char(),
+            deliveries_max: devices.deliveries_max as u8,
+            sender_property: devices.sender_property,
             topics: TopicRules::of(devices),
         };
         Self {
@@ -159,6 +165,8 @@ mod tests {
                 may_put: patterns.clone(),
                 may_reply_to: patterns,
                 separator: '%',
+                deliveries_max: 0,
+                sender_property: false,
                 topics: TopicRules::of(&Devices::default()),
             };
             let (device, queue) = ("DEV1".parse().unwrap(), QName::new(queue).unwrap());

@@ -131,6 +131,10 @@ impl Core {
                     let id = self.area.id_of(name).unwrap_or((*name).into());
                     Some(format!("it is connected but has not subscribed to devices/{id}/in/#"))
                 }
+                _ if self.area.waits_for_http(name) => Some(format!(
+                    "its MQTT subscription waits until it settles the message that was sent over HTTP; \
+                     `devices reset {name}` sends that again over MQTT"
+                )),
                 _ => None,
             };
         why.extend(idle.or_else(|| of_connection(&view)).filter(|_| !is_explained));

@@ -1,5 +1,6 @@
 //! The routes of the HTTP listener for devices, as `device-openapi.json` describes them.
 
+use std::pin::Pin;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +14,7 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post};
 use axum::{Extension, Json, Router};
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use hyper::body::Body as _;
 use mq_wire::{CorrelId, Reason};
 use mqe::area::Caller;
@@ -30,7 +31,7 @@ use crate::core::{Command, HostedCommand, Lane, Share};
 use crate::device::DeviceServer;
 use crate::device::attachment::Refusal;
 use crate::device::metadata::{self, Metadata};
-use crate::device::mqtt::{self, Socket};
+use crate::device::mqtt::{self, Socket, Upgraded};
 use crate::settings::QueueAddress;
 
 const OPENAPI: &str = include_str!("../../../device-openapi.json");
@@ -39,6 +40,8 @@ const OPENAPI: &str = include_str!("../../../device-openapi.json");
 const REJECT_TIME_MAX: Duration = Duration::from_secs(30);
 /// A request's body must arrive at this rate at least, after a first allowance of the write stall time.
 const BODY_BYTES_PER_SECOND_MIN: u32 = 1024;
+/// When a device that is disabled or unknown should repeat its put.
+const LOCKED_OUT_RETRY_MS: u32 = 60_000;
 /// The read buffer of a WebSocket, which an idle connection keeps.
 const WEBSOCKET_BUFFER_BYTES: usize = 4 * 1024;
 
@@ -75,11 +78,13 @@ struct Problem {
     text: String,
     reason: Option<Reason>,
     retry_after_ms: u32,
+    /// Whether it refuses the device for now, and so says nothing about the request.
+    is_about_device: bool,
 }
 
 impl Problem {
     fn new(status: StatusCode, text: impl Into<String>) -> Self {
-        Self { status, text: text.into(), reason: None, retry_after_ms: 0 }
+        Self { status, text: text.into(), reason: None, retry_after_ms: 0, is_about_device: false }
     }
 
     fn malformed(text: impl ToString) -> Self {
@@ -96,7 +101,9 @@ impl From<Refusal> for Problem {
             ErrorCode::MOVED => StatusCode::MISDIRECTED_REQUEST,
             _ => StatusCode::SERVICE_UNAVAILABLE,
         };
-        Self { retry_after_ms, ..Self::new(status, text) }
+        let is_about_device =
+            matches!(code, ErrorCode::UNKNOWN_DEVICE | ErrorCode::DISABLED | ErrorCode::FENCED);
+        Self { retry_after_ms, is_about_device, ..Self::new(status, text) }
     }
 }
 
@@ -195,15 +202,26 @@ struct NextQuery {
     wait: u32,
 }
 
-async fn next(device: Device, query: Result<Query<NextQuery>, QueryRejection>) -> Result<Response, Problem> {
+async fn next(
+    device: Device,
+    Extension(connection): Extension<Connection>,
+    query: Result<Query<NextQuery>, QueryRejection>,
+) -> Result<Response, Problem> {
     let wait_ms = query?.wait.saturating_mul(1_000).min(device.sessions.server.limits.wait_ms_max);
-    Ok(match device.call(Call::Next(Duration::from_millis(wait_ms.into()))).await? {
-        Reply::Message(delivery) => response_with(*delivery),
+    // A client sends its next request on a connection when it has read the previous response.
+    let name = device.id.name();
+    let unsettled = connection.replace_repeated(None).filter(|(of, _)| *of == name).map(|(_, uid)| uid);
+    Ok(match device.call(Call::Next(Duration::from_millis(wait_ms.into()), unsettled)).await? {
+        Reply::Message(delivery) => {
+            // The first delivery is not counted, which would cost a write for every message.
+            connection.replace_repeated(delivery.head.resent.then_some((name, delivery.head.uid)));
+            response_with(*delivery)
+        }
         _ => StatusCode::NO_CONTENT.into_response(),
     })
 }
 
-fn response_with(Delivery { packet, head, message, shares }: Delivery) -> Response {
+fn response_with(Delivery { packet, head, message, shares, .. }: Delivery) -> Response {
     /// A payload that keeps its part of the memory budget until it has been written.
     struct Held(Bytes, #[expect(dead_code, reason = "given back when it is dropped")] Vec<Share>);
     impl AsRef<[u8]> for Held {
@@ -279,7 +297,20 @@ async fn reserve(device: Device) -> Result<Response, Problem> {
         .into_response())
 }
 
-async fn put(device: Device, headers: HeaderMap, body: Body) -> Result<StatusCode, Problem> {
+/// For a put, 403 and 409 tell the device not to repeat it, so a device that is refused for now gets 503.
+async fn put(device: Result<Device, Problem>, headers: HeaderMap, body: Body) -> Result<StatusCode, Problem> {
+    let outcome = async { try_put(device?, headers, body).await };
+    outcome.await.map_err(|problem| {
+        if !problem.is_about_device {
+            return problem;
+        }
+        let retry_after_ms =
+            if problem.status == StatusCode::FORBIDDEN { LOCKED_OUT_RETRY_MS } else { 1_000 };
+        Problem { status: StatusCode::SERVICE_UNAVAILABLE, retry_after_ms, ..problem }
+    })
+}
+
+async fn try_put(device: Device, headers: HeaderMap, body: Body) -> Result<StatusCode, Problem> {
     let (call, _share) = match read_put(&device, &headers, body).await {
         Ok(read) => read,
         Err(problem) => {
@@ -351,10 +382,22 @@ async fn read_put(
     let length = length.ok_or_else(too_large)?;
     let share = server.traffic.incoming.share(length as usize).await;
     let patience = server.write_stall + Duration::from_secs((length / BODY_BYTES_PER_SECOND_MIN).into());
-    let payload = tokio::time::timeout(patience, axum::body::to_bytes(body, length as usize)).await;
+    let exact = body.size_hint().exact().map_or(0, |_| length as usize);
+    let read = async {
+        let (mut body, mut payload) = (body, BytesMut::with_capacity(exact));
+        while let Some(frame) = std::future::poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
+            let frame =
+                frame.map_err(|_| Problem::new(StatusCode::REQUEST_TIMEOUT, "the upload was broken off"))?;
+            payload.extend_from_slice(&frame.into_data().unwrap_or_default());
+            if payload.len() > length as usize {
+                return Err(too_large());
+            }
+        }
+        Ok(payload.freeze())
+    };
+    let payload = tokio::time::timeout(patience, read).await;
     let payload =
-        payload.map_err(|_| Problem::new(StatusCode::REQUEST_TIMEOUT, "the body arrived too slowly"))?;
-    let payload = payload.map_err(|_| too_large())?;
+        payload.map_err(|_| Problem::new(StatusCode::REQUEST_TIMEOUT, "the body arrived too slowly"))??;
 
     let content_type =
         headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
@@ -391,7 +434,9 @@ async fn upgrade(
     if upgrade.selected_protocol().is_none() {
         return Err(Problem::malformed("expected the WebSocket subprotocol mqtt"));
     }
-    let Connection { origin, allowance, .. } = connection;
-    Ok(upgrade
-        .on_upgrade(|socket| mqtt::serve_upgraded(server, Socket::Web(Box::new(socket), allowance), origin)))
+    let Connection { origin, allowance, send_queue, receipt, .. } = connection;
+    Ok(upgrade.on_upgrade(move |socket| {
+        let socket = Socket::Web(Box::new(Upgraded { socket, allowance, send_queue, receipt }));
+        mqtt::serve_upgraded(server, socket, origin)
+    }))
 }

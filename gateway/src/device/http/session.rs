@@ -17,7 +17,7 @@ use tokio_util::task::TaskTracker;
 use tracing::Instrument;
 
 use crate::clock;
-use crate::core::{Command, HostedCommand, Lane, PutTerms, Share, Stopped, ToDevice};
+use crate::core::{Command, HostedCommand, Lane, Share, Stopped, ToDevice};
 use crate::device::attachment::{Attachment, Failure, Refusal};
 use crate::device::puts::Submission;
 use crate::device::{DeviceServer, puts};
@@ -31,8 +31,8 @@ const REQUESTS_MAX: usize = 16;
 pub(super) enum Call {
     /// Only checks the credentials.
     LogIn,
-    /// Asks for the next message, and waits this long for one.
-    Next(Duration),
+    /// Asks for the next message, and waits this long for one. The uid is a message that the client has read and not settled.
+    Next(Duration, Option<Uid>),
     /// See [`Step::Settle`].
     Settle { uid: Uid, packet: Option<u16>, refusal: Option<frame::Refusal> },
     /// Reserves an incarnation.
@@ -55,6 +55,8 @@ pub(super) struct Delivery {
     pub(super) message: DeviceMessage,
     /// To be held until the body has been written.
     pub(super) shares: Vec<Share>,
+    /// What it has cost against the byte rates.
+    bytes: u32,
 }
 
 type Responder = oneshot::Sender<Result<Reply, Refusal>>;
@@ -197,9 +199,7 @@ impl Session<'_> {
             self.start_put(attachment, &mut next_put).await?;
             tokio::select! {
                 biased;
-                answer = attachment.answers.recv() => {
-                    self.answer(attachment, *answer.ok_or(Stopped)?, &mut delivery).await?;
-                }
+                answer = attachment.next_answer() => self.answer(attachment, *answer?, &mut delivery).await?,
                 Some((call, responder)) = self.calls.recv() => self.call(attachment, call, responder).await?,
                 () = tokio::time::sleep(LINGER) => {
                     // Under the lock, so that no call slips in between.
@@ -245,7 +245,10 @@ impl Session<'_> {
                 self.requests.puts.push_back((put, incarnation, responder));
                 return Ok(());
             }
-            Call::Next(wait) => {
+            Call::Next(wait, unsettled) => {
+                if let Some(uid) = unsettled {
+                    attachment.count_failed_delivery(self.key.0.name(), uid).await?;
+                }
                 let request = self.requests.add(responder);
                 (RequestId(0), Step::Get { request, qos: Some(1), bytes: 0, wait })
             }
@@ -260,7 +263,11 @@ impl Session<'_> {
         Ok(attachment.tell(HostedCommand::Steps { conn, request, steps: vec![step] }).await?)
     }
 
-    async fn start_put(&mut self, attachment: &Attachment<'_>, next: &mut Sequence) -> Result<(), Stopped> {
+    async fn start_put(
+        &mut self,
+        attachment: &mut Attachment<'_>,
+        next: &mut Sequence,
+    ) -> Result<(), Stopped> {
         let (core, conn) = (attachment.core, attachment.conn);
         while !self.requests.is_putting
             && let Some((mut put, reserved, responder)) = self.requests.puts.pop_front()
@@ -276,7 +283,7 @@ impl Session<'_> {
             }
             self.requests.is_putting = true;
             let request = self.requests.add(responder);
-            let put = Submission { request, put: *put, terms: PutTerms::default(), can_refuse: true };
+            let put = Submission::native(request, *put);
             puts::deliver(core, conn, attachment.server, vec![put]).await?;
         }
         Ok(())
@@ -292,14 +299,14 @@ impl Session<'_> {
         let (needs, request, frame) = match answer {
             ToDevice::Frame { needs, request, frame } => (needs, request, frame),
             ToDevice::Message { needs, request, head, body, bytes } => {
-                let record = attachment.read(&mut (), needs, (head.uid, body, bytes)).await?;
+                let record = attachment.read(needs, head.uid, body).await?;
                 let message = match DeviceMessage::from_envelope(&record.envelope, record.body) {
                     Ok(message) => message,
                     Err(error) => return Err(attachment.damaged(head.uid, error.to_string()).await),
                 };
                 let (packet, shares) =
                     (Slot::of_message(request, head.uid).packet, std::mem::take(&mut attachment.shares));
-                *delivery = Some(Box::new(Delivery { packet, head, message, shares }));
+                *delivery = Some(Box::new(Delivery { packet, head, message, shares, bytes }));
                 return Ok(());
             }
             ToDevice::Close { .. } | ToDevice::Joined { .. } => return Err(Failure::Closed),
@@ -307,6 +314,11 @@ impl Session<'_> {
         attachment.durable(needs).await?;
         match frame {
             Frame::End { .. } => {
+                // A client that timed out while the message waited for its byte rate must not wait as long again.
+                let is_abandoned = self.requests.sent.get(&request).is_none_or(Responder::is_closed);
+                if let Some(delivery) = delivery.as_ref().filter(|_| is_abandoned) {
+                    attachment.flow.refund(delivery.bytes.into());
+                }
                 self.requests.answer(request, delivery.take().map_or(Reply::Done, Reply::Message));
             }
             Frame::Confirmed { .. } => self.requests.answer(request, Reply::Done),
@@ -323,6 +335,12 @@ impl Session<'_> {
                 }
                 self.requests.is_putting = false;
                 self.requests.answer(request, Reply::Put(outcome));
+            }
+            Frame::Error { code: code @ ErrorCode::FENCED, text, .. }
+                if let Some(responder) = self.requests.sent.remove(&request) =>
+            {
+                // Another protocol receives the messages. If the session is lost instead, its end follows.
+                let _ = responder.send(Err(Refusal::new(code, 0, text)));
             }
             Frame::Error { code, retry_after_ms, text } => {
                 return Err(Refusal::new(code, retry_after_ms, text).into());

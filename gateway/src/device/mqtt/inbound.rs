@@ -2,17 +2,18 @@
 //!
 //! Each gets the next sequence number of the device, and takes the path of a native put. A QoS 2 publication also claims its
 //! packet id in the unit of the put, so a repeat maps to the same number. Acknowledgements leave in the order of arrival.
+//! A QoS 0 publication never waits for a full queue: it is diverted, and put or dead-lettered outside that sequence.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZeroU16;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use mqe::area::Claim;
 use mqe::frame::{Put, PutOutcome};
 use mqe::{RequestId, Sequence};
 use rmqtt_codec::types::QoS;
 
+use super::publish::Publication;
 use super::reason::{self, Fault};
 use crate::core::PutTerms;
 use crate::device::attachment::WAITING_BYTES_MAX;
@@ -37,6 +38,12 @@ struct Entry {
     state: State,
 }
 
+impl Entry {
+    fn is_open_at_qos_0(&self) -> bool {
+        self.qos == QoS::AtMostOnce && matches!(self.state, State::Open(..))
+    }
+}
+
 #[expect(clippy::large_enum_variant, reason = "nearly every entry is open")]
 enum State {
     /// With whether the core has it now.
@@ -46,31 +53,55 @@ enum State {
     Decided(Result<(), Fault>),
 }
 
+/// How a client learns that a publication was refused. Where it cannot, the publication becomes a dead letter.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Refusals {
+    /// MQTT 5: by the reason code of the acknowledgement, if there is one.
+    ReasonCode,
+    /// MQTT 3.1.1: by a disconnect, if not even a dead letter can be written for what must be acknowledged.
+    LastResort,
+    /// MQTT 3.1.1: by a disconnect, also if the publication has no route or is not permitted.
+    Disconnect,
+}
+
+impl Refusals {
+    pub(super) fn has_reason_code(self, qos: QoS) -> bool {
+        self == Self::ReasonCode && qos != QoS::AtMostOnce
+    }
+
+    pub(super) fn disconnects(self, qos: QoS) -> bool {
+        self == Self::Disconnect || (self == Self::LastResort && qos != QoS::AtMostOnce)
+    }
+}
+
 pub(super) struct Inbound {
     entries: VecDeque<Entry>,
     claims: BTreeMap<u16, Claim>,
     next: Sequence,
     credit: usize,
-    /// Whether the client can be told of a refusal. If not, the message becomes a dead letter.
-    can_refuse: bool,
+    pub(super) refusals: Refusals,
     /// Since when the queue has had no room, and when to try again.
     busy: Option<(Instant, Instant)>,
 }
 
 impl Inbound {
-    pub(super) fn new(claims: BTreeMap<u16, Claim>, next: Sequence, credit: u32, can_refuse: bool) -> Self {
-        Self { entries: VecDeque::new(), claims, next, credit: credit as usize, can_refuse, busy: None }
+    pub(super) fn new(claims: BTreeMap<u16, Claim>, next: Sequence, credit: u32, refusals: Refusals) -> Self {
+        Self { entries: VecDeque::new(), claims, next, credit: credit as usize, refusals, busy: None }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.entries.is_empty()
+    /// Returns whether nothing is left that the end of the connection would lose. The client repeats what is held by a full
+    /// queue, because it has not been acknowledged.
+    pub(super) fn is_settled(&self) -> bool {
+        self.entries.is_empty() || (self.retry_at().is_some() && self.open_at_qos_0(true) == 0)
     }
 
-    pub(super) fn is_busy(&self) -> bool {
-        self.busy.is_some()
+    /// Returns the number of QoS 0 publications that have no outcome, `with_sent` also those that the core has.
+    pub(super) fn open_at_qos_0(&self, with_sent: bool) -> usize {
+        let is_counted = |entry: &&Entry| with_sent || matches!(entry.state, State::Open(_, false));
+        self.entries.iter().filter(|entry| entry.is_open_at_qos_0()).filter(is_counted).count()
     }
 
-    /// Whether to stop reading. A client that uses all of its credit is still heard.
+    /// Whether to stop reading at the next publication. A client that uses all of its credit is still heard.
     pub(super) fn is_full(&self) -> bool {
         self.entries.len() > self.credit
             || self.open().map(|(_, put, _)| put.put.payload.len()).sum::<usize>() > WAITING_BYTES_MAX
@@ -80,11 +111,11 @@ impl Inbound {
     pub(super) fn add(
         &mut self,
         (qos, packet, digest): (QoS, Option<NonZeroU16>, u64),
-        put: Result<(Put, Option<Bytes>), Fault>,
+        put: Result<Publication, Fault>,
     ) -> Result<(), Fault> {
         let unacknowledged = || self.entries.iter().filter(|entry| entry.packet.is_some()).count();
         let claimed = packet.filter(|_| qos == QoS::ExactlyOnce).map(NonZeroU16::get);
-        if (self.can_refuse
+        if (self.refusals == Refusals::ReasonCode
             && packet.is_some()
             && self.entries.len() >= self.credit
             && unacknowledged() >= self.credit)
@@ -101,13 +132,20 @@ impl Inbound {
             // It was accepted before the rules changed.
             Err(_) if known.is_some() => State::Decided(Ok(())),
             Err(fault) => State::Decided(Err(fault)),
-            Ok((put, correlation)) => {
+            Ok(Publication { put, correlation, refusal }) => {
                 self.next.0 += u64::from(known.is_none());
                 let claim = claimed.map(|id| (id, Claim::new(sequence, digest)));
                 self.claims.extend(claim);
-                let terms = PutTerms { claim, correlation, letter: None };
+                let terms = PutTerms {
+                    claim,
+                    correlation,
+                    letter: None,
+                    no_letter_if_forbidden: self.refusals == Refusals::Disconnect,
+                    refusal_closes: self.refusals.disconnects(qos),
+                };
+                let can_refuse = self.refusals.has_reason_code(qos);
                 let (request, put) = (RequestId(0), Put { sequence, ..put });
-                State::Open(Submission { request, put, terms, can_refuse: self.can_refuse }, false)
+                State::Open(Submission { request, put, terms, can_refuse, refusal }, false)
             }
         };
         self.entries.push_back(Entry { qos, packet, sequence, state });
@@ -138,11 +176,38 @@ impl Inbound {
                     ready.push(put.clone());
                 }
                 // It ends the connection, so those behind it could not be acknowledged.
-                State::Decided(Err(_)) if !self.can_refuse => break,
+                State::Decided(Err(_)) if self.refusals.disconnects(entry.qos) => break,
                 _ => {}
             }
         }
         ready
+    }
+
+    /// Removes the QoS 0 publications that a full queue holds up. Those behind an earlier publication to the same queue keep
+    /// their place, unless the connection `is_closing` or can take no more.
+    pub(super) fn take_diverted(&mut self, is_closing: bool) -> Vec<Submission> {
+        if self.retry_at().is_none() {
+            return Vec::new();
+        }
+        let is_urgent = is_closing || self.is_full();
+        let first = self.entries.iter().find(|entry| matches!(entry.state, State::Open(..)));
+        let is_cause = first.is_some_and(Entry::is_open_at_qos_0);
+        let (mut diverted, mut held) = (Vec::new(), Vec::new());
+        self.entries.retain(|entry| {
+            let State::Open(submission, _) = &entry.state else { return true };
+            let destination = (submission.put.queue, submission.put.queue_manager);
+            // Once the cause is gone, the rest can proceed in order.
+            let can_pass = if is_cause { held.is_empty() } else { is_urgent || !held.contains(&destination) };
+            let stays = entry.qos != QoS::AtMostOnce || !can_pass;
+            if stays {
+                held.push(destination)
+            } else {
+                diverted.push(submission.clone())
+            }
+            stays
+        });
+        self.busy.take_if(|_| is_cause);
+        diverted
     }
 
     /// When to repeat a put that found no room, once all others have been answered.

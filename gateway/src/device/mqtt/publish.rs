@@ -5,7 +5,7 @@ use std::num::NonZeroU32;
 
 use bytes::Bytes;
 use bytestring::ByteString;
-use mq_wire::{CorrelId, Persistence};
+use mq_wire::{Chars, CorrelId, Persistence, QMgrName, QName, Reason};
 use mqe::DeviceMessage;
 use mqe::area::CORRELATIONS_MAX;
 use mqe::fields::Value;
@@ -17,6 +17,7 @@ use sha2::{Digest, Sha256};
 use super::reason::{self, Fault};
 use super::topics::Topics;
 use crate::device::metadata::{self, Metadata};
+use crate::settings::QueueAddress;
 
 /// The longest correlation data, in bytes.
 const CORRELATION_BYTES_MAX: usize = 256;
@@ -24,8 +25,20 @@ const CORRELATION_BYTES_MAX: usize = 256;
 const PACKED_BYTES_MAX: usize = 22;
 const PACKED: u8 = 0xFE;
 
-/// Returns the put for a publication, and its correlation data if the session must keep that for the reply.
-pub(super) fn to_put(topics: &Topics, publish: Publish, now_ms: u64) -> Result<(Put, Option<Bytes>), Fault> {
+/// The most bytes of a topic that a dead letter keeps.
+const LETTER_TOPIC_BYTES_MAX: usize = 1024;
+
+/// A publication as a put.
+pub(super) struct Publication {
+    pub(super) put: Put,
+    /// Correlation data that the session must keep for the reply.
+    pub(super) correlation: Option<Bytes>,
+    /// Set if it cannot be put, and is only to become a dead letter.
+    pub(super) refusal: Option<Reason>,
+}
+
+/// Returns the put for a publication.
+pub(super) fn to_put(topics: &Topics, publish: Publish, now_ms: u64) -> Result<Publication, Fault> {
     let invalid = |text| Fault::new(reason::IMPLEMENTATION_SPECIFIC, text);
     let to = topics.destination(&publish.topic)?;
     let properties = publish.properties.unwrap_or_default();
@@ -62,7 +75,40 @@ pub(super) fn to_put(topics: &Topics, publish: Publish, now_ms: u64) -> Result<(
             metadata::set_property(&mut message, name, value).map_err(invalid)?;
         }
     }
-    Ok((metadata::to_put(to, message).map_err(invalid)?, kept.map(|data| Bytes::copy_from_slice(&data))))
+    let correlation = kept.map(|data| Bytes::copy_from_slice(&data));
+    Ok(Publication { put: metadata::to_put(to, message).map_err(invalid)?, correlation, refusal: None })
+}
+
+/// Returns the dead letter for a publication that has no put. It has no destination, and keeps only topic and payload.
+pub(super) fn to_letter(topic: &str, payload: Bytes, fault: Fault) -> Result<Publication, Fault> {
+    let refusal = Some(match fault.code {
+        reason::NOT_AUTHORIZED => Reason::NOT_AUTHORIZED,
+        reason::TOPIC_NAME_INVALID => Reason::UNKNOWN_OBJECT_NAME,
+        reason::PAYLOAD_FORMAT_INVALID => Reason::FORMAT_ERROR,
+        _ => Reason::MD_ERROR,
+    });
+    // An envelope needs a queue; the dead letter omits it.
+    let nowhere = QueueAddress { queue: QName(Chars::cut("NONE")), q_mgr: QMgrName::BLANK };
+    let topic = Value::Unicode(topic[..topic.floor_char_boundary(LETTER_TOPIC_BYTES_MAX)].to_owned());
+    let put = Metadata::default().into_message(nowhere, payload, 0).and_then(|mut message| {
+        metadata::set_property(&mut message, "_mqtt_topic", topic)?;
+        metadata::to_put(nowhere, message)
+    });
+    Ok(Publication { put: put.map_err(|_| fault)?, correlation: None, refusal })
+}
+
+/// Removes the next of the gateway's own properties from a PUBLISH that is too large. Returns false if none is left.
+pub(super) fn shorten(publish: &mut Publish) -> bool {
+    let Some(properties) = &mut publish.properties else { return false };
+    // The two long ones go first; of these, the uid is the more useful.
+    let pairs = &mut properties.user_properties;
+    let find = |wanted: fn(&str) -> bool| pairs.iter().position(|(name, _)| wanted(name));
+    let optional = find(|name| name == "mq-message-id")
+        .or_else(|| find(|name| name == "mq-uid"))
+        .or_else(|| find(|name| name.starts_with("mq-")));
+    optional.map(|index| pairs.remove(index)).is_some()
+        || std::mem::take(&mut properties.is_utf8_payload)
+        || properties.message_expiry_interval.take().is_some()
 }
 
 /// Returns the PUBLISH for a message, at QoS 0.

@@ -1,13 +1,13 @@
 //! Runs an accepted MQTT connection: turns packets into steps of the hosted session, and the core's answers into packets.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::num::NonZeroU16;
 use std::time::{Duration, Instant};
 
 use mq_wire::Reason;
 use mqe::area::{Filters, Joined, Slot, Step};
-use mqe::frame::{self, Frame, MessageHead, PutOutcome};
-use mqe::{DeviceMessage, RequestId, Uid, digest};
+use mqe::frame::{self, ErrorCode, Frame, MessageHead, PutOutcome};
+use mqe::{DeviceMessage, RequestId, digest};
 use rmqtt_codec::types::{Publish, QoS};
 use rmqtt_codec::v5::{
     Connect, Disconnect, DisconnectReasonCode, Packet, PublishAck, PublishAckReason, Subscribe, SubscribeAck,
@@ -15,13 +15,15 @@ use rmqtt_codec::v5::{
 };
 
 use super::Ended;
-use super::inbound::{Answer, Inbound};
+use super::flights::Flights;
+use super::inbound::{Answer, Inbound, Refusals};
 use super::publish::{self, Correlations};
 use super::reason::{self, Fault};
+use super::succession::{Place, Successor};
 use super::topics::Topics;
 use super::wire::{Wire, ack, ack2};
 use crate::clock;
-use crate::core::{HostedCommand, Stopped, ToDevice};
+use crate::core::{Command, HostedCommand, Lane, Stopped, ToDevice};
 use crate::device::attachment::{Attachment, Failure, GATHER_BYTES_MAX, Refusal, Room, Work, worked};
 use crate::device::{DeviceServer, puts};
 
@@ -31,6 +33,8 @@ const GET_WAIT: Duration = Duration::from_secs(3_600);
 const BUSY_TIME_MAX: Duration = Duration::from_secs(30);
 /// When a message comes again that the client refused with "quota exceeded".
 const QUOTA_RETRY_MS: u32 = 10_000;
+/// For how long no input must arrive before a connection counts as having caught up.
+const QUIET_TIME: Duration = Duration::from_millis(5);
 /// The request id of steps whose durability some packets wait for.
 const AWAITED: RequestId = RequestId(1);
 
@@ -39,8 +43,7 @@ pub(super) struct Session<'a> {
     topics: Topics,
     filters: Filters,
     correlations: Correlations,
-    /// The messages in flight to the client, by packet id.
-    slots: BTreeMap<u16, (Slot, Uid)>,
+    flights: Flights,
     inbound: Inbound,
     work: Work<'a>,
     room: Room<'a>,
@@ -58,8 +61,8 @@ pub(super) struct Session<'a> {
     silence_max: Option<Duration>,
     had_expiry: bool,
     heard: Instant,
-    /// When a message was last sent or acknowledged.
-    progressed: Instant,
+    /// Later connections of the device that wait for this one to catch up, and since when the newest does.
+    successors: Option<(Vec<Successor>, Instant)>,
     /// The client has exceeded the request rate, so nothing is read before.
     paused_until: Option<Instant>,
     /// How the connection ends once the publications that were read have their outcomes, or find no room.
@@ -82,13 +85,18 @@ impl<'a> Session<'a> {
         let mut correlations = Correlations::default();
         joined.correlations.into_iter().for_each(|data| correlations.add(data));
         let now = clock::now().instant;
+        let refusals = match (wire.is_v5(), topics.rules.disconnect_on_refusal) {
+            (true, _) => Refusals::ReasonCode,
+            (false, false) => Refusals::LastResort,
+            (false, true) => Refusals::Disconnect,
+        };
         Self {
             server,
             topics,
             filters: joined.filters,
             correlations,
-            slots: joined.slots.into_iter().map(|(slot, uid)| (slot.packet, (slot, uid))).collect(),
-            inbound: Inbound::new(joined.claims, joined.next_put, server.limits.put_credit, wire.is_v5()),
+            flights: Flights::new(joined.slots, now),
+            inbound: Inbound::new(joined.claims, joined.next_put, server.limits.put_credit, refusals),
             work: None,
             room: Room::default(),
             steps: Vec::new(),
@@ -101,7 +109,7 @@ impl<'a> Session<'a> {
                 .then(|| Duration::from_millis(1_500) * connect.keep_alive.into()),
             had_expiry: connect.session_expiry_interval_secs > 0,
             heard: now,
-            progressed: now,
+            successors: None,
             paused_until: None,
             closing: None,
         }
@@ -111,6 +119,28 @@ impl<'a> Session<'a> {
         &mut self,
         attachment: &mut Attachment<'a>,
         wire: &mut Wire,
+        place: &Place<'_>,
+    ) -> Result<(), Ended> {
+        let outcome = self.serve(attachment, wire, place).await;
+        // The core answers what it has put before it ends a session. After other failures, the outcome is unknown.
+        let is_known = match &outcome {
+            Err(Ended::Failure(Failure::Refused(Refusal { code, .. }))) => {
+                ![ErrorCode::STOPPING, ErrorCode::LATER].contains(code)
+            }
+            outcome => matches!(outcome, Err(Ended::Fault(_))),
+        };
+        let count = self.inbound.open_at_qos_0(is_known) as u64;
+        if count > 0 {
+            attachment.tell(HostedCommand::Dropped { device: self.topics.id.name(), count }).await?;
+        }
+        outcome
+    }
+
+    async fn serve(
+        &mut self,
+        attachment: &mut Attachment<'a>,
+        wire: &mut Wire,
+        place: &Place<'_>,
     ) -> Result<(), Ended> {
         // Made once: each new wait takes a lock that all connections share.
         let mut quiesce = std::pin::pin!(self.server.quiesce.cancelled());
@@ -120,51 +150,103 @@ impl<'a> Session<'a> {
             if let Err(fault) = self.take_packets(wire) {
                 self.closing = Some(Err(fault.into()));
             }
-            let was_full = self.inbound.is_full();
+            let was_blocked = self.is_blocked(wire);
             self.acknowledge(wire)?;
             self.send_steps(attachment).await?;
-            attachment.flush(wire).await?;
-            if let Some(outcome) = self.closing.take_if(|_| self.inbound.is_empty() || self.inbound.is_busy())
-            {
+            self.flush(attachment, wire).await?;
+            let is_idle = self.is_idle();
+            if let Some(outcome) = self.closing.take_if(|_| is_idle) {
                 return outcome;
             }
-            if was_full && !self.inbound.is_full() {
-                // Refusals have made room for packets that are already here.
-                continue;
-            }
             if self.work.is_none() {
-                let puts = self.inbound.take_ready(clock::now().instant);
-                let (core, conn, server) = (attachment.core, attachment.conn, self.server);
-                self.work =
-                    (!puts.is_empty()).then(|| Box::pin(puts::deliver(core, conn, server, puts)) as _);
+                self.start_puts(attachment);
+            }
+            if was_blocked && !self.is_blocked(wire) {
+                // There is space again for packets that are already here.
+                continue;
             }
             let reads = self.closing.is_none()
                 && self.paused_until.is_none()
-                && !was_full
+                && !was_blocked
                 && self.room.allows(self.server, wire.announced());
+            let catch_up_at =
+                self.successors.as_ref().filter(|_| self.is_idle() && self.paused_until.is_none());
+            let catch_up_at = catch_up_at.map(|(_, since)| self.heard.max(*since) + QUIET_TIME);
             if !reads {
-                // A client that is not listened to is not silent.
-                (self.heard, self.progressed) = (clock::now().instant, clock::now().instant);
+                // Do not time out a client while its reads are paused.
+                (self.heard, self.flights.progressed) = (clock::now().instant, clock::now().instant);
             }
             let retry_at = self.inbound.retry_at().filter(|_| self.work.is_none());
             let deadlines = self.deadlines().map(|deadline| deadline.filter(|_| reads));
-            let timeout = [self.paused_until, retry_at].into_iter().chain(deadlines).flatten().min();
+            let timeout =
+                [self.paused_until, retry_at, catch_up_at].into_iter().chain(deadlines).flatten().min();
             tokio::select! {
                 biased;
-                () = &mut quiesce => return Err(Refusal::stopping().into()),
+                () = &mut quiesce => {
+                    self.steps.push(Step::Stopping);
+                    self.send_steps(attachment).await?;
+                    return Err(Refusal::stopping().into());
+                }
                 outcome = worked(&mut self.work) => outcome?,
-                answer = attachment.answers.recv() => {
+                answer = attachment.next_answer() => {
                     // Boxed, so that an idle connection keeps no room for it.
-                    Box::pin(self.answers(answer.ok_or(Stopped)?, attachment, wire)).await?;
+                    Box::pin(self.answers(answer?, attachment, wire)).await?;
                 }
                 read = wire.read(), if reads => match read {
                     Ok(()) => self.heard = clock::now().instant,
-                    Err(failure) => self.closing = Some(Err(failure.into())),
+                    Err(failure) => {
+                        if let Some(uid) = self.flights.only().filter(|_| wire.was_read_to_the_end(&failure)) {
+                            attachment.count_failed_delivery(self.topics.id.name(), uid).await?;
+                        }
+                        self.closing = Some(Err(failure.into()));
+                    }
                 },
                 () = self.room.comes() => self.heard = clock::now().instant,
-                () = alarm.until(timeout) => self.check_time(clock::now().instant, deadlines)?,
+                () = place.asked() => {
+                    let mut successors = self.successors.take().map(|(earlier, _)| earlier).unwrap_or_default();
+                    successors.retain(|successor| !successor.is_closed());
+                    successors.extend(place.successors());
+                    self.successors = Some((successors, clock::now().instant));
+                }
+                () = alarm.until(timeout) => {
+                    Box::pin(self.check_time(deadlines, catch_up_at, attachment, wire)).await?;
+                }
             }
         }
+    }
+
+    /// Returns whether the next packet must wait. Pings and acknowledgements never do, unless a publication is ahead of them.
+    fn is_blocked(&self, wire: &Wire) -> bool {
+        wire.is_publish_next() && self.inbound.is_full()
+    }
+
+    fn is_idle(&self) -> bool {
+        self.work.is_none() && self.inbound.is_settled()
+    }
+
+    /// Writes the output. The time that a slow link takes for it does not count against the client.
+    async fn flush(&mut self, attachment: &mut Attachment<'a>, wire: &mut Wire) -> Result<(), Ended> {
+        let begun = clock::now().instant;
+        attachment.flush(wire).await?;
+        let taken = clock::now().instant - begun;
+        self.heard += taken;
+        self.flights.progressed += taken;
+        Ok(())
+    }
+
+    fn start_puts(&mut self, attachment: &Attachment<'a>) {
+        let (core, conn, server) = (attachment.core, attachment.conn, self.server);
+        let diverted = self.inbound.take_diverted(self.closing.is_some() || self.successors.is_some());
+        if diverted.is_empty() {
+            let puts = self.inbound.take_ready(clock::now().instant);
+            self.work = (!puts.is_empty()).then(|| Box::pin(puts::deliver(core, conn, server, puts)) as _);
+            return;
+        }
+        let diverted = diverted.into_iter().map(|put| (self.topics.id.name(), put)).collect();
+        self.work = Some(Box::pin(async move {
+            let puts = puts::prepare(core, server, diverted).await;
+            core.send(Lane::Intake, Command::Hosted(HostedCommand::Diverted { conn, puts })).await
+        }));
     }
 
     /// When the client has been silent for too long, and when it has left its messages unacknowledged for too long.
@@ -172,26 +254,55 @@ impl<'a> Session<'a> {
         // Even without keep-alive, half a long packet cannot hold its share of memory for ever.
         let silence_max =
             self.silence_max.or(matches!(self.room, Room::Had(_)).then_some(self.server.ack_timeout));
-        let unacknowledged = (!self.slots.is_empty()).then(|| self.progressed + self.server.ack_timeout);
-        [silence_max.map(|limit| self.heard + limit), unacknowledged]
+        let patience = self.flights.patience(self.server.ack_timeout).filter(|patience| {
+            self.silence_max.is_none() || self.has_shown_life(*patience) || !self.flights.has_suspect()
+        });
+        [silence_max.map(|limit| self.heard + limit), patience.map(|limit| self.flights.progressed + limit)]
     }
 
-    fn check_time(
+    /// Returns whether the client was heard in the second half of its time to acknowledge.
+    fn has_shown_life(&self, patience: Duration) -> bool {
+        self.heard > self.flights.progressed + patience / 2
+    }
+
+    async fn check_time(
         &mut self,
-        now: Instant,
-        [silent, unacknowledged]: [Option<Instant>; 2],
-    ) -> Result<(), Fault> {
+        deadlines: [Option<Instant>; 2],
+        catch_up_at: Option<Instant>,
+        attachment: &mut Attachment<'a>,
+        wire: &mut Wire,
+    ) -> Result<(), Stopped> {
+        let now = clock::now().instant;
         self.paused_until.take_if(|until| *until <= now);
-        if silent.is_some_and(|at| at <= now) {
-            return Err(Fault::new(
-                reason::KEEP_ALIVE_TIMEOUT,
-                "nothing was received within the keep-alive time",
-            ));
+        if catch_up_at.is_some_and(|at| at <= now) {
+            attachment.barrier().await?;
+            self.successors = None;
         }
-        if unacknowledged.is_some_and(|at| at <= now) {
-            let text = "the client acknowledged no message within [mqtt] ack_seconds_max";
-            return Err(Fault::new(reason::UNSPECIFIED, text));
+        let [is_silent, is_late] = deadlines.map(|deadline| deadline.is_some_and(|at| at <= now));
+        if !is_silent && !is_late {
+            return Ok(());
         }
+        let backlog = wire.backlog();
+        if backlog.is_some_and(|bytes| self.flights.is_draining(bytes, now)) {
+            self.heard = now;
+            return Ok(());
+        }
+        let fault = if is_silent {
+            Fault::new(reason::KEEP_ALIVE_TIMEOUT, "nothing was received within the keep-alive time")
+        } else {
+            let is_alive = self
+                .flights
+                .patience(self.server.ack_timeout)
+                .is_some_and(|limit| self.has_shown_life(limit));
+            if let Some(uid) = self.flights.only().filter(|_| is_alive && backlog.is_none()) {
+                attachment.count_failed_delivery(self.topics.id.name(), uid).await?;
+            }
+            Fault::new(
+                reason::UNSPECIFIED,
+                "the client acknowledged no message within [mqtt] ack_seconds_max",
+            )
+        };
+        self.closing = Some(Err(fault.into()));
         Ok(())
     }
 
@@ -219,7 +330,7 @@ impl<'a> Session<'a> {
 
     fn take_packets(&mut self, wire: &mut Wire) -> Result<(), Fault> {
         while self.closing.is_none()
-            && !self.inbound.is_full()
+            && !self.is_blocked(wire)
             && let Some(packet) = wire.next_packet()?
         {
             self.room = Room::NotNeeded;
@@ -247,11 +358,15 @@ impl<'a> Session<'a> {
         let content = || digest(publish.topic.as_bytes()).rotate_left(1) ^ digest(&publish.payload);
         let header =
             (publish.qos, publish.packet_id, if publish.qos == QoS::ExactlyOnce { content() } else { 0 });
-        let put = publish::to_put(&self.topics, publish, clock::now().wall_ms);
-        match &put {
-            Ok((_, Some(data))) => self.correlations.add(data.clone()),
-            Ok(_) => {}
-            Err(fault) => self.note_refusal("a publication", fault),
+        let (refusals, topic, payload) =
+            (self.inbound.refusals, publish.topic.clone(), publish.payload.clone());
+        let put = publish::to_put(&self.topics, publish, clock::now().wall_ms).or_else(|fault| {
+            self.note_refusal("a publication", &fault);
+            let is_told = refusals.has_reason_code(header.0) || refusals == Refusals::Disconnect;
+            if is_told { Err(fault) } else { publish::to_letter(&topic, payload, fault) }
+        });
+        if let Some(data) = put.as_ref().ok().and_then(|put| put.correlation.clone()) {
+            self.correlations.add(data);
         }
         self.inbound.add(header, put)
     }
@@ -260,7 +375,7 @@ impl<'a> Session<'a> {
     fn acknowledge(&mut self, wire: &mut Wire) -> Result<(), Fault> {
         while let Some(Answer { qos, packet, outcome }) = self.inbound.next_answer() {
             let refusal = match outcome {
-                Err(fault) if !wire.is_v5() => return Err(fault),
+                Err(fault) if self.inbound.refusals.disconnects(qos) => return Err(fault),
                 outcome => outcome.err(),
             };
             let Some(mut ack) = packet.map(ack) else { continue };
@@ -284,7 +399,7 @@ impl<'a> Session<'a> {
     /// Handles PUBACK, which is for QoS 1, and PUBREC.
     fn acknowledged(&mut self, ack: &PublishAck, qos: u8) -> Result<(), Fault> {
         let packet = ack.packet_id.get();
-        let Some((slot, _)) = self.slots.get_mut(&packet) else {
+        let Some(slot) = self.flights.slot(packet) else {
             self.replies.extend((qos == 2).then(|| Packet::PublishRelease(ack2(ack.packet_id, true))));
             return Ok(());
         };
@@ -303,7 +418,8 @@ impl<'a> Session<'a> {
             self.settle(packet, refusal);
         } else {
             // The message ends only at PUBCOMP, because some clients deliver it at PUBREL.
-            (slot.received, self.progressed) = (true, clock::now().instant);
+            slot.received = true;
+            self.flights.progressed = clock::now().instant;
             self.steps.push(Step::Received(packet));
             self.replies.push(Packet::PublishRelease(ack2(ack.packet_id, true)));
         }
@@ -311,7 +427,7 @@ impl<'a> Session<'a> {
     }
 
     fn completed(&mut self, packet: NonZeroU16) -> Result<(), Fault> {
-        if self.slots.get(&packet.get()).is_some_and(|(slot, _)| !slot.received) {
+        if self.flights.slot(packet.get()).is_some_and(|slot| !slot.received) {
             return Err(Fault::protocol("PUBCOMP came before PUBREC"));
         }
         self.settle(packet.get(), None);
@@ -319,8 +435,7 @@ impl<'a> Session<'a> {
     }
 
     fn settle(&mut self, packet: u16, refusal: Option<frame::Refusal>) {
-        if let Some((_, uid)) = self.slots.remove(&packet) {
-            self.progressed = clock::now().instant;
+        if let Some(uid) = self.flights.remove(packet, clock::now().instant) {
             self.steps.push(Step::Settle { uid, packet: Some(packet), refusal });
         }
     }
@@ -394,8 +509,8 @@ impl<'a> Session<'a> {
                     attachment.durable(needs).await?;
                     self.frame(request, frame, attachment, wire)?;
                 }
-                ToDevice::Message { needs, request, head, body, bytes } => {
-                    let record = attachment.read(wire, needs, (head.uid, body, bytes)).await?;
+                ToDevice::Message { needs, request, head, body, .. } => {
+                    let record = attachment.read(needs, head.uid, body).await?;
                     match DeviceMessage::from_envelope(&record.envelope, record.body) {
                         Ok(message) => {
                             self.deliver(Slot::of_message(request, head.uid), &head, &message, wire);
@@ -408,11 +523,7 @@ impl<'a> Session<'a> {
                 // An ERROR comes first, and ends the connection.
                 ToDevice::Close { .. } | ToDevice::Joined { .. } => return Err(Failure::Closed.into()),
             }
-            next = if wire.output_bytes() < GATHER_BYTES_MAX {
-                attachment.answers.try_recv().ok()
-            } else {
-                None
-            };
+            next = if wire.output_bytes() < GATHER_BYTES_MAX { attachment.try_next_answer() } else { None };
         }
         Ok(())
     }
@@ -439,7 +550,7 @@ impl<'a> Session<'a> {
                 if let PutOutcome::Busy(ms) = &mut outcome {
                     if self.inbound.busy_for(now) > BUSY_TIME_MAX {
                         let text = "the queue is full or not accepting messages; publish again later";
-                        return Err(Fault::new(reason::SERVER_BUSY, text).into());
+                        self.closing.get_or_insert(Err(Fault::new(reason::SERVER_BUSY, text).into()));
                     }
                     *ms = self.server.traffic.repeat_ms(now).max(*ms);
                 }
@@ -455,23 +566,30 @@ impl<'a> Session<'a> {
     }
 
     fn deliver(&mut self, slot: Slot, head: &MessageHead, message: &DeviceMessage, wire: &mut Wire) {
-        let known = self.slots.get(&slot.packet).map(|(known, _)| known.received);
-        if known == Some(true) {
-            // The client has answered an earlier copy meanwhile.
-            return;
-        }
-        self.slots.insert(slot.packet, (slot, head.uid));
-        self.progressed = clock::now().instant;
+        let Some(dup) = self.flights.add(slot, head.uid) else { return };
         if matches!(self.closing, Some(Ok(()))) {
             return;
         }
-        let publish = Publish {
-            dup: known.is_some(),
-            qos: slot.qos.try_into().unwrap_or(QoS::AtLeastOnce),
-            packet_id: NonZeroU16::new(slot.packet).filter(|_| slot.qos > 0),
-            ..publish::of_message(&self.topics, &self.correlations, message, head)
-        };
-        if !wire.send(Packet::Publish(Box::new(publish))) {
+        let before = wire.output_bytes();
+        // Built again for each attempt, so that the usual first one needs no copy.
+        let is_sent = (0..)
+            .map_while(|omitted| {
+                let mut publish = Publish {
+                    dup,
+                    qos: slot.qos.try_into().unwrap_or(QoS::AtLeastOnce),
+                    packet_id: NonZeroU16::new(slot.packet).filter(|_| slot.qos > 0),
+                    ..publish::of_message(&self.topics, &self.correlations, message, head)
+                };
+                (0..omitted).all(|_| publish::shorten(&mut publish)).then_some(publish)
+            })
+            .any(|publish| wire.send(Packet::Publish(Box::new(publish))));
+        self.flights.note_sent(
+            slot.packet,
+            wire.output_bytes() - before,
+            head.deliveries,
+            clock::now().instant,
+        );
+        if !is_sent {
             let text = format!(
                 "message {} exceeds the client's Maximum Packet Size, and is a dead letter",
                 head.uid

@@ -3,16 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mqe::DeviceMessage;
+use mqe::area::WillId;
 use mqe::frame::Put;
+use mqe::{DeviceMessage, DeviceName, RequestId};
 use rmqtt_codec::types::Publish;
 use rmqtt_codec::v5::{LastWill, PublishProperties};
 
+use super::publish::Publication;
 use super::reason::Fault;
 use super::topics::Topics;
 use super::{publish, wire};
 use crate::clock;
-use crate::core::{Command, HostedCommand, Lane, Stopped};
+use crate::core::{Command, CoreHandle, HostedCommand, Lane, Stopped};
+use crate::device::puts::Submission;
 use crate::device::{DeviceServer, puts};
 
 /// Will delays are in seconds.
@@ -34,7 +37,8 @@ pub(super) fn to_put(topics: &Topics, will: LastWill) -> Result<(Put, u32), Faul
     let LastWill { qos, retain, topic, .. } = will;
     let publish = Publish { dup: false, retain, qos, topic, packet_id: None, payload, properties };
     let put = wire::check_publish(&publish).and_then(|()| publish::to_put(topics, publish, 0));
-    let (put, _) = put.map_err(|fault| Fault::new(fault.code, format!("invalid will: {fault}")))?;
+    let Publication { put, .. } =
+        put.map_err(|fault| Fault::new(fault.code, format!("invalid will: {fault}")))?;
     Ok((put, will.will_delay_interval_sec.unwrap_or(0)))
 }
 
@@ -55,19 +59,39 @@ pub(in crate::device) async fn put_wills(server: Arc<DeviceServer>) {
 async fn put_due(server: &DeviceServer) -> Result<bool, Stopped> {
     let core = server.core.newest().await?;
     let due = core.ask(Lane::Intake, |answer| Command::Hosted(HostedCommand::DueWills { answer })).await?;
-    let now_ms = clock::now().wall_ms;
-    let (wills, due): (Vec<_>, Vec<_>) = due
-        .into_iter()
-        .map(|(will, device, put)| ((will, device), (device, start_expiry(put, now_ms))))
-        .unzip();
-    if wills.is_empty() {
+    if due.is_empty() {
         return Ok(false);
     }
-    for ((will, device), body) in wills.into_iter().zip(puts::through_exits(&core, server, due).await) {
-        let body = body.map(Box::new);
-        core.send(Lane::Intake, Command::Hosted(HostedCommand::Will { will, device, body })).await?;
+    put(&core, server, due, true).await.map(|()| true)
+}
+
+/// Ends the wills of a device's earlier connections, so that none follows what its new connection publishes.
+pub(super) async fn put_owed(
+    core: &CoreHandle,
+    server: &DeviceServer,
+    device: DeviceName,
+) -> Result<(), Stopped> {
+    let owed =
+        core.ask(Lane::Intake, |answer| Command::Hosted(HostedCommand::OwedWills { device, answer })).await?;
+    put(core, server, owed, false).await
+}
+
+async fn put(
+    core: &CoreHandle,
+    server: &DeviceServer,
+    wills: Vec<(WillId, DeviceName, Put)>,
+    can_wait: bool,
+) -> Result<(), Stopped> {
+    let now_ms = clock::now().wall_ms;
+    let submit =
+        |put| Submission { can_refuse: false, ..Submission::native(RequestId(0), start_expiry(put, now_ms)) };
+    let (wills, puts): (Vec<_>, Vec<_>) =
+        wills.into_iter().map(|(will, device, put)| (will, (device, submit(put)))).unzip();
+    for (will, put) in wills.into_iter().zip(puts::prepare(core, server, puts).await) {
+        core.send(Lane::Intake, Command::Hosted(HostedCommand::Will { will, put: Box::new(put), can_wait }))
+            .await?;
     }
-    Ok(true)
+    Ok(())
 }
 
 fn start_expiry(put: Put, now_ms: u64) -> Put {

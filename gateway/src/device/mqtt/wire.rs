@@ -2,6 +2,7 @@
 //!
 //! This also makes the checks of the standard that the codec leaves out.
 
+use std::error::Error;
 use std::io;
 use std::num::NonZeroU16;
 use std::time::Duration;
@@ -20,7 +21,7 @@ use tokio_util::codec::{Decoder, Encoder};
 
 use super::reason::{self, Fault};
 use crate::device::attachment::{Failure, Outlet};
-use crate::net::{Allowance, Pipe};
+use crate::net::{Allowance, Pipe, Receipt, SendQueue};
 
 /// The longest CONNECT, will included.
 const CONNECT_BYTES_MAX: usize = 16 * 1024;
@@ -29,6 +30,7 @@ const CLOSE_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// First bytes of packets.
 const CONNECT: u8 = 0x10;
+const PUBLISH: u8 = 0x30;
 const SUBSCRIBE: u8 = 0x82;
 const PINGREQ: u8 = 0xC0;
 const DISCONNECT: u8 = 0xE0;
@@ -36,7 +38,15 @@ const DISCONNECT: u8 = 0xE0;
 /// The byte stream under MQTT.
 pub(in crate::device) enum Socket {
     Tcp(Pipe),
-    Web(Box<WebSocket>, Allowance),
+    Web(Box<Upgraded>),
+}
+
+/// A WebSocket, with the handles of the pipe under it.
+pub(in crate::device) struct Upgraded {
+    pub(in crate::device) socket: WebSocket,
+    pub(in crate::device) allowance: Allowance,
+    pub(in crate::device) send_queue: Option<SendQueue>,
+    pub(in crate::device) receipt: Receipt,
 }
 
 enum Codec {
@@ -66,9 +76,9 @@ pub(super) struct Wire {
 
 impl Wire {
     pub(super) fn new(socket: Socket, write_stall: Duration) -> Self {
-        if let Socket::Web(_, allowance) = &socket {
+        if let Socket::Web(web) = &socket {
             // The library buffers a whole message before this sees its length.
-            allowance.set(2 * CONNECT_BYTES_MAX);
+            web.allowance.set(2 * CONNECT_BYTES_MAX);
         }
         Self {
             socket,
@@ -107,8 +117,8 @@ impl Wire {
     pub(super) async fn read(&mut self) -> Result<(), Failure> {
         let bytes = match &mut self.socket {
             Socket::Tcp(pipe) => pipe.read().await?.ok_or(Failure::Closed)?,
-            Socket::Web(socket, _) => loop {
-                match socket.recv().await.transpose().map_err(io::Error::other)? {
+            Socket::Web(web) => loop {
+                match web.socket.recv().await.transpose().map_err(io::Error::other)? {
                     Some(Message::Binary(bytes)) => break bytes,
                     Some(Message::Ping(_) | Message::Pong(_)) => {}
                     Some(Message::Text(_)) => return Err(io::Error::other("MQTT needs binary frames").into()),
@@ -122,6 +132,27 @@ impl Wire {
             self.input.extend_from_slice(&bytes);
         }
         Ok(())
+    }
+
+    /// Returns whether the client had read everything when it closed the connection. Call it after a failed read.
+    pub(super) fn was_read_to_the_end(&self, failure: &Failure) -> bool {
+        match &self.socket {
+            _ if self.is_deaf => false,
+            Socket::Tcp(pipe) => matches!(failure, Failure::Closed) && pipe.was_read_to_the_end(),
+            Socket::Web(web) => web.receipt.is_confirmed(),
+        }
+    }
+
+    /// Returns the bytes that were written and have not reached the client, if there are any.
+    pub(super) fn backlog(&self) -> Option<u32> {
+        match &self.socket {
+            Socket::Tcp(pipe) => pipe.send_queue()?.backlog(),
+            Socket::Web(web) => web.send_queue?.backlog(),
+        }
+    }
+
+    pub(super) fn is_publish_next(&self) -> bool {
+        self.input.first().is_some_and(|first| first & 0xF0 == PUBLISH)
     }
 
     /// The length of the packet that has begun to arrive.
@@ -215,8 +246,9 @@ impl Wire {
     /// Sends a successful CONNACK, and allows packets of this length from now on.
     pub(super) fn accept(&mut self, input_bytes_max: usize, mut ack: ConnectAck) {
         (self.input_bytes_max, self.is_accepted) = (input_bytes_max, true);
-        if let Socket::Web(_, allowance) = &self.socket {
-            allowance.set(usize::MAX);
+        if let Socket::Web(web) = &self.socket {
+            web.allowance.set(usize::MAX);
+            web.receipt.request(true);
         }
         ack.session_present &= !self.is_v31;
         self.send(Packet::ConnectAck(Box::new(ack)));
@@ -252,7 +284,9 @@ impl Wire {
     pub(super) async fn close(self) {
         match self.socket {
             Socket::Tcp(pipe) => pipe.close().await,
-            Socket::Web(mut socket, _) => {
+            Socket::Web(web) => {
+                let Upgraded { mut socket, receipt, .. } = *web;
+                receipt.request(false);
                 let handshake = async {
                     let _ = socket.send(Message::Close(None)).await;
                     while let Some(Ok(_)) = socket.recv().await {}
@@ -272,7 +306,7 @@ impl Outlet for Wire {
         }
         let written = match &mut self.socket {
             Socket::Tcp(pipe) => pipe.write(bytes, self.write_stall).await,
-            Socket::Web(socket, _) => socket.send(Message::Binary(bytes)).await.map_err(io::Error::other),
+            Socket::Web(web) => web.socket.send(Message::Binary(bytes)).await.map_err(io_error),
         };
         let is_gone = |error: &io::Error| {
             matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset)
@@ -280,6 +314,13 @@ impl Outlet for Wire {
         self.is_deaf = written.as_ref().is_err_and(is_gone);
         if self.is_deaf { Ok(()) } else { written }
     }
+}
+
+/// Converts a WebSocket error, keeping the kind of the socket error that caused it.
+fn io_error(error: axum::Error) -> io::Error {
+    let causes = std::iter::successors(Some(&error as &dyn Error), |error| (*error).source());
+    let kind = causes.filter_map(|cause| cause.downcast_ref::<io::Error>()).map(io::Error::kind).next();
+    io::Error::new(kind.unwrap_or(io::ErrorKind::Other), error)
 }
 
 /// Returns the lengths of the fixed header and of the whole packet, once the header has arrived.

@@ -1,0 +1,156 @@
+//! The messages in flight to a client, and how long it has to acknowledge them.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use mqe::Uid;
+use mqe::area::Slot;
+
+/// The download rate that a first delivery allows for. Buffers beyond the gateway's own hide the real progress.
+const BYTES_PER_SECOND_MIN: u32 = 1024;
+/// Each repeat halves that rate, up to this many times, so that a slower link succeeds in the end.
+const HALVINGS_MAX: u8 = 5;
+/// From this delivery on, a client's silence is left to its keep-alive: only a sign of life shows that it ignores the message.
+const SUSPECT_DELIVERIES: u8 = 3;
+
+struct Flight {
+    slot: Slot,
+    uid: Uid,
+    /// `None` until it is sent on this connection.
+    sent: Option<Sent>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Sent {
+    bytes: u32,
+    deliveries: u8,
+}
+
+pub(super) struct Flights {
+    by_packet: BTreeMap<u16, Flight>,
+    /// Messages of an earlier connection that were acknowledged while their repeat was still waiting.
+    settled_early: Vec<(u16, Uid)>,
+    /// When a message was last sent or acknowledged, or its download last advanced.
+    pub(super) progressed: Instant,
+    /// The length of the socket's send queue, if it was measured since the last message was sent.
+    backlog: Option<u32>,
+}
+
+impl Flights {
+    pub(super) fn new(slots: Vec<(Slot, Uid)>, now: Instant) -> Self {
+        // For those that the client has received, PUBREL is sent at once.
+        let flight = |(slot, uid): (Slot, Uid)| {
+            (slot.packet, Flight { slot, uid, sent: slot.received.then(Sent::default) })
+        };
+        Self {
+            by_packet: slots.into_iter().map(flight).collect(),
+            settled_early: Vec::new(),
+            progressed: now,
+            backlog: None,
+        }
+    }
+
+    pub(super) fn slot(&mut self, packet: u16) -> Option<&mut Slot> {
+        self.by_packet.get_mut(&packet).map(|flight| &mut flight.slot)
+    }
+
+    /// Adds a message, and returns whether it is a repeat. Returns `None` if the client has answered an earlier copy.
+    pub(super) fn add(&mut self, slot: Slot, uid: Uid) -> Option<bool> {
+        let known = self.slot(slot.packet).map(|known| known.received);
+        if known == Some(true) || self.settled_early.contains(&(slot.packet, uid)) {
+            return None;
+        }
+        self.by_packet.insert(slot.packet, Flight { slot, uid, sent: None });
+        Some(known.is_some())
+    }
+
+    pub(super) fn note_sent(&mut self, packet: u16, bytes: usize, deliveries: u8, now: Instant) {
+        if let Some(flight) = self.by_packet.get_mut(&packet) {
+            flight.sent = Some(Sent { bytes: bytes as u32, deliveries });
+            (self.progressed, self.backlog) = (now, None);
+        }
+    }
+
+    /// Removes a message that the client has answered.
+    pub(super) fn remove(&mut self, packet: u16, now: Instant) -> Option<Uid> {
+        let Flight { uid, sent, .. } = self.by_packet.remove(&packet)?;
+        self.progressed = now;
+        self.settled_early.extend(sent.is_none().then_some((packet, uid)));
+        Some(uid)
+    }
+
+    /// Returns the message in flight, if there is exactly one.
+    pub(super) fn only(&self) -> Option<Uid> {
+        let mut sent = self.by_packet.values().filter(|flight| flight.sent.is_some());
+        sent.next().filter(|_| sent.next().is_none()).map(|flight| flight.uid)
+    }
+
+    pub(super) fn has_suspect(&self) -> bool {
+        self.sent().any(|sent| sent.deliveries >= SUSPECT_DELIVERIES)
+    }
+
+    /// Returns how long after [`Self::progressed`] an acknowledgement is due, if any is.
+    pub(super) fn patience(&self, ack_timeout: Duration) -> Option<Duration> {
+        let weighted =
+            |sent: Sent| u64::from(sent.bytes) << sent.deliveries.saturating_sub(1).min(HALVINGS_MAX);
+        let bytes = self.sent().map(weighted).reduce(|sum, bytes| sum + bytes)?;
+        Some(ack_timeout + Duration::from_secs(bytes) / BYTES_PER_SECOND_MIN)
+    }
+
+    /// Takes the length of the socket's send queue, and returns whether it has shrunk, which counts as progress.
+    pub(super) fn is_draining(&mut self, backlog: u32, now: Instant) -> bool {
+        let before = self.backlog.replace(backlog).map(u64::from);
+        let has_shrunk = u64::from(backlog)
+            < before.unwrap_or_else(|| self.sent().map(|sent| u64::from(sent.bytes)).sum());
+        if has_shrunk {
+            self.progressed = now;
+        }
+        has_shrunk
+    }
+
+    fn sent(&self) -> impl Iterator<Item = Sent> {
+        self.by_packet.values().filter_map(|flight| flight.sent)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mqe::RequestId;
+
+    use super::*;
+    use crate::clock;
+
+    fn slot(packet: u32) -> (Slot, Uid) {
+        let uid = Uid { store: Default::default(), id: store::Id::from_u64(packet.into()) };
+        (Slot::of_message(RequestId(2 << 16 | packet), uid), uid)
+    }
+
+    #[test]
+    fn patience_grows_with_size_and_repeats() {
+        for (bytes, deliveries, seconds) in
+            [(100, 1, 60), (200 << 10, 1, 260), (200 << 10, 3, 860), (1024, 7, 92)]
+        {
+            let now = clock::now().instant;
+            let mut flights = Flights::new(vec![slot(1)], now);
+            assert_eq!(flights.patience(Duration::from_secs(60)), None, "its repeat still waits");
+            flights.note_sent(1, bytes, deliveries, now);
+            assert_eq!(flights.patience(Duration::from_secs(60)).unwrap().as_secs(), seconds);
+        }
+    }
+
+    #[test]
+    fn only_a_shrinking_send_queue_is_progress() {
+        let now = clock::now().instant;
+        let mut flights = Flights::new(vec![slot(1)], now);
+        flights.note_sent(1, 9_000, 1, now);
+        assert_eq!([9_000, 5_000, 5_000].map(|bytes| flights.is_draining(bytes, now)), [false, true, false]);
+    }
+
+    #[test]
+    fn a_waiting_repeat_is_dropped_once_acknowledged() {
+        let ((slot, uid), now) = (slot(1), clock::now().instant);
+        let mut flights = Flights::new(vec![(slot, uid)], now);
+        assert_eq!(flights.remove(1, now), Some(uid));
+        assert_eq!(flights.add(slot, uid), None);
+    }
+}

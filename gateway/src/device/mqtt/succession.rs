@@ -1,0 +1,82 @@
+//! Lets a device's new connection wait until its earlier ones have processed the input that has already arrived.
+//!
+//! The login ends the earlier connection, which would otherwise lose its last publications and its DISCONNECT. Waiting
+//! closes nothing, so it needs no credentials.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use mqe::{ConnId, DeviceName};
+use tokio::sync::{Notify, oneshot};
+
+/// Dropped to let a later connection proceed.
+pub(super) type Successor = oneshot::Sender<()>;
+
+/// The MQTT connections that have sent CONNECT.
+#[derive(Debug, Default)]
+pub(in crate::device) struct Succession(Mutex<BTreeMap<(DeviceName, ConnId), Entry>>);
+
+#[derive(Debug)]
+struct Entry {
+    asked: Arc<Notify>,
+    successors: Vec<Successor>,
+}
+
+/// One connection's entry, until it is dropped.
+pub(super) struct Place<'a> {
+    succession: &'a Succession,
+    key: (DeviceName, ConnId),
+    asked: Arc<Notify>,
+}
+
+impl Succession {
+    /// Adds a connection. The future completes when the device's other connections have caught up or ended.
+    pub(super) fn enter(
+        &self,
+        device: DeviceName,
+        conn: ConnId,
+    ) -> (Place<'_>, impl Future<Output = ()> + use<>) {
+        let mut entries = self.entries();
+        let mut others = entries.range_mut((device, ConnId(0))..=(device, ConnId(u64::MAX)));
+        // The newest has waited for those between, but may yet fail its login.
+        let waits = [others.next(), others.next_back()].map(|other| {
+            let ((_, entry), (successor, wait)) = (other?, oneshot::channel());
+            entry.successors.retain(|successor| !successor.is_closed());
+            entry.successors.push(successor);
+            entry.asked.notify_one();
+            Some(wait)
+        });
+        let (key, asked) = ((device, conn), Arc::<Notify>::default());
+        entries.insert(key, Entry { asked: Arc::clone(&asked), successors: Vec::new() });
+        let caught_up = async {
+            for wait in waits.into_iter().flatten() {
+                // Nothing is ever sent: the sender is dropped.
+                let _ = wait.await;
+            }
+        };
+        (Place { succession: self, key, asked }, caught_up)
+    }
+
+    fn entries(&self) -> MutexGuard<'_, BTreeMap<(DeviceName, ConnId), Entry>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Place<'_> {
+    /// Returns when a later connection has begun to wait. Cancel safe.
+    pub(super) async fn asked(&self) {
+        self.asked.notified().await;
+    }
+
+    /// Takes the connections that wait for this one.
+    pub(super) fn successors(&self) -> Vec<Successor> {
+        let mut entries = self.succession.entries();
+        entries.get_mut(&self.key).map(|entry| std::mem::take(&mut entry.successors)).unwrap_or_default()
+    }
+}
+
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        self.succession.entries().remove(&self.key);
+    }
+}

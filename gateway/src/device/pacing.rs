@@ -1,0 +1,174 @@
+//! Holds back messages that wait for a byte rate or for memory, without blocking their connection. Responses that do not
+//! depend on them go ahead, so acknowledgements, puts and pings are served meanwhile.
+
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::time::{Duration, Instant};
+
+use mqe::RequestId;
+use mqe::frame::Frame;
+
+use super::attachment::Attachment;
+use crate::clock;
+use crate::core::{Share, Stopped, ToDevice};
+
+/// For how long a connection counts as slow after a message was delayed.
+const SLOW_FOR: Duration = Duration::from_secs(30);
+
+/// The core's output for one connection that cannot be sent yet.
+#[derive(Default)]
+pub(super) struct Backlog<'a> {
+    /// Starts with a message, or with what was ordered behind one. The device's window bounds it.
+    held: VecDeque<Box<ToDevice>>,
+    gate: Gate<'a>,
+    /// Until when unsolicited repeats are skipped.
+    slow_until: Option<Instant>,
+}
+
+/// What the first message waits for.
+#[derive(Default)]
+enum Gate<'a> {
+    #[default]
+    Open,
+    Rate(Instant),
+    /// Kept between calls, so that it keeps its place in the line.
+    Memory(Pin<Box<dyn Future<Output = Option<Share>> + Send + 'a>>),
+    Granted(Option<Share>),
+}
+
+impl Backlog<'_> {
+    /// On a slow link a repeat is due before the device can have confirmed, and would keep the link full for ever.
+    pub(super) fn note_slow(&mut self, now: Instant) {
+        self.slow_until = Some(now + SLOW_FOR);
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.held.is_empty()
+    }
+
+    /// Returns whether an answer may be sent before what is held.
+    fn is_independent(&self, answer: &ToDevice) -> bool {
+        if is_settlement(answer) {
+            // The device then forgets the uid, and would take a later repeat for a new message.
+            return !self.held.iter().any(|held| is_repeat(held) || is_settlement(held));
+        }
+        !matches!(answer, ToDevice::Message { .. } | ToDevice::Frame { frame: Frame::End { .. }, .. })
+    }
+}
+
+impl Attachment<'_> {
+    /// Waits for the next answer that can be sent. A message comes with its share of memory in `shares`. Cancel safe.
+    pub(super) async fn next_answer(&mut self) -> Result<Box<ToDevice>, Stopped> {
+        loop {
+            if let Some(answer) = self.release_held() {
+                return Ok(answer);
+            }
+            tokio::select! {
+                biased;
+                () = opens(&mut self.backlog.gate) => {}
+                answer = self.answers.recv() => {
+                    if let Some(answer) = self.pass_or_hold(answer.ok_or(Stopped)?) {
+                        return Ok(answer);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Returns an answer that can be sent without waiting.
+    pub(super) fn try_next_answer(&mut self) -> Option<Box<ToDevice>> {
+        let mut next = self.release_held();
+        while next.is_none() {
+            let answer = self.answers.try_recv().ok()?;
+            next = self.pass_or_hold(answer);
+        }
+        next
+    }
+
+    fn release_held(&mut self) -> Option<Box<ToDevice>> {
+        let bytes = message_bytes(self.backlog.held.front()?);
+        if bytes.is_some_and(|bytes| !self.admits(bytes)) {
+            return None;
+        }
+        let answer = self.backlog.held.pop_front();
+        if self.backlog.held.is_empty() {
+            self.backlog.held = VecDeque::new();
+            self.backlog.note_slow(clock::now().instant);
+        }
+        answer
+    }
+
+    fn pass_or_hold(&mut self, answer: Box<ToDevice>) -> Option<Box<ToDevice>> {
+        let Backlog { held, slow_until, .. } = &self.backlog;
+        if is_repeat(&answer)
+            && (!held.is_empty() || slow_until.is_some_and(|until| clock::now().instant < until))
+        {
+            return None;
+        }
+        let passes = if held.is_empty() {
+            message_bytes(&answer).is_none_or(|bytes| self.admits(bytes))
+        } else {
+            self.backlog.is_independent(&answer)
+        };
+        if passes {
+            return Some(answer);
+        }
+        self.backlog.held.push_back(answer);
+        None
+    }
+
+    /// Pays for the first message and takes its memory. If that takes time, it sets the gate and returns false.
+    fn admits(&mut self, bytes: u32) -> bool {
+        match &mut self.backlog.gate {
+            Gate::Open => {}
+            Gate::Rate(_) | Gate::Memory(_) => return false,
+            Gate::Granted(share) => {
+                self.shares.extend(share.take());
+                self.backlog.gate = Gate::Open;
+                return true;
+            }
+        }
+        let (now, messages) = (clock::now().instant, self.backlog.held.len() + self.answers.len());
+        while let Some(wait) = self.flow.pay(now, bytes.into(), messages as u64) {
+            if !wait.is_zero() {
+                self.backlog.gate = Gate::Rate(now + wait);
+                return false;
+            }
+        }
+        let bodies = &self.server.bodies;
+        let Some(share) = bodies.try_share(bytes as usize) else {
+            self.backlog.gate = Gate::Memory(Box::pin(bodies.share(bytes as usize)));
+            return false;
+        };
+        self.shares.push(share);
+        true
+    }
+}
+
+async fn opens(gate: &mut Gate<'_>) {
+    *gate = match gate {
+        Gate::Open | Gate::Granted(_) => std::future::pending().await,
+        Gate::Rate(until) => {
+            // Boxed, so that an idle connection keeps no space for the timer.
+            Box::pin(clock::until(Some(*until))).await;
+            Gate::Open
+        }
+        Gate::Memory(share) => Gate::Granted(share.await),
+    };
+}
+
+fn message_bytes(answer: &ToDevice) -> Option<u32> {
+    if let ToDevice::Message { bytes, .. } = answer { Some(*bytes) } else { None }
+}
+
+/// Returns whether it is a native message that is sent again because its confirm is late.
+fn is_repeat(answer: &ToDevice) -> bool {
+    matches!(answer, ToDevice::Message { request: RequestId(0), .. })
+}
+
+fn is_settlement(answer: &ToDevice) -> bool {
+    matches!(
+        answer,
+        ToDevice::Frame { frame: Frame::Confirmed { .. } | Frame::Released(_) | Frame::Rejected(..), .. }
+    )
+}

@@ -1,0 +1,141 @@
+//! Deliveries that are slow, delayed, too large, or never acknowledged.
+
+use integration_tests::frames::Frames;
+use mqe::frame::{Frame, PutOutcome};
+use mqe::{DeviceMessage, Incarnation, SessionId};
+
+use super::*;
+
+const SLOW: &str = "[limits]\ndevice_bytes_per_second_max = 1000\n";
+const POISON: Reason = Reason::BACKOUT_THRESHOLD_REACHED;
+
+fn ping(client: &mut Client) {
+    client.send(Packet::PingReq(PingReq));
+    expect!(client, Packet::PingResp(_));
+}
+
+fn wait_until_offline(service: &Service) {
+    wait::until("the disconnect", TIME, || {
+        (service.device("DEV1").unwrap()["connected"] == false).then_some(())
+    });
+}
+
+#[test]
+fn mqtt_is_served_while_a_message_waits_for_its_rate() {
+    let service = start(SLOW);
+    send(&service, "DEV1", &["small", &"x".repeat(200_000)]);
+    let mut client = Client::subscribed(&service, "DEV1", QoS::ExactlyOnce);
+    let pkid = client.message("small").pkid;
+    ping(&mut client);
+    client.send(Packet::PubRec(PubRec::new(pkid, None)));
+    expect!(client, Packet::PubRel(_));
+    assert_eq!(client.put(qos_1(OUT, "alarm")).0, PubAckReason::Success);
+}
+
+#[test]
+fn the_native_protocol_is_served_while_a_message_waits_for_its_rate() {
+    let service = start(SLOW);
+    send(&service, "DEV1", &["small", &"x".repeat(200_000)]);
+    let mut native = Frames::connect(service.devices(), "DEV1", Incarnation(0), SessionId(0));
+    let (uid, _) = native.get(1).remove(0);
+    native.send(&Frame::Get { messages: 1, bytes: u32::MAX, wait_ms: 0 });
+    native.send(&Frame::Confirm(vec![uid]));
+    assert_eq!(native.receive(), Frame::Confirmed { ended: 1 });
+    let alarm = DeviceMessage::new("DEV.QUEUE.1".parse().unwrap(), "alarm".into());
+    assert_eq!(native.put(1, &alarm), PutOutcome::Taken);
+}
+
+#[test]
+fn a_download_may_take_longer_than_the_time_to_acknowledge() {
+    let service = start("[mqtt]\nack_seconds_max = 1\n");
+    let large = "x".repeat(200_000);
+    send(&service, "DEV1", &[&large]);
+    send(&service, "DEV2", &["small"]);
+    let mut slow = Client::subscribed(&service, "DEV1", QoS::AtLeastOnce);
+    let mut timer = Client::subscribed(&service, "DEV2", QoS::AtLeastOnce);
+    timer.message("small");
+    timer.disconnected();
+    let pkid = slow.message(&large).pkid;
+    slow.send(Packet::PubAck(PubAck::new(pkid, None)));
+    slow.sync();
+}
+
+#[test]
+fn the_gateways_properties_give_way_to_the_packet_size() {
+    let service = start("");
+    let (fits, too_large) = ("x".repeat(225), "y".repeat(256));
+    send(&service, "DEV1", &[&too_large, &fits, "last"]);
+    let mut small = connect("DEV1", true);
+    small.properties.as_mut().unwrap().max_packet_size = Some(256);
+    let mut client = Client::connect(&service, small, false);
+    client.subscribe("devices/DEV1/in/#", QoS::AtLeastOnce);
+    client.message(&fits);
+    assert_eq!(dead_letters(&service, 1), [(Reason::MSG_TOO_BIG_FOR_Q, too_large.into())]);
+}
+
+#[test]
+fn a_message_that_crashes_the_client_is_isolated() {
+    for is_clean in [true, false] {
+        let service = start("");
+        send(&service, "DEV1", &["poison", "innocent"]);
+        let first_message = |attempt: &u32| {
+            let mut client = match is_clean || *attempt == 0 {
+                true => Client::subscribed(&service, "DEV1", QoS::AtLeastOnce),
+                false => Client::connect(&service, connect("DEV1", false), true),
+            };
+            expect!(client, Packet::Publish(publish) => publish.payload)
+        };
+        // Twice with its neighbour, and then ten times alone.
+        assert_eq!((0..20).take_while(|attempt| first_message(attempt) == "poison").count(), 12);
+        assert_eq!(dead_letters(&service, 1), [(POISON, "poison".into())]);
+        assert_eq!(service.device("DEV1").unwrap()["counters"]["dead_lettered"], 1);
+    }
+}
+
+#[test]
+fn broken_links_and_restarts_are_not_failed_deliveries() {
+    let mut service = start("[devices]\ndeliveries_max = 1\n");
+    let large = "x".repeat(50_000);
+    send(&service, "DEV1", &[&large]);
+    let subscribe = |service: &Service| Client::subscribed(service, "DEV1", QoS::AtLeastOnce);
+    // Broken off, silent until the next connection, and ended by a kill.
+    subscribe(&service).receive_bytes(100);
+    let mut silent = subscribe(&service);
+    silent.message(&large);
+    let mut last = subscribe(&service);
+    last.message(&large);
+    service.kill();
+    service.restart();
+    subscribe(&service).message(&large);
+}
+
+#[test]
+fn a_message_that_the_client_ignores_is_isolated() {
+    let service = start("[devices]\ndeliveries_max = 1\n[mqtt]\nack_seconds_max = 1\n");
+    send(&service, "DEV1", &["ignored", "innocent"]);
+    let mut client = Client::subscribed(&service, "DEV1", QoS::AtLeastOnce);
+    client.message("ignored");
+    let pkid = client.message("innocent").pkid;
+    client.send(Packet::PubAck(PubAck::new(pkid, None)));
+    wait::until("the disconnect", TIME, || {
+        client.send(Packet::PingReq(PingReq));
+        (client.receive_bytes(2)[0] == 0xE0).then_some(())
+    });
+    Client::connect(&service, connect("DEV1", false), true).sync();
+    assert_eq!(dead_letters(&service, 1), [(POISON, "ignored".into())]);
+}
+
+#[test]
+fn a_message_that_crashes_a_native_device_is_isolated() {
+    let service = start("");
+    send(&service, "DEV1", &["poison", "innocent"]);
+    let mut hello = mqe::frame::Hello::new("DEV1".parse().unwrap());
+    let mut first_message = || {
+        wait_until_offline(&service);
+        let mut native = Frames::resume(service.devices(), hello.clone(), Vec::new());
+        hello = native.hello("DEV1");
+        native.get(1).remove(0).1
+    };
+    assert_eq!((0..20).take_while(|_| first_message() == "poison").count(), 10);
+    assert_eq!(dead_letters(&service, 1), [(POISON, "poison".into())]);
+}

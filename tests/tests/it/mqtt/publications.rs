@@ -1,0 +1,110 @@
+//! Publications that cannot be put, their order across connections, and their sender.
+
+use super::*;
+
+fn qos_0(topic: &str, payload: &str) -> Packet {
+    Packet::Publish(publish(topic, QoS::AtMostOnce, 0, payload))
+}
+
+/// Sends CONNECT with a will, and further packets, without waiting for CONNACK.
+fn connect_with_will(service: &Service, topic: &str, packets: Vec<Packet>) -> Client {
+    let will = LastWill::new(topic, "offline", QoS::AtLeastOnce, false, None);
+    let (mut client, mut bytes) = (Client::open(service), bytes::BytesMut::new());
+    for packet in [Packet::Connect(connect("DEV1", true), Some(will), None)].into_iter().chain(packets) {
+        packet.write(&mut bytes, None).unwrap();
+    }
+    client.send_bytes(&bytes);
+    expect!(client, Packet::ConnAck(_));
+    client
+}
+
+fn reasons(service: &Service, count: u64) -> Vec<Reason> {
+    dead_letters(service, count).into_iter().map(|(reason, _)| reason).collect()
+}
+
+#[test]
+fn refusals_without_an_acknowledgement_become_dead_letters() {
+    let service = start("[devices]\nmay_put = ['DEV.*']\n");
+    let topics = ["devices/DEV1/out/DEV.NONE", "debug/boot", "devices/DEV1/out/PAYROLL"];
+    drop(connect_with_will(&service, topics[0], topics.map(|topic| qos_0(topic, "x")).into()));
+    let (unknown, forbidden) = (Reason::UNKNOWN_OBJECT_NAME, Reason::NOT_AUTHORIZED);
+    assert_eq!(reasons(&service, 4), [unknown, unknown, forbidden, unknown]);
+}
+
+#[test]
+fn a_refusal_does_not_silence_a_3_1_1_client() {
+    let service = start("[devices]\nmay_put = ['DEV.*']\n");
+    let mut client = Client::connect_v3(&service, "DEV1");
+    for topic in ["debug/boot", "devices/DEV1/out/PAYROLL", "devices/DEV2/out/DEV.QUEUE.1", OUT] {
+        client.send_bytes(&v3(0x32, &[&string(topic), &[0, 1], b"kept"]));
+        assert_eq!(client.receive_bytes(4), [0x40, 2, 0, 1], "{topic}");
+    }
+    let letters: Vec<_> = app(&service).drain("DEV.DEAD.LETTER.QUEUE").iter().map(dead_letter).collect();
+    assert_eq!((letters.len(), service.depth("DEV.QUEUE.1")), (3, 1));
+    for (header, data) in letters {
+        assert!(header.dest_q_name.is_blank() && data.ends_with(b"kept"), "a re-drive has no destination");
+    }
+}
+
+#[test]
+fn a_full_queue_does_not_hold_up_qos_0() {
+    let service = start("");
+    service.mqsc("ALTER QLOCAL(DEV.QUEUE.2) MAXDEPTH(0)");
+    let full = "devices/DEV1/out/DEV.QUEUE.2";
+    let mut client = Client::connect(&service, connect("DEV1", true), false);
+    client.send(qos_0(full, "no space"));
+    assert_eq!(client.put(qos_1(OUT, "alarm")).0, PubAckReason::Success);
+    assert_eq!(dead_letters(&service, 1), [(Reason::Q_FULL, "no space".into())]);
+
+    // A publication that does wait holds up neither pings nor QoS 0, however large it is.
+    client.send(Packet::Publish(qos_1(full, &"x".repeat(2 << 20))));
+    client.send(Packet::PingReq(PingReq));
+    expect!(client, Packet::PingResp(_));
+    let mut client = Client::connect(&service, connect("DEV1", true), false);
+    client.send(Packet::Publish(qos_1(full, "waits")));
+    (0..100).for_each(|_| client.send(qos_0(OUT, "reading")));
+    client.send_bytes(&[0xE0, 0]);
+    client.rest();
+    assert_eq!(service.depth("DEV.QUEUE.1"), 101);
+}
+
+#[test]
+fn a_will_never_follows_the_next_connections_publication() {
+    let service = start("");
+    let online = || vec![Packet::Publish(qos_1(OUT, "online"))];
+    service.mqsc("ALTER QLOCAL(DEV.QUEUE.2) PUT(DISABLED)");
+    let mut client = connect_with_will(&service, "devices/DEV1/out/DEV.QUEUE.2", online());
+    for _ in 0..30 {
+        expect!(client, Packet::PubAck(_));
+        client = connect_with_will(&service, OUT, online());
+    }
+    expect!(client, Packet::PubAck(_));
+    assert_eq!(service.depth("DEV.DEAD.LETTER.QUEUE"), 1, "the will that had to wait");
+    let expected = [&["online", "online"][..], &["offline", "online"].repeat(29)].concat();
+    assert_eq!(texts(&mut app(&service), "DEV.QUEUE.1", 60), expected);
+}
+
+#[test]
+fn a_quick_reconnection_loses_nothing_and_fires_no_will() {
+    let service = start("");
+    for _ in 0..10 {
+        let mut client = connect_with_will(&service, "devices/DEV1/out/DEV.QUEUE.2", Vec::new());
+        (0..200).for_each(|_| client.send(qos_0(OUT, "reading")));
+        client.send_bytes(&[0xE0, 0]);
+    }
+    Client::connect(&service, connect("DEV1", true), false).sync();
+    assert_eq!([service.depth("DEV.QUEUE.1"), service.depth("DEV.QUEUE.2")], [2_000, 0]);
+}
+
+#[test]
+fn the_sender_property_has_the_whole_id_and_cannot_be_forged() {
+    let service = start("[devices]\nsender_property = true\n");
+    let id = "DEV-livingroom-temperature-a4cf12b3c4d5";
+    let user_properties = vec![("_device_id".to_owned(), "DEV2".to_owned())];
+    let properties = Some(PublishProperties { user_properties, ..Default::default() });
+    let forged = Publish { properties, ..qos_1(&format!("devices/{id}/out/DEV.QUEUE.1"), "21") };
+    Client::connect(&service, connect(id, true), false).put(forged);
+    let got = app(&service).drain("DEV.QUEUE.1").remove(0);
+    let found = mq_wire::properties_of(Described::by(&got.md), &got.data);
+    assert_eq!(found.get("_device_id"), Some(&PropertyValue::String(id.to_owned())));
+}
