@@ -1,7 +1,7 @@
 //! The task that serves one connection in the native protocol. It drives the protocol state machine, sends requests and
 //! confirms to the core, and runs puts through the exits.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -21,7 +21,7 @@ use super::peer_link::Link;
 use super::puts::{self, Submission};
 use super::{DeviceServer, mover, secure};
 use crate::clock;
-use crate::core::{Command, DeviceLogin, Lane, Stopped, ToDevice};
+use crate::core::{Command, DeviceLogin, HostedCommand, Lane, Stopped, ToDevice};
 use crate::net::{Accepted, Pipe};
 use crate::telemetry;
 
@@ -73,7 +73,7 @@ pub(super) async fn serve(server: Arc<DeviceServer>, accepted: Accepted) {
             device: None,
             paused_until: None,
             pong_at: None,
-            unsettled: BTreeSet::new(),
+            unsettled: BTreeMap::new(),
             room: Room::default(),
         };
         let outcome = tokio::select! {
@@ -142,8 +142,8 @@ struct Connection<'a> {
     /// It has asked too much: nothing is read before.
     paused_until: Option<Instant>,
     pong_at: Option<Instant>,
-    /// The messages that were sent on this connection and that the device has not answered.
-    unsettled: BTreeSet<Uid>,
+    /// The messages that were sent on this connection and that the device has not answered, with their deliveries.
+    unsettled: BTreeMap<Uid, u8>,
     room: Room<'a>,
 }
 
@@ -196,9 +196,10 @@ impl<'a> Connection<'a> {
                 }
                 outcome = worked(&mut self.work) => outcome?,
                 answer = self.attachment.next_answer() => self.answer(answer?).await?,
-                read = self.wire.pipe.read(), if reads => match read? {
-                    Some(bytes) => self.wire.machine.handle_bytes(clock::now().instant, &bytes),
-                    None => return self.closed().await,
+                read = self.wire.pipe.read(), if reads => match read {
+                    Ok(Some(bytes)) => self.wire.machine.handle_bytes(clock::now().instant, &bytes),
+                    Ok(None) => return self.closed(Failure::Closed).await,
+                    Err(error) => return self.closed(error.into()).await,
                 },
                 () = self.room.comes() => {}
                 () = evicted(&mut self.waiter) => return Err(Failure::Evicted.into()),
@@ -228,15 +229,21 @@ impl<'a> Connection<'a> {
         (!self.attachment.backlog.is_empty()).then(|| *self.pong_at.get_or_insert(now + heartbeat))
     }
 
-    /// Counts a failed delivery if the device read its only message and then closed the socket.
-    async fn closed(&mut self) -> Result<(), Ended> {
-        if let Some((device, uid)) = self.device.zip(self.unsettled.pop_first())
-            && self.unsettled.is_empty()
+    /// Counts a failed delivery if the device read its only message and then closed the socket. Several messages become
+    /// suspects once that has happened repeatedly.
+    async fn closed(&mut self, failure: Failure) -> Result<(), Ended> {
+        let Some(device) = self.device else { return Err(failure.into()) };
+        if self.unsettled.len() > 1 {
+            self.unsettled.retain(|_, deliveries| *deliveries >= SUSPECT_DELIVERIES);
+            let uids = self.unsettled.keys().copied().collect();
+            self.attachment.tell(HostedCommand::Suspect { device, uids }).await?;
+        } else if let Some((uid, _)) = self.unsettled.pop_first()
+            && matches!(failure, Failure::Closed)
             && self.wire.pipe.was_read_to_the_end()
         {
             self.attachment.count_failed_delivery(device, uid).await?;
         }
-        Err(Failure::Closed.into())
+        Err(failure.into())
     }
 
     /// Whether more may be read now; asks for room if that is all that is missing.
@@ -389,7 +396,7 @@ impl<'a> Connection<'a> {
                 ToDevice::Message { needs, request, head, body, bytes } => {
                     let record = self.attachment.read(needs, head.uid, body).await?;
                     // A repeat may cross the device's confirm.
-                    self.unsettled.extend((request != RequestId(0)).then_some(head.uid));
+                    self.unsettled.extend((request != RequestId(0)).then_some((head.uid, head.deliveries)));
                     self.wire.machine.send_message(request, head, record.envelope, record.body);
                     bytes_gathered += bytes as usize;
                 }
@@ -412,6 +419,8 @@ impl<'a> Connection<'a> {
     }
 }
 
+/// The delivery from which a message that is in flight when the device closes its socket becomes a suspect.
+const SUSPECT_DELIVERIES: u8 = 3;
 /// A link is slow if what is written together takes this long.
 const SLOW: Duration = Duration::from_secs(1);
 

@@ -34,6 +34,8 @@ pub(crate) enum HostedCommand {
     Dropped { device: DeviceName, count: u64 },
     /// See [`mqe::area::Area::count_failed_delivery`]. It applies to the native protocol too.
     FailedDelivery { device: DeviceName, uid: Uid },
+    /// See [`mqe::area::Area::suspect`].
+    Suspect { device: DeviceName, uids: Vec<Uid> },
     /// Answers once the connection's earlier commands have been applied.
     Barrier { answer: oneshot::Sender<()> },
 }
@@ -79,6 +81,7 @@ impl Core {
                 let limit = self.rules(&device).deliveries_max;
                 self.area.count_failed_delivery(&device, uid, limit, &mut turn.batch);
             }
+            HostedCommand::Suspect { device, uids } => self.area.suspect(&device, &uids),
             HostedCommand::Barrier { answer } => reply(answer, ()),
         }
     }

@@ -134,8 +134,12 @@ fn a_message_that_crashes_a_native_device_is_isolated() {
         wait_until_offline(&service);
         let mut native = Frames::resume(service.devices(), hello.clone(), Vec::new());
         hello = native.hello("DEV1");
-        native.get(1).remove(0).1
+        native.send(&Frame::Get { messages: 10, bytes: u32::MAX, wait_ms: 0 });
+        let payload = expect!(native, Frame::Message(_, _, payload) => payload);
+        while !matches!(native.receive(), Frame::End { .. }) {}
+        payload
     };
-    assert_eq!((0..20).take_while(|_| first_message() == "poison").count(), 10);
+    // Three times with its neighbour, and then ten times alone.
+    assert_eq!((0..20).take_while(|_| first_message() == "poison").count(), 13);
     assert_eq!(dead_letters(&service, 1), [(POISON, "poison".into())]);
 }

@@ -13,7 +13,7 @@ use super::queue::Entry;
 use super::{Area, NoticeKind, Owed, keys};
 use crate::{DeviceName, Now, Uid};
 
-/// After this many unanswered deliveries a message is a suspect, and is delivered alone.
+/// After this many unanswered deliveries in a hosted session, a message is a suspect.
 const UNANSWERED_MAX: u8 = 2;
 /// The number of failures of a message that has reached the delivery limit.
 const EXHAUSTED: u8 = u8::MAX;
@@ -24,6 +24,8 @@ pub(super) struct Attempts {
     pub(super) releases: u8,
     /// How often the device received the whole message and did not settle it.
     failures: u8,
+    /// Whether a native device keeps closing its connection while this message is in flight. Not stored.
+    is_suspected: bool,
     /// What is left of a suspect's time in doubt, so that a clean start does not restart it. Not stored.
     pub(super) time_left: Option<Duration>,
 }
@@ -33,7 +35,7 @@ impl Attempts {
         Some(Self {
             releases: *bytes.first()?,
             failures: bytes.get(1).copied().unwrap_or(0),
-            time_left: None,
+            ..Self::default()
         })
     }
 
@@ -43,9 +45,17 @@ impl Attempts {
 }
 
 /// Returns whether the latest delivery of a message, which `entry` already counts, must be the last one in flight.
-pub(super) fn is_suspect(all: &BTreeMap<(u32, Id), Attempts>, number: u32, entry: &Entry) -> bool {
-    let Attempts { releases, failures, .. } = all.get(&(number, entry.id)).copied().unwrap_or_default();
-    failures > 0 || entry.deliveries().saturating_sub(releases) > UNANSWERED_MAX
+pub(super) fn is_suspect(
+    all: &BTreeMap<(u32, Id), Attempts>,
+    number: u32,
+    entry: &Entry,
+    is_hosted: bool,
+) -> bool {
+    let Attempts { releases, failures, is_suspected, .. } =
+        all.get(&(number, entry.id)).copied().unwrap_or_default();
+    failures > 0
+        || is_suspected
+        || (is_hosted && entry.deliveries().saturating_sub(releases) > UNANSWERED_MAX)
 }
 
 impl Area {
@@ -66,6 +76,15 @@ impl Area {
             attempts.failures = if failures < limit { failures } else { EXHAUSTED };
         });
         self.commit(commit, batch);
+    }
+
+    /// Makes suspects of messages that were in flight together, so that each is delivered alone.
+    #[doc(hidden)]
+    pub fn suspect(&mut self, device: &DeviceName, uids: &[Uid]) {
+        let Ok(number) = self.own_number(device) else { return };
+        for uid in uids {
+            self.attempts.entry((number, uid.id)).or_default().is_suspected = true;
+        }
     }
 
     /// Dead-letters the messages that have reached the delivery limit. The device has had its chance to settle them.

@@ -163,7 +163,9 @@ impl Area {
                 self.attempts.get_mut(&(number, entry.id)).and_then(|attempts| attempts.time_left.take());
             let overdue = age_max.map(|limit| now.instant + time_left.unwrap_or(limit));
             live.doubt.insert(entry.id, InDoubt { entry, sent, overdue, rejected: None });
-            if let Some(link) = live.link.as_mut().filter(|_| is_suspect(&self.attempts, number, &entry)) {
+            if let Some(link) =
+                live.link.as_mut().filter(|_| is_suspect(&self.attempts, number, &entry, is_hosted))
+            {
                 link.suspect = Some(entry.id);
                 break;
             }

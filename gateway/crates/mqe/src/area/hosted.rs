@@ -235,7 +235,7 @@ impl Area {
         let undecided = live.doubt.extract_if(.., |id, doubt| doubt.rejected.is_none() && !has_slot(id));
         let undecided: Vec<_> = undecided.collect();
         for (id, doubt) in &undecided {
-            if is_suspect(&self.attempts, number, &doubt.entry) {
+            if is_suspect(&self.attempts, number, &doubt.entry, true) {
                 let time_left = doubt.overdue.map(|at| at.saturating_duration_since(self.latest));
                 self.attempts.entry((number, *id)).or_default().time_left = time_left;
             }

@@ -8,7 +8,7 @@ use store::{Batch, Commit};
 use super::{Protocol, Session, UNNUMBERED};
 use crate::DeviceName;
 use crate::area::device::{Device, Flags, Link};
-use crate::area::{Area, AreaEffect, NoticeKind};
+use crate::area::{Area, AreaEffect, Counter, NoticeKind};
 use crate::frame::{ErrorCode, Frame};
 
 const ANOTHER_RECEIVER: &str =
@@ -105,13 +105,13 @@ impl Area {
     /// keep their numbering. Returns whether messages were in flight.
     pub(in crate::area) fn yield_to_native(&mut self, number: u32, commit: &mut Commit) -> bool {
         let session = self.hosted.sessions.get_mut(&number).filter(|session| session.receiver.is_some());
-        let Some((session, device)) = session.zip(self.devices.get(number)) else { return false };
+        let Some((session, device)) = session.zip(self.devices.get_mut(number)) else { return false };
         let had_slots = !std::mem::take(&mut session.slots).is_empty();
         if session.has_mqtt {
             let text = "it changed from MQTT to the native protocol, which discards its MQTT session";
             self.notices.tell(device.name, NoticeKind::PossiblyBoth, text);
             // A will must not arrive after the device's newer puts.
-            self.hosted.wills.remove_all(number, commit);
+            device.count(Counter::PutRefused, self.hosted.wills.remove_all(number, commit) as u64);
         }
         if session.sequenced == UNNUMBERED && !device.links().any(Link::is_http) {
             self.end_hosted(number, commit);

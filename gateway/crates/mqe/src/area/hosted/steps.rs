@@ -194,7 +194,7 @@ impl Area {
             slot.sent = true;
             doubt.entry.delivered();
             repeats.push((slot.to_request(), doubt.entry));
-            suspect = Some(slot.id).filter(|_| is_suspect(&self.attempts, number, &doubt.entry));
+            suspect = Some(slot.id).filter(|_| is_suspect(&self.attempts, number, &doubt.entry, true));
         }
         if let Some(link) = device.link_mut() {
             link.suspect = suspect;

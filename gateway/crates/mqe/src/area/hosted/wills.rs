@@ -79,8 +79,11 @@ impl Wills {
         }
     }
 
-    pub(in crate::area) fn remove_all(&mut self, number: u32, commit: &mut Commit) {
-        self.of(number).into_iter().for_each(|(id, ..)| self.remove(id, commit));
+    /// Removes a device's wills, and returns how many there were.
+    pub(in crate::area) fn remove_all(&mut self, number: u32, commit: &mut Commit) -> usize {
+        let wills = self.of(number);
+        wills.iter().for_each(|(id, ..)| self.remove(*id, commit));
+        wills.len()
     }
 
     /// A will is due after its delay or at the end of the session, whichever comes first.
