@@ -9,6 +9,7 @@ use mq_wire::Reason;
 use store::{Batch, Commit, Id};
 
 use super::counters::Counter;
+use super::device::Device;
 use super::queue::Entry;
 use super::{Area, NoticeKind, Owed, keys};
 use crate::{DeviceName, Now, Uid};
@@ -65,8 +66,7 @@ impl Area {
     pub fn count_failed_delivery(&mut self, device: &DeviceName, uid: Uid, limit: u8, batch: &mut Batch) {
         let Ok(number) = self.own_number(device) else { return };
         let uid = self.local_names(number).get(&uid).copied().unwrap_or(uid);
-        let is_there =
-            |device: &super::device::Device| device.is_unsettled(uid.id) || device.find(uid.id).is_some();
+        let is_there = |device: &Device| device.is_unsettled(uid.id) || device.find(uid.id).is_some();
         if limit == 0 || uid != self.uid(uid.id) || !self.devices.get(number).is_some_and(is_there) {
             return;
         }

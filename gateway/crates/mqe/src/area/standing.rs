@@ -299,9 +299,7 @@ impl Area {
     /// Ends the device's connections, and those that were let in and still wait for their WELCOME.
     pub(super) fn disconnect(&mut self, number: u32, why: ErrorCode, text: &str, out: &mut Vec<AreaEffect>) {
         let mut conns = self.cold.greeting(number);
-        conns.extend(
-            self.devices.get(number).into_iter().flat_map(|device| device.links()).map(|link| link.conn),
-        );
+        conns.extend(self.devices.get(number).into_iter().flat_map(Device::links).map(|link| link.conn));
         for conn in conns {
             let frame = Frame::error(why, 0, text);
             out.push(AreaEffect::Frame { conn, needs: Some(self.newest), request: RequestId(0), frame });

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use store::{Batch, Commit};
 
 use super::{Claim, Filters, Session, UNNUMBERED, WillId};
-use crate::area::device::WaitingGet;
+use crate::area::device::{Device, WaitingGet};
 use crate::area::give_up::is_suspect;
 use crate::area::hand_out::{Window, message_head};
 use crate::area::history::Happened;
@@ -126,7 +126,7 @@ impl Area {
             if is_http && let Err(why) = self.receive_over_http(number, batch) {
                 let frame = Frame::error(ErrorCode::FENCED, 0, why);
                 out.push(AreaEffect::Frame { conn, needs: None, request: window.request, frame });
-            } else if let Some(live) = self.devices.get_mut(number).map(|device| device.live())
+            } else if let Some(live) = self.devices.get_mut(number).map(Device::live)
                 && let Some(link) = live.second_link.as_mut().filter(|link| link.conn == conn)
             {
                 let Window { request, messages, bytes } = window;

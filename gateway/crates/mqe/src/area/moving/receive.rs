@@ -209,7 +209,7 @@ impl Area {
             };
             if passage.releases > 0 {
                 self.change_attempts(number, id, &mut commit, |attempts| {
-                    attempts.releases = passage.releases
+                    attempts.releases = passage.releases;
                 });
             }
             uids.push(passage.uid);
