@@ -23,7 +23,7 @@ use std::time::Duration;
 use mq_client::{ClientError, Got};
 use mq_wire::{GetOptions, MatchOptions, Mqgmo, Mqmd, MsgId, OpenOptions, QMgrName, Reason};
 use mqe_exits::{Direction, ExitMessage, Origin};
-use qmgr::{ReportKind, ReportMessage, report_message};
+use qmgr::ReportMessage;
 
 use self::gets::GetSizes;
 use super::control::{SourceControl, State};
@@ -31,10 +31,10 @@ use super::listener::{Pause, Piece, Taken, TransmissionQueue};
 use crate::clock;
 use crate::core::BatchLimits;
 use crate::core::{
-    Command, CoreHandle, Delivery, EXPIRED, HandOver, HandedOver, Lane, Refused, RemoteBatch, TakenKey,
+    Command, CoreHandle, Delivery, HandOver, HandedOver, Lane, Refused, RemoteBatch, TakenKey,
 };
 use crate::remote::{
-    Backoff, Failed, Letters, Link, Refusal, RemoteSettings, SyncQueue, UnitLimit, is_temporary, qmgr_now,
+    Backoff, Failed, Letters, Link, Refusal, RemoteSettings, SyncQueue, UnitLimit, is_temporary,
     supports_properties,
 };
 
@@ -302,7 +302,6 @@ impl TransmissionQueue for RemoteQueue {
         let core = Arc::clone(self.core()?);
         let source = self.settings.name.clone();
         let msg_ids = open.taken.iter().map(|(_, id)| *id).collect();
-        let arrivals = deliveries.iter().filter_map(arrival).collect::<Vec<_>>();
         let batch = Box::new(RemoteBatch { source, deliveries, msg_ids });
         let prepared = core.ask(Lane::Complete, |answer| Command::RemotePrepare { batch, answer }).await?;
         if !prepared.handed_over.refused.is_empty() {
@@ -310,8 +309,10 @@ impl TransmissionQueue for RemoteQueue {
         }
         // The batch is written while the sync message is replaced; MQCMIT waits for both.
         let number = prepared.number;
-        let (durable, replaced) =
-            tokio::join!(core.durable(Some(prepared.handed_over.needs)), self.finish_unit(number, arrivals));
+        let (durable, replaced) = tokio::join!(
+            core.durable(Some(prepared.handed_over.needs)),
+            self.finish_unit(number, prepared.reports)
+        );
         if durable.is_err() {
             return Err(Pause::Recovery);
         }
@@ -453,21 +454,4 @@ impl RemoteQueue {
         }
         Ok(refused)
     }
-}
-
-/// The report that the sender of a message wants when the gateway answers for it, or when it has expired on its way.
-fn arrival(handed: &HandOver) -> Option<ReportMessage> {
-    let (Delivery::Device { message, .. } | Delivery::Park { message, .. } | Delivery::Queue { message }) =
-        &handed.delivery
-    else {
-        return None;
-    };
-    let left = message.to_mq(clock::now().wall_ms).map(|md| md.expiry);
-    // Without what is left it has expired on its way.
-    let kind = if left.is_some() { ReportKind::Arrival } else { ReportKind::Expiration };
-    if !kind.is_wanted(&message.descriptor) {
-        return None;
-    }
-    let (md, data) = message.joined(message.descriptor.clone());
-    report_message(qmgr_now(), message.origin_qmgr, kind, &md, &data, left.unwrap_or(EXPIRED))
 }

@@ -131,7 +131,9 @@ impl Core {
             Delivery::Device { device, message } => self.device_in_unit(device, message, unit, commit, turn),
             Delivery::Park { device, message, why } => {
                 let accepted = self.park(device, message, why, unit, turn)?;
-                self.report_accepted(&accepted, message, commit, turn);
+                if self.is_reported(device, &accepted) {
+                    self.report_accepted(&accepted, message, commit, turn);
+                }
                 Ok(Went::Parked)
             }
             Delivery::Outbox { source, message } => self
@@ -194,7 +196,12 @@ impl Core {
         }
     }
 
-    /// The report on arrival, when the gateway answers for the message: parked ones too. Or on expiration, if it was late.
+    /// Whether parking a message causes a report. One under the gateway's own name has not arrived: it gets its COA when it is put
+    /// again.
+    pub(in crate::core) fn is_reported(&self, parked_for: &DeviceName, accepted: &Accepted) -> bool {
+        *accepted == Accepted::Expired || !self.is_own_name(parked_for)
+    }
+
     fn report_accepted(
         &mut self,
         accepted: &Accepted,
@@ -202,16 +209,9 @@ impl Core {
         commit: &mut Commit,
         turn: &mut Turn,
     ) {
-        let kind = match accepted {
-            Accepted::Stored(_) => ReportKind::Arrival,
-            Accepted::Expired => ReportKind::Expiration,
-        };
-        let now = turn.qmgr_now();
-        if kind.is_wanted(&message.descriptor) {
-            let left = message.to_mq(turn.now.wall_ms).map_or(EXPIRED, |md| md.expiry);
-            let (md, data) = message.joined(message.descriptor.clone());
-            let (manager, batch) = (&mut self.queue_manager, &mut turn.batch);
-            manager.report_in_unit(now, kind, &md, &data, left, commit, batch);
+        if let Some((kind, md, data)) = intake_report(accepted, message, turn) {
+            let (now, batch) = (turn.qmgr_now(), &mut turn.batch);
+            self.queue_manager.report_in_unit(now, kind, &md, &data, md.expiry, commit, batch);
         }
     }
 
@@ -325,6 +325,24 @@ impl Core {
         let put = self.queue_manager.put_in_unit_with_file(now, &putter, put, file, commit, &mut turn.batch);
         put.map(|_| ())
     }
+}
+
+/// Returns the report that a message requests on being stored, or on having expired before that. With it come the message's
+/// descriptor, which has the remaining expiry, and its data.
+pub(super) fn intake_report(
+    accepted: &Accepted,
+    message: &DeviceMessage,
+    turn: &Turn,
+) -> Option<(ReportKind, Mqmd, Bytes)> {
+    let kind = match accepted {
+        Accepted::Stored(_) => ReportKind::Arrival,
+        Accepted::Expired => ReportKind::Expiration,
+    };
+    kind.is_wanted(&message.descriptor).then(|| {
+        let expiry = message.to_mq(turn.now.wall_ms).map_or(EXPIRED, |md| md.expiry);
+        let (md, data) = message.joined(Mqmd { expiry, ..message.descriptor.clone() });
+        (kind, md, data)
+    })
 }
 
 /// The gateway itself: what it puts keeps the context of its originator.

@@ -14,10 +14,12 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use mq_wire::{MsgId, Reason};
-use mqe::area::{Area, DeferredRefusals};
+use mqe::DeviceMessage;
+use mqe::area::{Accepted, Area, DeferredRefusals};
+use qmgr::{ReportMessage, report_message};
 use store::{Commit, Position, Prepare, Recovered, UnitId};
 
-use super::hand_over::{Refusal, Went};
+use super::hand_over::{Refusal, Went, intake_report};
 use crate::core::command::{Delivery, HandOver, HandedOver, RefusedBy, TakenKey};
 use crate::core::turn::{Core, Turn};
 
@@ -65,6 +67,8 @@ pub(crate) struct RemoteBatch {
 pub(crate) struct PreparedOutcome {
     pub(crate) number: u64,
     pub(crate) handed_over: HandedOver,
+    /// The reports on arrival and expiry, which the source puts in the batch's unit of work.
+    pub(crate) reports: Vec<ReportMessage>,
 }
 
 /// What the journal knows of all sources.
@@ -166,12 +170,12 @@ impl Core {
     pub(in crate::core) fn remote_prepare(&mut self, batch: RemoteBatch, turn: &mut Turn) -> PreparedOutcome {
         let RemoteBatch { source, deliveries, msg_ids } = batch;
         let RemoteState { used, refusals: mut earlier, .. } = self.remote_state(&source);
-        let (number, mut refusals) = (used + 1, BTreeMap::new());
+        let (number, mut refusals, mut reports) = (used + 1, BTreeMap::new(), Vec::new());
         let mut handed_over = HandedOver { needs: turn.batch.position(), ..HandedOver::default() };
         let unit = turn.batch.new_unit();
         for handed in &deliveries {
             self.area.defer_refusals();
-            let went = self.deliver_remote(handed, unit, turn);
+            let went = self.deliver_remote(handed, unit, &mut reports, turn);
             // A refused batch is offered again with the same keys; one that was backed out has new keys.
             let (TakenKey(key), now) = (handed.key, self.area.take_refusals());
             let refused = Some(now).filter(|now| *now != DeferredRefusals::default());
@@ -186,24 +190,39 @@ impl Core {
             self.drop_unit(unit, turn);
             let HandedOver { refused, needs, .. } = handed_over;
             let handed_over = HandedOver { refused, left: deliveries, needs, ..HandedOver::default() };
-            return PreparedOutcome { number, handed_over };
+            return PreparedOutcome { number, handed_over, reports: Vec::new() };
         }
         let note = note(&source, number, &self.area.unit_expired(unit), &msg_ids);
         turn.batch.prepare(Prepare { unit, kills: Vec::new(), note });
         let state = self.remotes.0.entry(source).or_default();
         (state.used, state.needs) = (number, Some(turn.batch.position()));
         state.prepared = Some(PreparedBatch { number, unit, msg_ids });
-        PreparedOutcome { number, handed_over }
+        PreparedOutcome { number, handed_over, reports }
     }
 
-    fn deliver_remote(&mut self, handed: &HandOver, unit: UnitId, turn: &mut Turn) -> Result<Went, Refusal> {
+    fn deliver_remote(
+        &mut self,
+        handed: &HandOver,
+        unit: UnitId,
+        reports: &mut Vec<ReportMessage>,
+        turn: &mut Turn,
+    ) -> Result<Went, Refusal> {
+        let mut report = |accepted: &Accepted, message: &DeviceMessage, turn: &Turn| {
+            reports.extend(intake_report(accepted, message, turn).and_then(|(kind, md, data)| {
+                report_message(turn.qmgr_now(), message.origin_qmgr, kind, &md, &data, md.expiry)
+            }));
+        };
         let now = turn.mqe_now();
-        let outcome = match &handed.delivery {
+        let (outcome, message) = match &handed.delivery {
             Delivery::Device { device, message } => {
-                self.area.accept(now, device, message, unit, &mut turn.batch)
+                (self.area.accept(now, device, message, unit, &mut turn.batch), message)
             }
             Delivery::Park { device, message, why } => {
-                return self.park(device, message, why, unit, turn).map(|_| Went::Parked);
+                let accepted = self.park(device, message, why, unit, turn)?;
+                if self.is_reported(device, &accepted) {
+                    report(&accepted, message, turn);
+                }
+                return Ok(Went::Parked);
             }
             Delivery::Outbox { .. } => {
                 return Err(Refusal::undeliverable(
@@ -221,8 +240,8 @@ impl Core {
                         RefusedBy::Destination,
                     ));
                 };
-                let message = mqe::DeviceMessage { queue, ..(**message).clone() };
-                self.area.accept(now, &device, &message, unit, &mut turn.batch)
+                let addressed = DeviceMessage { queue, ..(**message).clone() };
+                (self.area.accept(now, &device, &addressed, unit, &mut turn.batch), message)
             }
             // These are done in the source's unit of work.
             Delivery::DeadLetter(reason) => {
@@ -233,7 +252,9 @@ impl Core {
                 return Err(Refusal::undeliverable(*reason, why));
             }
         };
-        outcome.map(|_| Went::Moved).map_err(|undelivered| Refusal::of(&undelivered, RefusedBy::Destination))
+        let accepted = outcome.map_err(|undelivered| Refusal::of(&undelivered, RefusedBy::Destination))?;
+        report(&accepted, message, turn);
+        Ok(Went::Moved)
     }
 
     /// The queue manager was replaced: a batch that is not decided becomes visible, since the old one gives it to nobody else.
