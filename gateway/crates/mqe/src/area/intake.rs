@@ -11,7 +11,7 @@ use super::device::owner;
 use super::history::Happened;
 use super::onboard::NoDevice;
 use super::queue::{Entry, LENGTH_MAX};
-use super::{Area, AreaEffect, NonPersistent, Usage, WhenFull, keys};
+use super::{Area, AreaEffect, NonPersistent, Usage, keys};
 use crate::frame::{Frame, HEAD_BYTES};
 use crate::message::ENVELOPE_BYTES_MAX;
 use crate::{DeviceMessage, DeviceName, Now, RequestId, Uid, digest};
@@ -273,8 +273,7 @@ impl Area {
         batch: &mut Batch,
     ) -> Entry {
         let policy = self.classes().policy(device);
-        let (bytes, reports) =
-            (envelope.len() + message.payload.len(), wants_reports(message, policy.when_full));
+        let (bytes, reports) = (envelope.len() + message.payload.len(), wants_reports(message));
         // The age limit is a cap on the expiry, as MQ's CAPEXPRY is: it needs no sweep of its own.
         let aged_ms = policy.age_max.map(|age| now.wall_ms.saturating_add(age.as_millis() as u64));
         let expiry_ms =
@@ -418,9 +417,7 @@ fn tags(message: &DeviceMessage, reports: bool) -> [u64; 2] {
 /// The bit of the second tag.
 pub(super) const REPORTS_TAG: u64 = 1;
 
-/// Whether its sender wants to hear of its delivery, of its expiry, or that it was displaced.
-fn wants_reports(message: &DeviceMessage, when_full: WhenFull) -> bool {
-    let report = message.descriptor.report;
-    report.intersects(ReportOptions::COD | ReportOptions::EXPIRATION)
-        || (when_full == WhenFull::DropOldest && report.intersects(ReportOptions::EXCEPTION))
+/// Whether the message requests a report on its delivery or expiry.
+fn wants_reports(message: &DeviceMessage) -> bool {
+    message.descriptor.report.intersects(ReportOptions::COD | ReportOptions::EXPIRATION)
 }

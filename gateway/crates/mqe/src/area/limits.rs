@@ -133,19 +133,10 @@ impl Area {
             }
             let Some(entry) = device.queue.pop_least() else { break };
             self.bytes -= u64::from(entry.length());
-            if entry.reports() {
-                let end = device.end_owing(
-                    &entry,
-                    Counter::Displaced,
-                    Owed::Displaced,
-                    self.latest,
-                    &mut self.debts,
-                    &mut commit,
-                );
-                self.history.ended(end);
-            } else {
-                self.history.ended(device.end(&entry, Counter::Displaced, &mut commit));
-            }
+            // The entry does not show whether its message requests an exception report.
+            let (how, debts) = (Counter::Displaced, &mut self.debts);
+            let end = device.end_owing(&entry, how, Owed::Displaced, self.latest, debts, &mut commit);
+            self.history.ended(end);
             ended += 1;
         }
         if ended > 0 {
