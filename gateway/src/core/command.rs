@@ -1,5 +1,6 @@
 //! The commands that the core accepts, and the responses it sends to connections.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -90,7 +91,7 @@ pub(crate) enum Command {
     Unlock { holder: Holder },
     /// Move locked messages to where they go, in one unit; those that are refused stay, and with each those behind it
     /// that are for the same device.
-    HandOver { holder: Holder, deliveries: Vec<HandOver>, answer: oneshot::Sender<HandedOver> },
+    HandOver { holder: Holder, deliveries: VecDeque<HandOver>, answer: oneshot::Sender<HandedOver> },
     /// What the journal knows of a remote source.
     RemoteState { source: String, answer: oneshot::Sender<RemoteState> },
     /// A remote source begins, with this number in its sync message.
@@ -247,9 +248,12 @@ pub(crate) struct PutTerms {
     pub(crate) claim: Option<(u16, mqe::area::Claim)>,
     /// Correlation data to keep for its reply.
     pub(crate) correlation: Option<Bytes>,
-    /// For a device that cannot be told of a refusal: the dead letter to write instead. Without the right to the destination
-    /// there is none, and the session ends.
+    /// For a device that cannot be told of a refusal: the dead letter to write instead.
     pub(crate) letter: Option<Box<DevicePutBody>>,
+    /// Whether a put that is not permitted is refused without that dead letter.
+    pub(crate) no_letter_if_forbidden: bool,
+    /// Whether a refusal ends the session, because the device's protocol has no other way to report it.
+    pub(crate) refusal_closes: bool,
 }
 
 /// A put of a device that came through the exits.
@@ -352,7 +356,7 @@ pub(crate) struct HandedOver {
     /// What was refused, and still is where it was; in order.
     pub(crate) refused: Vec<Refused>,
     /// All that was not moved, in order: what was refused, and what waits behind it.
-    pub(crate) left: Vec<HandOver>,
+    pub(crate) left: VecDeque<HandOver>,
     /// When this is on disk, the rest has happened.
     pub(crate) needs: Position,
 }
@@ -377,6 +381,8 @@ pub(crate) enum RefusedBy {
     Park,
     /// The dead-letter queue.
     DeadLetterQueue,
+    /// The reply-to queue and the dead-letter queue, which refused the exception report of a message that was to be discarded.
+    ReportQueues,
 }
 
 /// What became of a command of a script, and the position at which it is durable.

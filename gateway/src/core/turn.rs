@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::channels::{self, ToChannels};
 use super::command::{ChannelTerms, Command, LockedBody, MqscResult, ToDevice, ToMq};
+use super::delivery::dropped_reports::DroppedReports;
 use super::delivery::outbox::{NextBatch, Targets};
 use super::delivery::remote::Remotes;
 use super::delivery::tokens::Tokens;
@@ -79,8 +80,7 @@ pub(crate) struct Core {
     pub(super) let_go: Position,
     /// The last batch that is with the store.
     submitted: Position,
-    /// Reports that the queue manager had dropped when it was last asked.
-    reports_dropped: u64,
+    pub(super) dropped_reports: DroppedReports,
     pub(super) devices: HashMap<mqe::ConnId, mpsc::UnboundedSender<Box<ToDevice>>>,
     maintained: Instant,
     last_write: LastWrite,
@@ -97,6 +97,8 @@ pub(crate) struct Core {
     pub(super) reads: Reads,
     /// Why the dead-letter queue refused the last letter, for status; none if it took it.
     pub(super) letters_refused: Option<Reason>,
+    /// The message whose pending report or dead letter was refused last, and why.
+    pub(super) pending_refused: Option<(Id, Reason)>,
     /// Message channels that wait for messages.
     pub(super) channels: channels::Waiting,
     pub(super) links: Links,
@@ -167,6 +169,7 @@ impl Core {
             remotes,
             targets,
             last_write,
+            dropped_reports,
             ..
         } = made;
         let (sender, lanes) = lanes::lanes();
@@ -208,7 +211,7 @@ impl Core {
             waiting: Vec::new(),
             let_go: Position::default(),
             submitted: Position::default(),
-            reports_dropped: 0,
+            dropped_reports,
             devices: HashMap::new(),
             maintained: now,
             last_write,
@@ -222,6 +225,7 @@ impl Core {
             index_is_ready: true,
             reads: Reads::new(),
             letters_refused: None,
+            pending_refused: None,
             channels: channels::Waiting::default(),
             links: Links::default(),
             wiring,
@@ -312,6 +316,7 @@ impl Core {
     }
 
     pub(super) fn begin(&mut self) -> Turn {
+        self.measure_stored_bytes();
         let now = clock::now();
         Turn {
             now,
@@ -363,17 +368,9 @@ impl Core {
 
     pub(super) fn submit(&mut self, turn: Turn) {
         let Turn { now, mut batch, mq, area, locked, channels, outbox, unawaited, .. } = turn;
+        self.dropped_reports.collect(&mut self.queue_manager, &mut batch);
         self.last_write.save(now.wall_ms, &mut batch);
         let position = batch.position();
-        let dropped = self.queue_manager.reports_dropped();
-        if dropped > self.reports_dropped {
-            let reports = dropped - self.reports_dropped;
-            tracing::warn!(
-                reports,
-                "reports dropped: both their reply-to queue and the dead-letter queue refused them"
-            );
-            self.reports_dropped = dropped;
-        }
         let newest = self.store.submit(batch);
         self.submitted = newest;
         self.give_to_links(now.instant, newest);
@@ -423,6 +420,7 @@ impl Core {
         }
         if maintain {
             self.maintained = now;
+            self.space.needs_measuring = true;
             self.record_history(1);
             DESCRIPTORS.set_segments(self.store.stat().segments);
             if self.store.in_flight() == 0 || self.store.durable() != self.synced.0 {

@@ -16,14 +16,14 @@
 mod gets;
 mod recovery;
 
-use std::collections::HashSet;
+use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use mq_client::{ClientError, Got};
 use mq_wire::{GetOptions, MatchOptions, Mqgmo, Mqmd, MsgId, OpenOptions, QMgrName, Reason};
 use mqe_exits::{Direction, ExitMessage, Origin};
-use qmgr::{ReportKind, ReportMessage, report_message};
+use qmgr::ReportMessage;
 
 use self::gets::GetSizes;
 use super::control::{SourceControl, State};
@@ -31,11 +31,10 @@ use super::listener::{Pause, Piece, Taken, TransmissionQueue};
 use crate::clock;
 use crate::core::BatchLimits;
 use crate::core::{
-    Command, CoreHandle, Delivery, EXPIRED, HandOver, HandedOver, Lane, Refused, RefusedBy, RemoteBatch,
-    TakenKey,
+    Command, CoreHandle, Delivery, HandOver, HandedOver, Lane, Refused, RemoteBatch, TakenKey,
 };
 use crate::remote::{
-    Backoff, Failed, Letters, Link, RemoteSettings, SyncQueue, UnitLimit, is_temporary, qmgr_now,
+    Backoff, Failed, Letters, Link, Refusal, RemoteSettings, SyncQueue, UnitLimit, is_temporary,
     supports_properties,
 };
 
@@ -290,7 +289,7 @@ impl TransmissionQueue for RemoteQueue {
         Ok(piece)
     }
 
-    async fn hand_over(&mut self, deliveries: Vec<HandOver>) -> Result<HandedOver, Pause> {
+    async fn hand_over(&mut self, deliveries: VecDeque<HandOver>) -> Result<HandedOver, Pause> {
         // What the queue manager has to do comes first: it may refuse it.
         match self.letters(&deliveries).await {
             Ok(refused) if refused.is_empty() => {}
@@ -303,7 +302,6 @@ impl TransmissionQueue for RemoteQueue {
         let core = Arc::clone(self.core()?);
         let source = self.settings.name.clone();
         let msg_ids = open.taken.iter().map(|(_, id)| *id).collect();
-        let arrivals = deliveries.iter().filter_map(arrival).collect::<Vec<_>>();
         let batch = Box::new(RemoteBatch { source, deliveries, msg_ids });
         let prepared = core.ask(Lane::Complete, |answer| Command::RemotePrepare { batch, answer }).await?;
         if !prepared.handed_over.refused.is_empty() {
@@ -311,8 +309,10 @@ impl TransmissionQueue for RemoteQueue {
         }
         // The batch is written while the sync message is replaced; MQCMIT waits for both.
         let number = prepared.number;
-        let (durable, replaced) =
-            tokio::join!(core.durable(Some(prepared.handed_over.needs)), self.finish_unit(number, arrivals));
+        let (durable, replaced) = tokio::join!(
+            core.durable(Some(prepared.handed_over.needs)),
+            self.finish_unit(number, prepared.reports)
+        );
         if durable.is_err() {
             return Err(Pause::Recovery);
         }
@@ -328,6 +328,7 @@ impl TransmissionQueue for RemoteQueue {
         let Some(open) = &mut self.open else {
             return Err(Pause::Retry { why: LOST.to_owned(), after: Duration::ZERO });
         };
+        open.letters.count_dropped(&core).await?;
         match open.link.connection.commit().await.map_err(Failed::from) {
             Ok(()) => {
                 open.sync.iter_mut().for_each(SyncQueue::committed);
@@ -379,6 +380,7 @@ impl TransmissionQueue for RemoteQueue {
         }
         open.taken.clear();
         open.done.clear();
+        open.letters.backed_out();
         open.sync.iter_mut().for_each(SyncQueue::backed_out);
         if open.link.connection.back().await.is_err() {
             self.open = None;
@@ -422,7 +424,7 @@ impl RemoteQueue {
     }
 
     /// Dead letters and reports of exceptions, in the unit of work. What the queue manager does not take is refused.
-    async fn letters(&mut self, deliveries: &[HandOver]) -> Result<Vec<Refused>, Failed> {
+    async fn letters(&mut self, deliveries: &VecDeque<HandOver>) -> Result<Vec<Refused>, Failed> {
         let Some(open) = &mut self.open else { return Err(Failed::Gone(LOST.to_owned())) };
         let mut refused = Vec::new();
         for handed in deliveries {
@@ -439,8 +441,7 @@ impl RemoteQueue {
                 None => {
                     open.done.insert(handed.key);
                 }
-                Some((reason, why)) => {
-                    let by = RefusedBy::DeadLetterQueue;
+                Some(Refusal { reason, why, by }) => {
                     refused.push(Refused {
                         key: handed.key,
                         reason,
@@ -453,21 +454,4 @@ impl RemoteQueue {
         }
         Ok(refused)
     }
-}
-
-/// The report that the sender of a message wants when the gateway answers for it, or when it has expired on its way.
-fn arrival(handed: &HandOver) -> Option<ReportMessage> {
-    let (Delivery::Device { message, .. } | Delivery::Park { message, .. } | Delivery::Queue { message }) =
-        &handed.delivery
-    else {
-        return None;
-    };
-    let left = message.to_mq(clock::now().wall_ms).map(|md| md.expiry);
-    // Without what is left it has expired on its way.
-    let kind = if left.is_some() { ReportKind::Arrival } else { ReportKind::Expiration };
-    if !kind.is_wanted(&message.descriptor) {
-        return None;
-    }
-    let (md, data) = message.joined(message.descriptor.clone());
-    report_message(qmgr_now(), message.origin_qmgr, kind, &md, &data, left.unwrap_or(EXPIRED))
 }

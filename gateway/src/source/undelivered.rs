@@ -4,7 +4,8 @@
 //! ```text
 //!  the device ──refuses──> rule ──> park ──full──> dead-letter queue ──refuses──> retry (RETRYING)
 //!                           ├─────> dead-letter queue ──refuses──> park ──full──> retry (RETRYING)
-//!                           └─────> discard | retry | stop
+//!                           ├─────> discard ──its report has to wait──> retry (RETRYING)
+//!                           └─────> retry | stop
 //! ```
 
 use std::collections::HashMap;
@@ -54,15 +55,6 @@ struct Tried {
     dead_letter: bool,
 }
 
-/// What is to be done with what was not moved.
-#[derive(Debug)]
-pub(super) enum Decision {
-    /// Try again, with these deliveries in place of the old ones.
-    Again(Vec<Option<Delivery>>),
-    /// The message at this place waits, and all behind it.
-    Later { at: usize, pause: Pause },
-}
-
 impl Undelivered {
     pub(crate) fn new(rule: Arc<Rule>, gateway: DeviceName) -> Self {
         Self { rule, gateway, stuck: None, tried: HashMap::new() }
@@ -84,30 +76,8 @@ impl Undelivered {
         self.tried.clear();
     }
 
-    /// Decides about what was refused of what is left.
+    /// Returns where a refused message goes instead, or why it waits and holds back all messages behind it.
     pub(super) async fn decide(
-        &mut self,
-        q_mgr: QMgrName,
-        left: &[HandOver],
-        refused: &[Refused],
-    ) -> Decision {
-        let refused: HashMap<TakenKey, &Refused> =
-            refused.iter().map(|refused| (refused.key, refused)).collect();
-        let mut deliveries = Vec::with_capacity(left.len());
-        for (at, handed) in left.iter().enumerate() {
-            let Some(refused) = refused.get(&handed.key) else {
-                deliveries.push(None);
-                continue;
-            };
-            match self.decide_one(q_mgr, handed, refused).await {
-                Ok(delivery) => deliveries.push(Some(delivery)),
-                Err(pause) => return Decision::Later { at, pause },
-            }
-        }
-        Decision::Again(deliveries)
-    }
-
-    async fn decide_one(
         &mut self,
         source_q_mgr: QMgrName,
         handed: &HandOver,
@@ -119,7 +89,7 @@ impl Undelivered {
         }
         // Nor are these: they pass without anybody's help, and a dead letter would be for good.
         if refused.reason == Reason::STORAGE_NOT_AVAILABLE
-            || refused.by == RefusedBy::Park && refused.temporary
+            || matches!(refused.by, RefusedBy::Park | RefusedBy::ReportQueues) && refused.temporary
         {
             self.attempt(handed.original.descriptor().msg_id);
             let (queue, q_mgr) = address::addressed_to(&handed.original);
@@ -140,7 +110,7 @@ impl Undelivered {
         });
         match refused.by {
             RefusedBy::Destination => {}
-            RefusedBy::DeadLetterQueue => {
+            RefusedBy::DeadLetterQueue | RefusedBy::ReportQueues => {
                 tried.dead_letter = true;
                 return self.without_rule(source_q_mgr, handed, refused);
             }

@@ -1,7 +1,7 @@
 //! Transfers a batch from a transmission queue to devices in one transaction with one commit record
 //! (exactly-once.md#sources).
 
-use std::collections::HashSet;
+use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
 use mq_wire::{
@@ -75,47 +75,37 @@ impl HandedOver {
 }
 
 impl Core {
-    /// Moves locked messages to where they go. What is refused stays locked, and what is for the same device stays
-    /// behind it; what is not locked any more is somebody else's.
+    /// Moves locked messages in order, up to the first that is refused. That one and all behind it stay locked, because nothing
+    /// may overtake a message whose outcome is undecided.
     pub(in crate::core) fn hand_over(
         &mut self,
         holder: Holder,
-        deliveries: Vec<HandOver>,
+        mut deliveries: VecDeque<HandOver>,
         turn: &mut Turn,
     ) -> HandedOver {
         let mut handed_over = HandedOver { needs: turn.batch.position(), ..HandedOver::default() };
         let unit = turn.batch.new_unit();
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
-        let mut held: HashSet<DeviceName> = HashSet::new();
-        for handed in deliveries {
+        while let Some(handed) = deliveries.front() {
             let id = Id::from_u64(handed.key.0);
-            // The second look: without the lock the message may have gone, and would be there twice.
-            if !self.queue_manager.is_locked(holder, id) {
-                continue;
-            }
-            let device = match &handed.delivery {
-                Delivery::Device { device, .. } => Some(*device),
-                _ => None,
-            };
-            if device.is_some_and(|device| held.contains(&device)) {
-                handed_over.left.push(handed);
-                continue;
-            }
-            match self.deliver(&handed, unit, &mut commit, turn) {
-                Ok(went) => {
-                    handed_over.count(went);
-                    self.trace_undelivered(&handed, went);
-                    self.queue_manager.take_locked(holder, &[id], &mut commit);
-                }
-                Err(refusal) => {
-                    handed_over.refused.push(refusal.of_message(handed.key));
-                    handed_over.left.push(handed);
-                    held.extend(device);
+            // A message that has lost its lock may have been got by an application, and would exist twice.
+            if self.queue_manager.is_locked(holder, id) {
+                match self.deliver(handed, unit, &mut commit, turn) {
+                    Ok(went) => {
+                        handed_over.count(went);
+                        self.trace_undelivered(handed, went);
+                        self.queue_manager.take_locked(holder, &[id], &mut commit);
+                    }
+                    Err(refusal) => {
+                        handed_over.refused.push(refusal.of_message(handed.key));
+                        break;
+                    }
                 }
             }
+            deliveries.pop_front();
         }
         self.make_real(commit, turn);
-        handed_over
+        HandedOver { left: deliveries, ..handed_over }
     }
 
     /// What no device takes has its end in the history too.
@@ -137,12 +127,13 @@ impl Core {
         turn: &mut Turn,
     ) -> Result<Went, Refusal> {
         let HandOver { original, file, delivery, .. } = handed;
-        let letter = |reason| crate::core::dead_letter(original, file.clone(), reason);
         match delivery {
             Delivery::Device { device, message } => self.device_in_unit(device, message, unit, commit, turn),
             Delivery::Park { device, message, why } => {
                 let accepted = self.park(device, message, why, unit, turn)?;
-                self.report_accepted(&accepted, message, commit, turn);
+                if self.is_reported(device, &accepted) {
+                    self.report_accepted(&accepted, message, commit, turn);
+                }
                 Ok(Went::Parked)
             }
             Delivery::Outbox { source, message } => self
@@ -151,23 +142,17 @@ impl Core {
                 .map_err(|reason| Refusal::by_reason(reason, "the outbox", RefusedBy::Destination)),
             Delivery::Queue { message } => self.own_queue(message, unit, commit, turn),
             Delivery::Undeliverable { reason, why } => Err(Refusal::undeliverable(*reason, why)),
-            Delivery::DeadLetter(reason) => {
-                let dead = letter(*reason);
-                let went = Went::of_dead_letter(&dead);
-                self.put_dead_letter(dead, commit, turn)
-                    .map_err(|reason| {
-                        Refusal::by_reason(reason, "the dead-letter queue", RefusedBy::DeadLetterQueue)
-                    })
-                    .map(|()| went)
-            }
-            Delivery::Discard(reason) => {
-                let dead = letter(*reason);
-                let (now, feedback) = (turn.qmgr_now(), Feedback(reason.0));
-                let batch = &mut turn.batch;
-                self.queue_manager
-                    .exception_report(now, &dead.md, &dead.body, feedback, commit, batch)
-                    .map_err(|reason| Refusal::by_reason(reason, "a report", RefusedBy::Destination))
-                    .map(|_| Went::Discarded)
+            Delivery::DeadLetter(reason) | Delivery::Discard(reason) => {
+                let dead = crate::core::dead_letter(original, file.clone(), *reason);
+                if matches!(delivery, Delivery::Discard(_)) || Went::of_dead_letter(&dead) == Went::Discarded
+                {
+                    let refused =
+                        |reason| Refusal::by_reason(reason, "its exception report", RefusedBy::ReportQueues);
+                    return self.discard(&dead, commit, turn).map(|()| Went::Discarded).map_err(refused);
+                }
+                let refused =
+                    |reason| Refusal::by_reason(reason, "the dead-letter queue", RefusedBy::DeadLetterQueue);
+                self.put_dead_letter(dead, commit, turn).map(|()| Went::DeadLettered).map_err(refused)
             }
         }
     }
@@ -211,7 +196,12 @@ impl Core {
         }
     }
 
-    /// The report on arrival, when the gateway answers for the message: parked ones too. Or on expiration, if it was late.
+    /// Whether parking a message causes a report. One under the gateway's own name has not arrived: it gets its COA when it is put
+    /// again.
+    pub(in crate::core) fn is_reported(&self, parked_for: &DeviceName, accepted: &Accepted) -> bool {
+        *accepted == Accepted::Expired || !self.is_own_name(parked_for)
+    }
+
     fn report_accepted(
         &mut self,
         accepted: &Accepted,
@@ -219,16 +209,9 @@ impl Core {
         commit: &mut Commit,
         turn: &mut Turn,
     ) {
-        let kind = match accepted {
-            Accepted::Stored(_) => ReportKind::Arrival,
-            Accepted::Expired => ReportKind::Expiration,
-        };
-        let now = turn.qmgr_now();
-        if kind.is_wanted(&message.descriptor) {
-            let left = message.to_mq(turn.now.wall_ms).map_or(EXPIRED, |md| md.expiry);
-            let (md, data) = message.joined(message.descriptor.clone());
-            let (manager, batch) = (&mut self.queue_manager, &mut turn.batch);
-            manager.report_in_unit(now, kind, &md, &data, left, commit, batch);
+        if let Some((kind, md, data)) = intake_report(accepted, message, turn) {
+            let (now, batch) = (turn.qmgr_now(), &mut turn.batch);
+            self.queue_manager.report_in_unit(now, kind, &md, &data, md.expiry, commit, batch);
         }
     }
 
@@ -291,13 +274,26 @@ impl Core {
         commit: &mut Commit,
         turn: &mut Turn,
     ) -> Result<(), Reason> {
-        let (md, body, feedback) = (dead.md.clone(), dead.body.clone(), Feedback(dead.reason.0));
-        if !md.report.contains(ReportOptions::DISCARD_MSG) {
-            self.letter(dead, commit, turn)?;
+        if dead.md.report.contains(ReportOptions::DISCARD_MSG) {
+            return self.discard(&dead, commit, turn);
         }
+        let (md, body, feedback) = (dead.md.clone(), dead.body.clone(), Feedback(dead.reason.0));
+        self.letter(dead, commit, turn)?;
         // Behind the letter: one that is refused leaves the message where it is, and nothing to report.
         let now = turn.qmgr_now();
         self.queue_manager.exception_report(now, &md, &body, feedback, commit, &mut turn.batch).map(drop)
+    }
+
+    /// Puts the exception report that a message requests, so that this transaction may discard the message.
+    fn discard(&mut self, dead: &DeadLetter, commit: &mut Commit, turn: &mut Turn) -> Result<(), Reason> {
+        let (now, feedback) = (turn.qmgr_now(), Feedback(dead.reason.0));
+        self.queue_manager.report_before_discarding(
+            now,
+            (&dead.md, &dead.body),
+            feedback,
+            commit,
+            &mut turn.batch,
+        )
     }
 
     /// Puts just the letter; status says whether the dead-letter queue takes letters.
@@ -329,6 +325,24 @@ impl Core {
         let put = self.queue_manager.put_in_unit_with_file(now, &putter, put, file, commit, &mut turn.batch);
         put.map(|_| ())
     }
+}
+
+/// Returns the report that a message requests on being stored, or on having expired before that. With it come the message's
+/// descriptor, which has the remaining expiry, and its data.
+pub(super) fn intake_report(
+    accepted: &Accepted,
+    message: &DeviceMessage,
+    turn: &Turn,
+) -> Option<(ReportKind, Mqmd, Bytes)> {
+    let kind = match accepted {
+        Accepted::Stored(_) => ReportKind::Arrival,
+        Accepted::Expired => ReportKind::Expiration,
+    };
+    kind.is_wanted(&message.descriptor).then(|| {
+        let expiry = message.to_mq(turn.now.wall_ms).map_or(EXPIRED, |md| md.expiry);
+        let (md, data) = message.joined(Mqmd { expiry, ..message.descriptor.clone() });
+        (kind, md, data)
+    })
 }
 
 /// The gateway itself: what it puts keeps the context of its originator.

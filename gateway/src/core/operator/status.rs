@@ -3,6 +3,7 @@
 use jiff::Timestamp;
 use mqe::area::{Counter, Credential, DeviceView};
 
+use crate::core::delivery::dropped_reports::DroppedReports;
 use crate::core::storage::cold::ColdCounts;
 use crate::core::storage::history::Recorder;
 use crate::core::turn::Core;
@@ -21,6 +22,7 @@ pub(crate) struct CoreHealth {
     /// The entries in each outbox, including those of sources that are no longer configured.
     pub(crate) outboxes: Vec<(String, u64)>,
     pub(crate) index: crate::report::IndexReport,
+    pub(crate) dropped_reports: DroppedReports,
 }
 
 impl Core {
@@ -40,6 +42,7 @@ impl Core {
             dead_letter_queue: self.queue_manager.dead_letter_queue().map(|queue| queue.to_string()),
             outboxes: outboxes.collect(),
             index: self.index_report(),
+            dropped_reports: self.dropped_reports.clone(),
         }
     }
 
@@ -94,6 +97,19 @@ impl Core {
                 reason.meaning().unwrap_or("see the reason code")
             ));
         }
+        report.problems.extend(self.pending_refused.filter(|_| report.area.owed > 0).map(|(_, reason)| {
+            format!(
+                "{} reports or dead letters are waiting to be put; the last was refused with {reason}: free space on its \
+                 reply-to queue, the dead-letter queue or the outbox",
+                report.area.owed
+            )
+        }));
+        report.problems.extend(self.area.blocked_fan_outs().map(|(class, copies)| {
+            format!(
+                "a message to {class} has reached {copies} members and waits for space: raise [devices] total_bytes_max or \
+                 total_messages_max, free disk space, or wait for devices to pull their messages"
+            )
+        }));
         report.problems.extend(self.parked_for_no_device());
         self.report_channels(&mut report);
         let unsynced = crate::clock::now().instant.saturating_duration_since(self.synced.1);

@@ -6,6 +6,8 @@
 //! A report never asks for reports. It goes only where a device and the user of its message may put
 //! (`authority/on_behalf`).
 
+use std::fmt;
+
 use bytes::Bytes;
 use mq_wire::{
     ApplType, Chars, Coding, CorrelId, Feedback, FormatName, MessageFlags, Mqmd, Mqxqh, MsgId, MsgType,
@@ -115,6 +117,40 @@ pub struct ReportMessage {
     pub body: Bytes,
 }
 
+/// Identifies a report that neither its reply-to queue nor the dead-letter queue accepted.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DroppedReport {
+    feedback: Feedback,
+    correl_id: CorrelId,
+    reply_to: (QName, QMgrName),
+    reason: Reason,
+}
+
+impl DroppedReport {
+    /// Describes a report with this descriptor, which its reply-to queue refused for `reason`.
+    pub fn new(report: &Mqmd, reply_to: (QName, QMgrName), reason: Reason) -> Self {
+        Self { feedback: report.feedback, correl_id: report.correl_id, reply_to, reason }
+    }
+}
+
+impl fmt::Display for DroppedReport {
+    /// The report's CorrelId is the MsgId of its message, or its CorrelId with MQRO_PASS_CORREL_ID.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { feedback, correl_id, reply_to: (queue, q_mgr), reason } = self;
+        let kind = match *feedback {
+            Feedback::COA => "COA",
+            Feedback::COD => "COD",
+            Feedback::EXPIRATION => "expiry",
+            _ => "exception",
+        };
+        write!(f, "the {kind} report on message ")?;
+        correl_id.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))?;
+        write!(f, " for {queue} at {q_mgr}: {reason}")
+    }
+}
+
 /// The report that a message asks for, made by `this`; `expiry` is what is left of the message's, in tenths of a second.
 /// None if it asks for none.
 pub fn report_message(
@@ -151,7 +187,7 @@ impl QueueManager {
     }
 
     /// Works like [`Self::report_in_unit`]. If neither the reply-to queue nor the dead-letter queue accepts the report, returns the
-    /// reply-to queue's reason, so that the caller can drop the unit and try again later.
+    /// reason, a temporary one if either queue gave one, so that the caller can drop the unit and try again later.
     pub fn try_report_in_unit(
         &mut self,
         now: Now,
@@ -190,9 +226,39 @@ impl QueueManager {
         Ok(if discard { Undelivered::Discard } else { Undelivered::DeadLetter })
     }
 
+    /// Puts the exception report, if requested, of a message that the same unit of work is to discard. If no queue accepts the
+    /// report, this writes nothing and returns the reason, and the message must be kept.
+    #[doc(hidden)]
+    pub fn report_before_discarding(
+        &mut self,
+        now: Now,
+        (md, body): (&Mqmd, &Bytes),
+        feedback: Feedback,
+        commit: &mut Commit,
+        batch: &mut Batch,
+    ) -> Result<(), Reason> {
+        let (unit, kind) = (commit.unit.ok_or(Reason::UOW_NOT_AVAILABLE)?, ReportKind::Exception(feedback));
+        if !kind.is_wanted(md) {
+            return Ok(());
+        }
+        let mut held = Vec::new();
+        match self.put_report(now, kind, (md, body), md.expiry, Some(unit), batch, &mut held) {
+            Err(refused) if !is_dispensable(md) => return Err(refused.reason),
+            Err(refused) => self.tallies.drop_report(Some(unit), refused),
+            Ok(()) => self.hold_for_owner(unit, held, commit),
+        }
+        Ok(())
+    }
+
     /// Reports that ended nowhere: neither their queue nor the dead-letter queue took them.
     pub fn reports_dropped(&self) -> u64 {
         self.tallies.committed.reports_dropped
+    }
+
+    /// Returns the reports that were dropped since the last call, up to a limit.
+    #[doc(hidden)]
+    pub fn take_dropped_reports(&mut self) -> Vec<DroppedReport> {
+        self.tallies.take_dropped_reports()
     }
 
     /// Reports that a message was delivered, in the unit of work of the connection that got it; or at once, with what
@@ -271,7 +337,7 @@ impl QueueManager {
     }
 
     /// Makes a report and writes it, in the unit if there is one. What was written is added to `held`.
-    /// Returns the reply-to queue's reason if no queue accepted the report, unless the report allows being discarded.
+    /// If no queue accepts the report, counts it as dropped, and returns the reason unless the report allows being discarded.
     #[expect(clippy::too_many_arguments, reason = "the message, the report on it, and where it is written")]
     pub(crate) fn report(
         &mut self,
@@ -283,6 +349,24 @@ impl QueueManager {
         batch: &mut Batch,
         held: &mut Vec<Held>,
     ) -> Option<Reason> {
+        let refused = self.put_report(now, kind, (md, data), expiry, unit, batch, held).err()?;
+        let reason = refused.reason;
+        self.tallies.drop_report(unit, refused);
+        (!is_dispensable(md)).then_some(reason)
+    }
+
+    /// Puts a report to its reply-to queue, or else to the dead-letter queue.
+    #[expect(clippy::too_many_arguments, reason = "the message, the report on it, and where it is written")]
+    fn put_report(
+        &mut self,
+        now: Now,
+        kind: ReportKind,
+        (md, data): (&Mqmd, &Bytes),
+        expiry: i32,
+        unit: Option<UnitId>,
+        batch: &mut Batch,
+        held: &mut Vec<Held>,
+    ) -> Result<(), DroppedReport> {
         let report_data = kind.data(md, data);
         let msg_id = self.new_msg_id(batch.start());
         let report = describe(now, self.settings.name, kind, md, data.len(), expiry, msg_id);
@@ -293,18 +377,24 @@ impl QueueManager {
         let put = allowed.and_then(|()| {
             self.put_own(now, to, Rights::Device, (report.clone(), report_data.clone()), unit, batch, held)
         });
-        let reason = put.err()?;
-        let dispensable = report.report.contains(ReportOptions::DISCARD_MSG);
-        let dead = !dispensable
-            && self.dead_letter(now, to, reason, (report, report_data), unit, batch, held).is_ok();
-        if !dead {
-            match unit {
-                Some(unit) => self.tallies.of(unit).reports_dropped += 1,
-                None => self.tallies.committed.reports_dropped += 1,
-            }
+        let Err(reason) = put else { return Ok(()) };
+        let refused = DroppedReport::new(&report, to, reason);
+        if is_dispensable(md) {
+            return Err(refused);
         }
-        (!dead && !dispensable).then_some(reason)
+        let is_blocked = |reason| matches!(reason, Reason::Q_FULL | Reason::PUT_INHIBITED);
+        self.dead_letter(now, to, reason, (report, report_data), unit, batch, held).map_err(|of_letter| {
+            DroppedReport {
+                reason: if is_blocked(of_letter) && !is_blocked(reason) { of_letter } else { reason },
+                ..refused
+            }
+        })
     }
+}
+
+/// Whether the reports on a message inherit its MQRO_DISCARD_MSG.
+fn is_dispensable(md: &Mqmd) -> bool {
+    md.report.contains(ReportOptions::PASS_DISCARD_AND_EXPIRY | ReportOptions::DISCARD_MSG)
 }
 
 /// The descriptor and the data of a message that asks for the report.
