@@ -412,6 +412,8 @@ impl Uncounted {
         if moved + parked + dead_lettered + discarded > 0 {
             let counts =
                 HandedOver { moved, parked, dead_lettered, discarded, needs, ..HandedOver::default() };
+            // If the store recovered while the source was paused, the older positions never become durable.
+            self.batches.retain(|batch| batch.needs.start == needs.start);
             self.batches.push_back(counts);
         }
         HandedOver { left, refused, ..handed_over }
