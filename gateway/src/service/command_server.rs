@@ -187,7 +187,8 @@ impl CommandServer {
         for delivery in [Delivery::DeadLetter(reason), Delivery::Discard(reason)] {
             let key = TakenKey(id.as_u64());
             let handed = HandOver { key, original: original.clone(), file: file.clone(), delivery };
-            let hand_over = |answer| Command::HandOver { holder: HOLDER, deliveries: vec![handed], answer };
+            let hand_over =
+                |answer| Command::HandOver { holder: HOLDER, deliveries: [handed].into(), answer };
             if core.ask(Lane::Complete, hand_over).await?.left.is_empty() {
                 return Ok(());
             }

@@ -148,7 +148,10 @@ impl Core {
                 {
                     let refused =
                         |reason| Refusal::by_reason(reason, "its exception report", RefusedBy::ReportQueues);
-                    return self.discard(&dead, commit, turn).map(|()| Went::Discarded).map_err(refused);
+                    return self
+                        .report_discarding(&dead, commit, turn)
+                        .map(|()| Went::Discarded)
+                        .map_err(refused);
                 }
                 let refused =
                     |reason| Refusal::by_reason(reason, "the dead-letter queue", RefusedBy::DeadLetterQueue);
@@ -275,7 +278,7 @@ impl Core {
         turn: &mut Turn,
     ) -> Result<(), Reason> {
         if dead.md.report.contains(ReportOptions::DISCARD_MSG) {
-            return self.discard(&dead, commit, turn);
+            return self.report_discarding(&dead, commit, turn);
         }
         let (md, body, feedback) = (dead.md.clone(), dead.body.clone(), Feedback(dead.reason.0));
         self.letter(dead, commit, turn)?;
@@ -285,7 +288,12 @@ impl Core {
     }
 
     /// Puts the exception report that a message requests, so that this transaction may discard the message.
-    fn discard(&mut self, dead: &DeadLetter, commit: &mut Commit, turn: &mut Turn) -> Result<(), Reason> {
+    fn report_discarding(
+        &mut self,
+        dead: &DeadLetter,
+        commit: &mut Commit,
+        turn: &mut Turn,
+    ) -> Result<(), Reason> {
         let (now, feedback) = (turn.qmgr_now(), Feedback(dead.reason.0));
         self.queue_manager.report_before_discarding(
             now,
