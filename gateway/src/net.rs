@@ -461,6 +461,10 @@ impl Pipe {
 
     /// Returns whether the peer had read everything. Call it when [`Pipe::read`] has returned the end of the stream.
     pub(crate) fn was_read_to_the_end(&self) -> bool {
+        #[cfg(test)]
+        if let Stream::Simulated(stream) = &self.stream {
+            return stream.was_read_to_the_end();
+        }
         was_read_to_the_end(self.stream.socket())
     }
 

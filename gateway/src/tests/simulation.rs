@@ -28,6 +28,7 @@ mod world;
 use std::fmt::Write;
 use std::num::NonZero;
 use std::path::Path;
+use std::sync::mpsc::RecvTimeoutError;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -49,6 +50,8 @@ use world::World;
 
 const SHORT_SEEDS: u64 = 60;
 const FULL_SEEDS: u64 = 5_000;
+/// A seed normally takes about a second.
+const SEED_DEADLINE: Duration = Duration::from_secs(300);
 /// The failures that are printed in full. The others get one line each.
 const EXPLAINED_MAX: usize = 3;
 
@@ -65,6 +68,16 @@ fn simulate(seed: u64) -> (Arc<Run>, Vec<Sent>) {
     let run = Arc::new(Run::new(Scenario::generate()));
     World::new(seed, &run, folder.path()).run();
     (run, guard.trace())
+}
+
+/// Runs one seed on its own thread, because a task that loops without yielding stops simulated time.
+fn simulate_with_deadline(seed: u64, with_log: bool) -> Result<Arc<Run>, RecvTimeoutError> {
+    let (sender, receiver) = std::sync::mpsc::channel();
+    std::thread::spawn(move || {
+        let _log = with_log.then(start_log);
+        let _ = sender.send(simulate(seed).0);
+    });
+    receiver.recv_timeout(SEED_DEADLINE)
 }
 
 fn violations(run: &Run) -> Vec<Violation> {
@@ -145,11 +158,14 @@ fn no_seed_violates_the_model() {
     let seeds = Mutex::new((first.unwrap_or(1)..).take(count as usize));
     let (coverage, failures) = (Mutex::new(Coverage::default()), Mutex::new(Vec::new()));
     let work = || {
-        let _log = (count == 1).then(start_log);
         while let Some(seed) = { seeds.lock().unwrap().next() } {
-            let (run, _) = simulate(seed);
+            let run = match simulate_with_deadline(seed, count == 1) {
+                Ok(run) => run,
+                Err(error) => panic!("MQE_SEED={seed} hung or panicked: {error}"),
+            };
             coverage.lock().unwrap().add(&run.scenario.features, outcomes(&run));
             if let Some(violation) = violations(&run).first() {
+                println!("seed {seed}: {}", violation.text.lines().next().unwrap());
                 failures.lock().unwrap().push((seed, explain(&run, violation)));
             }
         }
@@ -162,11 +178,8 @@ fn no_seed_violates_the_model() {
 
     let (coverage, mut failures) = (coverage.into_inner().unwrap(), failures.into_inner().unwrap());
     failures.sort();
-    for (index, (seed, text)) in failures.iter().enumerate() {
-        println!(
-            "MQE_SEED={seed}: {}",
-            if index < EXPLAINED_MAX { text } else { text.lines().next().unwrap() }
-        );
+    for (seed, text) in failures.iter().take(EXPLAINED_MAX) {
+        println!("MQE_SEED={seed}: {text}");
     }
     if count >= SHORT_SEEDS {
         println!("{coverage}");

@@ -142,6 +142,10 @@ impl Disk {
         self.announcer().turn_wanted();
     }
 
+    pub(crate) fn is_full(&self) -> bool {
+        self.state().room == Room::Short
+    }
+
     /// The next turn finds this moved.
     pub(crate) fn move_message(&self, moved: Moved) {
         self.state().to_move.push(moved);

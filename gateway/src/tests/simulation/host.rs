@@ -61,10 +61,10 @@ impl Host {
         std::fs::write(self.config_file(), text).unwrap();
     }
 
-    /// Runs until the host crashes. A service may exit only if its disk fails during a start.
+    /// Runs until the host crashes. A service may exit only if its disk fails or is full during a start.
     pub(super) async fn serve(self: Arc<Self>) -> turmoil::Result {
         match self.run_service().await {
-            Err(_) if self.disk.has_failed() => Ok(()),
+            Err(_) if self.disk.has_failed() || self.disk.is_full() => Ok(()),
             outcome => outcome,
         }
     }

@@ -153,6 +153,11 @@ impl Stream {
         SEND_BUFFER_BYTES - buffer.bytes
     }
 
+    /// Whether the peer has read everything, so that its close is not a reset.
+    pub(crate) fn was_read_to_the_end(&self) -> bool {
+        self.outgoing.lock().unwrap().bytes == 0
+    }
+
     fn count_written(&self, bytes: &[u8]) {
         self.outgoing.lock().unwrap().bytes += bytes.len();
         context::sent(self.local, self.peer, bytes);

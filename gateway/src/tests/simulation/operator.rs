@@ -40,11 +40,12 @@ impl Operator<'_> {
             }
         }
         loop {
-            let status = self.read_status().await;
-            if self.host.is_gateway() {
-                self.remove_obstacles(&status).await;
+            if let Some(status) = self.read_status().await {
+                if self.host.is_gateway() {
+                    self.remove_obstacles(&status).await;
+                }
+                run.status.lock().unwrap().insert(self.host.name, status);
             }
-            run.status.lock().unwrap().insert(self.host.name, status);
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
     }
@@ -118,16 +119,16 @@ impl Operator<'_> {
         self.operate(operation).await;
     }
 
-    async fn read_status(&self) -> Status {
+    async fn read_status(&self) -> Option<Status> {
         let at = self.host.run.now();
-        let (report, health) = self.admin.status_and_health().await;
+        let (report, health) = self.admin.try_status().await.ok()?;
         let mut diagnoses = Vec::new();
         let waiting = self.admin.devices(DeviceQuery { waiting: true, ..DeviceQuery::default() }).await;
         for device in waiting.into_iter().flat_map(|page| page.items) {
             let why = self.admin.device(&device.name).await.map(|diagnosis| diagnosis.why);
             diagnoses.push(format!("{}: {:?}", device.name, why.unwrap_or_default()));
         }
-        Status { at, report, health, diagnoses }
+        Some(Status { at, report, health, diagnoses })
     }
 
     async fn remove_obstacles(&self, status: &Status) {

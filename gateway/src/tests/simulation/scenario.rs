@@ -118,7 +118,7 @@ impl Scenario {
         let order = if self.has(Fifo) { "fifo" } else { "priority" };
         format!(
             "{}{}[devices]\nonboarding = 'listed'\nlisted = {listed:?}\nheartbeat_seconds = 5\nqos_min = 0\n\
-             releases_max = {RELEASES_MAX}\norder = '{order}'\n{devices}\
+             releases_max = {RELEASES_MAX}\ndeliveries_max = 4\norder = '{order}'\n{devices}\
              [[class]]\nname = 'shops'\npattern = 'SHOP*'\n{class}[park]\n{park}",
             service_config("QM1", folder),
             self.settings

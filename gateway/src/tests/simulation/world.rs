@@ -303,7 +303,6 @@ fn backlog(Status { report, .. }: &Status) -> Option<String> {
     let source = report.sources.iter().find(|source| source.waiting > 0 || source.state != "RUNNING");
     let fanning_out: u64 = area.classes.iter().map(|class| class.fanning_out).sum();
     match () {
-        () if report.queue_manager.is_empty() => Some("the core does not respond".to_owned()),
         () if area.messages + area.parked + area.owed + fanning_out > 0 => Some(format!(
             "{} messages for devices, {} parked, {} pending reports, {fanning_out} for classes",
             area.messages, area.parked, area.owed
