@@ -13,6 +13,7 @@ mod auto_definition;
 mod backup;
 mod bad_calls;
 mod bad_input;
+mod blocked;
 mod channel_exits;
 mod channels;
 mod code_pages;

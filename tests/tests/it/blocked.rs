@@ -1,0 +1,142 @@
+//! A message that has to wait keeps its place and its reports, and `status` says why it waits.
+
+use std::time::Duration;
+
+use integration_tests::device::Device;
+use integration_tests::linked::app;
+use integration_tests::mq::persistent;
+use integration_tests::service::Service;
+use integration_tests::{remote, wait};
+use mq_wire::{Feedback, Mqmd, Reason, ReportOptions};
+use pretty_assertions::assert_eq;
+
+use crate::undelivered::{DEAD, next};
+use crate::{DEVICE_SIM, GATEWAY};
+
+const TIME: Duration = Duration::from_secs(60);
+const REPORTS: &str = "DEV.QUEUE.2";
+
+fn started(mut service: Service) -> Service {
+    service.restart();
+    service
+}
+
+/// Runs a test with a local and with a remote source. It gets the applications' queue manager and the gateway.
+fn with_each_source(config: &str, test: impl Fn(&Service, &Service)) {
+    let local = started(Service::prepare(GATEWAY).with_config(config));
+    test(&local, &local);
+    let hq = started(remote::queue_manager(GATEWAY));
+    test(&hq, &started(remote::gateway(GATEWAY, &hq, "", config)));
+}
+
+fn requesting(report: ReportOptions, queue: &str) -> Mqmd {
+    Mqmd { report, reply_to_q: queue.parse().unwrap(), ..persistent() }
+}
+
+#[test]
+fn nothing_overtakes_a_message_that_an_exit_refused() {
+    let config = "[gateway]\nundelivered = 'compat'\nundelivered_data = 'first=1 max=1 tries=1000'\n\
+        [[exit]]\nkind = 'destination-rewrite'\n[[exit]]\nkind = 'size-limit'\ndata = 'max=10'\n";
+    with_each_source(config, |source, gateway| {
+        let mut sender = app(source);
+        let queue = sender.open("ORDERS%DEV1", "GATE1", mq_wire::OpenOptions::OUTPUT).unwrap();
+        for data in ["first", "second, which is too long", "third"] {
+            sender.put(queue, persistent(), mq_wire::PutOptions::SYNCPOINT, data.to_owned()).unwrap();
+        }
+        sender.commit().unwrap();
+        gateway.wait_until_problem("attempt 2");
+        assert_eq!(gateway.device("DEV1").unwrap()["waiting"], 1);
+    });
+}
+
+#[test]
+fn a_message_is_discarded_only_with_its_report() {
+    with_each_source("[devices]\nmessages_max = 1\n", |source, gateway| {
+        source.mqsc(&format!("ALTER QLOCAL({REPORTS}) MAXDEPTH(0)"));
+        source.mqsc(&format!("ALTER QLOCAL({DEAD}) MAXDEPTH(0)"));
+        let md = requesting(ReportOptions::EXCEPTION_WITH_FULL_DATA | ReportOptions::DISCARD_MSG, REPORTS);
+        for data in ["fills the device", "returns to its sender"] {
+            app(source).put_md("ORDERS%DEV1", "GATE1", md.clone(), data).unwrap();
+        }
+        gateway.wait_until_problem("is waiting");
+        assert_eq!(source.depth("GATE1"), 1);
+        source.mqsc(&format!("ALTER QLOCAL({REPORTS}) MAXDEPTH(1)"));
+        let report = next(source, REPORTS);
+        assert_eq!(
+            (report.md.feedback, &report.data[..]),
+            (Feedback(Reason::Q_FULL.0), &b"returns to its sender"[..])
+        );
+        assert_eq!(gateway.metric("mqe_reports_dropped_total"), 0.0);
+    });
+}
+
+#[test]
+fn a_message_whose_report_can_never_be_put_is_parked() {
+    with_each_source("[devices]\nmessages_max = 1\n", |source, gateway| {
+        source.mqsc(&format!("ALTER QLOCAL({DEAD}) MAXMSGL(0)"));
+        let md =
+            requesting(ReportOptions::EXCEPTION_WITH_FULL_DATA | ReportOptions::DISCARD_MSG, "NO.SUCH.QUEUE");
+        for data in ["fills the device", "has no way back"] {
+            app(source).put_md("ORDERS%DEV1", "GATE1", md.clone(), data).unwrap();
+        }
+        gateway.wait_until_problem("1 messages are parked under the gateway's own name");
+    });
+}
+
+#[test]
+fn a_dropped_report_is_counted_and_identified() {
+    with_each_source("", |source, gateway| {
+        source.mqsc(&format!("ALTER QLOCAL({DEAD}) MAXMSGL(0)"));
+        let md = requesting(ReportOptions::COA, "NO.SUCH.QUEUE");
+        let sent = app(source).put_md("ORDERS%DEV1", "GATE1", md, "data").unwrap();
+        let id: String = sent.msg_id.0.iter().map(|byte| format!("{byte:02x}")).collect();
+        let report = format!("the COA report on message {id} for NO.SUCH.QUEUE");
+        gateway.wait_until_problem(&report);
+        gateway.wait_until_logged(&report);
+        assert_eq!(gateway.metric("mqe_reports_dropped_total"), 1.0);
+    });
+}
+
+#[test]
+fn a_report_that_waits_is_a_problem_until_it_is_put() {
+    let gateway = Service::start(GATEWAY);
+    gateway.mqsc(&format!("ALTER QLOCAL({DEAD}) PUT(DISABLED)"));
+    app(&gateway).put_md("ORDERS%DEV1", "GATE1", requesting(ReportOptions::COD, "LATER"), "data").unwrap();
+    Device::new(DEVICE_SIM, gateway.devices(), "DEV1", gateway.folder()).pull(1);
+    gateway.wait_until_problem("1 reports or dead letters are waiting to be put");
+    gateway.mqsc("DEFINE QLOCAL(LATER)");
+    assert_eq!(next(&gateway, "LATER").md.feedback, Feedback::COD);
+    assert_eq!(gateway.problems(), "");
+}
+
+fn class_of_twenty(limit: &str) -> Service {
+    let listed: Vec<String> = (0..20).map(|number| format!("SHOP{number}")).collect();
+    let config =
+        format!("[devices]\nlisted = {listed:?}\n{limit}\n[[class]]\nname = 'shops'\npattern = 'SHOP*'\n");
+    started(Service::prepare(GATEWAY).with_config(&config))
+}
+
+#[test]
+fn a_shared_body_counts_once_in_the_gateway_limit() {
+    let mut gateway = class_of_twenty("total_bytes_max = 8000000");
+    let wait_for = |gateway: &Service, count: u64| {
+        wait::until("the copies", TIME, || (gateway.status()["area"]["messages"] == count).then_some(()));
+    };
+    app(&gateway).put_one("FIRMWARE%/shops", "GATE1", vec![7; 2_000_000]).unwrap();
+    wait_for(&gateway, 20);
+    gateway.stop();
+    gateway.restart();
+    for _ in 0..3 {
+        app(&gateway).put_one("FIRMWARE%DEV1", "GATE1", vec![8; 2_000_000]).unwrap();
+    }
+    // Bodies that are not shared still reach the limit.
+    gateway.wait_until_problem("total_bytes_max");
+    assert!((21..23).contains(&gateway.status()["area"]["messages"].as_u64().unwrap()));
+}
+
+#[test]
+fn a_class_message_that_waits_for_space_is_a_problem() {
+    let gateway = class_of_twenty("total_messages_max = 12");
+    app(&gateway).put_one("PRICES%/shops", "GATE1", "data").unwrap();
+    gateway.wait_until_problem("a message to /shops has reached 12 members and waits for space");
+}
