@@ -4,7 +4,7 @@
 //! clears the pending entry in one transaction (exactly-once.md#device-to-mq).
 
 use bytes::Bytes;
-use mq_wire::{Mqmd, QMgrName, Reason, ReportOptions};
+use mq_wire::{Feedback, Mqmd, QMgrName, Reason};
 use mqe::area::Owed;
 use mqe::outbox::{EntryKind, OutboxEntry};
 use mqe::{DeviceMessage, DeviceName};
@@ -120,13 +120,8 @@ impl Core {
                 let dead = DeadLetter { reason, queue, q_mgr, md, body: data, file };
                 return self.dead_letter_of(device, origin_qmgr, dead, commit, turn);
             }
-            Owed::Displaced if md.report.intersects(ReportOptions::EXCEPTION) => {
-                // As a dead letter that wants to be discarded: just the report is put.
-                let mut message = message;
-                message.descriptor.report = md.report | ReportOptions::DISCARD_MSG;
-                return self.put_owed(device, message, Owed::DeadLetter(Reason::Q_FULL), commit, turn);
-            }
-            Owed::Displaced | Owed::Copies => return Ok(()),
+            Owed::Displaced => ReportKind::Exception(Feedback(Reason::Q_FULL.0)),
+            Owed::Copies => return Ok(()),
             Owed::Again => return self.put_again(device, message, (md, data), commit, turn),
         };
         if let (Some(source), Some(unit)) = (self.source_of(&message.origin_qmgr), commit.unit) {
@@ -142,7 +137,8 @@ impl Core {
         let (now, expiry) = (turn.qmgr_now(), md.expiry);
         match self.queue_manager.try_report_in_unit(now, kind, (&md, &data), expiry, commit, &mut turn.batch)
         {
-            Some(reason) if is_temporary(reason) => Err(reason),
+            // The report is all that will be left of a displaced message.
+            Some(reason) if is_temporary(reason) || owed == Owed::Displaced => Err(reason),
             _ => Ok(()),
         }
     }
