@@ -44,11 +44,13 @@ pub(super) struct Submission {
     pub(super) can_refuse: bool,
     /// Why it was refused before it reached the exits. It is submitted only for a dead letter without a destination.
     pub(super) refusal: Option<Reason>,
+    /// Why a remote queue manager refused an earlier attempt. The put then becomes a dead letter that keeps its destination.
+    pub(super) late_refusal: Option<Reason>,
 }
 
 impl Submission {
     pub(super) fn native(request: RequestId, put: Put) -> Self {
-        Self { request, put, terms: PutTerms::default(), can_refuse: true, refusal: None }
+        Self { request, put, terms: PutTerms::default(), can_refuse: true, refusal: None, late_refusal: None }
     }
 }
 
@@ -76,12 +78,12 @@ pub(super) async fn prepare(
     server: &DeviceServer,
     puts: Vec<(DeviceName, Submission)>,
 ) -> Vec<DevicePut> {
-    let valid = puts.iter().filter(|(_, new)| new.refusal.is_none());
+    let valid = puts.iter().filter(|(_, new)| new.refusal.or(new.late_refusal).is_none());
     let valid: Vec<_> = valid.map(|(device, new)| (*device, new.put.clone())).collect();
     let mut bodies = through_exits(core, server, valid).await.into_iter();
     let puts = puts.into_iter().filter_map(|(device, new)| {
-        let Submission { request, put, mut terms, can_refuse, refusal } = new;
-        let (sequence, body) = (put.sequence, refusal.map(Err).or_else(|| bodies.next())?);
+        let Submission { request, put, mut terms, can_refuse, refusal, late_refusal } = new;
+        let (sequence, body) = (put.sequence, refusal.or(late_refusal).map(Err).or_else(|| bodies.next())?);
         if !can_refuse {
             terms.letter = body.clone().or_else(|_| as_sent(&device, put, server.names)).ok().map(Box::new);
         }

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZeroU16;
 use std::time::{Duration, Instant};
 
+use mq_wire::Reason;
 use mqe::area::Claim;
 use mqe::frame::{Put, PutOutcome};
 use mqe::{RequestId, Sequence};
@@ -145,7 +146,10 @@ impl Inbound {
                 };
                 let can_refuse = self.refusals.has_reason_code(qos);
                 let (request, put) = (RequestId(0), Put { sequence, ..put });
-                State::Open(Submission { request, put, terms, can_refuse, refusal }, false)
+                State::Open(
+                    Submission { request, put, terms, can_refuse, refusal, late_refusal: None },
+                    false,
+                )
             }
         };
         self.entries.push_back(Entry { qos, packet, sequence, state });
@@ -222,6 +226,9 @@ impl Inbound {
 
     /// Takes the core's answer to a put.
     pub(super) fn decide(&mut self, now: Instant, sequence: Sequence, outcome: PutOutcome) {
+        if matches!(outcome, PutOutcome::Refused(reason) if self.resubmit_as_dead_letter(sequence, reason)) {
+            return;
+        }
         for entry in self.entries.iter_mut().filter(|entry| entry.sequence == sequence) {
             match (&mut entry.state, outcome) {
                 (State::Decided(_), _) | (State::Repeat, PutOutcome::Busy(_)) => {}
@@ -236,6 +243,37 @@ impl Inbound {
                 }
             }
         }
+    }
+
+    /// With `put_wait`, a remote queue manager refuses a put after the core has taken it. If the client cannot be told, this turns
+    /// the put into a new one that is a dead letter, and returns `true`.
+    fn resubmit_as_dead_letter(&mut self, sequence: Sequence, reason: Reason) -> bool {
+        let submission = self.entries.iter_mut().find_map(|entry| match &mut entry.state {
+            State::Open(submission, is_sent) if entry.sequence == sequence => Some((submission, is_sent)),
+            _ => None,
+        });
+        let Some((submission, is_sent)) = submission else { return false };
+        let disconnects = submission.terms.no_letter_if_forbidden && reason == Reason::NOT_AUTHORIZED;
+        if submission.can_refuse
+            || submission.refusal.is_some()
+            || submission.late_refusal.is_some()
+            || disconnects
+        {
+            return false;
+        }
+        let new = self.next;
+        self.next.0 += 1;
+        (submission.put.sequence, submission.late_refusal, *is_sent) = (new, Some(reason), false);
+        if let Some((id, claim)) = &mut submission.terms.claim {
+            claim.sequence = new;
+            self.claims.insert(*id, *claim);
+        }
+        self.entries
+            .iter_mut()
+            .filter(|entry| entry.sequence == sequence)
+            .for_each(|entry| entry.sequence = new);
+        self.busy = None;
+        true
     }
 
     /// Returns the oldest publication, if it has an outcome.
