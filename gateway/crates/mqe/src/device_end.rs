@@ -529,8 +529,10 @@ impl Device {
         self.resuming = stored.iter().copied().chain(released.map(|(uid, _)| *uid)).collect();
         self.refusals_said = refused.iter().map(|(uid, _)| *uid).collect();
         self.phase = Phase::Resuming;
+        // If a released message were sent again and RESUMED were lost, the next RESUME would count its release twice.
+        let gets_early = self.gets_early && self.state.refusals.is_empty();
         self.send(now, &Frame::Resume { stored, refused });
-        if self.gets_early {
+        if gets_early {
             self.want |= self.settings.receive;
             self.send_get(now);
         }

@@ -23,6 +23,8 @@ const EXHAUSTED: u8 = u8::MAX;
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Attempts {
     pub(super) releases: u8,
+    /// Whether a release was counted during a connection. If its response was lost, RESUME repeats it.
+    was_released_online: bool,
     /// How often the device received the whole message and did not settle it.
     failures: u8,
     /// Whether a native device keeps closing its connection while this message is in flight. Not stored.
@@ -36,12 +38,13 @@ impl Attempts {
         Some(Self {
             releases: *bytes.first()?,
             failures: bytes.get(1).copied().unwrap_or(0),
+            was_released_online: bytes.get(2) == Some(&1),
             ..Self::default()
         })
     }
 
     fn to_bytes(self) -> Vec<u8> {
-        [self.releases].into_iter().chain((self.failures > 0).then_some(self.failures)).collect()
+        vec![self.releases, self.failures, self.was_released_online.into()]
     }
 }
 
@@ -97,14 +100,19 @@ impl Area {
     }
 
     /// The device releases a message. That counts if it is in doubt; at the limit it ends, and a dead letter is owed.
-    pub(super) fn count_release(&mut self, number: u32, id: Id, commit: &mut Commit) {
+    pub(super) fn count_release(&mut self, number: u32, id: Id, is_online: bool, commit: &mut Commit) {
+        if !is_online && self.attempts.get(&(number, id)).is_some_and(|attempts| attempts.was_released_online)
+        {
+            return;
+        }
         let Some(device) = self.devices.get(number).filter(|device| device.is_unsettled(id)) else { return };
         let count =
             self.attempts.get(&(number, id)).map_or(1, |attempts| attempts.releases.saturating_add(1));
         if count < self.settings.classes.policy(&device.name).releases_max {
             // A device that releases a message has survived it.
             self.change_attempts(number, id, commit, |attempts| {
-                *attempts = Attempts { releases: count, ..Attempts::default() };
+                *attempts =
+                    Attempts { releases: count, was_released_online: is_online, ..Attempts::default() };
             });
         } else {
             self.end_poison(number, id, &format!("was released {count} times"), commit);

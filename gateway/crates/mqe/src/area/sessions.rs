@@ -213,7 +213,7 @@ impl Area {
                 self.delay(number, *uid, *delay_ms);
             }
             if !matches!(refusal, Refusal::Rejected(_)) && *uid == self.uid(uid.id) {
-                self.count_release(number, uid.id, &mut commit);
+                self.count_release(number, uid.id, false, &mut commit);
             }
             if let Refusal::Rejected(reason) = refusal
                 && !self.begin_reject(number, uid, *reason, &mut commit, &mut letters)

@@ -117,7 +117,7 @@ impl Area {
         if self.is_old_word(number, &uid, commit) {
             return;
         }
-        self.count_release(number, uid.id, commit);
+        self.count_release(number, uid.id, true, commit);
         if let Some(device) = self.devices.get_mut(number)
             && device.live().doubt.get(&uid.id).is_some_and(|doubt| doubt.rejected.is_none())
             && let Some(InDoubt { entry, .. }) = device.live().doubt.remove(&uid.id)
