@@ -195,12 +195,14 @@ fn wrap(
         msg_desc: message.to_mq(clock::now().wall_ms).unwrap_or_else(|| message.descriptor.clone()),
         ..Mqxqh::default()
     };
+    // Kept for comparison, to see whether an exit changes it.
+    message.descriptor.expiry = header.msg_desc.expiry;
     let origin = Origin::new(&device.to_string(), Direction::FromDevice);
     let wrapped = ExitMessage::wrap(origin, &header, &message.payload);
     Ok((message, token, wrapped))
 }
 
-/// What the exits made of it. Group, segment, expiry and properties are not in the header: they stay the message's.
+/// What the exits made of it. Group, segment and properties are not in the header: they stay the message's.
 fn unwrap(
     message: DeviceMessage,
     token: Option<Token>,
@@ -212,9 +214,12 @@ fn unwrap(
     let Ok(xqh) = Mqxqh::decode(&mut reader) else { return Err(Reason::XQH_ERROR) };
     let payload = data.slice(reader.position()..);
     let before = message.descriptor;
+    let changed = [xqh.msg_desc.expiry, outer.expiry].into_iter().find(|expiry| *expiry != before.expiry);
+    let from_now = |tenths| u64::try_from(tenths).ok().map(|tenths| clock::now().wall_ms + tenths * 100);
+    let expiry_ms = changed.map_or(message.expiry_ms, from_now);
     let descriptor = Mqmd {
         version: 2,
-        expiry: before.expiry,
+        expiry: -1,
         group_id: before.group_id,
         msg_seq_number: before.msg_seq_number,
         offset: before.offset,
@@ -222,7 +227,7 @@ fn unwrap(
         original_length: before.original_length,
         ..xqh.msg_desc
     };
-    let message = DeviceMessage { queue: xqh.remote_q_name, descriptor, payload, ..message };
+    let message = DeviceMessage { queue: xqh.remote_q_name, descriptor, payload, expiry_ms, ..message };
     Ok(DevicePutBody { queue: xqh.remote_q_name, q_mgr: xqh.remote_q_mgr_name, token, message })
 }
 
@@ -280,6 +285,25 @@ mod tests {
         let (token, stands_for) = token.unwrap();
         assert_eq!((queue, q_mgr), (token.to_string(), "GATE1".to_owned()));
         assert_eq!(stands_for.to_string(), long);
+    }
+
+    #[test]
+    fn an_exit_can_change_the_expiry_of_a_put() {
+        let deadline_ms = clock::now().wall_ms + 3_600_000;
+        let expiry_ms = |exit: fn(&mut ExitMessage)| {
+            let mut sent = DeviceMessage::new(QName::new("ORDERS").unwrap(), Bytes::new());
+            sent.expiry_ms = Some(deadline_ms);
+            let (queue, envelope, payload) = (sent.queue, sent.envelope(), sent.payload);
+            let put = Put { sequence: Sequence(1), queue, queue_manager: QMgrName::BLANK, envelope, payload };
+            let (message, token, mut wrapped) =
+                wrap(&DeviceName::new("DEV1").unwrap(), put, names()).unwrap();
+            exit(&mut wrapped);
+            unwrap(message, token, wrapped).unwrap().message.expiry_ms
+        };
+        assert_eq!(expiry_ms(|_| {}), Some(deadline_ms));
+        assert_eq!(expiry_ms(|message| message.xqh_mut().unwrap().msg_desc.expiry = -1), None);
+        assert!(expiry_ms(|message| message.xqh_mut().unwrap().msg_desc.expiry = 10).unwrap() < deadline_ms);
+        assert!(expiry_ms(|message| message.descriptor_mut().expiry = 10).unwrap() < deadline_ms);
     }
 
     #[test]
