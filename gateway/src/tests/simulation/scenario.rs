@@ -273,6 +273,9 @@ impl Scenario {
         }
         if self.has(InDoubtLimit) {
             set(format!("in_doubt_seconds_max = {}", 3 + roll(10)));
+        } else if self.has(PoisonMessages) {
+            // A device that crashes with unread data resets its connection, which the delivery limit does not count.
+            set("in_doubt_seconds_max = 240".to_owned());
         }
         if self.has(ClassLimit) {
             limits.class = format!("total_messages_max = {}\n", 2 + roll(6));

@@ -217,7 +217,7 @@ impl Model<'_> {
             Reason::UNKNOWN_REMOTE_Q_MGR => device == Some(UNKNOWN_DEVICE) || device == Some(REMOVED_DEVICE),
             Reason::Q_DELETED => device == Some(REMOVED_DEVICE),
             Reason::SEGMENTS_NOT_SUPPORTED => has(GroupsRefused) && message.is_grouped,
-            Reason::OUTCOME_PENDING => has(InDoubtLimit),
+            Reason::OUTCOME_PENDING => has(InDoubtLimit) || message.reaction == Reaction::Crash,
             REJECTED => message.reaction == Reaction::Reject,
             // A bad link alone never reaches a delivery limit, and neither does a neighbour of a poison message.
             Reason::BACKOUT_THRESHOLD_REACHED => match message.reaction {
