@@ -3,8 +3,8 @@
 
 mod channels;
 mod command_server;
+mod durability;
 mod failures;
-mod mqtt;
 mod order;
 mod reload;
 mod remote;
