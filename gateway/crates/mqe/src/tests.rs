@@ -11,6 +11,7 @@ mod frames;
 mod from_device;
 mod general;
 mod hosted;
+mod intake;
 mod late;
 mod ledger;
 mod liars;

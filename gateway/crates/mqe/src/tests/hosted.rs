@@ -2,6 +2,8 @@
 //!
 //! A kill of the real program rarely falls between a change and its sync. Here most do.
 
+mod state;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 

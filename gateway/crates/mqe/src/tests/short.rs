@@ -6,8 +6,9 @@ use mq_wire::Reason;
 use store::Room;
 
 use super::pair::{Decide, Pair, Puts, message, name};
-use crate::area::{Counter, OnboardError, Undelivered};
-use crate::frame::ErrorCode;
+use crate::area::{AreaEffect, Counter, OnboardError, Undelivered};
+use crate::frame::{ErrorCode, Frame, Hello};
+use crate::{ConnId, RequestId};
 
 fn wait_out(pair: &mut Pair) {
     pair.pass(Duration::from_secs(3));
@@ -124,4 +125,20 @@ fn new_devices_come_later() {
     pair.connect(device);
     pair.settle();
     assert!(pair.devices[device].machine.is_ready());
+}
+
+/// Connection ids grow without bound, and the jitter that is derived from them must not.
+#[test]
+fn retry_jitter_is_bounded() {
+    let mut pair = Pair::new();
+    pair.area.set_room(Room::Short);
+    let delays = [1, 999, 5_000_123].map(|conn| {
+        let (hello, mut out) = (Hello::new(name(0)), Vec::new());
+        pair.turn(|area, _, batch, _| area.hello(ConnId(conn), RequestId(1), &hello, batch, &mut out));
+        match out.first() {
+            Some(AreaEffect::Frame { frame: Frame::Error { retry_after_ms, .. }, .. }) => *retry_after_ms,
+            other => panic!("{other:?}"),
+        }
+    });
+    assert_eq!(delays, [10_001, 10_999, 10_123]);
 }
