@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::pair::{Decide, IDENTITY, Pair, message, name};
-use crate::area::{Accepted, Counter, OnboardError, Onboarding, Undelivered};
+use crate::area::{Accepted, Counter, Happened, OnboardError, Onboarding, Sought, Undelivered};
 use crate::frame::{ErrorCode, Frame, Hello};
 use crate::{Incarnation, RequestId, StoreIdentity};
 
@@ -358,4 +358,15 @@ fn an_idle_session_is_woken_and_a_long_poll_served() {
     let (_, frame) = Frame::decode(&bytes::Bytes::from(bytes[4..].to_vec())).unwrap();
     assert!(matches!(frame, crate::frame::Decoded::Frame(Frame::End { given: 0, .. })), "{frame:?}");
     pair.settle();
+}
+
+#[test]
+fn trace_shows_rejection_reason() {
+    let mut pair = Pair::with(|settings| settings.history_events_max = 16);
+    let uid = pair.give(1, 0);
+    pair.devices[0].decide = Decide::Reject;
+    pair.connect(0);
+    pair.settle();
+    let expected = Happened::Ended(Counter::Rejected, Happened::reason(mq_wire::Reason::UNKNOWN_OBJECT_NAME));
+    assert_eq!(pair.area.trace(Sought::Uid(uid)).last().map(|event| event.happened), Some(expected));
 }
