@@ -31,16 +31,15 @@ pub(crate) struct Undelivered {
     rule: Arc<Rule>,
     /// Under whose name messages are parked that are for no device.
     gateway: DeviceName,
-    stuck: Option<Stuck>,
+    /// The messages that were refused since the last batch was moved, by MsgId, which survives a retry. A remote batch can have
+    /// several, and none may reset the count of another.
+    stuck: HashMap<MsgId, Stuck>,
     /// What has been tried with messages of this batch.
     tried: HashMap<TakenKey, Tried>,
 }
 
-/// The message that is to be tried later.
 #[derive(Debug)]
 struct Stuck {
-    /// The message id on the transmission queue: it stays when the message is given back.
-    id: MsgId,
     attempts: u32,
     since: Instant,
 }
@@ -57,17 +56,17 @@ struct Tried {
 
 impl Undelivered {
     pub(crate) fn new(rule: Arc<Rule>, gateway: DeviceName) -> Self {
-        Self { rule, gateway, stuck: None, tried: HashMap::new() }
+        Self { rule, gateway, stuck: HashMap::new(), tried: HashMap::new() }
     }
 
     /// Whether a message waits for its next try.
     pub(super) fn is_waiting(&self) -> bool {
-        self.stuck.is_some()
+        !self.stuck.is_empty()
     }
 
     /// A batch was moved as a whole.
     pub(super) fn moved_on(&mut self) {
-        self.stuck = None;
+        self.stuck.clear();
         self.tried.clear();
     }
 
@@ -198,15 +197,8 @@ impl Undelivered {
     /// The number of this try, and how long the message has waited.
     fn attempt(&mut self, id: MsgId) -> (u32, Duration) {
         let now = clock::now().instant;
-        match &mut self.stuck {
-            Some(stuck) if stuck.id == id => {
-                stuck.attempts = stuck.attempts.saturating_add(1);
-                (stuck.attempts, now.duration_since(stuck.since))
-            }
-            stuck => {
-                *stuck = Some(Stuck { id, attempts: 1, since: now });
-                (1, Duration::ZERO)
-            }
-        }
+        let stuck = self.stuck.entry(id).or_insert(Stuck { attempts: 0, since: now });
+        stuck.attempts = stuck.attempts.saturating_add(1);
+        (stuck.attempts, now.duration_since(stuck.since))
     }
 }
