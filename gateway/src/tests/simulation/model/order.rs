@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Model, Violation};
+use super::{Guarantee, Model, Violation};
 use crate::tests::simulation::history::Event;
 use crate::tests::simulation::workload::{ExitAction, Message, Route};
 
@@ -24,6 +24,11 @@ impl Model<'_> {
             let stream = match (&entry.event, message.route) {
                 (Event::Read { device }, _) => Stream::ToDevice(*device),
                 (Event::Got, Route::FromDevice { device, over_http, .. }) => {
+                    // At least once, the repeat of a put whose refusal was lost is a new put.
+                    let is_repeated = !over_http && self.guarantee(device) == Guarantee::AtLeastOnce;
+                    if is_repeated && self.count(message, &Event::StoppedByExit) > 0 {
+                        continue;
+                    }
                     Stream::FromDevice { device, over_http }
                 }
                 _ => continue,
