@@ -128,6 +128,10 @@ impl Disk {
         self.work.notify_one();
     }
 
+    pub(crate) fn is_held(&self) -> bool {
+        self.state().held
+    }
+
     /// Whether a batch is waiting to be synced.
     pub(crate) fn has_pending(&self) -> bool {
         !self.state().pending.is_empty()

@@ -1,60 +1,120 @@
 //! No response leaves before what it states is durable. A kill of the real process usually comes too late to show that, so these
 //! tests hold the disk.
 
+mod partners;
+
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 
 use super::*;
 use crate::audit::Who;
+use crate::core::Application;
 use crate::report::{MessageQuery, Operation};
 
 /// A 3.1.1 CONNECT of DEV1 with a persistent session.
 const CONNECT: &[u8] = b"\x10\x10\0\x04MQTT\x04\0\0\0\0\x04DEV1";
 
 /// Runs `work` while the disk syncs nothing, and requires that it finishes only after the disk has resumed.
-pub(super) async fn after_sync<T>(running: &Running, what: &str, work: impl Future<Output = T>) -> T {
-    while running.disk.has_pending() {
-        tokio::task::yield_now().await;
-    }
+async fn after_sync<T>(running: &Running, what: &str, work: impl Future<Output = T>) -> T {
+    poll(async || !running.disk.has_pending()).await;
     running.disk.hold(true);
-    let mut work = std::pin::pin!(tokio::time::timeout(LONG, work));
-    let held = async {
-        while !running.disk.has_pending() {
-            tokio::task::yield_now().await;
-        }
-        // All tasks share this thread, so each round lets every ready one take a step.
-        for _ in 0..200 {
-            running.service.core.query(|_| ()).await.unwrap();
-            tokio::task::yield_now().await;
+    let mut work = std::pin::pin!(work);
+    tokio::select! {
+        biased;
+        _ = &mut work => panic!("{what} did not wait for the disk"),
+        () = until_blocked(running) => running.disk.hold(false),
+    }
+    tokio::time::timeout(LONG, work).await.expect(what)
+}
+
+/// Runs `work` while the disk syncs a batch only when nothing else can proceed. Returns what is on disk when it finishes.
+async fn on_disk_after(running: &Running, work: impl Future<Output = ()>) -> Recovered {
+    running.disk.hold(true);
+    let steps = async {
+        loop {
+            until_blocked(running).await;
+            running.disk.hold(false);
+            running.disk.sync();
+            running.disk.hold(true);
         }
     };
     tokio::select! {
         biased;
-        outcome = &mut work => panic!("{what} {}", if outcome.is_ok() { "did not wait for the disk" } else { "wrote nothing" }),
-        () = held => running.disk.hold(false),
+        () = work => running.disk.hold(false),
+        () = steps => {}
     }
-    work.await.expect(what)
+    running.disk.recovered()
+}
+
+/// Waits until a batch is pending, and then lets everything run that does not need it. Returning too early can only hide a fault.
+async fn until_blocked(running: &Running) {
+    poll(async || running.disk.has_pending()).await;
+    // All tasks share this thread, so each round lets every ready one take a step.
+    for _ in 0..300 {
+        running.service.core.query(|_| ()).await.unwrap();
+        tokio::task::spawn_blocking(|| ()).await.unwrap();
+    }
+}
+
+/// Waits for a condition without sleeping, so that it is noticed within a round of [`until_blocked`].
+async fn poll(condition: impl AsyncFn() -> bool) {
+    let polling = async {
+        while !condition().await {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(LONG, polling).await.expect("the condition is met");
+}
+
+/// Returns a free address, and a socket that keeps others from getting it. It does not listen, so a service can bind it too.
+fn reserve_address() -> (SocketAddr, TcpSocket) {
+    let reserved = TcpSocket::new_v4().unwrap();
+    reserved.set_reuseaddr(true).unwrap();
+    reserved.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    (reserved.local_addr().unwrap(), reserved)
 }
 
 /// Starts a service with one more listener, and returns its address.
 async fn start_listening(set: impl FnOnce(&mut Config, SocketAddr)) -> (Running, SocketAddr) {
-    // Bound and not listening, it keeps other sockets from getting the port.
-    let reserved = TcpSocket::new_v4().unwrap();
-    reserved.set_reuseaddr(true).unwrap();
-    reserved.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-    let address = reserved.local_addr().unwrap();
+    let (address, _reserved) = reserve_address();
     (Running::start_with(|config, _| set(config, address)).await, address)
+}
+
+async fn mqsc(running: &Running, command: &str) -> String {
+    let answer =
+        running.service.backend.try_mqsc(&command.into(), Who::named("token", "test")).await.unwrap();
+    assert!(!answer.failed, "{command}: {}", answer.text);
+    answer.text
+}
+
+async fn open_device(running: &Running) -> Device {
+    let address = running.service.backend.listeners.devices.clone();
+    let mut device = Device::open(DeviceOptions::new(address, "DEV1".parse().unwrap())).await.unwrap();
+    assert!(device.settle(LONG).await.unwrap());
+    device
+}
+
+/// Stores a put on the device, which sends it in the background.
+async fn start_put(device: &Device) {
+    let queue = QName::new("DEV.QUEUE.1").unwrap();
+    let put =
+        NewPut { queue, queue_manager: QMgrName::BLANK, message: sim::text_message(queue, "put".to_owned()) };
+    device.answer(&[], vec![put]).await.unwrap();
 }
 
 /// Puts a message for DEV1, and waits until the device has it on disk.
 async fn put_for_device(running: &Running) {
     let before = running.status().await.area.messages;
     put(running, "ORDERS%DEV1", "GATE1", &mut 0).await;
-    while running.status().await.area.messages == before {
-        tokio::task::yield_now().await;
-    }
+    poll(async || running.status().await.area.messages > before).await;
     // Batches are synced in order.
     put(running, "DEV.QUEUE.3", "", &mut 0).await;
+}
+
+/// Puts a message as soon as [`after_sync`] holds the disk.
+async fn put_once_held(running: &Running, queue: &str, q_mgr: &str) {
+    poll(async || running.disk.is_held()).await;
+    put(running, queue, q_mgr, &mut 0).await;
 }
 
 /// Sends a packet, and returns the first byte and the body of the next one, which must be short.
@@ -90,6 +150,9 @@ async fn mqtt_responses_wait_for_the_disk() {
     let id = &body[2 + usize::from(body[1])..][..2];
     let (first, _) = after_sync(&running, "PUBREL", exchange(client, &[b"\x50\x02", id].concat())).await;
     assert_eq!(first, 0x62);
+    let published = after_sync(&running, "PUBLISH", exchange(client, b""));
+    let ((first, _), ()) = tokio::join!(biased; published, put_once_held(&running, "ORDERS%DEV1", "GATE1"));
+    assert_eq!(first, 0x34);
     running.end().await;
 }
 
@@ -113,7 +176,8 @@ async fn http_responses_wait_for_the_disk() {
         assert!(response.starts_with(&format!("HTTP/1.1 {status}")), "{response}");
         response
     };
-    check("GET", "messages/next", "204").await;
+    // The first request logs in, which creates the device.
+    check("DELETE", "messages/invalid", "400").await;
     check("POST", "incarnations", "201").await;
     check("POST", "queues/DEV.QUEUE.1", "201").await;
     check("POST", "queues/UNKNOWN", "422").await;
@@ -143,11 +207,11 @@ async fn operations_wait_for_the_disk() {
     std::fs::write(running.folder.path().join(reload::FILE), "[devices]\nlisted = ['DEV2']\n").unwrap();
     operate(Operation::Reload { remove: None, dry_run: false }).await;
 
-    for command in ["DEFINE QLOCAL(NEW)", "MOVE QLOCAL(DEV.QUEUE.3) TOQLOCAL(NEW)"] {
-        let answer =
-            after_sync(&running, command, admin.try_mqsc(&command.into(), Who::named("token", "test"))).await;
-        assert!(!answer.unwrap().failed, "{command}");
-    }
+    after_sync(&running, "DEFINE", mqsc(&running, "DEFINE QLOCAL(NEW)")).await;
+    let before = running.disk.messages();
+    let moved =
+        on_disk_after(&running, async { _ = mqsc(&running, "MOVE QLOCAL(DEV.QUEUE.3) TOQLOCAL(NEW)").await });
+    assert_ne!(moved.await.messages, before, "MOVE did not wait for the disk");
     running.end().await;
 }
 
@@ -157,8 +221,65 @@ async fn a_display_waits_for_the_change_that_it_shows() {
     let shown = after_sync(&running, "DISPLAY", async {
         let command = Box::new(mqsc::read_command("DEFINE QLOCAL(NEW)").unwrap());
         running.service.core.ask(Lane::Control, |answer| Command::Mqsc { command, answer }).await.unwrap();
-        running.service.backend.try_mqsc(&"DISPLAY QLOCAL(NEW)".into(), Who::named("token", "test")).await
+        mqsc(&running, "DISPLAY QLOCAL(NEW)").await
     });
-    assert!(!shown.await.unwrap().failed);
+    assert!(shown.await.contains("QUEUE(NEW)"));
+    running.end().await;
+}
+
+#[tokio::test]
+async fn puts_and_gets_wait_for_the_disk() {
+    let running = Running::start().await;
+    let mut device = open_device(&running).await;
+    let flushed = after_sync(&running, "a native put", async {
+        start_put(&device).await;
+        device.flush(LONG).await.unwrap()
+    });
+    assert_eq!(flushed.await.open, 0);
+
+    let mut connection = Connection::connect(&running.mq()).await.unwrap();
+    let (od, md, pmo) = put_for("DEV.QUEUE.1", "", PutOptions::NO_SYNCPOINT);
+    after_sync(&running, "MQPUT1", connection.put1(od, md, pmo, Bytes::new())).await.unwrap();
+    let (od, md, pmo) = put_for("DEV.QUEUE.1", "", PutOptions::NO_SYNCPOINT | PutOptions::ASYNC_RESPONSE);
+    let checked = after_sync(&running, "MQSTAT", async {
+        connection.put1(od, md, pmo, Bytes::new()).await?;
+        connection.stat().await
+    });
+    checked.await.unwrap();
+
+    let mut own = Application::connect(&running.service.core, &Bodies::new(1 << 20), "test").await.unwrap();
+    let handle = own.open(QName::new("DEV.QUEUE.1").unwrap(), Mqoo::INPUT_SHARED).await.unwrap();
+    after_sync(&running, "the service's own MQGET", own.get(handle, 100)).await.unwrap();
+    drop((own, connection, device));
+    running.end().await;
+}
+
+#[tokio::test]
+async fn a_start_waits_for_its_scripts_and_replayed_operations() {
+    let running = Running::start().await;
+    let (core, folder) = (&running.service.core, running.folder.path());
+    let mut config = Config::default().queue_manager;
+    config.mqsc = vec![folder.join("start.mqsc")];
+    std::fs::write(&config.mqsc[0], "DEFINE QLOCAL(NEW)").unwrap();
+    after_sync(&running, "a script", scripts::apply(core, &config)).await.unwrap();
+
+    put_for_device(&running).await;
+    crate::audit::replay::replace(folder, &[Operation::RevokeDevice { device: "DEV1".to_owned() }]).unwrap();
+    after_sync(&running, "a replay", startup::before_serving(core, folder)).await.unwrap();
+    running.end().await;
+}
+
+#[tokio::test]
+async fn a_refused_login_waits_for_its_cause() {
+    let (running, address) = start_listening(|config, address| config.mqtt.listen = Some(address)).await;
+    put_for_device(&running).await;
+    let (_, body) = after_sync(&running, "a refusal", async {
+        let operation = Operation::DisableDevice { device: "DEV1".to_owned(), intake: Default::default() };
+        let operate = |answer| Command::Operate { operation, answer };
+        running.service.core.ask(Lane::Control, operate).await.unwrap().unwrap();
+        exchange(&mut TcpStream::connect(address).await.unwrap(), CONNECT).await
+    })
+    .await;
+    assert_ne!(body[1], 0);
     running.end().await;
 }

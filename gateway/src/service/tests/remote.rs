@@ -7,7 +7,7 @@ const DEFINITIONS: &str = "DEFINE QLOCAL(GATE1) USAGE(XMITQ)\nDEFINE QLOCAL(MQE.
 const TEXTS: [&str; 3] = ["one", "two", "three"];
 
 /// The queue manager of the applications.
-async fn queue_manager() -> Running {
+pub(super) async fn queue_manager() -> Running {
     Running::start_with(|config, folder| {
         config.queue_manager.name = QMgrName::new("HQ").unwrap();
         config.gateway.name = QMgrName::new("GATEHQ").unwrap();
@@ -19,7 +19,7 @@ async fn queue_manager() -> Running {
 }
 
 /// What makes a gateway of a configuration.
-fn source(hq: &Running) -> impl FnOnce(&mut Config, &Path) {
+pub(super) fn source(hq: &Running) -> impl FnOnce(&mut Config, &Path) {
     let (host, port) = hq.service.backend.listeners.mq.rsplit_once(':').unwrap();
     let connect = format!("DEV.ADMIN.SVRCONN/TCP/{host}({port})").parse().unwrap();
     move |config, _| {
@@ -32,7 +32,7 @@ fn source(hq: &Running) -> impl FnOnce(&mut Config, &Path) {
     }
 }
 
-async fn until_running(gateway: &Running) {
+pub(super) async fn until_running(gateway: &Running) {
     until(async || {
         let status = gateway.status().await;
         let mut sources = status.sources.iter().filter(|source| source.name == "hq");
@@ -79,7 +79,7 @@ async fn take(gateway: &Running) -> Vec<String> {
     came
 }
 
-async fn depth(hq: &Running, queue: &str) -> u64 {
+pub(super) async fn depth(hq: &Running, queue: &str) -> u64 {
     let status = hq.status().await;
     status.queues.iter().find(|report| report.name == queue).map_or(0, |report| report.depth)
 }

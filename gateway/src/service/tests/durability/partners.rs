@@ -1,0 +1,177 @@
+//! A remote queue manager, a channel's partner or another gateway learns only of what is durable here.
+
+use mq_wire::ReportOptions;
+
+use super::*;
+use crate::report::SourceAct;
+use crate::service::tests::remote::{depth, queue_manager, source, until_running};
+
+fn source_operation(act: SourceAct, new_queue_manager: bool) -> Operation {
+    Operation::Source { name: Some("hq".to_owned()), act, new_queue_manager, outbox: None }
+}
+
+/// Counts the tasks of the source that are of one of these kinds and in this state.
+async fn count_in_state(gateway: &Running, kinds: &[&str], state: &str) -> usize {
+    let sources = gateway.status().await.sources;
+    sources.iter().filter(|source| kinds.contains(&&*source.kind) && source.state == state).count()
+}
+
+#[tokio::test]
+async fn a_source_runs_only_from_a_durable_state() {
+    const BOTH: &[&str] = &["remote", "outbox"];
+    let hq = queue_manager().await;
+    let gateway = Running::start_with(|config, folder| {
+        source(&hq)(config, folder);
+        config.sources[0].start = false;
+    })
+    .await;
+    let (admin, core) = (&gateway.service.backend, &gateway.service.core);
+    let start = async |kinds| {
+        admin.try_operate(source_operation(SourceAct::Start, false)).await.unwrap();
+        poll(async || count_in_state(&gateway, kinds, "RUNNING").await > 0).await;
+    };
+    let stop = async || {
+        until_running(&gateway).await;
+        admin.try_operate(source_operation(SourceAct::Stop, false)).await.unwrap();
+        poll(async || count_in_state(&gateway, BOTH, "STOPPED").await == 2).await;
+    };
+    after_sync(&gateway, "the first connection", start(BOTH)).await;
+
+    stop().await;
+    after_sync(&gateway, "a later connection", async {
+        let source = || "hq".to_owned();
+        let state = core
+            .ask(Lane::Control, |answer| Command::RemoteState { source: source(), answer })
+            .await
+            .unwrap();
+        let (q_mgr_id, number) = (state.q_mgr_id, state.committed);
+        core.ask(Lane::Control, |answer| Command::RemoteBegin { source: source(), q_mgr_id, number, answer })
+            .await
+            .unwrap();
+        start(&["remote"]).await;
+    })
+    .await;
+
+    stop().await;
+    after_sync(&gateway, "a reset", admin.try_operate(source_operation(SourceAct::Stop, true)))
+        .await
+        .unwrap();
+    gateway.end().await;
+    hq.end().await;
+}
+
+#[tokio::test]
+async fn an_outbox_puts_only_durable_entries() {
+    let hq = queue_manager().await;
+    let gateway = Running::start_with(source(&hq)).await;
+    until_running(&gateway).await;
+    let device = open_device(&gateway).await;
+    after_sync(&gateway, "the outbox", async {
+        start_put(&device).await;
+        poll(async || depth(&hq, "DEV.QUEUE.1").await > 0).await;
+    })
+    .await;
+    drop(device);
+    gateway.end().await;
+    hq.end().await;
+}
+
+#[tokio::test]
+async fn a_dropped_report_is_counted_before_its_commit() {
+    let hq = queue_manager().await;
+    mqsc(&hq, "ALTER QLOCAL(DEV.DEAD.LETTER.QUEUE) MAXMSGL(0)").await;
+    let gateway = Running::start_with(source(&hq)).await;
+    until_running(&gateway).await;
+    let mut connection = Connection::connect(&hq.mq()).await.unwrap();
+    let on_disk = on_disk_after(&gateway, async {
+        let (od, md, pmo) = put_for("ORDERS%DEV1", "GATE1", PutOptions::NO_SYNCPOINT);
+        let md = Mqmd { report: ReportOptions::COA, reply_to_q: QName::new("UNKNOWN").unwrap(), ..md };
+        connection.put1(od, md, pmo, Bytes::new()).await.unwrap();
+        poll(async || gateway.status().await.area.messages > 0).await;
+    });
+    assert!(on_disk.await.keyed.iter().any(|(key, _)| key == b"gR"));
+    drop(connection);
+    gateway.end().await;
+    hq.end().await;
+}
+
+#[tokio::test]
+async fn a_sender_channel_confirms_and_resolves_durably() {
+    let (sender, hq) = (Running::start().await, queue_manager().await);
+    let (_, port) = hq.service.backend.listeners.mq.rsplit_once(':').unwrap();
+    mqsc(&hq, "DEFINE CHANNEL(LINK) CHLTYPE(RCVR)").await;
+    mqsc(&sender, "DEFINE QLOCAL(HQ) USAGE(XMITQ)").await;
+    mqsc(&sender, &format!("DEFINE CHANNEL(LINK) CHLTYPE(SDR) XMITQ(HQ) CONNAME('127.0.0.1({port})')")).await;
+    mqsc(&sender, "START CHANNEL(LINK)").await;
+    let shows =
+        async |text| until(async || mqsc(&sender, "DISPLAY CHSTATUS(LINK) ALL").await.contains(text)).await;
+    shows(" STATUS(RUNNING)").await;
+
+    let is_ours = |id| hq.disk.body_of(id).is_some_and(|body| body.starts_with(b"DEV.QUEUE.1"));
+    let has_arrived = async || hq.disk.messages().iter().any(|message| is_ours(message.id));
+    let committed = after_sync(&sender, "a batch", poll(has_arrived));
+    tokio::join!(biased; committed, put_once_held(&sender, "DEV.QUEUE.1", "HQ"));
+    until(async || depth(&sender, "HQ").await == 0).await;
+
+    hq.disk.hold(true);
+    put(&sender, "DEV.QUEUE.1", "HQ", &mut 0).await;
+    shows("INDOUBT(YES)").await;
+    mqsc(&sender, "STOP CHANNEL(LINK) MODE(FORCE)").await;
+    shows(" STATUS(STOPPED)").await;
+    hq.disk.hold(false);
+    let resolve =
+        Operation::ResolveChannel { channel: "LINK".to_owned(), commit: None, force: false, dry_run: false };
+    after_sync(&sender, "a resolution", sender.service.backend.try_operate(resolve)).await.unwrap();
+    sender.end().await;
+    hq.end().await;
+}
+
+#[tokio::test]
+async fn a_move_waits_for_both_disks() {
+    let addresses = [reserve_address(), reserve_address()];
+    let start = async |own: usize| {
+        Running::start_with(|config, folder| {
+            let (secret, other) = (folder.join("secret"), 1 - own);
+            std::fs::write(&secret, "s".repeat(32)).unwrap();
+            let peer = format!(
+                "[[peer]]\nname = 'GATE{other}'\naddress = '{}'\nsecret_file = {secret:?}",
+                addresses[other].0
+            );
+            config.peers =
+                Config::parse(Path::new("peer.toml"), &format!("[gateway]\nname = 'GATE{own}'\n{peer}"))
+                    .0
+                    .peers;
+            (config.gateway.name, config.devices.listen) =
+                (format!("GATE{own}").parse().unwrap(), addresses[own].0);
+        })
+        .await
+    };
+    let (old, new) = (start(0).await, start(1).await);
+    let (old_admin, new_admin) = (&old.service.backend, &new.service.backend);
+    for device in ["DEV1", "DEV2"] {
+        old_admin.try_operate(Operation::AddDevice { device: device.to_owned() }).await.unwrap();
+    }
+    // Straight to the core, because the admin API would itself wait for the disk.
+    let start_move = async |device: &str| {
+        let operation = Operation::MoveDevice { device: device.to_owned(), to: "GATE1".to_owned() };
+        old.service
+            .core
+            .ask(Lane::Control, |answer| Command::Operate { operation, answer })
+            .await
+            .unwrap()
+            .unwrap();
+    };
+    let state = async |device| Some(old_admin.device(device).await.ok()?.device.moving?.state);
+    after_sync(&new, "the response of the new gateway", async {
+        start_move("DEV1").await;
+        poll(async || state("DEV1").await.as_deref() == Some("moved")).await;
+    })
+    .await;
+    after_sync(&old, "the request of the old gateway", async {
+        start_move("DEV2").await;
+        poll(async || new_admin.device("DEV2").await.is_ok()).await;
+    })
+    .await;
+    old.end().await;
+    new.end().await;
+}
