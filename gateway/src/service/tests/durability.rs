@@ -3,6 +3,7 @@
 
 mod partners;
 
+use store::RecoveredMessage;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 
@@ -28,6 +29,7 @@ async fn after_sync<T>(running: &Running, what: &str, work: impl Future<Output =
 }
 
 /// Runs `work` while the disk syncs a batch only when nothing else can proceed. Returns what is on disk when it finishes.
+/// Work that writes several batches needs this, because the core submits none while an earlier one is pending.
 async fn on_disk_after(running: &Running, work: impl Future<Output = ()>) -> Recovered {
     running.disk.hold(true);
     let steps = async {
@@ -150,9 +152,13 @@ async fn mqtt_responses_wait_for_the_disk() {
     let id = &body[2 + usize::from(body[1])..][..2];
     let (first, _) = after_sync(&running, "PUBREL", exchange(client, &[b"\x50\x02", id].concat())).await;
     assert_eq!(first, 0x62);
-    let published = after_sync(&running, "PUBLISH", exchange(client, b""));
-    let ((first, _), ()) = tokio::join!(biased; published, put_once_held(&running, "ORDERS%DEV1", "GATE1"));
-    assert_eq!(first, 0x34);
+
+    let stored =
+        |messages: &[RecoveredMessage]| messages.iter().filter(|message| message.owner.0 >> 63 == 1).count();
+    let before = stored(&running.disk.messages());
+    let published = on_disk_after(&running, async { assert_eq!(exchange(client, b"").await.0, 0x34) });
+    let (on_disk, ()) = tokio::join!(biased; published, put_once_held(&running, "ORDERS%DEV1", "GATE1"));
+    assert_eq!(stored(&on_disk.messages), before + 1, "PUBLISH did not wait for the disk");
     running.end().await;
 }
 

@@ -66,11 +66,14 @@ async fn an_outbox_puts_only_durable_entries() {
     let gateway = Running::start_with(source(&hq)).await;
     until_running(&gateway).await;
     let device = open_device(&gateway).await;
-    after_sync(&gateway, "the outbox", async {
+    let state = |on_disk: Recovered| on_disk.keyed.into_iter().find(|(key, _)| key.starts_with(b"oT"));
+    poll(async || !gateway.disk.has_pending()).await;
+    let before = state(gateway.disk.recovered());
+    let on_disk = on_disk_after(&gateway, async {
         start_put(&device).await;
         poll(async || depth(&hq, "DEV.QUEUE.1").await > 0).await;
-    })
-    .await;
+    });
+    assert_ne!(state(on_disk.await), before, "the batch was put before it was recorded");
     drop(device);
     gateway.end().await;
     hq.end().await;
@@ -162,16 +165,21 @@ async fn a_move_waits_for_both_disks() {
             .unwrap();
     };
     let state = async |device| Some(old_admin.device(device).await.ok()?.device.moving?.state);
-    after_sync(&new, "the response of the new gateway", async {
+    on_disk_after(&new, async {
         start_move("DEV1").await;
         poll(async || state("DEV1").await.as_deref() == Some("moved")).await;
+        assert!(!new.disk.has_pending(), "the new gateway responded before its sync");
     })
     .await;
-    after_sync(&old, "the request of the old gateway", async {
+    // The new gateway's response cannot cause further writes while its own disk is held.
+    new.disk.hold(true);
+    on_disk_after(&old, async {
         start_move("DEV2").await;
         poll(async || new_admin.device("DEV2").await.is_ok()).await;
+        assert!(!old.disk.has_pending(), "the old gateway sent its request before its sync");
     })
     .await;
+    new.disk.hold(false);
     old.end().await;
     new.end().await;
 }
