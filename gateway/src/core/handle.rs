@@ -71,8 +71,11 @@ impl CoreHandle {
     /// The same, but of a generation that lives: while the store recovers, this waits.
     pub(crate) async fn newest(&self) -> Result<Self, Stopped> {
         let lives = |newest: &Arc<Generation>| (!newest.ended.is_cancelled()).then_some(());
-        // Without a core there is no sender any more.
         self.generations.wait(lives).await.map_err(|_| Stopped)?;
+        // A stopped core leaves its last generation behind. Callers that reconnect in a loop would spin on it.
+        if self.generations.is_closed() {
+            return Err(Stopped);
+        }
         Ok(self.connection())
     }
 

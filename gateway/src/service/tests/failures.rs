@@ -53,6 +53,7 @@ async fn a_stopped_core_makes_every_route_unavailable() {
     let running = Running::start().await;
     running.service.core.send(Lane::Control, Command::Stop).await.unwrap();
     until(async || running.core_task.is_finished()).await;
+    assert!(running.service.core.newest().await.is_err());
     let queries =
         "status health store sources park route?queue=Q trigger?queue=Q definitions?kind=all dead-letters";
     for path in queries.split(' ').map(|query| format!("/v1/{query}")).chain(["/metrics".to_owned()]) {
