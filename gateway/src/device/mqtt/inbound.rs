@@ -204,9 +204,9 @@ impl Inbound {
             let can_pass = if is_cause { held.is_empty() } else { is_urgent || !held.contains(&destination) };
             let stays = entry.qos != QoS::AtMostOnce || !can_pass;
             if stays {
-                held.push(destination)
+                held.push(destination);
             } else {
-                diverted.push(submission.clone())
+                diverted.push(submission.clone());
             }
             stays
         });

@@ -66,7 +66,7 @@ impl Device {
             Protocol::Native => native::live(device).await,
             Protocol::Mqtt(client) => self.reconnect(|| mqtt::connect(device, client)).await,
             Protocol::Http => {
-                _ = tokio::join!(biased; self.reconnect(|| http::receive(device)), put_over_http)
+                _ = tokio::join!(biased; self.reconnect(|| http::receive(device)), put_over_http);
             }
             Protocol::MqttAndHttp(client) => {
                 tokio::join!(biased; self.reconnect(|| mqtt::connect(device, client)), put_over_http);
@@ -93,7 +93,7 @@ impl Device {
         let goes_offline = async {
             tokio::time::sleep(moment(ONLINE_MS_MAX)).await;
             if self.run.faults_have_stopped() || chance(30) {
-                std::future::pending().await
+                std::future::pending::<()>().await;
             }
         };
         let pause_ms_max = tokio::select! {

@@ -73,16 +73,16 @@ impl ReceiveExit for Scripted {
                 return Ok(ExitResponse::CloseChannel);
             }
             ExitAction::Stall(attempts) if self.stops(planned, attempts) => {
-                tokio::time::sleep(2 * limit).await
+                tokio::time::sleep(2 * limit).await;
             }
             ExitAction::Delay => tokio::time::sleep(limit / 2).await,
             ExitAction::AppendSuffix => message.payload_mut()?.append(SUFFIX),
             ExitAction::SetExpiry => {
-                message.xqh_mut()?.msg_desc.expiry = (EXIT_EXPIRY.as_millis() / 100) as i32
+                message.xqh_mut()?.msg_desc.expiry = (EXIT_EXPIRY.as_millis() / 100) as i32;
             }
             ExitAction::SetPriority(priority) => message.xqh_mut()?.msg_desc.priority = priority,
             ExitAction::Redirect(device) => {
-                message.xqh_mut()?.remote_q_mgr_name = device_name(device).parse().unwrap()
+                message.xqh_mut()?.remote_q_mgr_name = device_name(device).parse().unwrap();
             }
             _ => {}
         }

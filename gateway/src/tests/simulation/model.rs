@@ -14,7 +14,7 @@ mod tests;
 
 use super::feature::Feature;
 use super::history::{Entry, Event};
-use super::scenario::{Scenario, Session};
+use super::scenario::{Device, Scenario, Session};
 use super::workload::{Message, Route};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,6 +34,7 @@ pub(super) struct Counters {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[expect(clippy::enum_variant_names, reason = "the usual names of the guarantees")]
 enum Guarantee {
     AtMostOnce,
     AtLeastOnce,
@@ -92,7 +93,7 @@ impl Model<'_> {
 
     /// Returns the guarantee of a device's protocol. That of HTTP is always exactly once.
     fn guarantee(&self, device: usize) -> Guarantee {
-        match self.scenario.devices.get(device).and_then(|device| device.mqtt()) {
+        match self.scenario.devices.get(device).and_then(Device::mqtt) {
             Some(client) if client.qos == 0 => Guarantee::AtMostOnce,
             Some(client) if client.qos == 1 || client.session != Session::Persistent => {
                 Guarantee::AtLeastOnce

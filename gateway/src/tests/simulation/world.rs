@@ -164,7 +164,7 @@ impl World<'_> {
         for (_, outage) in self.outages.extract_if(.., |(end, _)| *end <= now).collect::<Vec<_>>() {
             match outage {
                 Outage::Link(server, client) => {
-                    self.sim.repair(self.kernels[server].host(), self.kernels[client].host())
+                    self.sim.repair(self.kernels[server].host(), self.kernels[client].host());
                 }
                 Outage::Host(host) => self.sim.bounce(self.kernels[host].host()),
                 Outage::FullDisk(host) => self.services[host].disk.set_room(Room::Enough),

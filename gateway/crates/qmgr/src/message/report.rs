@@ -357,6 +357,7 @@ impl QueueManager {
 
     /// Puts a report to its reply-to queue, or else to the dead-letter queue.
     #[expect(clippy::too_many_arguments, reason = "the message, the report on it, and where it is written")]
+    #[expect(clippy::result_large_err, reason = "both callers consume the error at once")]
     fn put_report(
         &mut self,
         now: Now,
