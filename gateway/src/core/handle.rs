@@ -71,12 +71,15 @@ impl CoreHandle {
     /// The same, but of a generation that lives: while the store recovers, this waits.
     pub(crate) async fn newest(&self) -> Result<Self, Stopped> {
         let lives = |newest: &Arc<Generation>| (!newest.ended.is_cancelled()).then_some(());
+        // Without a core there is no sender any more.
         self.generations.wait(lives).await.map_err(|_| Stopped)?;
-        // A stopped core leaves its last generation behind. Callers that reconnect in a loop would spin on it.
-        if self.generations.is_closed() {
+        let newest = self.connection();
+        // A recovery ends the generation before it closes the lanes; a stop only closes them.
+        // Callers that reconnect in a loop would spin on a stopped core.
+        if newest.lanes.is_closed() && !newest.generation.ended.is_cancelled() {
             return Err(Stopped);
         }
-        Ok(self.connection())
+        Ok(newest)
     }
 
     /// Returns when the journal has failed: what this connection had is void.

@@ -58,6 +58,11 @@ pub(crate) struct LaneSender<C> {
 }
 
 impl<C> LaneSender<C> {
+    /// Whether the core has stopped receiving.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.senders[0].is_closed()
+    }
+
     /// A sender for another connection: the order is kept per connection only.
     pub(crate) fn for_connection(&self) -> Self {
         Self { senders: self.senders.clone(), waiting: Arc::default() }

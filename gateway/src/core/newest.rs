@@ -88,11 +88,6 @@ impl<T> Receiver<T> {
         Held(self.0.lock())
     }
 
-    /// Whether the sender has been dropped.
-    pub(crate) fn is_closed(&self) -> bool {
-        self.0.lock().is_over
-    }
-
     /// Waits until the look at a value gives something. Cancel safe.
     pub(crate) async fn wait<R>(&self, look: impl Fn(&T) -> Option<R>) -> Result<R, Over> {
         loop {
