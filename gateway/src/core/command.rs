@@ -89,8 +89,7 @@ pub(crate) enum Command {
     StartTriggered { message: Box<Mqtm>, answer: oneshot::Sender<Result<Name, NotTriggered>> },
     /// Give back all that somebody has locked.
     Unlock { holder: Holder },
-    /// Move locked messages to where they go, in one unit; those that are refused stay, and with each those behind it
-    /// that are for the same device.
+    /// Transfers locked messages in one unit, in order, up to the first that is refused. The rest stay locked.
     HandOver { holder: Holder, deliveries: VecDeque<HandOver>, answer: oneshot::Sender<HandedOver> },
     /// What the journal knows of a remote source.
     RemoteState { source: String, answer: oneshot::Sender<RemoteState> },

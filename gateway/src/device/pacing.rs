@@ -18,14 +18,14 @@ const SLOW_FOR: Duration = Duration::from_secs(30);
 /// The core's output for one connection that cannot be sent yet.
 #[derive(Default)]
 pub(super) struct Backlog<'a> {
-    /// Starts with a message, or with what was ordered behind one. The device's window bounds it.
+    /// The delayed messages, and the responses that must follow them. The device's window bounds its length.
     held: VecDeque<Box<ToDevice>>,
     gate: Gate<'a>,
     /// Until when unsolicited repeats are skipped.
     slow_until: Option<Instant>,
 }
 
-/// What the first message waits for.
+/// The condition that the first held message waits for.
 #[derive(Default)]
 enum Gate<'a> {
     #[default]
@@ -46,7 +46,7 @@ impl Backlog<'_> {
         self.held.is_empty()
     }
 
-    /// Returns whether an answer may be sent before what is held.
+    /// Returns whether a response may be sent ahead of the held messages.
     fn is_independent(&self, answer: &ToDevice) -> bool {
         if is_settlement(answer) {
             // The device then forgets the uid, and would take a later repeat for a new message.

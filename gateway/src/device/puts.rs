@@ -202,7 +202,7 @@ fn wrap(
     Ok((message, token, wrapped))
 }
 
-/// What the exits made of it. Group, segment and properties are not in the header: they stay the message's.
+/// Applies the exits' changes to a put. The header has no group fields, segment fields or properties, so these are unchanged.
 fn unwrap(
     message: DeviceMessage,
     token: Option<Token>,

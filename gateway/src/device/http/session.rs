@@ -55,7 +55,7 @@ pub(super) struct Delivery {
     pub(super) message: DeviceMessage,
     /// To be held until the body has been written.
     pub(super) shares: Vec<Share>,
-    /// What it has cost against the byte rates.
+    /// The bytes charged to the byte rates, which are refunded if the response is not sent.
     bytes: u32,
 }
 

@@ -1,4 +1,4 @@
-//! What the simulated devices of every protocol have in common: the firmware's reaction to a message, its puts, and its link.
+//! The protocol-independent parts of a simulated device: the firmware's reaction to a message, its puts, and its link.
 
 mod http;
 mod mqtt;
@@ -42,7 +42,7 @@ pub(super) struct Device {
     http: RefCell<http::State>,
 }
 
-/// What a protocol shows of a message. A field is `None` if the protocol does not carry it.
+/// A message as a device receives it. A field is `None` if the protocol does not carry it.
 #[derive(Debug, Default)]
 struct Arrival<'a> {
     data: &'a [u8],

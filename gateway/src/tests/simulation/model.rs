@@ -24,7 +24,7 @@ pub(super) struct Violation {
     pub(super) text: String,
 }
 
-/// The services' counters of what no application sees.
+/// The services' counters of outcomes that no application sees.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Counters {
     pub(super) reports_dropped: u64,

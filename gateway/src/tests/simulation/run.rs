@@ -1,4 +1,4 @@
-//! What the hosts of one run share. It survives their crashes.
+//! The state that the hosts of one run share. It survives their crashes.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
@@ -23,7 +23,7 @@ pub(super) struct Status {
     pub(super) at: Duration,
     pub(super) report: StatusReport,
     pub(super) health: HealthReport,
-    /// What `devices show` says about the devices that have messages.
+    /// The diagnoses of `devices show` for the devices that have messages.
     pub(super) diagnoses: Vec<String>,
 }
 

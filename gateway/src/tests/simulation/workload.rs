@@ -12,7 +12,7 @@ use super::world::FAULT_PERIOD;
 
 const TAG: &[u8] = b"<message ";
 const TAG_DIGITS: usize = 4;
-/// What a changing exit appends to the data.
+/// The bytes that [`ExitAction::AppendSuffix`] appends to the data.
 pub(super) const SUFFIX: &[u8] = b" changed";
 /// The expiry that an exit sets.
 pub(super) const EXIT_EXPIRY: Duration = Duration::from_secs(5);
@@ -31,7 +31,7 @@ pub(super) enum Route {
     },
 }
 
-/// What the scripted exit does with a message. The counts are of its first attempts.
+/// The scripted exit's action on a message. A count is the number of attempts to which the action applies.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum ExitAction {
     #[default]
@@ -49,7 +49,7 @@ pub(super) enum ExitAction {
     Redirect(usize),
 }
 
-/// What a device does with a message, as far as its protocol allows.
+/// A device's reaction to a message. One that its protocol cannot express becomes `Store`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Reaction {
     #[default]

@@ -29,7 +29,7 @@ pub(super) struct Attempts {
     failures: u8,
     /// Whether a native device keeps closing its connection while this message is in flight. Not stored.
     is_suspected: bool,
-    /// What is left of a suspect's time in doubt, so that a clean start does not restart it. Not stored.
+    /// A suspect's remaining time in doubt, kept so that a clean start does not restart it. Not stored.
     pub(super) time_left: Option<Duration>,
 }
 

@@ -5,7 +5,7 @@
 //! | `dD` name | version, number, incarnations given and in force, session of the last RESUME, flags; its standing, unless that is the default |
 //! | `dA` number | digest of the former token, while a rotation is open |
 //! | `dB` number | of a class: id of the message that is being copied, first number that is too new, copies made, last name served |
-//! | `dH` number id | how often the message was released; then, unless 0, how often it was received and not settled |
+//! | `dH` number id | how often the message was released; optionally how often it was received and not settled, and 1 if the last release was made online |
 //! | `dM` number | mark: when, then priority and order key of each; 255 and the id of those below it that were not handed out |
 //! | `dS` id | when the messages from this id on began to come |
 //! | `dL` chunk | when 64 devices were last there, in seconds |

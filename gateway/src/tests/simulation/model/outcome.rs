@@ -14,7 +14,7 @@ use crate::tests::simulation::scenario::{MEMBERS, RELEASES_MAX, REMOVED_DEVICE, 
 use crate::tests::simulation::workload::{ExitAction, Message, Reaction};
 
 bitflags::bitflags! {
-    /// The counters that can account for something that no application saw.
+    /// The counters that can account for an outcome that no application saw.
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]
     struct Counted: u8 {
         const REPORTS_DROPPED = 1;
@@ -23,7 +23,7 @@ bitflags::bitflags! {
     }
 }
 
-/// What became of the copies of a message.
+/// The copies of a message, counted by outcome.
 #[derive(Debug, Default)]
 struct Copies {
     /// Stored by a device, and certainly known to the gateway as delivered.
