@@ -49,7 +49,6 @@ struct Arrival<'a> {
     property: Option<Option<String>>,
     has_expiry: Option<bool>,
     group: Option<[u8; 24]>,
-    can_refuse: bool,
 }
 
 impl Device {
@@ -61,17 +60,19 @@ impl Device {
     /// Runs until the host crashes.
     pub(super) async fn live(self: Rc<Self>) {
         let device = &*self;
-        let put_over_http = self.reconnect(|| http::put(device));
-        match self.plan().protocol {
-            Protocol::Native => native::live(device).await,
-            Protocol::Mqtt(client) => self.reconnect(|| mqtt::connect(device, client)).await,
-            Protocol::Http => {
-                _ = tokio::join!(biased; self.reconnect(|| http::receive(device)), put_over_http);
+        let main_protocol = async {
+            match self.plan().protocol {
+                Protocol::Native => native::live(device).await,
+                Protocol::Mqtt(client) => self.reconnect(|| mqtt::connect(device, client)).await,
+                Protocol::Http => self.reconnect(|| http::receive(device)).await,
             }
-            Protocol::MqttAndHttp(client) => {
-                tokio::join!(biased; self.reconnect(|| mqtt::connect(device, client)), put_over_http);
+        };
+        let second_receiver = async {
+            if self.plan().has_two_receivers() {
+                self.reconnect(|| http::receive(device)).await;
             }
-        }
+        };
+        tokio::join!(biased; main_protocol, second_receiver, self.reconnect(|| http::put(device)));
     }
 
     fn name(&self) -> String {
@@ -139,7 +140,7 @@ impl Device {
         let reaction = match message.reaction {
             Reaction::Crash => return Err(io::Error::other("the firmware crashed")),
             Reaction::Release(times) if earlier >= times as usize => Reaction::Store,
-            reaction if arrival.can_refuse => reaction,
+            reaction if self.plan().can_refuse() => reaction,
             _ => Reaction::Store,
         };
         Ok((number, reaction))

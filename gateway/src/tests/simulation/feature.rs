@@ -27,7 +27,7 @@ features! {
     other: ExitStopsSource WhenFullReject WhenFullExpiredFirst WhenFullDropOldest ClassLimit AgeLimit InDoubtLimit Fifo
         NonPersistent BodyFiles GroupsRefused UnknownReplyQueue UnknownDevice RemovedDevice BlockedPutQueue PutWait
         Mqtt311 Mqtt5 Qos0 Qos1 Qos2 PersistentSession CleanSession ExpiringSession Rejections Releases
-        FailingDisk FullDisk
+        MqttAndHttp NativeAndHttp TwoReceivers FailingDisk FullDisk
 }
 
 /// Counts over many seeds.

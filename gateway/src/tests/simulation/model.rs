@@ -102,6 +102,14 @@ impl Model<'_> {
         }
     }
 
+    /// Returns the guarantee of deliveries. The native protocol receives a message again that is unsettled over HTTP.
+    fn delivery_guarantee(&self, device: usize) -> Guarantee {
+        match self.scenario.devices.get(device) {
+            Some(plan) if plan.has_two_receivers() && plan.mqtt().is_none() => Guarantee::AtLeastOnce,
+            _ => self.guarantee(device),
+        }
+    }
+
     fn check_durability(&mut self) {
         for message in self.scenario.messages.iter().filter(|message| !message.is_non_persistent) {
             let is_written = |event: &&&Event| matches!(event, Event::Written { .. });

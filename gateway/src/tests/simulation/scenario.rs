@@ -30,8 +30,14 @@ pub(super) enum Protocol {
     Native,
     Mqtt(MqttClient),
     Http,
-    /// It receives over MQTT, and puts over both protocols.
-    MqttAndHttp(MqttClient),
+}
+
+/// How a native or MQTT device uses HTTP as a second protocol.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum AlsoHttp {
+    No,
+    Puts,
+    PutsAndReceives,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,6 +58,7 @@ pub(super) enum Session {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Device {
     pub(super) protocol: Protocol,
+    pub(super) also_http: AlsoHttp,
     /// The download rate in bytes per second, if the link is slow.
     pub(super) link_rate: Option<u64>,
 }
@@ -59,9 +66,18 @@ pub(super) struct Device {
 impl Device {
     pub(super) fn mqtt(&self) -> Option<MqttClient> {
         match self.protocol {
-            Protocol::Mqtt(client) | Protocol::MqttAndHttp(client) => Some(client),
+            Protocol::Mqtt(client) => Some(client),
             Protocol::Native | Protocol::Http => None,
         }
+    }
+
+    pub(super) fn has_two_receivers(&self) -> bool {
+        self.also_http == AlsoHttp::PutsAndReceives
+    }
+
+    /// Whether its main protocol lets it reject or release a message.
+    pub(super) fn can_refuse(&self) -> bool {
+        self.mqtt().is_none_or(|client| client.is_v5 && client.qos > 0)
     }
 }
 
@@ -188,12 +204,22 @@ impl Scenario {
             let client = MqttClient { is_v5, qos: pick(&[0, 1, 1, 2, 2, 2]), session };
             let (protocol, feature) = match roll(8) {
                 0..=2 => (Protocol::Native, Native),
-                3..=5 => (Protocol::Mqtt(client), Mqtt),
-                6 => (Protocol::Http, Http),
-                _ => (Protocol::MqttAndHttp(client), TwoProtocols),
+                3..=6 => (Protocol::Mqtt(client), Mqtt),
+                _ => (Protocol::Http, Http),
             };
             self.features.insert(feature);
-            if matches!(feature, Mqtt | TwoProtocols) {
+            let also_http = match roll(10) {
+                _ if feature == Http => AlsoHttp::No,
+                0 => AlsoHttp::Puts,
+                1 => AlsoHttp::PutsAndReceives,
+                _ => AlsoHttp::No,
+            };
+            if also_http != AlsoHttp::No {
+                self.features
+                    .extend([TwoProtocols, if feature == Mqtt { MqttAndHttp } else { NativeAndHttp }]);
+                self.features.extend((also_http == AlsoHttp::PutsAndReceives).then_some(TwoReceivers));
+            }
+            if feature == Mqtt {
                 self.features.extend([
                     if is_v5 { Mqtt5 } else { Mqtt311 },
                     [Qos0, Qos1, Qos2][usize::from(client.qos)],
@@ -201,7 +227,11 @@ impl Scenario {
                 ]);
             }
             let is_slow = self.has(SlowLink) && (device == 0 || chance(40));
-            self.devices.push(Device { protocol, link_rate: is_slow.then(|| 2_000 + roll(6_000)) });
+            self.devices.push(Device {
+                protocol,
+                also_http,
+                link_rate: is_slow.then(|| 2_000 + roll(6_000)),
+            });
         }
     }
 

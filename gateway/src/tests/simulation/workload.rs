@@ -7,7 +7,7 @@ use mq_wire::ReportOptions;
 
 use super::context::{chance, moment, pick, roll};
 use super::feature::Feature::*;
-use super::scenario::{MEMBERS, Protocol, REMOVED_DEVICE, Scenario};
+use super::scenario::{AlsoHttp, MEMBERS, Protocol, REMOVED_DEVICE, Scenario};
 use super::world::FAULT_PERIOD;
 
 const TAG: &[u8] = b"<message ";
@@ -127,10 +127,8 @@ pub(super) fn generate(scenario: &Scenario) -> Vec<Message> {
         for _ in 0..roll(4) {
             let due = moment(FAULT_PERIOD.as_millis() as u64);
             for _ in 0..=roll(3) {
-                let over_http = match plan.protocol {
-                    Protocol::MqttAndHttp(_) => chance(50),
-                    protocol => protocol == Protocol::Http,
-                };
+                let over_http =
+                    plan.protocol == Protocol::Http || plan.also_http != AlsoHttp::No && chance(50);
                 let route = Route::FromDevice { device, over_http, to_unknown_queue: chance(5) };
                 messages.push(Message {
                     route,

@@ -46,7 +46,6 @@ pub(super) async fn receive(device: &Device) -> io::Result<()> {
                 data: &response.body,
                 property: Some(property.map(|value| value.trim_start_matches('=').to_owned())),
                 has_expiry: Some(response.headers.contains_key("mq-expiry")),
-                can_refuse: true,
                 ..Arrival::default()
             })?;
             match reaction {

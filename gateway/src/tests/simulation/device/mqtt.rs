@@ -207,7 +207,7 @@ impl<'a> Connection<'a> {
     fn receive(&mut self, qos: u8, mut body: Bytes) -> io::Result<()> {
         take_string(&mut body);
         let id = if qos > 0 { body.get_u16() } else { 0 };
-        let mut arrival = Arrival { can_refuse: self.client.is_v5 && qos > 0, ..Arrival::default() };
+        let mut arrival = Arrival::default();
         if self.client.is_v5 {
             let length = variable_length(&mut body).unwrap();
             read_properties(body.split_to(length), &mut arrival);

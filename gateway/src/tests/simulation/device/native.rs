@@ -94,7 +94,6 @@ async fn act(device: &Device, machine: &mut Machine) -> io::Result<bool> {
                     })),
                     has_expiry: Some(head.remaining_ms.is_some()),
                     group: Some(message.descriptor.group_id.0),
-                    can_refuse: true,
                 })?;
                 match reaction {
                     Reaction::Reject => machine.reject(now(), head.uid, REJECTED),

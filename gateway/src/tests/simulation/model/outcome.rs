@@ -106,7 +106,7 @@ impl Model<'_> {
                 );
                 continue;
             }
-            let guarantee = self.guarantee(device);
+            let guarantee = self.delivery_guarantee(device);
             let reasons = letters.iter().filter(|(named, _)| named.is_none_or(|named| named == device));
             let reasons: Vec<Reason> = reasons.map(|(_, reason)| *reason).collect();
             // At QoS 0 the deletion follows the transmission, so a crash can repeat it.
@@ -282,9 +282,10 @@ impl Model<'_> {
 
     /// Whether a copy can end otherwise although its device has stored it.
     fn may_stay_unconfirmed(&self, message: &Message, device: usize) -> bool {
-        let client = self.scenario.devices[device].mqtt();
-        // The messages in flight of a discarded session wait again.
-        let may_wait_again = client.is_some_and(|client| client.session != Session::Persistent);
+        let plan = self.scenario.devices[device];
+        // The messages in flight of a discarded session wait again, and so do those that change their protocol.
+        let may_wait_again = plan.mqtt().is_some_and(|client| client.session != Session::Persistent)
+            || plan.has_two_receivers() && self.delivery_guarantee(device) != Guarantee::ExactlyOnce;
         let may_end_while_waiting =
             self.may_expire(message) || self.may_be_purged(message) || self.scenario.has(WhenFullDropOldest);
         self.guarantee(device) == Guarantee::AtMostOnce

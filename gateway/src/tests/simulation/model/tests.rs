@@ -6,7 +6,7 @@ use mq_wire::{Reason, ReportOptions};
 
 use super::*;
 use crate::tests::simulation::history::ReportKind;
-use crate::tests::simulation::scenario::{Device, Protocol};
+use crate::tests::simulation::scenario::{AlsoHttp, Device, Protocol};
 use crate::tests::simulation::workload::Reaction;
 
 const STORED: Event = Event::Stored { device: 0 };
@@ -28,7 +28,8 @@ fn violations(
 ) -> String {
     let mut scenario = Scenario::default();
     scenario.features.extend(features);
-    scenario.devices = vec![Device { protocol: Protocol::Native, link_rate: None }; 3];
+    scenario.devices =
+        vec![Device { protocol: Protocol::Native, also_http: AlsoHttp::No, link_rate: None }; 3];
     scenario.messages =
         messages.iter().zip(0..).map(|(message, number)| Message { number, ..message.clone() }).collect();
     let entry = |(number, event): &(usize, Event)| Entry {
