@@ -58,8 +58,9 @@ fn a_message_is_discarded_only_with_its_report() {
         for data in ["fills the device", "returns to its sender"] {
             app(source).put_md("ORDERS%DEV1", "GATE1", md.clone(), data).unwrap();
         }
-        gateway.wait_until_problem("is waiting");
-        assert_eq!(source.depth("GATE1"), 1);
+        gateway.wait_until_problem("a message for ORDERS%DEV1 at GATE1 is waiting");
+        // Each attempt of a remote source gets the message, and then backs it out.
+        wait::until("only the second message is left", TIME, || (source.depth("GATE1") == 1).then_some(()));
         source.mqsc(&format!("ALTER QLOCAL({REPORTS}) MAXDEPTH(1)"));
         let report = next(source, REPORTS);
         assert_eq!(
