@@ -225,6 +225,13 @@ impl Cluster {
             .map(|rows| String::from_utf8_lossy(&rows).trim_end().to_owned())
     }
 
+    /// Starts statements as [`USER`], without waiting for them.
+    pub fn begin_sql(&self, server: usize, statements: &str) -> Process {
+        let mut psql = self.client("psql", server);
+        psql.args(["-X", "-U", USER, "-c", statements, DATABASE]);
+        Process::start("psql", psql, self.folder.path())
+    }
+
     /// Waits until a query returns this.
     #[track_caller]
     pub fn wait_until_sql(&self, server: usize, query: &str, expected: &str) {

@@ -100,10 +100,15 @@ impl Database {
         parameters: Parameters<'_>,
     ) -> Result<Vec<Row>, Failure> {
         self.require_durability()?;
-        match self.commit(sql, parameters, &mut || {}) {
+        self.ending_blockers(|| self.commit(sql, parameters, &mut || {}))
+    }
+
+    /// Runs a change of the head. If other sessions hold its lock, ends them and runs it again.
+    fn ending_blockers(&self, change: impl Fn() -> Result<Vec<Row>, Failure>) -> Result<Vec<Row>, Failure> {
+        match change() {
             Err(failure) if failure.is(&SqlState::LOCK_NOT_AVAILABLE) => {
                 self.query(END_BLOCKERS, &[])?;
-                self.commit(sql, parameters, &mut || {})
+                change()
             }
             outcome => outcome,
         }
@@ -211,7 +216,7 @@ impl Mirror for Database {
         let parameters: Parameters<'_> = &[&name_of(state), &store, &restored_at, &epoch];
         // A rolled-back database is marked even if it is not replicated, because that only keeps nodes from serving.
         let rows = match state {
-            State::RolledBack => self.query(sql, parameters)?,
+            State::RolledBack => self.ending_blockers(|| self.query(sql, parameters))?,
             _ => self.overrule(sql, parameters)?,
         };
         Ok(!rows.is_empty())

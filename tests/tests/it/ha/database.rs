@@ -147,6 +147,21 @@ fn promoting_a_lagging_replica_stops_the_nodes_and_the_best_directory_is_importe
 }
 
 #[test]
+fn a_loss_is_recorded_while_another_session_locks_the_head() {
+    let Some(cluster) = Cluster::start(0) else { return };
+    let mut nodes = start(&cluster, 1, "");
+    put(&nodes[0], "lost by the database");
+    nodes[0].stop().succeeded();
+    cluster.sql(0, "UPDATE mqe_gate1.head SET seq = 0");
+    // A commit that waits for a replica holds this lock in the same way.
+    let _blocker = cluster.begin_sql(0, "UPDATE mqe_gate1.head SET seq = seq; SELECT pg_sleep(600)");
+    cluster.wait_until_sql(0, "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'", "1");
+    nodes[0].start();
+    assert_failed(&nodes[0].ended(), "the database has lost acknowledged writes");
+    assert_eq!(cluster.sql(0, "SELECT state FROM mqe_gate1.head"), "rolled-back");
+}
+
+#[test]
 fn a_database_restored_from_a_backup_is_refused_until_it_is_accepted_and_gets_a_new_identity() {
     let Some(mut cluster) = Cluster::start(0) else { return };
     let mut nodes = start(&cluster, 1, "");
