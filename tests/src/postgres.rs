@@ -27,6 +27,8 @@ pub const DATABASE: &str = "mqe";
 
 /// PostgreSQL refuses to run as root, so root runs it as `nobody`.
 const NOBODY: u32 = 65_534;
+const MEMORY: &str = "/dev/shm";
+const MEMORY_BYTES_MIN: u64 = 4 << 30;
 const PATIENCE: Duration = Duration::from_secs(90);
 
 const SETTINGS: &str = "listen_addresses = '127.0.0.1'\nshared_buffers = 32MB\n\
@@ -51,6 +53,14 @@ pub fn private_folder() -> TempDir {
     let folder = process::folder();
     give_away(folder.path());
     folder
+}
+
+/// Returns a private directory in memory, if a short test has space there. On a disk, the syncs of clusters that start together
+/// stall each other for longer than a lease. The tests end only processes, so they lose nothing without real syncs.
+fn memory_folder() -> Option<TempDir> {
+    let space = rustix::fs::statvfs(MEMORY).ok()?;
+    let has_space = !tools::full() && space.f_bavail * space.f_frsize >= MEMORY_BYTES_MIN;
+    has_space.then(|| tempfile::tempdir_in(MEMORY).ok())?.inspect(|folder| give_away(folder.path()))
 }
 
 /// Returns a command that does not run as root, and that gets SIGQUIT when the thread that started it ends.
@@ -155,9 +165,14 @@ impl Cluster {
     /// Starts a primary and its replicas, of which any one must have each commit. Returns `None` if the test is skipped.
     #[track_caller]
     pub fn start(replicas: usize) -> Option<Self> {
+        Self::start_in(replicas, memory_folder().unwrap_or_else(private_folder))
+    }
+
+    /// Starts a cluster in this directory. A benchmark needs one on a real disk.
+    #[track_caller]
+    pub fn start_in(replicas: usize, folder: TempDir) -> Option<Self> {
         let servers = (0..=replicas).map(|_| Server { port: free_address().port(), process: None }).collect();
-        let mut cluster =
-            Self { servers, primary: 0, programs: programs()?, uses_tls: false, folder: private_folder() };
+        let mut cluster = Self { servers, primary: 0, programs: programs()?, uses_tls: false, folder };
         for server in 0..=replicas {
             cluster.restore(server, Backup::initial(&cluster.programs));
             if replicas > 0 {

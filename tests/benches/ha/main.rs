@@ -50,7 +50,7 @@ fn main() {
 
 /// Starts a database with so many replicas, and a gateway with so many nodes.
 fn start(replicas: usize, nodes: usize) -> Option<(Cluster, Nodes)> {
-    let cluster = Cluster::start(replicas)?;
+    let cluster = Cluster::start_in(replicas, integration_tests::postgres::private_folder())?;
     // A replica that falls behind must be able to catch up.
     cluster.set(0, "wal_keep_size", "2GB");
     let config = format!("[ha]\nlease_ms = {}", LEASE.as_millis());

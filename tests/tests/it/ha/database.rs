@@ -194,15 +194,18 @@ fn above_bytes_max_intake_pauses_and_draining_goes_on() {
     // The second size goes into body files.
     for (bytes, expected) in [(200_000, 15..23), (1_500_000, 1..5)] {
         let (mut app, mut accepted) = (app(&nodes[0]), 0);
-        let refusal = loop {
-            match app.put_one(QUEUE, "", padded("filler", bytes)) {
-                Ok(_) => accepted += 1,
-                refusal => break reason(refusal),
-            }
-            assert!(accepted < expected.end);
-        };
+        // Intake can resume after a refusal, when compaction frees the segments of the previous round.
+        let refusal = wait::until("the limit is reported", PATIENCE, || {
+            let refusal = loop {
+                match app.put_one(QUEUE, "", padded("filler", bytes)) {
+                    Ok(_) => accepted += 1,
+                    refusal => break reason(refusal),
+                }
+                assert!(accepted < expected.end);
+            };
+            nodes[0].problems().contains("bytes_max").then_some(refusal)
+        });
         assert!(refusal == Reason(2192) && expected.contains(&accepted), "{refusal} after {accepted}");
-        nodes[0].wait_until_problem("bytes_max");
         // One commit frees everything, and nothing is written after it.
         let queue = app.open(QUEUE, "", OpenOptions::INPUT_SHARED).unwrap();
         (0..accepted)
