@@ -58,7 +58,8 @@ impl Kernel {
 
     /// The processes of the host are killed in its next tick.
     pub(crate) fn kill(&self) {
-        self.killed.notify_one();
+        // A stored permit would outlive a host that has already exited, and be taken by its next start.
+        self.killed.notify_waiters();
     }
 
     /// Runs the software of the host.
