@@ -37,6 +37,8 @@ struct Entry {
     got: u32,
     /// Got in a unit of work of which nobody knows whether it was committed.
     perhaps: u32,
+    /// Whether a getter has begun to commit it.
+    is_committing: bool,
 }
 
 /// The message of a sequence with this number and size, and its name.
@@ -91,6 +93,14 @@ impl Ledger {
         }
     }
 
+    /// Records that a getter is about to commit a message, so the store may delete it before the getter learns of that.
+    pub fn committing(&self, bytes: &[u8]) {
+        let mut books = self.books();
+        if let Some(name) = books.name(bytes) {
+            books.entries.entry(name).or_default().is_committing = true;
+        }
+    }
+
     /// Messages that must come and have not.
     pub fn missing(&self) -> usize {
         self.books().entries.values().filter(|entry| entry.is_missing()).count()
@@ -106,11 +116,12 @@ impl Ledger {
         self.books().entries.values().filter(|entry| entry.put.is_some_and(|known| known.0 == put)).count()
     }
 
-    /// The names of those that were acknowledged and have not come.
+    /// Returns the names of the acknowledged messages that the store must still have.
     pub fn awaited(&self) -> Vec<String> {
         let books = self.books();
-        let is_awaited =
-            |entry: &Entry| entry.is_missing() && entry.put.is_some_and(|(put, _)| put == Put::Taken);
+        let is_awaited = |entry: &Entry| {
+            entry.is_missing() && !entry.is_committing && entry.put.is_some_and(|(put, _)| put == Put::Taken)
+        };
         let missing = books.entries.iter().filter(|(_, entry)| is_awaited(entry));
         missing.map(|(name, _)| name.clone()).collect()
     }
@@ -138,7 +149,7 @@ impl Ledger {
         let mut wrong = books.wrong.clone();
         let mut units: BTreeMap<u64, [usize; 2]> = BTreeMap::new();
         for (name, entry) in &books.entries {
-            let Entry { put, got, perhaps } = entry;
+            let Entry { put, got, perhaps, .. } = entry;
             let Some((put, unit)) = put else {
                 wrong.push(format!("{name} came, and nobody put it"));
                 continue;

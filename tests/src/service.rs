@@ -393,7 +393,12 @@ impl Service {
     /// Waits until the transmission queue is empty: all was handed to devices, or was dead-lettered.
     #[track_caller]
     pub fn wait_until_handed_over(&self) {
-        wait::until("an empty transmission queue", START, || (self.depth("GATE1") == 0).then_some(()));
+        // The depth omits the messages that the source is still transferring.
+        let is_busy =
+            |queue: &Value| queue["name"] == "GATE1" && (queue["depth"] != 0 || queue["uncommitted"] != 0);
+        wait::until("an empty transmission queue", START, || {
+            (!self.status()["queues"].as_array().unwrap().iter().any(is_busy)).then_some(())
+        });
     }
 
     /// Makes the store allocate its bounded buffers, so that a later growth in memory means a leak: the 8 MiB cache of bodies,

@@ -177,6 +177,7 @@ impl Getter {
                 Err(error) => panic!("get: {error}"),
             }
         }
+        all.iter().for_each(|got| self.ledger.committing(&got.data));
         let committed = app.commit();
         match &committed {
             Ok(()) => all.iter().for_each(|got| self.ledger.got(&got.data)),

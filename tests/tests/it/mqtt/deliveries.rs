@@ -85,8 +85,9 @@ fn a_message_that_crashes_the_client_is_isolated() {
             };
             expect!(client, Packet::Publish(publish) => publish.payload)
         };
-        // Twice with its neighbour, and then ten times alone.
-        assert_eq!((0..20).take_while(|attempt| first_message(attempt) == "poison").count(), 12);
+        // Ten times alone, and before that up to twice with its neighbour, unless the client closes first.
+        let deliveries = (0..20).take_while(|attempt| first_message(attempt) == "poison").count();
+        assert!((10..=12).contains(&deliveries), "{deliveries}");
         assert_eq!(dead_letters(&service, 1), [(POISON, "poison".into())]);
         assert_eq!(service.device("DEV1").unwrap()["counters"]["dead_lettered"], 1);
     }
