@@ -60,6 +60,8 @@ struct Open {
     link: Link,
     sync: SyncQueue,
     letters: Letters,
+    /// Cancelled when the state that was compared with the sync message is lost.
+    generation_ended: CancellationToken,
 }
 
 /// Why it does not go on at once.
@@ -322,7 +324,12 @@ impl OutboxTask {
 
     /// Connects, and decides about the last batch.
     async fn ready(&mut self, core: &CoreHandle) -> Result<(), Pause> {
-        if self.open.as_ref().is_some_and(|open| open.link.connection.is_usable()) {
+        // A recovery during a pause may have lost the record of the last batch.
+        if self
+            .open
+            .as_ref()
+            .is_some_and(|open| open.link.connection.is_usable() && !open.generation_ended.is_cancelled())
+        {
             return Ok(());
         }
         self.open = None;
@@ -348,7 +355,7 @@ impl OutboxTask {
         let mut sync = sync.map_err(|failed| Pause::Retry(failed.why().to_owned()))?;
         self.recover(core, &mut link, &mut sync).await?;
         let letters = Letters::new(self.settings.dead_letter_queue.or(link.dead_letter_queue));
-        self.open = Some(Open { link, sync, letters });
+        self.open = Some(Open { link, sync, letters, generation_ended: core.end_token() });
         Ok(())
     }
 

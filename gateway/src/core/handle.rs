@@ -87,6 +87,11 @@ impl CoreHandle {
         self.generation.ended.cancelled().await;
     }
 
+    /// Returns a token that is cancelled when [`Self::ended`] returns.
+    pub(crate) fn end_token(&self) -> CancellationToken {
+        self.generation.ended.child_token()
+    }
+
     /// Whether the store is being recovered.
     pub(crate) fn is_recovering(&self) -> bool {
         self.generations.look().ended.is_cancelled()

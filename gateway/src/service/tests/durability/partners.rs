@@ -80,6 +80,35 @@ async fn an_outbox_puts_only_durable_entries() {
 }
 
 #[tokio::test]
+async fn an_outbox_that_was_paused_during_a_recovery_repeats_no_batch() {
+    let hq = queue_manager().await;
+    let gateway = Running::start_with(source(&hq)).await;
+    until_running(&gateway).await;
+    let (admin, device) = (&gateway.service.backend, open_device(&gateway).await);
+    on_disk_after(&gateway, async {
+        start_put(&device).await;
+        poll(async || depth(&hq, "DEV.QUEUE.1").await > 0).await;
+    })
+    .await;
+    // The remote commit is complete, and the local record of it is lost.
+    gateway.disk.hold(true);
+    admin.try_operate(source_operation(SourceAct::Pause, false)).await.unwrap();
+    poll(async || admin.sources.reports().iter().any(|task| task.kind == "outbox" && task.state == "PAUSED"))
+        .await;
+    gateway.disk.fail_next();
+    gateway.disk.hold(false);
+    let waiting = async || gateway.status().await.sources.iter().map(|task| task.waiting).sum::<u64>();
+    until(async || waiting().await == 1).await;
+
+    admin.try_operate(source_operation(SourceAct::Start, false)).await.unwrap();
+    until(async || waiting().await == 0).await;
+    assert_eq!(depth(&hq, "DEV.QUEUE.1").await, 1);
+    drop(device);
+    gateway.end().await;
+    hq.end().await;
+}
+
+#[tokio::test]
 async fn a_dropped_report_is_counted_before_its_commit() {
     let hq = queue_manager().await;
     mqsc(&hq, "ALTER QLOCAL(DEV.DEAD.LETTER.QUEUE) MAXMSGL(0)").await;
