@@ -9,8 +9,8 @@ use mq_wire::Reason;
 use store::{Batch, Commit, Id};
 
 use super::counters::Counter;
-use super::device::Device;
-use super::queue::Entry;
+use super::device::{Device, InDoubt};
+use super::queue::{DELIVERIES_MAX, Entry};
 use super::{Area, NoticeKind, Owed, keys};
 use crate::{DeviceName, Now, Uid};
 
@@ -29,7 +29,7 @@ pub(super) struct Attempts {
     failures: u8,
     /// Whether a native device keeps closing its connection while this message is in flight. Not stored.
     is_suspected: bool,
-    /// A suspect's remaining time in doubt, kept so that a clean start does not restart it. Not stored.
+    /// A suspect's remaining time in doubt, kept so that a new connection does not restart it. Not stored.
     pub(super) time_left: Option<Duration>,
 }
 
@@ -59,6 +59,7 @@ pub(super) fn is_suspect(
         all.get(&(number, entry.id)).copied().unwrap_or_default();
     failures > 0
         || is_suspected
+        || entry.deliveries() == DELIVERIES_MAX
         || (is_hosted && entry.deliveries().saturating_sub(releases) > UNANSWERED_MAX)
 }
 
@@ -87,6 +88,16 @@ impl Area {
         let Ok(number) = self.own_number(device) else { return };
         for uid in uids {
             self.attempts.entry((number, uid.id)).or_default().is_suspected = true;
+        }
+    }
+
+    /// Keeps the remaining time in doubt of the suspects among messages that return to the queue.
+    pub(super) fn keep_time_in_doubt(&mut self, number: u32, undecided: &[(Id, InDoubt)], is_hosted: bool) {
+        for (id, doubt) in undecided {
+            if is_suspect(&self.attempts, number, &doubt.entry, is_hosted) {
+                let time_left = doubt.overdue.map(|at| at.saturating_duration_since(self.latest));
+                self.attempts.entry((number, *id)).or_default().time_left = time_left;
+            }
         }
     }
 

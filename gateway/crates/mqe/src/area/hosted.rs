@@ -21,7 +21,6 @@ use store::{Batch, Commit, Id};
 
 use super::counters::Counter;
 use super::device::Link;
-use super::give_up::is_suspect;
 use super::{Area, NoticeKind, keys};
 use crate::frame::Put;
 use crate::{ConnId, DeviceId, DeviceName, Incarnation, Sequence, Uid};
@@ -234,12 +233,7 @@ impl Area {
         }
         let undecided = live.doubt.extract_if(.., |id, doubt| doubt.rejected.is_none() && !has_slot(id));
         let undecided: Vec<_> = undecided.collect();
-        for (id, doubt) in &undecided {
-            if is_suspect(&self.attempts, number, &doubt.entry, true) {
-                let time_left = doubt.overdue.map(|at| at.saturating_duration_since(self.latest));
-                self.attempts.entry((number, *id)).or_default().time_left = time_left;
-            }
-        }
+        self.keep_time_in_doubt(number, &undecided, true);
         self.wait_again(number, undecided, is_new);
     }
 

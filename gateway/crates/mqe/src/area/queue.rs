@@ -14,7 +14,7 @@ const PERSISTENT: u32 = 1 << 27;
 const REPORTS: u32 = 1 << 28;
 const DELIVERIES_SHIFT: u32 = 29;
 /// The most deliveries that are told apart.
-const DELIVERIES_MAX: u8 = 7;
+pub(super) const DELIVERIES_MAX: u8 = 7;
 /// As many taken out of a lane one by one cost less than a walk over it.
 const FEW: usize = 8;
 

@@ -251,6 +251,7 @@ impl Area {
         if !tombs.is_empty() {
             device.count(Counter::Late, tombs.len() as u64);
         }
+        self.keep_time_in_doubt(number, &undecided, false);
         self.wait_again(number, undecided, is_new_store || had_slots);
         self.resumed_after_move(number, &mut commit);
         let Some(device) = self.devices.get_mut(number) else { return };

@@ -69,6 +69,9 @@ struct Model {
     messages: BTreeMap<Uid, bool>,
     /// The highest handed out since the last RESUME.
     mark: Option<Uid>,
+    deliveries: BTreeMap<Uid, u32>,
+    /// The message that has had seven deliveries, the last in this session. Nothing follows it while it is in doubt.
+    suspect: Option<Uid>,
     given: u32,
     in_force: u32,
     last_session: SessionId,
@@ -93,7 +96,7 @@ impl Model {
         let [Frame::Welcome(welcome)] = answers else { panic!("{answers:?}") };
         assert_eq!(welcome.incarnation.0, if claimed == 0 { self.given } else { claimed });
         assert!(welcome.session > self.last_session);
-        self.link = Some((conn, welcome.incarnation.0, welcome.session, false));
+        (self.link, self.suspect) = (Some((conn, welcome.incarnation.0, welcome.session, false)), None);
     }
 
     /// The messages that a frame of the newest session is given, and the answer behind them.
@@ -112,12 +115,20 @@ impl Model {
             Frame::Hello(_) | Frame::Resume { .. } | Frame::Pong => error(ErrorCode::PROTOCOL),
             _ if !resumed => error(ErrorCode::NOT_RESUMED),
             Frame::Get { messages, bytes, .. } => {
-                let count = if *bytes == 0 { 1 } else { (*messages).max(1) as usize };
+                let count = match self.suspect.and_then(|uid| self.messages.get(&uid)) {
+                    Some(true) => 0,
+                    _ if *bytes == 0 => 1,
+                    _ => (*messages).max(1) as usize,
+                };
                 for (uid, in_doubt) in
                     self.messages.iter_mut().filter(|(_, in_doubt)| !**in_doubt).take(count)
                 {
                     (*in_doubt, self.mark) = (true, self.mark.max(Some(*uid)));
                     given.push(*uid);
+                    if *self.deliveries.entry(*uid).and_modify(|count| *count += 1).or_insert(1) >= 7 {
+                        self.suspect = Some(*uid);
+                        break;
+                    }
                 }
                 let in_doubt = self.messages.values().filter(|in_doubt| **in_doubt).count() as u32;
                 Frame::End {

@@ -50,6 +50,22 @@ fn p46_what_is_in_doubt_counts_and_what_came_back_is_never_displaced() {
 }
 
 #[test]
+fn reconnecting_does_not_restart_a_suspects_time_in_doubt() {
+    let mut pair =
+        Pair::under(Policy { in_doubt_age_max: Some(Duration::from_secs(4)), ..Policy::default() });
+    pair.give_all(1..=2);
+    // Six times together, and then the first alone until its time is up.
+    for _ in 0..11 {
+        pair.visit(Decide::Hold);
+        pair.pass(Duration::from_secs(1));
+        pair.area.set_time(pair.now());
+        pair.gateway_timeout();
+    }
+    pair.visit(Decide::Store);
+    assert_eq!((pair.have(0), pair.counted([Counter::Forced])), (vec![2], [1]));
+}
+
+#[test]
 fn p51_expired_messages_make_room_unless_the_policy_is_reject() {
     for (when_full, kept) in
         [(WhenFull::ExpiredFirst, 10..=15), (WhenFull::DropOldest, 10..=15), (WhenFull::Reject, 10..=10)]
