@@ -12,6 +12,8 @@ mod outcome;
 #[cfg(test)]
 mod tests;
 
+use mq_wire::Reason;
+
 use super::feature::Feature;
 use super::history::{Entry, Event};
 use super::scenario::{Device, Scenario, Session};
@@ -136,12 +138,15 @@ impl Model<'_> {
                 (self.count(message, &Event::Accepted), self.count(message, &Event::Refused));
             let copies = self.count(message, &Event::Got) + letters;
 
-            // A QoS 0 publication that finds its queue full does not wait.
+            // A QoS 0 publication does not wait for a full queue, or for exits that an earlier put has stopped.
+            let stopped_exits = Event::DeadLetter { device: None, reason: Reason::Q_MGR_QUIESCING };
+            let was_blocked = self.count(message, &stopped_exits) > 0
+                && self.occurred(|event| *event == Event::StoppedByExit);
             let may_be_full = [Feature::BlockedPutQueue, Feature::RemoteSource, Feature::FullDisk];
             let has_cause = to_unknown_queue
                 || self.count(message, &Event::StoppedByExit) > 0
                 || guarantee == Guarantee::AtMostOnce
-                    && may_be_full.iter().any(|feature| self.scenario.has(*feature));
+                    && (was_blocked || may_be_full.iter().any(|feature| self.scenario.has(*feature)));
             self.require(message, has_cause || refused + letters == 0, "the put was refused without a cause");
             self.require(message, accepted == 0 || copies > 0, "the put was acknowledged, but is lost");
             if guarantee != Guarantee::AtLeastOnce {

@@ -131,10 +131,13 @@ impl Scenario {
         let Limits { devices, class, park } = limits.map_or(&none, |index| &self.limits[index]);
         let listed = (0..=REMOVED_DEVICE).filter(|device| *device != UNKNOWN_DEVICE);
         let listed: Vec<String> = listed.map(device_name).collect();
+        // A device that crashes with unread data resets its connection, which the delivery limit does not count.
+        let needs_limit = self.has(PoisonMessages) && !devices.contains("in_doubt_seconds_max");
+        let last_resort = if needs_limit { "in_doubt_seconds_max = 240\n" } else { "" };
         let order = if self.has(Fifo) { "fifo" } else { "priority" };
         format!(
             "{}{}[devices]\nonboarding = 'listed'\nlisted = {listed:?}\nheartbeat_seconds = 5\nqos_min = 0\n\
-             releases_max = {RELEASES_MAX}\ndeliveries_max = 4\norder = '{order}'\n{devices}\
+             releases_max = {RELEASES_MAX}\ndeliveries_max = 4\norder = '{order}'\n{devices}{last_resort}\
              [[class]]\nname = 'shops'\npattern = 'SHOP*'\n{class}[park]\n{park}",
             service_config("QM1", folder),
             self.settings
@@ -303,9 +306,6 @@ impl Scenario {
         }
         if self.has(InDoubtLimit) {
             set(format!("in_doubt_seconds_max = {}", 3 + roll(10)));
-        } else if self.has(PoisonMessages) {
-            // A device that crashes with unread data resets its connection, which the delivery limit does not count.
-            set("in_doubt_seconds_max = 240".to_owned());
         }
         if self.has(ClassLimit) {
             limits.class = format!("total_messages_max = {}\n", 2 + roll(6));

@@ -59,7 +59,13 @@ pub(super) async fn receive(device: &Device) -> io::Result<()> {
         }
         let (path, condition) =
             (format!("messages/{uid}{}", action.1), format!("If-Match: {}\r\n", response.headers["etag"]));
-        request(device, link, (action.0, &path), &condition, b"").await?.expect(&[204])?;
+        let mut response = request(device, link, (action.0, &path), &condition, b"").await;
+        // The gateway closes an idle connection, even if a slow download is still in its buffers.
+        if response.is_err() {
+            *link = Link::connect(device, HTTP_PORT).await?;
+            response = request(device, link, (action.0, &path), &condition, b"").await;
+        }
+        response?.expect(&[204])?;
     }
 }
 

@@ -134,7 +134,8 @@ impl<'a> Connection<'a> {
         state.has_session = true;
         let (is_subscribed, in_flight) = (state.is_subscribed, state.in_flight.clone());
         drop(state);
-        if !is_subscribed {
+        // If the CONNACK of a new session was lost, the next one reports a session that has no subscription.
+        if !is_subscribed || self.client.session == Session::Expiring {
             let filter = string(&format!("devices/{}/in/#", self.device.name()));
             self.send(
                 SUBSCRIBE,

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Guarantee, Model, Violation};
+use crate::tests::simulation::feature::Feature;
 use crate::tests::simulation::history::Event;
 use crate::tests::simulation::workload::{ExitAction, Message, Route};
 
@@ -22,11 +23,12 @@ impl Model<'_> {
             was_put_again |= entry.event == Event::PutAgain;
             let Some(message) = entry.message.map(|number| &self.scenario.messages[number]) else { continue };
             let stream = match (&entry.event, message.route) {
+                (Event::Read { device }, _) if self.may_be_passed_in_transit(*device) => continue,
                 (Event::Read { device }, _) => Stream::ToDevice(*device),
                 (Event::Got, Route::FromDevice { device, over_http, .. }) => {
-                    // At least once, the repeat of a put whose refusal was lost is a new put.
-                    let is_repeated = !over_http && self.guarantee(device) == Guarantee::AtLeastOnce;
-                    if is_repeated && self.count(message, &Event::StoppedByExit) > 0 {
+                    // In MQTT, the repeat of a put whose refusal was lost is a new put.
+                    let is_mqtt = !over_http && self.scenario.devices[device].mqtt().is_some();
+                    if is_mqtt && self.count(message, &Event::StoppedByExit) > 0 {
                         continue;
                     }
                     Stream::FromDevice { device, over_http }
@@ -46,6 +48,12 @@ impl Model<'_> {
                 self.violations.push(Violation { messages: vec![message.number, later.number], text });
             }
         }
+    }
+
+    /// Whether the gateway can finish with a message, and continue over another protocol, while the device still downloads it.
+    fn may_be_passed_in_transit(&self, device: usize) -> bool {
+        self.scenario.devices[device].has_two_receivers()
+            && (self.guarantee(device) == Guarantee::AtMostOnce || self.scenario.has(Feature::InDoubtLimit))
     }
 }
 
