@@ -162,6 +162,31 @@ async fn mqtt_responses_wait_for_the_disk() {
     running.end().await;
 }
 
+/// A short message is written together with the response behind it, whose own wait would hide a fault.
+#[tokio::test]
+async fn a_long_message_waits_for_the_record_of_its_delivery() {
+    let (running, address) = start_listening(|config, address| config.mqtt.listen = Some(address)).await;
+    let (admin, client) = (&running.service.backend, &mut TcpStream::connect(address).await.unwrap());
+    exchange(client, CONNECT).await;
+    exchange(client, b"\x82\x16\0\x09\0\x11devices/DEV1/in/#\x02").await;
+    admin.try_operate(Operation::PauseDevice { device: "DEV1".to_owned() }).await.unwrap();
+    let (od, md, pmo) = put_for("ORDERS%DEV1", "GATE1", PutOptions::NO_SYNCPOINT);
+    let mut connection = Connection::connect(&running.mq()).await.unwrap();
+    connection.put1(od, md, pmo, Bytes::from(vec![0; 500_000])).await.unwrap();
+    poll(async || running.status().await.area.messages > 0).await;
+
+    let resume = async {
+        poll(async || running.disk.is_held()).await;
+        admin.try_operate(Operation::ResumeDevice { device: "DEV1".to_owned() }).await.unwrap();
+    };
+    let (first, ()) = tokio::join!(biased; after_sync(&running, "PUBLISH", client.read_u8()), resume);
+    assert_eq!(first.unwrap(), 0x34);
+    client.shutdown().await.unwrap();
+    client.read_to_end(&mut Vec::new()).await.unwrap();
+    drop(connection);
+    running.end().await;
+}
+
 #[tokio::test]
 async fn http_responses_wait_for_the_disk() {
     let (running, address) = start_listening(|config, address| config.http.listen = Some(address)).await;
