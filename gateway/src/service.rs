@@ -120,10 +120,7 @@ async fn serve(
     let directory = config.store.directory.clone();
     let active = term.map(|term| term.active.clone());
     let lease = active.as_ref().map(|active| Arc::clone(active.lease()));
-    let open = move |options| match active {
-        Some(active) => active.open(options, mqe::area::OWNERS),
-        None => offline::open_indexed(options),
-    };
+    let open = offline::open_indexed(&config, active);
     let (mut core, mut parts) = start_core(&config, exit_names(&invocation.registry), open, lease).await?;
     parts.node = term.map(|term| Arc::clone(&term.state));
     core.keep_history(&config).context("cannot start the message history")?;

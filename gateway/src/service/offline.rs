@@ -3,8 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use mqe::area::OWNERS;
 use mqe_exits::Registry;
 use mqsc::{Kinds, Pattern};
+use store::mirror::Active;
 use store::{Journal, OpenOptions, Recovered, StoreError};
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
@@ -16,13 +18,19 @@ use crate::core::{Command, Core, Lane, Stopped};
 use crate::report::{MqscAnswer, MqscRequest, RequestError, RouteReport};
 use crate::settings::Config;
 
-/// A way to open the journal.
-type Open = fn(OpenOptions) -> Result<(Journal, Recovered), StoreError>;
-
-/// Opens the journal with the index of the devices' queues.
-pub(super) fn open_indexed(options: OpenOptions) -> Result<(Journal, Recovered), StoreError> {
-    Journal::open_indexed(options, mqe::area::OWNERS)
+/// Returns a function that opens the journal with the index of the devices' queues, on the mirror if there is one.
+pub(super) fn open_indexed(
+    config: &Config,
+    active: Option<Active>,
+) -> impl FnOnce(OpenOptions) -> Opened + Send + 'static {
+    let bytes_max = config.store.index_bytes_max;
+    move |options| match active {
+        Some(active) => active.open_within(options, OWNERS, bytes_max),
+        None => Journal::open_indexed_within(options, OWNERS, bytes_max),
+    }
 }
+
+type Opened = Result<(Journal, Recovered), StoreError>;
 
 /// A queue manager that nobody can reach but who opened it.
 pub(crate) struct Offline {
@@ -35,7 +43,8 @@ pub(crate) struct Offline {
 impl Offline {
     /// Opens the directory: nobody else can while it is open. Blocks.
     pub(crate) fn open(config: Config) -> anyhow::Result<Self> {
-        Self::open_with(config, open_indexed)
+        let open = open_indexed(&config, None);
+        Self::open_with(config, open)
     }
 
     /// The same for a command that only reads: no file of the store changes, not even after a crash.
@@ -43,7 +52,10 @@ impl Offline {
         Self::open_with(config, Journal::open_unchanged)
     }
 
-    fn open_with(config: Config, open: Open) -> anyhow::Result<Self> {
+    fn open_with(
+        config: Config,
+        open: impl FnOnce(OpenOptions) -> Opened + Send + 'static,
+    ) -> anyhow::Result<Self> {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
         let config = Arc::new(config);
         let (core, parts) = runtime.block_on(start_core(&config, qmgr::ExitNames::default(), open, None))?;

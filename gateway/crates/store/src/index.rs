@@ -21,6 +21,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 pub(crate) use buffer::Buffer;
+pub(crate) use indexer::rebuild_at_start;
 use indexer::{Flush, Indexer, Shared, Worker};
 use lookup::Wanted;
 pub use lookup::{Candidates, Lookup};
@@ -39,6 +40,8 @@ use crate::table::Folder;
 use crate::{Batch, Id, Op, OwnerId, RecoveredMessage, Room, StoreError};
 
 pub(crate) const DIRECTORY: &str = "index";
+/// The memory for a rebuild, unless the caller sets another budget.
+pub(crate) const BYTES_MAX: u64 = 64 << 20;
 /// Time between attempts to rebuild the index, or to write to it after a failure.
 const RETRY_AFTER: Duration = Duration::from_secs(if cfg!(test) { 0 } else { 5 });
 
@@ -46,6 +49,8 @@ const RETRY_AFTER: Duration = Duration::from_secs(if cfg!(test) { 0 } else { 5 }
 thread_local! {
     /// Starts on this thread that found an index out of date.
     pub(crate) static STALE_INDEXES: std::cell::Cell<u32> = const { std::cell::Cell::new(0) };
+    /// Starts on this thread whose newly built index disagreed with the journal.
+    pub(crate) static WRONG_REBUILDS: std::cell::Cell<u32> = const { std::cell::Cell::new(0) };
 }
 
 /// The messages of an owner that its caller does not hold in memory: all live ones with an id up to `last`.
@@ -84,6 +89,8 @@ impl Summary {
 pub(crate) struct Setup {
     pub(crate) folder: Arc<dyn Folder>,
     pub(crate) owners: RangeInclusive<u64>,
+    /// The memory budget of a rebuild.
+    pub(crate) bytes_max: u64,
 }
 
 #[derive(Debug)]

@@ -160,16 +160,27 @@ impl Journal {
         options: OpenOptions,
         owners: RangeInclusive<u64>,
     ) -> Result<(Self, Recovered), StoreError> {
-        Self::open_indexed_on(standalone(&options)?, options, owners)
+        Self::open_indexed_within(options, owners, index::BYTES_MAX)
+    }
+
+    /// Like [`Journal::open_indexed`], with a memory budget for rebuilding the index.
+    #[doc(hidden)]
+    pub fn open_indexed_within(
+        options: OpenOptions,
+        owners: RangeInclusive<u64>,
+        bytes_max: u64,
+    ) -> Result<(Self, Recovered), StoreError> {
+        Self::open_indexed_on(standalone(&options)?, options, owners, bytes_max)
     }
 
     pub(crate) fn open_indexed_on(
         files: Arc<dyn Files>,
         options: OpenOptions,
         owners: RangeInclusive<u64>,
+        bytes_max: u64,
     ) -> Result<(Self, Recovered), StoreError> {
         let folder = Arc::new(SledFolder(options.directory.join(index::DIRECTORY)));
-        Self::open_on(files, options, Some(Setup { folder, owners }), Threads::Own)
+        Self::open_on(files, options, Some(Setup { folder, owners, bytes_max }), Threads::Own)
     }
 
     /// Opens a data directory without changing it: whatever the start and the caller write stays in memory, and is

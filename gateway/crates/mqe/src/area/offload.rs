@@ -32,7 +32,7 @@ pub(super) struct Offload {
 }
 
 /// Returns the owners whose messages [`Area::new`] must be given, even if the store has a summary of them: those with
-/// messages in doubt, a purge, a move, or a report to send.
+/// messages in doubt, a purge, a move or a report to send, and those that are never offloaded.
 pub fn unsettled_owners(recovered: &Recovered) -> BTreeSet<OwnerId> {
     let (mut numbers, mut debtors) = (BTreeSet::new(), BTreeSet::new());
     for (key, value) in &recovered.keyed {
@@ -46,10 +46,11 @@ pub fn unsettled_owners(recovered: &Recovered) -> BTreeSet<OwnerId> {
     }
     let devices =
         recovered.keyed.iter().filter_map(|(key, value)| Some((key.strip_prefix(keys::DEVICE)?, value)));
-    let debtors = devices.filter(|(name, _)| debtors.contains(name));
-    let debtors =
-        debtors.filter_map(|(name, value)| keys::device_from(DeviceName::stored(name)?, value).ok());
-    numbers.into_iter().chain(debtors.map(|device| device.number)).map(owner).collect()
+    let devices = devices.filter_map(|(name, value)| {
+        let device = keys::device_from(DeviceName::stored(name)?, value).ok()?;
+        (debtors.contains(name) || !super::cold::can_leave(&device)).then_some(device.number)
+    });
+    numbers.into_iter().chain(devices).map(owner).collect()
 }
 
 impl Area {

@@ -63,6 +63,11 @@ impl Checkpoint {
         self.segment(place.segment).is_some_and(|entry| !entry.is_dead(place.record))
     }
 
+    /// Returns whether a unit is open or prepared.
+    pub(crate) fn is_undecided(&self, unit: UnitId) -> bool {
+        self.open.binary_search(&unit).is_ok() || self.prepared.binary_search(&unit).is_ok()
+    }
+
     /// Counts the live records from one segment and record up to, but excluding, another.
     pub(crate) fn live_between(&self, from: (u32, u32), to: (u32, u32)) -> u64 {
         let within = self.segments.iter().filter(|entry| (from.0..=to.0).contains(&entry.number));

@@ -27,14 +27,12 @@ impl Buffer {
     }
 
     pub(crate) fn add(&mut self, row: Row) {
-        let owner = row.message().map(|message| message.owner).filter(|owner| self.is_indexed(*owner));
-        if let Some(OwnerId(owner)) = owner {
-            let previous = self.newest.insert(owner, self.rows.len() as u32);
-            self.rows.push((row.with_key(owner), previous));
+        let (owned, at_start) = row.keyed_for(&self.owners);
+        if let Some(row) = owned {
+            let previous = self.newest.insert(row.key(), self.rows.len() as u32);
+            self.rows.push((row, previous));
         }
-        if owner.is_none() || row.has_file() {
-            self.rows.push((row, None));
-        }
+        self.rows.extend(at_start.map(|row| (row, None)));
     }
 
     /// Adds the rows of an operation that is being submitted.

@@ -1,32 +1,38 @@
 //! The indexer: writes buffered rows to sled as runs, merges runs, and rebuilds the index from the journal. It has its
 //! own thread, so no acknowledgement waits for sled.
 
-use std::collections::{BTreeMap, HashSet};
+mod rebuild;
+
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::thread::JoinHandle;
 
+pub(crate) use rebuild::rebuild_at_start;
+
 use super::manifest::{IndexStat, IndexedSegment, Manifest};
-use super::row::{AT_START, Row, join, split};
+use super::row::{Row, join, split};
 use super::run::{self, Run};
 use super::saved::{REOPENED_NOTE, Saved};
 use super::{Buffer, Setup, Summary};
 use crate::StoreError;
 use crate::format::checkpoint::Checkpoint;
-use crate::journal::{SegmentFile, visit_records};
+use crate::journal::SegmentFile;
 use crate::table::{Folder, Table, TableError};
 
 /// Runs are merged when there are this many of similar size.
 const MERGE_RUNS: usize = if cfg!(test) { 3 } else { 6 };
 /// Larger runs are not merged with others, which bounds how long a merge delays the next flush.
 const RUN_ROWS_FULL: u64 = if cfg!(test) { 30 } else { 500_000 };
+/// The most rows that one merge writes.
+const MERGE_ROWS_MAX: u64 = MERGE_RUNS as u64 * RUN_ROWS_FULL;
 /// sled reuses space but rarely returns it. A database above this size plus a multiple of its content is replaced.
 const SWOLLEN_BYTES: u64 = if cfg!(test) { 2_000 } else { 16 << 20 };
 const SWOLLEN_FACTOR: u64 = 6;
 
 /// The state of the store at a durable checkpoint, and the rows since the previous one.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Flush {
     pub(super) epoch: u64,
     pub(super) checkpoint: Checkpoint,
@@ -217,7 +223,11 @@ impl Indexer {
             retired: Vec::new(),
             unsaved: Arc::default(),
             unsaved_summaries: BTreeMap::new(),
-            stat: IndexStat { was_reused: saved.is_some(), ..IndexStat::default() },
+            stat: IndexStat {
+                was_reused: saved.as_ref().is_some_and(|saved| !saved.is_rebuilt),
+                rebuilds: saved.as_ref().is_some_and(|saved| saved.is_rebuilt).into(),
+                ..IndexStat::default()
+            },
         };
         if let Some(Saved { table, manifest, entry_runs, summary_runs, .. }) = saved {
             indexer.stat.position = (manifest.position.segment, manifest.position.offset);
@@ -235,7 +245,7 @@ impl Indexer {
     fn flush(&mut self, mut flush: Flush) {
         flush.open.sort_unstable();
         if let Some(segments) = flush.rebuild_from.take() {
-            let rebuilt = self.rebuild(&flush, &segments);
+            let rebuilt = self.rebuild(&mut flush, &segments, |_| false);
             self.is_complete = rebuilt.is_ok();
             if let Err(error) = rebuilt {
                 self.failed(&error);
@@ -277,46 +287,8 @@ impl Indexer {
         }
     }
 
-    /// Indexes the live records of all segments, and sums up the owners that are not open.
-    fn rebuild(&mut self, flush: &Flush, segments: &[Arc<SegmentFile>]) -> Result<(), StoreError> {
-        self.old_tables.extend(self.table.take());
-        self.old_tables.drain(..).for_each(|table| table.discard());
-        (self.entry_runs, self.summary_runs, self.retired) = Default::default();
-        (self.unsaved, self.unsaved_summaries) = Default::default();
-        self.stat.rebuilds += 1;
-        let open: HashSet<u64> = flush.open.iter().copied().collect();
-        let mut can_write = flush.has_room;
-        for segment in segments {
-            let Some(entry) = flush.checkpoint.segment(segment.number) else { continue };
-            let mut buffer = Buffer::new(self.setup.owners.clone());
-            visit_records(segment, Some(entry.end), |place, head| {
-                if !entry.is_dead(place.record) {
-                    buffer.add(Row::of_head(segment, place, head)?);
-                }
-                Ok(())
-            })?;
-            let closed = buffer.rows().filter(|row| row.key() != AT_START && !open.contains(&row.key()));
-            for message in closed.filter_map(|row| row.message()) {
-                self.unsaved_summaries.entry(message.owner.0).or_insert(Summary::EMPTY).add(&message);
-            }
-            Arc::make_mut(&mut self.unsaved).extend(buffer.rows());
-            if can_write && self.unsaved.len() as u64 >= RUN_ROWS_FULL {
-                Arc::make_mut(&mut self.unsaved).sort_unstable_by_key(Row::rank);
-                let written = self.write_unsaved(flush, join(entry.number, entry.records));
-                can_write = written.inspect_err(|error| self.failed(error)).is_ok();
-            }
-        }
-        Ok(())
-    }
-
     fn save(&mut self, flush: &Flush) -> Result<(), TableError> {
-        let table = self.write_unsaved(flush, flush.end())?;
-        if !self.unsaved_summaries.is_empty() {
-            let rows =
-                self.unsaved_summaries.iter().map(|(owner, summary)| Ok(Row::of_summary(*owner, summary)));
-            self.summary_runs.push(Run::write(&table, rows, (0, 0))?);
-            self.unsaved_summaries.clear();
-        }
+        let table = self.write_runs(flush)?;
         self.stat.flushes += 1;
         // The core can drop its buffers before the merges.
         self.publish(flush.epoch, false);
@@ -332,15 +304,28 @@ impl Indexer {
         self.write_manifest(flush)
     }
 
-    /// Writes the unsaved rows as a run that ends at `end`, and returns the database.
-    fn write_unsaved(&mut self, flush: &Flush, end: u64) -> Result<Arc<dyn Table>, TableError> {
+    /// Writes the unsaved rows and summaries, and returns the database.
+    fn write_runs(&mut self, flush: &Flush) -> Result<Arc<dyn Table>, TableError> {
         let table = self.table()?;
         if !self.unsaved.is_empty() {
-            let live = flush.live_between(self.begin_of(self.entry_runs.len()), end);
-            self.entry_runs.push(Run::write(&table, self.unsaved.iter().copied().map(Ok), (end, live))?);
+            self.write_run(&Arc::clone(&self.unsaved), flush, flush.end())?;
             self.unsaved = Arc::default();
         }
+        if !self.unsaved_summaries.is_empty() {
+            let rows =
+                self.unsaved_summaries.iter().map(|(owner, summary)| Ok(Row::of_summary(*owner, summary)));
+            self.summary_runs.push(Run::write(&table, rows, (0, 0))?);
+            self.unsaved_summaries.clear();
+        }
         Ok(table)
+    }
+
+    /// Writes sorted rows as a run that ends at `end`.
+    fn write_run(&mut self, rows: &[Row], flush: &Flush, end: u64) -> Result<(), TableError> {
+        let table = self.table()?;
+        let live = flush.live_between(self.begin_of(self.entry_runs.len()), end);
+        self.entry_runs.push(Run::write(&table, rows.iter().copied().map(Ok), (end, live))?);
+        Ok(())
     }
 
     /// Returns the current database. If there is none, it makes one and copies all runs into it.
@@ -398,7 +383,12 @@ impl Indexer {
             return Some(at..at + 1);
         }
         (0..live.len()).find_map(|from| {
-            let count = live[from..].iter().take_while(|rows| **rows < RUN_ROWS_FULL).count();
+            let mut rows_so_far = 0;
+            let fits = |rows: &&u64| {
+                rows_so_far += **rows;
+                **rows < RUN_ROWS_FULL && rows_so_far <= MERGE_ROWS_MAX
+            };
+            let count = live[from..].iter().take_while(fits).count();
             let small = &live[from..from + count];
             let total: u64 = small.iter().sum();
             (count >= MERGE_RUNS && small.iter().all(|rows| 3 * rows <= total)).then_some(from..from + count)

@@ -1,5 +1,7 @@
 //! A row of the index: what a start or a load must know of a record without reading it.
 
+use std::ops::RangeInclusive;
+
 use super::Summary;
 use crate::format::record::{self, Head, Parsed};
 use crate::journal::SegmentFile;
@@ -93,9 +95,16 @@ impl Row {
         self.0[0]
     }
 
-    pub(super) fn with_key(mut self, key: u64) -> Self {
-        self.0[0] = key;
-        self
+    /// Returns the forms in which this row is indexed: under its owner if that is one of `owners`, and under [`AT_START`] if
+    /// every start must read it.
+    pub(super) fn keyed_for(self, owners: &RangeInclusive<u64>) -> (Option<Self>, Option<Self>) {
+        let owner = self.message().map(|message| message.owner.0);
+        let owned = owner.filter(|owner| owners.contains(owner) && *owner != AT_START).map(|owner| {
+            let mut row = self;
+            row.0[0] = owner;
+            row
+        });
+        (owned, (owned.is_none() || self.has_file()).then_some(self))
     }
 
     /// The order of rows in a run: by key, then as in the journal.

@@ -7,6 +7,7 @@ use super::manifest::{IndexedSegment, Manifest};
 use super::row::{AT_START, Row};
 use super::run::{self, Run};
 use super::{Setup, Summary};
+use crate::StoreError;
 use crate::format::checkpoint::Checkpoint;
 use crate::planted::{Bug, is_planted};
 use crate::table::{Table, TableError};
@@ -28,8 +29,12 @@ pub(crate) enum Unusable {
     Foreign,
     #[error("it is out of date")]
     Stale,
+    #[error("it cannot be written")]
+    NotWritten,
     #[error(transparent)]
     Damaged(#[from] TableError),
+    #[error(transparent)]
+    Journal(#[from] StoreError),
 }
 
 /// An index that matches the checkpoint.
@@ -44,6 +49,8 @@ pub(crate) struct Saved {
     pub(crate) summaries: HashMap<u64, Summary>,
     /// The rows of the live records that the start must restore, in the order of the journal.
     pub(crate) rows: Vec<Row>,
+    /// Whether this start has built it.
+    pub(crate) is_rebuilt: bool,
 }
 
 impl Saved {
@@ -84,6 +91,25 @@ impl Saved {
         if manifest.owners != setup.owners.clone().into_inner() || !describes(&manifest, checkpoint) {
             return Err(Unusable::Foreign);
         }
+        Self::read(setup, table, manifest, checkpoint)
+    }
+
+    /// Reads an index that was just built for this checkpoint.
+    pub(super) fn of_rebuilt(
+        setup: &Setup,
+        table: Arc<dyn Table>,
+        checkpoint: &Checkpoint,
+    ) -> Result<Self, Unusable> {
+        let manifest = Manifest::read(&*table)?;
+        Ok(Self { is_rebuilt: true, ..Self::read(setup, table, manifest, checkpoint)? })
+    }
+
+    fn read(
+        setup: &Setup,
+        table: Arc<dyn Table>,
+        manifest: Manifest,
+        checkpoint: &Checkpoint,
+    ) -> Result<Self, Unusable> {
         let open = |runs: &[run::RunInfo]| {
             runs.iter().map(|info| Run::open(&table, *info)).collect::<Result<Vec<_>, _>>()
         };
@@ -98,8 +124,16 @@ impl Saved {
                 summaries.insert(row.key(), row.summary());
             }
         }
-        let mut saved =
-            Self { table, manifest, entry_runs, summary_runs, reopened, summaries, rows: Vec::new() };
+        let mut saved = Self {
+            table,
+            manifest,
+            entry_runs,
+            summary_runs,
+            reopened,
+            summaries,
+            rows: Vec::new(),
+            is_rebuilt: false,
+        };
         saved.rows = saved.rows_to_restore(checkpoint)?;
         Ok(saved)
     }

@@ -3,7 +3,7 @@
 //! Nothing is given out, removed or cleaned before the start group, its mark and the checkpoint are durable. A failure
 //! anywhere here ends the start; only the next one may decide again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use super::chain::{Chain, View};
@@ -18,11 +18,11 @@ use crate::format::checkpoint::{Checkpoint, SegmentEntry};
 use crate::format::footer::{self, Trailer};
 use crate::format::record::{self, Head, Kind, Parsed};
 use crate::format::{VERSION, group};
-use crate::index::{Buffer, IndexedSegment, Resumed, Row, Saved, Setup};
+use crate::index::{Buffer, IndexedSegment, Resumed, Row, Saved, Setup, rebuild_at_start};
 use crate::layout::Spot;
 use crate::ledger::Ledger;
 use crate::planted::{Bug, is_planted};
-use crate::{Place, Recovered, StoreError, UnitId};
+use crate::{Id, Place, Recovered, StoreError};
 
 const FORMAT: &str = "format";
 const FORMAT_NEW: &str = "format.new";
@@ -30,6 +30,8 @@ const FORMAT_NEW: &str = "format.new";
 pub(crate) const RESTORED: &str = "restored";
 /// What differs is only what this one did not know (disk-format.md).
 const OLDEST_VERSION: u32 = 1;
+/// The peak memory for each record that a start restores without the index.
+const RESTORED_RECORD_BYTES: u64 = 200;
 /// An id has so many bits for the start.
 const STARTS_MAX: u32 = 1 << 24;
 
@@ -51,7 +53,19 @@ pub(crate) enum Attempt {
     /// written its start group, it counts as a start that crashed.
     IndexIsStale {
         has_written: bool,
+        next: IndexPlan,
     },
+}
+
+/// Where an attempt to start gets its index.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum IndexPlan {
+    /// From the previous start, or else as for `Rebuild`.
+    Reuse,
+    /// It builds one first.
+    Rebuild,
+    /// It restores every message into memory, and the index is built afterwards.
+    Postpone,
 }
 
 /// Starts on a directory; with a `cut`, in a process that has served. Also returns the random bits of the new start.
@@ -65,7 +79,7 @@ pub(crate) fn open(
     make_directories(files.as_ref())?;
     let is_recovery = cut.is_some();
     let trusts_cache = is_recovery && is_planted(Bug::CutAtValid);
-    let (mut cut, mut reuses_index) = (cut.filter(|_| !trusts_cache), true);
+    let (mut cut, mut index_plan) = (cut.filter(|_| !trusts_cache), IndexPlan::Reuse);
     loop {
         let mut space = Space::open(files, segment_bytes)?;
         let version = prepare_directory(files.as_ref(), lock, &mut space)?;
@@ -76,12 +90,12 @@ pub(crate) fn open(
         })?;
         let index = index.cloned();
         let begin =
-            Begin { segment_bytes, nonce, version, cut, is_recovery, trusts_cache, index, reuses_index };
+            Begin { segment_bytes, nonce, version, cut, is_recovery, trusts_cache, index, index_plan };
         match recover(files, lock, space, &begin)? {
             Attempt::Opened(opened) => return Ok((*opened, nonce)),
             // A start group that was written records the cut.
-            Attempt::IndexIsStale { has_written } => {
-                (cut, reuses_index) = (cut.filter(|_| !has_written), false);
+            Attempt::IndexIsStale { has_written, next } => {
+                (cut, index_plan) = (cut.filter(|_| !has_written), next);
             }
         }
     }
@@ -156,17 +170,60 @@ pub(crate) struct Begin {
     /// A planted bug: everything that verifies is taken to be on disk.
     pub(crate) trusts_cache: bool,
     pub(crate) index: Option<Setup>,
-    pub(crate) reuses_index: bool,
+    pub(crate) index_plan: IndexPlan,
 }
 
-/// Opens the index that an earlier start left, if it can be used.
-fn open_index(begin: &Begin, checkpoint: &Checkpoint) -> Option<Saved> {
-    let setup = begin.index.as_ref()?;
-    let saved = if begin.reuses_index { Saved::open(setup, checkpoint) } else { Saved::discard(setup) };
-    if let (Err(reason), false) = (&saved, checkpoint.segments.is_empty()) {
-        tracing::info!(%reason, "rebuilding the queue index from the journal");
+/// Opens the index that an earlier start left, or builds it. `tail` is where the groups after the checkpoint begin.
+fn open_index(
+    begin: &Begin,
+    checkpoint: &Checkpoint,
+    view: &View,
+    segments: &BTreeMap<u32, Arc<SegmentFile>>,
+    tail: impl Iterator<Item = Spot>,
+) -> Result<Option<Saved>, StoreError> {
+    let Some(setup) = &begin.index else { return Ok(None) };
+    let saved = match begin.index_plan {
+        IndexPlan::Reuse => Saved::open(setup, checkpoint),
+        IndexPlan::Rebuild | IndexPlan::Postpone => Saved::discard(setup),
+    };
+    let reason = match saved {
+        Ok(saved) => return Ok(Some(saved)),
+        Err(_) if checkpoint.segments.is_empty() => return Ok(None),
+        Err(_) if begin.index_plan == IndexPlan::Postpone => {
+            #[cfg(test)]
+            crate::index::WRONG_REBUILDS.set(crate::index::WRONG_REBUILDS.get() + 1);
+            tracing::warn!(
+                "the rebuilt queue index disagrees with the journal; loading all entries into memory"
+            );
+            return Ok(None);
+        }
+        Err(reason) => reason,
+    };
+    let records = checkpoint.live_between((0, 0), (u32::MAX, 0));
+    tracing::info!(%reason, records, "rebuilding the queue index from the journal");
+    let segments: Vec<_> = segments.values().cloned().collect();
+    let rebuilt = rebuild_at_start(setup, checkpoint, &segments, deleted_by(view, tail)?);
+    let rebuilt = rebuilt.inspect_err(|error| {
+        let mebibytes = (records * RESTORED_RECORD_BYTES).div_ceil(1 << 20);
+        tracing::warn!(%error, "cannot build the queue index; this start needs about {mebibytes} MiB more memory");
+    });
+    Ok(rebuilt.ok())
+}
+
+/// Returns the messages that these groups delete, or prepare to.
+fn deleted_by(view: &View, groups: impl Iterator<Item = Spot>) -> Result<HashSet<Id>, StoreError> {
+    let mut deleted = HashSet::new();
+    for spot in groups {
+        let Some((_, payload)) = view.group(spot)? else { continue };
+        // Only the ids are used, so the location of each record does not matter.
+        let place = Place { segment: spot.segment, offset: 0, record: 0 };
+        for parsed in split_all(&payload).filter_map(|record| record::parse(record, place)) {
+            if let Parsed::Commit { kills, .. } | Parsed::Prepare { kills, .. } = parsed {
+                deleted.extend(kills);
+            }
+        }
     }
-    saved.ok()
+    Ok(deleted)
 }
 
 /// Reads what is there, and begins a new start behind it.
@@ -192,7 +249,10 @@ pub(crate) fn recover(
         Some(last) if begin.trusts_cache => last.header.end(),
         _ => claim,
     };
-    let mut saved = open_index(begin, &checkpoint);
+    let tail = groups.iter().map(|group| group.header.spot);
+    let mut saved = open_index(begin, &checkpoint, &view, &found, tail)?;
+    let is_rebuilt = saved.as_ref().is_some_and(|saved| saved.is_rebuilt);
+    let next = if is_rebuilt { IndexPlan::Postpone } else { IndexPlan::Rebuild };
     replay.buffer =
         begin.index.as_ref().filter(|_| saved.is_some()).map(|setup| Buffer::new(setup.owners.clone()));
     let rows = saved.as_mut().map(|saved| std::mem::take(&mut saved.rows)).unwrap_or_default();
@@ -224,7 +284,7 @@ pub(crate) fn recover(
         replay.ledger.set_end(spot.segment, found.header.end().offset);
     }
     if is_stale(&replay) {
-        return Ok(Attempt::IndexIsStale { has_written: false });
+        return Ok(Attempt::IndexIsStale { has_written: false, next });
     }
     let highest = present.iter().copied().chain([p.segment, claim.segment]).max().unwrap_or(0);
     let number = highest.checked_add(1).ok_or_else(|| damaged(&view, claim, "no segment number is left"))?;
@@ -253,7 +313,7 @@ pub(crate) fn recover(
     apply_all(&view, &records.concat(), copied, &mut replay)?;
     replay.ledger.set_end(number, writer.written.offset);
     if !records.is_empty() && is_stale(&replay) {
-        return Ok(Attempt::IndexIsStale { has_written: true });
+        return Ok(Attempt::IndexIsStale { has_written: true, next });
     }
     let buffer = replay.buffer.take();
     let (mut ledger, mut recovered) = replay.finish();
@@ -363,10 +423,8 @@ fn load(
     replay.restore(entry, view.nonce_of(entry)?);
     let mut window = Window::default();
     let mut restore = |row: &Row, replay: &mut Replay| {
-        let known = |unit: &UnitId| {
-            checkpoint.open.binary_search(unit).is_ok() || checkpoint.prepared.binary_search(unit).is_ok()
-        };
-        let (place, length, unit) = (row.place(), row.length(), row.unit().filter(known));
+        let unit = row.unit().filter(|unit| checkpoint.is_undecided(*unit));
+        let (place, length) = (row.place(), row.length());
         if let Some(message) = row.message().filter(|_| !row.has_file()) {
             replay.restore_message(message, unit, length.into(), None);
             return Ok(());

@@ -46,7 +46,18 @@ impl Active {
         options: OpenOptions,
         owners: RangeInclusive<u64>,
     ) -> Result<(Journal, Recovered), StoreError> {
-        Journal::open_indexed_on(Arc::<MirroredFiles>::clone(&self.files), options, owners)
+        self.open_within(options, owners, index::BYTES_MAX)
+    }
+
+    /// Like [`Active::open`], with a memory budget for rebuilding the index.
+    #[doc(hidden)]
+    pub fn open_within(
+        &self,
+        options: OpenOptions,
+        owners: RangeInclusive<u64>,
+        bytes_max: u64,
+    ) -> Result<(Journal, Recovered), StoreError> {
+        Journal::open_indexed_on(Arc::<MirroredFiles>::clone(&self.files), options, owners, bytes_max)
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::world::{Checked, World};
-use crate::index::{STALE_INDEXES, Setup};
+use crate::index::{STALE_INDEXES, Setup, WRONG_REBUILDS};
 use crate::table::sim::{Content, SimFolder};
 use crate::{Id, Lookup, OwnerId, Recovered, RecoveredMessage, Store, Summary};
 
@@ -34,7 +34,7 @@ impl Caller {
     }
 
     pub(super) fn setup(&self) -> Option<Setup> {
-        Some(Setup { folder: Arc::new(self.folder.clone()?), owners: 8..=10 })
+        Some(Setup { folder: Arc::new(self.folder.clone()?), owners: 8..=10, bytes_max: 0 })
     }
 
     /// Whether only the index knows where this message is.
@@ -73,6 +73,7 @@ impl World {
         self.caller.is_tampered |= fault < 5;
         folder.content().writes_left = None;
         STALE_INDEXES.set(0);
+        WRONG_REBUILDS.set(0);
     }
 
     /// Checks the summaries of a start against the journal, and adds their messages to `recovered`.
@@ -80,8 +81,12 @@ impl World {
         self.caller.forget();
         let Some(mut index) = self.journal().queue_index() else { return Ok(()) };
         let (summaries, was_reused) = (index.take_summaries(), index.stat().was_reused);
+        if WRONG_REBUILDS.replace(0) > 0 {
+            return Err("an index that the start had built disagreed with the journal".to_owned());
+        }
+        self.seen.index_rebuilt += u32::from(!was_reused && !summaries.is_empty());
         match STALE_INDEXES.replace(0) {
-            0 => self.seen.index_reused += u32::from(!summaries.is_empty()),
+            0 => self.seen.index_reused += u32::from(was_reused && !summaries.is_empty()),
             _ if self.caller.is_tampered => self.seen.index_stale += 1,
             _ => return Err("an index that nobody touched was out of date".to_owned()),
         }

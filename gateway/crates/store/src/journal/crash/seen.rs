@@ -20,4 +20,15 @@ macro_rules! counts {
     };
 }
 
-counts!(crashes, recoveries, moved, recycled, files, short, index_reused, index_stale, index_loads);
+counts!(
+    crashes,
+    recoveries,
+    moved,
+    recycled,
+    files,
+    short,
+    index_reused,
+    index_rebuilt,
+    index_stale,
+    index_loads
+);

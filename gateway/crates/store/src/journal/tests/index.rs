@@ -91,6 +91,19 @@ fn sled_is_reused_and_rebuilt_when_it_is_missing_foreign_or_newer() {
 }
 
 #[test]
+fn a_start_without_the_index_restores_no_offline_owner_into_memory() {
+    let directory = tempfile::tempdir().unwrap();
+    let wanted = add_and_offload(directory.path());
+    std::fs::remove_dir_all(directory.path().join("index")).unwrap();
+    let (mut journal, recovered) = open_indexed(directory.path());
+    let mut index = journal.queue_index().unwrap();
+    assert_eq!((recovered.messages.len(), index.take_summaries().len()), (0, 9));
+    assert_eq!((index.stat().was_reused, index.stat().rebuilds), (false, 1));
+    journal.close().unwrap();
+    assert!(check_start(directory.path(), &wanted), "the next start reuses it");
+}
+
+#[test]
 fn an_older_index_does_not_hide_a_message_that_a_prepared_unit_deletes() {
     let [directory, older] = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let index = directory.path().join("index");

@@ -1,0 +1,132 @@
+//! Builds the index from the journal, a bounded number of rows at a time.
+
+use std::collections::{BTreeSet, HashSet};
+use std::sync::Arc;
+
+use super::{Flush, Indexer, RUN_ROWS_FULL};
+use crate::format::checkpoint::Checkpoint;
+use crate::format::record::{self, Kind, Parsed};
+use crate::index::row::{Row, join};
+use crate::index::saved::Unusable;
+use crate::index::{IndexedSegment, Saved, Setup, Summary};
+use crate::journal::{SegmentFile, visit_records};
+use crate::{Id, StoreError};
+
+/// The rows that are sorted together get this fraction of the budget. The rest is for a footer, the summaries and sled.
+const BUDGET_SHARES: u64 = 8;
+/// Shorter runs would cost more to merge than they save.
+const RUN_ROWS_MIN: u64 = if cfg!(test) { 7 } else { 8_192 };
+
+/// Builds the index of a checkpoint before the journal's tail is replayed, so that a start need not hold every message in
+/// memory. `deleted` has the messages that the tail deletes.
+pub(crate) fn rebuild_at_start(
+    setup: &Setup,
+    checkpoint: &Checkpoint,
+    segments: &[Arc<SegmentFile>],
+    mut deleted: HashSet<Id>,
+) -> Result<Saved, Unusable> {
+    if !checkpoint.prepared.is_empty() {
+        add_prepared_deletions(checkpoint, segments, &mut deleted)?;
+    }
+    let needs_replay = |row: &Row| {
+        deleted.contains(&Id::from_u64(row.id()))
+            || row.unit().is_some_and(|unit| checkpoint.is_undecided(unit))
+    };
+    let mut flush = Flush { checkpoint: checkpoint.clone(), has_room: true, ..Flush::default() };
+    let mut indexer = Indexer::new(setup, None);
+    let mut build = || {
+        flush.segments = indexer.rebuild(&mut flush, segments, needs_replay)?;
+        if indexer.stat.is_failing {
+            return Err(Unusable::NotWritten);
+        }
+        // Merging is left to the indexer's thread.
+        let table = indexer.write_runs(&flush)?;
+        indexer.write_manifest(&flush)?;
+        Saved::of_rebuilt(setup, table, checkpoint)
+    };
+    build().inspect_err(|_| indexer.discard_tables())
+}
+
+/// Adds the messages that the checkpoint's prepared units would delete.
+fn add_prepared_deletions(
+    checkpoint: &Checkpoint,
+    segments: &[Arc<SegmentFile>],
+    deleted: &mut HashSet<Id>,
+) -> Result<(), StoreError> {
+    for segment in segments {
+        let Some(entry) = checkpoint.segment(segment.number) else { continue };
+        visit_records(segment, Some(entry.end), |place, head| {
+            if head.kind == Kind::Prepare
+                && !entry.is_dead(place.record)
+                && let Some(Parsed::Prepare { kills, .. }) =
+                    record::parse(&segment.record(place.offset)?, place)
+            {
+                deleted.extend(kills);
+            }
+            Ok(())
+        })?;
+    }
+    Ok(())
+}
+
+impl Indexer {
+    /// Indexes the live records of all segments, and returns what that covers. An owner gets a summary unless it is open,
+    /// and it becomes open if `opens_owner` accepts one of its rows.
+    pub(super) fn rebuild(
+        &mut self,
+        flush: &mut Flush,
+        segments: &[Arc<SegmentFile>],
+        opens_owner: impl Fn(&Row) -> bool,
+    ) -> Result<Vec<IndexedSegment>, StoreError> {
+        self.discard_tables();
+        self.stat.rebuilds += 1;
+        let run_rows = self.setup.bytes_max / BUDGET_SHARES / size_of::<Row>() as u64;
+        let run_rows = run_rows.clamp(RUN_ROWS_MIN, RUN_ROWS_FULL) as usize;
+        let mut open: BTreeSet<u64> = flush.open.iter().copied().collect();
+        let (mut rows, mut can_write, mut covered) =
+            (Vec::with_capacity(run_rows + 1), flush.has_room, Vec::new());
+        for segment in segments {
+            let Some(entry) = flush.checkpoint.segment(segment.number) else { continue };
+            let (number, nonce, records) = (entry.number, entry.nonce.unwrap_or_default(), entry.records);
+            let mut indexed = IndexedSegment { number, nonce, records, messages: 0, message_bytes: 0 };
+            visit_records(segment, Some(entry.end), |place, head| {
+                if head.kind == Kind::Message && place.record < records {
+                    indexed.messages += 1;
+                    indexed.message_bytes += u64::from(head.length);
+                }
+                if entry.is_dead(place.record) {
+                    return Ok(());
+                }
+                let row = Row::of_head(segment, place, head)?;
+                let (owned, at_start) = row.keyed_for(&self.setup.owners);
+                if let Some((owned, message)) = owned.zip(row.message()) {
+                    self.unsaved_summaries.entry(owned.key()).or_insert(Summary::EMPTY).add(&message);
+                    open.extend(opens_owner(&row).then_some(owned.key()));
+                }
+                rows.extend(owned.into_iter().chain(at_start));
+                if can_write && rows.len() >= run_rows {
+                    rows.sort_unstable_by_key(Row::rank);
+                    let written = self.write_run(&rows, flush, join(number, place.record + 1));
+                    can_write = written.inspect_err(|error| self.failed(error)).is_ok();
+                    if can_write {
+                        rows.clear();
+                    }
+                }
+                Ok(())
+            })?;
+            covered.push(indexed);
+        }
+        rows.sort_unstable_by_key(Row::rank);
+        self.unsaved = Arc::new(rows);
+        self.unsaved_summaries.retain(|owner, _| !open.contains(owner));
+        flush.open = open.into_iter().collect();
+        Ok(covered)
+    }
+
+    fn discard_tables(&mut self) {
+        self.old_tables.extend(self.table.take());
+        self.old_tables.drain(..).for_each(|table| table.discard());
+        (self.entry_runs, self.summary_runs, self.retired) = Default::default();
+        (self.unsaved, self.unsaved_summaries) = Default::default();
+    }
+}
