@@ -74,6 +74,7 @@ pub(crate) struct ChannelServer {
     pub(crate) exits: ExitHost,
     /// Reads bodies.
     pub(crate) bodies: Bodies,
+    pub(crate) incoming: crate::net::IncomingBudget,
     /// Ends channels between batches: the queue manager stops.
     pub(crate) quiesce: CancellationToken,
     /// Ends them at once.

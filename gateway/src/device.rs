@@ -10,6 +10,7 @@ mod metadata;
 mod mover;
 mod mqtt;
 mod pacing;
+mod parts;
 mod peer_link;
 mod policy;
 mod puts;
@@ -28,6 +29,7 @@ use tokio::sync::{Notify, Semaphore};
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use mqtt::refuse_unavailable as refuse_mqtt;
+pub(crate) use parts::Parts;
 pub(crate) use peer_link::peers;
 pub(crate) use policy::{fleet_rules, token_digest};
 pub(crate) use puts::Names;
@@ -35,7 +37,7 @@ pub(crate) use traffic::Traffic;
 
 use crate::clock::Moment;
 use crate::core::{Bodies, ConnectionCount, CoreHandle, Identity};
-use crate::net::{self, Accepted, Certificates, Listener};
+use crate::net::{self, Accepted, Certificates, IncomingBudget, Listener};
 use crate::settings::{CertificateName, Config};
 use crate::supervisor::Supervisor;
 use peer_link::Peer;
@@ -49,6 +51,8 @@ pub(crate) struct DeviceServer {
     pub(crate) limits: Limits,
     /// What the connections share out.
     pub(crate) traffic: Traffic,
+    pub(crate) incoming: IncomingBudget,
+    pub(crate) parts: Parts,
     /// The gateways that may call here too.
     pub(crate) peers: Vec<Peer>,
     pub(crate) certificates: Arc<Certificates>,
@@ -88,6 +92,10 @@ pub(crate) fn start(
         tasks.spawn(format!("link to peer {}", peer.name), mover::run(Arc::clone(server), peer.clone()));
     }
     listen("device listener", native, server, tasks, connection::serve);
+    let swept = Arc::clone(server);
+    tasks.spawn_job("sweeper of interrupted puts", async move {
+        swept.quiesce.run_until_cancelled(swept.parts.sweep()).await;
+    });
     if mqtt.is_some() || http.is_some() {
         tasks.spawn("sender of wills", mqtt::put_wills(Arc::clone(server)));
     }

@@ -1,6 +1,7 @@
 //! Listeners, the accept loop and bounded socket I/O. The protocol state machines interpret the bytes.
 
 mod descriptors;
+mod incoming;
 mod pipe_io;
 mod send_queue;
 mod tls;
@@ -24,9 +25,9 @@ use tokio_util::task::TaskTracker;
 
 use descriptors::Slot;
 pub(crate) use descriptors::{DESCRIPTORS, Use};
-pub(crate) use pipe_io::{Allowance, Receipt};
-pub(crate) use send_queue::SendQueue;
-use send_queue::{Stall, was_read_to_the_end};
+pub(crate) use incoming::{Charge, IncomingBudget, Partial, Sender, Upload, UploadError};
+pub(crate) use pipe_io::{PipeIo, Receipt};
+use send_queue::{SendQueue, Stall, was_read_to_the_end};
 pub(crate) use tls::{Certificates, handshake_counts};
 
 use crate::clock;
@@ -455,8 +456,9 @@ impl Pipe {
         self.tolerates_slow_link = true;
     }
 
-    pub(crate) fn send_queue(&self) -> Option<SendQueue> {
-        SendQueue::of(self.stream.socket()?)
+    /// Returns the bytes that were written and have not reached the peer, if there are any.
+    pub(crate) fn backlog(&self) -> Option<u32> {
+        SendQueue::of(self.stream.socket()?)?.backlog()
     }
 
     /// Returns whether the peer had read everything. Call it when [`Pipe::read`] has returned the end of the stream.

@@ -387,7 +387,10 @@ impl Service {
         let handshake = Duration::from_secs(config.limits.handshake_seconds_max.into());
         let count = Arc::new(ConnectionCount::default());
         let exit_limit = Duration::from_millis(config.queue_manager.channel_exit_limit_ms.into());
+        let upload_stall = Duration::from_secs(config.limits.upload_stall_seconds_max.into());
+        let incoming = net::IncomingBudget::new(config.limits.incoming_bytes_max, upload_stall);
         let channels = Arc::new(ChannelServer {
+            incoming: incoming.clone(),
             exits: ExitHost::new(Arc::clone(&invocation.registry), config.gateway_names(), exit_limit),
             core: core.connection(),
             q_mgr: config.queue_manager.name,
@@ -405,6 +408,7 @@ impl Service {
             clients: crate::channels::instances::Instances::default(),
         });
         let mq = Arc::new(MqServer {
+            incoming: incoming.clone(),
             core: core.connection(),
             config: Arc::new(mq::server_config(&config.queue_manager, identity.qmgr_id, handshake)?),
             bodies: bodies.clone(),
@@ -421,6 +425,8 @@ impl Service {
             limits: device::limits(config),
             peers: device::peers(config)?,
             traffic: device::Traffic::new(&config.limits),
+            parts: device::Parts::new(incoming.clone()),
+            incoming,
             certificates: Arc::clone(&certificates),
             certificate_name: config.devices.certificate_name,
             handshake_timeout: handshake,

@@ -175,6 +175,19 @@ const HEALTH: &[Metric<HealthReport>] = &[
     ("mqe_log_lines_suppressed", Counter, "Log lines withheld by the rate limit.", |h| {
         h.log_lines_suppressed
     }),
+    ("mqe_incoming_bytes", Gauge, "Bytes of messages that are being received.", |h| h.incoming.bytes),
+    ("mqe_incoming_limit_bytes", Gauge, "Memory budget for messages that are being received.", |h| {
+        h.incoming.bytes_max
+    }),
+    ("mqe_incoming_waiting", Gauge, "Connections whose message is waiting for that memory.", |h| {
+        h.incoming.waiting
+    }),
+    ("mqe_incoming_refused", Counter, "Messages refused because that memory was in use.", |h| {
+        h.incoming.refused
+    }),
+    ("mqe_incoming_stalled", Counter, "Partly received messages abandoned for lack of progress.", |h| {
+        h.incoming.stalled
+    }),
     ("mqe_sockets", Gauge, "Open sockets of MQ clients, channels, devices and peers.", |h| h.sockets),
     ("mqe_sockets_limit", Gauge, "Sockets that the limit of open files allows.", |h| h.sockets_max),
     ("mqe_connections_refused", Counter, "Connections refused at the limit of open files.", |h| {

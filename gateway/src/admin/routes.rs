@@ -97,7 +97,8 @@ fn api(more: MoreRoutes) -> Api {
     let mut api = Api::new();
     monitoring(&mut api);
     api.get("/status", "status", "Get the service status", |call, Nothing {}, Nothing {}| async move {
-        Ok(FullStatus { status: call.backend.try_status().await?.0, ha: call.backend.ha() })
+        let (status, health) = call.backend.try_status().await?;
+        Ok(FullStatus { status, ha: call.backend.ha(), incoming: health.incoming })
     });
     api.get(
         "/ha",

@@ -8,6 +8,7 @@ use mqe_exits::channel::EndedByExit;
 use qmgr::{CallRefusal, NowhereToGo, TlsRefusal};
 
 use crate::core::Stopped;
+use crate::net::UploadError;
 
 /// Why a channel ended other than in order.
 #[derive(Debug, thiserror::Error)]
@@ -36,6 +37,8 @@ pub(super) enum ChannelError {
         "AMQ9511: a message is undeliverable ({0}); the whole batch was refused and the sender will retry"
     )]
     NotStored(Reason),
+    #[error("the batch was backed out, and the sender will retry: {0}")]
+    Upload(#[from] UploadError),
     #[error("AMQ9511: {what}; it stays on the transmission queue and blocks later messages: {why}")]
     NotSent { what: String, why: NowhereToGo },
     #[error("{error}")]

@@ -69,6 +69,11 @@ impl Link {
         Ok(Some(bytes))
     }
 
+    /// Returns the bytes of the segment that the receive exits are waiting for.
+    pub(super) fn buffered(&self) -> usize {
+        self.partial.len()
+    }
+
     /// What the receive exits make of what was read.
     pub(super) async fn received(&mut self, bytes: Bytes) -> Result<Bytes, ChannelError> {
         let Some(bytes_max) = self.passes(ExitPoint::Receive) else { return Ok(bytes) };

@@ -16,6 +16,7 @@ use super::link::Link;
 use super::{Channel, ask};
 use crate::clock;
 use crate::core::{self, ChannelCommand};
+use crate::net::{Charge, Partial, Sender, Upload};
 
 /// Receives until it is over.
 pub(super) async fn receive(
@@ -25,7 +26,17 @@ pub(super) async fn receive(
     link: &mut Link,
 ) -> Result<(), ChannelError> {
     let Some(end) = ReceivingEnd::new(opened, standing.last, standing.next) else { return Ok(()) };
-    let mut receiving = Receiving { channel, link, end, messages: Vec::new(), in_batch: false, over: false };
+    let upload = channel.server.incoming.upload(Sender::Server);
+    let mut receiving = Receiving {
+        channel,
+        link,
+        end,
+        upload,
+        messages: Vec::new(),
+        charges: Vec::new(),
+        in_batch: false,
+        over: false,
+    };
     let outcome = channel.ends.at_once.run_until_cancelled(async {
         let outcome = receiving.run().await;
         if let Some(code) = outcome.as_ref().err().and_then(ChannelError::status) {
@@ -44,6 +55,9 @@ struct Receiving<'a> {
     end: ReceivingEnd,
     /// What the core has not been given: what one read brought.
     messages: Vec<Received>,
+    /// Count the long ones among them against the memory budget.
+    charges: Vec<Charge>,
+    upload: Upload,
     /// Messages have come whose batch has not ended.
     in_batch: bool,
     over: bool,
@@ -58,6 +72,12 @@ impl Receiving<'_> {
                 self.event(event).await?;
             }
             self.deliver().await?;
+            let (received, expected) = self.end.partial_input();
+            let reads =
+                self.upload.may_read(Partial { received: received + self.link.buffered(), expected }, true);
+            // Heartbeats keep the partner from giving up while the channel waits for memory.
+            let beat_at =
+                (!reads).then(|| self.end.pause(clock::now().instant, self.channel.server.write_stall / 2));
             self.flush().await?;
             if self.over {
                 return Ok(());
@@ -72,11 +92,14 @@ impl Receiving<'_> {
                     stopping = true;
                     self.end.stop();
                 }
-                read = self.link.read() => match read? {
+                read = self.link.read(), if reads => match read? {
                     Some(bytes) => self.end.handle_bytes(clock::now().instant, &self.link.received(bytes).await?)?,
                     None => self.end.handle_end_of_stream()?,
                 },
-                () = alarm.until(self.end.poll_timeout()) => self.end.handle_timeout(clock::now().instant)?,
+                outcome = self.upload.watch() => outcome?,
+                () = alarm.until(beat_at.or(self.end.poll_timeout())) => if reads {
+                    self.end.handle_timeout(clock::now().instant)?;
+                },
             }
         }
     }
@@ -97,6 +120,7 @@ impl Receiving<'_> {
         match event {
             ReceivingEvent::Message(message) => {
                 self.in_batch |= message.in_batch;
+                self.charges.extend(self.upload.complete(message.data.len()));
                 self.messages.push(message);
             }
             ReceivingEvent::Confirm(batch) => self.confirm(batch).await?,
@@ -111,7 +135,7 @@ impl Receiving<'_> {
 
     /// Takes what has come through the exits and to its queues, in order.
     async fn deliver(&mut self) -> Result<(), ChannelError> {
-        let received = std::mem::take(&mut self.messages);
+        let (received, _charges) = (std::mem::take(&mut self.messages), std::mem::take(&mut self.charges));
         let mut outcomes = self.exits(&received).await?.into_iter();
         let mut passed = VecDeque::with_capacity(received.len());
         for Received { in_batch, header, data: body } in received {

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use mqe::area::{Caller, Join, Joined};
 use mqe::frame::{ErrorCode, Frame, Hello};
-use mqe::parts::PART_BYTES;
 use mqe::{ConnId, DeviceId, DeviceName, RequestId, Uid};
 use mqe_tls::Certificate;
 use store::{BodyRef, Position, Record};
@@ -21,15 +20,16 @@ use crate::core::{
     self, Command, CoreHandle, DeviceLogin, Farewell, HostedCommand, Lane, Share, Stopped, ToDevice,
     TopicRules,
 };
+use crate::net::UploadError;
 
 /// When a device whose next message cannot be read may come again.
 const DAMAGED_RETRY_MS: u32 = 60_000;
+/// When a device whose put found no memory should repeat it.
+const NO_MEMORY_RETRY_MS: u32 = 2_000;
 /// Bytes of messages that are written together.
 pub(super) const GATHER_BYTES_MAX: usize = 256 * 1024;
 /// With more bytes of puts waiting, nothing is read.
 pub(super) const WAITING_BYTES_MAX: usize = 1024 * 1024;
-/// Longer frames need a share of the budget for incoming data; a part with its envelope does not.
-const FREE_FRAME_BYTES_MAX: usize = 2 * PART_BYTES as usize;
 
 /// Why a device is turned away. Each protocol has its own way to say it.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -53,6 +53,15 @@ impl Refusal {
 
     pub(super) fn to_frame(&self) -> Frame {
         Frame::error(self.code, self.retry_after_ms, self.text.clone())
+    }
+}
+
+impl From<UploadError> for Refusal {
+    fn from(error: UploadError) -> Self {
+        match error {
+            UploadError::NoMemory => Self::new(ErrorCode::LATER, NO_MEMORY_RETRY_MS, error.to_string()),
+            UploadError::Stalled(_) => Self::new(ErrorCode::TIMED_OUT, 0, error.to_string()),
+        }
     }
 }
 
@@ -222,36 +231,6 @@ impl<'a> Attachment<'a> {
         outlet.flush().await?;
         self.shares = Vec::new();
         Ok(())
-    }
-}
-
-/// The share of the budget that a long frame or packet needs before it is read.
-#[derive(Default)]
-pub(super) enum Room<'a> {
-    #[default]
-    NotNeeded,
-    /// Kept over the turns of the loop, so that it keeps its place in the line.
-    Awaited(Pin<Box<dyn Future<Output = Option<Share>> + Send + 'a>>),
-    Had(#[expect(dead_code, reason = "given back when it is dropped")] Option<Share>),
-}
-
-impl<'a> Room<'a> {
-    /// Returns whether reading can go on with a frame of the announced length, and asks for a share if it needs one.
-    pub(super) fn allows(&mut self, server: &'a DeviceServer, announced: Option<usize>) -> bool {
-        match (announced.filter(|bytes| *bytes > FREE_FRAME_BYTES_MAX), &self) {
-            (Some(bytes), Self::NotNeeded) => {
-                *self = Self::Awaited(Box::pin(server.traffic.incoming.share(bytes)));
-            }
-            (Some(_), _) => {}
-            (None, _) => *self = Self::NotNeeded,
-        }
-        !matches!(self, Self::Awaited(_))
-    }
-
-    /// Returns when the share that was asked for has been granted.
-    pub(super) async fn comes(&mut self) {
-        let Self::Awaited(share) = self else { return std::future::pending().await };
-        *self = Self::Had(share.await);
     }
 }
 

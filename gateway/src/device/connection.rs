@@ -7,14 +7,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mq_wire::QMgrName;
-use mqe::frame::{ErrorCode, Frame, Hello, PutOutcome};
+use mqe::frame::{ErrorCode, Frame, Hello, Put, PutOutcome};
 use mqe::gateway_end::{DeviceConnection, DeviceEvent, EndReason};
 use mqe::parts::Uploader;
 use mqe::{ConnId, DeviceName, RequestId, Uid};
 use tracing::Instrument;
 
 use super::attachment::{
-    Attachment, Failure, GATHER_BYTES_MAX, Origin, Outlet, Refusal, Room, WAITING_BYTES_MAX, Work, worked,
+    Attachment, Failure, GATHER_BYTES_MAX, Origin, Outlet, Refusal, WAITING_BYTES_MAX, Work, worked,
 };
 use super::lobby::Waiter;
 use super::peer_link::Link;
@@ -22,7 +22,7 @@ use super::puts::{self, Submission};
 use super::{DeviceServer, mover, secure};
 use crate::clock;
 use crate::core::{Command, DeviceLogin, HostedCommand, Lane, Stopped, ToDevice};
-use crate::net::{Accepted, Pipe};
+use crate::net::{Accepted, Partial, Pipe, Sender, Upload};
 use crate::telemetry;
 
 /// Why a connection ended other than in order.
@@ -74,7 +74,8 @@ pub(super) async fn serve(server: Arc<DeviceServer>, accepted: Accepted) {
             paused_until: None,
             pong_at: None,
             unsettled: BTreeMap::new(),
-            room: Room::default(),
+            upload: server.incoming.upload(Sender::Device),
+            parts: Partial::default(),
         };
         let outcome = tokio::select! {
             biased;
@@ -89,7 +90,7 @@ pub(super) async fn serve(server: Arc<DeviceServer>, accepted: Accepted) {
             Err(Ended::Peer(mut link)) => {
                 drop(counted);
                 // Boxed, so that the tasks of devices are no larger for it.
-                let rounds = Box::pin(mover::serve(&core, &mut link, &mut pipe));
+                let rounds = Box::pin(mover::serve(&core, &server.incoming, &mut link, &mut pipe));
                 if let Some(Err(why)) = server.quiesce.run_until_cancelled(rounds).await {
                     tracing::warn!(peer = %link.peer, "peer gateway link closed: {why:#}");
                 }
@@ -144,12 +145,17 @@ struct Connection<'a> {
     pong_at: Option<Instant>,
     /// The messages that were sent on this connection and that the device has not answered, with their deliveries.
     unsettled: BTreeMap<Uid, u8>,
-    room: Room<'a>,
+    upload: Upload,
+    /// The put that is arriving in parts.
+    parts: Partial,
 }
 
 impl<'a> Connection<'a> {
     /// Gives back the rest of what it has of what connections share.
     fn into_parts(self) -> (Pipe, Attachment<'a>) {
+        if let Some(uploader) = self.wire.uploader.filter(|_| self.parts.received > 0) {
+            self.server.parts.interrupt(uploader, self.parts.received);
+        }
         (self.wire.pipe, self.attachment)
     }
 
@@ -184,7 +190,8 @@ impl<'a> Connection<'a> {
             }
             let reads = self.may_read();
             // Do not time out a device while its reads are paused or its messages are delayed.
-            let timeout = self.paused_until.or(pong_at).or(self.wire.machine.poll_timeout());
+            let silent_at = self.wire.machine.poll_timeout().filter(|_| !self.upload.is_waiting());
+            let timeout = self.paused_until.or(pong_at).or(silent_at);
             tokio::select! {
                 biased;
                 () = &mut stop => return Err(Stopped.into()),
@@ -201,7 +208,10 @@ impl<'a> Connection<'a> {
                     Ok(None) => return self.closed(Failure::Closed).await,
                     Err(error) => return self.closed(error.into()).await,
                 },
-                () = self.room.comes() => {}
+                outcome = self.upload.watch() => {
+                    outcome.map_err(Refusal::from)?;
+                    self.wire.machine.handle_bytes(clock::now().instant, &[]);
+                }
                 () = evicted(&mut self.waiter) => return Err(Failure::Evicted.into()),
                 () = alarm.until(timeout) => match (self.paused_until, clock::now().instant) {
                     (None, now) => self.wire.machine.handle_timeout(now),
@@ -246,16 +256,24 @@ impl<'a> Connection<'a> {
         Err(failure.into())
     }
 
-    /// Whether more may be read now; asks for room if that is all that is missing.
+    /// Counts the buffered input, and returns whether more may be read now.
     fn may_read(&mut self) -> bool {
         // More than the credit is refused by the area, once it sees them: until then nothing more is read.
         let bytes: usize = self.waiting.iter().map(|waiting| waiting.put.payload.len()).sum();
         let is_full =
             self.waiting.len() > self.server.limits.put_credit as usize || bytes > WAITING_BYTES_MAX;
-        !is_full
-            && self.paused_until.is_none()
-            && self.wire.machine.wants_input()
-            && self.room.allows(self.server, self.wire.machine.announced())
+        let machine = &self.wire.machine;
+        let partial = Partial {
+            received: self.parts.received + machine.buffered(),
+            expected: self.parts.expected.max(self.parts.received + machine.announced().unwrap_or(0)),
+        };
+        self.upload.may_read(partial, !is_full && self.paused_until.is_none() && machine.wants_input())
+    }
+
+    /// Queues a complete put for the exits.
+    fn submit(&mut self, request: RequestId, put: Put) {
+        let charge = self.upload.complete(put.payload.len()).map(Arc::new);
+        self.waiting.push(Submission { charge, ..Submission::native(request, put) });
     }
 
     /// Passes the first HELLO to the core.
@@ -301,14 +319,18 @@ impl<'a> Connection<'a> {
                 });
             }
             Frame::Put(put) => {
-                self.waiting.push(Submission::native(request, put));
+                self.submit(request, put);
                 return Ok(None);
             }
             Frame::PutPart(span, part) => {
                 let uploader = self.wire.uploader.ok_or(EndReason::Unexpected)?;
-                let added = self.server.traffic.uploads().add(now, uploader, span, part);
-                match added {
-                    Ok(put) => self.waiting.extend(put.map(|put| Submission::native(request, put))),
+                let received = span.offset as usize + part.payload.len();
+                match self.server.parts.add(uploader, span, part) {
+                    Ok(None) => self.parts = Partial { received, expected: span.total as usize },
+                    Ok(Some(put)) => {
+                        self.parts = Partial::default();
+                        self.submit(request, put);
+                    }
                     Err(error) => return Err(self.refuse(request, &error.to_frame()).await),
                 }
                 return Ok(None);
@@ -343,8 +365,7 @@ impl<'a> Connection<'a> {
             Frame::End { waiting, .. } => self.attachment.flow.set_waiting(*waiting),
             Frame::Welcome(welcome) => {
                 self.attachment.flow.set_waiting(welcome.waiting);
-                self.wire.uploader =
-                    self.device.map(|device| self.server.traffic.uploads().welcome(device, welcome));
+                self.wire.uploader = self.device.map(|device| self.server.parts.welcome(device, welcome));
             }
             _ => {}
         }
@@ -354,7 +375,9 @@ impl<'a> Connection<'a> {
         while self.paused_until.is_none()
             && let Some(event) = self.wire.machine.poll_event()
         {
-            self.room = Room::NotNeeded;
+            if self.parts.received == 0 {
+                self.upload.complete(0);
+            }
             let (request, frame) = match event {
                 DeviceEvent::Request { request, frame } => (request, frame),
                 DeviceEvent::Ended(reason) => {

@@ -22,7 +22,7 @@ pub(super) use routes::router;
 use super::attachment::Origin;
 use super::{DeviceServer, secure};
 use crate::core::{Command, HostedCommand, Lane};
-use crate::net::{Accepted, Allowance, Receipt, SendQueue};
+use crate::net::{Accepted, Receipt};
 use crate::telemetry;
 
 /// The limits on a request's head.
@@ -38,8 +38,6 @@ struct Connection {
     origin: Origin,
     /// Cancelled by the first request with valid credentials, which takes the socket out of the lobby.
     logged_in: CancellationToken,
-    allowance: Allowance,
-    send_queue: Option<SendQueue>,
     receipt: Receipt,
     /// The message in the last response, if it had been delivered before.
     repeated: Arc<Mutex<Option<(DeviceName, Uid)>>>,
@@ -72,11 +70,9 @@ pub(super) async fn serve(server: Arc<DeviceServer>, router: Router, accepted: A
             return;
         };
         let (router, logged_in) = (TowerToHyperService::new(router), CancellationToken::new());
-        let (allowance, send_queue) = (Allowance::unlimited(), pipe.send_queue());
-        let io = pipe.into_io(server.write_stall, allowance.clone());
+        let io = pipe.into_io(server.write_stall);
         let (receipt, repeated) = (io.receipt(), Arc::default());
-        let connection =
-            Connection { origin, logged_in: logged_in.clone(), allowance, send_queue, receipt, repeated };
+        let connection = Connection { origin, logged_in: logged_in.clone(), receipt, repeated };
         let service = service_fn(|mut request: hyper::Request<hyper::body::Incoming>| {
             request.extensions_mut().insert(connection.clone());
             router.call(request)

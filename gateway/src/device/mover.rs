@@ -12,7 +12,7 @@ use store::BodyRef;
 use super::DeviceServer;
 use super::peer_link::{Link, PATIENCE, Peer};
 use crate::core::{self, Command, CoreHandle, Lane, PeerCommand, Stopped};
-use crate::net::Pipe;
+use crate::net::{IncomingBudget, Pipe, Sender};
 use crate::{clock, system};
 
 /// The waits between tries to reach a gateway. A frozen device waits too, so they stay short.
@@ -32,11 +32,18 @@ pub(super) async fn run(server: Arc<DeviceServer>, mut peer: Peer) {
 }
 
 /// Answers the rounds of a gateway that has called.
-pub(super) async fn serve(core: &CoreHandle, link: &mut Link, pipe: &mut Pipe) -> anyhow::Result<()> {
+pub(super) async fn serve(
+    core: &CoreHandle,
+    budget: &IncomingBudget,
+    link: &mut Link,
+    pipe: &mut Pipe,
+) -> anyhow::Result<()> {
     let (peer, conn) = (link.peer, ConnId(core.conn().0));
     // Some answers need no write, and a node that was replaced would give them from an old state.
     core.confirm_lease().await?;
-    while let Some(bytes) = link.receive(pipe).await? {
+    let mut upload = budget.upload(Sender::Server);
+    while let Some(bytes) = link.receive_within(pipe, Some(&mut upload)).await? {
+        let _charge = upload.complete(bytes.len());
         let mut requests = peer::decode_requests(&bytes)?;
         for (device, request) in &mut requests {
             match request {

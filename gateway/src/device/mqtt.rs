@@ -10,6 +10,7 @@ mod reason;
 mod session;
 mod succession;
 mod topics;
+mod websocket;
 mod wills;
 mod wire;
 
@@ -18,7 +19,10 @@ use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::extract::Request;
+use axum::response::Response;
 use bytes::Bytes;
+use hyper_util::rt::TokioIo;
 use mqe::area::Join;
 use mqe::{ConnId, DeviceId};
 use rmqtt_codec::v5::{Connect, ConnectAck, Packet};
@@ -26,17 +30,17 @@ use tracing::Instrument;
 
 pub(super) use succession::Succession;
 pub(super) use wills::put_wills;
-pub(super) use wire::{Socket, Upgraded};
 
 use super::attachment::{Attachment, Failure, Origin, Outlet};
 use super::lobby::Waiter;
 use super::{DeviceServer, secure};
 use crate::core::{Command, CoreHandle, HostedCommand, Lane};
-use crate::net::{Accepted, Pipe};
+use crate::net::{Accepted, Pipe, PipeIo};
 use crate::{clock, telemetry};
 use reason::Fault;
 use session::Session;
 use topics::Topics;
+use websocket::WebSocketError;
 use wire::Wire;
 
 /// Messages in flight to a 3.1.1 client, which cannot state its own limit.
@@ -65,29 +69,47 @@ pub(super) async fn serve(server: Arc<DeviceServer>, accepted: Accepted) {
     async {
         let tls = (server.certificates.mqtt.as_ref(), Bytes::new());
         if let Some((pipe, origin, waiter)) = secure::receive(&server, conn, accepted, tls).await {
-            converse(&server, &core, Socket::Tcp(pipe), origin, waiter).await;
+            converse(&server, &core, Wire::new(pipe, server.write_stall), origin, waiter).await;
         }
     }
     .instrument(span)
     .await;
 }
 
-/// Serves a connection that the HTTP listener has upgraded.
-pub(super) async fn serve_upgraded(server: Arc<DeviceServer>, socket: Socket, origin: Origin) {
+/// Accepts a WebSocket request of the HTTP listener, and serves its connection once the response has been sent.
+pub(super) fn upgrade(
+    server: Arc<DeviceServer>,
+    origin: Origin,
+    request: Request,
+) -> Result<Response, WebSocketError> {
+    let response = websocket::accept(&request)?;
+    tokio::spawn(async move {
+        let upgraded = hyper::upgrade::on(request).await;
+        if let Ok(Ok(parts)) = upgraded.map(hyper::upgrade::Upgraded::downcast::<TokioIo<PipeIo>>) {
+            let pipe = parts.io.into_inner().into_pipe(&parts.read_buf);
+            drop(parts.read_buf);
+            serve_upgraded(server, pipe, origin).await;
+        }
+    });
+    Ok(response)
+}
+
+async fn serve_upgraded(server: Arc<DeviceServer>, pipe: Pipe, origin: Origin) {
     let Ok(core) = server.core.newest().await.map(Arc::new) else { return };
     let conn = ConnId(core.conn().0);
     let (span, waiter) =
         (telemetry::device_connection(conn, origin.address), server.traffic.lobby.enter(conn, false));
-    converse(&server, &core, socket, origin, waiter).instrument(span).await;
+    let wire = Wire::new(pipe, server.write_stall).over_websocket();
+    converse(&server, &core, wire, origin, waiter).instrument(span).await;
 }
 
 /// Answers a client's CONNECT with "server unavailable". The caller bounds the time.
 pub(crate) async fn refuse_unavailable(pipe: Pipe, reason: &str, write_stall: Duration) -> io::Result<()> {
-    let mut wire = Wire::new(Socket::Tcp(pipe), write_stall);
+    let mut wire = Wire::new(pipe, write_stall);
     let fault = loop {
         match wire.next_packet() {
             Ok(Some(_)) => break Fault::new(reason::SERVER_UNAVAILABLE, reason),
-            Ok(None) => wire.read().await.map_err(io::Error::other)?,
+            Ok(None) => _ = wire.read().await.map_err(io::Error::other)?,
             Err(fault) => break fault,
         }
     };
@@ -100,12 +122,11 @@ pub(crate) async fn refuse_unavailable(pipe: Pipe, reason: &str, write_stall: Du
 async fn converse(
     server: &DeviceServer,
     core: &Arc<CoreHandle>,
-    socket: Socket,
+    mut wire: Wire,
     origin: Origin,
     waiter: Waiter<'_>,
 ) {
     let _counted = server.count.enter();
-    let mut wire = Wire::new(socket, server.write_stall);
     let mut id = None;
     let outcome = async {
         // Boxed, so that an idle connection keeps no room for its handshake.
@@ -156,7 +177,7 @@ async fn await_connect(
             () = clock::until(deadline) => {
                 return Err(Fault::new(reason::UNSPECIFIED, "timed out waiting for CONNECT").into());
             }
-            read = wire.read() => read?,
+            read = wire.read() => read.map(drop)?,
         }
     }
 }

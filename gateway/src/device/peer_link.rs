@@ -16,7 +16,7 @@ use mqe::frame::{Decoded, ErrorCode, Frame, HELLO_BYTES_MAX, LENGTH_BYTES, Split
 use mqe_tls::Connector;
 use sha2::Sha256;
 
-use crate::net::{self, Pipe};
+use crate::net::{self, Partial, Pipe, Upload};
 use crate::settings::{Config, SecretFile};
 use crate::system;
 
@@ -123,7 +123,7 @@ impl Link {
             pipe = pipe.start_tls(|socket| tls.connect(socket, host, PATIENCE)).await?;
         }
         pipe.write(greeting.clone(), PATIENCE).await?;
-        let answer = next_frame(&mut Splitter::new(HELLO_BYTES_MAX), &mut pipe).await?;
+        let answer = next_frame(&mut Splitter::new(HELLO_BYTES_MAX), &mut pipe, None).await?;
         let answer = match Frame::decode(&answer.context("the peer closed the connection")?)?.1 {
             Decoded::Frame(answer @ Frame::Peer { gateway, .. }) if gateway == peer.name => answer,
             Decoded::Frame(Frame::Peer { gateway, .. }) => {
@@ -169,7 +169,16 @@ impl Link {
 
     /// The next body; none when the other end has closed.
     pub(super) async fn receive(&mut self, pipe: &mut Pipe) -> anyhow::Result<Option<Bytes>> {
-        next_frame(&mut self.splitter, pipe).await?.map(|frame| self.open(frame)).transpose()
+        self.receive_within(pipe, None).await
+    }
+
+    /// Like [`Link::receive`], counting the body against the memory budget.
+    pub(super) async fn receive_within(
+        &mut self,
+        pipe: &mut Pipe,
+        upload: Option<&mut Upload>,
+    ) -> anyhow::Result<Option<Bytes>> {
+        next_frame(&mut self.splitter, pipe, upload).await?.map(|frame| self.open(frame)).transpose()
     }
 
     fn new(
@@ -216,14 +225,23 @@ fn greeting(gateway: QMgrName) -> anyhow::Result<Bytes> {
     Ok(Frame::Peer { gateway, nonce }.to_bytes(RequestId(0)))
 }
 
-async fn next_frame(splitter: &mut Splitter, pipe: &mut Pipe) -> anyhow::Result<Option<Bytes>> {
+async fn next_frame(
+    splitter: &mut Splitter,
+    pipe: &mut Pipe,
+    mut upload: Option<&mut Upload>,
+) -> anyhow::Result<Option<Bytes>> {
     loop {
         if let Some(frame) = splitter.next_frame()? {
             return Ok(Some(frame));
         }
-        let read =
-            tokio::time::timeout(PATIENCE, pipe.read()).await.ok().context("the peer stopped responding")?;
-        let Some(bytes) = read? else { return Ok(None) };
+        let partial = Partial { received: splitter.buffered(), expected: splitter.announced().unwrap_or(0) };
+        // The timeout starts when the budget allows the read.
+        let read = async { tokio::time::timeout(PATIENCE, pipe.read()).await };
+        let read = match &mut upload {
+            Some(upload) => upload.read(partial, read).await?,
+            None => read.await,
+        };
+        let Some(bytes) = read.ok().context("the peer stopped responding")?? else { return Ok(None) };
         splitter.extend(&bytes);
     }
 }

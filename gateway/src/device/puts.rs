@@ -1,5 +1,7 @@
 //! Runs a device's puts through the exit chain, adding the transmission header that exits expect.
 
+use std::sync::Arc;
+
 use mq_wire::{Chars, Coding, Mqmd, Mqxqh, QMgrName, QName, Reader, Reason};
 use mqe::frame::Put;
 use mqe::{ConnId, DeviceMessage, DeviceName, RequestId, Sequence};
@@ -8,6 +10,7 @@ use mqe_exits::{Direction, ExitMessage, Origin, Verdict, jms_safe_address};
 use super::DeviceServer;
 use crate::clock;
 use crate::core::{Command, CoreHandle, DevicePut, DevicePutBody, Lane, PutTerms, Stopped, reply_token};
+use crate::net::Charge;
 use crate::settings::Config;
 
 /// What the exits' way needs to know.
@@ -46,11 +49,22 @@ pub(super) struct Submission {
     pub(super) refusal: Option<Reason>,
     /// Why a remote queue manager refused an earlier attempt. The put then becomes a dead letter that keeps its destination.
     pub(super) late_refusal: Option<Reason>,
+    /// Counts a long payload against the memory budget for as long as the connection keeps it.
+    #[expect(dead_code, reason = "it is released when it is dropped")]
+    pub(super) charge: Option<Arc<Charge>>,
 }
 
 impl Submission {
     pub(super) fn native(request: RequestId, put: Put) -> Self {
-        Self { request, put, terms: PutTerms::default(), can_refuse: true, refusal: None, late_refusal: None }
+        Self {
+            request,
+            put,
+            terms: PutTerms::default(),
+            can_refuse: true,
+            refusal: None,
+            late_refusal: None,
+            charge: None,
+        }
     }
 }
 
@@ -78,11 +92,12 @@ pub(super) async fn prepare(
     server: &DeviceServer,
     puts: Vec<(DeviceName, Submission)>,
 ) -> Vec<DevicePut> {
+    // The submissions, and with them their charges, live until the long payloads are in their files.
     let valid = puts.iter().filter(|(_, new)| new.refusal.or(new.late_refusal).is_none());
     let valid: Vec<_> = valid.map(|(device, new)| (*device, new.put.clone())).collect();
     let mut bodies = through_exits(core, server, valid).await.into_iter();
     let puts = puts.into_iter().filter_map(|(device, new)| {
-        let Submission { request, put, mut terms, can_refuse, refusal, late_refusal } = new;
+        let Submission { request, put, mut terms, can_refuse, refusal, late_refusal, .. } = new;
         let (sequence, body) = (put.sequence, refusal.or(late_refusal).map(Err).or_else(|| bodies.next())?);
         if !can_refuse {
             terms.letter = body.clone().or_else(|_| as_sent(&device, put, server.names)).ok().map(Box::new);

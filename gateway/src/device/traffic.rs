@@ -1,4 +1,4 @@
-//! What the connections of devices share out among themselves: places, HELLOs and bytes a second, memory for bodies.
+//! What the connections of devices share out among themselves: connection slots, and logins and bytes per second.
 //!
 //! Nothing here sleeps or reads a clock: a connection is told how long to wait.
 
@@ -6,13 +6,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use mqe::parts::Uploads;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::bucket::Bucket;
 use super::lobby::Lobby;
 use super::mqtt::Succession;
-use crate::core::Bodies;
 use crate::net::{DESCRIPTORS, Use};
 use crate::settings::Limits;
 
@@ -30,9 +28,6 @@ const RETRY_MAX: Duration = Duration::from_secs(300);
 pub(crate) struct Traffic {
     pub(super) lobby: Lobby,
     pub(super) succession: Succession,
-    /// The budget for long frames on their way in.
-    pub(super) incoming: Bodies,
-    uploads: Mutex<Uploads>,
     places: Semaphore,
     hellos: Mutex<Bucket>,
     /// Gives those who are sent away a time each, so that they come back at the rate at which they can be let in.
@@ -70,8 +65,6 @@ impl Traffic {
         Self {
             lobby: Lobby::new(limits.device_connections_max),
             succession: Succession::default(),
-            incoming: Bodies::new(limits.incoming_bytes_max / 2),
-            uploads: Mutex::new(Uploads::new(limits.incoming_bytes_max / 2)),
             places: Semaphore::new(limits.device_connections_max as usize),
             hellos: Mutex::new(hellos),
             returns: Mutex::new(hellos),
@@ -97,10 +90,6 @@ impl Traffic {
     /// every second, they would crowd out the very gets that make room for them.
     pub(super) fn repeat_ms(&self, now: Instant) -> u32 {
         lock(&self.repeats).take_within(now, REPEAT_MAX).unwrap_or(REPEAT_MAX).as_millis() as u32
-    }
-
-    pub(super) fn uploads(&self) -> MutexGuard<'_, Uploads> {
-        lock(&self.uploads)
     }
 }
 

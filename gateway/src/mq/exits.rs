@@ -22,6 +22,11 @@ impl SocketExits {
         Self { exits, partial: BytesMut::new(), called: false }
     }
 
+    /// Returns the bytes of the segment that is partly received.
+    pub(super) fn buffered(&self) -> usize {
+        self.partial.len()
+    }
+
     /// What the receive exits make of what was read.
     pub(super) async fn received(&mut self, bytes: Bytes, segment_bytes_max: u32) -> Result<Bytes, Ended> {
         self.partial.unsplit(bytes.into());

@@ -31,7 +31,9 @@ use crate::channels::instances::Instance;
 use crate::channels::{self, ChannelServer};
 use crate::clock;
 use crate::core::{self, Bodies, Command, ConnectionCount, CoreHandle, JmsCommand, Lane, Stopped, ToMq};
-use crate::net::{Accepted, DESCRIPTORS, Limit, Pipe};
+use crate::net::{
+    Accepted, Charge, DESCRIPTORS, IncomingBudget, Limit, Partial, Pipe, Sender, Upload, UploadError,
+};
 use crate::telemetry;
 use crate::users::Users;
 
@@ -44,6 +46,7 @@ pub(crate) struct MqServer {
     pub(crate) config: Arc<ServerConfig>,
     /// Reads bodies.
     pub(crate) bodies: Bodies,
+    pub(crate) incoming: IncomingBudget,
     /// Who can log in.
     pub(crate) users: Arc<Users>,
     /// Ends connections without a call in flight.
@@ -76,6 +79,8 @@ pub(super) enum Ended {
     Length(#[from] mq_channel::SegmentLengthError),
     #[error("{0}")]
     Protocol(#[from] mq_channel::ConnectionError),
+    #[error("{0}")]
+    Upload(#[from] UploadError),
     #[error("socket error: {0}")]
     Socket(#[from] io::Error),
     #[error("{0}")]
@@ -128,6 +133,8 @@ pub(crate) async fn serve(server: Arc<MqServer>, accepted: Accepted) {
             admin,
             conversations: HashMap::new(),
             pending: HashMap::new(),
+            upload: server.incoming.upload(Sender::Server),
+            charges: Vec::new(),
             works: Works::new(),
             next_call: 1,
             quiet_since: clock::now().instant,
@@ -143,7 +150,9 @@ pub(crate) async fn serve(server: Arc<MqServer>, accepted: Accepted) {
             // The same exit may keep this from being said.
             let _ = socket.flush().await;
         }
-        let Socket { pipe, conversations, channel, exits, .. } = socket;
+        let Socket { pipe, conversations, channel, exits, machine, works, upload, charges, .. } = socket;
+        // Closing takes a while, and other connections may be waiting for this memory.
+        drop((machine, works, upload, charges));
         // First the core, so that units of work are backed out while the socket still drains.
         for conversation in conversations.into_values() {
             conversation.end().await;
@@ -215,6 +224,9 @@ struct Socket<'a> {
     conversations: HashMap<u32, Conversation>,
     /// What is open, by the number that the core has for it.
     pending: HashMap<CallId, Pending>,
+    upload: Upload,
+    /// The long puts among the open calls.
+    charges: Vec<(CallId, Charge)>,
     works: Works<Worked>,
     next_call: u64,
     /// Since when nothing was answered.
@@ -269,6 +281,7 @@ impl Socket<'_> {
             if self.ended || self.machine.is_finished() {
                 return Ok(());
             }
+            let reads = self.may_read();
             let timeout = self.machine.poll_timeout();
             let instance = self.channel.as_ref().map(|channel| &channel.instance);
             let leave = (quiescing && self.is_quiet()).then(|| self.quiet_since + QUIESCE_IDLE);
@@ -288,7 +301,7 @@ impl Socket<'_> {
                     }
                 }
                 () = Instance::hung_up(instance), if self.pending.is_empty() => return Err(Ended::ByOperator),
-                read = self.pipe.read(), if self.machine.wants_input() => match read? {
+                read = self.pipe.read(), if reads => match read? {
                     Some(bytes) => {
                         let Some(mut bytes) = self.who_calls(bytes)? else { continue };
                         if let Some(exits) = &mut self.exits {
@@ -310,7 +323,19 @@ impl Socket<'_> {
                         return Ok(());
                     }
                 },
+                outcome = self.upload.watch() => match outcome {
+                    Ok(()) => {}
+                    Err(why @ UploadError::NoMemory) => {
+                        tracing::warn!(%why, "a put was refused");
+                        self.machine.refuse_partial_input(Reason::STORAGE_NOT_AVAILABLE);
+                    }
+                    Err(why) => return Err(why.into()),
+                },
                 () = alarm.until(timeout) => {
+                    if self.upload.is_waiting() {
+                        // The client's answer to a heartbeat cannot be read now.
+                        self.machine.handle_bytes(clock::now().instant, &[])?;
+                    }
                     if let Err(error) = self.machine.handle_timeout(clock::now().instant) {
                         self.flush().await?;
                         return Err(error.into());
@@ -318,6 +343,14 @@ impl Socket<'_> {
                 }
             }
         }
+    }
+
+    /// Counts the buffered input, and returns whether more may be read now.
+    fn may_read(&mut self) -> bool {
+        self.charges.retain(|(call, _)| self.pending.contains_key(call));
+        let (received, expected) = self.machine.partial_input();
+        let received = received + self.exits.as_ref().map_or(0, |exits| exits.buffered());
+        self.upload.may_read(Partial { received, expected }, self.machine.wants_input())
     }
 
     /// The first segment says whether it is a client, or another queue manager.
@@ -452,7 +485,9 @@ impl Socket<'_> {
         };
         let in_unit = state.calls(&verb);
         self.pending.insert(id, Pending { call, conversation, kept, in_unit });
-        if convert::data(&verb).is_some_and(|data| data.len() > store::BODY_FILE_BYTES) {
+        let data_bytes = convert::data(&verb).map_or(0, |data| data.len());
+        self.charges.extend(self.upload.complete(data_bytes).map(|charge| (id, charge)));
+        if data_bytes > store::BODY_FILE_BYTES {
             let core = Arc::clone(&state.core);
             self.works.push(async move {
                 let verb = Box::new(verb);

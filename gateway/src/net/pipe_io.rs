@@ -3,7 +3,7 @@
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ trait Duplex: AsyncRead + AsyncWrite + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin> Duplex for T {}
 
-/// A pipe whose writes fail if the peer stops reading, and whose reads fail beyond an allowance.
+/// A pipe whose writes fail if the peer stops reading.
 #[derive(Debug)]
 pub(crate) struct PipeIo {
     pipe: Pipe,
@@ -24,7 +24,6 @@ pub(crate) struct PipeIo {
     /// Runs while a write makes no progress.
     stalled: Option<Pin<Box<Sleep>>>,
     stall: Stall,
-    allowance: Allowance,
     receipt: Receipt,
     is_shut_down: bool,
 }
@@ -54,31 +53,22 @@ impl Receipt {
     }
 }
 
-/// How many more bytes a peer may send. It bounds what a library buffers for a peer that has not logged in.
-#[derive(Debug, Clone)]
-pub(crate) struct Allowance(Arc<AtomicUsize>);
-
-impl Allowance {
-    pub(crate) fn unlimited() -> Self {
-        Self(Arc::new(usize::MAX.into()))
-    }
-
-    pub(crate) fn set(&self, bytes: usize) {
-        self.0.store(bytes, Ordering::Relaxed);
-    }
-}
-
 impl Pipe {
     /// Converts a pipe from which nothing has been read.
-    pub(crate) fn into_io(self, stall_max: Duration, allowance: Allowance) -> PipeIo {
+    pub(crate) fn into_io(self, stall_max: Duration) -> PipeIo {
         let (stall, receipt) = Default::default();
-        PipeIo { pipe: self, stall_max, stalled: None, stall, allowance, receipt, is_shut_down: false }
+        PipeIo { pipe: self, stall_max, stalled: None, stall, receipt, is_shut_down: false }
     }
 }
 
 impl PipeIo {
     pub(crate) fn receipt(&self) -> Receipt {
         self.receipt.clone()
+    }
+
+    /// Takes the pipe back from the library. `unread` is the input that the library had buffered.
+    pub(crate) fn into_pipe(self, unread: &[u8]) -> Pipe {
+        Pipe { buffer: unread.into(), heard: true, ..self.pipe }
     }
 
     fn stream(&mut self) -> io::Result<Pin<&mut dyn Duplex>> {
@@ -124,11 +114,7 @@ impl AsyncRead for PipeIo {
             self.receipt.request(false);
             self.receipt.0.is_confirmed.store(self.pipe.was_read_to_the_end(), Ordering::Relaxed);
         }
-        let spend = |left: usize| left.checked_sub(buffer.filled().len() - before);
-        let spent = self.allowance.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, spend);
-        Poll::Ready(
-            spent.map(drop).map_err(|_| io::Error::other("the remote end sent too much before its login")),
-        )
+        Poll::Ready(Ok(()))
     }
 }
 

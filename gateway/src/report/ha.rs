@@ -63,6 +63,9 @@ pub(crate) struct FullStatus {
     /// The roles of the nodes, if the store is mirrored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) ha: Option<HaReport>,
+    /// The memory of messages that are being received.
+    #[serde(default)]
+    pub(crate) incoming: super::IncomingReport,
 }
 
 impl HaReport {

@@ -40,11 +40,30 @@ pub struct HealthReport {
     pub tls_handshakes_resumed: u64,
     /// TLS handshakes there that failed.
     pub tls_handshakes_failed: u64,
+    /// The memory of messages that are being received.
+    pub incoming: IncomingReport,
     /// What sled holds.
     pub index: super::IndexReport,
     /// The roles of the nodes, if the store is mirrored.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ha: Option<super::HaReport>,
+}
+
+/// The use of `[limits] incoming_bytes_max`.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct IncomingReport {
+    /// Bytes of messages that are partly received, or complete and not stored yet.
+    pub bytes: u64,
+    /// The budget for them.
+    pub bytes_max: u64,
+    /// Connections that are not being read because their message does not fit.
+    pub waiting: u64,
+    /// Messages since startup whose senders were told to retry later.
+    pub refused: u64,
+    /// Messages since startup that were abandoned because they made no progress.
+    pub stalled: u64,
 }
 
 /// The certificate that limits the life of a file: the first of a chain to expire, or the last of a CA bundle.

@@ -102,7 +102,9 @@ impl AdminBackend for Backend {
             }
         }
         let core = self.core.query(Core::health).await?;
-        let health = HealthReport { ha: self.ha(), ..self.health.check(core, &mut report) };
+        let incoming = self.mq_server.incoming.report();
+        let health = HealthReport { ha: self.ha(), incoming, ..self.health.check(core, &mut report) };
+        report.problems.extend(self.health.incoming_problem(&incoming));
         report.problems.extend(health.ha.iter().flat_map(HaReport::problems));
         Ok((report, health))
     }

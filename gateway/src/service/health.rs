@@ -204,6 +204,17 @@ impl Health {
         }
     }
 
+    /// Returns a problem if messages were recently refused for lack of memory.
+    pub(super) fn incoming_problem(&self, incoming: &crate::report::IncomingReport) -> Option<String> {
+        self.has_risen("incoming", incoming.refused).then(|| {
+            format!(
+                "{} incoming messages were refused because the memory for them was in use: raise [limits] \
+                 incoming_bytes_max, or send fewer large messages at once",
+                incoming.refused
+            )
+        })
+    }
+
     fn check_certificates(&self, report: &mut HealthReport, problems: &mut Vec<String>) {
         [report.tls_handshakes_full, report.tls_handshakes_resumed, report.tls_handshakes_failed] =
             net::handshake_counts();

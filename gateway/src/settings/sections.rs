@@ -227,8 +227,10 @@ section! {
         handshake_seconds_max: u32 = 10, in 1..=300;
         /// Maximum bytes of message bodies being sent, across all connections.
         in_flight_bytes_max: u64 = 256 << 20, in 1 << 20..=1 << 40;
-        /// Maximum bytes of partly received large puts, across all devices.
+        /// Maximum bytes of messages being received, across all listeners.
         incoming_bytes_max: u64 = 256 << 20, in 1 << 20..=1 << 40;
+        /// Seconds after which a partly received message that makes no progress is abandoned.
+        upload_stall_seconds_max: u32 = 30, in 1..=3600;
         /// Maximum device logins per second; 0 means no limit.
         hellos_per_second_max: u32 = 10_000, in 0..=10_000_000;
         /// Maximum requests per second read from one device, excluding puts; 0 means no limit.

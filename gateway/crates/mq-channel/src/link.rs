@@ -8,8 +8,8 @@ use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
 use mq_wire::{
-    ApiHeader, ByteOrder, Coding, ControlFlags1, ControlFlags2, Encoding, SegmentHeader, SegmentKind,
-    SegmentType, Writer, encode_segment,
+    ApiHeader, ByteOrder, Coding, ControlFlags1, ControlFlags2, Encoding, Mqmd, Mqod, Mqpmo, Reader, Reason,
+    SegmentHeader, SegmentKind, SegmentType, Writer, encode_segment,
 };
 
 use crate::error::PeerError;
@@ -65,8 +65,8 @@ pub(crate) struct Arrived {
     pub(crate) header: SegmentHeader,
     /// The whole body.
     pub(crate) body: Bytes,
-    /// It was longer than allowed: this is its beginning.
-    pub(crate) is_cut: bool,
+    /// Why only its beginning was kept, if so.
+    pub(crate) cut: Option<Reason>,
     /// Whether `body` owns its memory alone. What is kept for long is copied where it does not, else a message of
     /// a few bytes holds the whole read buffer.
     pub(crate) own_memory: bool,
@@ -82,10 +82,45 @@ impl Arrived {
 /// A call of which not all segments have come.
 struct Joining {
     header: SegmentHeader,
-    whole: BytesMut,
-    is_cut: bool,
+    whole: Vec<u8>,
+    /// The length that it will have, or else the most that it may have.
+    expected: usize,
+    cut: Option<Reason>,
     /// When its last segment came.
     heard: Instant,
+}
+
+impl Joining {
+    /// Keeps only enough of the call to answer it with this reason. The rest is discarded as it arrives.
+    fn cut(&mut self, reason: Reason) {
+        self.cut.get_or_insert(reason);
+        self.whole.truncate(CUT_BYTES);
+        self.whole.shrink_to_fit();
+    }
+}
+
+/// Appends to a buffer whose capacity follows the bytes that have arrived, and stops at the `expected` length.
+pub(crate) fn append(buffer: &mut Vec<u8>, bytes: &[u8], expected: usize) {
+    let length = buffer.len() + bytes.len();
+    if length > buffer.capacity() {
+        buffer.reserve_exact((2 * buffer.len()).min(expected).max(length) - buffer.len());
+    }
+    buffer.extend_from_slice(bytes);
+}
+
+/// Returns the length of a whole MQPUT or MQPUT1 from its first segment.
+fn put_length(header: &SegmentHeader, body: &[u8]) -> Option<usize> {
+    let reader = &mut Reader::new(body, header.coding());
+    ApiHeader::decode(reader).ok()?;
+    match header.segment_type {
+        SegmentType::MQPUT => {}
+        SegmentType::MQPUT1 => _ = Mqod::decode(reader).ok()?,
+        _ => return None,
+    }
+    Mqmd::decode(reader).ok()?;
+    Mqpmo::decode(reader).ok()?;
+    let data_length: u32 = reader.field("MQPUT", "DataLength").ok()?;
+    reader.position().checked_add(data_length as usize)
 }
 
 /// The reading half. Its `Debug` shows lengths only: passwords pass through here.
@@ -143,6 +178,19 @@ impl Inbound {
         self.joining.values().map(|joining| joining.heard).chain(segment).min()
     }
 
+    /// Returns the bytes of incomplete segments and calls, and how many they will be when they are complete.
+    pub(crate) fn partial(&self) -> (usize, usize) {
+        let calls = self.joining.values().filter(|joining| joining.cut.is_none());
+        calls.fold((self.buffer.len(), 0), |(received, expected), joining| {
+            (received + joining.whole.len(), expected + joining.expected)
+        })
+    }
+
+    /// Frees the incomplete calls. Each is answered with this reason once its last segment has arrived.
+    pub(crate) fn cut_all(&mut self, reason: Reason) {
+        self.joining.values_mut().for_each(|joining| joining.cut(reason));
+    }
+
     /// Gives back what was pushed and not looked at.
     pub(crate) fn take_unread(&mut self) -> Bytes {
         self.buffer.split().freeze()
@@ -163,7 +211,7 @@ impl Inbound {
     pub(crate) fn next(&mut self, now: Instant) -> Result<Option<Arrived>, PeerError> {
         let call_bytes_max = self.call_bytes_max;
         match self.next_within(now, |_| Some(call_bytes_max))? {
-            Some(Arrived { header, is_cut: true, .. }) => {
+            Some(Arrived { header, cut: Some(_), .. }) => {
                 Err(PeerError::CallLength { segment: header.segment_type, max: call_bytes_max })
             }
             other => Ok(other),
@@ -193,7 +241,7 @@ impl Inbound {
             let mut body = self.buffer.split_to(length);
             let _header = body.split_to(header.length());
             if !header.segment_type.is_call() {
-                return Ok(Some(Arrived { header, body: body.freeze(), is_cut: false, own_memory: false }));
+                return Ok(Some(Arrived { header, body: body.freeze(), cut: None, own_memory: false }));
             }
             let id = header.conversation_id;
             let max = call_bytes_max(id).ok_or(PeerError::Conversation(id))?;
@@ -220,31 +268,33 @@ impl Inbound {
         let out_of_order = PeerError::Continuation(header.segment_type);
         match self.joining.entry(header.conversation_id) {
             Entry::Vacant(_) if first && last => {
-                let is_cut = body.len() > max;
-                Ok(Some(Arrived { header, body: body.freeze(), is_cut, own_memory: false }))
+                let cut = (body.len() > max).then_some(Reason::MSG_TOO_BIG_FOR_CHANNEL);
+                Ok(Some(Arrived { header, body: body.freeze(), cut, own_memory: false }))
             }
             Entry::Vacant(place) if first => {
+                let expected = put_length(&header, &body).unwrap_or(max).min(max);
                 // A copy: what is joined must not hold the read buffer.
-                let whole = BytesMut::from(&body[..]);
-                place.insert(Joining { header, whole, is_cut: false, heard: now });
+                place.insert(Joining { header, whole: body.to_vec(), expected, cut: None, heard: now });
                 Ok(None)
             }
             Entry::Occupied(mut place) if !first && place.get().header.continues_with(&header) => {
                 let joining = place.get_mut();
                 joining.heard = now;
-                if joining.is_cut || joining.whole.len() + body.len() > max {
-                    // The rest goes by, and the call is answered: a client that does not know the limit has done
-                    // nothing that would break the channel.
-                    joining.is_cut = true;
-                    joining.whole = BytesMut::from(&joining.whole[..joining.whole.len().min(CUT_BYTES)]);
+                let length = joining.whole.len() + body.len();
+                if joining.cut.is_some() || length > max {
+                    // The call is still answered: a client that does not know the limit has not broken the protocol.
+                    joining.cut(Reason::MSG_TOO_BIG_FOR_CHANNEL);
                 } else {
-                    joining.whole.extend_from_slice(&body);
+                    if length > joining.expected {
+                        joining.expected = max;
+                    }
+                    append(&mut joining.whole, &body, joining.expected);
                 }
                 if !last {
                     return Ok(None);
                 }
-                let Joining { header, whole, is_cut, .. } = place.remove();
-                Ok(Some(Arrived { header, body: whole.freeze(), is_cut, own_memory: true }))
+                let Joining { header, whole, cut, .. } = place.remove();
+                Ok(Some(Arrived { header, body: whole.into(), cut, own_memory: true }))
             }
             Entry::Vacant(_) | Entry::Occupied(_) => Err(out_of_order),
         }

@@ -31,7 +31,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use mq_wire::{Chars, Coding, ControlFlags1, QMgrName, SegmentType, StatusCode};
+use mq_wire::{Chars, Coding, ControlFlags1, QMgrName, Reason, SegmentType, StatusCode};
 
 use crate::error::{ConnectionError, OwnerError};
 use crate::event::{CallDetails, CallId, ChannelTerms, Event, ServerEvent};
@@ -166,6 +166,24 @@ impl ServerConnection {
             State::Open(open) => open.held_bytes() <= HELD_BYTES_MAX,
             _ => true,
         }
+    }
+
+    /// Returns the bytes of input that have not become events, and how many they will be when their calls are complete.
+    #[doc(hidden)]
+    pub fn partial_input(&self) -> (usize, usize) {
+        let (received, expected) = self.shared.inbound.partial();
+        // Less than the limit is not counted, because no further input need be due.
+        let held = match &self.state {
+            State::Open(open) if !self.wants_input() => open.held_bytes(),
+            _ => 0,
+        };
+        (received + held, expected + held)
+    }
+
+    /// Frees the calls that are partly received. A put among them fails with this reason once the rest of it has arrived.
+    #[doc(hidden)]
+    pub fn refuse_partial_input(&mut self, reason: Reason) {
+        self.shared.inbound.cut_all(reason);
     }
 
     /// Takes what was read from the socket. Complete segments are used up, the rest of one stays here: at most the

@@ -192,6 +192,12 @@ impl DeviceConnection {
         self.splitter.announced()
     }
 
+    /// Returns the bytes of input that have not become events yet.
+    #[doc(hidden)]
+    pub fn buffered(&self) -> usize {
+        self.splitter.buffered()
+    }
+
     /// Sends a frame. WELCOME opens the connection.
     pub fn send(&mut self, request: RequestId, frame: &Frame) {
         if self.state == State::Ended {

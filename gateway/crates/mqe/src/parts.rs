@@ -123,7 +123,7 @@ impl<K: Copy + PartialEq> Joiner<K> {
     pub(crate) fn add(&mut self, key: K, span: Span, data: &[u8]) -> Result<Option<Bytes>, PartError> {
         let mut bytes = match self.0.take() {
             _ if span.total as usize > FRAME_BYTES_MAX => return Err(PartError::TooLong(span.total)),
-            _ if span.offset == 0 => BytesMut::with_capacity(span.total as usize),
+            _ if span.offset == 0 => BytesMut::new(),
             Some((of, next, bytes)) if (of, next) == (key, span) => bytes,
             _ => return Err(PartError::OutOfPlace(span.offset)),
         };
@@ -159,6 +159,14 @@ pub struct Uploader {
     device: DeviceName,
     incarnation: Incarnation,
     session: SessionId,
+}
+
+impl Uploader {
+    /// Returns the session's device.
+    #[doc(hidden)]
+    pub fn device(&self) -> DeviceName {
+        self.device
+    }
 }
 
 #[derive(Debug)]
@@ -219,6 +227,18 @@ impl Uploads {
         self.by_age.insert((now, device));
         self.all.insert(device, Upload { joiner, session, total, touched: now });
         Ok(None)
+    }
+
+    /// Returns how many bytes of a device's incomplete put have arrived.
+    #[doc(hidden)]
+    pub fn received(&self, device: &DeviceName) -> Option<usize> {
+        self.all.get(device)?.joiner.partial().map(|(_, bytes)| bytes as usize)
+    }
+
+    /// Drops a device's incomplete put.
+    #[doc(hidden)]
+    pub fn discard(&mut self, device: &DeviceName) {
+        self.remove(device);
     }
 
     fn remove(&mut self, device: &DeviceName) -> Option<Upload> {

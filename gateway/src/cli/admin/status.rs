@@ -4,7 +4,7 @@ use clap::Args;
 
 use crate::cli::response::ReportArgs;
 use crate::cli::table::{bytes, table_of};
-use crate::report::{AreaReport, FullStatus, Listeners, StatusReport, StoreReport};
+use crate::report::{AreaReport, FullStatus, IncomingReport, Listeners, StatusReport, StoreReport};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  mqe-gateway status\n  mqe-gateway status --json --data /var/lib/mqe")]
@@ -20,9 +20,11 @@ pub(in crate::cli) fn run(args: &StatusArgs) -> anyhow::Result<()> {
 /// The label and text of each line of the summary.
 type Lines = Vec<(&'static str, String)>;
 
-fn layout(FullStatus { status: r, ha }: &FullStatus) -> String {
+fn layout(FullStatus { status: r, ha, incoming }: &FullStatus) -> String {
     let roles = ha.iter().map(|ha| ("nodes", user_input::escape(&ha.to_string()).into_owned())).collect();
-    let lines = [service_lines(r), roles, area_lines(&r.area), store_lines(&r.store)].concat();
+    let lines =
+        [service_lines(r), roles, area_lines(&r.area), incoming_lines(incoming), store_lines(&r.store)]
+            .concat();
     let mut out: String = lines.iter().map(|(label, text)| format!("{label:<15}{text}\n")).collect();
     out.extend(tables(r).iter().map(|table| format!("\n{table}")));
     out.push('\n');
@@ -44,6 +46,14 @@ fn service_lines(r: &StatusReport) -> Lines {
         ("MQ clients", format!("{} connected, {} since startup", r.mq_connections, r.mq_connections_total)),
         ("devices", format!("{known} known, {connected} connected, {total} connections since startup")),
     ]
+}
+
+fn incoming_lines(incoming: &IncomingReport) -> Lines {
+    let IncomingReport { bytes: used, bytes_max, waiting, refused, stalled } = *incoming;
+    let counts = format!("{waiting} waiting, {refused} refused and {stalled} stalled since startup");
+    let text = format!("{} of {} in memory; {counts}", bytes(used), bytes(bytes_max));
+    // An older service does not report it.
+    (bytes_max > 0).then_some(("incoming", text)).into_iter().collect()
 }
 
 fn area_lines(a: &AreaReport) -> Lines {
@@ -176,7 +186,7 @@ mod tests {
             problems: vec!["the listener is stopped: start it".to_owned()],
             ..Default::default()
         };
-        let text = layout(&FullStatus { status: report, ha: None });
+        let text = layout(&FullStatus { status: report, ha: None, incoming: IncomingReport::default() });
         for part in [
             "queue manager  QM1\n",
             "up 1 h 1 min\n",

@@ -1,13 +1,12 @@
 //! The routes of the HTTP listener for devices, as `device-openapi.json` describes them.
 
-use std::pin::Pin;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::rejection::QueryRejection;
-use axum::extract::{FromRequestParts, Path, Query, Request, State, WebSocketUpgrade};
+use axum::extract::{FromRequestParts, Path, Query, Request, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::middleware::{self, Next};
@@ -15,6 +14,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post};
 use axum::{Extension, Json, Router};
 use bytes::{Bytes, BytesMut};
+use http_body_util::{BodyExt, Limited};
 use hyper::body::Body as _;
 use mq_wire::{CorrelId, Reason};
 use mqe::area::Caller;
@@ -31,19 +31,16 @@ use crate::core::{Command, HostedCommand, Lane, Share};
 use crate::device::DeviceServer;
 use crate::device::attachment::Refusal;
 use crate::device::metadata::{self, Metadata};
-use crate::device::mqtt::{self, Socket, Upgraded};
+use crate::device::mqtt;
+use crate::net::{Charge, Partial, Sender, UploadError};
 use crate::settings::QueueAddress;
 
 const OPENAPI: &str = include_str!("../../../device-openapi.json");
 
 /// How long a rejection waits for the dead-letter queue.
 const REJECT_TIME_MAX: Duration = Duration::from_secs(30);
-/// A request's body must arrive at this rate at least, after a first allowance of the write stall time.
-const BODY_BYTES_PER_SECOND_MIN: u32 = 1024;
 /// When a device that is disabled or unknown should repeat its put.
 const LOCKED_OUT_RETRY_MS: u32 = 60_000;
-/// The read buffer of a WebSocket, which an idle connection keeps.
-const WEBSOCKET_BUFFER_BYTES: usize = 4 * 1024;
 
 pub(in crate::device) fn router(server: Arc<DeviceServer>, tracker: TaskTracker) -> Router {
     let sessions = Arc::new(Sessions::new(server, tracker));
@@ -98,6 +95,7 @@ impl From<Refusal> for Problem {
             ErrorCode::NOT_AUTHENTICATED => StatusCode::UNAUTHORIZED,
             ErrorCode::UNKNOWN_DEVICE | ErrorCode::DISABLED => StatusCode::FORBIDDEN,
             ErrorCode::FENCED | ErrorCode::INCARNATION | ErrorCode::SEQUENCE => StatusCode::CONFLICT,
+            ErrorCode::TIMED_OUT => StatusCode::REQUEST_TIMEOUT,
             ErrorCode::MOVED => StatusCode::MISDIRECTED_REQUEST,
             _ => StatusCode::SERVICE_UNAVAILABLE,
         };
@@ -311,7 +309,7 @@ async fn put(device: Result<Device, Problem>, headers: HeaderMap, body: Body) ->
 }
 
 async fn try_put(device: Device, headers: HeaderMap, body: Body) -> Result<StatusCode, Problem> {
-    let (call, _share) = match read_put(&device, &headers, body).await {
+    let (call, _charge) = match read_put(&device, &headers, body).await {
         Ok(read) => read,
         Err(problem) => {
             tracing::info!(device = %device.id, why = problem.text, "a put was refused");
@@ -340,12 +338,12 @@ async fn try_put(device: Device, headers: HeaderMap, body: Body) -> Result<Statu
     }
 }
 
-/// Reads a put's headers and body. The share is the body's part of the memory budget.
+/// Reads a put's headers and body.
 async fn read_put(
     device: &Device,
     headers: &HeaderMap,
     body: Body,
-) -> Result<(Call, Option<Share>), Problem> {
+) -> Result<(Call, Option<Charge>), Problem> {
     let to: QueueAddress = device.object.parse().map_err(Problem::malformed)?;
     let (mut metadata, mut incarnation, mut sequence) = (Metadata::default(), None, None);
     for (name, value) in headers.iter().filter(|(name, _)| name.as_str().starts_with("mq-")) {
@@ -373,32 +371,7 @@ async fn read_put(
         return Err(Problem::malformed("Mq-Incarnation and Mq-Sequence need each other"));
     }
 
-    let server = &device.sessions.server;
-    let limit = server.limits.frame_bytes_max;
-    let too_large =
-        || Problem::new(StatusCode::PAYLOAD_TOO_LARGE, format!("a body may have up to {limit} bytes"));
-    let length =
-        body.size_hint().exact().map_or(Ok(limit), u32::try_from).ok().filter(|length| *length <= limit);
-    let length = length.ok_or_else(too_large)?;
-    let share = server.traffic.incoming.share(length as usize).await;
-    let patience = server.write_stall + Duration::from_secs((length / BODY_BYTES_PER_SECOND_MIN).into());
-    let exact = body.size_hint().exact().map_or(0, |_| length as usize);
-    let read = async {
-        let (mut body, mut payload) = (body, BytesMut::with_capacity(exact));
-        while let Some(frame) = std::future::poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
-            let frame =
-                frame.map_err(|_| Problem::new(StatusCode::REQUEST_TIMEOUT, "the upload was broken off"))?;
-            payload.extend_from_slice(&frame.into_data().unwrap_or_default());
-            if payload.len() > length as usize {
-                return Err(too_large());
-            }
-        }
-        Ok(payload.freeze())
-    };
-    let payload = tokio::time::timeout(patience, read).await;
-    let payload =
-        payload.map_err(|_| Problem::new(StatusCode::REQUEST_TIMEOUT, "the body arrived too slowly"))??;
-
+    let (payload, charge) = read_body(&device.sessions.server, body).await?;
     let content_type =
         headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let is_textual =
@@ -407,7 +380,46 @@ async fn read_put(
     let message = metadata.into_message(to, payload, clock::now().wall_ms).map_err(Problem::malformed)?;
     let mut put = metadata::to_put(to, message).map_err(Problem::malformed)?;
     put.sequence = sequence.unwrap_or_default();
-    Ok((Call::Put(Box::new(put), incarnation), share))
+    Ok((Call::Put(Box::new(put), incarnation), charge))
+}
+
+/// Reads a body within the memory budget.
+async fn read_body(server: &DeviceServer, mut body: Body) -> Result<(Bytes, Option<Charge>), Problem> {
+    let limit = server.limits.frame_bytes_max as usize;
+    let too_large =
+        || Problem::new(StatusCode::PAYLOAD_TOO_LARGE, format!("a body may have up to {limit} bytes"));
+    let expected = body.size_hint().exact().map_or(Ok(limit), usize::try_from);
+    let expected = expected.ok().filter(|length| *length <= limit).ok_or_else(too_large)?;
+    let (mut upload, mut payload) = (server.incoming.upload(Sender::Device), BytesMut::new());
+    loop {
+        // A request without a byte of its body has begun too, and can stall.
+        let partial = Partial { received: payload.len().max(1), expected };
+        let frame = match upload.read(partial, body.frame()).await {
+            Ok(Some(Ok(frame))) => frame,
+            Ok(None) => break,
+            Ok(Some(Err(_))) => {
+                return Err(Problem::new(StatusCode::REQUEST_TIMEOUT, "the upload was broken off"));
+            }
+            Err(error) => {
+                if error == UploadError::NoMemory {
+                    // A client that sends its whole body before it reads would otherwise see a reset instead of the response.
+                    tokio::spawn(tokio::time::timeout(server.write_stall, discard(body, limit)));
+                }
+                return Err(Refusal::from(error).into());
+            }
+        };
+        payload.extend_from_slice(&frame.into_data().unwrap_or_default());
+        if payload.len() > expected {
+            return Err(too_large());
+        }
+    }
+    let charge = upload.complete(payload.len());
+    Ok((payload.freeze(), charge))
+}
+
+async fn discard(body: Body, bytes_max: usize) {
+    let mut body = Limited::new(body, bytes_max);
+    while let Some(Ok(_)) = body.frame().await {}
 }
 
 fn parsed<T: FromStr<Err: std::fmt::Display>>(header: &str, value: &str) -> Result<T, Problem> {
@@ -421,22 +433,7 @@ fn invalid(header: &str, why: impl std::fmt::Display) -> Problem {
 async fn upgrade(
     State(sessions): State<Arc<Sessions>>,
     Extension(connection): Extension<Connection>,
-    upgrade: WebSocketUpgrade,
+    request: Request,
 ) -> Result<Response, Problem> {
-    let server = Arc::clone(&sessions.server);
-    let bytes_max = server.limits.frame_bytes_max as usize;
-    let upgrade = upgrade
-        .protocols(["mqtt", "mqttv3.1"])
-        .read_buffer_size(WEBSOCKET_BUFFER_BYTES)
-        .write_buffer_size(0)
-        .max_frame_size(bytes_max)
-        .max_message_size(bytes_max);
-    if upgrade.selected_protocol().is_none() {
-        return Err(Problem::malformed("expected the WebSocket subprotocol mqtt"));
-    }
-    let Connection { origin, allowance, send_queue, receipt, .. } = connection;
-    Ok(upgrade.on_upgrade(move |socket| {
-        let socket = Socket::Web(Box::new(Upgraded { socket, allowance, send_queue, receipt }));
-        mqtt::serve_upgraded(server, socket, origin)
-    }))
+    mqtt::upgrade(Arc::clone(&sessions.server), connection.origin, request).map_err(Problem::malformed)
 }

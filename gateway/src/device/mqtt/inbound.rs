@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZeroU16;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mq_wire::Reason;
@@ -19,6 +20,7 @@ use super::reason::{self, Fault};
 use crate::core::PutTerms;
 use crate::device::attachment::WAITING_BYTES_MAX;
 use crate::device::puts::Submission;
+use crate::net::Charge;
 
 /// Packet ids that a client may hold without releasing them. Only 3.1.1 has no lower limit of its own.
 const CLAIMS_MAX: usize = 4_096;
@@ -113,6 +115,7 @@ impl Inbound {
         &mut self,
         (qos, packet, digest): (QoS, Option<NonZeroU16>, u64),
         put: Result<Publication, Fault>,
+        charge: Option<Charge>,
     ) -> Result<(), Fault> {
         let unacknowledged = || self.entries.iter().filter(|entry| entry.packet.is_some()).count();
         let claimed = packet.filter(|_| qos == QoS::ExactlyOnce).map(NonZeroU16::get);
@@ -147,7 +150,15 @@ impl Inbound {
                 let can_refuse = self.refusals.has_reason_code(qos);
                 let (request, put) = (RequestId(0), Put { sequence, ..put });
                 State::Open(
-                    Submission { request, put, terms, can_refuse, refusal, late_refusal: None },
+                    Submission {
+                        request,
+                        put,
+                        terms,
+                        can_refuse,
+                        refusal,
+                        late_refusal: None,
+                        charge: charge.map(Arc::new),
+                    },
                     false,
                 )
             }

@@ -24,8 +24,9 @@ use super::topics::Topics;
 use super::wire::{Wire, ack, ack2};
 use crate::clock;
 use crate::core::{Command, HostedCommand, Lane, Stopped, ToDevice};
-use crate::device::attachment::{Attachment, Failure, GATHER_BYTES_MAX, Refusal, Room, Work, worked};
+use crate::device::attachment::{Attachment, Failure, GATHER_BYTES_MAX, Refusal, Work, worked};
 use crate::device::{DeviceServer, puts};
+use crate::net::{Charge, Sender, Upload, UploadError};
 
 /// How long a request for messages waits in the core before it is renewed.
 const GET_WAIT: Duration = Duration::from_secs(3_600);
@@ -46,7 +47,7 @@ pub(super) struct Session<'a> {
     flights: Flights,
     inbound: Inbound,
     work: Work<'a>,
-    room: Room<'a>,
+    upload: Upload,
     /// Steps that have not gone to the core, and the packets that wait for them to be durable.
     steps: Vec<Step>,
     replies: Vec<Packet>,
@@ -98,7 +99,7 @@ impl<'a> Session<'a> {
             flights: Flights::new(joined.slots, now),
             inbound: Inbound::new(joined.claims, joined.next_put, server.limits.put_credit, refusals),
             work: None,
-            room: Room::default(),
+            upload: server.incoming.upload(Sender::Device),
             steps: Vec::new(),
             replies: Vec::new(),
             awaiting: VecDeque::new(),
@@ -165,10 +166,8 @@ impl<'a> Session<'a> {
                 // There is space again for packets that are already here.
                 continue;
             }
-            let reads = self.closing.is_none()
-                && self.paused_until.is_none()
-                && !was_blocked
-                && self.room.allows(self.server, wire.announced());
+            let wants_input = self.closing.is_none() && self.paused_until.is_none() && !was_blocked;
+            let reads = self.upload.may_read(wire.partial(), wants_input);
             let catch_up_at =
                 self.successors.as_ref().filter(|_| self.is_idle() && self.paused_until.is_none());
             let catch_up_at = catch_up_at.map(|(_, since)| self.heard.max(*since) + QUIET_TIME);
@@ -193,7 +192,8 @@ impl<'a> Session<'a> {
                     Box::pin(self.answers(answer?, attachment, wire)).await?;
                 }
                 read = wire.read(), if reads => match read {
-                    Ok(()) => self.heard = clock::now().instant,
+                    Ok(true) => self.heard = clock::now().instant,
+                    Ok(false) => {}
                     Err(failure) => {
                         if let Some(uid) = self.flights.only().filter(|_| wire.was_read_to_the_end(&failure)) {
                             attachment.count_failed_delivery(self.topics.id.name(), uid).await?;
@@ -201,7 +201,14 @@ impl<'a> Session<'a> {
                         self.closing = Some(Err(failure.into()));
                     }
                 },
-                () = self.room.comes() => self.heard = clock::now().instant,
+                outcome = self.upload.watch() => match outcome {
+                    Ok(()) => (self.heard, self.flights.progressed) = (clock::now().instant, clock::now().instant),
+                    Err(error) => {
+                        wire.discard_input();
+                        let code = if error == UploadError::NoMemory { reason::SERVER_BUSY } else { reason::UNSPECIFIED };
+                        self.closing = Some(Err(Fault::new(code, error.to_string()).into()));
+                    }
+                },
                 () = place.asked() => {
                     let mut successors = self.successors.take().map(|(earlier, _)| earlier).unwrap_or_default();
                     successors.retain(|successor| !successor.is_closed());
@@ -251,13 +258,13 @@ impl<'a> Session<'a> {
 
     /// When the client has been silent for too long, and when it has left its messages unacknowledged for too long.
     fn deadlines(&self) -> [Option<Instant>; 2] {
-        // Even without keep-alive, half a long packet cannot hold its share of memory for ever.
-        let silence_max =
-            self.silence_max.or(matches!(self.room, Room::Had(_)).then_some(self.server.ack_timeout));
         let patience = self.flights.patience(self.server.ack_timeout).filter(|patience| {
             self.silence_max.is_none() || self.has_shown_life(*patience) || !self.flights.has_suspect()
         });
-        [silence_max.map(|limit| self.heard + limit), patience.map(|limit| self.flights.progressed + limit)]
+        [
+            self.silence_max.map(|limit| self.heard + limit),
+            patience.map(|limit| self.flights.progressed + limit),
+        ]
     }
 
     /// Returns whether the client was heard in the second half of its time to acknowledge.
@@ -333,9 +340,11 @@ impl<'a> Session<'a> {
             && !self.is_blocked(wire)
             && let Some(packet) = wire.next_packet()?
         {
-            self.room = Room::NotNeeded;
+            let payload_bytes =
+                if let Packet::Publish(publish) = &packet { publish.payload.len() } else { 0 };
+            let charge = self.upload.complete(payload_bytes);
             match packet {
-                Packet::Publish(publish) => self.published(*publish)?,
+                Packet::Publish(publish) => self.published(*publish, charge)?,
                 Packet::PublishAck(ack) => self.acknowledged(&ack, 1)?,
                 Packet::PublishReceived(ack) => self.acknowledged(&ack, 2)?,
                 Packet::PublishComplete(ack) => self.completed(ack.packet_id)?,
@@ -354,7 +363,7 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    fn published(&mut self, publish: Publish) -> Result<(), Fault> {
+    fn published(&mut self, publish: Publish, charge: Option<Charge>) -> Result<(), Fault> {
         let content = || digest(publish.topic.as_bytes()).rotate_left(1) ^ digest(&publish.payload);
         let header =
             (publish.qos, publish.packet_id, if publish.qos == QoS::ExactlyOnce { content() } else { 0 });
@@ -368,7 +377,7 @@ impl<'a> Session<'a> {
         if let Some(data) = put.as_ref().ok().and_then(|put| put.correlation.clone()) {
             self.correlations.add(data);
         }
-        self.inbound.add(header, put)
+        self.inbound.add(header, put, charge)
     }
 
     /// Answers the publications that have an outcome.

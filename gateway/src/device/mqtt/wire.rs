@@ -2,12 +2,10 @@
 //!
 //! This also makes the checks of the standard that the codec leaves out.
 
-use std::error::Error;
 use std::io;
 use std::num::NonZeroU16;
 use std::time::Duration;
 
-use axum::extract::ws::{Message, WebSocket};
 use bytes::{Bytes, BytesMut};
 use rmqtt_codec::error::DecodeError;
 use rmqtt_codec::types::{MQTT_LEVEL_31, Publish, QoS};
@@ -20,12 +18,13 @@ use rmqtt_codec::{v3, v5};
 use tokio_util::codec::{Decoder, Encoder};
 
 use super::reason::{self, Fault};
+use super::websocket::Framing;
 use crate::device::attachment::{Failure, Outlet};
-use crate::net::{Allowance, Pipe, Receipt, SendQueue};
+use crate::net::{Partial, Pipe};
 
 /// The longest CONNECT, will included.
 const CONNECT_BYTES_MAX: usize = 16 * 1024;
-/// How long the closing handshake of a WebSocket may take.
+/// How long the close frame of a WebSocket may take to write.
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// First bytes of packets.
@@ -35,20 +34,6 @@ const SUBSCRIBE: u8 = 0x82;
 const PINGREQ: u8 = 0xC0;
 const DISCONNECT: u8 = 0xE0;
 
-/// The byte stream under MQTT.
-pub(in crate::device) enum Socket {
-    Tcp(Pipe),
-    Web(Box<Upgraded>),
-}
-
-/// A WebSocket, with the handles of the pipe under it.
-pub(in crate::device) struct Upgraded {
-    pub(in crate::device) socket: WebSocket,
-    pub(in crate::device) allowance: Allowance,
-    pub(in crate::device) send_queue: Option<SendQueue>,
-    pub(in crate::device) receipt: Receipt,
-}
-
 enum Codec {
     /// Until CONNECT tells.
     Unknown,
@@ -57,7 +42,9 @@ enum Codec {
 }
 
 pub(super) struct Wire {
-    socket: Socket,
+    pipe: Pipe,
+    /// Set for MQTT over WebSocket.
+    framing: Option<Box<Framing>>,
     codec: Codec,
     /// Both buffers are freed when they are empty.
     input: BytesMut,
@@ -75,13 +62,10 @@ pub(super) struct Wire {
 }
 
 impl Wire {
-    pub(super) fn new(socket: Socket, write_stall: Duration) -> Self {
-        if let Socket::Web(web) = &socket {
-            // The library buffers a whole message before this sees its length.
-            web.allowance.set(2 * CONNECT_BYTES_MAX);
-        }
+    pub(super) fn new(pipe: Pipe, write_stall: Duration) -> Self {
         Self {
-            socket,
+            pipe,
+            framing: None,
             codec: Codec::Unknown,
             input: BytesMut::new(),
             output: BytesMut::new(),
@@ -95,6 +79,10 @@ impl Wire {
         }
     }
 
+    pub(super) fn over_websocket(self) -> Self {
+        Self { framing: Some(Box::default()), ..self }
+    }
+
     pub(super) fn is_v5(&self) -> bool {
         matches!(self.codec, Codec::V5(_))
     }
@@ -104,60 +92,57 @@ impl Wire {
     }
 
     pub(super) fn wanted_tls(&self) -> bool {
-        matches!(&self.socket, Socket::Tcp(pipe) if pipe.wanted_tls())
+        self.pipe.wanted_tls()
     }
 
     pub(super) fn count_if_empty(&self) {
-        if let Socket::Tcp(pipe) = &self.socket {
-            pipe.count_if_empty();
-        }
+        self.pipe.count_if_empty();
     }
 
-    /// Waits for more input. Cancel safe.
-    pub(super) async fn read(&mut self) -> Result<(), Failure> {
-        let bytes = match &mut self.socket {
-            Socket::Tcp(pipe) => pipe.read().await?.ok_or(Failure::Closed)?,
-            Socket::Web(web) => loop {
-                match web.socket.recv().await.transpose().map_err(io::Error::other)? {
-                    Some(Message::Binary(bytes)) => break bytes,
-                    Some(Message::Ping(_) | Message::Pong(_)) => {}
-                    Some(Message::Text(_)) => return Err(io::Error::other("MQTT needs binary frames").into()),
-                    Some(Message::Close(_)) | None => return Err(Failure::Closed),
-                }
-            },
-        };
-        if self.input.is_empty() {
-            self.input = bytes.into();
-        } else {
-            self.input.extend_from_slice(&bytes);
+    /// Waits for more input, and returns whether it had MQTT bytes rather than only WebSocket framing. Cancel safe.
+    pub(super) async fn read(&mut self) -> Result<bool, Failure> {
+        if self.has_close_frame() {
+            return Err(Failure::Closed);
         }
-        Ok(())
+        let bytes = self.pipe.read().await?.ok_or(Failure::Closed)?;
+        let before = self.input.len();
+        match &mut self.framing {
+            Some(framing) => framing.decode(&bytes, &mut self.input).map_err(io::Error::other)?,
+            None if before == 0 => self.input = bytes.into(),
+            None => self.input.extend_from_slice(&bytes),
+        }
+        Ok(self.input.len() > before)
+    }
+
+    fn has_close_frame(&self) -> bool {
+        self.framing.as_ref().is_some_and(|framing| framing.is_closed())
     }
 
     /// Returns whether the client had read everything when it closed the connection. Call it after a failed read.
     pub(super) fn was_read_to_the_end(&self, failure: &Failure) -> bool {
-        match &self.socket {
-            _ if self.is_deaf => false,
-            Socket::Tcp(pipe) => matches!(failure, Failure::Closed) && pipe.was_read_to_the_end(),
-            Socket::Web(web) => web.receipt.is_confirmed(),
-        }
+        matches!(failure, Failure::Closed)
+            && !self.is_deaf
+            && !self.has_close_frame()
+            && self.pipe.was_read_to_the_end()
     }
 
     /// Returns the bytes that were written and have not reached the client, if there are any.
     pub(super) fn backlog(&self) -> Option<u32> {
-        match &self.socket {
-            Socket::Tcp(pipe) => pipe.send_queue()?.backlog(),
-            Socket::Web(web) => web.send_queue?.backlog(),
-        }
+        self.pipe.backlog()
     }
 
     pub(super) fn is_publish_next(&self) -> bool {
         self.input.first().is_some_and(|first| first & 0xF0 == PUBLISH)
     }
 
-    /// The length of the packet that has begun to arrive.
-    pub(super) fn announced(&self) -> Option<usize> {
-        lengths(&self.input).ok()?.map(|(_, total)| total)
+    /// Returns the buffered input, with the length of the packet that it begins with.
+    pub(super) fn partial(&self) -> Partial {
+        let expected = lengths(&self.input).ok().flatten().map_or(0, |(_, total)| total);
+        Partial { received: self.input.len(), expected }
+    }
+
+    pub(super) fn discard_input(&mut self) {
+        self.input = BytesMut::new();
     }
 
     /// Returns the next packet, if all of it has arrived. The first is always CONNECT.
@@ -246,10 +231,6 @@ impl Wire {
     /// Sends a successful CONNACK, and allows packets of this length from now on.
     pub(super) fn accept(&mut self, input_bytes_max: usize, mut ack: ConnectAck) {
         (self.input_bytes_max, self.is_accepted) = (input_bytes_max, true);
-        if let Socket::Web(web) = &self.socket {
-            web.allowance.set(usize::MAX);
-            web.receipt.request(true);
-        }
         ack.session_present &= !self.is_v31;
         self.send(Packet::ConnectAck(Box::new(ack)));
     }
@@ -281,46 +262,32 @@ impl Wire {
         self.output.clear();
     }
 
-    pub(super) async fn close(self) {
-        match self.socket {
-            Socket::Tcp(pipe) => pipe.close().await,
-            Socket::Web(web) => {
-                let Upgraded { mut socket, receipt, .. } = *web;
-                receipt.request(false);
-                let handshake = async {
-                    let _ = socket.send(Message::Close(None)).await;
-                    while let Some(Ok(_)) = socket.recv().await {}
-                };
-                // Late or in time, the socket is closed now.
-                let _ = tokio::time::timeout(CLOSE_TIME_MAX, handshake).await;
-            }
+    pub(super) async fn close(mut self) {
+        self.discard_input();
+        if self.framing.is_some() {
+            // A client that is gone does not need it.
+            let _ = self.pipe.write(Framing::close_frame(), CLOSE_TIME_MAX).await;
         }
+        self.pipe.close().await;
     }
 }
 
 impl Outlet for Wire {
     async fn flush(&mut self) -> io::Result<()> {
-        let bytes: Bytes = std::mem::take(&mut self.output).freeze();
+        let mut bytes: Bytes = std::mem::take(&mut self.output).freeze();
+        if let Some(framing) = &mut self.framing {
+            bytes = framing.encode(&bytes);
+        }
         if bytes.is_empty() || self.is_deaf {
             return Ok(());
         }
-        let written = match &mut self.socket {
-            Socket::Tcp(pipe) => pipe.write(bytes, self.write_stall).await,
-            Socket::Web(web) => web.socket.send(Message::Binary(bytes)).await.map_err(io_error),
-        };
+        let written = self.pipe.write(bytes, self.write_stall).await;
         let is_gone = |error: &io::Error| {
             matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset)
         };
         self.is_deaf = written.as_ref().is_err_and(is_gone);
         if self.is_deaf { Ok(()) } else { written }
     }
-}
-
-/// Converts a WebSocket error, keeping the kind of the socket error that caused it.
-fn io_error(error: axum::Error) -> io::Error {
-    let causes = std::iter::successors(Some(&error as &dyn Error), |error| (*error).source());
-    let kind = causes.filter_map(|cause| cause.downcast_ref::<io::Error>()).map(io::Error::kind).next();
-    io::Error::new(kind.unwrap_or(io::ErrorKind::Other), error)
 }
 
 /// Returns the lengths of the fixed header and of the whole packet, once the header has arrived.

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use mq_wire::{
     Body, Coding, ControlFlags1, Luwid, Mqxqh, Msh, Persistence, Reader, Resync, SegmentType, StatusCode,
 };
@@ -61,7 +61,7 @@ enum State {
 struct Joining {
     msh: Msh,
     coding: Coding,
-    whole: BytesMut,
+    whole: Vec<u8>,
     /// Segments that have come.
     segments: u32,
 }
@@ -124,6 +124,17 @@ impl ReceivingEnd {
     /// Whether nothing is under way: to close the socket now loses nothing.
     pub fn is_idle(&self) -> bool {
         matches!(self.state, State::Idle) && !self.wire.is_partial()
+    }
+
+    /// Returns the bytes of the message that is partly received, and its whole length.
+    #[doc(hidden)]
+    pub fn partial_input(&self) -> (usize, usize) {
+        match &self.state {
+            State::Joining(joining) => {
+                (self.wire.buffered() + joining.whole.len(), joining.msh.msg_length as usize)
+            }
+            _ => (self.wire.buffered(), 0),
+        }
     }
 
     /// The next answer asks the partner to close.
@@ -239,7 +250,7 @@ impl ReceivingEnd {
                 }
                 // A copy: what is joined must not hold the read buffer.
                 let joining =
-                    Joining { msh, coding: arrived.header.coding(), whole: BytesMut::new(), segments: 0 };
+                    Joining { msh, coding: arrived.header.coding(), whole: Vec::new(), segments: 0 };
                 joining.add(&part)?
             }
             _ => return Err(PeerError::Continuation(SegmentType::MESSAGE).into()),
@@ -249,7 +260,7 @@ impl ReceivingEnd {
             return Ok(());
         }
         let Joining { msh, coding, whole, .. } = joining;
-        self.whole(msh, coding, whole.freeze(), flags, &arrived)
+        self.whole(msh, coding, whole.into(), flags, &arrived)
     }
 
     /// All of a message is there; `last` is the segment that ended it.
@@ -399,7 +410,7 @@ impl Joining {
         if self.whole.len() + part.len() > self.msh.msg_length as usize {
             return Err(MessageError::Segments { sequence: self.msh.seq_number });
         }
-        self.whole.extend_from_slice(part);
+        crate::link::append(&mut self.whole, part, self.msh.msg_length as usize);
         self.segments += 1;
         Ok(self)
     }

@@ -103,6 +103,11 @@ impl Wire {
         self.inbound.is_partial()
     }
 
+    /// Returns the bytes of input that have not been taken as segments.
+    pub(crate) fn buffered(&self) -> usize {
+        self.inbound.partial().0
+    }
+
     /// The next bytes to send.
     pub(crate) fn poll_output(&mut self) -> Option<Bytes> {
         let mut out = BytesMut::new();

@@ -465,10 +465,10 @@ impl Conversation {
     fn read(&self, arrived: &Arrived, around: &mut Around<'_>) -> Result<Asked, ConnectionError> {
         let segment_type = arrived.header.segment_type;
         let out = around.shared.outbound.coding();
-        if arrived.is_cut {
+        if let Some(reason) = arrived.cut {
             let max = self.call_bytes_max(around.agreed);
             let too_long = PeerError::CallLength { segment: segment_type, max };
-            return form::cut(arrived, around.agreed, out).ok_or(too_long.into());
+            return form::cut(arrived, reason, around.agreed, out).ok_or(too_long.into());
         }
         match Body::decode(&arrived.header, &arrived.body, around.agreed.fap_level) {
             Ok(Body::Call(api, body)) => Ok(form::ask(arrived, api, body, around.agreed, around.shared)?),

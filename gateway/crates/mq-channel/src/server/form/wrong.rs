@@ -41,7 +41,7 @@ pub(crate) fn refused_open(arrived: &Arrived, reason: Reason, out: Coding) -> Me
 
 /// A call of which only the beginning was kept, since it was longer than a message may be; none for one that has no
 /// message and is no MQI call then.
-pub(crate) fn cut(arrived: &Arrived, agreed: &Agreed, out: Coding) -> Option<Asked> {
+pub(crate) fn cut(arrived: &Arrived, reason: Reason, agreed: &Agreed, out: Coding) -> Option<Asked> {
     let segment_type = arrived.header.segment_type;
     let reader = &mut Reader::new(&arrived.body, arrived.header.coding());
     let handle = ApiHeader::decode(reader).ok()?.object_handle;
@@ -54,7 +54,6 @@ pub(crate) fn cut(arrived: &Arrived, agreed: &Agreed, out: Coding) -> Option<Ask
         SegmentType::MQPUT1 => Some(Mqod::decode(reader)),
         _ => None,
     };
-    let reason = Reason::MSG_TOO_BIG_FOR_CHANNEL;
     let (od, Ok(md), Ok(pmo)) = (od.transpose(), Mqmd::decode(reader), Mqpmo::decode(reader)) else {
         return Some(Asked::Answered(refused(segment_type, handle, reason, out)));
     };

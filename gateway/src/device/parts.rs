@@ -1,0 +1,78 @@
+//! Native puts that arrive in parts. A connection counts its own put against the memory budget. When it ends, the parts are
+//! kept so that the device can resume, until other uploads need the memory.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use mqe::DeviceName;
+use mqe::frame::{Put, Welcome};
+use mqe::parts::{PartError, Span, Uploader, Uploads};
+
+use crate::clock;
+use crate::net::{Charge, IncomingBudget, Sender};
+
+const SWEEP_EVERY: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(crate) struct Parts {
+    budget: IncomingBudget,
+    state: Mutex<State>,
+}
+
+#[derive(Debug)]
+struct State {
+    uploads: Uploads,
+    /// The puts whose connection has ended, and when it did.
+    interrupted: BTreeMap<DeviceName, (Instant, Charge)>,
+}
+
+impl Parts {
+    pub(crate) fn new(budget: IncomingBudget) -> Self {
+        // The shared budget replaces the limit of `Uploads`.
+        let state = State { uploads: Uploads::new(u64::MAX), interrupted: BTreeMap::new() };
+        Self { budget, state: Mutex::new(state) }
+    }
+
+    /// Tells a new session that it may send parts, and how much of its put is already here.
+    pub(super) fn welcome(&self, device: DeviceName, welcome: &mut Welcome) -> Uploader {
+        self.lock().uploads.welcome(device, welcome)
+    }
+
+    /// Adds a part, and returns the put once it is complete.
+    pub(super) fn add(&self, by: Uploader, span: Span, part: Put) -> Result<Option<Put>, PartError> {
+        let mut state = self.lock();
+        let added = state.uploads.add(clock::now().instant, by, span, part);
+        if added.is_ok() || state.uploads.received(&by.device()).is_none() {
+            state.interrupted.remove(&by.device());
+        }
+        added
+    }
+
+    /// Takes over the count of a put whose connection has ended after `received` bytes, unless a newer one has continued it.
+    pub(super) fn interrupt(&self, by: Uploader, received: usize) {
+        let mut state = self.lock();
+        if state.uploads.received(&by.device()) == Some(received) {
+            state.interrupted.insert(by.device(), (clock::now().instant, self.budget.charge(received)));
+        }
+    }
+
+    /// Drops interrupted puts whenever other uploads wait for memory. Never returns.
+    pub(super) async fn sweep(&self) {
+        loop {
+            clock::until(Some(clock::now().instant + SWEEP_EVERY)).await;
+            if !self.budget.is_contended() {
+                continue;
+            }
+            let (now, idle_max) = (clock::now().instant, Sender::Device.contended_stall_max());
+            let State { uploads, interrupted } = &mut *self.lock();
+            for (device, _) in interrupted.extract_if(.., |_, (since, _)| *since + idle_max <= now) {
+                uploads.discard(&device);
+            }
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

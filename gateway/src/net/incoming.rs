@@ -1,0 +1,310 @@
+//! The memory budget for messages that are being received, shared by all listeners (capacity.md#incoming-messages).
+//!
+//! Bytes count as they arrive, so a silent upload costs only what it has sent. An upload may grow only while the whole of it
+//! would fit next to the bytes of the others. The upload that grew last can therefore always finish, and partial messages
+//! cannot deadlock.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use tokio::sync::Notify;
+
+use crate::clock;
+use crate::report::IncomingReport;
+
+/// Messages up to this length are counted but never wait: they need little more memory than one read.
+const SHORT_BYTES_MAX: usize = 128 * 1024;
+/// A message leaves its own length free for shorter ones, up to this fraction of the budget.
+const RESERVE_SHARES: usize = 8;
+/// An upload makes progress each time this many bytes have arrived.
+const PROGRESS_BYTES: usize = 1024;
+/// Uploads that hold less are not worth ending early for the sake of others.
+const EVICTED_BYTES_MIN: usize = 16 * 1024;
+/// Smaller releases wake nobody. Waiting uploads notice them within [`RECHECK`].
+const WAKING_BYTES_MIN: usize = 64 * 1024;
+const RECHECK: Duration = Duration::from_millis(500);
+
+/// The budget. Clones share it.
+#[derive(Debug, Clone)]
+pub(crate) struct IncomingBudget(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    bytes_max: usize,
+    stall_max: Duration,
+    usage: Mutex<IncomingReport>,
+    released: Notify,
+}
+
+/// The kind of sender, which decides how long its upload may wait.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Sender {
+    /// Devices retry automatically, so they get a prompt answer.
+    Device,
+    /// MQ applications, queue managers and peers expect flow control, and many treat a refusal as an error.
+    Server,
+}
+
+impl Sender {
+    /// How long it waits for memory before it is refused.
+    fn wait_max(self) -> Duration {
+        Duration::from_secs(match self {
+            Self::Device => 5,
+            Self::Server => 60,
+        })
+    }
+
+    /// How long it may make no progress while others wait.
+    pub(crate) fn contended_stall_max(self) -> Duration {
+        Duration::from_secs(match self {
+            Self::Device => 3,
+            Self::Server => 10,
+        })
+    }
+}
+
+/// Why an upload must end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum UploadError {
+    #[error("the memory for incoming messages ([limits] incoming_bytes_max) is in use; retry later")]
+    NoMemory,
+    #[error("a partly received message made no progress for {0} s; send it again")]
+    Stalled(u64),
+}
+
+/// The input that a connection has buffered.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Partial {
+    pub(crate) received: usize,
+    /// The length that it will have when it is complete, as far as that is known.
+    pub(crate) expected: usize,
+}
+
+/// Bytes that count against the budget until this is dropped.
+#[derive(Debug)]
+pub(crate) struct Charge {
+    budget: IncomingBudget,
+    bytes: usize,
+}
+
+/// Accounts for one connection's input, and decides when the connection may read.
+#[derive(Debug)]
+pub(crate) struct Upload {
+    charge: Charge,
+    sender: Sender,
+    state: State,
+}
+
+#[derive(Debug)]
+enum State {
+    /// No message is incomplete, or the connection has paused its reads for another reason.
+    Idle,
+    /// `received` bytes had arrived at the time of the last progress.
+    Receiving {
+        progressed: Instant,
+        received: usize,
+    },
+    Waiting {
+        since: Instant,
+        partial: Partial,
+    },
+}
+
+impl IncomingBudget {
+    pub(crate) fn new(bytes_max: u64, stall_max: Duration) -> Self {
+        let usage = Mutex::new(IncomingReport { bytes_max, ..IncomingReport::default() });
+        let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
+        Self(Arc::new(Shared { bytes_max, stall_max, usage, released: Notify::new() }))
+    }
+
+    pub(crate) fn upload(&self, sender: Sender) -> Upload {
+        Upload { charge: Charge { budget: self.clone(), bytes: 0 }, sender, state: State::Idle }
+    }
+
+    /// Counts bytes that are already in memory, whether or not they fit.
+    pub(crate) fn charge(&self, bytes: usize) -> Charge {
+        let mut charge = Charge { budget: self.clone(), bytes: 0 };
+        charge.set(bytes);
+        charge
+    }
+
+    pub(crate) fn report(&self) -> IncomingReport {
+        *self.usage()
+    }
+
+    /// Returns whether an upload waits for memory.
+    pub(crate) fn is_contended(&self) -> bool {
+        self.usage().waiting > 0
+    }
+
+    /// Returns whether a message of this length can be completed while others hold `others` bytes. One that is longer than the
+    /// budget fits once the others hold no more than the reserve.
+    fn fits(&self, length: usize, others: usize) -> bool {
+        let reserve = self.0.bytes_max / RESERVE_SHARES;
+        let needed = length.saturating_add(length.min(reserve)).min(self.0.bytes_max - reserve);
+        length <= SHORT_BYTES_MAX || others.saturating_add(needed) <= self.0.bytes_max
+    }
+
+    fn usage(&self) -> MutexGuard<'_, IncomingReport> {
+        self.0.usage.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Charge {
+    fn set(&mut self, bytes: usize) {
+        if bytes == self.bytes {
+            return;
+        }
+        let before = std::mem::replace(&mut self.bytes, bytes);
+        let mut usage = self.budget.usage();
+        usage.bytes = usage.bytes + bytes as u64 - before as u64;
+        let wakes = usage.waiting > 0 && before >= bytes + WAKING_BYTES_MIN;
+        drop(usage);
+        if wakes {
+            self.budget.0.released.notify_waiters();
+        }
+    }
+
+    /// Counts the bytes that have arrived, unless the rest of the message would not fit.
+    fn try_set(&mut self, Partial { received, expected }: Partial) -> bool {
+        if received <= self.bytes {
+            self.set(received);
+            return true;
+        }
+        let mut usage = self.budget.usage();
+        let others = usage.bytes as usize - self.bytes;
+        let fits = self.budget.fits(expected.max(received), others);
+        if fits {
+            (usage.bytes, self.bytes) = ((others + received) as u64, received);
+        }
+        fits
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}
+
+impl Upload {
+    /// Counts the buffered input, and returns whether the connection may read. `wants_input` is false while it has another
+    /// reason not to. Call this before each read, and wait for [`Upload::watch`] concurrently with the read.
+    pub(crate) fn may_read(&mut self, partial: Partial, wants_input: bool) -> bool {
+        let is_counted = self.charge.try_set(partial);
+        let state = match self.state {
+            _ if partial.received == 0 || !wants_input => State::Idle,
+            State::Waiting { since, .. } if !is_counted => State::Waiting { since, partial },
+            _ if !is_counted => State::Waiting { since: clock::now().instant, partial },
+            State::Receiving { received, .. }
+                if (received..received + PROGRESS_BYTES).contains(&partial.received) =>
+            {
+                return true;
+            }
+            _ => State::Receiving { progressed: clock::now().instant, received: partial.received },
+        };
+        self.enter(state);
+        wants_input && is_counted
+    }
+
+    /// Returns `Ok` when a waiting upload may continue, and an error when the upload must end. Cancel safe.
+    pub(crate) async fn watch(&mut self) -> Result<(), UploadError> {
+        // Boxed, so that idle connections reserve no space for the timers.
+        let outcome = match self.state {
+            State::Idle => std::future::pending().await,
+            State::Receiving { progressed, .. } => Err(Box::pin(self.stalled(progressed)).await),
+            State::Waiting { since, partial } => Box::pin(self.granted(since, partial)).await,
+        };
+        self.enter(State::Idle);
+        outcome
+    }
+
+    /// Runs one read under the budget, for connections that wait for nothing else.
+    pub(crate) async fn read<T>(
+        &mut self,
+        partial: Partial,
+        read: impl Future<Output = T>,
+    ) -> Result<T, UploadError> {
+        while !self.may_read(partial, true) {
+            self.watch().await?;
+        }
+        tokio::select! {
+            biased;
+            read = read => Ok(read),
+            Err(error) = self.watch() => Err(error),
+        }
+    }
+
+    /// Records that a message of this length is complete. A long one counts until the returned charge is dropped, which the
+    /// caller does once the message is stored or refused.
+    pub(crate) fn complete(&mut self, bytes: usize) -> Option<Charge> {
+        self.enter(State::Idle);
+        (bytes > SHORT_BYTES_MAX).then(|| {
+            let counted = bytes.min(self.charge.bytes);
+            self.charge.bytes -= counted;
+            let mut charge = Charge { budget: self.charge.budget.clone(), bytes: counted };
+            charge.set(bytes);
+            charge
+        })
+    }
+
+    pub(crate) fn is_waiting(&self) -> bool {
+        matches!(self.state, State::Waiting { .. })
+    }
+
+    fn enter(&mut self, state: State) {
+        let was_waiting = self.is_waiting();
+        self.state = state;
+        if was_waiting != self.is_waiting() {
+            let mut usage = self.charge.budget.usage();
+            usage.waiting = if was_waiting { usage.waiting - 1 } else { usage.waiting + 1 };
+        }
+    }
+
+    async fn stalled(&self, progressed: Instant) -> UploadError {
+        let budget = &self.charge.budget;
+        let deadline = progressed + budget.0.stall_max;
+        let mut check_at = match self.charge.bytes {
+            ..EVICTED_BYTES_MIN => deadline,
+            _ => progressed + self.sender.contended_stall_max(),
+        };
+        loop {
+            clock::until(Some(check_at.min(deadline))).await;
+            let now = clock::now().instant;
+            if now >= deadline || budget.is_contended() {
+                budget.usage().stalled += 1;
+                return UploadError::Stalled((now - progressed).as_secs());
+            }
+            check_at = now + RECHECK;
+        }
+    }
+
+    async fn granted(&mut self, since: Instant, partial: Partial) -> Result<(), UploadError> {
+        let (budget, deadline) = (self.charge.budget.clone(), since + self.sender.wait_max());
+        loop {
+            let released = budget.0.released.notified();
+            if self.charge.try_set(partial) {
+                return Ok(());
+            }
+            let now = clock::now().instant;
+            if now >= deadline {
+                budget.usage().refused += 1;
+                return Err(UploadError::NoMemory);
+            }
+            tokio::select! {
+                biased;
+                () = released => {}
+                () = clock::until(Some(deadline.min(now + RECHECK))) => {}
+            }
+        }
+    }
+}
+
+impl Drop for Upload {
+    fn drop(&mut self) {
+        self.enter(State::Idle);
+    }
+}
+
+#[cfg(test)]
+mod tests;
