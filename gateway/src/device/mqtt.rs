@@ -24,6 +24,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use hyper_util::rt::TokioIo;
 use mqe::area::Join;
+use mqe::frame::Hello;
 use mqe::{ConnId, DeviceId};
 use rmqtt_codec::v5::{Connect, ConnectAck, Packet};
 use tracing::Instrument;
@@ -135,7 +136,10 @@ async fn converse(
             Fault::new(reason::CLIENT_ID_NOT_VALID, format!("invalid client id: {error}"))
         })?;
         id = Some(device);
-        let (place, caught_up) = server.traffic.succession.enter(device.name(), ConnId(core.conn().0));
+        let succession = &server.traffic.succession;
+        let waits = !succession.has(device.name())
+            || Box::pin(is_authentic(core, server, (device, &origin), &connect)).await?;
+        let (place, caught_up) = succession.enter(device.name(), ConnId(core.conn().0), waits);
         // An earlier connection may be stuck writing to a dead link.
         let _ = Box::pin(tokio::time::timeout(server.handshake_timeout / 2, caught_up)).await;
         let (mut attachment, has_will) = (Attachment::open(server, core).await?, connect.last_will.is_some());
@@ -182,6 +186,18 @@ async fn await_connect(
     }
 }
 
+/// Returns whether a login with these credentials would succeed, without attempting it.
+async fn is_authentic(
+    core: &CoreHandle,
+    server: &DeviceServer,
+    (id, origin): (DeviceId, &Origin),
+    connect: &Connect,
+) -> Result<bool, Failure> {
+    let hello = Hello { token: connect.password.clone().unwrap_or_default(), ..Hello::new(id.name()) };
+    let caller = origin.caller(server, id)?;
+    Ok(core.query(move |core| core.accepts_credentials(&hello, caller)).await?)
+}
+
 /// Logs the client in, and answers CONNACK once its session and will are durable.
 async fn accept<'a>(
     attachment: &mut Attachment<'a>,
@@ -199,12 +215,22 @@ async fn accept<'a>(
     let window =
         if wire.is_v5() { connect.receive_max.map_or(u16::MAX, NonZeroU16::get).into() } else { WINDOW_311 };
     join.window = window.min(server.limits.window_messages_max);
+    let mut invalid_will = None;
     if let Some(will) = connect.last_will.take() {
         let rules = attachment.core.query(move |core| core.topic_rules(&id.name())).await?;
-        join.will = Some(wills::to_put(&Topics::new(id, rules, server.names.q_mgr), will)?);
+        match wills::to_put(&Topics::new(id, rules, server.names.q_mgr), will) {
+            Ok(will) => join.will = Some(will),
+            Err(fault) if is_authentic(attachment.core, server, (id, &origin), &connect).await? => {
+                attachment.tell(refusal_note(id, fault.text.clone())).await?;
+                return Err(fault.into());
+            }
+            // The login fails below, so that a stranger learns nothing about the device's routes.
+            Err(fault) => invalid_will = Some(fault),
+        }
     }
     let credentials = (id, connect.password.as_deref().unwrap_or_default(), origin.caller(server, id)?);
     let (joined, rules, needs) = attachment.join(credentials, join).await?;
+    invalid_will.map_or(Ok(()), Err)?;
     if joined.owes_wills {
         wills::put_owed(attachment.core, server, id.name()).await?;
     }
@@ -234,6 +260,11 @@ async fn accept<'a>(
     Ok(session)
 }
 
+/// Returns the command that records a refusal for `devices show`. Only for a caller with valid credentials.
+fn refusal_note(id: DeviceId, why: String) -> HostedCommand {
+    HostedCommand::Refused { device: id.name(), what: "an MQTT connection with this name", why }
+}
+
 /// Tells the client, the log and `devices show` why the connection ends, and closes it.
 async fn hang_up(core: &CoreHandle, mut wire: Wire, id: Option<DeviceId>, outcome: Result<(), Ended>) {
     let device = id.as_ref().map(DeviceId::as_str);
@@ -261,9 +292,8 @@ async fn hang_up(core: &CoreHandle, mut wire: Wire, id: Option<DeviceId>, outcom
         Err(Ended::Fault(fault)) => {
             tracing::info!(device, why = fault.text, "connection closed");
             wire.refuse(&fault, None);
-            if let Some(id) = id {
-                let what = "an MQTT connection with this name";
-                let refused = HostedCommand::Refused { device: id.name(), what, why: fault.text };
+            if let Some(id) = id.filter(|_| wire.is_accepted()) {
+                let refused = refusal_note(id, fault.text);
                 // A core that has stopped has nobody to tell.
                 let _ = core.send(Lane::Control, Command::Hosted(refused)).await;
             }

@@ -457,7 +457,15 @@ impl Socket<'_> {
             self.works.push(async move {
                 let mut connect = connect;
                 let password = connect.password.take().filter(|_| reads);
+                let may_be_truncated = password.as_ref().is_some_and(mq_channel::Password::may_be_truncated);
                 let (user, login) = users.log_in(&connect.user, password).await;
+                if login == Login::Wrong && may_be_truncated {
+                    tracing::warn!(
+                        %user,
+                        "the client may have shortened the password to 12 characters; turn on MQCSP authentication, avoid \
+                         provider version 6, SHARECNV(0) and channel exits, or use a password of at most 12 characters"
+                    );
+                }
                 Worked::LoggedIn { id, connect, user, login }
             });
             return Ok(());

@@ -146,7 +146,8 @@ section! {
         require_token: bool = false;
         /// File containing the key with which a device can enrol itself and set its token.
         enrolment_key_file: Option<PathBuf> = None;
-        /// Maximum failed logins per minute for one device from one address.
+        /// Failed logins per minute from one address, after which its invalid logins are told to retry later and are no longer
+        /// logged. Valid credentials are always accepted.
         failed_logins_per_minute_max: u32 = 10, in 1..=10_000;
         /// User that devices put as in the embedded queue manager.
         user: UserId = UserId::cut(qmgr::DEVICES);

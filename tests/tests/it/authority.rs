@@ -86,7 +86,10 @@ fn users_log_in_with_ibms_classes_in_both_ways() {
         ("PEOPLE", "ann", SECRET, "csp", "ann"),
         ("PEOPLE", "ann", "wrong", "csp", "2035"),
         ("PEOPLE", "ann", "wrong", "compat", "2035"),
-        ("PEOPLE", "eve", SECRET, "csp", "app"),
+        ("PEOPLE", "eve", SECRET, "csp", "2035"),
+        ("DEV.ADMIN.SVRCONN", "eve", "short", "compat", "2035"),
+        // Some clients send only the first 12 characters.
+        ("PEOPLE", "ann", &SECRET[..12], "compat", "2035"),
         ("PEOPLE", "ann", "-", "csp", "ann"),
         ("DEV.APP.SVRCONN", "ann", SECRET, "csp", "app"),
         ("DEV.APP.SVRCONN", "ann", "wrong", "csp", "2035"),
@@ -101,6 +104,7 @@ fn users_log_in_with_ibms_classes_in_both_ways() {
     let found: Vec<&str> = ended.stdout.lines().collect();
     let expected: Vec<&str> = cases.iter().map(|case| case.4).collect();
     assert_eq!(found, expected, "{}", service.log());
+    service.wait_until_logged("may have shortened the password");
     assert_no_secret(&service);
 }
 

@@ -137,18 +137,33 @@ pub struct Connect {
 }
 
 /// A password. It never shows itself in logs.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Password(Vec<u8>);
+#[derive(Clone, Eq)]
+pub struct Password {
+    bytes: Vec<u8>,
+    pub(crate) may_be_truncated: bool,
+}
 
 impl Password {
     /// A password of these bytes.
     pub fn new(bytes: impl Into<Vec<u8>>) -> Self {
-        Self(bytes.into())
+        Self { bytes: bytes.into(), may_be_truncated: false }
     }
 
     /// Its bytes, for the one who checks it.
     pub fn as_bytes(&self) -> &[u8] {
-        &self.0
+        &self.bytes
+    }
+
+    /// Returns whether it filled the 12-character field that clients use without MQCSP.
+    #[doc(hidden)]
+    pub fn may_be_truncated(&self) -> bool {
+        self.may_be_truncated
+    }
+}
+
+impl PartialEq for Password {
+    fn eq(&self, other: &Self) -> bool {
+        self.bytes == other.bytes
     }
 }
 

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use mq_wire::{QMgrName, Reason, UserId};
 use mqe::area::{
-    Access, AreaEffect, Credential, Notice, NoticeKind, OnboardError, Protocol, Removal, TokenDigest,
+    Access, AreaEffect, Caller, Credential, Notice, NoticeKind, OnboardError, Protocol, Removal, TokenDigest,
 };
-use mqe::frame::{ErrorCode, Frame, Put};
+use mqe::frame::{ErrorCode, Frame, Hello, Put};
 use mqe::{ConnId, DeviceId, DeviceName};
 use serde_json::{Value, json};
 
@@ -43,6 +43,10 @@ impl Core {
         }
         self.inspector.refusals.note_answer(device, conn, &turn.area[before..]);
         self.welcome_at_once(turn, before);
+    }
+
+    pub(crate) fn accepts_credentials(&self, hello: &Hello, caller: Caller) -> bool {
+        self.area.accepts_credentials(hello, caller)
     }
 
     pub(super) fn rules(&self, device: &DeviceName) -> &Rules {

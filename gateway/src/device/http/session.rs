@@ -61,7 +61,7 @@ pub(super) struct Delivery {
 
 type Responder = oneshot::Sender<Result<Reply, Refusal>>;
 
-/// The address is part of it, so that the limit on failed logins cannot be bypassed by guessing at a running session.
+/// Includes the address, so that each address logs in, and its failures are counted, separately.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 struct Key(DeviceId, [u8; 32], Option<IpAddr>, Option<DeviceName>);
 

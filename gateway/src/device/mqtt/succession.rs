@@ -1,7 +1,7 @@
 //! Lets a device's new connection wait until its earlier ones have processed the input that has already arrived.
 //!
-//! The login ends the earlier connection, which would otherwise lose its last publications and its DISCONNECT. Waiting
-//! closes nothing, so it needs no credentials.
+//! The login ends the earlier connection, which would otherwise lose its last publications and its DISCONNECT. Only a caller with
+//! valid credentials may wait, because the wait reveals the earlier connection and changes how it treats a full queue.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -30,17 +30,24 @@ pub(super) struct Place<'a> {
 }
 
 impl Succession {
-    /// Adds a connection. The future completes when the device's other connections have caught up or ended.
+    /// Returns whether the device has a connection.
+    pub(super) fn has(&self, device: DeviceName) -> bool {
+        self.entries().range((device, ConnId(0))..=(device, ConnId(u64::MAX))).next().is_some()
+    }
+
+    /// Adds a connection. The future completes when the device's other connections have caught up or ended,
+    /// or at once unless it `waits`.
     pub(super) fn enter(
         &self,
         device: DeviceName,
         conn: ConnId,
+        waits: bool,
     ) -> (Place<'_>, impl Future<Output = ()> + use<>) {
         let mut entries = self.entries();
         let mut others = entries.range_mut((device, ConnId(0))..=(device, ConnId(u64::MAX)));
         // The newest has waited for those between, but may yet fail its login.
         let waits = [others.next(), others.next_back()].map(|other| {
-            let ((_, entry), (successor, wait)) = (other?, oneshot::channel());
+            let ((_, entry), (successor, wait)) = (other.filter(|_| waits)?, oneshot::channel());
             entry.successors.retain(|successor| !successor.is_closed());
             entry.successors.push(successor);
             entry.asked.notify_one();

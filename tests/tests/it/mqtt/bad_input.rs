@@ -161,3 +161,22 @@ fn silent_sockets_and_mutated_packets_keep_no_device_out() {
     assert!(grown < 64 * 1024, "{grown} KiB");
     assert!(!service.log().contains("panicked"), "{}", service.log());
 }
+
+#[test]
+fn a_caller_without_the_token_learns_and_records_nothing() {
+    let service = start("");
+    let token = super::enrol(&service, "DEV1");
+    let attempt = |topic: &str, token: &str| {
+        let will = LastWill::new(topic, "gone", QoS::AtLeastOnce, false, None);
+        let (_, ack) = Client::try_connect(&service, connect("DEV1", true), Some(will), token);
+        (ack.code, ack.properties.and_then(|properties| properties.reason_string))
+    };
+    assert_eq!(attempt("planted/text", ""), attempt(OUT, ""));
+    let mut enhanced = connect("DEV1", true);
+    enhanced.properties.as_mut().unwrap().authentication_method = Some("SCRAM-SHA-1".to_owned());
+    Client::try_connect(&service, enhanced, None, "").0.rest();
+    let shown = crate::tool(&service, &["devices", "show", "DEV1"]);
+    assert!(shown.contains("it sent no token") && !shown.contains("planted"), "{shown}");
+    assert!(attempt("planted/text", &token).1.unwrap().contains("invalid will"));
+    wait_until_shown(&service, "DEV1", "invalid will");
+}

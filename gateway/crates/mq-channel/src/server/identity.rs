@@ -66,6 +66,9 @@ impl Identity {
         // Compatibility mode: a short password in clear.
         let password = field_text(uid.password.0.trimmed());
         self.password = (!password.is_empty()).then(|| Password::new(password.as_bytes()));
+        if let Some(password) = &mut self.password {
+            password.may_be_truncated = uid.password.0.trimmed().len() == uid.password.0.as_bytes().len();
+        }
     }
 
     fn conn_auth(&mut self, caut: &ConnAuth, coding: Coding) {

@@ -32,7 +32,8 @@ pub struct LoginSettings {
     pub require_token: bool,
     /// Names that become devices with an enrolment key.
     pub registering: Vec<String>,
-    /// After so many failures in a minute, further tries from there are not looked at until it is over.
+    /// After this many failures from one address in a minute, its invalid logins are told to wait until the minute is over.
+    /// Valid credentials are always accepted.
     pub failures_per_minute_max: u32,
     /// Devices that may become known by themselves in a minute.
     pub enrolments_per_minute_max: u32,
@@ -58,21 +59,23 @@ pub struct Caller {
     pub certified: Option<DeviceName>,
 }
 
-/// An address, and the device whose token is tried. So nobody locks out a device from elsewhere, nor the neighbours behind one
-/// NAT. All other names count as one: else each would be another guess at the enrolment key.
+/// An address, and the device if it has a token. Failures are recorded up to the limit for each, so that one misconfigured
+/// device does not hide the failures of its neighbours behind a NAT.
 type Origin = (Option<IpAddr>, Option<u32>);
 
 /// What was counted in the period that runs.
 #[derive(Debug)]
 pub(super) struct Period {
     until: Instant,
-    failures: BTreeMap<Origin, u32>,
+    recorded: BTreeMap<Origin, u32>,
+    /// By address alone, because the response must not reveal which names have tokens.
+    failures: BTreeMap<Option<IpAddr>, u32>,
     pub(super) enrolments: u32,
 }
 
 impl Period {
     pub(super) fn new(now: Instant) -> Self {
-        Self { until: now + PERIOD, failures: BTreeMap::new(), enrolments: 0 }
+        Self { until: now + PERIOD, recorded: BTreeMap::new(), failures: BTreeMap::new(), enrolments: 0 }
     }
 
     pub(super) fn advance(&mut self, now: Instant) {
@@ -120,15 +123,22 @@ impl Area {
             out.push(AreaEffect::Close { conn, why });
             false
         };
-        let failures = self.period.failures.get(&origin).copied().unwrap_or(0);
-        if failures >= self.settings.logins.failures_per_minute_max {
-            let left_ms = self.period.until.duration_since(now.instant).as_millis() as u32;
-            return refuse(ErrorCode::LATER, left_ms + spread_ms(conn), "too many failed logins");
-        }
         let proof = match self.prove(hello, caller, known, standing.credential) {
             Ok(proof) => proof,
             Err(why) => {
-                self.login_failed(hello.device, caller, origin, why, batch);
+                let limit = self.settings.logins.failures_per_minute_max;
+                if count_within(&mut self.period.recorded, origin, limit) {
+                    self.count_refusal(known, Counter::LoginRefused, batch);
+                    self.notices.tell(
+                        hello.device,
+                        NoticeKind::LoginRefused,
+                        format!("{why}{}", whence(caller)),
+                    );
+                }
+                if !count_within(&mut self.period.failures, origin.0, limit) {
+                    let left_ms = self.period.until.duration_since(now.instant).as_millis() as u32;
+                    return refuse(ErrorCode::LATER, left_ms + spread_ms(conn), "too many failed logins");
+                }
                 // The reason is for the operator: it would tell a stranger which names exist.
                 return refuse(ErrorCode::NOT_AUTHENTICATED, 0, "the credentials are not valid");
             }
@@ -164,6 +174,20 @@ impl Area {
             _ => {}
         }
         true
+    }
+
+    /// Returns whether [`Area::login`] would accept these credentials. Nothing is counted or changed.
+    #[doc(hidden)]
+    pub fn accepts_credentials(&self, hello: &Hello, caller: Caller) -> bool {
+        let known = self.number(&hello.device).ok();
+        let standing = known.and_then(|number| self.devices.get(number)).map(Device::standing);
+        self.prove(hello, caller, known, standing.unwrap_or_default().credential).is_ok()
+    }
+
+    /// Returns whether every device needs a token, a certificate or the enrolment key.
+    #[doc(hidden)]
+    pub fn requires_token(&self) -> bool {
+        self.settings.logins.require_token
     }
 
     fn may_register(&self, name: &DeviceName) -> bool {
@@ -216,23 +240,6 @@ impl Area {
         }
     }
 
-    /// The table of origins also bounds what strangers can make the gateway write.
-    fn login_failed(
-        &mut self,
-        name: DeviceName,
-        caller: Caller,
-        origin: Origin,
-        why: &str,
-        batch: &mut Batch,
-    ) {
-        let failures = &mut self.period.failures;
-        if failures.len() < ORIGINS_MAX || failures.contains_key(&origin) {
-            *failures.entry(origin).or_default() += 1;
-            self.count_refusal(self.number(&name).ok(), Counter::LoginRefused, batch);
-            self.notices.tell(name, NoticeKind::LoginRefused, format!("{why}{}", whence(caller)));
-        }
-    }
-
     /// Stops counting refusals until [`Area::take_refusals`], for a caller whose unit of work may be backed out and repeated.
     pub fn defer_refusals(&mut self) {
         self.deferred_refusals = Some(DeferredRefusals::default());
@@ -269,6 +276,17 @@ impl Area {
             batch.commit(commit);
         }
     }
+}
+
+/// Counts a failure, unless its key has reached the limit or the table is full. Returns whether it did.
+fn count_within<K: Ord>(counts: &mut BTreeMap<K, u32>, key: K, limit: u32) -> bool {
+    if counts.len() >= ORIGINS_MAX && !counts.contains_key(&key) {
+        return false;
+    }
+    let count = counts.entry(key).or_default();
+    let is_within = *count < limit;
+    *count += u32::from(is_within);
+    is_within
 }
 
 /// Whoever has one IPv6 address has all of its /64.

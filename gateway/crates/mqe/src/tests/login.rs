@@ -118,19 +118,22 @@ fn the_enrolment_key_gives_a_free_name_its_token_and_opens_no_other() {
 }
 
 #[test]
-fn who_guesses_waits_and_locks_out_nobody_else() {
+fn failed_logins_never_lock_out_valid_credentials() {
     let mut pair = guarded();
     let from = |address: &str| Caller { address: address.parse().ok(), certified: None };
     for guess in 1..=10 {
         assert_eq!(login_as(&mut pair, 0, "guess", from(&format!("2001:db8::{guess}"))), REFUSED);
         assert_eq!(login_as(&mut pair, guess, "guess:0123456789abcdef", from("192.0.2.1")), REFUSED);
     }
-    assert_eq!(login_as(&mut pair, 0, "one", from("2001:db8::ff")), LATER);
-    assert_eq!(login_as(&mut pair, 1, "key:0123456789abcdef", from("192.0.2.1")), LATER);
-    assert_eq!(login_as(&mut pair, 0, "one", from("192.0.2.1")), Ok(()));
+    assert_eq!(login_as(&mut pair, 0, "guess", from("2001:db8::ff")), LATER);
     assert_eq!((pair.counted([Counter::LoginRefused]), pair.warnings().len()), ([10], 20));
-    pair.pass(Duration::from_secs(60));
+    // The response is the same for a name with a token and for an unknown one.
+    assert_eq!([0, 7].map(|device| login_as(&mut pair, device, "guess", from("192.0.2.1"))), [LATER; 2]);
     assert_eq!(login_as(&mut pair, 0, "one", from("2001:db8::ff")), Ok(()));
+    assert_eq!(login_as(&mut pair, 1, "key:0123456789abcdef", from("192.0.2.1")), Ok(()));
+    assert_eq!(login_as(&mut pair, 2, "", Caller { certified: Some(name(2)), ..from("192.0.2.1") }), Ok(()));
+    pair.pass(Duration::from_secs(60));
+    assert_eq!(login_as(&mut pair, 0, "guess", from("2001:db8::ff")), REFUSED);
 }
 
 #[test]

@@ -2,8 +2,7 @@
 //! (IBM MQ, "Determining which user is used for authorization").
 //!
 //! 1. An address that is blocked is refused.
-//! 2. A wrong password of a user that is defined is refused, unless CHCKCLNT(NONE). One of a user that is not defined counts as
-//!    none: without any the client would have got as far.
+//! 2. Credentials that cannot be verified are refused, unless CHCKCLNT(NONE). While no user is defined, they are ignored.
 //! 3. The user is, each overriding the one before: the client's word; MCAUSER of the channel; the user of right credentials, with
 //!    ADOPTCTX(YES); MCAUSER of the mapping that counts.
 //!    Developer queue managers let in whom nobody vouches for: a client of this machine that comes by its own word alone, with a
@@ -171,6 +170,18 @@ impl QueueManager {
                 "use the correct password, or set a new one with `mqe-gateway users passwd {flowed}`"
             );
             return Err(arrival.refused(flowed, "the password is wrong".to_owned(), remedy));
+        }
+        if arrival.login == Login::Unknown
+            && wanted.check != Keyword::NONE
+            && !self.settings.accounts.is_empty()
+        {
+            let remedy =
+                format!("correct the user name, or create the user with `mqe-gateway users add {flowed}`");
+            return Err(arrival.refused(
+                flowed,
+                "a password was sent for a user that is not defined".to_owned(),
+                remedy,
+            ));
         }
         let logged_in = arrival.login == Login::Right && wanted.check != Keyword::NONE;
         let of_channel = self.others.get(&(Space::Channel, Name::from(arrival.channel)));
