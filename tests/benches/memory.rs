@@ -1,8 +1,9 @@
 //! What a backlog costs: resident memory, the time from a start to the first delivery, and disk space after a drain.
 //!
-//! `cargo bench -p integration-tests --bench memory [-- [short] [backlog] [disk]]`
+//! `cargo bench -p integration-tests --bench memory [-- [short] [backlog] [rebuild] [disk]]`
 //!
 //! - `backlog`: 100,000 devices with 1 million waiting messages, and then with 10 million. It needs about 12 GB of disk.
+//! - `rebuild`: the peak memory of a start with 2 million waiting messages, with and without `index/`.
 //! - `disk`: what is left after 1 GiB of messages was stored and drained.
 //!
 //! `short` has a tenth of each. Data is in the folder for temporary files (`TMPDIR`), which must not be in memory.
@@ -17,7 +18,7 @@ use integration_tests::swarm::{self, Lean};
 use integration_tests::wait;
 
 const GATEWAY: &str = env!("CARGO_BIN_EXE_mqe-gateway-under-test");
-const PARTS: [&str; 2] = ["backlog", "disk"];
+const PARTS: [&str; 3] = ["backlog", "rebuild", "disk"];
 const BODY_BYTES: usize = 256;
 const STARTS: usize = 5;
 /// Longer than the ten seconds over which jemalloc returns freed pages, and after which the journal drops its spares.
@@ -31,6 +32,11 @@ fn main() {
     swarm::runtime().block_on(async {
         if is_wanted("backlog") {
             backlog(100_000 / part).await;
+        }
+        if is_wanted("rebuild") {
+            for devices in [100_000, 1_000] {
+                rebuild(devices / part, 2_000_000 / devices).await;
+            }
         }
         if is_wanted("disk") {
             disk(10_000 / part).await;
@@ -85,6 +91,31 @@ async fn backlog(devices: usize) {
     println!(
         "  ten times the backlog: memory {work:.2} x after the puts and {started:.2} x after a start (target 2); \
          start {start:.2} x (target 2), after a kill {kill:.2} x"
+    );
+}
+
+async fn rebuild(devices: usize, each: usize) {
+    let (mut service, numbers) = (Service::start(GATEWAY), Vec::from_iter(0..devices));
+    for _ in 0..each / 20 {
+        swarm::feed(&service, &numbers, 20, BODY_BYTES).await;
+    }
+    let mut results = Vec::new();
+    for (device, has_index) in [(0, true), (1, false)] {
+        service.stop().succeeded();
+        if !has_index {
+            std::fs::remove_dir_all(service.data().join("index")).unwrap();
+        }
+        let seconds = first_delivery(&mut service, device, each).await;
+        // The indexer merges its runs in the background.
+        wait::pause(REST);
+        results.push((service.process().peak_kib() as f64 / 1024.0, seconds));
+    }
+    let [(normal, normal_s), (rebuilt, rebuilt_s)] = results[..] else { return };
+    println!(
+        "{} messages for {devices} devices: a start peaks at {normal:.0} MiB and delivers after {normal_s:.2} s; \
+         without the index {rebuilt:.0} MiB and {rebuilt_s:.2} s, {:.2} x the memory (target 2)",
+        devices * each,
+        rebuilt / normal
     );
 }
 

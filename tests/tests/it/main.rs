@@ -39,6 +39,7 @@ mod jms;
 mod listeners;
 mod main_job;
 mod manual;
+mod memory;
 mod moving;
 mod mqi;
 mod mqsc_cases;

@@ -25,7 +25,7 @@ features! {
         BlockedReplyQueue BlockedDeadLetterQueue ByteRate SlowLink Native Mqtt Http TwoProtocols PoisonMessages
         Reloads OperatorActions Crashes BrokenLinks;
     other: ExitStopsSource WhenFullReject WhenFullExpiredFirst WhenFullDropOldest ClassLimit AgeLimit InDoubtLimit Fifo
-        NonPersistent BodyFiles GroupsRefused UnknownReplyQueue UnknownDevice RemovedDevice BlockedPutQueue PutWait
+        NonPersistent BodyFiles TightMemory GroupsRefused UnknownReplyQueue UnknownDevice RemovedDevice BlockedPutQueue PutWait
         Mqtt311 Mqtt5 Qos0 Qos1 Qos2 PersistentSession CleanSession ExpiringSession Rejections Releases
         MqttAndHttp NativeAndHttp TwoReceivers FailingDisk FullDisk
 }

@@ -197,6 +197,9 @@ impl Scenario {
         self.features.extend(
             dependent.iter().filter(|(_, applies)| *applies && chance(30)).map(|(feature, _)| feature),
         );
+        if self.has(BodyFiles) && chance(80) {
+            self.features.insert(TightMemory);
+        }
     }
 
     fn choose_devices(&mut self) {
@@ -259,6 +262,10 @@ impl Scenario {
         if self.has(ByteRate) {
             let (scope, rate) = pick(&[("device", 2_000), ("device", 8_000), ("fleet", 8_000)]);
             writeln!(text, "[limits]\n{scope}_bytes_per_second_max = {rate}").unwrap();
+        }
+        // It is never combined with a byte rate.
+        if self.has(TightMemory) {
+            text.push_str("[limits]\nincoming_bytes_max = 1048576\nupload_stall_seconds_max = 5\n");
         }
         if self.has(RemoteSource) {
             writeln!(

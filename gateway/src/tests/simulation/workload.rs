@@ -147,6 +147,14 @@ pub(super) fn generate(scenario: &Scenario) -> Vec<Message> {
     for _ in 0..if scenario.has(LargeMessages) { 3 } else { 0 } {
         messages[roll(count) as usize].filler_bytes = 20_000 + roll(20_000) as usize;
     }
+    if scenario.has(TightMemory) {
+        // A burst in which no two messages fit the budget together.
+        let burst = &mut messages[roll(count) as usize..];
+        let due = burst[0].due;
+        for message in burst.iter_mut().take(6) {
+            (message.due, message.filler_bytes) = (due, 500_000 + roll(100_000) as usize);
+        }
+    }
     if scenario.has(BodyFiles) {
         messages[roll(count) as usize].filler_bytes = store::BODY_FILE_BYTES + 1;
     }

@@ -81,6 +81,26 @@ fn a_message_longer_than_the_channel_is_refused_by_the_client_itself() {
 }
 
 #[test]
+fn a_partly_received_put_announces_its_length_and_can_be_refused() {
+    let (md, pmo) = (Mqmd::default(), Mqpmo::default());
+    for request in [put(data(500_000)), Request::Put1 { od: Box::default(), md, pmo, data: data(500_000) }] {
+        let mut pair = Pair::connected();
+        pair.client.call(pair.time, request).unwrap();
+        let bytes: Vec<u8> = std::iter::from_fn(|| pair.client.poll_output()).flatten().collect();
+        pair.server.handle_bytes(pair.time, &bytes[..200_000]).unwrap();
+        let (received, expected) = pair.server.partial_input();
+        assert!((199_000..=200_000).contains(&received) && (500_000..501_000).contains(&expected));
+        pair.server.refuse_partial_input(Reason::STORAGE_NOT_AVAILABLE);
+        assert!(pair.server.partial_input().0 < 33_000, "only an incomplete segment is left");
+        pair.server.handle_bytes(pair.time, &bytes[200_000..]).unwrap();
+        pair.client.handle_bytes(pair.time, &pair.server.poll_output().unwrap()).unwrap();
+        let Some(ClientEvent::Reply { reply, .. }) = pair.client.poll_event() else { panic!("no reply") };
+        assert_eq!(reply, Reply::failed(Reason::STORAGE_NOT_AVAILABLE));
+        pair.round(put(data(1000)), put_reply());
+    }
+}
+
+#[test]
 fn a_message_longer_than_the_channel_is_refused_by_the_server_too() {
     for length in [1001, 9000, 1_000_000] {
         let mut pair = Pair::connected();

@@ -1,0 +1,238 @@
+//! The budget for incoming messages: what counts against it, and what happens when it is used up.
+
+use std::io::{Read, Write};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::thread;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use integration_tests::frames::Frames;
+use integration_tests::mq::Mq;
+use integration_tests::mqtt::{self, Client, DisconnectReasonCode, Packet, PubAckReason, QoS};
+use integration_tests::service::Service;
+use integration_tests::{tools, wait};
+use mq_client::ConnectOptions;
+use mq_wire::QMgrName;
+use mqe::frame::{ErrorCode, Frame, Hello, Put, PutOutcome};
+use mqe::parts::{PART_BYTES, Span};
+use mqe::{DeviceMessage, Incarnation, RequestId, Sequence, SessionId};
+
+use crate::mqtt::start;
+use crate::{GATEWAY, tool};
+
+const TIME: Duration = Duration::from_secs(120);
+const QUEUE: &str = "DEV.QUEUE.1";
+/// The length of the messages that stall, and how much of each is sent.
+const LENGTH: usize = 600_000;
+const SENT: usize = 4 * PART_BYTES as usize;
+
+fn open(address: SocketAddr, bytes: &[u8]) -> TcpStream {
+    let mut stream = TcpStream::connect(address).unwrap();
+    stream.set_read_timeout(Some(TIME)).unwrap();
+    // The gateway may refuse it before the end.
+    let _ = stream.write_all(bytes);
+    stream
+}
+
+/// Returns all that arrives until the gateway closes the connection.
+fn rest(mut stream: TcpStream) -> String {
+    let mut bytes = Vec::new();
+    let _ = stream.read_to_end(&mut bytes);
+    String::from_utf8_lossy(&bytes).into_owned()
+}
+
+fn http_put(address: SocketAddr, device: &str, length: usize, sent: usize) -> TcpStream {
+    let head = format!(
+        "POST /v1/devices/{device}/queues/{QUEUE} HTTP/1.1\r\nHost: g\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n"
+    );
+    open(address, &[head.into_bytes(), vec![0; sent]].concat())
+}
+
+fn publication(device: &str, length: usize) -> mqtt::Publish {
+    mqtt::publish(&format!("devices/{device}/out/{QUEUE}"), QoS::AtLeastOnce, 1, &"x".repeat(length))
+}
+
+/// Returns a CONNECT and a PUBLISH without its last `length - sent` bytes.
+fn mqtt_bytes(device: &str, length: usize, sent: usize) -> Vec<u8> {
+    let mut bytes = BytesMut::new();
+    Packet::Connect(mqtt::connect(device, true), None, None).write(&mut bytes, None).unwrap();
+    Packet::Publish(publication(device, length)).write(&mut bytes, None).unwrap();
+    bytes[..bytes.len() - (length - sent)].to_vec()
+}
+
+fn websocket(service: &Service, payload: &[u8], frame_length: usize) -> TcpStream {
+    let request = "GET /mqtt HTTP/1.1\r\nHost: g\r\nConnection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n\
+                   Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\nSec-WebSocket-Protocol: mqtt\r\n\r\n";
+    let header = [&[0x82, 0xFF][..], &(frame_length as u64).to_be_bytes(), &[0; 4]].concat();
+    open(service.http(), &[request.as_bytes(), &header, payload].concat())
+}
+
+fn native_put(length: usize) -> Put {
+    let message = DeviceMessage::new(QUEUE.parse().unwrap(), vec![7; length].into());
+    let (queue, envelope) = (message.queue, message.envelope());
+    Put { sequence: Sequence(1), queue, queue_manager: QMgrName::BLANK, envelope, payload: message.payload }
+}
+
+fn native(service: &Service, device: &str) -> Frames {
+    Frames::connect(service.devices(), device, Incarnation(0), SessionId(0))
+}
+
+/// Sends the first parts of a put.
+fn native_parts(service: &Service, device: &str) -> TcpStream {
+    let hello = Hello { part_bytes: PART_BYTES, ..Hello::new(device.parse().unwrap()) };
+    let mut frames = Frames::resume(service.devices(), hello, Vec::new());
+    for offset in (0..SENT as u32).step_by(PART_BYTES as usize) {
+        let span = Span { offset, total: LENGTH as u32, checksum: 0 };
+        frames.send(&Frame::PutPart(span, native_put(PART_BYTES as usize)));
+    }
+    frames.into_stream()
+}
+
+/// Starts an MQPUT through a proxy that stops forwarding in the middle of it. Returns the proxy's connection to the gateway.
+fn mq_put(service: &Service) -> TcpStream {
+    let proxy = TcpListener::bind("127.0.0.1:0").unwrap();
+    let server = format!("DEV.APP.SVRCONN/TCP/127.0.0.1({})", proxy.local_addr().unwrap().port());
+    let options = ConnectOptions::parse(&server).unwrap();
+    thread::spawn(move || Mq::connect(&options).unwrap().put_one(QUEUE, "", vec![0; LENGTH]).is_ok());
+    let (client, mut gateway) = (proxy.accept().unwrap().0, open(service.mq(), b""));
+    let (mut to_client, mut from_gateway) = (client.try_clone().unwrap(), gateway.try_clone().unwrap());
+    thread::spawn(move || std::io::copy(&mut from_gateway, &mut to_client));
+    std::io::copy(&mut client.take(SENT as u64), &mut gateway).unwrap();
+    gateway
+}
+
+/// Leaves a message incomplete in each protocol.
+fn stall_everywhere(service: &Service) -> [TcpStream; 6] {
+    let mut whole_frame = native(service, "DEV_NATIVE").into_stream();
+    whole_frame.write_all(&Frame::Put(native_put(LENGTH)).to_bytes(RequestId(9))[..SENT]).unwrap();
+    [
+        http_put(service.http(), "DEV_HTTP", LENGTH, SENT),
+        open(service.mqtt(), &mqtt_bytes("DEV_MQTT", LENGTH, SENT)),
+        websocket(service, &mqtt_bytes("DEV_WEB", LENGTH, SENT), LENGTH),
+        whole_frame,
+        native_parts(service, "DEV_PARTS"),
+        mq_put(service),
+    ]
+}
+
+#[track_caller]
+fn wait_until_counted(service: &Service, bytes: usize) {
+    // The protocols' headers make a small difference.
+    let is_near = || (service.metric("mqe_incoming_bytes") as usize).abs_diff(bytes) <= bytes / 100;
+    wait::until(&format!("{bytes} incoming bytes"), TIME, || is_near().then_some(()));
+}
+
+#[test]
+fn every_listener_counts_bytes_as_they_arrive() {
+    let service = start("[limits]\nupload_stall_seconds_max = 3600");
+    let streams = stall_everywhere(&service);
+    wait_until_counted(&service, streams.len() * SENT);
+    let status = tool(&service, &["status"]);
+    assert!(status.contains("1.5 MiB of 256.0 MiB in memory"), "{status}");
+    streams.iter().for_each(|stream| stream.shutdown(Shutdown::Both).unwrap());
+    // The parts are kept, so that their device can resume.
+    wait_until_counted(&service, SENT);
+}
+
+#[test]
+fn every_listener_ends_a_stalled_upload() {
+    let service = start("[limits]\nupload_stall_seconds_max = 2");
+    let silent = http_put(service.http(), "DEV_SILENT", LENGTH, 0);
+    let [http, mqtt, web, native, parts, _] = stall_everywhere(&service).map(rest);
+    assert!(http.starts_with("HTTP/1.1 408") && rest(silent).starts_with("HTTP/1.1 408"), "{http}");
+    for answer in [http, mqtt, web, native, parts] {
+        assert!(answer.contains("made no progress"), "{answer}");
+    }
+    assert_eq!((service.metric("mqe_incoming_stalled_total"), service.depth(QUEUE)), (7.0, 0));
+}
+
+#[test]
+fn stalled_and_interrupted_uploads_give_way() {
+    let service = start("[limits]\nincoming_bytes_max = 1048576\nupload_stall_seconds_max = 3600");
+    let parts = native_parts(&service, "DEV_PARTS");
+    wait_until_counted(&service, SENT);
+    drop(parts);
+    let stalled = http_put(service.http(), "DEV_STALLED", LENGTH, SENT);
+    wait_until_counted(&service, 2 * SENT);
+    // It is longer than the whole budget, so it needs the memory of both.
+    let put = || rest(http_put(service.http(), "DEV1", 2 << 20, 2 << 20));
+    wait::until("the put", TIME, || put().starts_with("HTTP/1.1 201").then_some(()));
+    assert!(rest(stalled).starts_with("HTTP/1.1 408"));
+    wait_until_counted(&service, 0);
+}
+
+#[test]
+fn a_put_that_finds_no_memory_is_told_to_retry() {
+    let service = start("[limits]\nincoming_bytes_max = 1048576");
+    // A complete publication stays in memory while its queue is full.
+    service.mqsc("ALTER QLOCAL(DEV.QUEUE.1) MAXDEPTH(0)");
+    let mut holder = Client::connect(&service, mqtt::connect("DEV_HOLDER", true), false);
+    holder.send(Packet::Publish(publication("DEV_HOLDER", LENGTH)));
+    wait_until_counted(&service, LENGTH);
+    let mut device = native(&service, "DEV3");
+    let mut client = Client::connect(&service, mqtt::connect("DEV2", true), false);
+    let address = service.http();
+    thread::scope(|scope| {
+        scope.spawn(move || {
+            let response = rest(http_put(address, "DEV1", LENGTH, LENGTH));
+            assert!(
+                response.starts_with("HTTP/1.1 503") && response.contains("retry-after: 2"),
+                "{response}"
+            );
+        });
+        scope.spawn(move || {
+            client.send(Packet::Publish(publication("DEV2", LENGTH)));
+            assert_eq!(client.disconnected(), DisconnectReasonCode::ServerBusy);
+        });
+        device.send(&Frame::Put(native_put(LENGTH)));
+        assert!(matches!(device.receive(), Frame::Error { code: ErrorCode::LATER, retry_after_ms: 1.., .. }));
+    });
+    let short = DeviceMessage::new("DEV.QUEUE.2".parse().unwrap(), vec![0; 100_000].into());
+    assert_eq!(native(&service, "DEV4").put(1, &short), PutOutcome::Taken);
+    service.wait_until_problem("3 incoming messages were refused");
+}
+
+/// With `MQE_TESTS=full`, the clients send 2.5 GB to a service that may allocate 1 GiB.
+#[test]
+fn mq_clients_and_stalled_devices_stay_within_the_budget() {
+    let (clients, length, stalled, budget) =
+        tools::count((50, 50_000_000, 100, 256 << 20), (6, 5_000_000, 2, 16 << 20));
+    let config = format!("[limits]\nincoming_bytes_max = {budget}");
+    let mut service =
+        Service::prepare(GATEWAY).with_protocols().with_config(&config).after_shell("ulimit -d 1048576");
+    service.restart();
+    let allow_long_messages = |service: &Service| {
+        for object in ["QMGR", "CHANNEL(DEV.APP.SVRCONN) CHLTYPE(SVRCONN)", "QLOCAL(DEV.QUEUE.2)"] {
+            service.mqsc(&format!("ALTER {object} MAXMSGL(104857600)"));
+        }
+    };
+    allow_long_messages(&service);
+    let (data, http, mqtt) = (Bytes::from(vec![0x5A; length]), service.http(), service.mqtt());
+    let options = service.connect_options("DEV.APP.SVRCONN");
+    thread::scope(|scope| {
+        let uploads = (0..stalled).flat_map(|number| {
+            [
+                scope.spawn(move || http_put(http, &format!("DEV_H{number}"), 4_000_000, 1_000_000)),
+                scope.spawn(move || open(mqtt, &mqtt_bytes(&format!("DEV_M{number}"), 4_000_000, 1_000_000))),
+            ]
+        });
+        let _streams: Vec<_> =
+            Vec::from_iter(uploads).into_iter().map(|upload| upload.join().unwrap()).collect();
+        let put =
+            || Mq::connect(&options).unwrap().put_one("DEV.QUEUE.2", "", data.clone()).map(drop).unwrap();
+        let puts: Vec<_> = (0..clients).map(|_| scope.spawn(put)).collect();
+        let mut device = Client::connect(&service, mqtt::connect("DEV1", true), false);
+        wait::until("the MQ clients", 5 * TIME, || {
+            assert_eq!(device.put(publication("DEV1", 200_000)).0, PubAckReason::Success);
+            assert!(service.metric("mqe_incoming_bytes") <= f64::from(budget));
+            puts.iter().all(thread::ScopedJoinHandle::is_finished).then_some(())
+        });
+    });
+    println!("peak resident memory: {} MiB", service.process().peak_kib() >> 10);
+    service.kill();
+    service.restart();
+    assert_eq!(service.depth("DEV.QUEUE.2"), clients);
+    let mut app = Mq::connect(&options).unwrap();
+    let queue = app.open("DEV.QUEUE.2", "", mq_wire::OpenOptions::INPUT_SHARED).unwrap();
+    assert!((0..clients).all(|_| app.get_one(queue, TIME).data == data));
+}
