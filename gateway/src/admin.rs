@@ -35,7 +35,7 @@ pub use endpoints::{ENDPOINTS_FILE, Endpoints, Stage, read_endpoints, write_endp
 pub(crate) use operators::{Operators, Role};
 #[cfg(test)]
 pub(crate) use routes::openapi;
-pub(crate) use routes::{OfDevice, OfMessage, audited, audited_read};
+pub(crate) use routes::{OPERATION_BYTES_MAX, OfDevice, OfMessage, audited, audited_read};
 pub(crate) use serve::{Access, serve_monitoring, serve_with};
 pub use serve::{AdminBounds, serve, serve_bounded};
 pub(crate) use standby::StandbyAdmin;

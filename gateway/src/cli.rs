@@ -3,6 +3,7 @@
 mod admin;
 mod check;
 mod demo;
+mod destructive;
 mod gen_certs;
 mod groups;
 mod ha;

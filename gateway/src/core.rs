@@ -58,5 +58,6 @@ pub(crate) use storage::bodies::{Bodies, Records, Share, has_same_end, read, wri
 pub(crate) use storage::durable::{Announcer, Durable};
 pub(crate) use storage::identity::Identity;
 pub(crate) use storage::recovery::{Machinery, Machines};
+pub(crate) use storage::uptime::Uptime;
 pub(crate) use turn::Core;
 pub(crate) use wiring::Wiring;

@@ -28,14 +28,15 @@ pub use operation::{
 };
 pub use problem::Problem;
 pub(crate) use problem::RequestError;
+pub(crate) use registry::long_name_warning;
 pub use registry::{ClassReport, DeviceIdentity, DeviceToken, Intake, RemoveMode};
 pub(crate) use store::RECORD_KINDS;
 pub use store::{BackupReport, BackupRequest, HistogramReport, SegmentReport, StoreReport};
-pub(crate) use watch::FullTrace;
 pub use watch::{
     DeviceDiagnosis, DeviceOrder, DeviceQuery, MessageContent, MessageQuery, MessageReport, Page, TraceEvent,
     TraceReport,
 };
+pub(crate) use watch::{FullTrace, NEVER_SEEN};
 
 /// The state of the service, as shown by `status`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]

@@ -33,7 +33,7 @@ const COMMAND_BYTES_MAX: usize = 6 * 32_768 + 1024;
 const REQUEST_BYTES_MAX: usize = 16 * 1024;
 
 /// An operation may list devices by the thousand.
-const OPERATION_BYTES_MAX: usize = 4 << 20;
+pub(crate) const OPERATION_BYTES_MAX: usize = 4 << 20;
 
 pub(super) const MQSC: &str = "/mqsc";
 

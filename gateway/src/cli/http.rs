@@ -67,6 +67,10 @@ pub(super) struct NotDone {
 }
 
 impl NotDone {
+    pub(super) fn of(answer: &Answer) -> Self {
+        Self { why: answer.body.trim().to_owned(), status: answer.status }
+    }
+
     /// Whether nothing was applied. After a server error that is unknown.
     pub(super) fn is_refusal(&self) -> bool {
         (400..500).contains(&self.status)
@@ -154,10 +158,7 @@ impl ServiceArgs {
     /// Posts `operation` and returns the report. Fails on any status other than 200.
     pub(super) fn operated(&self, operation: &Operation) -> anyhow::Result<OperationReport> {
         let answer = self.ask("POST", "/operate", &serde_json::to_string(operation)?)?;
-        anyhow::ensure!(
-            answer.status == 200,
-            NotDone { why: answer.body.trim().to_owned(), status: answer.status }
-        );
+        anyhow::ensure!(answer.status == 200, NotDone::of(&answer));
         serde_json::from_str(&answer.body).context("the response is not a valid report")
     }
 

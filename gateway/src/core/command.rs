@@ -147,6 +147,8 @@ pub(crate) enum Command {
     Snapshot { answer: oneshot::Sender<SnapshotTicket> },
     /// An operator looks at devices or their messages.
     Inspect(super::Inspection),
+    /// Records that the service has run since this time, and returns all such periods.
+    RecordUptime { started_ms: u64, answer: oneshot::Sender<super::Uptime> },
     /// Something that an operator wants done with devices; when the position is durable it is.
     Operate { operation: Operation, answer: oneshot::Sender<Result<(OperationReport, Position), String>> },
     /// What the next message on a queue would trigger.

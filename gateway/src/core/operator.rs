@@ -6,5 +6,6 @@ pub(super) mod inspect;
 pub(super) mod listing;
 mod near_miss;
 pub(super) mod operate;
+mod predict;
 pub(super) mod status;
 pub(super) mod walk;

@@ -57,10 +57,10 @@ impl Core {
             return Err(problems.join("\n"));
         }
         if new.dry_run {
-            let added = comes.iter().map(|device| format!("device {device} would be added"));
-            return Ok(added
-                .chain(goes.iter().map(|device| format!("device {device} would be removed")))
-                .collect());
+            let added = comes.iter().map(|device| Ok(format!("device {device} would be added")));
+            let removed =
+                goes.iter().map(|device| self.predict_removal(device, new.remove.unwrap_or_default(), false));
+            return added.chain(removed).collect();
         }
         let mut done = Vec::new();
         for device in comes {

@@ -27,10 +27,12 @@ use super::operator::walk::{Walk, Walks};
 use super::storage::cold::{Cold, ColdCounts};
 use super::storage::downtime::LastWrite;
 use super::storage::durable::Durable;
+use super::storage::enrolment_times::EnrolmentTimes;
 use super::storage::history::PART_EVENTS;
 use super::storage::read_first::Reads;
 use super::storage::recovery::{Lasting, Machines, Made, Recoveries};
 use super::storage::space::Space;
+use super::storage::uptime::Uptime;
 use super::wiring::Wiring;
 use crate::clock::{self, Moment};
 use crate::core::BatchLimits;
@@ -84,6 +86,8 @@ pub(crate) struct Core {
     pub(super) devices: HashMap<mqe::ConnId, mpsc::UnboundedSender<Box<ToDevice>>>,
     maintained: Instant,
     last_write: LastWrite,
+    pub(super) enrolment_times: EnrolmentTimes,
+    uptime: Uptime,
     /// What is on disk, and since when nothing more has reached it although batches were in flight.
     pub(super) synced: (Position, Instant),
     jumps_followed: u64,
@@ -169,6 +173,8 @@ impl Core {
             remotes,
             targets,
             last_write,
+            enrolment_times,
+            uptime,
             dropped_reports,
             ..
         } = made;
@@ -215,6 +221,8 @@ impl Core {
             devices: HashMap::new(),
             maintained: now,
             last_write,
+            enrolment_times,
+            uptime,
             synced: (Position::default(), now),
             jumps_followed: clock::jumps_followed(),
             stopped: false,
@@ -370,6 +378,7 @@ impl Core {
         let Turn { now, mut batch, mq, area, locked, channels, outbox, unawaited, .. } = turn;
         self.dropped_reports.collect(&mut self.queue_manager, &mut batch);
         self.last_write.save(now.wall_ms, &mut batch);
+        self.enrolment_times.record(self.area.next_device_number(), now.wall_ms, &mut batch);
         let position = batch.position();
         let newest = self.store.submit(batch);
         self.submitted = newest;
@@ -621,6 +630,12 @@ impl Core {
                 // The checkpoint for it is taken where the store is looked after: now, not in a second.
                 self.maintained = self.maintained.checked_sub(MAINTAIN_EVERY).unwrap_or(self.maintained);
                 reply(answer, self.store.snapshot());
+            }
+            Command::RecordUptime { started_ms, answer } => {
+                if self.store.room() == store::Room::Enough {
+                    self.uptime.record(started_ms, turn.now.wall_ms, &mut turn.batch);
+                }
+                reply(answer, self.uptime.clone());
             }
             Command::Inspect(inspection) => self.inspect(inspection, turn),
             Command::Operate { operation, answer } => {

@@ -45,6 +45,18 @@ pub enum RemoveMode {
     Purge,
 }
 
+impl RemoveMode {
+    /// Describes what happens to the device's messages.
+    pub(crate) fn fate(self) -> &'static str {
+        match self {
+            Self::Refuse => "gone",
+            Self::Drain => "fetched",
+            Self::Return => "returned to the dead-letter queue",
+            Self::Purge => "purged",
+        }
+    }
+}
+
 /// A class of devices.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClassReport {
@@ -74,4 +86,20 @@ pub struct DeviceIdentity {
     pub mq_address: String,
     /// `native`, `mqtt` or `http`, unless it has never connected.
     pub protocol: Option<String>,
+}
+
+/// Returns a warning if a device's name leaves little or no space for the queue in an address.
+pub(crate) fn long_name_warning(name: &str) -> Option<String> {
+    /// The length of an MQ queue name.
+    const ADDRESS_BYTES: usize = 48;
+    const QUEUE_BYTES_MIN: usize = 12;
+    match ADDRESS_BYTES.saturating_sub(name.len() + 1) {
+        0 => Some(format!(
+            "the name is too long for QUEUE%DEVICE, which has at most {ADDRESS_BYTES} characters"
+        )),
+        left @ ..QUEUE_BYTES_MIN => {
+            Some(format!("the name leaves only {left} characters for the queue in QUEUE%DEVICE"))
+        }
+        _ => None,
+    }
 }

@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use super::DeviceReport;
 
+/// The value of [`DeviceQuery::unseen_for_s`] that selects the devices which have never connected.
+pub(crate) const NEVER_SEEN: u64 = u64::MAX;
+
 /// Filters, sort order and pagination for a device list.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
@@ -21,7 +24,8 @@ pub struct DeviceQuery {
     pub waiting: bool,
     /// Only devices with a message at least this many seconds old.
     pub older_than_s: Option<u64>,
-    /// Only devices not seen for this many seconds or never seen. Excludes moving and moved devices.
+    /// Only devices not seen for this many seconds, counted from their enrolment if they have never connected. The
+    /// largest value selects all that have never connected. Excludes moving and moved devices.
     pub unseen_for_s: Option<u64>,
     /// Sort order.
     pub sort: DeviceOrder,

@@ -17,10 +17,10 @@ pub(super) async fn operate(
 ) -> Result<OperationReport, RequestError> {
     match operation {
         Operation::Source { name, act, new_queue_manager, outbox } => {
-            source(backend, name.as_deref(), act, new_queue_manager, outbox).await
+            source(backend, name.as_deref(), act, Recovery { new_queue_manager, outbox }, false).await
         }
         Operation::RemoveMessage { device, id, force } => {
-            let done = super::watch::remove(&backend.core, &device, id, force).await;
+            let done = super::watch::remove(&backend.core, &device, id, force, false).await;
             Ok(OperationReport { done: vec![done?] })
         }
         Operation::Reload { remove, dry_run } => {
@@ -49,12 +49,46 @@ pub(super) async fn operate(
     }
 }
 
+/// Returns what an operation would do, or why it would be refused, and changes nothing.
+pub(super) async fn predict(
+    backend: &Backend,
+    operation: Operation,
+) -> Result<OperationReport, RequestError> {
+    let done = match operation {
+        Operation::Source { name, act, new_queue_manager, outbox } => {
+            return source(backend, name.as_deref(), act, Recovery { new_queue_manager, outbox }, true).await;
+        }
+        Operation::Reload { remove, .. } => {
+            return operate(backend, Operation::Reload { remove, dry_run: true }).await;
+        }
+        Operation::ResolveChannel { channel, commit, force, .. } => {
+            return operate(backend, Operation::ResolveChannel { channel, commit, force, dry_run: true })
+                .await;
+        }
+        Operation::ReloadExits => {
+            return Err("use a dry run of `reload` to check the exits".to_owned().into());
+        }
+        Operation::RemoveMessage { device, id, force } => {
+            vec![super::watch::remove(&backend.core, &device, id, force, true).await?]
+        }
+        operation => backend.core.query(move |core| core.predict(&operation)).await??,
+    };
+    Ok(OperationReport { done })
+}
+
+/// An operator's decisions about the last batches of a stopped source.
+#[derive(Clone, Copy)]
+struct Recovery {
+    new_queue_manager: bool,
+    outbox: Option<ClearedOutbox>,
+}
+
 async fn source(
     backend: &Backend,
     name: Option<&str>,
     act: SourceAct,
-    new_queue_manager: bool,
-    outbox: Option<ClearedOutbox>,
+    recovery @ Recovery { new_queue_manager, outbox }: Recovery,
+    dry_run: bool,
 ) -> Result<OperationReport, RequestError> {
     let controls: Vec<_> = backend.sources.named(name).collect();
     if controls.is_empty() {
@@ -81,28 +115,49 @@ async fn source(
             )
             .into());
         }
-        done.extend(settle(backend, name, new_queue_manager, outbox).await?);
+        done = if dry_run {
+            predict_recovery(backend, name, recovery).await?
+        } else {
+            settle(backend, name, recovery).await?
+        };
     }
     let (wanted, what) = match act {
-        SourceAct::Start | SourceAct::Resume => (Wanted::Run, "is started"),
-        SourceAct::Stop => (Wanted::Stop, "is stopped"),
-        SourceAct::Pause => (Wanted::Pause, "is paused"),
+        SourceAct::Start | SourceAct::Resume => (Wanted::Run, "started"),
+        SourceAct::Stop => (Wanted::Stop, "stopped"),
+        SourceAct::Pause => (Wanted::Pause, "paused"),
     };
     for control in controls {
-        control.want(wanted);
-        let line = format!("source {} ({}) {what}", control.name(), control.kind().name());
-        tracing::info!(what = line, "operator action");
+        let verb = if dry_run { "would be" } else { "is" };
+        let line = format!("source {} ({}) {verb} {what}", control.name(), control.kind().name());
+        if !dry_run {
+            control.want(wanted);
+            tracing::info!(what = line, "operator action");
+        }
         done.push(line);
     }
     Ok(OperationReport { done })
 }
 
-/// An operator's word on the last batches.
+async fn predict_recovery(
+    backend: &Backend,
+    name: &str,
+    recovery: Recovery,
+) -> Result<Vec<String>, RequestError> {
+    let source = name.to_owned();
+    let puts = backend.core.query(move |core| core.puts_in_doubt(&source).len()).await?;
+    let outbox = recovery.outbox.map(|outbox| {
+        let what = if outbox == ClearedOutbox::Drained { "treated as delivered" } else { "put again" };
+        format!("{puts} puts in the outbox for {name} would be {what}")
+    });
+    let reset = || format!("source {name} would be reset to accept the next queue manager it connects to");
+    Ok(outbox.into_iter().chain(recovery.new_queue_manager.then(reset)).collect())
+}
+
+/// Applies an operator's decisions about the last batches.
 async fn settle(
     backend: &Backend,
     name: &str,
-    new_queue_manager: bool,
-    outbox: Option<ClearedOutbox>,
+    Recovery { new_queue_manager, outbox }: Recovery,
 ) -> Result<Vec<String>, RequestError> {
     let core = backend.core.newest().await?;
     let (mut done, source) = (Vec::new(), name.to_owned());

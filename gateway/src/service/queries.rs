@@ -7,13 +7,15 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use super::backend::Backend;
-use super::{commands, dead_letters, watch};
-use crate::admin::{AdminBackend, Api, Call, Nothing, OfDevice, OfMessage, audited, audited_read};
+use super::{commands, dead_letters, operate, watch};
+use crate::admin::{
+    AdminBackend, Api, Call, Nothing, OPERATION_BYTES_MAX, OfDevice, OfMessage, audited, audited_read,
+};
 use crate::clock;
 use crate::core::{Core, Holder};
 use crate::report::{
     DeviceIdentity, HealthReport, IndexReport, MessageContent, MessageQuery, MessageReport, MqscRequest,
-    OperationReport, Page, Problem,
+    Operation, OperationReport, Page, Problem,
 };
 
 /// Bytes of a request without parameters.
@@ -24,6 +26,14 @@ pub(crate) fn routes(api: &mut Api) {
     api.get("/store/index", "store-index", "Get what sled holds", index);
     api.get("/devices/{device}/identity", "device-identity", "Get a device's id and MQ address", identity);
     api.post("/clock/accept", "accept-clock", "Accept a system clock jump", EMPTY_BYTES_MAX, accept_clock);
+    // A route of its own: a service that does not know it must not perform the operation instead.
+    api.post(
+        "/operate/dry-run",
+        "predict",
+        "Predict the outcome of an operation",
+        OPERATION_BYTES_MAX,
+        predict,
+    );
     api.get(
         "/display",
         "display",
@@ -62,6 +72,10 @@ async fn parked_message(call: Call, of: OfMessage, _: Nothing) -> Result<Message
         read.message.message_id.as_ref()
     })
     .await
+}
+
+async fn predict(call: Call, operation: Operation) -> Result<OperationReport, Problem> {
+    Ok(operate::predict(&*backend(&call)?, operation).await?)
 }
 
 async fn health(call: Call, _: Nothing, _: Nothing) -> Result<HealthReport, Problem> {

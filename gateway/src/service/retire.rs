@@ -7,39 +7,49 @@ use super::backend::Backend;
 use crate::admin::{AdminBackend, Problem};
 use crate::audit::{Entry, Who, act_and_details};
 use crate::clock;
+use crate::core::{Command, Lane, Uptime};
 use crate::report::{DeviceQuery, DeviceReport, Operation, RemoveMode};
 use crate::settings::Config;
 
 /// The longest time between two checks.
 const PERIOD_MAX: Duration = Duration::from_secs(600);
-/// After an outage or a restore, devices get this long to connect, or their limit if that is shorter.
+/// Time that passed during an outage counts only once the service has run this long, or for the limit if that is shorter.
 const GRACE_SECONDS_MAX: u64 = 24 * 60 * 60;
 
 /// Runs until it is dropped.
 pub(super) async fn run(backend: Arc<Backend>) {
+    let started_ms = clock::now().wall_ms;
     loop {
         let config = Arc::clone(&backend.reloader.in_force.lock().await.config);
         let all = config.classes.iter().map(|class| &class.devices).chain([&config.devices]);
         let limits = all.map(|devices| u64::from(devices.retire_after_seconds));
         let shortest = limits.filter(|seconds| *seconds > 0).min();
         if let Some(seconds) = shortest
-            && let Err(error) = retire_unseen(&backend, &config, seconds).await
+            && let Err(error) = retire_unseen(&backend, &config, seconds, started_ms).await
         {
             tracing::warn!(%error, "cannot list the devices to retire");
         }
         let period =
-            shortest.map_or(PERIOD_MAX, |seconds| (Duration::from_secs(seconds) / 4).min(PERIOD_MAX));
+            shortest.map_or(PERIOD_MAX, |seconds| (Duration::from_secs(seconds) / 10).min(PERIOD_MAX));
         let _ = tokio::time::timeout(period, backend.reloader.changed.notified()).await;
     }
 }
 
-async fn retire_unseen(backend: &Backend, config: &Config, shortest_s: u64) -> Result<(), Problem> {
+async fn retire_unseen(
+    backend: &Backend,
+    config: &Config,
+    shortest_s: u64,
+    started_ms: u64,
+) -> Result<(), Problem> {
+    let core = backend.core.newest().await?;
+    let uptime = core.ask(Lane::Control, |answer| Command::RecordUptime { started_ms, answer }).await?;
+    let is_due = |device: &DeviceReport| is_due(device, backend, config, &uptime);
     let mut query = DeviceQuery { unseen_for_s: Some(shortest_s), ..DeviceQuery::default() };
     loop {
         let page = backend.devices(query.clone()).await?;
-        for listed in page.items.iter().filter(|device| is_due(device, backend, config)) {
+        for listed in page.items.iter().filter(|device| is_due(device)) {
             // It may have connected while the devices before it were removed.
-            if backend.device(&listed.name).await.is_ok_and(|now| is_due(&now.device, backend, config)) {
+            if backend.device(&listed.name).await.is_ok_and(|now| is_due(&now.device)) {
                 retire(backend, listed.name.clone()).await;
             }
         }
@@ -51,14 +61,17 @@ async fn retire_unseen(backend: &Backend, config: &Config, shortest_s: u64) -> R
 }
 
 /// Removal frees a name, so a device that an operator has paused, locked out or listed is never due. Nor is one that has never
-/// connected, because its age is unknown.
-fn is_due(device: &DeviceReport, backend: &Backend, config: &Config) -> bool {
+/// connected: it may still be in its box.
+fn is_due(device: &DeviceReport, backend: &Backend, config: &Config, uptime: &Uptime) -> bool {
     let class = config.classes.iter().find(|class| Some(&class.name) == device.class.as_ref());
     let limit_s = u64::from(class.map_or(&config.devices, |class| &class.devices).retire_after_seconds);
     let now = clock::now();
+    let grace_is_over =
+        now.instant.duration_since(backend.started).as_secs() >= limit_s.min(GRACE_SECONDS_MAX);
+    let unseen_ms =
+        |seen_ms| if grace_is_over { now.wall_ms.saturating_sub(seen_ms) } else { uptime.since(seen_ms) };
     limit_s > 0
-        && now.instant.duration_since(backend.started).as_secs() >= limit_s.min(GRACE_SECONDS_MAX)
-        && device.last_seen_ms.is_some_and(|seen_ms| now.wall_ms.saturating_sub(seen_ms) / 1_000 >= limit_s)
+        && device.last_seen_ms.is_some_and(|seen_ms| unseen_ms(seen_ms) / 1_000 >= limit_s)
         && !device.connected
         && !device.paused
         && device.in_doubt == 0

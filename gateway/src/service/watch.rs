@@ -89,9 +89,15 @@ pub(super) async fn remove(
     device: &str,
     name: String,
     force: bool,
+    dry_run: bool,
 ) -> Result<String, Problem> {
-    entries(core, Holder::Device(device_name(device)?), |answer| EntryWork::Remove { name, force, answer })
-        .await
+    entries(core, Holder::Device(device_name(device)?), |answer| EntryWork::Remove {
+        name,
+        force,
+        dry_run,
+        answer,
+    })
+    .await
 }
 
 pub(super) async fn trace(

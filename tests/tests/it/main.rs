@@ -26,6 +26,7 @@ mod dead_letters;
 mod defaults;
 mod device_protocol;
 mod differential;
+mod dry_run;
 mod escalation;
 mod failover;
 mod graceful_stop;

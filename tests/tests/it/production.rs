@@ -149,6 +149,22 @@ fn a_class_retires_its_unseen_devices_and_returns_their_messages() {
 }
 
 #[test]
+fn frequent_restarts_do_not_postpone_retirement() {
+    let mut service = Service::prepare(GATEWAY).with_config("[devices]\nretire_after_seconds = 3");
+    service.restart();
+    Device::new(DEVICE_SIM, service.devices(), "DEV1", service.folder())
+        .push("DEV.QUEUE.1", &["x".to_owned()])
+        .succeeded();
+    // No single run lasts as long as the limit.
+    wait::until("the retirement", TIME, || {
+        wait::pause(Duration::from_secs(1));
+        service.stop().succeeded();
+        service.restart();
+        service.device("DEV1").is_none().then_some(())
+    });
+}
+
+#[test]
 fn promtool_accepts_the_metrics_the_dashboard_and_the_alert_rules() {
     let (Some(_), Some(_)) = (tools::program("promtool"), tools::program("curl")) else { return };
     let service = Service::start(GATEWAY);

@@ -267,8 +267,12 @@ fn p49_p51_the_sender_hears_of_what_is_refused_displaced_too_old_and_delivered()
 fn p65_devices_that_stay_away_are_retired_by_a_filter_after_a_dry_run() {
     let (service, _) = start("[devices]\nlisted = ['A', 'B', 'C']");
     let _there = Frames::connect(service.devices(), "B", Incarnation(0), SessionId(0));
-    std::fs::write(service.folder().join("stale"), devices(&service, "list --unseen-for 90d --json"))
-        .unwrap();
+    assert_eq!(devices(&service, "list --unseen-for 90d --json"), "[]\n", "they were enrolled today");
+    let unseen = |filter: &str| devices(&service, &format!("list {filter} --json"));
+    wait::until("a second since the enrolment", TIME, || {
+        (unseen("--unseen-for 1s") == unseen("--never-seen")).then_some(())
+    });
+    std::fs::write(service.folder().join("stale"), unseen("--unseen-for 1s")).unwrap();
     assert_eq!(devices(&service, "remove --file stale --dry-run"), "A\nC\n");
     assert_eq!(devices(&service, "remove --file stale"), "device A is removed\ndevice C is removed\n");
     assert_eq!(service.status()["area"]["devices"], 1);

@@ -24,7 +24,7 @@ enum DevicesCommand {
     Show(Named),
     /// Delete the messages waiting for a device, except those in doubt
     #[command(after_help = "Example:\n  mqe-gateway devices purge DEV00042")]
-    Purge(Named),
+    Purge(super::registry::Selection),
     /// Add a device and release any messages parked for it
     #[command(after_help = "Example:\n  mqe-gateway devices add PUMP7")]
     Add(Named),
@@ -47,9 +47,7 @@ pub(in crate::cli) fn run(args: &DevicesArgs) -> anyhow::Result<()> {
     match &args.command {
         DevicesCommand::List(args) => list::run(args),
         DevicesCommand::Show(args) => show::run(args),
-        DevicesCommand::Purge(Named { device, output }) => {
-            output.operate(&Operation::PurgeDevice { device: device.clone() })
-        }
+        DevicesCommand::Purge(devices) => devices.each(|device| Operation::PurgeDevice { device }),
         DevicesCommand::Registry(command) => super::registry::run(command),
         DevicesCommand::Move(args) => super::moving::run(args),
         DevicesCommand::Add(Named { device, output }) => {

@@ -8,6 +8,7 @@ use clap::Args;
 use mq_wire::Ccsid;
 
 use super::pages::List;
+use crate::cli::destructive;
 use crate::cli::http::path_part;
 use crate::cli::response::ResultArgs;
 use crate::cli::table::{age, pairs, time, time_and_age};
@@ -45,6 +46,9 @@ pub(in crate::cli) struct MessagesArgs {
     /// Delete the message even if it is in doubt; the device may already have it
     #[arg(long, requires = "remove", conflicts_with = "show")]
     force: bool,
+    /// Show the outcome of --remove without changing anything
+    #[arg(long, requires = "remove", conflicts_with = "show")]
+    dry_run: bool,
     #[command(flatten)]
     output: ResultArgs,
 }
@@ -53,7 +57,11 @@ pub(in crate::cli) fn run(args: &MessagesArgs) -> anyhow::Result<()> {
     let path = format!("/devices/{}/messages", path_part(&args.device));
     if let Some(id) = args.remove.clone() {
         let remove = Operation::RemoveMessage { device: args.device.clone(), id, force: args.force };
-        return args.output.operate(&remove);
+        return if args.dry_run {
+            destructive::print_prediction(&args.output, &remove)
+        } else {
+            args.output.operate(&remove)
+        };
     }
     if let Some(id) = &args.show {
         return show(args, &args.output.service.get_json(&format!("{path}/{}", path_part(id)))?);

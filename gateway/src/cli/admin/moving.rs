@@ -6,8 +6,9 @@ use std::time::Duration;
 use clap::Args;
 use mqe::area::Role;
 
+use crate::cli::destructive::DryRunArgs;
 use crate::cli::http::path_part;
-use crate::cli::response::{self, ResultArgs};
+use crate::cli::response;
 use crate::clock;
 use crate::report::{ADOPT, DeviceReport, MoveReport, Operation, OperationReport};
 
@@ -37,7 +38,7 @@ pub(in crate::cli) struct MoveArgs {
     #[arg(long, value_name = "SECONDS", default_value_t = 30)]
     wait: u32,
     #[command(flatten)]
-    output: ResultArgs,
+    output: DryRunArgs,
 }
 
 pub(in crate::cli) fn run(args: &MoveArgs) -> anyhow::Result<()> {
@@ -47,10 +48,10 @@ pub(in crate::cli) fn run(args: &MoveArgs) -> anyhow::Result<()> {
         None if args.adopt => Operation::MoveDevice { device, to: ADOPT.to_owned() },
         None => Operation::AbandonMove { device },
     };
-    if args.wait == 0 || args.adopt {
+    if args.wait == 0 || args.adopt || args.output.dry_run {
         return args.output.operate(&operation);
     }
-    args.output.service.operated(&operation)?;
+    args.output.result.service.operated(&operation)?;
     let device = &args.device;
     let done = match (served_by(args)?, args.abandon) {
         (Some(gateway), false) => format!(
@@ -70,8 +71,11 @@ pub(in crate::cli) fn run(args: &MoveArgs) -> anyhow::Result<()> {
             anyhow::bail!("the move was abandoned by another operator: device {device} is served here")
         }
     };
-    let text =
-        if args.output.json { serde_json::to_string(&OperationReport { done: vec![done] })? } else { done };
+    let text = if args.output.result.json {
+        serde_json::to_string(&OperationReport { done: vec![done] })?
+    } else {
+        done
+    };
     Ok(writeln!(io::stdout(), "{}", user_input::escape_lines(&text))?)
 }
 
@@ -86,7 +90,7 @@ fn served_by(MoveArgs { device, output, wait, abandon, .. }: &MoveArgs) -> anyho
     let until = clock::now().instant + Duration::from_secs((*wait).into());
     let mut told = None;
     loop {
-        let text = output.service.get_json(&format!("/devices/{}", path_part(device)))?;
+        let text = output.result.service.get_json(&format!("/devices/{}", path_part(device)))?;
         let report: DeviceReport = response::parse(&text)?;
         let Some(moving) = report.moving else { return Ok(None) };
         if moving.state == Role::Away.name() {

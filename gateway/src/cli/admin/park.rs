@@ -4,12 +4,13 @@ use std::io::{self, Write};
 
 use clap::{Args, Subcommand};
 
+use crate::cli::destructive::{ConfirmArgs, DryRunArgs};
 use crate::cli::response::{self, ResultArgs};
 use crate::cli::table::{bytes, date_time, table_of};
 use crate::report::{Operation, ParkAct, ParkedReport, StatusReport};
 
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  mqe-gateway park list\n  mqe-gateway park release --device DEV00042")]
+#[command(after_help = "Example:\n  mqe-gateway park list\n  mqe-gateway park release DEV00042")]
 pub(in crate::cli) struct ParkArgs {
     #[command(subcommand)]
     command: ParkCommand,
@@ -19,30 +20,57 @@ pub(in crate::cli) struct ParkArgs {
 enum ParkCommand {
     /// List the messages parked for unknown devices
     #[command(after_help = "Example:\n  mqe-gateway park list --json")]
-    List(Which),
+    List {
+        #[command(flatten)]
+        which: Which,
+        #[command(flatten)]
+        output: ResultArgs,
+    },
     /// Add the device and queue its parked messages for delivery; messages parked under the gateway's own
     /// name are retried at their original destination
-    #[command(after_help = "Example:\n  mqe-gateway park release --device DEV00042")]
-    Release(Which),
+    #[command(after_help = "Example:\n  mqe-gateway park release DEV00042")]
+    Release(Change),
     /// Delete parked messages
-    #[command(after_help = "Example:\n  mqe-gateway park purge --device DEV00042")]
-    Purge(Which),
+    #[command(after_help = "Example:\n  mqe-gateway park purge DEV00042\n  mqe-gateway park purge --dry-run")]
+    Purge(Change),
 }
 
 #[derive(Debug, Args)]
 struct Which {
     /// Device name [default: all devices]
-    #[arg(long, value_name = "D")]
+    #[arg(value_name = "DEVICE")]
+    name: Option<String>,
+    /// The same as DEVICE
+    #[arg(long, value_name = "DEVICE", conflicts_with = "name")]
     device: Option<String>,
+}
+
+impl Which {
+    fn device(&self) -> Option<String> {
+        self.name.clone().or_else(|| self.device.clone())
+    }
+}
+
+#[derive(Debug, Args)]
+struct Change {
     #[command(flatten)]
-    output: ResultArgs,
+    which: Which,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
+    #[command(flatten)]
+    output: DryRunArgs,
 }
 
 pub(in crate::cli) fn run(args: &ParkArgs) -> anyhow::Result<()> {
-    let (which, act) = match &args.command {
-        ParkCommand::List(Which { device, output: ResultArgs { service, json } }) => {
+    let (Change { which, confirm, output }, act) = match &args.command {
+        ParkCommand::List { which, output: ResultArgs { service, json } } => {
             let mut parked: Vec<ParkedReport> = response::parse(&service.get_json("/park")?)?;
-            let name = device.as_deref().map(mqe::DeviceId::new).transpose()?.map(|id| id.name().to_string());
+            let name = which
+                .device()
+                .as_deref()
+                .map(mqe::DeviceId::new)
+                .transpose()?
+                .map(|id| id.name().to_string());
             parked.retain(|parked| name.as_ref().is_none_or(|name| *name == parked.device));
             if *json {
                 return Ok(writeln!(io::stdout(), "{}", serde_json::to_string(&parked)?)?);
@@ -55,10 +83,14 @@ pub(in crate::cli) fn run(args: &ParkArgs) -> anyhow::Result<()> {
             }
             return Ok(io::stdout().write_all(text.as_bytes())?);
         }
-        ParkCommand::Release(which) => (which, ParkAct::Release),
-        ParkCommand::Purge(which) => (which, ParkAct::Purge),
+        ParkCommand::Release(change) => (change, ParkAct::Release),
+        ParkCommand::Purge(change) => (change, ParkAct::Purge),
     };
-    which.output.operate(&Operation::Park { act, device: which.device.clone() })
+    let operation = Operation::Park { act, device: which.device() };
+    if which.device().is_none() && !output.dry_run {
+        confirm.confirm(&output.result.service, &operation)?;
+    }
+    output.operate(&operation)
 }
 
 fn list(parked: &[ParkedReport]) -> String {

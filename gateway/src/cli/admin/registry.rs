@@ -4,7 +4,7 @@
 
 use std::collections::HashMap;
 use std::fs::OpenOptions;
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
@@ -14,10 +14,11 @@ use mqe::DeviceId;
 use user_input::Capped;
 use user_input::list::Entry;
 
+use crate::cli::destructive;
 use crate::cli::http::NotDone;
 use crate::cli::response::ResultArgs;
 use crate::device::token_digest;
-use crate::report::{DeviceToken, Intake, Operation, OperationReport, RemoveMode};
+use crate::report::{DeviceToken, Intake, Operation, OperationReport, RemoveMode, long_name_warning};
 
 /// Devices in one request, so that it stays below what the admin listener takes.
 const REQUEST_DEVICES_MAX: usize = 100;
@@ -95,7 +96,8 @@ pub(in crate::cli) struct Selection {
     /// name and optionally a token column, or the output of `devices list --json`
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Print the selected device names without changing anything
+    /// Show the outcome without changing anything; fails if the real command would. Redirected standard output
+    /// gets the selected names
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -137,7 +139,7 @@ pub(in crate::cli) fn run(command: &RegistryCommand) -> anyhow::Result<()> {
 }
 
 impl Selection {
-    /// The devices that are meant; none after a dry run.
+    /// Returns the selected devices, or none if a dry run can do no more than list them.
     fn lines(&self, sets_tokens: bool) -> anyhow::Result<Option<Vec<Line>>> {
         let lines = match &self.file {
             Some(file) => {
@@ -147,21 +149,37 @@ impl Selection {
             }
             None => self.names.iter().map(|name| (name.to_string(), None)).collect(),
         };
-        if self.dry_run {
+        // An unreachable service is reported once, and before any token is made.
+        let reached = self.output.service.get("/healthz");
+        if !self.dry_run {
+            return reached.map(|_| Some(lines));
+        }
+        let probe = Operation::EnrolDevices { devices: Vec::new() };
+        let can_predict = reached.and_then(|_| destructive::predict(&self.output.service, &probe));
+        // Scripts read the names from standard output, and check a list without a service.
+        if can_predict.is_err() || !(self.output.json || io::stdout().is_terminal()) {
             lines.iter().try_for_each(|(name, _)| writeln!(io::stdout(), "{name}"))?;
+        }
+        if let Err(error) = can_predict {
+            eprintln!("warning: only the list was checked, and the outcome was not predicted: {error:#}");
             return Ok(None);
         }
-        // A service that cannot be reached is said once, and before any token is made.
-        self.output.service.get("/healthz")?;
         Ok(Some(lines))
     }
 
+    /// Performs an operation, or predicts it in a dry run.
+    fn apply(&self, operation: &Operation) -> anyhow::Result<OperationReport> {
+        let service = &self.output.service;
+        if self.dry_run { destructive::predict(service, operation) } else { service.operated(operation) }
+    }
+
     /// One device that is refused does not hold up the others.
-    fn each(&self, operation: impl Fn(String) -> Operation) -> anyhow::Result<()> {
+    pub(super) fn each(&self, operation: impl Fn(String) -> Operation) -> anyhow::Result<()> {
         let Some(lines) = self.lines(false)? else { return Ok(()) };
         let (count, mut report, mut failed) = (lines.len(), OperationReport::default(), Capped::default());
         for (device, _) in lines {
-            match self.output.service.operated(&operation(device)) {
+            match self.apply(&operation(device)) {
+                Ok(done) if self.dry_run => self.tell(done, &mut report, &mut io::stderr())?,
                 Ok(done) => self.tell(done, &mut report, &mut io::stdout())?,
                 Err(error) if count == 1 => return Err(error),
                 Err(error) => failed.push(format!("{error:#}")),
@@ -170,6 +188,9 @@ impl Selection {
         self.finish(&report)?;
         match failed.count() {
             0 => Ok(()),
+            failures if self.dry_run => {
+                Err(failed).context(format!("{failures} of {count} devices would fail"))
+            }
             failures => Err(failed).context(format!("{failures} of {count} devices failed")),
         }
     }
@@ -193,7 +214,8 @@ impl Selection {
 impl Tokens {
     fn give(&self, what: &str, operation: impl Fn(Vec<DeviceToken>) -> Operation) -> anyhow::Result<()> {
         let Some(lines) = self.devices.lines(true)? else { return Ok(()) };
-        let prints = self.out.is_none() && lines.iter().any(|(_, token)| token.is_none());
+        let prints =
+            !self.devices.dry_run && self.out.is_none() && lines.iter().any(|(_, token)| token.is_none());
         anyhow::ensure!(
             !(prints && self.devices.output.json),
             "--json requires --out FILE for the new tokens"
@@ -203,6 +225,9 @@ impl Tokens {
             let token = token.map_or_else(new_token, Ok)?;
             secrets.push(format!("{device} {token}\n"));
             devices.push(DeviceToken { device, token_sha256: token_digest(&token)?.to_hex() });
+        }
+        if self.devices.dry_run {
+            return self.predict(&devices, operation);
         }
         if let Some(file) = &self.out {
             save(file, secrets.concat().as_bytes())
@@ -235,6 +260,33 @@ impl Tokens {
         if !self.devices.output.json && set > LISTED_DEVICES_MAX {
             let file = self.out.as_ref().map(|file| format!("; their tokens are in {}", file.display()));
             eprintln!("{set} devices {what}{}", file.unwrap_or_default());
+            let mut warnings =
+                devices.iter().filter_map(|token| Some((&token.device, long_name_warning(&token.device)?)));
+            if let Some((device, warning)) = warnings.next() {
+                eprintln!(
+                    "warning: device {device}: {warning}; {} more names are similarly long",
+                    warnings.count()
+                );
+            }
+        }
+        self.devices.finish(&report)
+    }
+
+    fn predict(
+        &self,
+        devices: &[DeviceToken],
+        operation: impl Fn(Vec<DeviceToken>) -> Operation,
+    ) -> anyhow::Result<()> {
+        if let Some(file) = self.out.as_ref().filter(|file| file.exists()) {
+            anyhow::bail!("cannot create {}: it already exists", file.display());
+        }
+        let mut report = OperationReport::default();
+        for (set, some) in (0..).step_by(REQUEST_DEVICES_MAX).zip(devices.chunks(REQUEST_DEVICES_MAX)) {
+            let done = self.devices.apply(&operation(some.to_vec()));
+            let done = done.with_context(|| {
+                format!("the command would stop after {set} of {} devices", devices.len())
+            })?;
+            self.devices.tell(done, &mut report, &mut io::stderr())?;
         }
         self.devices.finish(&report)
     }

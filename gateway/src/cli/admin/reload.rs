@@ -2,6 +2,7 @@
 
 use clap::Args;
 
+use crate::cli::destructive::ConfirmArgs;
 use crate::cli::response::ResultArgs;
 use crate::report::{Operation, RemoveMode};
 
@@ -15,9 +16,15 @@ pub(in crate::cli) struct ReloadArgs {
     #[arg(long, value_enum, value_name = "MODE")]
     remove: Option<RemoveMode>,
     #[command(flatten)]
+    confirm: ConfirmArgs,
+    #[command(flatten)]
     output: ResultArgs,
 }
 
 pub(in crate::cli) fn run(args: &ReloadArgs) -> anyhow::Result<()> {
-    args.output.operate(&Operation::Reload { remove: args.remove, dry_run: args.dry_run })
+    let operation = Operation::Reload { remove: args.remove, dry_run: args.dry_run };
+    if args.remove.is_some() && !args.dry_run {
+        args.confirm.confirm(&args.output.service, &operation)?;
+    }
+    args.output.operate(&operation)
 }

@@ -2,8 +2,9 @@
 
 use clap::{Args, Subcommand, ValueEnum};
 
+use crate::cli::destructive::{ConfirmArgs, DryRunArgs};
 use crate::cli::preflight;
-use crate::cli::response::{ReportArgs, ResultArgs};
+use crate::cli::response::ReportArgs;
 use crate::cli::table::{bytes, table_of, time};
 use crate::report::{ClearedOutbox, Operation, SourceAct, SourceReport};
 
@@ -52,7 +53,7 @@ enum SourcesCommand {
         #[arg(value_name = "ID")]
         entry: String,
         #[command(flatten)]
-        output: ResultArgs,
+        output: DryRunArgs,
     },
     /// Resume a paused source
     #[command(after_help = "Example:\n  mqe-gateway sources resume hq")]
@@ -65,7 +66,9 @@ struct Which {
     #[arg(value_name = "NAME")]
     name: Option<String>,
     #[command(flatten)]
-    output: ResultArgs,
+    confirm: ConfirmArgs,
+    #[command(flatten)]
+    output: DryRunArgs,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -92,7 +95,12 @@ pub(in crate::cli) fn run(args: &SourcesArgs) -> anyhow::Result<()> {
         SourcesCommand::Pause(which) => (which, SourceAct::Pause, false, None),
         SourcesCommand::Resume(which) => (which, SourceAct::Resume, false, None),
     };
-    which.output.operate(&Operation::Source { name: which.name.clone(), act, new_queue_manager, outbox })
+    let Which { name, confirm, output } = which;
+    let operation = Operation::Source { name: name.clone(), act, new_queue_manager, outbox };
+    if name.is_none() && !output.dry_run && matches!(act, SourceAct::Stop | SourceAct::Pause) {
+        confirm.confirm(&output.result.service, &operation)?;
+    }
+    output.operate(&operation)
 }
 
 fn list(sources: &[SourceReport]) -> String {

@@ -182,11 +182,8 @@ impl Core {
                 reply(answer, needs);
             }
             OutboxCommand::Cleared { source, drained, answer } => {
-                let TargetState { q_mgr_id, committed, mut in_flight } = self.outbox.state(&source);
-                let restored: Vec<Id> = self.outbox.restored(&source).collect();
-                if !restored.is_empty() {
-                    in_flight = restored;
-                }
+                let TargetState { q_mgr_id, committed, .. } = self.outbox.state(&source);
+                let in_flight = self.puts_in_doubt(&source);
                 self.outbox.release_restored(&source, &mut commit);
                 if drained {
                     self.end_entries(&source, committed + 1, &in_flight, &mut commit, turn);
@@ -219,6 +216,12 @@ impl Core {
             }
         }
         turn.batch.commit(commit);
+    }
+
+    /// Returns the entries of an outbox that `sources start --outbox` decides about.
+    pub(crate) fn puts_in_doubt(&self, source: &str) -> Vec<Id> {
+        let restored: Vec<Id> = self.outbox.restored(source).collect();
+        if restored.is_empty() { self.outbox.state(source).in_flight } else { restored }
     }
 
     /// Returns what to tell the operator if this outbox holds entries from a backup.

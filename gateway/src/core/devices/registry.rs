@@ -15,10 +15,13 @@ use super::rights::{At, Rules, TopicRules};
 use crate::audit::{Entry, Who};
 use crate::core::command::{DeviceLogin, DevicePutBody};
 use crate::core::turn::{Core, Turn};
-use crate::report::{ClassReport, DeviceIdentity, DeviceToken, Intake, Problem, RemoveMode};
+use crate::report::{
+    ClassReport, DeviceIdentity, DeviceToken, Intake, Problem, RemoveMode, long_name_warning,
+};
 
 /// A sentence for each thing that was done, or why nothing was.
 type Done = Result<Vec<String>, String>;
+type Tokens = Vec<(DeviceId, TokenDigest)>;
 
 impl Core {
     pub(in crate::core) fn device_hello(&mut self, conn: ConnId, login: DeviceLogin, turn: &mut Turn) {
@@ -95,15 +98,13 @@ impl Core {
         }
     }
 
-    /// Binds a device to an id, and returns what to tell the operator if that is not its MQ name.
+    /// Binds a device to an id, and returns remarks on its MQ address.
     fn bind(&mut self, id: DeviceId, turn: &mut Turn) -> Result<String, String> {
         self.area.bind_id(id, &mut turn.batch).map_err(said)?;
-        let is_name = id == id.name().into();
-        Ok(if is_name {
-            String::new()
-        } else {
-            format!("; its MQ address is {}", self.mq_address(&id.name()))
-        })
+        let name = id.name();
+        let address = (id != name.into()).then(|| format!("; its MQ address is {}", self.mq_address(&name)));
+        let warning = long_name_warning(id.as_str()).map(|warning| format!("; warning: {warning}"));
+        Ok(address.into_iter().chain(warning).collect())
     }
 
     /// As whom a device makes this put, if it may. Asked behind the exits, so about where the message really goes.
@@ -160,15 +161,34 @@ impl Core {
         Ok(())
     }
 
-    pub(in crate::core) fn add_device(&mut self, text: &str, turn: &mut Turn) -> Done {
+    /// Returns the name under which a device could be added.
+    pub(in crate::core) fn check_addition(&self, text: &str) -> Result<DeviceName, String> {
         let device = self.device_named(text)?;
         self.may_be_device(&device)?;
-        self.area.add_device(device, &mut turn.batch).map_err(said)?;
-        Ok(vec![format!("device {text} is registered{}", self.bind(parse_id(text)?, turn)?)])
+        match self.area.device(&device) {
+            Some(_) => Err(said(OnboardError::Exists { device })),
+            None => Ok(device),
+        }
     }
 
-    /// All of them or none. The same token again is no error, so that a list that was cut short can be sent again.
-    pub(in crate::core) fn enrol_devices(&mut self, devices: &[DeviceToken], turn: &mut Turn) -> Done {
+    pub(in crate::core) fn add_device(&mut self, text: &str, turn: &mut Turn) -> Done {
+        let device = self.check_addition(text)?;
+        self.area.add_device(device, &mut turn.batch).map_err(said)?;
+        let added = format!("device {text} is registered{}", self.bind(parse_id(text)?, turn)?);
+        Ok([added].into_iter().chain(self.missing_token(&device)).collect())
+    }
+
+    /// Returns a warning if a device cannot log in because it was added without a token.
+    pub(in crate::core) fn missing_token(&self, device: &DeviceName) -> Option<String> {
+        let view = self.area.device(device).filter(|_| self.area.requires_token())?;
+        let can_enrol = self.area.classes().policy(device).enrolment_key.is_some();
+        (view.standing.credential == Credential::None && view.last_seen_ms.is_none() && !can_enrol).then(|| {
+            format!("device {device} has no token, and [devices] has require_token: run `devices enrol {device}`, unless it uses a certificate")
+        })
+    }
+
+    /// Checks a list of first tokens. Repeating a token is not an error, so that an interrupted list can be sent again.
+    pub(in crate::core) fn check_enrolment(&self, devices: &[DeviceToken]) -> Result<Tokens, String> {
         let tokens = self.read_tokens(devices)?;
         for (id, token) in &tokens {
             let device = &id.name();
@@ -189,6 +209,12 @@ impl Core {
                 Err(error) => return Err(said(error)),
             }
         }
+        Ok(tokens)
+    }
+
+    /// Enrols all of the devices or none.
+    pub(in crate::core) fn enrol_devices(&mut self, devices: &[DeviceToken], turn: &mut Turn) -> Done {
+        let tokens = self.check_enrolment(devices)?;
         for (id, _) in &tokens {
             if self.area.device(&id.name()).is_none() {
                 self.area.add_device(id.name(), &mut turn.batch).map_err(said)?;
@@ -204,11 +230,20 @@ impl Core {
         at_once: bool,
         turn: &mut Turn,
     ) -> Done {
+        self.set_tokens(&self.check_rotation(devices)?, !at_once, "has a new token", turn)
+    }
+
+    pub(in crate::core) fn check_rotation(&self, devices: &[DeviceToken]) -> Result<Tokens, String> {
         let tokens = self.read_tokens(devices)?;
         for (id, _) in &tokens {
             self.area.standing(&id.name()).map_err(said)?;
         }
-        self.set_tokens(&tokens, !at_once, "has a new token", turn)
+        Ok(tokens)
+    }
+
+    /// Returns the number of a device's messages that are waiting, in doubt or arriving.
+    pub(in crate::core) fn held_count(&self, device: &DeviceName) -> usize {
+        self.area.device(device).map_or(0, |view| view.waiting + view.in_doubt + view.arriving)
     }
 
     pub(in crate::core) fn revoke_device(&mut self, device: &str, turn: &mut Turn) -> Done {
@@ -250,14 +285,7 @@ impl Core {
         turn: &mut Turn,
     ) -> Done {
         let device = self.device_named(device)?;
-        let messages =
-            self.area.device(&device).map_or(0, |view| view.waiting + view.in_doubt + view.arriving);
-        let fate = match mode {
-            RemoveMode::Refuse => "gone",
-            RemoveMode::Drain => "fetched",
-            RemoveMode::Return => "returned to the dead-letter queue",
-            RemoveMode::Purge => "purged",
-        };
+        let (messages, fate) = (self.held_count(&device), mode.fate());
         let gone = self
             .area
             .retire(turn.mqe_now(), &device, mode.into(), force, &mut turn.batch, &mut turn.area)
@@ -288,7 +316,7 @@ impl Core {
         Ok(done)
     }
 
-    fn read_tokens(&self, devices: &[DeviceToken]) -> Result<Vec<(DeviceId, TokenDigest)>, String> {
+    fn read_tokens(&self, devices: &[DeviceToken]) -> Result<Tokens, String> {
         let (mut seen, mut tokens) = (BTreeSet::new(), Vec::new());
         for DeviceToken { device, token_sha256 } in devices {
             if !seen.insert(self.device_named(device)?) {

@@ -123,8 +123,9 @@ impl Core {
         }
         let refused = self.inspector.refusals.of(name);
         // One that was refused has the right name and address.
-        let is_explained = refused.is_some() && view.last_seen_ms.is_none();
-        why.extend(refused);
+        let missing_token = self.missing_token(name);
+        let is_explained = (refused.is_some() && view.last_seen_ms.is_none()) || missing_token.is_some();
+        why.extend(missing_token.into_iter().chain(refused));
         let idle =
             match self.area.hosted_session(name).filter(|_| view.session.is_some() && view.in_doubt == 0) {
                 Some((Protocol::Mqtt, false)) => {
@@ -167,6 +168,12 @@ impl Core {
             return Problem::not_found(format!("{name} is the name of the gateway, not of a device{parked}"));
         }
         let remedy = match self.area.parked().find(|parked| parked.device == *name) {
+            Some(parked) if self.area.requires_token() => {
+                format!(
+                    "{} messages are parked for it: `devices enrol {name}` gives it those and a token",
+                    parked.messages
+                )
+            }
             Some(parked) => {
                 format!("{} messages are parked for it: `park release --device {name}`", parked.messages)
             }
@@ -174,6 +181,7 @@ impl Core {
             None if self.area.may_enrol(name) => {
                 "it will be created by its first message or connection".to_owned()
             }
+            None if self.area.requires_token() => format!("create it with `devices enrol {name}`"),
             None => format!("create it with `devices add {name}` or `devices enrol`"),
         };
         let refused = self.inspector.refusals.of(name).map_or_else(String::new, |why| format!("; {why}"));

@@ -68,7 +68,7 @@ pub(crate) enum EntryWork {
     /// One message, by its id or uid.
     One { name: String, answer: Answer<Vec<Found>> },
     /// Removes one message, by its id or uid.
-    Remove { name: String, force: bool, answer: Answer<String> },
+    Remove { name: String, force: bool, dry_run: bool, answer: Answer<String> },
 }
 
 /// A message that can be read.
@@ -162,7 +162,15 @@ impl Core {
                 EntryWork::One { name, answer } => {
                     (answer, ready.and_then(|()| Ok(vec![self.named(&device, &name)?])))
                 }
-                EntryWork::Remove { name, force, answer } => {
+                EntryWork::Remove { name, force, dry_run: true, answer } => {
+                    let checked = ready.and_then(|()| self.check_message_removal(&device, &name, force));
+                    let predicted = checked.map(|(view, remark)| {
+                        format!("message {} of device {device} would be removed{remark}", view.id)
+                    });
+                    reply(answer, predicted);
+                    continue;
+                }
+                EntryWork::Remove { name, force, answer, .. } => {
                     reply(answer, ready.and_then(|()| self.remove_message(&device, &name, force, turn)));
                     continue;
                 }
@@ -232,6 +240,29 @@ impl Core {
         })
     }
 
+    /// Returns a message that may be removed, and a remark if it is in doubt.
+    fn check_message_removal(
+        &self,
+        device: &DeviceName,
+        name: &str,
+        force: bool,
+    ) -> Result<(MessageView, &'static str), Problem> {
+        let view = self.named(device, name)?;
+        let (allowed, remark) = match view.state {
+            MessageState::Waiting | MessageState::Deferred => (self.area.may_clear(device).map(drop), ""),
+            _ if force => (self.area.standing(device).map(drop), " by force; the device may already have it"),
+            _ => {
+                let why = format!(
+                    "message {} is in doubt and the device may already have it; use --force to remove it anyway",
+                    view.id
+                );
+                return Err(why.into());
+            }
+        };
+        allowed.map_err(|error| error.to_string())?;
+        Ok((view, remark))
+    }
+
     fn remove_message(
         &mut self,
         device: &DeviceName,
@@ -239,22 +270,12 @@ impl Core {
         force: bool,
         turn: &mut Turn,
     ) -> Result<String, Problem> {
-        let MessageView { id, uid, state, .. } = self.named(device, name)?;
-        let (ended, remark) = match state {
+        let (MessageView { id, uid, state, .. }, remark) = self.check_message_removal(device, name, force)?;
+        let ended = match state {
             MessageState::Waiting | MessageState::Deferred => {
-                (self.area.clear_one(device, id, &mut turn.batch), "")
+                self.area.clear_one(device, id, &mut turn.batch)
             }
-            _ if force => (
-                self.area.force(turn.mqe_now(), device, uid, &mut turn.batch),
-                " by force; the device may already have it",
-            ),
-            _ => {
-                return Err(format!(
-                    "message {id} is in doubt and the device may already have it; use --force to remove \
-                     it anyway"
-                )
-                .into());
-            }
+            _ => self.area.force(turn.mqe_now(), device, uid, &mut turn.batch),
         };
         match ended.map_err(|error| error.to_string())? {
             true => Ok(format!("message {id} of device {device} was removed{remark}")),

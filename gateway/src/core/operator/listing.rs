@@ -6,7 +6,7 @@ use mqe::DeviceName;
 use mqe::area::{DeviceView, matches};
 
 use super::status::device_report;
-use crate::report::{DeviceOrder, DeviceQuery, DeviceReport, Page};
+use crate::report::{DeviceOrder, DeviceQuery, DeviceReport, NEVER_SEEN, Page};
 
 const PAGE_DEVICES: usize = 1_000;
 const PAGE_DEVICES_MAX: usize = 10_000;
@@ -48,6 +48,12 @@ impl Listing {
     /// Whether no later name can be on it.
     pub(in crate::core) fn is_complete(&self) -> bool {
         self.more && self.query.sort == DeviceOrder::Name
+    }
+
+    /// Returns the time before which a device that has never connected must have been created, if there is such a filter.
+    pub(in crate::core) fn created_before_ms(&self) -> Option<u64> {
+        let least_s = self.query.unseen_for_s.filter(|seconds| ![0, NEVER_SEEN].contains(seconds))?;
+        Some(self.now_ms.saturating_sub(least_s.saturating_mul(1_000)))
     }
 
     pub(in crate::core) fn offer(&mut self, view: DeviceView) {

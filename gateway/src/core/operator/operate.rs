@@ -10,7 +10,7 @@ use crate::core::turn::{Core, Turn};
 use crate::report::{Operation, OperationReport, ParkAct, ParkedReport};
 
 /// Parked messages that one command ends.
-const PURGE_MAX: u64 = 10_000;
+pub(super) const PURGE_MAX: u64 = 10_000;
 
 impl Core {
     pub(crate) fn parked_reports(&self) -> Vec<ParkedReport> {
@@ -59,6 +59,7 @@ impl Core {
                 let mut done = Vec::new();
                 for device in devices {
                     done.push(self.park_act(*act, &device, turn)?);
+                    done.extend(self.missing_token(&device));
                 }
                 done
             }
@@ -74,18 +75,24 @@ impl Core {
         Ok(OperationReport { done })
     }
 
-    /// Ends an entry of an outbox that cannot be read, so that what is behind it goes on. One that can be read is never lost by
-    /// a word: it is put, or ends as the rules say.
-    fn drop_entry(&mut self, source: &str, entry: &str, turn: &mut Turn) -> Result<String, String> {
+    /// Returns the id of an outbox entry that may be dropped. Only one that cannot be read qualifies.
+    pub(super) fn damaged_entry(&self, source: &str, entry: &str) -> Result<Id, String> {
         let id: Id = entry.parse().map_err(|error: store::IdError| format!("{entry}: {error}"))?;
         if self.outbox.lane(source, id).is_none() {
             return Err(format!("the outbox for {source} has no entry {id}"));
         }
-        let Some(why) = self.lasting.damaged.remove(&id) else {
+        if !self.lasting.damaged.contains_key(&id) {
             return Err(format!(
                 "entry {id} is not known to be damaged; it will be put when its queue manager accepts it"
             ));
-        };
+        }
+        Ok(id)
+    }
+
+    /// Deletes an unreadable outbox entry, so that the entries after it can be put.
+    fn drop_entry(&mut self, source: &str, entry: &str, turn: &mut Turn) -> Result<String, String> {
+        let id = self.damaged_entry(source, entry)?;
+        let why = self.lasting.damaged.remove(&id);
         let device = self.area.awaiting(id);
         self.refuse_entry(source, id, Reason::OBJECT_DAMAGED, turn);
         self.ring([source.to_owned()].into());

@@ -111,7 +111,15 @@ impl Core {
                         *sum += view.counters.get(*counter);
                     }
                 }
-                What::Devices { list, .. } => list.offer(view),
+                What::Devices { list, .. } => {
+                    let is_newer = |at_ms| {
+                        let number = self.area.device_number(&view.name).unwrap_or(u32::MAX);
+                        u64::from(number) >= self.enrolment_times.existed_below(at_ms)
+                    };
+                    if view.last_seen_ms.is_some() || !list.created_before_ms().is_some_and(is_newer) {
+                        list.offer(view);
+                    }
+                }
             }
         }
         let is_complete = matches!(&walk.what, What::Devices { list, .. } if list.is_complete());

@@ -20,7 +20,9 @@ use store::{Batch, Commit, Id, Position, Recovered, Store, StoreError, Watch};
 use super::cold::{ColdCounts, take_summaries};
 use super::downtime::LastWrite;
 use super::durable::Durable;
+use super::enrolment_times::EnrolmentTimes;
 use super::history::Recorder;
+use super::uptime::Uptime;
 use crate::clock::{self, Moment};
 use crate::core::Identity;
 use crate::core::delivery::dropped_reports::DroppedReports;
@@ -61,6 +63,8 @@ pub(in crate::core) struct Made {
     pub(in crate::core) remotes: Remotes,
     pub(in crate::core) targets: Targets,
     pub(in crate::core) last_write: LastWrite,
+    pub(in crate::core) enrolment_times: EnrolmentTimes,
+    pub(in crate::core) uptime: Uptime,
     pub(in crate::core) dropped_reports: DroppedReports,
     first: Position,
 }
@@ -105,9 +109,23 @@ impl Made {
         let tokens = Tokens::recover(&recovered);
         let targets = Targets::recover(&recovered);
         let dropped_reports = DroppedReports::recover(&recovered);
+        let uptime = Uptime::recover(&recovered, &mut batch);
+        let mut enrolment_times = EnrolmentTimes::recover(&recovered);
+        enrolment_times.record(machines.area.next_device_number(), clock::now().wall_ms, &mut batch);
         drop(recovered);
         let first = store.submit(batch);
-        Ok(Self { store, machines, tokens, remotes, targets, last_write, dropped_reports, first })
+        Ok(Self {
+            store,
+            machines,
+            tokens,
+            remotes,
+            targets,
+            last_write,
+            enrolment_times,
+            uptime,
+            dropped_reports,
+            first,
+        })
     }
 
     /// Announces how far the start is on disk, and awaits its first batch. The committer tells only of what comes: a

@@ -115,31 +115,19 @@ impl Area {
     /// Ends all messages that wait for a device, in steps that [`Area::handle_timeout`] takes. What the device may have,
     /// and what is not visible yet, stays.
     pub fn clear(&mut self, device: &DeviceName, batch: &mut Batch) -> Result<Cleared, OnboardError> {
-        let number = self.settled_number(device)?;
-        let Some(found) = self.devices.get_mut(number) else {
-            return Err(OnboardError::Unknown { device: *device });
-        };
-        let kept = found.messages() - found.queue.len();
-        let last = found.queue.last_id().max(self.cold.last_id(number));
-        let Some(last) = last else { return Ok(Cleared { messages: 0, bytes: 0, kept }) };
-        let written = self.units.values().flat_map(|unit| &unit.stored);
-        let written = written.filter(|written| written.number == number).map(|written| &written.entry);
-        let doubt = found.live.iter().flat_map(|live| live.doubt.values()).map(|doubt| &doubt.entry);
-        let (mut except, mut kept_bytes) = (BTreeSet::new(), 0);
-        for entry in written.chain(doubt) {
-            except.insert(entry.id);
-            kept_bytes += u64::from(entry.length());
-        }
+        let (cleared, number) = (self.may_clear(device)?, self.settled_number(device)?);
+        let except = self.kept_by_purge(number).map(|entry| entry.id).collect();
+        let Some(found) = self.devices.get_mut(number) else { return Ok(cleared) };
+        let Some(last) = found.queue.last_id().max(self.cold.last_id(number)) else { return Ok(cleared) };
         let before = found.queue.bytes();
         let queue = std::mem::take(&mut found.queue);
-        let (messages, bytes) = (queue.len() + self.cold.waiting(number), found.bytes - kept_bytes);
-        found.bytes = kept_bytes;
+        found.bytes -= cleared.bytes;
         self.index.left(found, before);
         let clearing = found.live().clearing.get_or_insert_default();
         // What an earlier command has left is older, and none of the exceptions.
         (clearing.upto, clearing.except) = (clearing.upto.max(Some(last)), except);
         clearing.rest.push(queue);
-        clearing.bytes += bytes;
+        clearing.bytes += cleared.bytes;
         let mut commit = Commit::default();
         commit.set(keys::clearing(number), clearing.to_bytes());
         found.commit(commit, batch, &mut self.newest);
@@ -147,7 +135,26 @@ impl Area {
         // What is not in memory comes, and ends then.
         self.cold.clear(number);
         self.set_timer(number);
-        Ok(Cleared { messages, bytes, kept })
+        Ok(cleared)
+    }
+
+    /// Returns what [`Area::clear`] would do.
+    #[doc(hidden)]
+    pub fn may_clear(&self, device: &DeviceName) -> Result<Cleared, OnboardError> {
+        let number = self.settled_number(device)?;
+        let found = self.devices.get(number).ok_or(OnboardError::Unknown { device: *device })?;
+        let kept_bytes: u64 = self.kept_by_purge(number).map(|entry| u64::from(entry.length())).sum();
+        let messages = found.queue.len() + self.cold.waiting(number);
+        let bytes = if messages == 0 { 0 } else { found.bytes - kept_bytes };
+        Ok(Cleared { messages, bytes, kept: found.messages() - found.queue.len() })
+    }
+
+    /// Returns a device's messages that are in open units or in doubt.
+    fn kept_by_purge(&self, number: u32) -> impl Iterator<Item = &Entry> {
+        let written = self.units.values().flat_map(|unit| &unit.stored);
+        let written = written.filter(move |written| written.number == number).map(|written| &written.entry);
+        let live = self.devices.get(number).and_then(|device| device.live.as_deref());
+        written.chain(live.into_iter().flat_map(|live| live.doubt.values()).map(|doubt| &doubt.entry))
     }
 
     /// Ends one message that waits and is in memory, as purged. Whether there was such a one.

@@ -192,24 +192,31 @@ impl Area {
         to: QMgrName,
         batch: &mut Batch,
     ) -> Result<(), MoveError> {
+        if !self.may_move(device, to)? {
+            return Ok(());
+        }
+        let number = self.number(device)?;
+        let last = self.moves.stays.get(&number).map(|stay| stay.id).unwrap_or_default();
+        self.moves.open(number, to, MoveId { ordered_ms: now.wall_ms, ..last.next() });
+        self.set_role(now, number, Role::Leaving, Commit::default(), batch);
+        Ok(())
+    }
+
+    /// Checks [`Area::move_device`], and returns false if that move has already been ordered.
+    #[doc(hidden)]
+    pub fn may_move(&self, device: &DeviceName, to: QMgrName) -> Result<bool, MoveError> {
         let number = self.number(device)?;
         if !self.settings.peers.contains_key(&to) {
             return Err(MoveError::UnknownPeer(to));
         }
         match self.moves.view(number) {
             Some(MoveView { role: Role::Leaving | Role::Frozen | Role::Away, peer, .. }) if peer == to => {
-                return Ok(());
+                Ok(false)
             }
-            Some(MoveView { role, peer, .. }) => return Err(moving(device, role, peer).into()),
-            None => {}
+            Some(MoveView { role, peer, .. }) => Err(moving(device, role, peer).into()),
+            None if self.standing(device)?.1.access.is_retiring() => Err(MoveError::Retiring(*device)),
+            None => Ok(true),
         }
-        if self.standing(device)?.1.access.is_retiring() {
-            return Err(MoveError::Retiring(*device));
-        }
-        let last = self.moves.stays.get(&number).map(|stay| stay.id).unwrap_or_default();
-        self.moves.open(number, to, MoveId { ordered_ms: now.wall_ms, ..last.next() });
-        self.set_role(now, number, Role::Leaving, Commit::default(), batch);
-        Ok(())
     }
 
     /// Calls a move off. Once the device is frozen that needs the other gateway, whose answer may be that it is too late.
@@ -219,16 +226,21 @@ impl Area {
         device: &DeviceName,
         batch: &mut Batch,
     ) -> Result<(), MoveError> {
-        let number = self.number(device)?;
-        let role = match self.moves.role(number) {
-            Role::Leaving => Role::Home,
-            Role::Frozen => Role::Abandoning,
-            // The other gateway is asked again.
-            role @ (Role::Abandoning | Role::Regaining) => role,
-            _ => return Err(MoveError::NotLeaving(*device)),
-        };
-        self.set_role(now, number, role, Commit::default(), batch);
+        let role = self.may_abandon(device)?;
+        self.set_role(now, self.number(device)?, role, Commit::default(), batch);
         Ok(())
+    }
+
+    /// Checks [`Area::abandon_move`], and returns the role that the device would get.
+    #[doc(hidden)]
+    pub fn may_abandon(&self, device: &DeviceName) -> Result<Role, MoveError> {
+        match self.moves.role(self.number(device)?) {
+            Role::Leaving => Ok(Role::Home),
+            Role::Frozen => Ok(Role::Abandoning),
+            // The other gateway is asked again.
+            role @ (Role::Abandoning | Role::Regaining) => Ok(role),
+            _ => Err(MoveError::NotLeaving(*device)),
+        }
     }
 
     /// Devices whose move, or whose forwarding, does not go on.

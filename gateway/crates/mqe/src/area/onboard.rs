@@ -189,6 +189,18 @@ impl Area {
         known.ok_or(OnboardError::Unknown { device: *device })
     }
 
+    /// Returns a device's number. Numbers are given in ascending order and never reused.
+    #[doc(hidden)]
+    pub fn device_number(&self, device: &DeviceName) -> Option<u32> {
+        self.devices.number(device)
+    }
+
+    /// Returns the number that the next new device will get.
+    #[doc(hidden)]
+    pub fn next_device_number(&self) -> u32 {
+        self.next_number
+    }
+
     /// Whether a name that is not known would be let in.
     pub fn may_enrol(&self, device: &DeviceName) -> bool {
         let onboarding = &self.settings.onboarding;

@@ -6,7 +6,7 @@ use jiff::{Span, SpanRelativeTo};
 use crate::cli::admin::pages::List;
 use crate::cli::http::ServiceArgs;
 use crate::cli::table::age;
-use crate::report::{DeviceOrder, DeviceQuery, DeviceReport};
+use crate::report::{DeviceOrder, DeviceQuery, DeviceReport, NEVER_SEEN};
 
 #[derive(Debug, Args)]
 #[command(
@@ -31,9 +31,13 @@ pub(super) struct ListArgs {
     /// Show only devices with a message at least this old, such as 90s, 12h or 7d
     #[arg(long, value_name = "TIME", value_parser = seconds)]
     older_than: Option<u64>,
-    /// Show only devices not seen for this long or never seen; excludes moving and moved devices
+    /// Show only devices not seen for this long, counted from their enrolment if they have never connected; excludes
+    /// moving and moved devices
     #[arg(long, value_name = "TIME", value_parser = seconds)]
     unseen_for: Option<u64>,
+    /// Show only devices that have never connected
+    #[arg(long, conflicts_with = "unseen_for")]
+    never_seen: bool,
     /// Sort order
     #[arg(long, value_name = "BY", default_value = "name")]
     sort: DeviceOrder,
@@ -56,7 +60,7 @@ pub(super) fn run(args: &ListArgs) -> anyhow::Result<()> {
         connected: (args.connected || args.offline).then_some(args.connected),
         waiting: args.waiting,
         older_than_s: args.older_than,
-        unseen_for_s: args.unseen_for,
+        unseen_for_s: args.unseen_for.or(args.never_seen.then_some(NEVER_SEEN)),
         sort: args.sort,
         limit: Some(wanted),
         after,

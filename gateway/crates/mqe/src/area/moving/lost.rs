@@ -109,16 +109,13 @@ impl Area {
     /// An arriving device can always be adopted: to a sender that comes back, the move has ended. In any other role the other
     /// gateway may serve the device already, so it must have been removed from the peers.
     pub fn adopt(&mut self, now: Now, device: &DeviceName, batch: &mut Batch) -> Result<bool, AdoptError> {
-        let number = self.number(device)?;
-        let stay =
-            self.moves.stays.get_mut(&number).filter(|stay| stay.role.is_held() && stay.role != Role::Away);
+        let (is_known, number) = (self.may_adopt(device)?, self.number(device)?);
+        let stay = self.moves.stays.get_mut(&number);
         let (stay, found) = stay.zip(self.devices.get_mut(number)).ok_or(AdoptError::NotMoving(*device))?;
-        let (peer, is_known) = (stay.peer, !stay.role.is_elsewhere());
+        let peer = stay.peer;
         if stay.role == Role::Arriving {
             // The receipt keeps its uids, since the sender may not have heard of the last batch.
             stay.end_arrival();
-        } else if self.settings.peers.contains_key(&peer) {
-            return Err(AdoptError::StillAPeer { device: *device, peer });
         } else {
             stay.ahead.splice(0..0, std::mem::take(&mut stay.incoming));
         }
@@ -133,6 +130,18 @@ impl Area {
         self.notices.tell(*device, NoticeKind::Moved, format!("it was adopted without gateway {peer}"));
         self.set_role(now, number, Role::Home, commit, batch);
         Ok(is_known)
+    }
+
+    /// Returns what [`Area::adopt`] would.
+    #[doc(hidden)]
+    pub fn may_adopt(&self, device: &DeviceName) -> Result<bool, AdoptError> {
+        let stay = self.moves.stays.get(&self.number(device)?);
+        let stay = stay.filter(|stay| stay.role.is_held() && stay.role != Role::Away);
+        let stay = stay.ok_or(AdoptError::NotMoving(*device))?;
+        if stay.role != Role::Arriving && self.settings.peers.contains_key(&stay.peer) {
+            return Err(AdoptError::StillAPeer { device: *device, peer: stay.peer });
+        }
+        Ok(!stay.role.is_elsewhere())
     }
 
     pub(in crate::area) fn next_look_at_moves(&self) -> Option<Instant> {

@@ -1,0 +1,98 @@
+//! The dry run and the confirmation that destructive commands share.
+
+use std::io::{self, IsTerminal, Write};
+
+use anyhow::Context;
+use clap::Args;
+
+use super::http::{NotDone, ServiceArgs};
+use super::response::{self, ResultArgs};
+use crate::report::{Operation, OperationReport};
+
+/// Lines of a prediction that a confirmation shows.
+const SHOWN_LINES_MAX: usize = 20;
+
+/// The options of a command whose operation can be predicted.
+#[derive(Debug, Args)]
+pub(super) struct DryRunArgs {
+    /// Show the outcome without changing anything; fails if the real command would
+    #[arg(long)]
+    pub(super) dry_run: bool,
+    #[command(flatten)]
+    pub(super) result: ResultArgs,
+}
+
+/// The option of a command that asks before it acts on everything.
+#[derive(Debug, Args)]
+pub(super) struct ConfirmArgs {
+    /// Do not ask for confirmation on a terminal
+    #[arg(long, short)]
+    yes: bool,
+}
+
+/// The service is older than this program.
+#[derive(Debug, thiserror::Error)]
+#[error("the running service is too old to predict operations; restart it with this version")]
+pub(super) struct NoPrediction;
+
+impl DryRunArgs {
+    /// Performs or predicts the operation, and prints the report.
+    pub(super) fn operate(&self, operation: &Operation) -> anyhow::Result<()> {
+        if self.dry_run { print_prediction(&self.result, operation) } else { self.result.operate(operation) }
+    }
+}
+
+impl ConfirmArgs {
+    /// Returns whether an operator is there to be asked. Scripts never are.
+    pub(super) fn must_ask(&self) -> bool {
+        !self.yes && io::stdin().is_terminal() && io::stderr().is_terminal()
+    }
+
+    /// Shows what an operation would do, and fails unless the operator agrees.
+    pub(super) fn confirm(&self, service: &ServiceArgs, operation: &Operation) -> anyhow::Result<()> {
+        if !self.must_ask() {
+            return Ok(());
+        }
+        match predict(service, operation) {
+            Ok(report) if report.done.is_empty() => Ok(()),
+            Ok(report) => ask(&report.done),
+            Err(error) if error.is::<NoPrediction>() => ask(&["no name limits this command".to_owned()]),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// Asks the service what an operation would do.
+pub(super) fn predict(service: &ServiceArgs, operation: &Operation) -> anyhow::Result<OperationReport> {
+    let answer = service.ask("POST", "/operate/dry-run", &serde_json::to_string(operation)?)?;
+    // Predictions report an unknown device or message with 409, as operations do.
+    anyhow::ensure!(answer.status != 404, NoPrediction);
+    anyhow::ensure!(answer.status == 200, NotDone::of(&answer));
+    response::parse(&answer.body)
+}
+
+/// Prints what an operation would do.
+pub(super) fn print_prediction(output: &ResultArgs, operation: &Operation) -> anyhow::Result<()> {
+    let report = predict(&output.service, operation)?;
+    let text = match output.json {
+        true => serde_json::to_string(&report)?,
+        false => [report.done, vec!["dry run: nothing was changed".to_owned()]].concat().join("\n"),
+    };
+    Ok(writeln!(io::stdout(), "{}", user_input::escape_lines(&text))?)
+}
+
+/// Shows the effects of a command on the terminal, and fails unless the operator agrees.
+pub(super) fn ask(effects: &[String]) -> anyhow::Result<()> {
+    let mut terminal = io::stderr().lock();
+    for line in effects.iter().take(SHOWN_LINES_MAX) {
+        writeln!(terminal, "{}", user_input::escape(line))?;
+    }
+    if let Some(more @ 1..) = effects.len().checked_sub(SHOWN_LINES_MAX) {
+        writeln!(terminal, "... and {more} more; --dry-run lists all")?;
+    }
+    write!(terminal, "Continue? [y/N] ")?;
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer).context("cannot read the answer")?;
+    anyhow::ensure!(["y", "yes"].contains(&&*answer.trim().to_lowercase()), "cancelled; nothing was changed");
+    Ok(())
+}

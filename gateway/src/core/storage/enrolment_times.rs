@@ -1,0 +1,70 @@
+//! When devices were created. Their numbers ascend, so a few marks date all of them, and a device is never dated too early.
+//!
+//! | key | value |
+//! |---|---|
+//! | `gE` | pairs of big-endian `u64`: every device below this number existed at this wall-clock time in milliseconds |
+
+use store::{Batch, Recovered};
+
+use super::pairs;
+
+const KEY: &[u8] = b"gE";
+/// An age is too low by at most this fraction of it.
+const AGE_PARTS: u64 = 32;
+
+#[derive(Debug, Default)]
+pub(in crate::core) struct EnrolmentTimes(Vec<[u64; 2]>);
+
+impl EnrolmentTimes {
+    pub(in crate::core) fn recover(recovered: &Recovered) -> Self {
+        Self(pairs::recover(recovered, KEY))
+    }
+
+    /// Dates the devices that were created since the last call, in the batch that creates them.
+    pub(in crate::core) fn record(&mut self, next_number: u32, now_ms: u64, batch: &mut Batch) {
+        if self.0.last().map_or(1, |[below, _]| *below) < next_number.into() {
+            self.add(next_number, now_ms);
+            pairs::save(&self.0, KEY, batch);
+        }
+    }
+
+    /// Returns the number below which all devices existed at this time.
+    pub(in crate::core) fn existed_below(&self, at_ms: u64) -> u64 {
+        self.0.iter().take_while(|[_, marked_ms]| *marked_ms <= at_ms).last().map_or(0, |[below, _]| *below)
+    }
+
+    fn add(&mut self, next_number: u32, now_ms: u64) {
+        // One mark for each second keeps the list short while a fleet is enrolled.
+        let marked_ms = now_ms.next_multiple_of(1_000);
+        self.0.pop_if(|[_, last_ms]| *last_ms == marked_ms);
+        self.0.push([next_number.into(), marked_ms]);
+        // Without a mark, the devices since the mark before it get the time of the mark after it.
+        let mut at = 1;
+        while let Some([[_, before_ms], _, [_, after_ms]]) = self.0.get(at - 1..).and_then(<[_]>::first_chunk)
+        {
+            if after_ms.abs_diff(*before_ms) <= now_ms.abs_diff(*after_ms) / AGE_PARTS {
+                self.0.remove(at);
+            } else {
+                at += 1;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn few_marks_date_a_growing_fleet() {
+        const HOUR_MS: u64 = 3_600_000;
+        let mut times = EnrolmentTimes::default();
+        // Device N is created at hour N.
+        (1..=2_000).for_each(|number| times.add(number + 1, u64::from(number) * HOUR_MS));
+        assert!(times.0.len() < 300, "{}", times.0.len());
+        for hour in 1..=2_000 {
+            let dated = times.existed_below(hour * HOUR_MS) - 1;
+            assert!(dated <= hour && hour - dated <= (2_000 - dated) / AGE_PARTS, "{hour}: {dated}");
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! Dry runs predict what the real command does, and commands that no name limits ask first.
+
+use std::io::Write;
+use std::process::{Command, Stdio};
+
+use integration_tests::frames::Frames;
+use integration_tests::linked::app;
+use integration_tests::service::Service;
+use integration_tests::tools;
+use mqe::{Incarnation, SessionId};
+use pretty_assertions::assert_eq;
+
+use crate::mqtt::{send, start};
+use crate::{GATEWAY, command, tool};
+
+/// Starts a service with the devices A, B and C, and with messages parked for X and Y. One of A's messages is in doubt.
+fn fleet() -> Service {
+    let service = start("[devices]\nonboarding = 'listed'\nlisted = ['A', 'B', 'C']");
+    for (name, count) in [("A", 3), ("B", 2), ("X", 2), ("Y", 1)] {
+        send(&service, name, &vec!["m"; count]);
+    }
+    Frames::connect(service.devices(), "A", Incarnation(0), SessionId(0)).get(1);
+    service
+}
+
+/// Returns the exit status, and the standard output followed by the standard error.
+fn run(service: &Service, line: &str) -> (Option<i32>, String) {
+    let output = command(service, &line.split(' ').collect::<Vec<_>>());
+    (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+}
+
+fn state(service: &Service) -> Vec<String> {
+    let devices: serde_json::Value = serde_json::from_str(&service.get("/devices").1).unwrap();
+    let fields = ["name", "state", "credential", "paused", "waiting", "in_doubt"];
+    let devices = devices["items"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .flat_map(|device| fields.map(|field| device[field].to_string()));
+    devices.chain([service.get("/park").1]).collect()
+}
+
+#[test]
+fn a_dry_run_has_the_status_and_counts_of_the_real_command() {
+    let service = fleet();
+    let listed: serde_json::Value =
+        serde_json::from_str(&tool(&service, &["messages", "A", "--json"])).unwrap();
+    let remove_in_doubt = format!("messages A --remove {}", listed[0]["id"].as_str().unwrap());
+    let forced = format!("{remove_in_doubt} --force");
+    for (line, status, text) in [
+        ("devices remove A", 1, "3 messages"),
+        ("devices remove A --mode purge", 1, "has not confirmed"),
+        ("devices revoke NOPE", 1, "NOPE"),
+        ("devices reset B NOPE", 1, "1 of 2 devices"),
+        ("devices rotate NOPE", 1, "NOPE"),
+        ("devices move B --to GATE9", 1, "GATE9"),
+        ("devices move B --abandon", 1, "B"),
+        ("devices move B --adopt", 1, "not held by an unfinished move"),
+        ("sources drop local 1-1", 1, "has no entry"),
+        ("sources stop nope", 1, "unknown source"),
+        ("accept-clock", 1, "has not jumped"),
+        ("park purge A", 1, "nothing is parked"),
+        ("messages A --remove 9-9", 1, "has no message"),
+        (&remove_in_doubt, 1, "use --force"),
+        ("devices purge A", 0, "2 messages ("),
+        (&forced, 0, "by force"),
+        ("devices remove B --mode return", 0, "its 2 messages"),
+        ("devices revoke C", 0, "revoked"),
+        ("devices enrol C", 1, "is revoked"),
+        ("park release X", 0, "2 messages waiting"),
+        ("park purge", 0, "1 messages for device Y"),
+    ] {
+        let before = state(&service);
+        let predicted = run(&service, &format!("{line} --dry-run"));
+        assert_eq!(state(&service), before, "{line}");
+        for (code, output) in [predicted, run(&service, line)] {
+            assert!(code == Some(status) && output.contains(text), "{line}: {code:?} {output}");
+        }
+        // A removal continues in the background.
+        if line.ends_with("return") {
+            crate::mqtt::dead_letters(&service, 2);
+            integration_tests::wait::until("the removal", std::time::Duration::from_secs(60), || {
+                service.device("B").is_none().then_some(())
+            });
+        }
+    }
+}
+
+#[test]
+fn a_dry_run_still_lists_the_names_without_a_service() {
+    let mut service = fleet();
+    assert_eq!(tool(&service, &["devices", "disable", "A", "C", "--dry-run"]), "A\nC\n");
+    service.stop();
+    let (code, output) = run(&service, "devices disable A C --dry-run");
+    assert!(code == Some(0) && output.starts_with("A\nC\nwarning: only the list was checked"), "{output}");
+}
+
+#[test]
+fn a_terminal_is_asked_unless_a_name_limits_the_command() {
+    let Some(script) = tools::program("script") else { return };
+    let service = fleet();
+    let on_terminal = |line: &str, typed: &str| {
+        let line = format!("'{GATEWAY}' {line} --data '{}'", service.data().display());
+        let mut script = Command::new(&script);
+        script.args(["--quiet", "--return", "--command", &line, "/dev/null"]);
+        let mut child = script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        let mut input = child.stdin.take().unwrap();
+        input.write_all(typed.as_bytes()).unwrap();
+        let output = child.wait_with_output().unwrap();
+        (output.status.success(), String::from_utf8(output.stdout).unwrap())
+    };
+    let before = state(&service);
+    for (line, effect) in [
+        ("park purge", "2 messages for device X would be purged"),
+        ("park release", "device Y would be registered"),
+        ("sources stop", "would be stopped"),
+    ] {
+        let (is_done, output) = on_terminal(line, "\n");
+        assert!(!is_done && output.contains(effect) && output.contains("cancelled"), "{output}");
+    }
+    assert_eq!(state(&service), before);
+    let (is_done, output) = on_terminal("park purge X", "");
+    assert!(is_done && !output.contains("Continue"), "{output}");
+    assert!(on_terminal("park purge", "y\n").0 && on_terminal("sources pause --yes", "").0);
+    assert_eq!(service.get("/park").1, "[]");
+}
+
+#[test]
+fn a_device_that_cannot_work_gets_a_warning() {
+    let service = start("[devices]\nonboarding = 'listed'\nrequire_token = true");
+    app(&service).put_one("ORDERS%NEW", "GATE1", "m").unwrap();
+    service.wait_until_handed_over();
+    for line in ["park release NEW", "devices add OTHER", "devices show NEW"] {
+        let (_, output) = run(&service, line);
+        assert!(output.contains("has no token") && output.contains("devices enrol"), "{line}: {output}");
+    }
+    for (length, warning) in [(48, "too long"), (40, "only 7 characters")] {
+        assert!(run(&service, &format!("devices enrol {}", "N".repeat(length))).1.contains(warning));
+    }
+    assert!(!run(&service, "devices enrol SHORT").1.contains("warning"));
+}
