@@ -60,6 +60,9 @@ impl Unmatchable {
                 let flaw = match attribute {
                     ADDRESS | ADDRLIST => address(text),
                     QMNAME => queue_manager(text),
+                    SSLCERTI if text.parse().is_ok_and(|name: PeerName| name.has_serial_number()) => {
+                        Some(("an issuer's name has no serial number; put SERIALNUMBER into SSLPEER", true))
+                    }
                     SSLCERTI | SSLPEER => certificate(text),
                     // `*NOACCESS` is the customary way to block nobody.
                     USERLIST if matches!(text, "*MQADMIN" | "*NOACCESS") => None,
@@ -182,7 +185,10 @@ fn certificate(text: &str) -> Option<Flaw> {
             .is_some_and(|(_, value)| value.trim_matches([' ', '"', '*']).replace("\\*", "").contains('*'))
     };
     if text.parse::<PeerName>().is_err() {
-        return Some(("it is not a distinguished name pattern such as 'CN=app*,O=Example'", true));
+        return Some((
+            "it is not a distinguished name pattern such as 'CN=app*,O=Example' or 'SERIALNUMBER=C1:A2'",
+            true,
+        ));
     }
     text.split([',', ';'])
         .any(has_inner_wildcard)
@@ -205,6 +211,11 @@ mod tests {
             ("CHLAUTH(C) TYPE(BLOCKUSER) USERLIST(' ')", "blank"),
             ("CHLAUTH(C) TYPE(USERMAP) CLNTUSER('thirteen.long') USERSRC(NOACCESS)", "12 characters"),
             ("CHLAUTH(C) TYPE(QMGRMAP) QMNAME('A|B') USERSRC(NOACCESS)", "one name"),
+            ("CHLAUTH(C) TYPE(SSLPEERMAP) SSLPEER('SERIALNUMBER=X1') USERSRC(NOACCESS)", "C1:A2"),
+            (
+                "CHLAUTH(C) TYPE(SSLPEERMAP) SSLPEER('*') SSLCERTI('SERIALNUMBER=1') USERSRC(NOACCESS)",
+                "into SSLPEER",
+            ),
             ("CHLAUTH(C) TYPE(SSLPEERMAP) SSLPEER('CN=a*b') USERSRC(NOACCESS)", "start or end"),
             ("CHLAUTH(C) TYPE(ADDRESSMAP) ADDRESS('*.example.com') USERSRC(NOACCESS)", "host names"),
             ("CHLAUTH(*) TYPE(BLOCKADDR) ADDRLIST('192.0.2.0/24')", "192.0.2.*"),

@@ -3,9 +3,10 @@
 use std::fmt;
 use std::str::FromStr;
 
+const SERIAL_NUMBER: &str = "SERIALNUMBER";
 /// The attribute types that a pattern can name, from the most to the least specific.
 const TYPES: [&str; 16] = [
-    "SERIALNUMBER",
+    SERIAL_NUMBER,
     "MAIL",
     "UID",
     "CN",
@@ -27,6 +28,7 @@ const TYPES: [&str; 16] = [
 ///
 /// A name matches if it has every attribute of the pattern, ignoring case. A value can start or end with `*`. OU and DC can be
 /// repeated, and are compared by position. A name that repeats any other attribute of the pattern does not match.
+/// SERIALNUMBER is a hexadecimal number, in which colons, blanks and leading zeros do not count.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerName {
     text: String,
@@ -60,6 +62,12 @@ impl PeerName {
         })
     }
 
+    /// Returns whether the pattern has a serial number, which the name of an issuer never has.
+    #[doc(hidden)]
+    pub fn has_serial_number(&self) -> bool {
+        self.attributes.iter().any(|attribute| attribute.kind == SERIAL_NUMBER)
+    }
+
     /// Returns a key that is greater for a more specific pattern. Attributes are compared in order of their types: an exact
     /// value ranks above a wildcard, and a longer value above a shorter one.
     pub fn specificity(&self) -> Vec<Vec<(bool, usize)>> {
@@ -76,7 +84,12 @@ impl FromStr for PeerName {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let attributes = if text.trim() == "*" { Vec::new() } else { attributes(text)? };
-        for (index, Attribute { kind, .. }) in attributes.iter().enumerate() {
+        for (index, Attribute { kind, value, open_start, .. }) in attributes.iter().enumerate() {
+            if kind == SERIAL_NUMBER
+                && (value.is_empty() && !open_start || value.contains(|c: char| !c.is_ascii_hexdigit()))
+            {
+                return Err(PeerNameError(format!("{kind} is not a hexadecimal number such as C1:A2")));
+            }
             if !TYPES.contains(&kind.as_str()) {
                 return Err(PeerNameError(format!("{kind:?} is not one of {}", TYPES.join(", "))));
             }
@@ -113,12 +126,19 @@ impl Attribute {
         let after_start = value.strip_prefix(&[('*', false)]);
         let value = after_start.unwrap_or(value);
         let before_end = value.strip_suffix(&[('*', false)]);
-        let value = text(before_end.unwrap_or(value)).to_lowercase();
+        let mut value = text(before_end.unwrap_or(value)).to_lowercase();
+        if kind == SERIAL_NUMBER {
+            value = value.strip_prefix("0x").unwrap_or(&value).replace([':', ' '], "");
+        }
         Ok(Self { kind, value, open_start: after_start.is_some(), open_end: before_end.is_some() })
     }
 
     fn matches(&self, value: &str) -> bool {
+        let is_number = self.kind == SERIAL_NUMBER;
+        let [wanted_digits, digits] = [&self.value, value].map(|number| number.trim_start_matches('0'));
         match (self.open_start, self.open_end) {
+            (false, false) if is_number => digits == wanted_digits,
+            (false, true) if is_number && !wanted_digits.is_empty() => digits.starts_with(wanted_digits),
             (false, false) => value == self.value,
             (false, true) => value.starts_with(&self.value),
             (true, false) => value.ends_with(&self.value),
@@ -176,6 +196,22 @@ mod tests {
     }
 
     #[test]
+    fn serial_numbers_match_as_numbers() {
+        let matches = |serial: &str| {
+            format!("SERIALNUMBER={serial}")
+                .parse::<PeerName>()
+                .unwrap()
+                .matches("SERIALNUMBER=00:C1:A2,CN=a")
+        };
+        for serial in ["C1A2", "c1:a2", "00:C1:A2", "0x0C1A2", "00 c1 a2", "C1*", "00:C1:*", "*:A2", "*"] {
+            assert!(matches(serial), "{serial}");
+        }
+        for serial in ["C1A20", "1A2", "0", "A2*", "*C1", "49570"] {
+            assert!(!matches(serial), "{serial}");
+        }
+    }
+
+    #[test]
     fn a_name_cannot_pose_as_another() {
         let pattern: PeerName = "CN=admin".parse().unwrap();
         for name in [r"O=x\,CN=admin", "CN=admin,CN=guest", r"CN=\*", r"CN=admin\ ", ""] {
@@ -185,7 +221,17 @@ mod tests {
 
     #[test]
     fn invalid_patterns_are_refused() {
-        for pattern in ["", "app", "CN=a,", "XY=a", "CN=a,CN=b", "CN=\"a", "CN=a\\"] {
+        for pattern in [
+            "",
+            "app",
+            "CN=a,",
+            "XY=a",
+            "CN=a,CN=b",
+            "CN=\"a",
+            "CN=a\\",
+            "SERIALNUMBER=",
+            "SERIALNUMBER=C1-G2",
+        ] {
             assert!(pattern.parse::<PeerName>().is_err(), "{pattern}");
         }
     }
