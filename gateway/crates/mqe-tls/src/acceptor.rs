@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::crypto::ring;
-use rustls::pki_types::UnixTime;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::SingleCertAndKey;
 use rustls::{ServerConfig, ServerConnection};
@@ -12,8 +11,11 @@ use tokio::net::TcpStream;
 
 use crate::error::{FileError, TlsError};
 use crate::files::{Files, Material};
-use crate::reloading::{Expiry, Reload, Reloading, unusable};
+use crate::finding::Finding;
+use crate::rejection::Role;
+use crate::reloading::{Expiry, Reload, Reloading};
 use crate::stream::Stream;
+use crate::verifier::ClientVerifier;
 
 /// Whether clients must present a certificate. One that is presented must always be valid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,70 +30,67 @@ pub enum ClientAuth {
 /// Accepts TLS connections. Clones share their certificates and session ticket keys.
 #[derive(Debug, Clone)]
 pub struct Acceptor {
-    current: Arc<Reloading<ServerConfig>>,
+    current: Arc<Reloading<Arc<ServerConfig>>>,
     client_auth: ClientAuth,
 }
 
 impl Acceptor {
     /// Loads the files.
     pub fn new(files: Files, client_auth: ClientAuth) -> Result<Self, FileError> {
-        let current = Reloading::load(files.clone(), &|material| configure(&files, material, client_auth))?;
+        let current = Reloading::load(files, Role::Server, &|_, material| configure(material, client_auth))?;
         Ok(Self { current: Arc::new(current), client_auth })
     }
 
     /// Runs the handshake, for at most `timeout`.
     pub async fn accept(&self, socket: TcpStream, timeout: Duration) -> Result<Stream, TlsError> {
-        let connection = ServerConnection::new(self.current.config()).map_err(TlsError::of_protocol)?;
+        let loaded = self.current.loaded();
+        let connection = ServerConnection::new(Arc::clone(&loaded.config)).map_err(TlsError::of_protocol)?;
         let stream = Stream::handshake(socket, connection.into(), timeout).await?;
-        // Resuming does not verify the certificate again, and every session yields the ticket for the next.
-        if stream.is_resumed()
-            && let Some(peer) = stream.peer()
-            && peer.not_after < UnixTime::now().as_secs().cast_signed()
-        {
-            return Err(TlsError::Certificate(format!("expired on {}", peer.expiry_date())));
-        }
-        self.current.watch(&stream)?;
+        self.current.admit(&stream, &loaded)?;
         Ok(stream)
     }
 }
 
 impl Reload for Acceptor {
     fn reload(&self) -> Result<bool, FileError> {
-        self.current.reload(&|material| configure(self.current.files(), material, self.client_auth))
+        self.current.reload(&|_, material| configure(material, self.client_auth))
     }
 
     fn expiries(&self) -> Vec<Expiry> {
         self.current.expiries()
     }
+
+    fn findings(&self) -> Vec<Finding> {
+        self.current.findings()
+    }
+
+    fn check_reload(&self) -> Result<(), FileError> {
+        self.current.check_reload()
+    }
 }
 
-fn configure(files: &Files, material: &Material, client_auth: ClientAuth) -> Result<ServerConfig, FileError> {
+fn configure(material: &Material, client_auth: ClientAuth) -> Result<Arc<ServerConfig>, FileError> {
     let identity =
-        material.identity.clone().ok_or(FileError::Incomplete("a TLS server needs a certificate"))?;
-    let provider = Arc::new(crate::provider());
-    let verifier = match (&material.roots, client_auth) {
+        material.identity.as_ref().ok_or(FileError::Incomplete("a TLS server needs a certificate"))?;
+    let verifier = match (&material.authorities, client_auth) {
         (None, ClientAuth::Optional) => WebPkiClientVerifier::no_client_auth(),
         (None, ClientAuth::Required) => {
             return Err(FileError::Incomplete("requiring client certificates needs a CA file"));
         }
-        (Some(roots), _) => {
-            let builder =
-                WebPkiClientVerifier::builder_with_provider(Arc::clone(roots), Arc::clone(&provider))
-                    .with_crls(material.crls.clone())
-                    .allow_unknown_revocation_status();
-            let builder =
-                if client_auth == ClientAuth::Optional { builder.allow_unauthenticated() } else { builder };
-            builder.build().map_err(|error| unusable(files, error))?
-        }
+        (Some(authorities), _) => Arc::new(ClientVerifier::new(
+            Arc::clone(authorities),
+            Arc::clone(&material.lists),
+            client_auth == ClientAuth::Required,
+        )),
     };
-    let mut config = ServerConfig::builder_with_provider(provider)
+    let mut config = ServerConfig::builder_with_provider(Arc::new(crate::provider()))
         .with_safe_default_protocol_versions()
-        .map_err(|error| unusable(files, error))?
+        .map_err(FileError::of_setup)?
         .with_client_cert_verifier(verifier)
-        .with_cert_resolver(Arc::new(SingleCertAndKey::from(identity)));
+        .with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&identity.certified))));
     // Tickets cost no memory per device. New files get new ticket keys, so no session outlives the CA that admitted it.
-    config.ticketer = ring::Ticketer::new().map_err(|error| unusable(files, error))?;
+    config.ticketer = ring::Ticketer::new().map_err(FileError::of_setup)?;
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 1;
-    Ok(config)
+    Ok(Arc::new(config))
 }

@@ -35,7 +35,7 @@ impl TlsArgs {
     /// Returns the files that were named.
     pub fn files(&self) -> Files {
         let Self { ca, cert, key, key_password_file, .. } = self.clone();
-        Files { cert, key, password: key_password_file, ca, crl: None }
+        Files { cert, key, password: key_password_file, ca, ..Files::default() }
     }
 
     /// Loads the files, or returns `None` if no option was given.

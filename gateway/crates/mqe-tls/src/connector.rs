@@ -1,34 +1,26 @@
 //! The client's end of a handshake.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 use std::time::Duration;
 
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{Resumption, WebPkiServerVerifier, verify_server_name};
+use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::ParsedCertificate;
+use rustls::pki_types::ServerName;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{
-    CertificateError, ClientConfig, ClientConnection, DigitallySignedStruct, Error, RootCertStore,
-    SignatureScheme,
-};
+use rustls::{ClientConfig, ClientConnection, Error};
 use tokio::net::TcpStream;
 
-use crate::certificate;
 use crate::error::{FileError, TlsError};
 use crate::files::{Files, Material};
-use crate::reloading::{Expiry, Reload, Reloading, unusable};
+use crate::finding::Finding;
+use crate::inspection::Inspection;
+use crate::rejection::Role;
+use crate::reloading::{Expiry, Loaded, Reload, Reloading};
 use crate::stream::Stream;
+use crate::verifier::{HostName, ServerVerifier};
 
 /// rustls keeps eight tickets per server, so this is room for a few gateways.
 const SESSIONS_MAX: usize = 32;
-
-static SYSTEM_ROOTS: LazyLock<Arc<RootCertStore>> = LazyLock::new(|| {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    Arc::new(roots)
-});
 
 /// Opens TLS connections. Clones share their certificates and resumable sessions.
 ///
@@ -60,7 +52,7 @@ impl Server {
 }
 
 struct Client {
-    verifier: Verifier,
+    verifier: ServerVerifier,
     identity: Option<Arc<CertifiedKey>>,
     /// rustls resumes only sessions that were made with the same verifier, so the common case shares one.
     resuming: Arc<ClientConfig>,
@@ -69,7 +61,7 @@ struct Client {
 impl Connector {
     /// Loads the files.
     pub fn new(files: Files) -> Result<Self, FileError> {
-        let current = Reloading::load(files.clone(), &|material| Client::new(&files, material))?;
+        let current = Reloading::load(files, Role::Client, &Client::new)?;
         Ok(Self { current: Arc::new(current) })
     }
 
@@ -81,7 +73,9 @@ impl Connector {
         host: &str,
         timeout: Duration,
     ) -> Result<Stream, TlsError> {
-        self.handshake(socket, Arc::clone(&self.client().resuming), server_name(host)?, timeout).await
+        let loaded = self.loaded();
+        self.handshake(socket, &loaded, Arc::clone(&loaded.config.resuming), server_name(host)?, timeout)
+            .await
     }
 
     /// Like [`Connector::connect`], with a choice of SNI, cipher suites and name check. It never resumes a session.
@@ -91,71 +85,76 @@ impl Connector {
         server: &Server,
         timeout: Duration,
     ) -> Result<Stream, TlsError> {
-        let (client, host) = (self.client(), server_name(&server.host)?);
+        let loaded = self.loaded();
+        let (client, host) = (&loaded.config, server_name(&server.host)?);
         let sni = server.sni.as_deref().and_then(|name| server_name(name).ok()).unwrap_or(host.clone());
-        let name = if server.is_name_checked_by_caller { Name::Any } else { Name::Fixed(host) };
+        let name = if server.is_name_checked_by_caller { HostName::Any } else { HostName::Fixed(host) };
         let mut provider = crate::provider();
         if !server.suites.is_empty() {
             provider.cipher_suites.retain(|suite| server.suites.contains(&suite.suite().into()));
         }
-        let verifier = Verifier { name, ..client.verifier.clone() };
+        let verifier = ServerVerifier { name, ..client.verifier.clone() };
         let mut config =
             configure(provider, verifier, client.identity.clone()).map_err(TlsError::of_protocol)?;
         config.resumption = Resumption::disabled();
-        self.handshake(socket, Arc::new(config), sni, timeout).await
+        self.handshake(socket, &loaded, Arc::new(config), sni, timeout).await
     }
 
     /// Returns the current configuration, for a protocol library that runs the handshake itself.
     pub fn client_config(&self) -> ClientConfig {
-        ClientConfig::clone(&self.client().resuming)
+        ClientConfig::clone(&self.loaded().config.resuming)
     }
 
-    fn client(&self) -> Arc<Client> {
+    fn loaded(&self) -> Arc<Loaded<Client>> {
         // The files may be in the middle of a replacement. An owner that wants the error calls `reload` itself.
         let _ = self.reload();
-        self.current.config()
+        self.current.loaded()
     }
 
     async fn handshake(
         &self,
         socket: TcpStream,
+        loaded: &Arc<Loaded<Client>>,
         config: Arc<ClientConfig>,
         name: ServerName<'static>,
         timeout: Duration,
     ) -> Result<Stream, TlsError> {
         let connection = ClientConnection::new(config, name).map_err(TlsError::of_protocol)?;
         let stream = Stream::handshake(socket, connection.into(), timeout).await?;
-        self.current.watch(&stream)?;
+        self.current.admit(&stream, loaded)?;
         Ok(stream)
     }
 }
 
 impl Reload for Connector {
     fn reload(&self) -> Result<bool, FileError> {
-        self.current.reload(&|material| Client::new(self.current.files(), material))
+        self.current.reload(&Client::new)
     }
 
     fn expiries(&self) -> Vec<Expiry> {
         self.current.expiries()
     }
+
+    fn findings(&self) -> Vec<Finding> {
+        self.current.findings()
+    }
+
+    fn check_reload(&self) -> Result<(), FileError> {
+        self.current.check_reload()
+    }
 }
 
 impl Client {
-    fn new(files: &Files, material: &Material) -> Result<Self, FileError> {
-        let roots = material.roots.clone().unwrap_or_else(|| Arc::clone(&SYSTEM_ROOTS));
-        if roots.is_empty() {
-            return Err(FileError::Incomplete("this system has no trusted CAs; specify a CA file"));
-        }
-        let chains = WebPkiServerVerifier::builder_with_provider(roots, Arc::new(crate::provider()))
-            .with_crls(material.crls.clone())
-            .allow_unknown_revocation_status()
-            .build()
-            .map_err(|error| unusable(files, error))?;
+    fn new(inspection: &Inspection<'_>, material: &Material) -> Result<Self, FileError> {
+        let authorities = material.authorities.clone().filter(|all| !all.entries().is_empty());
+        let authorities =
+            authorities.ok_or(FileError::Incomplete("this system has no trusted CAs; specify a CA file"))?;
         let verifier =
-            Verifier { chains, pinned: material.authorities.clone().into(), name: Name::Requested };
-        let identity = material.identity.clone();
-        let mut config = configure(crate::provider(), verifier.clone(), identity.clone())
-            .map_err(|error| unusable(files, error))?;
+            ServerVerifier { authorities, lists: Arc::clone(&material.lists), name: HostName::Requested };
+        let identity = material.identity.as_ref().filter(|identity| inspection.presents(identity));
+        let identity = identity.map(|identity| Arc::clone(&identity.certified));
+        let mut config =
+            configure(crate::provider(), verifier.clone(), identity.clone()).map_err(FileError::of_setup)?;
         config.resumption = Resumption::in_memory_sessions(SESSIONS_MAX);
         Ok(Self { verifier, identity, resuming: Arc::new(config) })
     }
@@ -163,7 +162,7 @@ impl Client {
 
 fn configure(
     provider: CryptoProvider,
-    verifier: Verifier,
+    verifier: ServerVerifier,
     identity: Option<Arc<CertifiedKey>>,
 ) -> Result<ClientConfig, Error> {
     let builder = ClientConfig::builder_with_provider(Arc::new(provider))
@@ -177,74 +176,7 @@ fn configure(
 }
 
 fn server_name(host: &str) -> Result<ServerName<'static>, TlsError> {
-    ServerName::try_from(host.trim_start_matches('[').trim_end_matches(']').to_owned())
-        .map_err(|_| TlsError::Other(format!("{host:?} is not a host name or IP address")))
-}
-
-/// The host name that a server's certificate must have.
-#[derive(Debug, Clone)]
-enum Name {
-    /// The one that was sent as SNI.
-    Requested,
-    Fixed(ServerName<'static>),
-    Any,
-}
-
-/// The standard verifier with a choice of name. It also accepts a certificate that is itself in the CA file, because queue
-/// managers often use self-signed certificates that are marked as CAs.
-#[derive(Debug, Clone)]
-struct Verifier {
-    chains: Arc<WebPkiServerVerifier>,
-    pinned: Arc<[CertificateDer<'static>]>,
-    name: Name,
-}
-
-impl ServerCertVerifier for Verifier {
-    fn verify_server_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        requested: &ServerName<'_>,
-        ocsp: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        let name = if let Name::Fixed(name) = &self.name { name } else { requested };
-        let is_pinned = self.pinned.iter().any(|pinned| pinned == end_entity);
-        let is_valid_now =
-            || certificate::parse(end_entity).is_some_and(|parsed| parsed.validity().is_valid());
-        let outcome = if is_pinned && is_valid_now() {
-            verify_server_name(&ParsedCertificate::try_from(end_entity)?, name)
-        } else {
-            self.chains.verify_server_cert(end_entity, intermediates, name, ocsp, now).map(drop)
-        };
-        match outcome {
-            // The name is checked last, so this error means that the chain is valid.
-            Err(Error::InvalidCertificate(CertificateError::NotValidForNameContext { .. }))
-                if matches!(self.name, Name::Any) => {}
-            outcome => outcome?,
-        }
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.chains.verify_tls12_signature(message, certificate, signature)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.chains.verify_tls13_signature(message, certificate, signature)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.chains.supported_verify_schemes()
-    }
+    ServerName::try_from(host.trim_start_matches('[').trim_end_matches(']').to_owned()).map_err(|_| {
+        TlsError::Other(format!("{host:?} is not a host name or IP address; correct the address"))
+    })
 }

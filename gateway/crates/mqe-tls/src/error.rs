@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use rustls::{AlertDescription, CertificateError, Error, InvalidMessage, PeerIncompatible};
 
-use crate::certificate::date;
+use crate::rejection::{Flaw, Rejection};
+use crate::signature::SUPPORTED_KEYS;
 
 /// A certificate, key or revocation list that cannot be used. The message never quotes a file's content.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -29,6 +30,15 @@ impl FileError {
     pub(crate) fn invalid(path: &Path, problem: impl ToString) -> Self {
         Self::Invalid { path: path.to_owned(), problem: problem.to_string() }
     }
+
+    pub(crate) fn unreadable(path: &Path, error: &user_input::ReadError) -> Self {
+        Self::invalid(path, format!("cannot read the file: {error}"))
+    }
+
+    /// Building a configuration from parsed files fails only without random numbers.
+    pub(crate) fn of_setup(_: Error) -> Self {
+        Self::Incomplete("cannot set up TLS; check that the system provides random numbers")
+    }
 }
 
 /// The failure of a handshake or of an established connection.
@@ -36,7 +46,9 @@ impl FileError {
 #[non_exhaustive]
 pub enum TlsError {
     /// The handshake stalled.
-    #[error("the TLS handshake did not finish within {0:?}")]
+    #[error(
+        "the TLS handshake did not finish within {0:?}; check the network, and that the other end uses TLS on this port"
+    )]
     TimedOut(Duration),
     /// The other end closed the connection without an alert.
     #[error(
@@ -67,26 +79,35 @@ impl TlsError {
         error.get_ref()?.downcast_ref()
     }
 
+    /// Returns the TLS error among the causes of an error from a library that ran the handshake itself.
+    #[doc(hidden)]
+    pub fn among_causes(error: &(dyn std::error::Error + 'static)) -> Option<Self> {
+        std::iter::successors(Some(error), |error| error.source()).find_map(|cause| {
+            let inner = cause.downcast_ref::<io::Error>()?.get_ref()?;
+            inner.downcast_ref::<Error>().cloned().map(Self::of_protocol)
+        })
+    }
+
     pub(crate) fn revoked() -> Self {
-        Self::Certificate("is revoked".to_owned())
+        Rejection::from(Flaw::Revoked).into()
     }
 
     pub(crate) fn of_socket(error: &io::Error) -> Self {
         match (Self::inside(error), error.kind()) {
             (Some(inner), _) => inner.clone(),
             (_, io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe) => Self::Closed,
-            _ => Self::Other(error.to_string()),
+            _ => Self::Other(format!("{error}; check the network, and connect again")),
         }
     }
 
     pub(crate) fn oversized() -> Self {
-        Self::Other("a handshake message, such as the certificate chain, is larger than 64 KiB".to_owned())
+        Self::Other("a handshake message, such as the certificate chain, is larger than 64 KiB; send only the certificate and its intermediates".to_owned())
     }
 
     pub(crate) fn of_protocol(error: Error) -> Self {
         match error {
             Error::InvalidCertificate(error) => Self::Certificate(certificate_problem(error)),
-            Error::NoCertificatesPresented => Self::Certificate("is required, but none was sent".to_owned()),
+            Error::NoCertificatesPresented => Self::Certificate("is required, but none was sent; configure one there that is for clients and from a trusted CA".to_owned()),
             Error::AlertReceived(alert) => Self::Refused(alert_meaning(alert)),
             Error::InvalidMessage(
                 InvalidMessage::InvalidContentType | InvalidMessage::UnknownProtocolVersion,
@@ -98,11 +119,32 @@ impl TlsError {
                 "no cipher suite matches; use TLS 1.3, or ECDHE with AES-GCM and the type of the server's key"
                     .to_owned(),
             ),
-            Error::PeerIncompatible(why) => {
-                Self::Incompatible(format!("{why:?}; TLS 1.2 or 1.3 with ECDHE is required"))
+            Error::PeerIncompatible(why) => Self::Incompatible(incompatibility(&why)),
+            Error::DecryptError => Self::Other(
+                "a record cannot be decrypted; check for a proxy or network fault that alters the data".to_owned(),
+            ),
+            Error::NoApplicationProtocol => {
+                Self::Incompatible("no application protocol (ALPN) matches; check the port".to_owned())
             }
-            error => Self::Other(error.to_string()),
+            Error::FailedToGetCurrentTime | Error::FailedToGetRandomBytes => {
+                Self::Other("the system provides no time or random numbers; check its clock and kernel".to_owned())
+            }
+            Error::InvalidMessage(_)
+            | Error::InappropriateMessage { .. }
+            | Error::InappropriateHandshakeMessage { .. }
+            | Error::PeerMisbehaved(_)
+            | Error::PeerSentOversizedRecord => Self::Other(
+                "the other end sent an invalid or unexpected message; check the port, and update its TLS library"
+                    .to_owned(),
+            ),
+            _ => Self::Other("the TLS library cannot continue; check both ends' TLS settings, and connect again".to_owned()),
         }
+    }
+}
+
+impl From<Rejection> for TlsError {
+    fn from(rejection: Rejection) -> Self {
+        Self::Certificate(rejection.to_string())
     }
 }
 
@@ -112,20 +154,37 @@ impl From<TlsError> for io::Error {
     }
 }
 
+fn incompatibility(why: &PeerIncompatible) -> String {
+    use PeerIncompatible as Why;
+    match why {
+        Why::NoKxGroupsInCommon | Why::NamedGroupsExtensionRequired | Why::KeyShareExtensionRequired => {
+            "no key exchange group matches; enable X25519, P-256 or P-384 at the other end".to_owned()
+        }
+        Why::NoSignatureSchemesInCommon | Why::NoCertificateRequestSignatureSchemesInCommon => {
+            format!("no signature algorithm matches; use keys that both ends support, here {SUPPORTED_KEYS}")
+        }
+        Why::ServerTlsVersionIsDisabledByOurConfig | Why::Tls12NotOfferedOrEnabled => {
+            "no TLS version matches; set the same cipher spec at both ends".to_owned()
+        }
+        _ => "the other end's TLS is too old; enable TLS 1.2 or 1.3 with ECDHE there".to_owned(),
+    }
+}
+
 fn certificate_problem(error: CertificateError) -> String {
     match error {
         CertificateError::ExpiredContext { not_after, .. } => {
-            format!("expired on {}", date(not_after.as_secs().cast_signed()))
+            Flaw::Expired(not_after.as_secs().cast_signed()).to_string()
         }
         CertificateError::NotValidYetContext { not_before, .. } => {
-            format!("is not valid before {}; check the clock", date(not_before.as_secs().cast_signed()))
+            Flaw::NotYetValid(not_before.as_secs().cast_signed()).to_string()
         }
-        CertificateError::Expired => "has expired".to_owned(),
-        CertificateError::Revoked => "is revoked".to_owned(),
-        // A CA with the expected name but another key gives a bad signature.
-        CertificateError::UnknownIssuer | CertificateError::BadSignature => {
-            "is not signed by a trusted CA; check the CA file, and that intermediate certificates are sent"
-                .to_owned()
+        CertificateError::Revoked => Flaw::Revoked.to_string(),
+        CertificateError::UnknownIssuer => Flaw::Untrusted.to_string(),
+        CertificateError::Other(other) if other.0.is::<Rejection>() => other.0.to_string(),
+        // The chain has been verified by then, so these concern the signature of the handshake.
+        CertificateError::BadSignature
+        | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
+            "does not match the key that it used; install both files of the same pair there".to_owned()
         }
         CertificateError::NotValidForNameContext { expected, mut presented } => {
             presented.truncate(8);
@@ -135,35 +194,50 @@ fn certificate_problem(error: CertificateError) -> String {
             let names =
                 if presented.is_empty() { "none".to_owned() } else { bare.collect::<Vec<_>>().join(", ") };
             format!(
-                "is not valid for the host {}; its subject alternative names are: {}",
+                "is not valid for the host {}; its subject alternative names are: {}; connect by one of those, or reissue it with this name",
                 expected.to_str(),
                 names.replace(char::is_control, "?")
             )
         }
-        error => format!("is not acceptable: {error}"),
+        _ => Flaw::Malformed.to_string(),
     }
 }
 
 fn alert_meaning(alert: AlertDescription) -> String {
     let meaning = match alert {
-        AlertDescription::CertificateRequired => "it requires a client certificate",
-        AlertDescription::CertificateExpired => "this end's certificate has expired or is not valid yet",
-        AlertDescription::CertificateRevoked => "this end's certificate is revoked",
-        AlertDescription::UnknownCA | AlertDescription::DecryptError => {
-            "it does not trust the CA of this end's certificate"
+        AlertDescription::CertificateRequired => {
+            "it requires a client certificate; configure one that has the clientAuth usage"
+        }
+        AlertDescription::CertificateExpired => {
+            "this end's certificate has expired or is not valid yet; renew it, or correct the other end's clock"
+        }
+        AlertDescription::CertificateRevoked => {
+            "this end's certificate is revoked, or one of its issuers is; replace it"
+        }
+        AlertDescription::UnknownCA => {
+            "it does not trust the CA of this end's certificate; add that CA there, and send the intermediates"
+        }
+        AlertDescription::DecryptError => {
+            "it cannot verify a signature of this end; check the algorithms that it supports, and its copy of the CA"
         }
         AlertDescription::BadCertificate
         | AlertDescription::CertificateUnknown
-        | AlertDescription::UnsupportedCertificate => {
-            "it does not accept this end's certificate; check its names and key usage"
+        | AlertDescription::UnsupportedCertificate
+        | AlertDescription::AccessDenied => {
+            "it does not accept this end's certificate; check its names, key usage and issuers, and see the other \
+             end's log for the reason"
         }
         AlertDescription::HandshakeFailure | AlertDescription::InsufficientSecurity => {
-            "no cipher suite matches, or it requires a client certificate"
+            "no cipher suite matches, or it requires a client certificate; compare the TLS settings of both ends"
         }
-        AlertDescription::ProtocolVersion => "no TLS version matches",
-        AlertDescription::UnrecognisedName => "it does not know the requested server name (SNI)",
-        AlertDescription::DecodeError => "it cannot decode a message, such as an oversized certificate chain",
-        _ => "see its log",
+        AlertDescription::ProtocolVersion => "no TLS version matches; set the same cipher spec at both ends",
+        AlertDescription::UnrecognisedName => {
+            "it does not know the requested server name (SNI); send another"
+        }
+        AlertDescription::DecodeError => {
+            "it cannot decode a message, such as an oversized certificate chain; send only the intermediates that are needed"
+        }
+        _ => "see its log for the reason",
     };
-    format!("{meaning} (alert {alert:?})")
+    format!("{meaning} (TLS alert {})", u8::from(alert))
 }

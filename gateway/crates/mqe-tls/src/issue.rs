@@ -12,6 +12,7 @@ use rcgen::{
 use time::{Duration, OffsetDateTime};
 
 use crate::Files;
+use crate::rejection::Role;
 
 /// The organization in every subject.
 pub const ORGANIZATION: &str = "mqe-gateway trial";
@@ -82,15 +83,13 @@ impl Authority {
         let now = OffsetDateTime::now_utc();
         let mut revoked_certs = Vec::new();
         for files in revoked {
-            let material = files.read().and_then(|contents| contents.parse()).map_err(io::Error::other)?;
-            let own = material.identity.iter().filter_map(|identity| identity.cert.first());
-            revoked_certs.extend(own.filter_map(|der| crate::certificate::parse(der)).map(|parsed| {
-                RevokedCertParams {
-                    serial_number: SerialNumber::from_slice(parsed.raw_serial()),
-                    revocation_time: now,
-                    reason_code: None,
-                    invalidity_date: None,
-                }
+            let material = files.read().and_then(|contents| contents.parse(Role::Server));
+            let material = material.map_err(io::Error::other)?;
+            revoked_certs.extend(material.identity.map(|identity| RevokedCertParams {
+                serial_number: SerialNumber::from_slice(&identity.own.serial),
+                revocation_time: now,
+                reason_code: None,
+                invalidity_date: None,
             }));
         }
         let params = CertificateRevocationListParams {

@@ -17,14 +17,27 @@
 mod acceptor;
 #[cfg(feature = "clap")]
 mod args;
+mod authorities;
 mod certificate;
 mod connector;
+mod content;
+mod der;
 mod error;
 mod files;
+mod finding;
+mod identity;
+mod inspection;
 #[cfg(feature = "issue")]
 pub mod issue;
+mod name;
+mod parsed;
+mod pem;
+mod rejection;
 mod reloading;
+mod revocation;
+mod signature;
 mod stream;
+mod verifier;
 
 pub use acceptor::{Acceptor, ClientAuth};
 #[cfg(feature = "clap")]
@@ -33,6 +46,10 @@ pub use certificate::Certificate;
 pub use connector::{Connector, Server};
 pub use error::{FileError, TlsError};
 pub use files::Files;
+#[doc(hidden)]
+pub use finding::{Finding, Severity};
+#[doc(hidden)]
+pub use inspection::EXPIRY_WARNING_DAYS;
 pub use reloading::{Expiry, Reload};
 pub use stream::{Stream, is_handshake};
 

@@ -1,14 +1,21 @@
 //! Keeps the configuration built from the last valid files, and closes connections whose certificates become revoked.
 
-use std::collections::HashSet;
 use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use crate::certificate::{self, Certificate, Revocable};
+use rustls::pki_types::{CertificateDer, UnixTime};
+
+use crate::authorities::Authorities;
+use crate::certificate::Certificate;
 use crate::error::{FileError, TlsError};
-use crate::files::{Files, Material};
+use crate::files::{Contents, Files, Material};
+use crate::finding::Finding;
+use crate::inspection::Inspection;
+use crate::parsed::Parsed;
+use crate::rejection::{Flaw, Rejection, Role};
+use crate::revocation::Lists;
 use crate::stream::{Socket, Stream};
 
 /// A certificate in use, and the file it came from.
@@ -28,104 +35,236 @@ pub trait Reload: fmt::Debug + Send + Sync {
 
     /// Returns the certificate of this end's chain that expires first, and the trusted CA that expires last.
     fn expiries(&self) -> Vec<Expiry>;
-}
 
-pub(crate) struct Reloading<C> {
-    files: Files,
-    /// Held while loading, so that handshakes never wait for a file. It has the digest and outcome of the last attempt.
-    attempt: Mutex<(u64, Result<(), FileError>)>,
-    state: Mutex<State<C>>,
-}
-
-struct State<C> {
-    loaded: Loaded<C>,
-    /// The connections that a later revocation list may close.
-    live: Vec<(Weak<Socket>, Vec<Revocable>)>,
-}
-
-struct Loaded<C> {
-    config: Arc<C>,
-    revoked: HashSet<Revocable>,
-    expiries: Vec<Expiry>,
-}
-
-type Build<'a, C> = &'a dyn Fn(&Material) -> Result<C, FileError>;
-
-impl<C> Reloading<C> {
-    pub(crate) fn load(files: Files, build: Build<'_, C>) -> Result<Self, FileError> {
-        let contents = files.read()?;
-        let loaded = Loaded::new(&files, contents.parse()?, build)?;
-        let state = Mutex::new(State { loaded, live: Vec::new() });
-        Ok(Self { files, attempt: Mutex::new((digest(&contents), Ok(()))), state })
+    /// Returns what is wrong with the files in use. Loading tolerates faults, so that a service can start; reloading does not.
+    #[doc(hidden)]
+    fn findings(&self) -> Vec<Finding> {
+        Vec::new()
     }
 
-    pub(crate) fn files(&self) -> &Files {
-        &self.files
-    }
-
-    pub(crate) fn config(&self) -> Arc<C> {
-        Arc::clone(&lock(&self.state).loaded.config)
-    }
-
-    pub(crate) fn expiries(&self) -> Vec<Expiry> {
-        lock(&self.state).loaded.expiries.clone()
-    }
-
-    pub(crate) fn reload(&self, build: Build<'_, C>) -> Result<bool, FileError> {
-        let mut attempt = lock(&self.attempt);
-        let contents = self.files.read()?;
-        let digest = digest(&contents);
-        if digest == attempt.0 {
-            return attempt.1.clone().map(|()| false);
-        }
-        let loaded = contents.parse().and_then(|material| Loaded::new(&self.files, material, build));
-        *attempt = (digest, loaded.as_ref().map(drop).map_err(Clone::clone));
-        let mut state = lock(&self.state);
-        state.loaded = loaded?;
-        for (socket, _) in state.live.iter().filter(|(_, chain)| state.loaded.revokes(chain)) {
-            if let Some(socket) = socket.upgrade() {
-                socket.revoke();
-            }
-        }
-        Ok(true)
-    }
-
-    /// Registers a new connection. It is checked here too, because the list may have changed during its handshake.
-    pub(crate) fn watch(&self, stream: &Stream) -> Result<(), TlsError> {
-        if self.files.crl.is_none() {
-            return Ok(());
-        }
-        let parsed = stream.peer_chain().iter().filter_map(|der| certificate::parse(der));
-        let chain: Vec<_> = parsed.map(|parsed| certificate::revocable(&parsed)).collect();
-        let mut state = lock(&self.state);
-        if state.loaded.revokes(&chain) {
-            return Err(TlsError::revoked());
-        }
-        if state.live.len() == state.live.capacity() {
-            state.live.retain(|(socket, _)| socket.strong_count() > 0);
-            // Leaves room for as many again, so that pruning takes constant time per connection.
-            let open = state.live.len();
-            state.live.reserve(open);
-        }
-        state.live.push((stream.weak_socket(), chain));
+    /// Returns the error that [`Reload::reload`] would return, and changes nothing.
+    #[doc(hidden)]
+    fn check_reload(&self) -> Result<(), FileError> {
         Ok(())
     }
 }
 
-impl<C> Loaded<C> {
-    fn new(files: &Files, material: Material, build: Build<'_, C>) -> Result<Self, FileError> {
-        let chain = material.identity.iter().flat_map(|identity| &identity.cert);
-        let own = chain.filter_map(|der| Certificate::parse(der)).min_by_key(|parsed| parsed.not_after);
-        // A bundle keeps an old CA beside its successor, so only the last one matters.
-        let authorities = material.authorities.iter().filter_map(|der| Certificate::parse(der));
-        let ca = authorities.max_by_key(|parsed| parsed.not_after);
-        let expiries = [files.cert.clone().zip(own), files.ca.clone().zip(ca)].into_iter().flatten();
-        let expiries = expiries.map(|(file, certificate)| Expiry { file, certificate }).collect();
-        Ok(Self { config: Arc::new(build(&material)?), revoked: material.revoked, expiries })
+pub(crate) struct Reloading<C> {
+    files: Files,
+    /// The role of this end.
+    role: Role,
+    /// Held while loading, so that handshakes never wait for a file.
+    attempt: Mutex<Attempt>,
+    state: Mutex<State<C>>,
+}
+
+/// The last attempt to load the files.
+struct Attempt {
+    digest: u64,
+    outcome: Result<(), FileError>,
+    /// When a refused certificate becomes valid.
+    retry_at: Option<i64>,
+}
+
+struct State<C> {
+    loaded: Arc<Loaded<C>>,
+    /// The connections that a later revocation list may close.
+    live: Vec<Arc<Admitted>>,
+}
+
+pub(crate) struct Loaded<C> {
+    pub(crate) config: C,
+    material: Material,
+    /// When the next entry of the CA file expires.
+    next_expiry: Option<i64>,
+}
+
+/// A connection, and what is needed to repeat its verification with other revocation lists.
+struct Admitted {
+    socket: Weak<Socket>,
+    chain: Box<[CertificateDer<'static>]>,
+    authorities: Arc<Authorities>,
+    time: UnixTime,
+}
+
+type Build<'a, C> = &'a dyn Fn(&Inspection<'_>, &Material) -> Result<C, FileError>;
+
+impl<C> Reloading<C> {
+    pub(crate) fn load(files: Files, role: Role, build: Build<'_, C>) -> Result<Self, FileError> {
+        let contents = files.read()?;
+        let inspection = Inspection { files: &files, role, now: UnixTime::now() };
+        let loaded = Loaded::new(&inspection, contents.parse(role)?, build)?;
+        let attempt = Attempt { digest: digest(&contents), outcome: Ok(()), retry_at: None };
+        let state = State { loaded, live: Vec::new() };
+        Ok(Self { files, role, attempt: Mutex::new(attempt), state: Mutex::new(state) })
     }
 
-    fn revokes(&self, chain: &[Revocable]) -> bool {
-        chain.iter().any(|certificate| self.revoked.contains(certificate))
+    pub(crate) fn loaded(&self) -> Arc<Loaded<C>> {
+        Arc::clone(&lock(&self.state).loaded)
+    }
+
+    pub(crate) fn expiries(&self) -> Vec<Expiry> {
+        let loaded = self.loaded();
+        let own = loaded.material.own_chain().min_by_key(|one| one.not_after);
+        // A bundle keeps an old CA beside its successor. The others are reported as findings.
+        let ca = loaded.material.trusted().max_by_key(|one| one.not_after);
+        let expiries =
+            [self.files.cert.clone().zip(own), self.files.ca.clone().zip(ca)].into_iter().flatten();
+        expiries
+            .filter_map(|(file, one)| Some(Expiry { file, certificate: Certificate::parse(&one.der)? }))
+            .collect()
+    }
+
+    pub(crate) fn findings(&self) -> Vec<Finding> {
+        self.inspection().findings(&self.loaded().material)
+    }
+
+    pub(crate) fn check_reload(&self) -> Result<(), FileError> {
+        self.inspection().check_replacement(&self.loaded().material, &self.files.read()?.parse(self.role)?)
+    }
+
+    pub(crate) fn reload(&self, build: Build<'_, C>) -> Result<bool, FileError> {
+        let mut attempt = lock(&self.attempt);
+        let contents = self.files.read().inspect_err(|_| {
+            // The files may return to the content of the last attempt, which is then no longer in use.
+            if self.reload_lists(build) {
+                attempt.retry_at = Some(0);
+            }
+        })?;
+        let (digest, now) = (digest(&contents), seconds(UnixTime::now()));
+        if digest == attempt.digest && attempt.retry_at.is_none_or(|time| now < time) {
+            return attempt.outcome.clone().map(|()| false);
+        }
+        let (outcome, retry_at) = self.try_contents(&contents, now, build);
+        if outcome.is_err() {
+            self.reload_lists(build);
+        }
+        *attempt = Attempt { digest, outcome: outcome.clone(), retry_at };
+        outcome.map(|()| true)
+    }
+
+    /// Completes the verification of a connection whose handshake used `loaded`, and registers it for later revocations.
+    pub(crate) fn admit(&self, stream: &Stream, loaded: &Arc<Loaded<C>>) -> Result<(), TlsError> {
+        let (Some(authorities), chain @ [own, intermediates @ ..]) =
+            (&loaded.material.authorities, stream.peer_chain())
+        else {
+            return Ok(());
+        };
+        let inspection = self.inspection();
+        // Resuming does not verify the certificates again, and every session yields the ticket for the next.
+        if stream.is_resumed() {
+            let sent = chain.iter().filter_map(|der| crate::certificate::parse(der));
+            let mut ends = sent.map(|one| one.validity().not_after.timestamp()).chain(loaded.next_expiry);
+            if ends.any(|end| end < seconds(inspection.now)) {
+                authorities.verify(own, intermediates, inspection.peer_check(&loaded.material.lists))?;
+            }
+        }
+        if self.files.crl.is_none() {
+            return Ok(());
+        }
+        let admitted = Arc::new(Admitted {
+            socket: stream.weak_socket(),
+            chain: chain.into(),
+            authorities: Arc::clone(authorities),
+            time: inspection.now,
+        });
+        let current = lock(&self.state).register(Arc::clone(&admitted));
+        // The lists may have changed during the handshake.
+        if !Arc::ptr_eq(&current, loaded) && self.is_revoked(&admitted, &current.material.lists) {
+            return Err(Rejection::from(Flaw::Revoked).into());
+        }
+        Ok(())
+    }
+
+    /// Returns the outcome, and the time at which another attempt with the same contents may succeed.
+    fn try_contents(
+        &self,
+        contents: &Contents,
+        now: i64,
+        build: Build<'_, C>,
+    ) -> (Result<(), FileError>, Option<i64>) {
+        let material = match contents.parse(self.role) {
+            Ok(material) => material,
+            Err(error) => return (Err(error), None),
+        };
+        let starts = material.own_chain().chain(material.trusted()).map(|one| one.not_before);
+        let next_start = starts.filter(|start| *start > now).min();
+        let outcome = self.replace(material, build);
+        let retry_at = next_start.filter(|_| outcome.is_err());
+        (outcome, retry_at)
+    }
+
+    /// Applies changed revocation lists while another file is invalid, and returns whether it did. The caller reports the
+    /// error that it already has.
+    fn reload_lists(&self, build: Build<'_, C>) -> bool {
+        let changed = self.loaded().material.with_changed_lists(&self.files);
+        changed.ok().flatten().is_some_and(|material| self.replace(material, build).is_ok())
+    }
+
+    fn replace(&self, material: Material, build: Build<'_, C>) -> Result<(), FileError> {
+        let (inspection, previous) = (self.inspection(), self.loaded());
+        inspection.check_replacement(&previous.material, &material)?;
+        let loaded = Loaded::new(&inspection, material, build)?;
+        let live = {
+            let mut state = lock(&self.state);
+            state.loaded = Arc::clone(&loaded);
+            state.live.clone()
+        };
+        let lists = &loaded.material.lists;
+        // Verifying every connection again would be slow, and is needed only if a list names a certificate that it may use.
+        let mut suspects: Vec<(&Arc<Authorities>, bool)> = Vec::new();
+        for admitted in &live {
+            let Some(socket) = admitted.socket.upgrade() else { continue };
+            let known = suspects.iter().find(|(file, _)| Arc::ptr_eq(file, &admitted.authorities));
+            let has_listed_entry = known.map(|(_, is_listed)| *is_listed).unwrap_or_else(|| {
+                let is_listed =
+                    admitted.authorities.entries().iter().any(|entry| lists.mentions(&entry.certificate));
+                suspects.push((&admitted.authorities, is_listed));
+                is_listed
+            });
+            let mut sent = admitted.chain.iter().filter_map(|der| Parsed::new(der));
+            if (has_listed_entry || sent.any(|one| lists.mentions(&one))) && self.is_revoked(admitted, lists)
+            {
+                socket.revoke();
+            }
+        }
+        Ok(())
+    }
+
+    /// The connection passed the same verification before, so only the lists can fail it.
+    fn is_revoked(&self, admitted: &Admitted, lists: &Lists) -> bool {
+        let check = Inspection { now: admitted.time, ..self.inspection() }.peer_check(lists);
+        let verify = |(own, intermediates)| admitted.authorities.verify(own, intermediates, check);
+        admitted.chain.split_first().map(verify).is_some_and(|outcome| outcome.is_err())
+    }
+
+    fn inspection(&self) -> Inspection<'_> {
+        Inspection { files: &self.files, role: self.role, now: UnixTime::now() }
+    }
+}
+
+impl<C> State<C> {
+    /// Adds a connection, and returns the files in use.
+    fn register(&mut self, admitted: Arc<Admitted>) -> Arc<Loaded<C>> {
+        if self.live.len() == self.live.capacity() {
+            self.live.retain(|one| one.socket.strong_count() > 0);
+            // Leaves room for as many again, so that pruning takes constant time per connection.
+            self.live.reserve(self.live.len());
+        }
+        self.live.push(admitted);
+        Arc::clone(&self.loaded)
+    }
+}
+
+impl<C> Loaded<C> {
+    fn new(
+        inspection: &Inspection<'_>,
+        material: Material,
+        build: Build<'_, C>,
+    ) -> Result<Arc<Self>, FileError> {
+        let ends = material.trusted().map(|one| one.not_after);
+        let next_expiry = ends.filter(|end| *end >= seconds(inspection.now)).min();
+        Ok(Arc::new(Self { config: build(inspection, &material)?, material, next_expiry }))
     }
 }
 
@@ -135,18 +274,16 @@ impl<C> fmt::Debug for Reloading<C> {
     }
 }
 
-fn digest(contents: &impl Hash) -> u64 {
+pub(crate) fn digest(contents: &impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     contents.hash(&mut hasher);
     hasher.finish()
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+fn seconds(time: UnixTime) -> i64 {
+    time.as_secs().cast_signed()
 }
 
-/// The error for a rustls configuration that cannot be built. Only a revocation list can cause it.
-pub(crate) fn unusable(files: &Files, error: impl fmt::Display) -> FileError {
-    let path = files.crl.as_ref().or(files.ca.as_ref()).or(files.cert.as_ref());
-    FileError::invalid(&path.cloned().unwrap_or_default(), format!("the file cannot be used: {error}"))
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

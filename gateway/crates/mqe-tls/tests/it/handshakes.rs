@@ -21,7 +21,10 @@ fn ends(server: &Files, client: &Files) -> (Acceptor, Connector) {
 }
 
 /// Connects and passes one byte to the client, which only then knows that it was accepted.
-async fn connect((acceptor, connector): &(Acceptor, Connector), host: &str) -> [Result<Stream, String>; 2] {
+pub(crate) async fn connect(
+    (acceptor, connector): &(Acceptor, Connector),
+    host: &str,
+) -> [Result<Stream, String>; 2] {
     let (accepted, dialled) = sockets().await;
     let server = async {
         let mut stream = acceptor.accept(accepted, TIME).await?;

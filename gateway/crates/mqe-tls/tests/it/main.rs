@@ -2,8 +2,13 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails loudly")]
 
+mod builder;
+mod differential;
 mod files;
+mod formats;
 mod handshakes;
+mod inspection;
+mod trust;
 
 use std::path::Path;
 

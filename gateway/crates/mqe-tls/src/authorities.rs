@@ -1,0 +1,246 @@
+//! The certificates of a CA file, and the verification of a chain against them.
+//!
+//! webpki finds the paths from a certificate to an entry of the file, and verifies their signatures. It knows only the name and
+//! key of such an entry, so the entry is checked here like any other issuer, and so are its own issuers in the file.
+
+use std::cell::RefCell;
+use std::collections::HashMap;
+
+use rustls::pki_types::{CertificateDer, TrustAnchor, UnixTime};
+use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
+
+use crate::der::Element;
+use crate::name::Name;
+use crate::parsed::Parsed;
+use crate::rejection::{Flaw, Rejection, Role};
+use crate::revocation::Lists;
+use crate::signature::{self, ALGORITHMS};
+
+#[derive(Debug, Default)]
+pub(crate) struct Authorities {
+    entries: Vec<Entry>,
+    by_subject: HashMap<Name, Vec<usize>>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Entry {
+    pub(crate) certificate: Parsed,
+    /// The indexes of the entries that signed this one.
+    issuers: Vec<usize>,
+}
+
+/// The circumstances of one verification.
+#[derive(Clone, Copy)]
+pub(crate) struct Check<'a> {
+    pub(crate) lists: &'a Lists,
+    pub(crate) role: Role,
+    pub(crate) now: UnixTime,
+}
+
+/// A verification that has reached the CA file.
+struct Ascent<'a> {
+    authorities: &'a Authorities,
+    check: Check<'a>,
+    /// The intermediates that the other end sent.
+    sent: &'a [Parsed],
+    /// Returns whether the path obeys these encoded name constraints.
+    obeys: &'a dyn Fn(&[u8]) -> bool,
+}
+
+impl Entry {
+    pub(crate) fn is_ca(&self) -> bool {
+        self.certificate.check_authority(self.issuers.is_empty()).is_ok()
+    }
+}
+
+impl Authorities {
+    pub(crate) fn new(certificates: impl IntoIterator<Item = Parsed>) -> Self {
+        let mut all = Self::default();
+        for (index, certificate) in certificates.into_iter().enumerate() {
+            all.by_subject.entry(certificate.subject.clone()).or_default().push(index);
+            all.entries.push(Entry { certificate, issuers: Vec::new() });
+        }
+        for index in 0..all.entries.len() {
+            let certificate = &all.entries[index].certificate;
+            let named = all.by_subject.get(&certificate.issuer).filter(|_| !certificate.is_self_signed());
+            let signed = |issuer: &usize| certificate.is_issued_by(&all.entries[*issuer].certificate);
+            all.entries[index].issuers = named.into_iter().flatten().copied().filter(signed).collect();
+        }
+        all
+    }
+
+    pub(crate) fn entries(&self) -> &[Entry] {
+        &self.entries
+    }
+
+    pub(crate) fn named(&self, subject: &Name) -> impl Iterator<Item = &Entry> + use<'_> {
+        self.by_subject.get(subject).into_iter().flatten().map(|index| &self.entries[*index])
+    }
+
+    /// Verifies the certificate of one end, except for its host name. It must be in the file, or chain to a CA there.
+    pub(crate) fn verify(
+        &self,
+        own: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        check: Check<'_>,
+    ) -> Result<(), Rejection> {
+        let own = Parsed::new(own).ok_or(Flaw::Malformed)?;
+        own.check_as_end(check.role, check.seconds())?;
+        let sent: Vec<_> = intermediates.iter().filter_map(|der| Parsed::new(der)).collect();
+        let ascent = Ascent { authorities: self, check, sent: &sent, obeys: &|_| true };
+        if let Some(pinned) = self.named(&own.subject).find(|entry| entry.certificate.der == own.der) {
+            return ascent.above(pinned, &[&own]);
+        }
+        // webpki compares names byte by byte, so each anchor is named as the certificate below it spells its issuer.
+        let mut spellings: Vec<_> = sent.iter().chain([&own]).collect();
+        spellings.sort_by_key(|below| &below.encoded_issuer);
+        spellings.dedup_by_key(|below| &below.encoded_issuer);
+        let (entries, anchors): (Vec<_>, Vec<_>) = spellings
+            .into_iter()
+            .flat_map(|below| self.named(&below.issuer).map(move |entry| (entry, anchor(below, entry))))
+            .unzip();
+        let end = EndEntityCert::try_from(&own.der).map_err(|_| Flaw::Malformed)?;
+        let usage =
+            if check.role == Role::Client { KeyUsage::client_auth() } else { KeyUsage::server_auth() };
+        let rejected = RefCell::new(None);
+        let accept = |path: &VerifiedPath<'_>| {
+            let index = anchors.iter().position(|anchor| std::ptr::eq(anchor, path.anchor()));
+            let entry = entries[index.ok_or(webpki::Error::UnknownIssuer)?];
+            let used: Vec<_> = path.intermediate_certificates().map(webpki::Cert::der).collect();
+            let obeys = |constraints: &[u8]| {
+                let anchor =
+                    [TrustAnchor { name_constraints: Some(constraints.into()), ..path.anchor().clone() }];
+                end.verify_for_usage(ALGORITHMS.all, &anchor, &used, check.now, usage, None, None).is_ok()
+            };
+            Ascent { obeys: &obeys, ..ascent }.along(&own, &used, entry).map_err(|rejection| {
+                rejected.borrow_mut().get_or_insert(rejection);
+                // Lets webpki try the next path.
+                webpki::Error::UnknownIssuer
+            })
+        };
+        end.verify_for_usage(ALGORITHMS.all, &anchors, intermediates, check.now, usage, None, Some(&accept))
+            .map(drop)
+            .map_err(|error| rejected.take().unwrap_or_else(|| self.explain(error, &own, &sent, check.role)))
+    }
+
+    /// Checks that an entry can admit a connection: as a CA, or else as the other end's own certificate.
+    pub(crate) fn check_entry(&self, entry: &Entry, check: Check<'_>) -> Result<(), Rejection> {
+        let (certificate, now) = (&entry.certificate, check.seconds());
+        if !entry.is_ca() {
+            certificate.check_as_end(check.role, now)?;
+        } else if signature::is_supported_key(&certificate.key) {
+            let outcome = certificate.check_as_issuer(&[], entry.issuers.is_empty(), check.role, now);
+            outcome.map_err(|rejection| rejection.flaw().clone())?;
+        } else {
+            return Err(Flaw::Key.into());
+        }
+        // For a CA, the first element stands in for a certificate that it issued, so that the CA counts for path lengths.
+        let path = vec![certificate; 1 + usize::from(entry.is_ca())];
+        Ascent { authorities: self, check, sent: &[], obeys: &|_| true }.above(entry, &path)
+    }
+
+    /// Translates the error of a chain for which webpki found no path.
+    fn explain(&self, error: webpki::Error, own: &Parsed, sent: &[Parsed], role: Role) -> Rejection {
+        use webpki::Error as E;
+        let seconds = |time: UnixTime| time.as_secs().cast_signed();
+        let flaw = match error {
+            E::CertExpired { not_after, .. } => Flaw::Expired(seconds(not_after)),
+            E::CertNotValidYet { not_before, .. } => Flaw::NotYetValid(seconds(not_before)),
+            E::RequiredEkuNotFoundContext(_) | E::EmptyEkuExtension => Flaw::Purpose(role),
+            E::EndEntityUsedAsCa => Flaw::NotCa,
+            E::PathLenConstraintViolated => Flaw::PathTooLong,
+            E::UnsupportedCriticalExtension => Flaw::CriticalExtension,
+            E::NameConstraintViolation => return Flaw::NameConstraint.into(),
+            E::CaUsedAsEndEntity if !own.is_self_signed() => return Flaw::IsCa.into(),
+            E::UnsupportedSignatureAlgorithmContext(context) if !own.is_self_signed() => {
+                return Flaw::Algorithm(signature::algorithm_name(&context.signature_algorithm_id)).into();
+            }
+            E::MaximumPathDepthExceeded
+            | E::MaximumPathBuildCallsExceeded
+            | E::MaximumSignatureChecksExceeded
+            | E::MaximumNameConstraintComparisonsExceeded => return Flaw::TooComplex.into(),
+            _ => return self.explain_distrust(own, sent),
+        };
+        Rejection::Issuer { issuer: "an intermediate certificate".to_owned(), flaw }
+    }
+
+    fn explain_distrust(&self, own: &Parsed, sent: &[Parsed]) -> Rejection {
+        let known = sent.iter().chain([own]).flat_map(|below| self.named(&below.issuer));
+        let mut issuers = sent.iter().chain(known.map(|entry| &entry.certificate));
+        if let Some(issuer) = issuers.find(|issuer| !signature::is_supported_key(&issuer.key)) {
+            return issuer.blame(Flaw::Key);
+        }
+        Rejection::Own(match self.named(&own.subject).next() {
+            Some(_) => Flaw::Replaced,
+            None if own.is_self_signed() => Flaw::SelfSigned,
+            None => Flaw::Untrusted,
+        })
+    }
+}
+
+impl Check<'_> {
+    pub(crate) fn seconds(&self) -> i64 {
+        self.now.as_secs().cast_signed()
+    }
+}
+
+impl<'a> Ascent<'a> {
+    /// Checks a path whose signatures are valid.
+    fn along(&self, own: &'a Parsed, used: &[CertificateDer<'_>], entry: &'a Entry) -> Result<(), Rejection> {
+        let mut path = vec![own];
+        for der in used {
+            let issuer = self.sent.iter().find(|sent| sent.der == *der).ok_or(Flaw::Malformed)?;
+            self.link(&path, issuer, false)?;
+            path.push(issuer);
+        }
+        self.through(entry, &path)
+    }
+
+    /// Checks an entry as the issuer of the path, and then the entries above it.
+    fn through(&self, entry: &'a Entry, path: &[&'a Parsed]) -> Result<(), Rejection> {
+        let issuer = &entry.certificate;
+        self.link(path, issuer, entry.issuers.is_empty())?;
+        if !issuer.host_constraints.as_deref().is_none_or(self.obeys) {
+            return Err(Flaw::NameConstraint.into());
+        }
+        self.above(entry, &[path, &[issuer]].concat())
+    }
+
+    /// Checks the issuers of an entry that is the last of the path. One acceptable line of issuers is enough.
+    fn above(&self, entry: &Entry, path: &[&'a Parsed]) -> Result<(), Rejection> {
+        let is_new =
+            |other: &Parsed| !path.iter().any(|one| one.subject == other.subject && one.key == other.key);
+        let issuers = entry.issuers.iter().map(|index| &self.authorities.entries[*index]);
+        let mut rejected = None;
+        for issuer in issuers.filter(|issuer| is_new(&issuer.certificate)) {
+            let Err(rejection) = self.through(issuer, path) else { return Ok(()) };
+            rejected.get_or_insert(rejection);
+        }
+        rejected.map_or(Ok(()), Err)?;
+        // The issuers of an entry need not be in the file. They can still revoke it, and be revoked if they are sent.
+        let (top, lists) = (&entry.certificate, self.check.lists);
+        let is_revoked = match top.is_self_signed() {
+            true => lists.revokes(top, Some(&top.key)),
+            false => {
+                self.sent.iter().filter(|sent| is_new(sent)).chain([top]).any(|one| lists.revokes(one, None))
+            }
+        };
+        if is_revoked { Err(Flaw::Revoked.into()) } else { Ok(()) }
+    }
+
+    fn link(&self, path: &[&Parsed], issuer: &Parsed, is_top: bool) -> Result<(), Rejection> {
+        if path.last().is_some_and(|issued| self.check.lists.revokes(issued, Some(&issuer.key))) {
+            return Err(Flaw::Revoked.into());
+        }
+        issuer.check_as_issuer(path, is_top, self.check.role, self.check.seconds())
+    }
+}
+
+fn anchor<'a>(below: &'a Parsed, entry: &'a Entry) -> TrustAnchor<'a> {
+    let content = |encoded| Element::split(encoded).map_or(&[][..], |(element, _)| element.content).into();
+    TrustAnchor {
+        subject: content(&below.encoded_issuer),
+        subject_public_key_info: content(&entry.certificate.key),
+        name_constraints: None,
+    }
+}

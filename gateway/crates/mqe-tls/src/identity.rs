@@ -1,0 +1,86 @@
+//! Pairs a private key with its certificate and intermediates.
+
+use std::sync::Arc;
+
+use rustls::crypto::ring::sign::any_supported_type;
+use rustls::pki_types::PrivateKeyDer;
+use rustls::sign::{CertifiedKey, SigningKey};
+
+use crate::content::Content;
+use crate::der;
+use crate::error::FileError;
+use crate::parsed::Parsed;
+use crate::signature::{SUPPORTED_KEYS, is_supported_key};
+
+/// Leaves room for framing in a handshake message of 64 KiB.
+const CHAIN_BYTES_MAX: usize = 60 << 10;
+
+/// This end's certificate and key.
+#[derive(Debug)]
+pub(crate) struct Identity {
+    pub(crate) certified: Arc<CertifiedKey>,
+    pub(crate) own: Parsed,
+    /// The other certificates of the file.
+    pub(crate) issuers: Vec<Parsed>,
+}
+
+impl Identity {
+    pub(crate) fn new(
+        (cert_file, mut chain): (&Content, Vec<Parsed>),
+        (key_file, key): (&Content, &[u8]),
+    ) -> Result<Self, FileError> {
+        let loaded = load(key);
+        // PKCS#12 and PKCS#7 files keep their certificates in any order, and the key's own must be sent first.
+        let pair = chain.iter().enumerate().find_map(|(index, certificate)| {
+            let signer = loaded.clone().or_else(|| load_elliptic(key, &certificate.key))?;
+            let is_own = signer.public_key().is_some_and(|public| *public == *certificate.key);
+            is_own.then_some((index, signer))
+        });
+        let Some((index, signer)) = pair else {
+            let is_readable = loaded.is_some() || elliptic_scalar(key).is_some();
+            return Err(key_file.invalid(if is_readable && chain.first().is_some_and(|own| is_supported_key(&own.key)) {
+                let path = cert_file.path.display();
+                format!("the key does not match the certificate in {path}; install both files of the same pair")
+            } else {
+                format!("unsupported key; use {SUPPORTED_KEYS}")
+            }));
+        };
+        let own = chain.remove(index);
+        let sent: Vec<_> = [&own].into_iter().chain(&chain).map(|one| one.der.clone()).collect();
+        // The other end would close the connection without an alert.
+        if sent.iter().map(|der| der.len()).sum::<usize>() > CHAIN_BYTES_MAX {
+            let problem = "the chain is larger than 60 KiB; keep only the certificate and its intermediates";
+            return Err(cert_file.invalid(problem));
+        }
+        Ok(Self { certified: Arc::new(CertifiedKey::new(sent, signer)), own, issuers: chain })
+    }
+}
+
+/// Loads a PKCS#1, PKCS#8 or SEC1 key, whatever its PEM label said.
+fn load(key: &[u8]) -> Option<Arc<dyn SigningKey>> {
+    any_supported_type(&PrivateKeyDer::try_from(key).ok()?).ok()
+}
+
+/// Loads an elliptic-curve key in a form that ring refuses: without its public key as Java writes it, with a compressed one,
+/// with explicit curve parameters, or with a number of another length. ring checks that it belongs to the certificate's key.
+fn load_elliptic(key: &[u8], certificate_key: &[u8]) -> Option<Arc<dyn SigningKey>> {
+    let scalar = der::without_leading_zeros(elliptic_scalar(key)?);
+    let point = *der::fields(certificate_key).get(1)?;
+    // The bit string has two bytes before the two coordinates.
+    let padding = (point.content.len().checked_sub(2)? / 2).checked_sub(scalar.len())?;
+    let fields = [
+        der::encode(der::INTEGER, &[1]),
+        der::encode(der::OCTET_STRING, &[&vec![0; padding], scalar].concat()),
+        der::encode(der::CONTEXT[1], point.raw),
+    ];
+    load(&der::encode(der::SEQUENCE, &fields.concat()))
+}
+
+/// Returns the private number of a SEC1 key, which may be wrapped in PKCS#8.
+fn elliptic_scalar(key: &[u8]) -> Option<&[u8]> {
+    let sec1 = match der::fields(key)[..] {
+        [_, algorithm, inner, ..] if algorithm.tag == der::SEQUENCE => inner.content,
+        _ => key,
+    };
+    der::fields(sec1).get(1).filter(|scalar| scalar.tag == der::OCTET_STRING).map(|scalar| scalar.content)
+}

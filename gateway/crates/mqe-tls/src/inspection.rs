@@ -1,0 +1,219 @@
+//! Puts loaded files through the checks of a handshake, and decides whether they may replace the ones in use.
+
+use std::path::Path;
+
+use rustls::pki_types::UnixTime;
+
+use crate::authorities::{Authorities, Check, Entry};
+use crate::certificate::date;
+use crate::error::FileError;
+use crate::files::{Files, Material};
+use crate::finding::{Finding, Severity};
+use crate::identity::Identity;
+use crate::parsed::Parsed;
+use crate::rejection::{Flaw, Rejection, Role};
+use crate::revocation::Lists;
+use crate::signature;
+
+/// How long before a certificate expires the operator is told.
+#[doc(hidden)]
+pub const EXPIRY_WARNING_DAYS: i64 = 30;
+/// The entries of a CA file that are reported; the rest are counted.
+const ENTRIES_MAX: usize = 10;
+/// A file with more CAs is taken for a bundle of public ones.
+const PRIVATE_CAS_MAX: usize = 50;
+
+/// An inspection of one end's files at one time.
+pub(crate) struct Inspection<'a> {
+    pub(crate) files: &'a Files,
+    /// The role of this end.
+    pub(crate) role: Role,
+    pub(crate) now: UnixTime,
+}
+
+impl Inspection<'_> {
+    pub(crate) fn findings(&self, material: &Material) -> Vec<Finding> {
+        let mut findings = material.unread.clone();
+        if let (Some(path), Some(identity)) = (&self.files.cert, &material.identity) {
+            findings.extend(self.of_identity(path, identity, &material.lists));
+        }
+        if let (Some(path), Some(authorities)) = (&self.files.ca, &material.authorities) {
+            findings.extend(self.of_authorities(path, authorities, &material.lists));
+        }
+        if let Some(path) = &self.files.crl {
+            findings.extend(material.lists.findings(path, self.seconds()));
+        }
+        findings
+    }
+
+    /// Refuses files that would break handshakes. A fault that the files in use have too does not count, so that an expired
+    /// certificate cannot hold up a new revocation list.
+    pub(crate) fn check_replacement(&self, current: &Material, new: &Material) -> Result<(), FileError> {
+        let mut known = self.findings(current);
+        // A list takes effect even if it revokes this end's own certificate.
+        if let (Some(path), Some(identity)) = (&self.files.cert, &current.identity) {
+            known.extend(self.of_identity(path, identity, &new.lists));
+        }
+        let is_new_fault =
+            |finding: &Finding| finding.severity == Severity::Fault && !known.contains(finding);
+        if let Some(fault) = self.findings(new).into_iter().find(is_new_fault) {
+            return Err(FileError::invalid(&fault.file, fault.text));
+        }
+        if let (Some(path), Some(current), Some(new)) = (&self.files.cert, &current.identity, &new.identity)
+            && let Some(problem) = self.loss(current, new)
+        {
+            return Err(FileError::invalid(path, problem));
+        }
+        match (&self.files.ca, &current.authorities, &new.authorities) {
+            (Some(path), Some(current), Some(new)) => self.check_new_authorities(path, current, new),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns whether this end presents its certificate.
+    pub(crate) fn presents(&self, identity: &Identity) -> bool {
+        !self.files.is_cert_optional || identity.own.check_usage(self.role).is_ok()
+    }
+
+    /// Describes what other ends may rely on in the current certificate file, and would miss in the new one.
+    fn loss(&self, current: &Identity, new: &Identity) -> Option<String> {
+        if self.role == Role::Server && current.own.has_alternative_names && !new.own.has_alternative_names {
+            let remedy = "reissue it with the host names, or restart if no client checks them";
+            return Some(format!("the certificate no longer has subject alternative names; {remedy}"));
+        }
+        let is_issuer = |issuer: &&Parsed| new.own.is_issued_by(issuer);
+        let lost = current.issuers.iter().filter(|issuer| !issuer.is_self_signed()).find(is_issuer)?;
+        let problem =
+            format!("the file no longer has the intermediate certificate {}; append it", lost.title);
+        new.issuers.iter().find(is_issuer).is_none().then_some(problem)
+    }
+
+    fn of_identity(&self, path: &Path, identity: &Identity, lists: &Lists) -> Option<Finding> {
+        let (severity, what) = self.identity_defect(identity, lists)?;
+        Some(Finding::new(severity, path, format!("the certificate {} {what}", identity.own.title)))
+    }
+
+    fn identity_defect(&self, identity: &Identity, lists: &Lists) -> Option<(Severity, String)> {
+        let Identity { own, issuers, .. } = identity;
+        if !self.presents(identity) {
+            let what = "is not for clients, so outgoing connections present no certificate; if they need one, set \
+                        outgoing_cert_file in [tls]";
+            return Some((Severity::Note, what.to_owned()));
+        }
+        // The other end's CAs are unknown. The file's own issuers stand in for them, or else the certificate itself.
+        let has_issuer = !own.is_self_signed() && issuers.iter().any(|issuer| own.is_issued_by(issuer));
+        let trusted = Authorities::new(if has_issuer { issuers.clone() } else { vec![own.clone()] });
+        let verified = trusted.verify(&own.der, &[], Check { lists, role: self.role, now: self.now });
+        let mut signed = issuers.iter().filter(|issuer| has_issuer && !issuer.is_self_signed()).chain([own]);
+        let obsolete = signed.find(|one| !one.is_self_signed() && signature::is_obsolete(&one.der));
+        let algorithm = |one: &Parsed| signature::unsupported_algorithm(&one.der).map(Flaw::Algorithm);
+        if let Some(flaw) = obsolete.and_then(algorithm) {
+            return Some((Severity::Fault, flaw.to_string()));
+        }
+        let limit = match verified {
+            Err(limit) if matches!(limit.flaw(), Flaw::Algorithm(_) | Flaw::Key | Flaw::IsCa) => Some(limit),
+            Err(rejection) => return Some((Severity::Fault, rejection.to_string())),
+            Ok(()) if own.is_self_signed() => None,
+            Ok(()) => algorithm(own).map(Rejection::from),
+        };
+        if let Some(limit) = limit {
+            let what =
+                format!("may work with other TLS implementations, but not with this one, because it {limit}");
+            return Some((Severity::Note, what));
+        }
+        if has_issuer || own.is_self_signed() || issuers.is_empty() {
+            return None;
+        }
+        // A key store may also hold the CAs that its owner trusts.
+        let is_mixed_up =
+            issuers.iter().any(|issuer| issuer.subject == own.issuer || !issuer.is_self_signed());
+        let what =
+            "is not signed by any other certificate in the file; replace them with its own intermediates";
+        Some((if is_mixed_up { Severity::Fault } else { Severity::Note }, what.to_owned()))
+    }
+
+    fn of_authorities(&self, path: &Path, authorities: &Authorities, lists: &Lists) -> Vec<Finding> {
+        let entries = authorities.entries();
+        let is_useless = !entries.iter().any(|entry| self.check_entry(authorities, entry).is_ok());
+        let last_expiry = entries.iter().map(|entry| entry.certificate.not_after).max();
+        // A bundle of public CAs always has some that have expired.
+        let is_public_bundle = entries.iter().filter(|entry| entry.is_ca()).count() > PRIVATE_CAS_MAX;
+        let expiry = if is_public_bundle { Severity::Note } else { Severity::Warning };
+        let mut findings = Vec::new();
+        for entry in entries {
+            let Parsed { title, subject, not_after, .. } = &entry.certificate;
+            let has_successor =
+                || authorities.named(subject).any(|other| other.certificate.not_after > *not_after);
+            let is_due = *not_after < self.seconds() + EXPIRY_WARNING_DAYS * 86_400 && !has_successor();
+            let (severity, what) = match authorities.check_entry(entry, self.peer_check(lists)) {
+                Err(rejection) if is_useless => (Severity::Fault, rejection.to_string()),
+                Err(Rejection::Own(Flaw::Expired(_))) if is_due => (
+                    expiry,
+                    format!("expired on {}, and admits nobody; renew or remove it", date(*not_after)),
+                ),
+                Err(rejection) => (Severity::Note, format!("is not used, because it {rejection}")),
+                // The last one is reported as the file's expiry.
+                Ok(()) if is_due && Some(*not_after) != last_expiry => {
+                    (expiry, format!("expires on {}; renew or remove it", date(*not_after)))
+                }
+                Ok(()) if entry.is_ca() => continue,
+                Ok(()) => (
+                    Severity::Note,
+                    "is not a CA, so it admits only itself and nothing that it signed".to_owned(),
+                ),
+            };
+            findings.push(Finding::new(severity, path, format!("the certificate {title} {what}")));
+        }
+        findings.sort();
+        if let Some(next) = findings.get(ENTRIES_MAX).map(|next| next.severity) {
+            let more = findings.drain(ENTRIES_MAX..).count();
+            findings.push(Finding::new(next, path, format!("there are remarks on {more} more certificates")));
+        }
+        findings
+    }
+
+    /// Removing a CA is deliberate. Replacing it with an unusable certificate is not.
+    fn check_new_authorities(
+        &self,
+        path: &Path,
+        current: &Authorities,
+        new: &Authorities,
+    ) -> Result<(), FileError> {
+        let working = || current.entries().iter().filter(|entry| self.check_entry(current, entry).is_ok());
+        for old in working() {
+            let successors = new.named(&old.certificate.subject).map(|entry| match old.is_ca() {
+                true if entry.certificate.key == old.certificate.key && !entry.is_ca() => {
+                    Err(Flaw::NotCa.into())
+                }
+                _ => self.check_entry(new, entry),
+            });
+            if let Some(Err(rejection)) = successors.reduce(Result::or) {
+                return Err(FileError::invalid(
+                    path,
+                    format!("the certificate {} {rejection}", old.certificate.title),
+                ));
+            }
+        }
+        let is_trust_point = |entry: &Entry| entry.is_ca() || entry.certificate.is_self_signed();
+        if working().any(Entry::is_ca) && !new.entries().iter().any(is_trust_point) {
+            let problem = "the file no longer has a CA, only certificates that one issued; put the CA's certificate \
+                           there, or restart if only these are to be admitted";
+            return Err(FileError::invalid(path, problem));
+        }
+        Ok(())
+    }
+
+    /// Checks an entry without the revocation lists, because a revocation is never a reason to refuse a file.
+    fn check_entry(&self, authorities: &Authorities, entry: &Entry) -> Result<(), Rejection> {
+        authorities.check_entry(entry, self.peer_check(&Lists::default()))
+    }
+
+    pub(crate) fn peer_check<'a>(&self, lists: &'a Lists) -> Check<'a> {
+        let role = if self.role == Role::Client { Role::Server } else { Role::Client };
+        Check { lists, role, now: self.now }
+    }
+
+    fn seconds(&self) -> i64 {
+        self.now.as_secs().cast_signed()
+    }
+}

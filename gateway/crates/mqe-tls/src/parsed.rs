@@ -1,0 +1,247 @@
+//! The fields of a certificate that decide whether it is accepted, and the checks that need no other certificate.
+
+use rustls::pki_types::CertificateDer;
+use x509_parser::prelude::{
+    GeneralName, GeneralSubtree, ParsedExtension, X509Certificate, X509Extension, X509Version,
+};
+
+use crate::name::{self, Name};
+use crate::rejection::{Flaw, Rejection, Role};
+use crate::signature::{self, Signature};
+use crate::{certificate, der};
+
+/// The tag of a GeneralName that is a distinguished name.
+const DIRECTORY_NAME: u8 = 0xA4;
+
+#[derive(Debug, Clone)]
+pub(crate) struct Parsed {
+    pub(crate) der: CertificateDer<'static>,
+    /// The subject, for messages.
+    pub(crate) title: String,
+    pub(crate) subject: Name,
+    pub(crate) issuer: Name,
+    pub(crate) encoded_subject: Vec<u8>,
+    pub(crate) encoded_issuer: Vec<u8>,
+    /// Without leading zeros.
+    pub(crate) serial: Vec<u8>,
+    /// The SubjectPublicKeyInfo.
+    pub(crate) key: Vec<u8>,
+    pub(crate) issuer_key_id: KeyId,
+    pub(crate) not_before: i64,
+    pub(crate) not_after: i64,
+    /// The name constraints that webpki checks: the content of the extension, without distinguished names.
+    pub(crate) host_constraints: Option<Vec<u8>>,
+    pub(crate) has_alternative_names: bool,
+    key_id: KeyId,
+    is_version_1: bool,
+    /// The CA flag of basicConstraints.
+    is_ca: Option<bool>,
+    path_length: Option<u32>,
+    key_usage: Option<x509_parser::prelude::KeyUsage>,
+    /// The roles that the extended key usage allows.
+    roles: Option<Vec<Role>>,
+    permitted: Vec<Name>,
+    excluded: Vec<Name>,
+    extension_flaw: Option<Flaw>,
+}
+
+/// The optional identifier of a key.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct KeyId(Option<Vec<u8>>);
+
+impl KeyId {
+    /// Returns the issuer's key identifier among the extensions of a certificate or revocation list.
+    pub(crate) fn of_issuer(extensions: &[X509Extension<'_>]) -> Self {
+        Self(extensions.iter().find_map(|extension| match extension.parsed_extension() {
+            ParsedExtension::AuthorityKeyIdentifier(id) => Some(id.key_identifier.as_ref()?.0.to_vec()),
+            _ => None,
+        }))
+    }
+
+    /// Returns whether the two are equal, or `None` if one is missing.
+    pub(crate) fn equals(&self, other: &Self) -> Option<bool> {
+        Some(self.0.as_ref()? == other.0.as_ref()?)
+    }
+}
+
+impl Parsed {
+    pub(crate) fn new(der: &[u8]) -> Option<Self> {
+        let certificate = certificate::parse(der)?;
+        let mut parsed = Self::without_extensions(&certificate);
+        for extension in certificate.extensions() {
+            parsed.read(extension);
+        }
+        if certificate.extensions_map().is_err() {
+            parsed.extension_flaw = Some(Flaw::Malformed);
+        }
+        Some(parsed)
+    }
+
+    pub(crate) fn is_self_signed(&self) -> bool {
+        self.subject == self.issuer && self.key_id.equals(&self.issuer_key_id) != Some(false)
+    }
+
+    /// Returns whether `issuer` signed this certificate. Without a supported algorithm, names and key identifiers decide.
+    pub(crate) fn is_issued_by(&self, issuer: &Self) -> bool {
+        self.issuer == issuer.subject
+            && match signature::verify(&self.der, &issuer.key) {
+                Signature::Unverifiable => self.issuer_key_id.equals(&issuer.key_id) != Some(false),
+                signature => signature == Signature::Valid,
+            }
+    }
+
+    /// Checks that this certificate can identify one end of a connection.
+    pub(crate) fn check_as_end(&self, role: Role, now: i64) -> Result<(), Flaw> {
+        if self.is_version_1 {
+            return Err(Flaw::Version1);
+        }
+        self.check_validity(now)?;
+        self.check_usage(role)?;
+        if !signature::is_supported_key(&self.key) {
+            return Err(Flaw::Key);
+        }
+        match webpki::EndEntityCert::try_from(&self.der) {
+            Ok(_) => self.extension_flaw.clone().map_or(Ok(()), Err),
+            Err(webpki::Error::UnsupportedCriticalExtension) => Err(Flaw::CriticalExtension),
+            Err(_) => Err(Flaw::Malformed),
+        }
+    }
+
+    /// Checks the key usage and the extended key usage of one end's certificate.
+    pub(crate) fn check_usage(&self, role: Role) -> Result<(), Flaw> {
+        self.check_role(role)?;
+        // These are the usages that OpenSSL accepts, although only the first is strictly right for ECDHE.
+        let may_sign = self.key_usage.is_none_or(|usage| {
+            usage.digital_signature()
+                || usage.key_agreement()
+                || role == Role::Server && usage.key_encipherment()
+        });
+        if may_sign { Ok(()) } else { Err(Flaw::MayNotSign) }
+    }
+
+    /// Checks that this certificate may issue others. Only the top of a chain may lack basicConstraints, as old roots do.
+    pub(crate) fn check_authority(&self, is_top: bool) -> Result<(), Flaw> {
+        let may_issue = self.key_usage.map(|usage| usage.key_cert_sign());
+        let is_old_root = is_top && (self.is_version_1 && self.is_self_signed() || may_issue == Some(true));
+        if !self.is_ca.unwrap_or(is_old_root) {
+            return Err(Flaw::NotCa);
+        }
+        if may_issue == Some(false) { Err(Flaw::MayNotIssue) } else { Ok(()) }
+    }
+
+    /// Checks this certificate as the issuer of a path, which starts with the end's own certificate.
+    pub(crate) fn check_as_issuer(
+        &self,
+        below: &[&Self],
+        is_top: bool,
+        role: Role,
+        now: i64,
+    ) -> Result<(), Rejection> {
+        let own = self.check_authority(is_top).and(self.check_validity(now)).and(self.check_role(role));
+        own.and(self.extension_flaw.clone().map_or(Ok(()), Err)).map_err(|flaw| self.blame(flaw))?;
+        // A CA's certificate for its own next key counts for neither constraint (RFC 5280, 6.1).
+        let authorities = below.iter().skip(1).filter(|one| one.subject != one.issuer);
+        if self.path_length.is_some_and(|limit| authorities.clone().count() > limit as usize) {
+            return Err(self.blame(Flaw::PathTooLong));
+        }
+        let is_allowed = |name: &Name| {
+            let is_in = |subtrees: &[Name]| subtrees.iter().any(|subtree| name.is_within(subtree));
+            name.is_empty() || (self.permitted.is_empty() || is_in(&self.permitted)) && !is_in(&self.excluded)
+        };
+        let are_allowed = below.first().into_iter().chain(authorities).all(|one| is_allowed(&one.subject));
+        if are_allowed { Ok(()) } else { Err(Flaw::NameConstraint.into()) }
+    }
+
+    /// Returns the rejection of a certificate that this one issued.
+    pub(crate) fn blame(&self, flaw: Flaw) -> Rejection {
+        Rejection::Issuer { issuer: format!("the certificate {}", self.title), flaw }
+    }
+
+    pub(crate) fn check_validity(&self, now: i64) -> Result<(), Flaw> {
+        if now > self.not_after {
+            return Err(Flaw::Expired(self.not_after));
+        }
+        if now < self.not_before { Err(Flaw::NotYetValid(self.not_before)) } else { Ok(()) }
+    }
+
+    fn check_role(&self, role: Role) -> Result<(), Flaw> {
+        if self.roles.as_ref().is_none_or(|roles| roles.contains(&role)) {
+            Ok(())
+        } else {
+            Err(Flaw::Purpose(role))
+        }
+    }
+
+    fn without_extensions(certificate: &X509Certificate<'_>) -> Self {
+        Self {
+            der: certificate.as_raw().to_vec().into(),
+            title: name::display(certificate.subject()),
+            subject: Name::new(certificate.subject()),
+            issuer: Name::new(certificate.issuer()),
+            encoded_subject: certificate.subject().as_raw().to_vec(),
+            encoded_issuer: certificate.issuer().as_raw().to_vec(),
+            serial: der::without_leading_zeros(certificate.raw_serial()).to_vec(),
+            key: certificate.public_key().raw.to_vec(),
+            issuer_key_id: KeyId::of_issuer(certificate.extensions()),
+            not_before: certificate.validity().not_before.timestamp(),
+            not_after: certificate.validity().not_after.timestamp(),
+            host_constraints: None,
+            has_alternative_names: matches!(certificate.subject_alternative_name(), Ok(Some(_))),
+            key_id: KeyId::default(),
+            is_version_1: certificate.version() == X509Version::V1,
+            is_ca: None,
+            path_length: None,
+            key_usage: None,
+            roles: None,
+            permitted: Vec::new(),
+            excluded: Vec::new(),
+            extension_flaw: None,
+        }
+    }
+
+    fn read(&mut self, extension: &X509Extension<'_>) {
+        match extension.parsed_extension() {
+            ParsedExtension::SubjectKeyIdentifier(id) => self.key_id = KeyId(Some(id.0.to_vec())),
+            ParsedExtension::BasicConstraints(basic) => {
+                (self.is_ca, self.path_length) = (Some(basic.ca), basic.path_len_constraint);
+            }
+            ParsedExtension::KeyUsage(usage) => self.key_usage = Some(*usage),
+            ParsedExtension::ExtendedKeyUsage(usage) => {
+                let roles =
+                    [usage.client_auth.then_some(Role::Client), usage.server_auth.then_some(Role::Server)];
+                self.roles = Some(roles.into_iter().flatten().collect());
+            }
+            ParsedExtension::NameConstraints(constraints) => {
+                self.permitted = directory_names(constraints.permitted_subtrees.as_deref());
+                self.excluded = directory_names(constraints.excluded_subtrees.as_deref());
+                self.host_constraints = Some(without_directory_names(extension.value));
+            }
+            // The arc 2.5.29 has the standard extensions. A restriction that cannot be read must not be ignored.
+            _ => match extension.oid.as_bytes() {
+                [0x55, 0x1D, 15 | 19 | 30 | 37] => self.extension_flaw = Some(Flaw::Malformed),
+                // Alternative names, distribution points and policies may be critical. No policy is ever required.
+                [0x55, 0x1D, 17 | 31 | 32 | 33 | 36 | 54] => {}
+                _ if extension.oid == x509_parser::oid_registry::OID_X509_EXT_CERT_TYPE => {}
+                _ if extension.critical => self.extension_flaw = Some(Flaw::CriticalExtension),
+                _ => {}
+            },
+        }
+    }
+}
+
+fn directory_names(subtrees: Option<&[GeneralSubtree<'_>]>) -> Vec<Name> {
+    let name = |subtree: &GeneralSubtree<'_>| match &subtree.base {
+        GeneralName::DirectoryName(name) => Some(Name::new(name)),
+        _ => None,
+    };
+    subtrees.unwrap_or_default().iter().filter_map(name).collect()
+}
+
+/// webpki refuses every certificate below a constraint on distinguished names, so those are checked here instead.
+fn without_directory_names(constraints: &[u8]) -> Vec<u8> {
+    let filter = |subtrees: der::Element<'_>| {
+        let kept = subtrees.children().into_iter().filter(|one| one.content.first() != Some(&DIRECTORY_NAME));
+        der::encode(subtrees.tag, &kept.map(|subtree| subtree.raw).collect::<Vec<_>>().concat())
+    };
+    der::fields(constraints).into_iter().flat_map(filter).collect()
+}

@@ -1,0 +1,79 @@
+//! Splits PEM text into sections. Unlike the readers of the TLS libraries, it reports what it cannot read.
+
+use base64::Engine;
+use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+
+const BASE64: GeneralPurpose = GeneralPurpose::new(
+    &base64::alphabet::STANDARD,
+    GeneralPurposeConfig::new()
+        .with_decode_padding_mode(DecodePaddingMode::Indifferent)
+        .with_decode_allow_trailing_bits(true),
+);
+
+pub(crate) struct Section<'a> {
+    pub(crate) line: usize,
+    pub(crate) label: &'a str,
+    /// Empty if the section is encrypted.
+    pub(crate) der: Vec<u8>,
+    pub(crate) is_encrypted: bool,
+}
+
+#[derive(Default)]
+pub(crate) struct Pem<'a> {
+    pub(crate) sections: Vec<Section<'a>>,
+    /// The first line outside the sections that looks like a part of one, and not like a comment.
+    pub(crate) stray_line: Option<usize>,
+}
+
+/// The error never quotes the text, which may be a key.
+#[derive(Debug, thiserror::Error)]
+#[error("the PEM section that starts on line {0} is damaged or incomplete; copy it again from its source")]
+pub(crate) struct Damaged(usize);
+
+/// Reads the sections. A marker may share its line with another, as after `cat` of files without a final newline.
+pub(crate) fn parse(text: &str) -> Result<Pem<'_>, Damaged> {
+    let mut pem = Pem::default();
+    let mut open: Option<(usize, &str)> = None;
+    let mut body = String::new();
+    for (number, mut rest) in (1..).zip(text.lines()) {
+        while !rest.is_empty() {
+            // Pasting into a document or YAML indents the lines, and joined files each bring their byte order mark.
+            rest = rest.trim_start_matches(|c: char| c.is_whitespace() || c == '\u{feff}' || c == '\u{1a}');
+            let Some((line, label)) = open else {
+                let Some((label, after)) =
+                    rest.strip_prefix("-----BEGIN ").and_then(|rest| rest.split_once("-----"))
+                else {
+                    pem.stray_line = pem.stray_line.or(is_stray(rest).then_some(number));
+                    break;
+                };
+                (open, rest) = (Some((number, label)), after);
+                continue;
+            };
+            let Some((last, marker)) = rest.split_once("-----END ") else {
+                body.extend(rest.split_whitespace());
+                break;
+            };
+            body.extend(last.split_whitespace());
+            rest = marker
+                .strip_prefix(label)
+                .and_then(|rest| rest.strip_prefix("-----"))
+                .ok_or(Damaged(line))?;
+            let is_encrypted = label.starts_with("ENCRYPTED ") || body.starts_with("Proc-Type:4,ENCRYPTED");
+            let der =
+                if is_encrypted { Vec::new() } else { BASE64.decode(&body).map_err(|_| Damaged(line))? };
+            pem.sections.push(Section { line, label, der, is_encrypted });
+            body.clear();
+            open = None;
+        }
+    }
+    open.map_or(Ok(pem), |(line, _)| Err(Damaged(line)))
+}
+
+fn is_stray(line: &str) -> bool {
+    let is_marker = ["BEGIN ", "END "].iter().any(|word| line.contains(word))
+        && ["CERTIFICATE", "X509 CRL", "PKCS7", "PRIVATE KEY"].iter().any(|label| line.contains(label));
+    // Base64 of a DER sequence of more than 127 bytes starts like this.
+    let is_body = line.len() >= 60 && line.starts_with("MI") && !line.trim_end().contains(' ');
+    let is_binary = line.contains(|c: char| c.is_ascii_control() && !c.is_ascii_whitespace());
+    is_binary || !line.starts_with('#') && (is_marker || is_body)
+}

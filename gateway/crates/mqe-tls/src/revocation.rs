@@ -1,0 +1,173 @@
+//! Certificate revocation lists. A list applies to the certificates that were issued with the key that signed it.
+
+use std::collections::HashSet;
+use std::path::Path;
+
+use x509_parser::prelude::{CertificateRevocationList, FromDer};
+
+use crate::authorities::Authorities;
+use crate::certificate::date;
+use crate::der;
+use crate::error::FileError;
+use crate::finding::{Finding, Severity};
+use crate::name::{self, Name};
+use crate::parsed::{KeyId, Parsed};
+use crate::signature::{self, SUPPORTED_SIGNATURES, Signature};
+
+#[derive(Debug, Default)]
+pub(crate) struct Lists(Vec<List>);
+
+#[derive(Debug)]
+struct List {
+    /// The issuer, for messages.
+    title: String,
+    issuer: Name,
+    key_id: KeyId,
+    signer: Signer,
+    /// Without leading zeros.
+    serials: HashSet<Box<[u8]>>,
+    next_update: Option<i64>,
+    unsupported_algorithm: Option<String>,
+    /// The CA file has the issuer's name, but only with other keys.
+    is_from_other_key: bool,
+}
+
+#[derive(Debug)]
+enum Signer {
+    /// The key of an entry of the CA file.
+    Known(Vec<u8>),
+    /// An intermediate that the other end sends, for example. This is the encoded list, to be verified then.
+    Unknown(Vec<u8>),
+}
+
+impl Lists {
+    pub(crate) fn new(
+        path: &Path,
+        encoded: Vec<Vec<u8>>,
+        authorities: &Authorities,
+    ) -> Result<Self, FileError> {
+        let lists: Vec<_> =
+            encoded.into_iter().map(|der| List::new(path, der, authorities)).collect::<Result<_, _>>()?;
+        // After a CA has changed its key, the list of the old key may stay next to the new one. It must not take its place.
+        let is_alone =
+            |list: &List| lists.iter().all(|other| other.issuer != list.issuer || other.is_from_other_key);
+        if let Some(List { title, .. }) = lists.iter().find(|list| list.is_from_other_key && is_alone(list)) {
+            let problem = format!(
+                "the revocation list is not signed by the CA that it names, {title}; use that CA's current list, or \
+                 add the CA's other key to the CA file"
+            );
+            return Err(FileError::invalid(path, problem));
+        }
+        Ok(Self(lists))
+    }
+
+    /// Returns whether a list has the certificate's issuer name and serial number. This needs no signature check.
+    pub(crate) fn mentions(&self, certificate: &Parsed) -> bool {
+        self.0.iter().any(|list| list.mentions(certificate))
+    }
+
+    /// Returns whether a certificate is revoked. If its issuer's key is unknown, a list applies unless it is evidently
+    /// another key's.
+    pub(crate) fn revokes(&self, certificate: &Parsed, issuer_key: Option<&[u8]>) -> bool {
+        self.0.iter().filter(|list| list.mentions(certificate)).any(|list| {
+            let signature = match (&list.signer, issuer_key) {
+                (Signer::Known(signer), Some(key)) => return signer == key,
+                (Signer::Known(signer), None) => signature::verify(&certificate.der, signer),
+                (Signer::Unknown(der), Some(key)) => signature::verify(der, key),
+                (Signer::Unknown(_), None) => Signature::Unverifiable,
+            };
+            let has_same_id = list.key_id.equals(&certificate.issuer_key_id);
+            signature == Signature::Valid || has_same_id.unwrap_or(signature == Signature::Unverifiable)
+        })
+    }
+
+    pub(crate) fn findings(&self, path: &Path, now: i64) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        for list in &self.0 {
+            let mut add = |severity, what: &str| {
+                findings.push(Finding::new(
+                    severity,
+                    path,
+                    format!("the revocation list of {} {what}", list.title),
+                ));
+            };
+            if let Some(algorithm) = &list.unsupported_algorithm {
+                let remedy = format!("have it signed with {SUPPORTED_SIGNATURES}");
+                add(
+                    Severity::Fault,
+                    &format!("is signed with {algorithm}, which is not supported; {remedy}"),
+                );
+            }
+            if list.is_from_other_key {
+                add(
+                    Severity::Note,
+                    "is signed by a key that is not in the CA file; remove the list if that key is retired",
+                );
+            }
+            if let Some(due) = list.next_update.filter(|due| *due < now) {
+                add(
+                    Severity::Note,
+                    &format!("was due for an update on {}, and stays in force; fetch a new one", date(due)),
+                );
+            }
+        }
+        findings
+    }
+}
+
+impl List {
+    fn new(path: &Path, der: Vec<u8>, authorities: &Authorities) -> Result<Self, FileError> {
+        let Ok((_, list)) = CertificateRevocationList::from_der(&der) else {
+            return Err(FileError::invalid(path, "a revocation list is damaged; fetch it again"));
+        };
+        let (title, issuer) = (name::display(list.issuer()), Name::new(list.issuer()));
+        if let Some(what) = unsupported_form(&list) {
+            return Err(FileError::invalid(path, format!("the revocation list of {title} {what}")));
+        }
+        let keys = authorities.named(&issuer).map(|entry| &entry.certificate.key);
+        let signatures: Vec<_> = keys.map(|key| (key, signature::verify(&der, key))).collect();
+        let signer = signatures.iter().find(|(_, signature)| *signature == Signature::Valid);
+        let serials =
+            list.iter_revoked_certificates().map(|entry| der::without_leading_zeros(entry.raw_serial()));
+        Ok(Self {
+            key_id: KeyId::of_issuer(list.extensions()),
+            signer: signer
+                .map_or_else(|| Signer::Unknown(der.clone()), |(key, _)| Signer::Known((*key).clone())),
+            serials: serials.map(Box::from).collect(),
+            next_update: list.next_update().map(|time| time.timestamp()),
+            unsupported_algorithm: signature::unsupported_algorithm(&der),
+            is_from_other_key: !signatures.is_empty()
+                && signatures.iter().all(|(_, signature)| *signature == Signature::Invalid),
+            title,
+            issuer,
+        })
+    }
+
+    fn mentions(&self, certificate: &Parsed) -> bool {
+        self.issuer == certificate.issuer && self.serials.contains(certificate.serial.as_slice())
+    }
+}
+
+/// Describes a list that does not simply name the revoked certificates of its own issuer.
+fn unsupported_form(list: &CertificateRevocationList<'_>) -> Option<&'static str> {
+    use webpki::Error as E;
+    if list.version().is_none() {
+        return Some(
+            "is version 1; create it as version 2, for example with `crlnumber` set in the configuration of `openssl ca`",
+        );
+    }
+    let entries = webpki::BorrowedCertRevocationList::from_der(list.as_raw());
+    Some(
+        match entries.and_then(|entries| entries.into_iter().try_for_each(|entry| entry.map(drop))).err()? {
+            E::UnsupportedDeltaCrl => "is a delta list; use the CA's complete list",
+            E::UnsupportedIndirectCrl => "is an indirect list; use the list of each CA itself",
+            E::UnsupportedRevocationReasonsPartitioning | E::UnsupportedCrlIssuingDistributionPoint => {
+                "covers only some certificates or reasons; use the CA's complete list"
+            }
+            E::UnsupportedCriticalExtension => {
+                "has a critical extension that is not supported; create it without"
+            }
+            _ => "does not conform to RFC 5280; create it again, with a CRL number and a next-update time",
+        },
+    )
+}

@@ -1,0 +1,126 @@
+//! Plugs the verification of the other end's certificate into rustls, for both directions.
+
+use std::sync::Arc;
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::verify_server_name;
+use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
+
+use crate::authorities::{Authorities, Check};
+use crate::rejection::Role;
+use crate::revocation::Lists;
+use crate::signature::ALGORITHMS;
+
+/// Java refuses a handshake message of more than 32 KiB.
+const HINT_BYTES_MAX: usize = 30 << 10;
+
+/// The host name that a server's certificate must have.
+#[derive(Debug, Clone)]
+pub(crate) enum HostName {
+    /// The one that was sent as SNI.
+    Requested,
+    Fixed(ServerName<'static>),
+    Any,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct ServerVerifier {
+    pub(crate) authorities: Arc<Authorities>,
+    pub(crate) lists: Arc<Lists>,
+    pub(crate) name: HostName,
+}
+
+#[derive(Debug)]
+pub(crate) struct ClientVerifier {
+    authorities: Arc<Authorities>,
+    lists: Arc<Lists>,
+    is_mandatory: bool,
+    /// The issuers by which a client chooses its certificate. Without any, it may choose freely.
+    hints: Vec<DistinguishedName>,
+}
+
+impl ClientVerifier {
+    pub(crate) fn new(authorities: Arc<Authorities>, lists: Arc<Lists>, is_mandatory: bool) -> Self {
+        let names = authorities.entries().iter().map(|entry| match entry.is_ca() {
+            true => &entry.certificate.encoded_subject,
+            false => &entry.certificate.encoded_issuer,
+        });
+        let fit = names.clone().map(|name| name.len() + 2).sum::<usize>() <= HINT_BYTES_MAX;
+        let hints = names.filter(|_| fit).map(|name| name.clone().into()).collect();
+        Self { authorities, lists, is_mandatory, hints }
+    }
+}
+
+/// The methods that both of rustls's traits have.
+macro_rules! handshake_signatures {
+    () => {
+        fn verify_tls12_signature(
+            &self,
+            message: &[u8],
+            certificate: &CertificateDer<'_>,
+            signature: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            verify_tls12_signature(message, certificate, signature, &ALGORITHMS)
+        }
+
+        fn verify_tls13_signature(
+            &self,
+            message: &[u8],
+            certificate: &CertificateDer<'_>,
+            signature: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            verify_tls13_signature(message, certificate, signature, &ALGORITHMS)
+        }
+
+        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+            ALGORITHMS.supported_schemes()
+        }
+    };
+}
+
+impl ClientCertVerifier for ClientVerifier {
+    fn client_auth_mandatory(&self) -> bool {
+        self.is_mandatory
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &self.hints
+    }
+
+    fn verify_client_cert(
+        &self,
+        own: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        self.authorities.verify(own, intermediates, Check { lists: &self.lists, role: Role::Client, now })?;
+        Ok(ClientCertVerified::assertion())
+    }
+
+    handshake_signatures!();
+}
+
+impl ServerCertVerifier for ServerVerifier {
+    fn verify_server_cert(
+        &self,
+        own: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        requested: &ServerName<'_>,
+        _ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        self.authorities.verify(own, intermediates, Check { lists: &self.lists, role: Role::Server, now })?;
+        match &self.name {
+            HostName::Requested => verify_server_name(&ParsedCertificate::try_from(own)?, requested)?,
+            HostName::Fixed(name) => verify_server_name(&ParsedCertificate::try_from(own)?, name)?,
+            HostName::Any => {}
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    handshake_signatures!();
+}

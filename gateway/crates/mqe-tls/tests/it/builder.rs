@@ -1,0 +1,225 @@
+//! Builds certificates and revocation lists with any defect, and connects with them.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use mqe_tls::{Acceptor, ClientAuth, Connector, Files, Stream};
+use rcgen::{
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, DistinguishedName, DnType, DnValue,
+    IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams, SigningKey,
+};
+use time::{Duration, OffsetDateTime};
+use x509_parser::asn1_rs::{Any, FromDer, Sequence, ToDer};
+
+use crate::Pki;
+use crate::handshakes::connect;
+
+/// The end whose certificate is under test.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum End {
+    Client,
+    Server,
+}
+
+pub(crate) struct Cert {
+    pub(crate) params: CertificateParams,
+    pub(crate) key: KeyPair,
+    pub(crate) der: Vec<u8>,
+}
+
+pub(crate) fn days(days: i64) -> OffsetDateTime {
+    OffsetDateTime::now_utc() + Duration::days(days)
+}
+
+pub(crate) fn name(organization: &str, common_name: Option<DnValue>) -> DistinguishedName {
+    let mut name = DistinguishedName::new();
+    name.push(DnType::OrganizationName, organization);
+    common_name.into_iter().for_each(|value| name.push(DnType::CommonName, value));
+    name
+}
+
+/// Returns the parameters of a certificate for localhost that is not a CA. The top bit of its serial number is set.
+pub(crate) fn end(common_name: impl Into<DnValue>) -> CertificateParams {
+    static SERIAL: AtomicU64 = AtomicU64::new(0x80_0000);
+    let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();
+    params.distinguished_name = name("Example", Some(common_name.into()));
+    params.serial_number = Some(SERIAL.fetch_add(1, Ordering::Relaxed).into());
+    (params.not_before, params.not_after) = (days(-10), days(100));
+    (params.is_ca, params.use_authority_key_identifier_extension) = (IsCa::ExplicitNoCa, true);
+    params
+}
+
+pub(crate) fn ca(common_name: &str) -> CertificateParams {
+    with(end(common_name), |params| {
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        params.subject_alt_names.clear();
+    })
+}
+
+pub(crate) fn with(
+    mut params: CertificateParams,
+    change: impl FnOnce(&mut CertificateParams),
+) -> CertificateParams {
+    change(&mut params);
+    params
+}
+
+pub(crate) fn expired(params: CertificateParams) -> CertificateParams {
+    with(params, |params| params.not_after = days(-2))
+}
+
+pub(crate) fn pem(label: &str, der: &[u8]) -> String {
+    let lines: Vec<_> = der.chunks(48).map(|line| BASE64_STANDARD.encode(line)).collect();
+    format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", lines.join("\n"))
+}
+
+pub(crate) fn bundle(certs: &[&Cert]) -> String {
+    certs.iter().map(|cert| pem("CERTIFICATE", &cert.der)).collect()
+}
+
+impl Cert {
+    pub(crate) fn new(params: CertificateParams, issuer: Option<&Self>) -> Self {
+        Self::with_key(params, KeyPair::generate().unwrap(), issuer)
+    }
+
+    pub(crate) fn with_key(params: CertificateParams, key: KeyPair, issuer: Option<&Self>) -> Self {
+        let signed = match issuer {
+            Some(issuer) => params.signed_by(&key, &Issuer::from_params(&issuer.params, &issuer.key)),
+            None => params.self_signed(&key),
+        };
+        Self { der: signed.unwrap().der().to_vec(), params, key }
+    }
+
+    pub(crate) fn issue(&self, params: CertificateParams) -> Self {
+        Self::new(params, Some(self))
+    }
+
+    /// Returns another certificate for the same key.
+    pub(crate) fn reissue(&self, params: CertificateParams, issuer: Option<&Self>) -> Self {
+        Self::with_key(params, KeyPair::from_pem(&self.key.serialize_pem()).unwrap(), issuer)
+    }
+
+    /// Removes the version and the extensions, which are the first and the last field.
+    pub(crate) fn into_version_1(mut self, issuer: Option<&Self>) -> Self {
+        self.der = without_outer_fields(&self.der, &issuer.unwrap_or(&self).key);
+        self
+    }
+
+    pub(crate) fn list(&self, revoked: &[&Self]) -> String {
+        pem("X509 CRL", &self.list_until(days(30), revoked))
+    }
+
+    pub(crate) fn list_until(&self, next_update: OffsetDateTime, revoked: &[&Self]) -> Vec<u8> {
+        let entry = |cert: &&Self| RevokedCertParams {
+            serial_number: cert.params.serial_number.clone().unwrap(),
+            revocation_time: days(-5),
+            reason_code: None,
+            invalidity_date: None,
+        };
+        let list = CertificateRevocationListParams {
+            this_update: days(-5),
+            next_update,
+            crl_number: 1.into(),
+            issuing_distribution_point: None,
+            revoked_certs: revoked.iter().map(entry).collect(),
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        let signer = with(self.params.clone(), |params| params.key_usages.clear());
+        list.signed_by(&Issuer::new(signer, &self.key)).unwrap().der().to_vec()
+    }
+}
+
+/// Returns the encoded fields of a sequence.
+pub(crate) fn fields(sequence: &[u8]) -> Vec<&[u8]> {
+    let (mut fields, mut rest) = (Vec::new(), Any::from_der(sequence).unwrap().1.data);
+    while let Ok((after, _)) = Any::from_der(rest) {
+        fields.push(&rest[..rest.len() - after.len()]);
+        rest = after;
+    }
+    fields
+}
+
+pub(crate) fn sequence(fields: &[&[u8]]) -> Vec<u8> {
+    Sequence::new(fields.concat().into()).to_der_vec().unwrap()
+}
+
+/// Turns a certificate or revocation list into one of version 1, and signs it again.
+pub(crate) fn without_outer_fields(signed: &[u8], key: &KeyPair) -> Vec<u8> {
+    let outer = fields(signed);
+    let inner = fields(outer[0]);
+    let data = sequence(&inner[1..inner.len() - 1]);
+    let signature = key.sign(&data).unwrap();
+    sequence(&[&data, outer[1], &[3, signature.len() as u8 + 1, 0], &signature])
+}
+
+impl Pki {
+    /// Returns the files of an end that presents this chain, and trusts the ordinary CA.
+    pub(crate) fn presenting(&self, chain: &[&Cert]) -> Files {
+        let (cert, key) =
+            (self.write("own.pem", bundle(chain)), self.write("own.key", chain[0].key.serialize_pem()));
+        self.server.clone().with_identity(cert, key)
+    }
+
+    /// Returns the files of an end with an ordinary certificate, which trusts these certificates.
+    pub(crate) fn trusting(&self, trusted: &[&Cert], lists: &str) -> Files {
+        let mut files = self.server.clone().with_ca(self.write("trusted.pem", bundle(trusted)));
+        files.crl = (!lists.is_empty()).then(|| self.write("lists.pem", lists));
+        files
+    }
+
+    /// Runs openssl in the directory, and returns its error output if it fails.
+    pub(crate) fn openssl(&self, program: &Path, args: &str) -> Result<(), String> {
+        let output =
+            Command::new(program).args(args.split_whitespace()).current_dir(&self.folder).output().unwrap();
+        output
+            .status
+            .success()
+            .then_some(())
+            .ok_or_else(|| String::from_utf8_lossy(&output.stderr).into_owned())
+    }
+}
+
+impl End {
+    pub(crate) const BOTH: [Self; 2] = [Self::Client, Self::Server];
+
+    pub(crate) fn pair(self, presenter: Files, verifier: Files) -> (Acceptor, Connector) {
+        let (server, client) =
+            if self == Self::Server { (presenter, verifier) } else { (verifier, presenter) };
+        (Acceptor::new(server, ClientAuth::Required).unwrap(), Connector::new(client).unwrap())
+    }
+
+    /// Connects, and returns the outcome at the verifying end.
+    pub(crate) async fn connect(self, pair: &(Acceptor, Connector)) -> Result<(Stream, Stream), String> {
+        let [server, client] = connect(pair, "localhost").await;
+        let (verifier, presenter) = if self == Self::Server { (client, server) } else { (server, client) };
+        Ok((verifier?, presenter?))
+    }
+
+    pub(crate) async fn verdict(
+        self,
+        pki: &Pki,
+        chain: &[&Cert],
+        trusted: &[&Cert],
+        lists: &str,
+    ) -> Result<(), String> {
+        self.connect(&self.pair(pki.presenting(chain), pki.trusting(trusted, lists))).await.map(drop)
+    }
+}
+
+/// Finds openssl, or reports that the test is skipped. If `CI` is set, the test fails instead.
+pub(crate) fn openssl() -> Option<PathBuf> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let found = std::env::split_paths(&path).map(|folder| folder.join("openssl")).find(|file| file.is_file());
+    if found.is_none() {
+        let is_ci = std::env::var("CI").is_ok_and(|value| !["", "0", "false"].contains(&value.as_str()));
+        assert!(!is_ci, "openssl is not on the PATH; tests are not skipped when CI is set");
+        // The harness would capture `eprintln!`.
+        let line =
+            format!("SKIPPED {}: openssl is not on the PATH\n", std::thread::current().name().unwrap());
+        std::io::Write::write_all(&mut std::io::stderr(), line.as_bytes()).unwrap();
+    }
+    found
+}

@@ -1,0 +1,244 @@
+//! Compares the verdict of real handshakes with that of `openssl verify`, on generated chains and revocation lists.
+//!
+//! The generator avoids the deliberate differences. `the_known_differences_still_hold` has an example of each, and
+//! `gateway/docs/guide/certificates.md` explains them to operators.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use rand::rngs::StdRng;
+use rand::seq::SliceRandom;
+use rand::{RngExt, SeedableRng};
+use rcgen::{
+    BasicConstraints, CertificateParams, CustomExtension, DnValue, ExtendedKeyUsagePurpose as Purpose,
+    GeneralSubtree, IsCa, KeyPair, KeyUsagePurpose as Usage, NameConstraints, SanType,
+};
+
+use crate::Pki;
+use crate::builder::{Cert, End, bundle, ca, days, end, expired, fields, name, openssl, pem, with};
+
+/// Returns the verdicts of this crate and of openssl.
+async fn verdicts(
+    (pki, openssl): (&Pki, &Path),
+    end: End,
+    [chain, trusted]: [&[&Cert]; 2],
+    lists: &str,
+    options: &str,
+) -> [Result<(), String>; 2] {
+    let ours = end.verdict(pki, chain, trusted, lists).await;
+    let purpose = if end == End::Client { "sslclient" } else { "sslserver" };
+    let lists = if lists.is_empty() { "" } else { "-CRLfile lists.pem" };
+    pki.write("first.pem", bundle(&chain[..1]));
+    let sent = if chain.len() > 1 { "-untrusted own.pem" } else { "" };
+    let args = format!("verify -trusted trusted.pem -purpose {purpose} {sent} {lists} {options} first.pem");
+    [ours, pki.openssl(openssl, &args)]
+}
+
+fn constraints(is_permitted: bool, subtree: GeneralSubtree) -> Option<NameConstraints> {
+    let [permitted_subtrees, excluded_subtrees] =
+        [is_permitted, !is_permitted].map(|is_used| Vec::from_iter(is_used.then(|| subtree.clone())));
+    Some(NameConstraints { permitted_subtrees, excluded_subtrees })
+}
+
+/// Gives about every third certificate a peculiarity, which may or may not be a defect.
+fn vary(rng: &mut StdRng, params: &mut CertificateParams, is_in_file: bool) {
+    let is_ca = params.is_ca != IsCa::ExplicitNoCa;
+    match rng.random_range(0..48) {
+        0 => params.not_after = days(-2),
+        1 => params.not_before = days(2),
+        2 => params.extended_key_usages = vec![Purpose::ClientAuth],
+        3 => params.extended_key_usages = vec![Purpose::ServerAuth],
+        4 => params.extended_key_usages = vec![Purpose::ServerAuth, Purpose::ClientAuth],
+        5 => params.extended_key_usages = vec![Purpose::Any],
+        6 => {
+            let mut extension = CustomExtension::from_oid_content(&[2, 999, 1], vec![5, 0]);
+            extension.set_criticality(rng.random_bool(0.7));
+            params.custom_extensions.push(extension);
+        }
+        7 => params.key_usages = vec![Usage::DigitalSignature, Usage::CrlSign],
+        8 => params.key_usages.clear(),
+        9 => params.is_ca = IsCa::NoCa,
+        10 if is_ca => (params.is_ca, params.key_usages) = (IsCa::NoCa, Vec::new()),
+        11 if is_ca => params.is_ca = IsCa::ExplicitNoCa,
+        12 | 13 if is_ca => params.is_ca = IsCa::Ca(BasicConstraints::Constrained(rng.random_range(0..2))),
+        14 | 15 if is_ca => {
+            let host = if rng.random() { "localhost" } else { "example.test" };
+            params.name_constraints = constraints(rng.random(), GeneralSubtree::DnsName(host.to_owned()));
+        }
+        16 | 17 if is_ca && is_in_file => {
+            let subtree = name(if rng.random() { "Example" } else { "Other" }, None);
+            params.name_constraints = constraints(rng.random(), GeneralSubtree::DirectoryName(subtree));
+        }
+        10 => params.key_usages = vec![Usage::KeyEncipherment],
+        11 => params.key_usages = vec![Usage::ContentCommitment],
+        12 => params.key_usages = vec![Usage::KeyAgreement],
+        _ => {}
+    }
+}
+
+/// Returns the same CA with its name in another string type and letter case.
+fn respelled(cert: &Cert, common_name: &str) -> Cert {
+    let value = DnValue::BmpString(common_name.to_uppercase().try_into().unwrap());
+    cert.reissue(
+        with(cert.params.clone(), |params| params.distinguished_name = name("Example", Some(value))),
+        None,
+    )
+}
+
+async fn compare(tools: (&Pki, &Path), seed: u64) -> [Result<(), String>; 2] {
+    let rng = &mut StdRng::seed_from_u64(seed);
+    let (side, length) = (End::BOTH[rng.random_range(0..2)], rng.random_range(1..=4));
+    // The CA file has the chain from `first` up to `last`. Index 0 is the root.
+    let first = if rng.random_bool(0.2) { rng.random_range(0..length) } else { 0 };
+    let last =
+        if first == 0 && rng.random_bool(0.5) { rng.random_range(0..length.max(2) - 1) } else { first };
+    let mut chain: Vec<Cert> = Vec::new();
+    for index in 0..length {
+        let mut params = if index + 1 == length { end("end") } else { ca(&format!("ca {index}")) };
+        vary(rng, &mut params, (first..=last).contains(&index));
+        let algorithms =
+            [&rcgen::PKCS_ECDSA_P256_SHA256, &rcgen::PKCS_ECDSA_P384_SHA384, &rcgen::PKCS_ED25519];
+        let key = KeyPair::generate_for(algorithms[rng.random_range(0..3)]).unwrap();
+        let other = (index == last + 1 && rng.random_bool(0.1))
+            .then(|| respelled(&chain[last], &format!("ca {last}")));
+        let issuer = other.as_ref().or(chain.last());
+        let cert = Cert::with_key(params, key, issuer);
+        let is_version_1 = index + 1 < length && rng.random_bool(0.05);
+        chain.push(if is_version_1 { cert.into_version_1(issuer) } else { cert });
+    }
+    // openssl tells two CAs with one name apart only by their key identifiers.
+    let has_key_id = chain[0].params.is_ca != IsCa::NoCa && fields(fields(&chain[0].der)[0]).len() > 6;
+    let namesake =
+        (first == 0 && length > 1 && has_key_id && rng.random_bool(0.3)).then(|| Cert::new(ca("ca 0"), None));
+    let stranger = Cert::new(ca("stranger"), None);
+    let mut trusted: Vec<&Cert> = chain[first..=last].iter().filter(|_| rng.random_bool(0.97)).collect();
+    let is_partial = first > 0 || trusted.len() <= last;
+    if is_partial && trusted.len() > 1 {
+        trusted.truncate(1);
+    }
+    trusted.extend(namesake.iter().chain([&stranger]));
+    trusted.shuffle(rng);
+    let is_pinned = first + 1 == length;
+    let mut sent: Vec<&Cert> =
+        chain[..length - 1].iter().filter(|_| !is_pinned && rng.random_bool(0.9)).collect();
+    sent.shuffle(rng);
+    sent.insert(0, &chain[length - 1]);
+
+    let mut lists = Vec::new();
+    if !is_partial && length > 1 && rng.random_bool(0.6) {
+        for (index, issuer) in chain[..length - 1].iter().enumerate() {
+            let issued = [Some(&chain[index + 1]), (index == 0).then_some(issuer), Some(&stranger)];
+            let revoked: Vec<_> = issued.into_iter().flatten().filter(|_| rng.random_bool(0.15)).collect();
+            lists.push(issuer.list(&revoked));
+        }
+        lists.extend(namesake.iter().map(|namesake| namesake.list(&[&chain[1]])));
+        lists.shuffle(rng);
+    }
+    let options = match (is_partial, lists.is_empty()) {
+        (true, _) => "-partial_chain",
+        (false, false) => "-crl_check_all",
+        (false, true) => "",
+    };
+    verdicts(tools, side, [&sent, &trusted], &lists.concat(), options).await
+}
+
+#[tokio::test]
+async fn handshakes_agree_with_openssl() {
+    let Some(openssl) = openssl() else { return };
+    let count = if std::env::var("MQE_TESTS").is_ok_and(|tests| tests == "full") { 10_000 } else { 100 };
+    let first: u64 = std::env::var("MQE_SEED").map_or(1, |seed| seed.parse().unwrap());
+    let (pki, mut outcomes, mut differences) = (Pki::new(), BTreeMap::<_, u64>::new(), Vec::new());
+    for seed in (0..count).map(|offset| first.wrapping_add(offset)) {
+        let [ours, theirs] = compare((&pki, &openssl), seed).await;
+        if ours.is_ok() != theirs.is_ok() {
+            differences.push(format!("MQE_SEED={seed}: here {ours:?}, openssl {theirs:?}"));
+        }
+        *outcomes
+            .entry(ours.err().map(|error| error.rsplit("; ").next().unwrap().to_owned()))
+            .or_default() += 1;
+    }
+    println!("remedies: {outcomes:#?}");
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
+    assert!(outcomes[&None] > count / 4 && outcomes.len() > 8, "the cases are too uniform");
+}
+
+#[tokio::test]
+async fn the_known_differences_still_hold() {
+    let Some(openssl) = openssl() else { return };
+    let pki = Pki::new();
+    let check =
+        async |why: &str, is_accepted_here: bool, certs: [&[&Cert]; 2], lists: &str, options: &str| {
+            let [ours, theirs] = verdicts((&pki, &openssl), End::Client, certs, lists, options).await;
+            assert!(
+                ours.is_ok() == is_accepted_here && theirs.is_ok() != is_accepted_here,
+                "{why}: {ours:?} {theirs:?}"
+            );
+        };
+    let root = Cert::new(ca("root"), None);
+    let issuing = root.issue(ca("issuing"));
+    let (direct, below) = (root.issue(end("end")), issuing.issue(end("end")));
+    let all = "-crl_check_all";
+
+    check("any entry is a trust point, as with -partial_chain", true, [&[&below], &[&issuing]], "", "").await;
+    let old = issuing.reissue(expired(ca("issuing")), Some(&root));
+    check(
+        "what a pinned certificate sends is ignored",
+        true,
+        [&[&below, &old], &[&below]],
+        "",
+        "-partial_chain",
+    )
+    .await;
+    check("a CA needs no list", true, [&[&below, &issuing], &[&root]], &root.list(&[]), all).await;
+    let outdated = pem("X509 CRL", &root.list_until(days(-1), &[]));
+    check("a late list does not lock out a fleet", true, [&[&direct], &[&root]], &outdated, all).await;
+    let narrow = root.reissue(with(ca("root"), |params| params.key_usages = vec![Usage::KeyCertSign]), None);
+    check("a list counts without cRLSign", true, [&[&direct], &[&narrow]], &root.list(&[]), all).await;
+    let hosts = constraints(true, GeneralSubtree::DnsName("example.test".to_owned()));
+    let constrained = Cert::new(with(ca("root"), |params| params.name_constraints = hosts), None);
+    let dotted = constrained.issue(with(end("other.test"), |params| params.subject_alt_names.clear()));
+    check("a common name is not a host name", true, [&[&dotted], &[&constrained]], "", "").await;
+
+    let two = root.list(&[]) + &root.list(&[&direct]);
+    check("all lists of a CA count", false, [&[&direct], &[&root]], &two, all).await;
+    let (lists, partial) = (root.list(&[&issuing]) + &issuing.list(&[]), "-partial_chain -crl_check");
+    check("a list counts without its CA", false, [&[&below], &[&issuing]], &lists, partial).await;
+
+    // The rest are limits of webpki, which refuses what it cannot check.
+    let old = root.issue(end("end")).into_version_1(Some(&root));
+    check("version 1", false, [&[&old], &[&root]], "", "").await;
+    let authority = root.issue(with(ca("end"), |params| params.key_usages.clear()));
+    check("a CA as the end's own certificate", false, [&[&authority], &[&root]], "", "").await;
+    let other_spelling = respelled(&issuing, "issuing").issue(end("end"));
+    check("another spelling of a sent CA", false, [&[&other_spelling, &issuing], &[&root]], "", "").await;
+    let subjects = constraints(true, GeneralSubtree::DirectoryName(name("Example", None)));
+    let sent = issuing.reissue(with(ca("issuing"), |params| params.name_constraints = subjects), Some(&root));
+    check("a sent CA that constrains subjects", false, [&[&below, &sent], &[&root]], "", "").await;
+    let mail = constraints(true, GeneralSubtree::Rfc822Name("example.test".to_owned()));
+    let constrained = root.reissue(with(ca("root"), |params| params.name_constraints = mail), None);
+    let address = SanType::Rfc822Name("a@example.test".try_into().unwrap());
+    let with_mail = root.issue(with(end("end"), |params| params.subject_alt_names.push(address)));
+    check("a constraint on mail addresses or URIs", false, [&[&with_mail], &[&constrained]], "", "").await;
+    let mut policies =
+        CustomExtension::from_oid_content(&[2, 5, 29, 32], vec![0x30, 6, 0x30, 4, 6, 2, 0x88, 0x37]);
+    policies.set_criticality(true);
+    let with_policy = root.issue(with(end("end"), |params| params.custom_extensions.push(policies)));
+    check("critical policies in a sent certificate", false, [&[&with_policy], &[&root]], "", "").await;
+    for digest in ["sha1", "sha512"] {
+        pki.write("root.pem", bundle(&[&root]) + &root.key.serialize_pem());
+        pki.write(
+            "end.pem",
+            bundle(&[&direct.reissue(
+                with(end("end"), |params| params.use_authority_key_identifier_extension = false),
+                None,
+            )]),
+        );
+        pki.openssl(&openssl, &format!("x509 -in end.pem -CA root.pem -{digest} -outform DER -out end.der"))
+            .unwrap();
+        let mut signed = direct.reissue(end("end"), None);
+        signed.der = std::fs::read(pki.folder.path().join("end.der")).unwrap();
+        check(digest, false, [&[&signed], &[&root]], "", "").await;
+        let error = End::Client.verdict(&pki, &[&signed], &[&root], "").await.unwrap_err();
+        assert!(error.contains(&format!("ecdsa-with-{}, which is not", digest.to_uppercase())), "{error}");
+    }
+}

@@ -1,0 +1,72 @@
+//! The encodings in which keys and chains arrive, each proved by a handshake.
+
+use mqe_tls::Reload;
+use rcgen::KeyPair;
+
+use crate::Pki;
+use crate::builder::{Cert, End, bundle, ca, end, fields, openssl, pem, sequence};
+
+#[tokio::test]
+async fn joined_files_are_read_whole() {
+    let (pki, other, root) = (Pki::new(), Cert::new(ca("other"), None), Cert::new(ca("root"), None));
+    let (own, first, second) = (root.issue(end("end")), bundle(&[&other]), bundle(&[&root]));
+    let commented: String = second.lines().map(|line| format!("# {line}\n")).collect();
+    for (content, is_trusted) in [
+        (format!("{}{second}", first.trim_end()).into_bytes(), true),
+        (format!("\u{feff}{first}\u{feff}{second}").into_bytes(), true),
+        (format!("{first}{second}").replace('\n', " ").into_bytes(), true),
+        ([&other.der[..], &root.der].concat(), true),
+        (format!("{first}{commented}").into_bytes(), false),
+    ] {
+        let verifier = pki.server.clone().with_ca(pki.write("joined", content));
+        let pair = End::Client.pair(pki.presenting(&[&own]), verifier);
+        assert_eq!(End::Client.connect(&pair).await.is_ok(), is_trusted);
+        assert_eq!(pair.0.findings(), []);
+    }
+}
+
+#[tokio::test]
+async fn an_elliptic_curve_key_needs_no_public_part() {
+    let (pki, root) = (Pki::new(), Cert::new(ca("root"), None));
+    for algorithm in [&rcgen::PKCS_ECDSA_P256_SHA256, &rcgen::PKCS_ECDSA_P384_SHA384] {
+        let [own, other] = [(); 2]
+            .map(|()| Cert::with_key(end("end"), KeyPair::generate_for(algorithm).unwrap(), Some(&root)));
+        let pkcs8 = fields(own.key.serialized_der());
+        let sec1 =
+            sequence(&fields(&pkcs8[2][pkcs8[2].iter().position(|byte| *byte == 0x30).unwrap()..])[..2]);
+        let as_java_writes = sequence(&[pkcs8[0], pkcs8[1], &[4, sec1.len() as u8], &sec1]);
+        for key in
+            [pem("PRIVATE KEY", &as_java_writes), pem("EC PRIVATE KEY", &sec1), pem("PRIVATE KEY", &sec1)]
+        {
+            let files = pki.presenting(&[&own]);
+            pki.write("own.key", &key);
+            let pair = End::Server.pair(files, pki.trusting(&[&root], ""));
+            End::Server.connect(&pair).await.unwrap();
+            pki.write("own.pem", bundle(&[&other]));
+            assert!(pair.0.reload().unwrap_err().to_string().contains("does not match"));
+        }
+    }
+}
+
+#[tokio::test]
+async fn bundles_and_keys_from_openssl_are_read() {
+    let Some(openssl) = openssl() else { return };
+    let (pki, root) = (Pki::new(), Cert::new(ca("root"), None));
+    let issuing = root.issue(ca("issuing"));
+    let own = issuing.issue(end("end"));
+    pki.write("chain.pem", bundle(&[&issuing, &own]));
+    pki.write("root.pem", bundle(&[&root]));
+    for (form, key_options) in [("PEM", "-param_enc explicit"), ("DER", "-conv_form compressed")] {
+        let (mut presenter, mut verifier) = (pki.presenting(&[&own]), pki.server.clone());
+        for args in [
+            "crl2pkcs7 -nocrl -certfile chain.pem -out chain.p7b",
+            "crl2pkcs7 -nocrl -certfile root.pem -out root.p7b",
+            &format!("ec -in own.key {key_options} -out other.key"),
+        ] {
+            pki.openssl(&openssl, &format!("{args} -outform {form}")).unwrap();
+        }
+        [presenter.cert, presenter.key, verifier.ca] =
+            ["chain.p7b", "other.key", "root.p7b"].map(|name| Some(pki.folder.path().join(name)));
+        End::Server.connect(&End::Server.pair(presenter, verifier)).await.unwrap();
+    }
+}

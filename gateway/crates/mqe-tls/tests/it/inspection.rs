@@ -1,0 +1,155 @@
+//! Files that can be parsed but would break handshakes: a start reports them, and a reload refuses them.
+
+use mqe_tls::{Acceptor, ClientAuth, Files, Reload, Severity};
+use rcgen::ExtendedKeyUsagePurpose;
+
+use crate::Pki;
+use crate::builder::{Cert, End, bundle, ca, days, end, expired, openssl, pem, with, without_outer_fields};
+
+fn start(files: &Files) -> Acceptor {
+    Acceptor::new(files.clone(), ClientAuth::Optional).unwrap()
+}
+
+/// Replaces one file of a working set, and expects a refusal. A start must report the same with this severity.
+#[track_caller]
+fn check(
+    pki: &Pki,
+    files: &Files,
+    (name, content): (&str, &str),
+    expected: &str,
+    at_start: Option<Severity>,
+) {
+    let (running, before) = (start(files), pki.read(name));
+    assert_eq!(running.findings(), []);
+    let expiries = running.expiries();
+    pki.write(name, content);
+    for outcome in [running.check_reload(), running.reload().map(drop), running.reload().map(drop)] {
+        let error = outcome.expect_err(expected).to_string();
+        assert!(error.contains(name) && error.contains(expected), "{expected}: {error}");
+    }
+    assert_eq!(running.expiries(), expiries);
+    if let Some(severity) = at_start {
+        let findings = start(files).findings();
+        assert!(
+            findings.iter().any(|one| one.severity == severity && one.text.contains(expected)),
+            "{findings:?}"
+        );
+    }
+    pki.write(name, before);
+}
+
+#[test]
+fn an_unusable_certificate_never_replaces_one_that_works() {
+    let (pki, root) = (Pki::new(), Cert::new(ca("root"), None));
+    let issuing = root.issue(ca("issuing"));
+    let own = issuing.issue(end("end"));
+    let files = pki.presenting(&[&own, &issuing]);
+    let renewed = |params| own.reissue(params, Some(&issuing));
+    let for_clients = |params: &mut rcgen::CertificateParams| {
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+    };
+    for (chain, expected) in [
+        ([&renewed(expired(end("end"))), &issuing], "CN=end,O=Example expired on"),
+        ([&renewed(with(end("end"), |params| params.not_before = days(2))), &issuing], "is not valid before"),
+        ([&renewed(with(end("end"), for_clients)), &issuing], "serverAuth"),
+        ([&renewed(end("end")).into_version_1(Some(&issuing)), &issuing], "version 1"),
+        (
+            [&own, &issuing.reissue(expired(ca("issuing")), Some(&root))],
+            "CN=issuing,O=Example, which expired",
+        ),
+        ([&own, &root.issue(ca("issuing"))], "its own intermediates"),
+    ] {
+        check(&pki, &files, ("own.pem", &bundle(&chain)), expected, Some(Severity::Fault));
+    }
+    check(&pki, &files, ("own.pem", &bundle(&[&own])), "no longer has the intermediate", None);
+    let nameless = renewed(with(end("end"), |params| params.subject_alt_names.clear()));
+    check(&pki, &files, ("own.pem", &bundle(&[&nameless, &issuing])), "subject alternative names", None);
+}
+
+#[test]
+fn an_unusable_ca_never_replaces_one_that_works() {
+    let (pki, one, two) = (Pki::new(), Cert::new(ca("one"), None), Cert::new(ca("two"), None));
+    let (files, old) = (pki.trusting(&[&one, &two], ""), Cert::new(expired(ca("two")), None));
+    for (content, expected, at_start) in [
+        (bundle(&[&old]), "CN=two,O=Example expired on", Some(Severity::Fault)),
+        (bundle(&[&one, &old]), "CN=two,O=Example expired on", Some(Severity::Warning)),
+        (bundle(&[&one, &two.reissue(end("two"), None)]), "is not a CA", Some(Severity::Note)),
+        (bundle(&[&one.issue(end("end"))]), "no longer has a CA", None),
+    ] {
+        check(&pki, &files, ("trusted.pem", &content), expected, at_start);
+    }
+    let running = start(&files);
+    for trusted in [&[&one, &old, &two][..], &[&one]] {
+        pki.write("trusted.pem", bundle(trusted));
+        assert_eq!(running.reload(), Ok(true));
+        assert!(running.findings().iter().all(|finding| finding.severity == Severity::Note));
+    }
+}
+
+#[test]
+fn no_part_of_a_file_is_skipped_silently() {
+    let (pki, one, two) = (Pki::new(), Cert::new(ca("one"), None), Cert::new(ca("two"), None));
+    let (files, first, second) = (pki.trusting(&[&one], ""), bundle(&[&one]), bundle(&[&two]));
+    for (rest, expected) in [
+        (second.replacen("-----", "----", 1), "outside a PEM section"),
+        (second.replace("-----", "—–"), "outside a PEM section"),
+        (second.lines().skip(1).collect::<Vec<_>>().join("\n"), "outside a PEM section"),
+        (String::from_utf8_lossy(&two.der).into_owned(), "outside a PEM section"),
+        (second.replace("CERTIFICATE", "TRUSTED CERTIFICATE"), "openssl x509"),
+        (pem("CERTIFICATE", &two.der[..100]), "it is damaged"),
+    ] {
+        check(&pki, &files, ("trusted.pem", &(first.clone() + &rest)), expected, Some(Severity::Fault));
+    }
+    for (rest, expected) in
+        [(one.list(&[]), "crl_file"), (one.key.serialize_pem(), "key"), (pem("OTHER", &[1]), "line")]
+    {
+        pki.write("trusted.pem", first.clone() + &rest);
+        assert!(start(&files).findings()[0].text.contains(expected), "{expected}");
+    }
+}
+
+#[test]
+fn an_unusable_list_never_replaces_one_that_works() {
+    let (pki, root) = (Pki::new(), Cert::new(ca("root"), None));
+    let files = pki.trusting(&[&root], &root.list(&[]));
+    let old = pem("X509 CRL", &without_outer_fields(&root.list_until(days(9), &[]), &root.key));
+    check(&pki, &files, ("lists.pem", &old), "is version 1", None);
+    let Some(openssl) = openssl() else { return };
+    pki.write("root.pem", bundle(&[&root]) + &root.key.serialize_pem());
+    pki.write("ca.cnf", "[ca]\ndefault_ca=ca\ndatabase=index\ncrlnumber=number\n");
+    pki.write("index", "");
+    pki.write("number", "01\n");
+    let args = "ca -config ca.cnf -cert root.pem -keyfile root.pem -gencrl -crldays 9 -md sha1 -out sha1.pem";
+    pki.openssl(&openssl, args).unwrap();
+    check(&pki, &files, ("lists.pem", &pki.read("sha1.pem")), "ecdsa-with-SHA1", Some(Severity::Fault));
+}
+
+#[tokio::test]
+async fn a_revocation_does_not_wait_for_another_file() {
+    let (pki, root) = (Pki::new(), Cert::new(ca("root"), None));
+    let own = root.issue(end("end"));
+    for break_key in
+        [|key: &std::path::Path| std::fs::write(key, ""), |key: &std::path::Path| std::fs::remove_file(key)]
+    {
+        let key = pki.ca.server(&[]).unwrap().key.unwrap();
+        let pair = End::Client.pair(pki.presenting(&[&own]), pki.trusting(&[&root], &root.list(&[])));
+        break_key(&key).unwrap();
+        assert!(pair.0.reload().is_err() && End::Client.connect(&pair).await.is_ok());
+        pki.write("lists.pem", root.list(&[&own]));
+        assert!(pair.0.reload().unwrap_err().to_string().contains("server.key"));
+        assert!(End::Client.connect(&pair).await.unwrap_err().contains("is revoked"));
+    }
+}
+
+#[test]
+fn a_fault_that_is_already_in_use_does_not_block_a_reload() {
+    let (pki, root) = (Pki::new(), Cert::new(ca("root"), None));
+    for (own, expected) in
+        [(root.issue(expired(end("end"))), "expired on"), (root.issue(end("end")), "is revoked")]
+    {
+        let running = start(&pki.presenting(&[&own]).with_crl(pki.write("lists.pem", root.list(&[]))));
+        pki.write("lists.pem", root.list(&[&own]));
+        assert_eq!(running.reload(), Ok(true));
+        assert!(running.findings()[0].text.contains(expected), "{:?}", running.findings());
+    }
+}
