@@ -22,9 +22,7 @@ pub(crate) fn database(config: &Config) -> anyhow::Result<Database> {
         .context("this needs a node's configuration, with [ha] postgres; pass that file with --config")?;
     let password =
         ha.password_file.as_deref().map(SecretFile::password).transpose().context("[ha] password_file")?;
-    let mut certificates = mqe_tls::Files::default();
-    (certificates.ca, certificates.cert) = (ha.ca_file.clone(), ha.cert_file.clone());
-    certificates.key.clone_from(&ha.key_file);
+    let certificates = certificate_files(config);
     if certificates != mqe_tls::Files::default() {
         mqe_tls::Connector::new(certificates.clone()).context("[ha]")?;
     }
@@ -49,4 +47,11 @@ pub(crate) fn node_name(config: &Config) -> String {
     }
     let host = std::fs::read_to_string("/proc/sys/kernel/hostname").or_else(|_| std::env::var("HOSTNAME"));
     host.map_or_else(|_| "localhost".to_owned(), |host| host.trim().to_owned())
+}
+
+/// Returns the files for TLS to the database.
+pub(crate) fn certificate_files(config: &Config) -> mqe_tls::Files {
+    let (ha, mut files) = (&config.ha, mqe_tls::Files::default());
+    (files.ca, files.cert, files.key) = (ha.ca_file.clone(), ha.cert_file.clone(), ha.key_file.clone());
+    files
 }

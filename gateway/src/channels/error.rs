@@ -187,7 +187,7 @@ fn protocol(error: &MessageError) -> String {
                     .to_owned()
             }
             StatusCode::SSL_CLIENT_CERTIFICATE => {
-                "AMQ9642: the partner requires a certificate; set cert_file in [tls]".to_owned()
+                "AMQ9642: the partner requires a certificate; set outgoing_cert_file in [tls] to one for clients".to_owned()
             }
             StatusCode::PEER_NAME => {
                 "AMQ9643: this end's certificate does not match the partner's SSLPEER".to_owned()

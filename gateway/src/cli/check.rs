@@ -1,5 +1,5 @@
 //! `check`: all that would keep `run` from starting with the same options, as far as that shows without listening or
-//! applying scripts. It changes nothing.
+//! applying scripts, and the certificate files with which handshakes would fail. It changes nothing.
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use clap::Args;
 use mqe_exits::Registry;
+use mqe_tls::{Connector, EXPIRY_WARNING_DAYS, Expiry, Severity};
 use mqsc::{Effect, Located, Unmatchable};
 use serde_json::json;
 
@@ -16,6 +17,7 @@ use super::mq::runmqsc::Target;
 use super::run::{Settings, exposed_by_insecure, refuse_exposed};
 use super::{PROGRAM, Said};
 use crate::core::{DEVELOPER_CHANNELS, developer_warning};
+use crate::net::Certificates;
 use crate::remote::RemoteSettings;
 use crate::service::{Offline, read_script_file};
 use crate::settings::{Config, Location, Problem, Problems, QueueManager, suggestion};
@@ -37,7 +39,7 @@ pub(super) struct CheckArgs {
 /// What was found.
 #[derive(Debug, Default)]
 struct Findings {
-    /// What keeps the service from starting.
+    /// What keeps the service from starting, or from completing handshakes.
     problems: Vec<Problem>,
     /// What a person should know.
     notes: Vec<Problem>,
@@ -73,7 +75,8 @@ fn check(args: &CheckArgs, registry: &Registry) -> Findings {
         file.map_or_else(|| "the configuration (all defaults)".to_owned(), |file| file.display().to_string());
     problems.extend(refusals(&config, registry).into_iter().map(Problem::of_values));
     let mut findings = Findings { problems, ..Findings::default() };
-    let warnings = warnings(&args.settings, &config);
+    let mut warnings = warnings(&args.settings, &config);
+    check_certificates(&config, &mut findings, &mut warnings);
     findings.read.push(match (findings.problems.len(), warnings.len()) {
         (0, 1..) => format!("{name}: `run` will start, but see the notes"),
         (problems, _) => format!("{name}: {}", verdict(problems)),
@@ -100,7 +103,7 @@ fn refusals(config: &Config, registry: &Registry) -> Vec<String> {
     let describe = |result: anyhow::Result<()>| result.err().map(|error| format!("{error:#}"));
     let mut found = Vec::new();
     found.extend(describe(crate::device::peers(config).map(drop)));
-    found.extend(describe(crate::net::Certificates::load(config).map(drop)));
+    found.extend(describe(Certificates::load(config).map(drop)));
     found.extend(describe(refuse_exposed(config)));
     found.extend(describe(store::tools::check_format(&config.store.directory).map_err(Into::into)));
     let directory = config.store.directory.display().to_string();
@@ -156,6 +159,32 @@ fn warnings(settings: &Settings, config: &Config) -> Vec<String> {
         warnings.extend(developer_warning(&stored().unwrap_or_else(|_| new.collect())));
     }
     warnings
+}
+
+/// Reports on the certificate files that can be loaded. `run` starts in spite of these problems.
+fn check_certificates(config: &Config, findings: &mut Findings, warnings: &mut Vec<String>) {
+    let certificates = Certificates::load(config).unwrap_or_default();
+    let sources =
+        config.sources.iter().filter_map(|source| RemoteSettings::of(config, source).ok()?.connector);
+    let database =
+        Some(crate::ha::certificate_files(config)).filter(|files| *files != mqe_tls::Files::default());
+    for connector in sources.chain(database.and_then(|files| Connector::new(files).ok())) {
+        certificates.watch("", connector);
+    }
+    for finding in certificates.findings() {
+        match finding.severity {
+            Severity::Fault => findings.problems.push(Problem::of_values(finding.to_string())),
+            Severity::Note => findings.notes.push(Problem::of_values(finding.to_string())),
+            _ => warnings.push(finding.to_string()),
+        }
+    }
+    let now_s = (crate::clock::now().wall_ms / 1_000).cast_signed();
+    for Expiry { file, certificate, .. } in certificates.expiries() {
+        if (0..EXPIRY_WARNING_DAYS * 86_400).contains(&(certificate.not_after - now_s)) {
+            let (file, subject, date) = (file.display(), &certificate.subject, certificate.expiry_date());
+            warnings.push(format!("{file}: the certificate {subject} expires on {date}; renew it"));
+        }
+    }
 }
 
 fn check_script(file: &Path, config: &QueueManager, findings: &mut Findings) {

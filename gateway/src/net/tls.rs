@@ -5,7 +5,9 @@ use std::sync::{Arc, LazyLock, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use anyhow::Context;
-use mqe_tls::{Acceptor, ClientAuth, Connector, Expiry, FileError, Files, Reload, TlsError};
+use mqe_tls::{
+    Acceptor, ClientAuth, Connector, Expiry, FileError, Files, Finding, Reload, Severity, TlsError,
+};
 use tokio::net::TcpStream;
 use tokio::runtime::{Builder, Runtime};
 use tokio_util::sync::CancellationToken;
@@ -101,6 +103,11 @@ impl Certificates {
         let admin = acceptor(Admin::NAME, config.admin.client_ca_file.is_some())?;
         if config.tls.ca_file.is_some() || config.peers.iter().any(|peer| peer.tls) {
             loaded.outbound().context("[tls]")?;
+        } else if config.tls.outgoing_cert_file.is_some()
+            // A system without CAs is no error yet, because each source may have its own.
+            && let Err(error @ FileError::Invalid { .. }) = loaded.outbound()
+        {
+            return Err(error).context("[tls]");
         }
         Ok(Self { mq, devices, mqtt, http, admin, ..loaded })
     }
@@ -131,10 +138,24 @@ impl Certificates {
         }
         let reload =
             move || watched.iter().enumerate().filter_map(|(at, one)| this.reload_one(at, one)).collect();
-        let changed = crate::system::blocking(reload).await?;
+        let before = self.findings();
+        let mut changed: Vec<String> = crate::system::blocking(reload).await?;
+        for finding in self.findings().iter().filter(|finding| !before.contains(finding)) {
+            log(finding);
+            changed.push(format!("note: {finding}"));
+        }
         let errors = self.errors();
         anyhow::ensure!(errors.is_empty(), errors.join("; "));
         Ok(changed)
+    }
+
+    /// Fails if [`Certificates::reload`] would, and changes nothing.
+    pub(crate) async fn check_reload(&self) -> anyhow::Result<()> {
+        let watched = self.watched().clone();
+        let check = |Watched { user, files, .. }: &Watched| {
+            files.check_reload().with_context(|| format!("{user} would keep its previous certificates"))
+        };
+        crate::system::blocking(move || watched.iter().try_for_each(check)).await?
     }
 
     fn reload_one(&self, index: usize, Watched { user, files, error: before }: &Watched) -> Option<String> {
@@ -155,6 +176,7 @@ impl Certificates {
 
     /// Reloads changed files until stopped.
     pub(crate) async fn poll(self: Arc<Self>, stop: CancellationToken) {
+        self.findings().iter().for_each(log);
         while stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
             // Errors are logged, and stay in `errors` until they are fixed.
             let _ = self.reload().await;
@@ -169,6 +191,15 @@ impl Certificates {
         self.watched().iter().filter_map(describe).collect()
     }
 
+    /// Returns what is wrong with the files in use, the most serious first. Listeners often share their files.
+    pub(crate) fn findings(&self) -> Vec<Finding> {
+        let watched = self.watched().clone();
+        let mut all: Vec<_> = watched.iter().flat_map(|watched| watched.files.findings()).collect();
+        all.sort();
+        all.dedup();
+        all
+    }
+
     /// Returns the certificates in use, one for each file.
     pub(crate) fn expiries(&self) -> Vec<Expiry> {
         let mut all: Vec<_> = self.watched().iter().flat_map(|watched| watched.files.expiries()).collect();
@@ -179,5 +210,13 @@ impl Certificates {
 
     fn watched(&self) -> MutexGuard<'_, Vec<Watched>> {
         self.watched.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn log(Finding { severity, file, text, .. }: &Finding) {
+    let file = file.display();
+    match severity {
+        Severity::Note => tracing::info!(%file, "{text}"),
+        _ => tracing::warn!(%file, "{text}"),
     }
 }

@@ -73,6 +73,7 @@ pub(crate) fn certificate_files(config: &Config, source: &SourceSection) -> File
     let mut files = config.tls.outbound();
     if source.cert_file.is_some() || source.key_file.is_some() {
         (files.cert, files.key) = (source.cert_file.clone(), source.key_file.clone());
+        files.is_cert_optional = false;
     }
     files.password = source.key_password_file.clone().or(files.password.take());
     files.ca = source.ca_file.clone().or(files.ca.take());

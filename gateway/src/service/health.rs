@@ -15,8 +15,6 @@ use crate::{clock, telemetry};
 
 /// How long a counter that has risen stays a problem.
 const RECENT: Duration = Duration::from_secs(300);
-/// How many days before its expiry a certificate becomes a problem.
-const EXPIRY_WARNING_DAYS: i64 = 30;
 /// Channels in the report and the metrics.
 const CHANNELS_MAX: usize = 200;
 /// Problems of one kind that are listed.
@@ -220,9 +218,13 @@ impl Health {
             net::handshake_counts();
         problems.extend(self.certificates.errors());
         let now_s = (clock::now().wall_ms / 1_000).cast_signed();
+        let mut findings = self.certificates.findings();
+        findings.retain(|finding| finding.severity != mqe_tls::Severity::Note);
         for mqe_tls::Expiry { file, certificate, .. } in self.certificates.expiries() {
+            // An expired file is reported once, below.
+            findings.retain(|finding| finding.file != file || certificate.not_after >= now_s);
             let (file, left_s) = (file.display().to_string(), certificate.not_after - now_s);
-            let expiring = left_s < EXPIRY_WARNING_DAYS * 86_400;
+            let expiring = left_s < mqe_tls::EXPIRY_WARNING_DAYS * 86_400;
             if expiring {
                 let (subject, date) = (&certificate.subject, certificate.expiry_date());
                 let verb = if left_s < 0 { "expired" } else { "expires" };
@@ -236,6 +238,7 @@ impl Health {
                 expiring,
             });
         }
+        problems.extend(findings.iter().map(ToString::to_string));
     }
 
     /// Whether a counter was seen to rise within [`RECENT`].

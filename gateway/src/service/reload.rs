@@ -91,7 +91,10 @@ impl Reloader {
         let mut in_force = self.in_force.lock().await;
         let dry_run = extent == Extent::DryRun;
         // First: a revocation must not wait for a mistake elsewhere to be fixed.
-        let certificates = if dry_run { Vec::new() } else { self.certificates.reload().await? };
+        let certificates = match dry_run {
+            true => self.certificates.check_reload().await.map(|()| Vec::new())?,
+            false => self.certificates.reload().await?,
+        };
         let wanted = self.read()?;
         let config = Arc::new(in_force.config.reloaded(&wanted));
         let exposed = config.exposed().into_iter().find(|(section, _)| Config::is_for_devices(section));

@@ -37,7 +37,7 @@ section! {
         /// CAs that sign the queue manager's certificate. If empty, those of `[tls]` are used, or else the
         /// system's.
         ca_file: Option<PathBuf> = None;
-        /// Client certificate. If empty, that of `[tls]` is used, if there is one.
+        /// Client certificate. If empty, that of `[tls]` is used, if it has one for clients.
         cert_file: Option<PathBuf> = None;
         /// Private key of this source's own certificate. If empty, it is read from cert_file.
         key_file: Option<PathBuf> = None;

@@ -22,12 +22,27 @@ section! {
         ca_file: Option<PathBuf> = None;
         /// Certificate revocation lists.
         crl_file: Option<PathBuf> = None;
+        /// Certificate for the connections that the gateway opens. If empty, cert_file is used, unless it is not for
+        /// clients.
+        outgoing_cert_file: Option<PathBuf> = None;
+        /// That certificate's private key. If empty, it is read from outgoing_cert_file.
+        outgoing_key_file: Option<PathBuf> = None;
     }
 }
 
 impl Tls {
     /// Returns the files for connections that the gateway opens.
     pub(crate) fn outbound(&self) -> Files {
+        let mut files = self.shared();
+        if self.outgoing_cert_file.is_some() {
+            (files.cert, files.key) = (self.outgoing_cert_file.clone(), self.outgoing_key_file.clone());
+        } else {
+            files.is_cert_optional = true;
+        }
+        files
+    }
+
+    fn shared(&self) -> Files {
         let mut files = Files::default();
         files.cert.clone_from(&self.cert_file);
         files.key.clone_from(&self.key_file);
@@ -50,7 +65,7 @@ impl Config {
     /// Returns the files of the listener in this section, if it uses TLS.
     pub(crate) fn listener_files(&self, section: &str) -> Option<Files> {
         let (_, own) = self.overrides().into_iter().find(|(name, own)| *name == section && own.tls)?;
-        let mut files = self.tls.outbound();
+        let mut files = self.tls.shared();
         if own.cert.is_some() {
             (files.cert, files.key) = (own.cert.clone(), own.key.clone());
         }
@@ -91,6 +106,8 @@ impl Config {
         };
         let has_cert = self.tls.cert_file.is_some();
         check(self.tls.key_file.is_some() && !has_cert, Tls::NAME, "key_file needs cert_file");
+        let lacks_cert = self.tls.outgoing_key_file.is_some() && self.tls.outgoing_cert_file.is_none();
+        check(lacks_cert, Tls::NAME, "outgoing_key_file needs outgoing_cert_file");
         for (section, Overrides { tls, cert, key, client_ca }) in self.overrides() {
             let missing =
                 "tls = true needs cert_file, here or in [tls]; `mqe-gateway gen-certs` makes one for trials";

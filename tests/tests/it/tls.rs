@@ -2,6 +2,7 @@
 
 mod channels;
 mod devices;
+mod files;
 mod foreign;
 mod rotation;
 

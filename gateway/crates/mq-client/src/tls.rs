@@ -2,6 +2,8 @@
 
 use std::fmt;
 use std::str::FromStr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
 use mq_wire::ChannelName;
@@ -22,6 +24,8 @@ pub struct TlsOptions {
     pub peer_name: Option<PeerName>,
     /// The name to send as SNI.
     pub sni: Sni,
+    /// The cipher suite of the last handshake.
+    suite: Arc<AtomicU16>,
 }
 
 /// The name that a client sends as SNI.
@@ -38,7 +42,13 @@ pub enum Sni {
 impl TlsOptions {
     /// Returns options that offer every cipher suite, check the host name, and send the channel name as SNI.
     pub fn new(connector: Connector) -> Self {
-        Self { connector, cipher: CipherSpec::ANY, peer_name: None, sni: Sni::Channel }
+        Self { connector, cipher: CipherSpec::ANY, peer_name: None, sni: Sni::Channel, suite: Arc::default() }
+    }
+
+    /// Returns the cipher spec of the last handshake with these options, to explain why a channel refused it.
+    #[doc(hidden)]
+    pub fn negotiated(&self) -> Option<CipherSpec> {
+        CipherSpec::of_suite(self.suite.load(Ordering::Relaxed))
     }
 
     /// Runs the handshake for a channel on a socket that is connected to `host`.
@@ -54,11 +64,14 @@ impl TlsOptions {
         server.suites = self.cipher.suites().collect();
         server.is_name_checked_by_caller = self.peer_name.is_some();
         let stream = self.connector.connect_to(socket, &server, timeout).await?;
+        self.suite.store(stream.cipher_suite(), Ordering::Relaxed);
         let name = stream.peer().map(|certificate| certificate.peer_name());
         match &self.peer_name {
             Some(pattern) if !name.as_ref().is_some_and(|name| pattern.matches(name)) => {
                 let name = name.unwrap_or_default();
-                Err(TlsError::Certificate(format!("is named {name}, which does not match {pattern}")))
+                Err(TlsError::Certificate(format!(
+                    "is named {name}, which does not match {pattern}; check the address and the expected name"
+                )))
             }
             _ => Ok(stream),
         }

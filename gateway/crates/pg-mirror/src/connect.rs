@@ -22,7 +22,7 @@ type Failure = Box<dyn Error + Send + Sync>;
 /// Remedies for errors that the client library reports only as text.
 const HINTS: [(&str, &str); 3] = [
     ("password missing", "; set [ha] password_file"),
-    ("UnknownIssuer", "; set [ha] ca_file to the CA of the server's certificate"),
+    ("not signed by a trusted CA", "; set [ha] ca_file to the CA of the server's certificate"),
     ("does not support TLS", "; enable ssl on the server, or add sslmode=disable on a trusted network"),
 ];
 
@@ -141,6 +141,9 @@ where
 pub(crate) fn describe(error: &(dyn Error + 'static)) -> String {
     if let Some(from_server) = error.downcast_ref().and_then(tokio_postgres::Error::as_db_error) {
         return from_server.message().to_owned();
+    }
+    if let Some(tls) = mqe_tls::TlsError::among_causes(error) {
+        return tls.to_string();
     }
     let causes = std::iter::successors(Some(error), |error| (*error).source());
     causes.map(ToString::to_string).collect::<Vec<_>>().join(": ")

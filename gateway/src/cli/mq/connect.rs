@@ -6,7 +6,7 @@ use anyhow::Context;
 use clap::Args;
 use mq_client::{ClientError, ConnectOptions, Connection, Sni, TlsOptions, read_ccdt};
 use mq_wire::tls::{CipherSpec, PeerName};
-use mq_wire::{ChannelName, Chars, Mqod, ObjectName, OpenOptions, QMgrName, Reason};
+use mq_wire::{ChannelName, Chars, Mqod, ObjectName, OpenOptions, QMgrName, Reason, StatusCode};
 use mqe_tls::{Connector, TlsArgs};
 use mqsc::Attribute;
 
@@ -149,11 +149,31 @@ impl Destination {
         self.first.0.channel
     }
 
-    /// Like [`Destination::connect`], with a hint if the channel may be unknown because of its letter case.
+    /// Like [`Destination::connect`], with a hint if the channel may be unknown because of its letter case, or refuses the
+    /// TLS options.
     pub(in crate::cli) async fn connect_once(&self) -> anyhow::Result<Connection> {
         self.connect().await.map_err(|error| match error.reason() {
             Reason::UNKNOWN_CHANNEL_NAME => with_case_hint(error, &self.channel().to_string()),
-            _ => error.into(),
+            _ => match error.status().and_then(|status| self.tls_remedy(status)) {
+                Some(remedy) => anyhow::anyhow!("{error}; {remedy}"),
+                None => error.into(),
+            },
+        })
+    }
+
+    fn tls_remedy(&self, status: StatusCode) -> Option<String> {
+        let mut routes = [&self.first].into_iter().chain(&self.others);
+        Some(match (status, routes.find_map(|(_, tls)| tls.as_ref()?.negotiated())) {
+            (StatusCode::CIPHER_SPEC, Some(cipher)) => {
+                format!("this connection negotiated {cipher}, so pass the channel's SSLCIPH as --cipher")
+            }
+            (StatusCode::CIPHER_SPEC, None) => {
+                "this connection is not encrypted, so pass --ca or --tls, and the channel's SSLCIPH as --cipher".to_owned()
+            }
+            (StatusCode::SSL_CLIENT_CERTIFICATE | StatusCode::PEER_NAME, _) => {
+                "pass a certificate that the channel accepts with --cert and --key".to_owned()
+            }
+            _ => return None,
         })
     }
 

@@ -97,7 +97,7 @@ fn read_table(args: &RunmqdlqArgs) -> anyhow::Result<Table> {
 async fn handle(args: &RunmqdlqArgs, table: Table) -> anyhow::Result<Totals> {
     let q_mgr = args.qmgr.or(table.control.q_mgr).unwrap_or(QMgrName::BLANK);
     let connection = match args.client {
-        true => args.connect.destination("runmqdlq", ADMIN_CHANNEL, q_mgr)?.connect().await?,
+        true => args.connect.destination("runmqdlq", ADMIN_CHANNEL, q_mgr)?.connect_once().await?,
         false => args.connect.connect("runmqdlq", ADMIN_CHANNEL, q_mgr).await?,
     };
     let queue = args.queue.or(table.control.queue);

@@ -122,7 +122,7 @@ fn the_database_is_reached_over_verified_tls_with_the_current_password() {
     let insisting = Node::at(Service::prepare(GATEWAY), (&without_mode, "external"), "a", &trusting(&pki));
     assert_failed(&insisting.ha(&["status"]), "server does not support TLS");
     cluster.use_tls(&pki);
-    assert_failed(&node(&cluster, "a", &trusting(&other)).ha(&["status"]), "invalid peer certificate");
+    assert_failed(&node(&cluster, "a", &trusting(&other)).ha(&["status"]), "not signed by a trusted CA");
 
     let mut node = node(&cluster, "a", &trusting(&pki));
     let file = node.folder().join("db.password");

@@ -30,10 +30,14 @@ pub struct TlsSession {
 #[non_exhaustive]
 pub enum TlsRefusal {
     /// The connection is in clear text.
-    #[error("AMQ9639: the channel has SSLCIPH({0}), but the connection does not use TLS")]
+    #[error(
+        "AMQ9639: the channel has SSLCIPH({0}), but the connection does not use TLS; enable it at the other end"
+    )]
     Plain(String),
     /// The handshake chose a suite that SSLCIPH does not allow.
-    #[error("AMQ9631: the channel has SSLCIPH({wanted}), but the connection uses {found}")]
+    #[error(
+        "AMQ9631: the channel has SSLCIPH({wanted}), but the connection uses {found}; set the same cipher spec at both ends"
+    )]
     Cipher {
         /// The channel's cipher spec.
         wanted: CipherSpec,
@@ -47,7 +51,9 @@ pub enum TlsRefusal {
     )]
     NoCertificate,
     /// The certificate does not match SSLPEER.
-    #[error("AMQ9636: the certificate is named {found}, which does not match SSLPEER({wanted})")]
+    #[error(
+        "AMQ9636: the certificate is named {found}, which does not match SSLPEER({wanted}); use another certificate, or change SSLPEER"
+    )]
     PeerName {
         /// The channel's pattern.
         wanted: String,

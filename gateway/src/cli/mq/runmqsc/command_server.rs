@@ -45,7 +45,7 @@ impl CommandServer {
     ) -> anyhow::Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let opened = runtime.block_on(async {
-            let mut connection = destination.connect().await?;
+            let mut connection = destination.connect_once().await?;
             let queue = |name: &str| Mqod { object_name: ObjectName(Chars::cut(name)), ..Mqod::default() };
             let commands = Mqod { object_q_mgr_name: q_mgr, ..queue(COMMAND_QUEUE) };
             let commands = connection
