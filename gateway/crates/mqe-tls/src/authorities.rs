@@ -152,9 +152,6 @@ impl Authorities {
             E::UnsupportedCriticalExtension => Flaw::CriticalExtension,
             E::NameConstraintViolation => return Flaw::NameConstraint.into(),
             E::CaUsedAsEndEntity if !own.is_self_signed() => return Flaw::IsCa.into(),
-            E::UnsupportedSignatureAlgorithmContext(context) if !own.is_self_signed() => {
-                return Flaw::Algorithm(signature::algorithm_name(&context.signature_algorithm_id)).into();
-            }
             E::MaximumPathDepthExceeded
             | E::MaximumPathBuildCallsExceeded
             | E::MaximumSignatureChecksExceeded
@@ -169,6 +166,10 @@ impl Authorities {
         let mut issuers = sent.iter().chain(known.map(|entry| &entry.certificate));
         if let Some(issuer) = issuers.find(|issuer| !signature::is_supported_key(&issuer.key)) {
             return issuer.blame(Flaw::Key);
+        }
+        let mut issued = sent.iter().chain([own]).filter(|one| !one.is_self_signed());
+        if let Some(algorithm) = issued.find_map(|one| signature::unsupported_algorithm(&one.der)) {
+            return Flaw::Algorithm(algorithm).into();
         }
         Rejection::Own(match self.named(&own.subject).next() {
             Some(_) => Flaw::Replaced,

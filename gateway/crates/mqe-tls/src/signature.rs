@@ -59,7 +59,7 @@ pub(crate) fn is_obsolete(signed: &[u8]) -> bool {
 }
 
 /// Names an algorithm from the content of its AlgorithmIdentifier.
-pub(crate) fn algorithm_name(identifier: &[u8]) -> String {
+fn algorithm_name(identifier: &[u8]) -> String {
     let Ok((_, oid)) = Oid::from_der(identifier) else { return "an invalid algorithm".to_owned() };
     match oid.to_id_string().as_str() {
         "1.2.840.10045.4.1" => "ecdsa-with-SHA1".to_owned(),

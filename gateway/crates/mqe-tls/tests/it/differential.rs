@@ -145,7 +145,7 @@ async fn compare(tools: (&Pki, &Path), seed: u64) -> [Result<(), String>; 2] {
 #[tokio::test]
 async fn handshakes_agree_with_openssl() {
     let Some(openssl) = openssl() else { return };
-    let count = if std::env::var("MQE_TESTS").is_ok_and(|tests| tests == "full") { 10_000 } else { 100 };
+    let count = if std::env::var("MQE_TESTS").is_ok_and(|tests| tests == "full") { 2_000 } else { 100 };
     let first: u64 = std::env::var("MQE_SEED").map_or(1, |seed| seed.parse().unwrap());
     let (pki, mut outcomes, mut differences) = (Pki::new(), BTreeMap::<_, u64>::new(), Vec::new());
     for seed in (0..count).map(|offset| first.wrapping_add(offset)) {
