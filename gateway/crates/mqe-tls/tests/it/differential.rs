@@ -92,7 +92,7 @@ async fn compare(tools: (&Pki, &Path), seed: u64) -> [Result<(), String>; 2] {
     let first = if rng.random_bool(0.2) { rng.random_range(0..length) } else { 0 };
     let last =
         if first == 0 && rng.random_bool(0.5) { rng.random_range(0..length.max(2) - 1) } else { first };
-    let mut chain: Vec<Cert> = Vec::new();
+    let (mut chain, mut is_respelled) = (Vec::<Cert>::new(), false);
     for index in 0..length {
         let mut params = if index + 1 == length { end("end") } else { ca(&format!("ca {index}")) };
         vary(rng, &mut params, (first..=last).contains(&index));
@@ -101,6 +101,7 @@ async fn compare(tools: (&Pki, &Path), seed: u64) -> [Result<(), String>; 2] {
         let key = KeyPair::generate_for(algorithms[rng.random_range(0..3)]).unwrap();
         let other = (index == last + 1 && rng.random_bool(0.1))
             .then(|| respelled(&chain[last], &format!("ca {last}")));
+        is_respelled |= other.is_some();
         let issuer = other.as_ref().or(chain.last());
         let cert = Cert::with_key(params, key, issuer);
         let is_version_1 = index + 1 < length && rng.random_bool(0.05);
@@ -111,7 +112,9 @@ async fn compare(tools: (&Pki, &Path), seed: u64) -> [Result<(), String>; 2] {
     let namesake =
         (first == 0 && length > 1 && has_key_id && rng.random_bool(0.3)).then(|| Cert::new(ca("ca 0"), None));
     let stranger = Cert::new(ca("stranger"), None);
-    let mut trusted: Vec<&Cert> = chain[first..=last].iter().filter(|_| rng.random_bool(0.97)).collect();
+    // Another spelling of a CA is understood only while that CA is in the file.
+    let mut trusted: Vec<&Cert> =
+        chain[first..=last].iter().filter(|_| rng.random_bool(0.97) || is_respelled).collect();
     let is_partial = first > 0 || trusted.len() <= last;
     if is_partial && trusted.len() > 1 {
         trusted.truncate(1);
