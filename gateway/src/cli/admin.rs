@@ -2,6 +2,7 @@
 
 pub(super) mod accept_clock;
 pub(super) mod channels;
+mod device_list;
 pub(super) mod devices;
 pub(super) mod exits;
 pub(super) mod explain_trigger;

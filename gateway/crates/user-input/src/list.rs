@@ -19,10 +19,11 @@ const LINE_BYTES_MAX: usize = 64 << 10;
 const END: &str = "\0";
 
 /// Headings in lowercase, without punctuation.
-const NAME_HEADINGS: &str = "name names device devices devicename devicenames deviceid deviceids id clientid \
+const NAME_HEADINGS: &str = "name names device devices devicename devicenames deviceid deviceids id clientid thingname iotcdeviceid \
     gerät geräte gerätename geräteid appareil dispositivo nom nombre nome naam";
 /// These name the device only if no other column does.
-const OTHER_NAME_HEADINGS: &str = "serial serialnumber hostname";
+const OTHER_NAME_HEADINGS: &str =
+    "serial serialnumber hostname thing things thingid registrationid deveui imei result";
 const TOKEN_HEADINGS: &str = "tokens secret password";
 const TOTALS: &str = "total totals sum count summe gesamt";
 const ADD_HEADER: &str = "add a header row that calls the columns `name` and, if there is one, `token`";
@@ -88,8 +89,12 @@ pub fn parse<D: Hash + Eq>(
         };
         let entry = cells.and_then(|(name, token)| {
             let Some(device) = device(name) else {
-                return Err(format!("not a valid device name; if this is a title or heading, {ADD_HEADER}"));
+                let hint = header.is_none().then(|| format!("; if this is a title or heading, {ADD_HEADER}"));
+                return Err(format!("not a valid device name{}{}", invalid_because(name), hint.unwrap_or_default()));
             };
+            if header.is_none() && token.is_some_and(|token| looks_alike(name, token)) {
+                return Err(format!("the second column looks like another device, not a token; put each name on its own line, or {ADD_HEADER}"));
+            }
             token.map(&check_token).transpose().map_err(|problem| match header {
                 Some(_) => problem,
                 None => format!("{problem}; if the second column is not a token, {ADD_HEADER}"),
@@ -123,7 +128,7 @@ pub fn parse<D: Hash + Eq>(
     if problems.count() > 0 { Err(problems) } else { Ok(List { entries, note }) }
 }
 
-/// Blanks the comment lines and Excel's `sep=` line, whose separator is returned, and appends [`END`].
+/// Blanks comments, the rules under a table's headings, and Excel's `sep=` line, whose separator is returned, and appends [`END`].
 fn without_comments(text: &str) -> Result<(String, Option<char>), (usize, String)> {
     let (mut kept, mut declared) = (String::with_capacity(text.len() + 2), None);
     for (number, line) in (1..).zip(text.lines()) {
@@ -131,11 +136,12 @@ fn without_comments(text: &str) -> Result<(String, Option<char>), (usize, String
         // `#` alone heads a column of row numbers.
         let is_comment =
             line.trim_start().strip_prefix('#').is_some_and(|rest| !rest.starts_with(SEPARATORS));
+        let is_rule = line.contains("---") && line.chars().all(|c| "-+| \t".contains(c));
         if line.len() > LINE_BYTES_MAX {
             return Err((number, format!("the line is longer than {LINE_BYTES_MAX} bytes")));
         } else if let Some(rest) = start.strip_prefix("sep=").filter(|_| number == 1) {
             declared = rest.chars().next().filter(char::is_ascii);
-        } else if !is_comment {
+        } else if !is_comment && !is_rule {
             kept.push_str(line);
         }
         kept.push('\n');
@@ -190,18 +196,56 @@ fn has_digit(cell: &str) -> bool {
     cell.bytes().any(|byte| byte.is_ascii_digit())
 }
 
-impl Row {
-    fn columns(&self, is_meant: impl Fn(&str) -> bool) -> Vec<usize> {
-        (0..self.cells.len()).filter(|at| is_meant(&self.cells[*at])).collect()
-    }
+/// Returns the positions of the headings that could be the device's name.
+#[doc(hidden)]
+pub fn name_columns(headings: &[impl AsRef<str>]) -> Vec<usize> {
+    let columns = |words| (0..headings.len()).filter(|at| is_one_of(words, headings[*at].as_ref())).collect();
+    let best: Vec<usize> = columns(NAME_HEADINGS);
+    if best.is_empty() { columns(OTHER_NAME_HEADINGS) } else { best }
+}
 
+/// Returns whether a heading is that of the device's token.
+#[doc(hidden)]
+pub fn is_token_heading(text: &str) -> bool {
+    heading(text).ends_with("token") || is_one_of(TOKEN_HEADINGS, text)
+}
+
+/// Explains an invalid name without quoting it.
+fn invalid_because(name: &str) -> String {
+    const ALLOWED: &str = "A-Z a-z 0-9 . _ % - :";
+    match name.chars().find(|c| !c.is_ascii_alphanumeric() && !"._%-:".contains(*c)) {
+        Some(' ') => format!(": it contains a blank, and only {ALLOWED} are allowed"),
+        Some(other) => format!(": it contains {other:?}, and only {ALLOWED} are allowed"),
+        None if name.len() > 48 => ": it has more than 48 characters".to_owned(),
+        None => String::new(),
+    }
+}
+
+/// Whether two cells follow one naming scheme: a similar length, and the same few runs of letters, digits and punctuation.
+fn looks_alike(name: &str, token: &str) -> bool {
+    const RUNS_MAX: usize = 8;
+    let runs = |cell: &str| {
+        let class = |c: char| match c {
+            'a'..='z' => 'a',
+            'A'..='Z' => 'A',
+            '0'..='9' => '0',
+            other => other,
+        };
+        let mut runs: Vec<char> = cell.chars().map(class).collect();
+        runs.dedup();
+        runs
+    };
+    let scheme = runs(name);
+    name.len().abs_diff(token.len()) <= name.len() / 3 && scheme.len() <= RUNS_MAX && scheme == runs(token)
+}
+
+impl Row {
     fn name_columns(&self) -> Vec<usize> {
-        let columns = self.columns(|cell| is_one_of(NAME_HEADINGS, cell));
-        if columns.is_empty() { self.columns(|cell| is_one_of(OTHER_NAME_HEADINGS, cell)) } else { columns }
+        name_columns(&self.cells)
     }
 
     fn token_columns(&self) -> Vec<usize> {
-        self.columns(|cell| heading(cell).ends_with("token") || is_one_of(TOKEN_HEADINGS, cell))
+        (0..self.cells.len()).filter(|at| is_token_heading(&self.cells[*at])).collect()
     }
 
     fn cell(&self, column: usize) -> Option<&str> {
@@ -217,10 +261,19 @@ fn find_header(
 ) -> Result<Option<Header>, (usize, String)> {
     let separators =
         declared.map_or_else(|| [' ', '|', '\t', ';', ','].to_vec(), |separator| vec![separator]);
+    // Command-line tools align their columns with runs of blanks.
+    let is_aligned = |row: &Row| {
+        let line = text.lines().nth(row.line - 1).unwrap_or_default();
+        row.cells.len() > 1
+            && line.split("  ").filter(|cell| !cell.trim().is_empty()).count() == row.cells.len()
+            && !line.contains(SEPARATORS)
+    };
     let candidates = separators.into_iter().flat_map(|separator| {
         let is_header = move |row: &Row| {
             // Blanks also separate the words of a title.
-            let is_plausible = separator != ' ' || (row.cells.len() == 2 && row.token_columns().len() == 1);
+            let is_plausible = separator != ' '
+                || (row.cells.len() == 2 && row.token_columns().len() == 1)
+                || is_aligned(row);
             is_plausible && !has_digit(&row.cells[0]) && !row.name_columns().is_empty()
         };
         rows(text, separator).take(TITLE_ROWS_MAX).filter(is_header).map(move |row| (row, separator))
@@ -306,10 +359,11 @@ fn stray_label(entries: &[Entry], has_header: bool) -> Option<(usize, String)> {
     if is_label(last) && is_one_of(TOTALS, &last.name) {
         return Some((last.line, "this looks like a total, not a device; remove the row".to_owned()));
     }
+    let is_title_case = first.name.starts_with(char::is_uppercase) && first.name.contains(char::is_lowercase);
+    let is_unrelated = |start: &str| entries[1..].iter().all(|entry| !entry.name.starts_with(start));
     let is_heading = !has_header
         && is_label(first)
-        && first.name.starts_with(char::is_uppercase)
-        && first.name.contains(char::is_lowercase)
+        && (is_title_case || first.name.get(..3).is_some_and(is_unrelated))
         && entries[1..].iter().all(|entry| has_digit(&entry.name));
     is_heading
         .then(|| (first.line, "this could be a heading or a device; put the heading `name` first".to_owned()))

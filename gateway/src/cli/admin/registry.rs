@@ -2,7 +2,6 @@
 //!
 //! Tokens are made here and the service hears only their digests. Their file is written first, so that none is set and lost.
 
-use std::collections::HashMap;
 use std::fs::OpenOptions;
 use std::io::{self, IsTerminal, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -12,8 +11,8 @@ use anyhow::Context;
 use clap::{Args, Subcommand};
 use mqe::DeviceId;
 use user_input::Capped;
-use user_input::list::Entry;
 
+use super::device_list::{self, Line};
 use crate::cli::destructive;
 use crate::cli::http::NotDone;
 use crate::cli::response::ResultArgs;
@@ -93,7 +92,7 @@ pub(in crate::cli) struct Selection {
     #[arg(value_name = "D", required_unless_present = "file", conflicts_with = "file", value_parser = DeviceId::new)]
     names: Vec<DeviceId>,
     /// Read devices from a file (- for standard input): NAME or NAME TOKEN lines, CSV whose header has a
-    /// name and optionally a token column, or the output of `devices list --json`
+    /// name and optionally a token column, or JSON such as the output of `devices list --json`
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
     /// Show the outcome without changing anything; fails if the real command would. Redirected standard output
@@ -112,9 +111,6 @@ pub(in crate::cli) struct Tokens {
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
 }
-
-/// A device, and its token if the file has one.
-type Line = (String, Option<String>);
 
 pub(in crate::cli) fn run(command: &RegistryCommand) -> anyhow::Result<()> {
     match *command {
@@ -145,7 +141,7 @@ impl Selection {
             Some(file) => {
                 let text = user_input::read_or_stdin(Some(file), user_input::Kind::LIST);
                 let text = text.with_context(|| format!("cannot read {}", file.display()))?;
-                parse(file, &text, sets_tokens).context("no changes were made")?
+                device_list::parse(file.display(), &text, sets_tokens).context("no changes were made")?
             }
             None => self.names.iter().map(|name| (name.to_string(), None)).collect(),
         };
@@ -302,59 +298,4 @@ fn save(path: &Path, secrets: &[u8]) -> io::Result<()> {
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
     file.write_all(secrets)?;
     file.sync_all()
-}
-
-/// Returns the devices of a list, or everything that is wrong with it.
-fn parse(file: &Path, text: &str, sets_tokens: bool) -> anyhow::Result<Vec<Line>> {
-    #[derive(serde::Deserialize)]
-    struct Listed {
-        name: String,
-    }
-    let file = file.display();
-    if text.trim_start().starts_with('[') {
-        // The parser's message may quote a value.
-        let list: Vec<Listed> = serde_json::from_str(text).map_err(|error| {
-            anyhow::anyhow!("{file}:{}: not valid output of `devices list --json`", error.line())
-        })?;
-        return Ok(list.into_iter().map(|device| (device.name, None)).collect());
-    }
-    let device = |name: &str| Some(DeviceId::new(name).ok()?.name());
-    let check_token = |token: &str| token_digest(token).map(drop).map_err(|error| error.to_string());
-    let list = user_input::list::parse(&file, text, device, check_token)?;
-    let (mut first_lines, mut shared) = (HashMap::new(), Capped::default());
-    for Entry { line, token, .. } in list.entries.iter().filter(|_| sets_tokens) {
-        let Some(token) = token else { continue };
-        let first = *first_lines.entry(token).or_insert(line);
-        if first != line {
-            shared
-                .push(format!("{file}:{line}: the same token as on line {first}; each device needs its own"));
-        }
-    }
-    anyhow::ensure!(shared.count() == 0, shared);
-    list.note.iter().for_each(|note| eprintln!("{note}"));
-    if !first_lines.is_empty() {
-        eprintln!("{file}: {} of {} tokens come from the file", first_lines.len(), list.entries.len());
-    }
-    Ok(list.entries.into_iter().map(|entry| (entry.name, entry.token)).collect())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_list_is_read_whole_or_each_wrong_line_is_named_without_its_token() {
-        let lines = parse(Path::new("f"), "# depot\nA\n\nB,0123456789abcdef\n", true).unwrap();
-        assert_eq!(lines, [("A".to_owned(), None), ("B".to_owned(), Some("0123456789abcdef".to_owned()))]);
-        let shared = "A 0123456789abcdef\nB 0123456789abcdef\n";
-        assert!(
-            parse(Path::new("f"), shared, true).unwrap_err().to_string().starts_with("f:2: the same token")
-        );
-        assert!(parse(Path::new("f"), shared, false).is_ok());
-        let said =
-            parse(Path::new("f"), "A_1\nA-1\nB secret\nC;secret\nD x y\n", true).unwrap_err().to_string();
-        let places: Vec<&str> = said.lines().map(|line| &line[..3]).collect();
-        assert_eq!(places, ["f:2", "f:3", "f:4", "f:5"]);
-        assert!(!said.contains("secret"), "{said}");
-    }
 }

@@ -1,0 +1,182 @@
+//! Reads the file of a `devices` command: text or CSV, or JSON as this program and other platforms export it.
+
+use std::collections::HashMap;
+use std::fmt::Display;
+
+use mqe::DeviceId;
+use serde_json::Value;
+use user_input::Capped;
+use user_input::list::{self, Entry};
+
+use crate::device::token_digest;
+
+/// A device, and its token if the file has one.
+pub(super) type Line = (String, Option<String>);
+
+/// Returns the devices of a list, or everything that is wrong with it.
+pub(super) fn parse(file: impl Display, text: &str, sets_tokens: bool) -> anyhow::Result<Vec<Line>> {
+    let is_json = text.trim_start().starts_with(['[', '{']);
+    let entries = if is_json {
+        parse_json(&file, text)?
+    } else {
+        let list = list::parse(&file, text, |name| Some(DeviceId::new(name).ok()?.name()), check_token)?;
+        list.note.iter().for_each(|note| eprintln!("{note}"));
+        list.entries
+    };
+    let (mut first_lines, mut shared) = (HashMap::new(), Capped::default());
+    for Entry { line, token, .. } in entries.iter().filter(|_| sets_tokens) {
+        let Some(token) = token else { continue };
+        let first = *first_lines.entry(token).or_insert(line);
+        if first != line {
+            shared.push(match is_json {
+                true => format!(
+                    "{file}: entry {line}: the same token as entry {first}; each device needs its own"
+                ),
+                false => {
+                    format!("{file}:{line}: the same token as on line {first}; each device needs its own")
+                }
+            });
+        }
+    }
+    anyhow::ensure!(shared.count() == 0, shared);
+    if !first_lines.is_empty() {
+        eprintln!("{file}: {} of {} tokens come from the file", first_lines.len(), entries.len());
+    }
+    Ok(entries.into_iter().map(|entry| (entry.name, entry.token)).collect())
+}
+
+fn check_token(token: &str) -> Result<(), String> {
+    token_digest(token).map(drop).map_err(|error| error.to_string())
+}
+
+/// Parses one or more JSON documents, each a device, a list of them, or an object around such a list. The `line` of an entry
+/// is its position.
+fn parse_json(file: impl Display, text: &str) -> anyhow::Result<Vec<Entry>> {
+    let mut devices = Vec::new();
+    for document in serde_json::Deserializer::from_str(text).into_iter::<Value>() {
+        // The parser's message may quote a value.
+        let document =
+            document.map_err(|error| anyhow::anyhow!("{file}:{}: not valid JSON", error.line()))?;
+        devices.extend(devices_in(document));
+    }
+    let (mut entries, mut problems, mut seen) = (Vec::new(), Capped::default(), HashMap::new());
+    for (position, device) in (1..).zip(&devices) {
+        let entry = name_and_token(device).and_then(|(name, token)| {
+            let id = DeviceId::new(name).map_err(|error| error.to_string())?;
+            token.map(check_token).transpose()?;
+            match *seen.entry(id.name()).or_insert(position) {
+                first if first < position => {
+                    Err(format!("the device is listed twice, first as entry {first}"))
+                }
+                _ => Ok(Entry { line: position, name: name.to_owned(), token: token.map(str::to_owned) }),
+            }
+        });
+        match entry {
+            Ok(entry) => entries.push(entry),
+            Err(problem) => problems.push(format!("{file}: entry {position}: {problem}")),
+        }
+    }
+    anyhow::ensure!(problems.count() == 0, problems);
+    Ok(entries)
+}
+
+fn devices_in(mut document: Value) -> Vec<Value> {
+    let is_device = !name_keys(&document).is_empty();
+    if let Some(object) = document.as_object_mut().filter(|_| !is_device)
+        && let [list] = &mut object.values_mut().filter(|value| value.is_array()).collect::<Vec<_>>()[..]
+    {
+        return devices_in(list.take());
+    }
+    match document {
+        Value::Array(devices) => devices,
+        device => vec![device],
+    }
+}
+
+/// Returns the keys of an object that have text, with that text.
+fn texts(device: &Value) -> impl Iterator<Item = (&str, &str)> + Clone {
+    let fields = device.as_object().into_iter().flatten();
+    fields.filter_map(|(key, value)| Some((key.as_str(), value.as_str().filter(|text| !text.is_empty())?)))
+}
+
+fn name_keys(device: &Value) -> Vec<(&str, &str)> {
+    let fields: Vec<_> = texts(device).collect();
+    let keys: Vec<_> = fields.iter().map(|(key, _)| *key).collect();
+    list::name_columns(&keys).into_iter().map(|at| fields[at]).collect()
+}
+
+fn name_and_token(device: &Value) -> Result<(&str, Option<&str>), String> {
+    if let Some(name) = device.as_str() {
+        return Ok((name, None));
+    }
+    let name = only(name_keys(device), "device name")?;
+    let name = name.ok_or("this JSON has no device name; expected a list of objects with `name`, `id`, `deviceId` or `thingName`")?;
+    Ok((name, only(texts(device).filter(|(key, _)| list::is_token_heading(key)).collect(), "token")?))
+}
+
+/// Returns the value of these fields, which must agree.
+fn only<'a>(fields: Vec<(&str, &'a str)>, what: &str) -> Result<Option<&'a str>, String> {
+    let Some((key, value)) = fields.first() else { return Ok(None) };
+    match fields.iter().find(|(_, other)| other != value) {
+        Some((other, _)) => Err(format!("`{key}` and `{other}` could both be the {what}; remove one")),
+        None => Ok(Some(value)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(text: &str) -> Result<String, String> {
+        let lines = parse("f", text, true).map_err(|error| error.to_string())?;
+        Ok(lines.into_iter().map(|(name, token)| format!("{name}={} ", token.unwrap_or_default())).collect())
+    }
+
+    #[test]
+    fn errors_name_each_line_but_not_its_token() {
+        assert_eq!(read("# depot\nA\n\nB,0123456789abcdef\n").unwrap(), "A= B=0123456789abcdef ");
+        let shared = "A 0123456789abcdef\nB 0123456789abcdef\n";
+        assert!(read(shared).unwrap_err().starts_with("f:2: the same token"));
+        assert!(parse("f", shared, false).is_ok());
+        let errors = read("A_1\nA-1\nB secret\nC;secret\nD x y\n").unwrap_err();
+        assert_eq!(errors.lines().map(|line| &line[..3]).collect::<Vec<_>>(), ["f:2", "f:3", "f:4", "f:5"]);
+        assert!(!errors.contains("secret"), "{errors}");
+    }
+
+    #[test]
+    fn exports_of_other_platforms_give_their_devices() {
+        for text in [
+            "thingName\ntill-7\ntill-8",
+            "IOTC_DEVICENAME,IOTC_DEVICEID\nFront,till-7\nBack,till-8",
+            "Result\n--------\ntill-7\ntill-8",
+            "DeviceId    Status\n----------  -------\ntill-7      enabled\ntill-8      enabled",
+            r#"["till-7", "till-8"]"#,
+            r#"{"things": [{"thingName": "till-7", "thingArn": "arn:7"}, {"thingName": "till-8"}], "nextToken": "x"}"#,
+            "{\"id\": \"till-7\", \"tags\": []}\n{\"id\": \"till-8\", \"deviceId\": \"till-8\"}\n",
+            r#"{"data": [{"id": {"id": "u7"}, "name": "till-7"}, {"id": 8, "name": "till-8"}]}"#,
+        ] {
+            assert_eq!(read(text).as_deref(), Ok("till-7= till-8= "), "{text}");
+        }
+        assert_eq!(read(r#"[{"name": "A", "token": "0123456789abcdef"}]"#).unwrap(), "A=0123456789abcdef ");
+        assert_eq!(read("till-spare\ntill-7\ntill-8").unwrap(), "till-spare= till-7= till-8= ");
+        assert_eq!(read("[]").unwrap(), "");
+    }
+
+    #[test]
+    fn an_ambiguous_export_names_the_cause() {
+        for (text, expected) in [
+            ("assetTag\ntill-7\ntill-8", "f:1: this could be a heading"),
+            ("ASSET_TAG\ntill-7\ntill-8", "f:1: this could be a heading"),
+            ("east-till-0000007\twest-till-0000008", "f:1: the second column looks like another device"),
+            ("name,kind\nTill 7,till", "f:2: not a valid device name: it contains a blank"),
+            ("name\ntill#7", "f:2: not a valid device name: it contains '#'"),
+            (r#"[{"deviceId": "till-7", "name": "Front"}]"#, "could both be the device name"),
+            (r#"{"a": [], "b": []}"#, "f: entry 1: this JSON has no device name"),
+            (r#"["till-7", "till:7"]"#, "f: entry 2: the device is listed twice"),
+            ("[\n{\"name\": s3cret}]", "f:2: not valid JSON"),
+        ] {
+            let error = read(text).unwrap_err();
+            assert!(error.contains(expected) && !error.contains("s3cret"), "{text}: {error}");
+        }
+    }
+}
