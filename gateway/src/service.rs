@@ -19,7 +19,7 @@ mod reload;
 mod retire;
 mod route;
 mod runs;
-mod scripts;
+pub(crate) mod scripts;
 mod signals;
 mod sockets;
 mod sources;

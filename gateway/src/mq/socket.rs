@@ -493,7 +493,7 @@ impl Socket<'_> {
         };
         let in_unit = state.calls(&verb);
         self.pending.insert(id, Pending { call, conversation, kept, in_unit });
-        let data_bytes = convert::data(&verb).map_or(0, |data| data.len());
+        let data_bytes = convert::data(&verb).map_or(0, Bytes::len);
         self.charges.extend(self.upload.complete(data_bytes).map(|charge| (id, charge)));
         if data_bytes > store::BODY_FILE_BYTES {
             let core = Arc::clone(&state.core);

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use anyhow::Context;
-use mq_client::{ConnectOptions, Sni, TlsOptions, read_ccdt};
+use mq_client::{CcdtEntry, ConnectOptions, Sni, TlsOptions, read_ccdt};
 use mq_wire::QMgrName;
 use mq_wire::tls::{CipherSpec, PeerName};
 use mqe_tls::{Connector, Files};
@@ -19,6 +19,8 @@ pub(crate) struct Endpoint {
     pub(crate) cipher: Option<CipherSpec>,
     peer_name: Option<PeerName>,
     sni: Sni,
+    /// The entry of the CCDT that it comes from.
+    pub(super) entry: Option<CcdtEntry>,
 }
 
 impl Endpoint {
@@ -31,6 +33,7 @@ impl Endpoint {
             cipher: cipher.or(own_cipher).or(source.tls.then_some(CipherSpec::ANY)),
             peer_name: peer_name.clone().or(own_peer_name),
             sni: source.sni,
+            entry: None,
         };
         let listed = |Address { channel, host, port }: &Address| {
             endpoint(ConnectOptions::new(*channel, host.clone(), *port), None, None)
@@ -39,9 +42,10 @@ impl Endpoint {
         if let Some(file) = &source.ccdt_file {
             anyhow::ensure!(all.is_empty(), "set either connect or ccdt_file, not both");
             let entries = read_ccdt(file, source.queue_manager.unwrap_or(QMgrName::BLANK))?;
-            all.extend(
-                entries.into_iter().map(|entry| endpoint(entry.options, entry.cipher, entry.peer_name)),
-            );
+            all.extend(entries.into_iter().map(|entry| Self {
+                entry: Some(entry.clone()),
+                ..endpoint(entry.options, entry.cipher, entry.peer_name)
+            }));
         }
         let files = [&source.ca_file, &source.cert_file, &source.key_file, &source.key_password_file];
         let has_tls_keys = files.into_iter().any(Option::is_some) || source.sni != Sni::default();

@@ -46,11 +46,20 @@ impl RemoteSettings {
         let password = std::env::var("MQ_PASSWORD").ok().filter(|_| !source.user.is_empty());
         let endpoints = Endpoint::all_of(source)?;
         let uses_tls = endpoints.iter().any(|endpoint| endpoint.cipher.is_some());
+        let (files, mut notes) = (certificate_files(config, source), std::collections::BTreeSet::new());
+        for entry in endpoints.iter().filter_map(|endpoint| endpoint.entry.as_ref()) {
+            notes.extend(
+                entry
+                    .notes(files.cert.is_some())
+                    .map_err(|error| anyhow::anyhow!("{error}; set cert_file"))?,
+            );
+        }
+        notes.iter().for_each(|note| tracing::info!(source = config.source_name(source), "{note}"));
         Ok(Self {
             name: config.source_name(source),
             endpoints,
-            connector: uses_tls.then(|| Connector::new(certificate_files(config, source))).transpose()?,
-            q_mgr: source.queue_manager,
+            connector: uses_tls.then(|| Connector::new(files)).transpose()?,
+            q_mgr: source.queue_manager.and_then(mq_client::expected_qmgr),
             user: source.user.clone(),
             password: password.map(Password::new),
             password_file: password_file.transpose().context("password_file")?,

@@ -48,9 +48,7 @@ pub(crate) fn read(
     let name = file.display();
     let text =
         user_input::read(file, Kind::SCRIPT).with_context(|| format!("cannot read the script {name}"))?;
-    let is_key = |word: &str| word == "---" || (word.ends_with(':') && word.starts_with(char::is_alphabetic));
-    let mut first_words = text.lines().filter_map(|line| line.split_whitespace().next());
-    if first_words.find(|word| !word.starts_with('#')).is_some_and(is_key) {
+    if text.lines().find_map(starts_yaml) == Some(true) {
         let opens_block = |line: &str| line.trim_end().trim_end_matches(['-', '+']).ends_with(['|', '>']);
         let begins =
             text.lines().position(opens_block).map(|at| format!("; the script begins on line {}", at + 2));
@@ -71,6 +69,12 @@ pub(crate) fn read(
         each(located);
     }
     Ok(())
+}
+
+/// Returns whether a file that starts with this line is YAML, or none if the line is blank or a YAML comment.
+pub(crate) fn starts_yaml(line: &str) -> Option<bool> {
+    let word = line.split_whitespace().next().filter(|word| !word.starts_with('#'))?;
+    Some(word == "---" || (word.ends_with(':') && word.starts_with(char::is_alphabetic)))
 }
 
 async fn run(core: &CoreHandle, script: Script, go_on: bool) -> anyhow::Result<()> {

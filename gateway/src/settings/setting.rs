@@ -126,7 +126,12 @@ impl Setting for Option<PathBuf> {
 /// An empty string matches any name.
 impl Setting for Option<QMgrName> {
     fn read(value: &DeValue<'_>) -> Result<Self, String> {
-        unless_empty(value, || QMgrName::read(value))
+        unless_empty(value, || match value.as_str() {
+            Some(group) if group.starts_with('*') => {
+                mq_client::parse_qmgr_or_group(group).map_err(|error| error.to_string())
+            }
+            _ => QMgrName::read(value),
+        })
     }
 }
 

@@ -15,7 +15,7 @@ section! {
         name: String = String::new();
         /// Connection addresses in the form CHANNEL/TCP/host(port), tried in order.
         connect: Addresses = Addresses::default();
-        /// Expected queue manager name. If empty, any name is accepted.
+        /// Expected queue manager name. If empty, or a CCDT's group with a leading `*`, any name is accepted.
         queue_manager: Option<QMgrName> = None;
         /// User to connect as. If empty, no credentials are sent.
         user: String = String::new();

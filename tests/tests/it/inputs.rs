@@ -265,3 +265,57 @@ fn a_property_that_mq_cannot_hold_refuses_the_put() {
     expect(&service, "gw amqsget DEV.QUEUE.1 --wait 0 --json", true, r#""properties":{"kmh":9}"#);
     expect(&service, "gw devices show dev1", false, "did you mean DEV1?");
 }
+
+#[test]
+fn a_channel_table_requires_the_name_unless_it_is_a_group() {
+    let service = Service::start(GATEWAY);
+    let channel = |name: &str| {
+        serde_json::json!({
+            "name": "DEV.APP.SVRCONN",
+            "type": "clientConnection",
+            "clientConnection": { "queueManager": name, "connection": [{ "host": "127.0.0.1", "port": service.mq().port() }] },
+            "connectionManagement": { "clientWeight": 3 },
+        })
+    };
+    let table = service.folder().join("table.json");
+    fs::write(&table, serde_json::json!({ "channel": [channel("BILLING"), channel("QM1")] }).to_string())
+        .unwrap();
+    for (name, is_put, text) in
+        [("BILLING", false, "2058"), ("*BILLING", true, "clientWeight"), ("QM1", true, "")]
+    {
+        let mut command = Command::new(GATEWAY);
+        let output = command
+            .args(["amqsput", "DEV.QUEUE.1", "--ccdt-qmgr", name, "--ccdt"])
+            .arg(&table)
+            .output()
+            .unwrap();
+        let errors = String::from_utf8(output.stderr).unwrap();
+        assert!(output.status.success() == is_put && errors.contains(text), "{name}: {errors}");
+    }
+
+    let source = format!(
+        "[[source]]\nname = 'hq'\nccdt_file = {table:?}\nqueue_manager = '*BILLING'\nsync_queue = ''"
+    );
+    let mut gateway = Service::prepare(GATEWAY).with_config(&source);
+    gateway.restart();
+    integration_tests::wait::until("a connection", std::time::Duration::from_secs(60), || {
+        (gateway.source("remote")["queue_manager"] == "QM1").then_some(())
+    });
+}
+
+#[test]
+fn runmqsc_takes_a_retyped_system_queue_and_names_yaml() {
+    let mut service = Service::start(GATEWAY);
+    for _ in 0..2 {
+        service.mqsc("DEFINE QLOCAL('SYSTEM.REST.REPLY.QUEUE') MAXDEPTH(7) REPLACE");
+        service.stop().succeeded();
+        service.restart();
+        assert!(service.mqsc("DISPLAY QLOCAL(SYSTEM.REST.REPLY.QUEUE) MAXDEPTH").contains("MAXDEPTH(7)"));
+    }
+    fs::write(
+        service.folder().join("map"),
+        "# objects\nkind: ConfigMap\ndata:\n  a.mqsc: |\n    DEFINE QLOCAL(A)\n",
+    )
+    .unwrap();
+    assert!(crate::refused(&service, &["runmqsc", "-f", "map"]).contains("is YAML"));
+}

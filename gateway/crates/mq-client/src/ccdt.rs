@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use mq_wire::QMgrName;
 use mq_wire::tls::{CipherSpec, PeerName};
+use mq_wire::{Chars, NameError, QMgrName};
 use serde::Deserialize;
 use serde_json::Value;
 use user_input::Kind;
@@ -12,12 +12,11 @@ use user_input::Kind;
 use crate::options::{ConnectOptions, DEFAULT_PORT};
 
 /// Attributes that change where or how securely a client connects, and that this client does not implement.
-const UNSUPPORTED: [&str; 5] = [
-    "/exits",
-    "/compression",
-    "/connectionManagement/localAddress",
-    "/connectionManagement/clientWeight",
-    "/transmissionSecurity/certificateLabel",
+const UNSUPPORTED: [&str; 2] = ["/exits", "/connectionManagement/localAddress"];
+/// Attributes that state only a preference, with what this client does instead.
+const PREFERENCES: [(&str, &str); 2] = [
+    ("/compression", "messages are sent uncompressed"),
+    ("/connectionManagement/clientWeight", "the addresses are tried in the order of the file"),
 ];
 
 /// One address of a client-connection channel.
@@ -31,6 +30,47 @@ pub struct CcdtEntry {
     pub cipher: Option<CipherSpec>,
     /// SSLPEER.
     pub peer_name: Option<PeerName>,
+    certificate_label: String,
+    notes: Vec<String>,
+}
+
+impl CcdtEntry {
+    /// Returns a note for each attribute that is not followed. `has_certificate` is whether the client has one to present.
+    #[doc(hidden)]
+    pub fn notes(&self, has_certificate: bool) -> Result<Vec<String>, CertificateNeeded> {
+        let label =
+            Some(&self.certificate_label).filter(|label| !label.trim().is_empty() && self.cipher.is_some());
+        if let Some(label) = label.filter(|_| !has_certificate) {
+            return Err(CertificateNeeded(label.clone()));
+        }
+        let note = label.map(|label| {
+            format!("the CCDT's certificateLabel {label:?} is replaced by the certificate file")
+        });
+        Ok(self.notes.iter().cloned().chain(note).collect())
+    }
+}
+
+/// A channel names a client certificate, and the client has none.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+#[error("the CCDT's certificateLabel {0:?} refers to a key repository, which this client does not use")]
+pub struct CertificateNeeded(String);
+
+/// Parses a queue manager's name, or a group's, which starts with `*` as in MQCONN.
+#[doc(hidden)]
+pub fn parse_qmgr_or_group(text: &str) -> Result<QMgrName, NameError> {
+    match text.strip_prefix('*') {
+        Some("") => Ok(QMgrName(Chars::cut(text))),
+        Some(group) if text.len() <= 48 => QMgrName::new(group).map(|_| QMgrName(Chars::cut(text))),
+        _ => text.parse(),
+    }
+}
+
+/// Returns the name that the queue manager must have, or none for a group.
+#[doc(hidden)]
+pub fn expected_qmgr(selected: QMgrName) -> Option<QMgrName> {
+    (!selected.0.trimmed().starts_with(b"*")).then_some(selected)
 }
 
 /// A table that cannot be used.
@@ -87,12 +127,11 @@ struct Management {
 struct Security {
     cipher_specification: String,
     certificate_peer_name: String,
-    #[serde(rename = "certificateLabel")]
-    _certificate_label: String,
+    certificate_label: String,
 }
 
 /// Returns the addresses for a queue manager in the order of the file. There is at least one. The name can be blank if
-/// the table has only one queue manager.
+/// the table has only one queue manager. A leading `*` is ignored, and `*` alone selects the channels without a name.
 pub fn read_ccdt(path: &Path, qmgr: QMgrName) -> Result<Vec<CcdtEntry>, CcdtError> {
     user_input::read_bytes(path, Kind::CCDT)
         .map_err(|error| format!("cannot read the file: {error}"))
@@ -120,8 +159,10 @@ fn parse(bytes: &[u8], qmgr: QMgrName) -> Result<Vec<CcdtEntry>, String> {
     if qmgr.is_blank() && owners.len() > 1 {
         return Err(format!("it has several queue managers; name one of {owners:?}"));
     }
+    let wanted = qmgr.to_string();
+    let wanted = wanted.strip_prefix('*').unwrap_or(&wanted);
     for (index, channel) in table.channel.iter().enumerate() {
-        if qmgr.is_blank() || owner(channel) == qmgr.to_string() {
+        if owner(channel).trim_start_matches('*') == wanted || (wanted.is_empty() && owners.len() == 1) {
             entries
                 .extend(addresses(channel).map_err(|problem| format!("channel {}: {problem}", index + 1))?);
         }
@@ -163,12 +204,25 @@ fn addresses(value: &Value) -> Result<Vec<CcdtEntry>, String> {
     if addresses.is_empty() || addresses.iter().any(|address| address.host.trim().is_empty()) {
         return Err("clientConnection.connection needs a host".to_owned());
     }
+    let ignored = PREFERENCES.iter().filter(|(pointer, _)| value.pointer(pointer).is_some_and(is_set));
+    let notes: Vec<_> = ignored
+        .map(|(pointer, instead)| {
+            format!("the CCDT's {} is not used: {instead}", pointer[1..].replace('/', "."))
+        })
+        .collect();
+    let certificate_label = &channel.transmission_security.certificate_label;
     let entry = |Address { host, port }| {
         let mut options = ConnectOptions::new(name, host.trim(), port.map_or(DEFAULT_PORT, u16::from));
         let length = channel.general.maximum_message_length.filter(|length| *length > 0);
         options.max_msg_length = length.unwrap_or(options.max_msg_length);
         options.heartbeat_s = channel.connection_management.heartbeat_interval.unwrap_or(options.heartbeat_s);
-        CcdtEntry { options, cipher, peer_name: peer_name.clone() }
+        CcdtEntry {
+            options,
+            cipher,
+            peer_name: peer_name.clone(),
+            certificate_label: certificate_label.clone(),
+            notes: notes.clone(),
+        }
     };
     Ok(addresses.into_iter().map(entry).collect())
 }
@@ -208,7 +262,7 @@ mod tests {
     }
 
     fn read(table: &Value, qmgr: &str) -> Result<Vec<CcdtEntry>, String> {
-        parse(table.to_string().as_bytes(), qmgr.parse().unwrap_or(QMgrName::BLANK))
+        parse(table.to_string().as_bytes(), parse_qmgr_or_group(qmgr).unwrap_or(QMgrName::BLANK))
     }
 
     #[test]
@@ -221,6 +275,25 @@ mod tests {
         assert_eq!(entries[1].cipher, "ANY_TLS13".parse().ok());
         assert_eq!(entries[1].peer_name, "CN=b".parse().ok());
         assert!(read(&table(), "C").unwrap_err().contains("no channel for queue manager C"));
+    }
+
+    #[test]
+    fn a_group_selects_channels_and_accepts_any_name() {
+        assert_eq!(read(&table(), "*B"), read(&table(), "B"));
+        let expected = |text| expected_qmgr(parse_qmgr_or_group(text).unwrap());
+        assert_eq!([expected("*B"), expected("*"), expected("B")], [None, None, "B".parse().ok()]);
+        assert!(parse_qmgr_or_group("**").is_err() && parse_qmgr_or_group("B*").is_err());
+    }
+
+    #[test]
+    fn preferences_become_notes() {
+        let mut table = table();
+        table["channel"][1]["compression"] = json!({ "message": ["zlibfast", "none"] });
+        table["channel"][1]["connectionManagement"] = json!({ "clientWeight": 5, "affinity": "preferred" });
+        table["channel"][1]["transmissionSecurity"]["certificateLabel"] = json!("shop");
+        let entry = &read(&table, "B").unwrap()[0];
+        assert_eq!(entry.notes(true).unwrap().len(), 3);
+        assert!(entry.notes(false).unwrap_err().to_string().contains("shop"));
     }
 
     #[test]

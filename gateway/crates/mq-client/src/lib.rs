@@ -33,7 +33,7 @@ mod options;
 mod results;
 mod tls;
 
-pub use ccdt::{CcdtEntry, CcdtError, read_ccdt};
+pub use ccdt::{CcdtEntry, CcdtError, CertificateNeeded, expected_qmgr, parse_qmgr_or_group, read_ccdt};
 pub use connection::{Connection, Transport};
 pub use error::{BreakCause, ClientError};
 pub use options::{ConnectOptions, ParseError};

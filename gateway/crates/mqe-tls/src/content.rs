@@ -168,7 +168,7 @@ impl Objects {
                 if is_list { &mut self.lists } else { &mut self.certificates }.push(value.raw.to_vec());
             }
             [der::INTEGER, _, ..] if matches!(fields[0].content, [0 | 1]) => {
-                self.keys.push(value.raw.to_vec())
+                self.keys.push(value.raw.to_vec());
             }
             [der::SEQUENCE, der::OCTET_STRING] => self.has_encrypted_key = true,
             // PKCS#7 SignedData has its certificates in `[0]` and its revocation lists in `[1]`.

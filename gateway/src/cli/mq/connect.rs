@@ -4,7 +4,9 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 use clap::Args;
-use mq_client::{ClientError, ConnectOptions, Connection, Sni, TlsOptions, read_ccdt};
+use mq_client::{
+    ClientError, ConnectOptions, Connection, Sni, TlsOptions, expected_qmgr, parse_qmgr_or_group, read_ccdt,
+};
 use mq_wire::tls::{CipherSpec, PeerName};
 use mq_wire::{ChannelName, Chars, Mqod, ObjectName, OpenOptions, QMgrName, Reason, StatusCode};
 use mqe_tls::{Connector, TlsArgs};
@@ -37,8 +39,8 @@ pub(in crate::cli) struct ConnectArgs {
     /// Read the channel, addresses and cipher spec from this JSON client channel definition table
     #[arg(long, value_name = "FILE")]
     ccdt: Option<PathBuf>,
-    /// Queue manager or group to look up in a table that has several
-    #[arg(long, value_name = "QMGR", requires = "ccdt")]
+    /// Queue manager to look up in the table, and to require; with a leading *, a group of any names
+    #[arg(long, value_name = "QMGR", requires = "ccdt", value_parser = parse_qmgr_or_group)]
     ccdt_qmgr: Option<QMgrName>,
     /// TLS cipher spec of the channel, as in SSLCIPH [default: ANY_TLS12_OR_HIGHER]
     #[arg(long, value_name = "SPEC")]
@@ -105,6 +107,15 @@ impl ConnectArgs {
         let addresses = if let Some(table) = &self.ccdt {
             anyhow::ensure!(!self.has_connect_flag(), "--connect and --ccdt cannot be used together");
             let entries = read_ccdt(table, self.ccdt_qmgr.unwrap_or(q_mgr))?;
+            let mut notes = std::collections::BTreeSet::new();
+            for entry in &entries {
+                notes.extend(
+                    entry
+                        .notes(tls.files().cert.is_some())
+                        .map_err(|error| anyhow::anyhow!("{error}; pass the certificate with --cert"))?,
+                );
+            }
+            notes.iter().for_each(|note| eprintln!("note: {}", user_input::escape(note)));
             entries.into_iter().map(|entry| (entry.options, entry.cipher, entry.peer_name)).collect()
         } else {
             let text = self.server().unwrap_or_else(|| format!("{default_channel}/{DEFAULT_PLACE}"));
@@ -118,6 +129,7 @@ impl ConnectArgs {
             Some(user) => Some(password_or_first_line(user, file)?),
             None => user.map(|user| password_of(user, file, false)).transpose()?,
         };
+        let q_mgr = self.ccdt_qmgr.and_then(expected_qmgr).filter(|_| q_mgr.is_blank()).unwrap_or(q_mgr);
         let mut routes = Vec::new();
         for (mut options, cipher, peer_name) in addresses {
             (options.appl_name, options.qmgr_name) = (Chars::cut(appl_name), q_mgr);
@@ -133,7 +145,7 @@ impl ConnectArgs {
             routes.push((options, secure));
         }
         let first = routes.remove(0);
-        Ok(Destination { first, others: routes })
+        Ok(Destination { first, others: routes, is_from_table: self.ccdt.is_some() })
     }
 }
 
@@ -142,6 +154,7 @@ impl ConnectArgs {
 pub(in crate::cli) struct Destination {
     first: (ConnectOptions, Option<TlsOptions>),
     others: Vec<(ConnectOptions, Option<TlsOptions>)>,
+    is_from_table: bool,
 }
 
 impl Destination {
@@ -154,6 +167,12 @@ impl Destination {
     pub(in crate::cli) async fn connect_once(&self) -> anyhow::Result<Connection> {
         self.connect().await.map_err(|error| match error.reason() {
             Reason::UNKNOWN_CHANNEL_NAME => with_case_hint(error, &self.channel().to_string()),
+            Reason::Q_MGR_NAME_ERROR if self.is_from_table => {
+                anyhow::anyhow!(
+                    "{error}; for a group of queue managers, pass --ccdt-qmgr '*{}'",
+                    self.first.0.qmgr_name
+                )
+            }
             _ => match error.status().and_then(|status| self.tls_remedy(status)) {
                 Some(remedy) => anyhow::anyhow!("{error}; {remedy}"),
                 None => error.into(),

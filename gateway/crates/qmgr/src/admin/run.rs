@@ -111,7 +111,11 @@ impl QueueManager {
             None => self.lent(kind),
         };
         attributes.merge(&define.attributes);
-        let existing = kind_of(name);
+        let outdated = self
+            .definition(ObjectKind::ModelQueue, name)
+            .filter(|_| define.replace && defaults::may_become(name, kind));
+        let outdated = outdated.map(|model| model.number);
+        let existing = kind_of(name).filter(|_| outdated.is_none());
         let replace = define.replace || self.definition(kind, name).is_some_and(defaults::yields_to_define);
         if existing.is_some_and(|other| !replace || other != kind) {
             return Err(Refusal::Exists { kind, name });
@@ -122,6 +126,9 @@ impl QueueManager {
         match existing {
             None => {
                 self.has_room_for(name)?;
+                if let Some(number) = outdated {
+                    self.delete_queue_with(now, number, Commit::default(), batch, out);
+                }
                 let mut commit = Commit::default();
                 self.add_definition(now, kind, name, attributes, batch.position(), &mut commit);
                 batch.commit(commit);

@@ -133,6 +133,11 @@ pub(crate) fn yields_to_define(definition: &Definition) -> bool {
         && definition.attributes == Attributes::defaults(definition.kind)
 }
 
+/// Whether DEFINE with REPLACE may give a predefined model queue this type, as the dumps of some queue managers do.
+pub(crate) fn may_become(name: Name, kind: ObjectKind) -> bool {
+    kind == ObjectKind::LocalQueue && name.object().0.trimmed() == b"SYSTEM.REST.REPLY.QUEUE"
+}
+
 /// The version of the default objects: 1 has queues and server-connection channels, 2 all kinds, 3 rules of who may do what,
 /// 4 every object of IBM MQ.
 pub(crate) const VERSION: u8 = 4;
