@@ -79,7 +79,9 @@ pub fn export(
     before_usable: &mut dyn FnMut() -> Result<(), ReplicaError>,
 ) -> Result<Copied, ReplicaError> {
     let is_empty = |entries: std::fs::ReadDir| {
-        entries.flatten().all(|entry| matches!(entry.file_name().to_str(), Some("lock" | "mirror.new")))
+        entries.flatten().all(|entry| {
+            matches!(entry.file_name().to_str(), Some("lock" | "mirror.new" | crate::tools::LOST_AND_FOUND))
+        })
     };
     let (known, seen) = (Known::read(directory)?, mirror.head()?);
     // Only an export records a token without an epoch.

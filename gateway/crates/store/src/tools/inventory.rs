@@ -15,6 +15,14 @@ pub const USERS_FILE: &str = "users.toml";
 pub const OPERATORS_FILE: &str = "operators.toml";
 /// The file with operations that the next start applies before it serves anybody.
 pub const REPLAY_FILE: &str = "replay.json";
+/// The Unix socket of the admin API.
+#[doc(hidden)]
+pub const ADMIN_SOCKET: &str = "admin.sock";
+/// The record of the last successful backup.
+#[doc(hidden)]
+pub const LAST_BACKUP_FILE: &str = "last-backup.json";
+/// The directory that a new file system already contains.
+pub(crate) const LOST_AND_FOUND: &str = "lost+found";
 
 /// What the tools do with an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,6 +55,9 @@ const INVENTORY: &[(&str, Role)] = &[
     ("index", Role::Derived),
     ("history", Role::LeftOut("`trace` starts with an empty history")),
     ("endpoints.json", Role::Derived),
+    (ADMIN_SOCKET, Role::Derived),
+    (LAST_BACKUP_FILE, Role::Derived),
+    (LOST_AND_FOUND, Role::Derived),
     (salvage::LIST, Role::Derived),
     ("admin.token", Role::LeftOut("the first start creates a new token")),
     ("audit.jsonl", AUDIT),
@@ -60,6 +71,17 @@ pub(super) fn role(name: &str) -> Option<Role> {
         (stem, "new") => find(stem).map(|_| Role::Temporary),
         (stem, number) => find(stem).filter(|role| *role == AUDIT && number.parse::<u32>().is_ok()),
     })
+}
+
+/// Returns whether a directory is missing, or holds no more than a new file system does.
+pub(super) fn is_empty(directory: &Path) -> std::io::Result<bool> {
+    match std::fs::read_dir(directory) {
+        Ok(mut entries) => {
+            Ok(entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == LOST_AND_FOUND)))
+        }
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(true),
+        Err(error) => Err(error),
+    }
 }
 
 /// Returns the names of the files that are copied as a whole.

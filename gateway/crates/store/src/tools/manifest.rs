@@ -14,7 +14,7 @@ pub(crate) const NAME: &str = "manifest";
 /// Being written.
 pub(crate) const NEW: &str = "manifest.new";
 
-const FIRST: &str = "mqe-store-backup 1";
+const MAGIC: &str = "mqe-store-backup 1";
 /// A line is below 100 bytes: more files than a disk has.
 const BYTES_MAX: u64 = 1 << 30;
 
@@ -70,7 +70,7 @@ impl Manifest {
     }
 
     pub(crate) fn encode(&self) -> String {
-        let mut text = format!("{FIRST}\nformat {}\ntime_ms {}\n", self.format, self.time_ms);
+        let mut text = format!("{MAGIC}\nformat {}\ntime_ms {}\n", self.format, self.time_ms);
         // A String takes everything that is written to it.
         let _ = writeln!(text, "start {}", self.start);
         let _ = writeln!(text, "position {} {}", self.position.segment, self.position.offset);
@@ -90,7 +90,7 @@ impl Manifest {
             return None;
         }
         let mut lines = checked.lines();
-        if lines.next()? != FIRST {
+        if lines.next()? != MAGIC {
             return None;
         }
         let mut value = |name: &str| lines.next()?.strip_prefix(name)?.strip_prefix(' ');

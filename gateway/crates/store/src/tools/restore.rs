@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::inventory::USERS_FILE;
+use super::inventory::{self, USERS_FILE};
 use super::manifest::{Manifest, NAME, Stored};
 use super::progress;
 use super::segment;
@@ -42,6 +42,24 @@ pub struct RestoreReport {
 
 /// Makes a data directory in `to`, which is not there or empty, of the backup in `from`.
 pub fn restore(from: &Path, to: &Path) -> Result<RestoreReport, StoreError> {
+    verified(from, to, |source, manifest| write(source, manifest, &RealFiles::new(to)))
+}
+
+/// Returns what [`restore`] would, without writing anything.
+#[doc(hidden)]
+pub fn predict_restore(from: &Path, to: &Path) -> Result<RestoreReport, StoreError> {
+    verified(from, to, |_, manifest| {
+        must_be_writable(to, "restore into")?;
+        Ok(manifest.files.iter().map(|file| file.length).sum())
+    })
+}
+
+/// Checks the backup and the target, and then calls `copy`, which returns the number of bytes.
+fn verified(
+    from: &Path,
+    to: &Path,
+    copy: impl FnOnce(&Source, &Manifest) -> Result<u64, StoreError>,
+) -> Result<RestoreReport, StoreError> {
     let source = Source::new(from)?;
     let Some(manifest) = source.manifest() else {
         return Err(StoreError::Damaged {
@@ -58,8 +76,7 @@ pub fn restore(from: &Path, to: &Path) -> Result<RestoreReport, StoreError> {
     for file in &manifest.files {
         verify(&source, file, |_, _| Ok(()))?;
     }
-    let files = RealFiles::new(to);
-    let bytes = write(&source, manifest, &files)?;
+    let bytes = copy(&source, manifest)?;
     let no_users = manifest.find(USERS_FILE).is_none().then_some(&NO_USERS);
     Ok(RestoreReport {
         to: to.display().to_string(),
@@ -76,15 +93,26 @@ pub fn restore(from: &Path, to: &Path) -> Result<RestoreReport, StoreError> {
 /// Refuses a directory with something in it.
 pub(crate) fn must_be_empty(to: &Path, action: &'static str) -> Result<(), StoreError> {
     let refuse = |error: String| Err(StoreError::Io { action, path: to.display().to_string(), error });
-    match std::fs::read_dir(to).map(|mut entries| entries.next().is_none()) {
+    match inventory::is_empty(to) {
         Ok(true) => Ok(()),
         Ok(false) if std::fs::read(to.join(unfinished::FORMAT)).is_ok_and(|text| unfinished::is(&text)) => {
-            refuse("an earlier operation there was interrupted; remove the directory".to_owned())
+            refuse(
+                "an earlier operation there was interrupted; remove the directory or its contents".to_owned(),
+            )
         }
-        Ok(false) => refuse("it is not empty; specify a directory that does not exist yet".to_owned()),
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+        Ok(false) => refuse("it is not empty; specify a new or empty directory".to_owned()),
         Err(error) => refuse(error.to_string()),
     }
+}
+
+/// Refuses a directory that could not be created or written to.
+pub(super) fn must_be_writable(to: &Path, action: &'static str) -> Result<(), StoreError> {
+    let existing = to.ancestors().find(|part| part.exists()).unwrap_or(Path::new("."));
+    rustix::fs::access(existing, rustix::fs::Access::WRITE_OK).map_err(|error| StoreError::Io {
+        action,
+        path: to.display().to_string(),
+        error: error.to_string(),
+    })
 }
 
 /// Reads a file of the backup piece by piece, and compares its checksum at the end.

@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 use super::contents::Message;
 use super::rebuild::Rebuild;
-use super::restore::{mark_restored, must_be_empty};
+use super::restore::{mark_restored, must_be_empty, must_be_writable};
 use super::segment::{Lost, Segment, path_of};
 use super::source::Source;
 use super::survey::{FaultKind, Found, Options, Survey, survey};
@@ -98,28 +98,64 @@ const MAY_BE_DECIDED: &str =
 pub fn salvage(from: &Path, to: &Path) -> Result<SalvageReport, StoreError> {
     let source = Source::new(from)?;
     let _held = source.hold()?;
-    must_be_empty(to, "salvage into")?;
-    let directory = building(to)?;
-    let survey = survey(&source, Options { lenient: true, salvage: true })?;
-    let mut report = SalvageReport {
-        from: from.display().to_string(),
-        to: to.display().to_string(),
-        ..SalvageReport::default()
-    };
-    report.undecided = survey.contents.cut_off + survey.cut_off.len() as u64;
-    lost_parts(&source, &survey, &mut report);
+    let (directory, survey, mut report) = examine(&source, from, to)?;
+    if directory.parent() == Some(to) {
+        unfinished::begin(&RealFiles::new(to))?;
+    }
     let start = survey.contents.messages.keys().map(|id| id.start()).max().unwrap_or(0);
     let store = Rebuild::new(&directory, survey.newest_start.max(start))?;
     fill(&source, &survey, store, &mut report)?;
     report.doubtful = doubtful(&survey, &report.saved);
-    copy_files(&source, &RealFiles::new(&directory), &mut report)?;
+    copy_files(&source, Some(&RealFiles::new(&directory)), &mut report)?;
     notes(&source, &survey, &mut report);
     finish(&directory, to, &report)?;
     Ok(report)
 }
 
+/// Returns what [`salvage`] would, without writing anything. The messages get no new ids.
+#[doc(hidden)]
+pub fn predict_salvage(from: &Path, to: &Path) -> Result<SalvageReport, StoreError> {
+    let source = Source::new(from)?;
+    let _held = source.hold()?;
+    let (_, survey, mut report) = examine(&source, from, to)?;
+    must_be_writable(to, "salvage into")?;
+    let mut reader = Reader { source: &source, open: BTreeMap::new() };
+    for (id, message) in &survey.contents.messages {
+        match reader.read(message)? {
+            Ok(_) => report.saved.push(Saved { id: *id, new_id: *id, owner: message.entry.owner }),
+            Err(what) => report.lost.push(of_message(&source, message, what)),
+        }
+    }
+    report.doubtful = doubtful(&survey, &report.saved);
+    copy_files(&source, None, &mut report)?;
+    notes(&source, &survey, &mut report);
+    Ok(report)
+}
+
+/// Checks the target and reads the store. Returns where to build the new one, what was read, and the report so far.
+fn examine(source: &Source, from: &Path, to: &Path) -> Result<(PathBuf, Survey, SalvageReport), StoreError> {
+    must_be_empty(to, "salvage into")?;
+    let directory = building(to)?;
+    let survey = survey(source, Options { lenient: true, salvage: true })?;
+    let contents = &survey.contents;
+    let mut report = SalvageReport {
+        from: from.display().to_string(),
+        to: to.display().to_string(),
+        keys: contents.keyed.len() as u64,
+        prepared: contents.units.values().filter(|unit| unit.prepared.is_some()).count() as u64,
+        undecided: contents.cut_off + survey.cut_off.len() as u64,
+        ..SalvageReport::default()
+    };
+    lost_parts(source, &survey, &mut report);
+    Ok((directory, survey, report))
+}
+
 /// Where it is built: a half-filled store must not be taken for one.
 fn building(to: &Path) -> Result<PathBuf, StoreError> {
+    // An existing directory may be a mount point, which a rename cannot replace.
+    if to.exists() {
+        return Ok(to.join("unfinished"));
+    }
     let refuse = |path: &Path, error: &str| StoreError::Io {
         action: "salvage into",
         path: path.display().to_string(),
@@ -135,13 +171,15 @@ fn building(to: &Path) -> Result<PathBuf, StoreError> {
     Ok(path)
 }
 
-/// Copies the files beside the store. One that cannot be read is reported as lost.
-fn copy_files(source: &Source, to: &dyn Files, report: &mut SalvageReport) -> Result<(), StoreError> {
+/// Copies the files beside the store, if there is a target. One that cannot be read is reported as lost.
+fn copy_files(source: &Source, to: Option<&dyn Files>, report: &mut SalvageReport) -> Result<(), StoreError> {
     for (name, bytes) in inventory::read_copied(source) {
         match bytes {
             Ok(bytes) => {
-                let file = to.create(name, 0).map_err(failed(to, "create", name))?;
-                file.write_at(&bytes, 0).and_then(|()| file.sync()).map_err(failed(to, "write", name))?;
+                if let Some(to) = to {
+                    let file = to.create(name, 0).map_err(failed(to, "create", name))?;
+                    file.write_at(&bytes, 0).and_then(|()| file.sync()).map_err(failed(to, "write", name))?;
+                }
                 report.notes.push(format!("{name} was copied unchanged."));
             }
             Err(error) => report.lost.push(LostPart {
@@ -251,7 +289,6 @@ fn fill(
     for (key, (value, _)) in &contents.keyed {
         store.keyed(None, KeyedChange { key: key.clone(), value: Some(value.clone()) })?;
     }
-    report.keys = contents.keyed.len() as u64;
     let mut kills: HashMap<Id, Option<Kill>> = HashMap::new();
     let mut units: BTreeMap<UnitId, UnitId> = BTreeMap::new();
     for (unit, written) in &contents.units {
@@ -300,7 +337,6 @@ fn fill(
         let Some((ids, note, _)) = &written.prepared else { continue };
         let kills = ids.iter().filter_map(|id| kills.get(id).copied().flatten()).collect();
         store.prepare(Prepare { unit, kills, note: note.clone() })?;
-        report.prepared += 1;
     }
     store.finish()
 }
@@ -386,10 +422,25 @@ fn finish(directory: &Path, to: &Path, report: &SalvageReport) -> Result<(), Sto
     let files = RealFiles::new(directory);
     mark_restored(&files)?;
     unfinished::end(&files, VERSION)?;
+    if directory.parent() == Some(to) {
+        return move_up(directory, to).map_err(failed("move the files of", directory));
+    }
     std::fs::rename(directory, to).map_err(failed("rename", directory))?;
     let parent = to.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let synced = std::fs::File::open(parent).and_then(|parent| parent.sync_all());
     synced.map_err(failed("sync", parent))
+}
+
+/// Moves a finished store into its parent. The version comes last, because it replaces the mark of an unfinished store.
+fn move_up(directory: &Path, parent: &Path) -> std::io::Result<()> {
+    let entries: Vec<_> = std::fs::read_dir(directory)?.collect::<Result<_, _>>()?;
+    for entry in entries.iter().filter(|entry| entry.file_name() != unfinished::FORMAT) {
+        std::fs::rename(entry.path(), parent.join(entry.file_name()))?;
+    }
+    std::fs::File::open(parent)?.sync_all()?;
+    std::fs::rename(directory.join(unfinished::FORMAT), parent.join(unfinished::FORMAT))?;
+    std::fs::remove_dir(directory)?;
+    std::fs::File::open(parent)?.sync_all()
 }
 
 fn write_list(out: &mut impl Write, report: &SalvageReport) -> std::io::Result<()> {

@@ -262,11 +262,7 @@ fn refused(path: String, what: &str) -> StoreError {
 fn earlier(to: &Path, incremental: bool) -> Result<Option<Manifest>, StoreError> {
     let refuse = |what: &str| refused(to.display().to_string(), what);
     let earlier = Manifest::load(to)?;
-    let empty = match std::fs::read_dir(to) {
-        Ok(mut entries) => entries.next().is_none(),
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => true,
-        Err(error) => return Err(refuse(&error.to_string())),
-    };
+    let empty = inventory::is_empty(to).map_err(|error| refuse(&error.to_string()))?;
     match (earlier, incremental) {
         (Some(earlier), true) => Ok(Some(earlier)),
         (Some(_), false) => {
@@ -280,7 +276,7 @@ fn earlier(to: &Path, incremental: bool) -> Result<Option<Manifest>, StoreError>
     }
 }
 
-fn write_list(to: &dyn Files, list: &Manifest) -> Result<(), StoreError> {
+pub(super) fn write_list(to: &dyn Files, list: &Manifest) -> Result<(), StoreError> {
     let new = manifest::NEW;
     if to.open(new).map_err(failed(to, "open", new))?.is_some() {
         to.remove(new).map_err(failed(to, "remove", new))?;
