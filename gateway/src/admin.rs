@@ -6,10 +6,12 @@ mod access;
 mod api;
 mod console;
 mod endpoints;
+pub(crate) mod last_backup;
 mod metrics;
 mod operators;
 mod routes;
 mod serve;
+mod socket;
 mod standby;
 mod token;
 
@@ -38,6 +40,7 @@ pub(crate) use routes::openapi;
 pub(crate) use routes::{OPERATION_BYTES_MAX, OfDevice, OfMessage, audited, audited_read};
 pub(crate) use serve::{Access, serve_monitoring, serve_with};
 pub use serve::{AdminBounds, serve, serve_bounded};
+pub(crate) use socket::{AdminSocket, connect_to_socket};
 pub(crate) use standby::StandbyAdmin;
 pub use token::{TOKEN_FILE, ensure_token, read_token};
 
@@ -102,6 +105,10 @@ pub trait AdminBackend: std::any::Any + Send + Sync {
     async fn definitions(&self, kind: &str, name: &str) -> Result<String, String>;
     /// Performs an operation. The error explains why it was refused.
     async fn operate(&self, operation: Operation) -> Result<OperationReport, String>;
+
+    /// Like [`serve_mq`](Self::serve_mq), for a connection to the admin socket.
+    #[doc(hidden)]
+    fn serve_mq_locally(&self, _stream: tokio::net::UnixStream) {}
 
     // The listener calls the following forms. Unlike those above, they can report that the service is unavailable.
 

@@ -13,6 +13,7 @@ mod links;
 mod manual;
 mod mq;
 mod operators;
+mod owner;
 mod password;
 mod place;
 mod preflight;
@@ -248,7 +249,8 @@ struct Said;
 
 fn report(error: &anyhow::Error) -> ExitCode {
     let io = error.chain().find_map(|cause| cause.downcast_ref::<io::Error>());
-    if io.is_some_and(|io| io.kind() == io::ErrorKind::BrokenPipe) {
+    let is_connection = error.chain().any(|cause| cause.is::<mq_client::ClientError>());
+    if !is_connection && io.is_some_and(|io| io.kind() == io::ErrorKind::BrokenPipe) {
         // The reader of our output has seen enough, as `head` does.
         return ExitCode::SUCCESS;
     }

@@ -266,6 +266,8 @@ pub(crate) enum Stream {
     Tcp(TcpStream),
     /// Boxed, so that plain connections are no larger for it.
     Tls(Box<mqe_tls::Stream>),
+    /// An operator's connection to the admin socket.
+    Unix(tokio::net::UnixStream),
     #[cfg(test)]
     Simulated(crate::tests::simulation::Stream),
 }
@@ -275,6 +277,7 @@ impl Stream {
         match self {
             Self::Tcp(stream) => Some(stream),
             Self::Tls(stream) => Some(stream.socket()),
+            Self::Unix(_) => None,
             #[cfg(test)]
             Self::Simulated(_) => None,
         }
@@ -289,6 +292,7 @@ impl Stream {
         match self {
             Self::Tcp(stream) => stream.ready(interest).await,
             Self::Tls(stream) => stream.ready(interest).await,
+            Self::Unix(stream) => stream.ready(interest).await,
             #[cfg(test)]
             Self::Simulated(stream) => stream.ready(interest).await,
         }
@@ -309,6 +313,7 @@ impl Stream {
                 short.map_or(outcome, Ok)
             }
             Self::Tls(stream) => stream.try_read_buf(buffer),
+            Self::Unix(stream) => stream.try_read_buf(buffer),
             #[cfg(test)]
             Self::Simulated(stream) => stream.try_read_buf(buffer),
         }
@@ -317,6 +322,7 @@ impl Stream {
     fn try_write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match self {
             Self::Tcp(stream) => stream.try_write(bytes),
+            Self::Unix(stream) => stream.try_write(bytes),
             Self::Tls(stream) => stream.try_write_vectored(&[io::IoSlice::new(bytes)]),
             #[cfg(test)]
             Self::Simulated(stream) => stream.try_write(bytes),
@@ -327,6 +333,7 @@ impl Stream {
         match self {
             Self::Tcp(stream) => stream.shutdown().await,
             Self::Tls(stream) => stream.shutdown().await,
+            Self::Unix(stream) => stream.shutdown().await,
             #[cfg(test)]
             Self::Simulated(stream) => stream.shutdown().await,
         }

@@ -19,7 +19,10 @@ pub(crate) use dead_letters::{DeadLetter, DeadLetterContent, DeadLetterQuery, Re
 pub(crate) use definitions::{definition_filter, full_type_name};
 pub(crate) use ha::{FullStatus, problems_of_nodes};
 pub use ha::{HaReport, NodeReport, NodeRole};
-pub use health::{CertificateHealth, ChannelHealth, HealthReport, IncomingReport, StalledSource};
+pub use health::{
+    CertificateHealth, ChannelHealth, HealthReport, IncomingReport, LastBackup, ListenerReport, ListenerTls,
+    StalledSource,
+};
 pub use index::IndexReport;
 pub(crate) use operation::ADOPT;
 pub use operation::{

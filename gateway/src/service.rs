@@ -37,11 +37,9 @@ use health::Health;
 use machinery::FromConfig;
 use node::Term;
 pub(crate) use offline::Offline;
-use programs::{Programs, Surroundings};
 pub(crate) use reload::Invocation;
 use reload::Reloader;
 use route::Ways;
-use runs::Runs;
 pub(crate) use scripts::read as read_script_file;
 use signals::{Asked, Signals};
 pub(crate) use sockets::Sockets;
@@ -454,6 +452,7 @@ impl Service {
             serving: parts.serving,
             node: parts.node,
             listeners,
+            listening: Arc::default(),
             devices: Arc::clone(&devices.count),
             health: Health::new(config, Arc::clone(&sources), Arc::clone(&certificates)),
             sources,
@@ -471,6 +470,7 @@ impl Service {
                 certificates: Arc::clone(&certificates),
                 in_force: in_force.into(),
                 changed: Notify::new(),
+                needs_restart: Default::default(),
             }),
             started: clock::now().instant,
         });
@@ -523,6 +523,7 @@ impl Service {
         }
         std::mem::take(&mut self.source_tasks).start(&self.tasks);
         let Some(sockets) = self.sockets.take() else { return Ok(()) };
+        self.list_listeners(config, &sockets)?;
         self.tasks.spawn("certificate watcher", Arc::clone(&self.certificates).poll(self.intake.clone()));
         let mq = Arc::clone(&self.mq);
         let serve = move |accepted| mq::serve(Arc::clone(&mq), accepted);
@@ -533,40 +534,6 @@ impl Service {
         self.tasks.spawn("MQ listener", accept);
         device::start(&self.devices, sockets.devices, (sockets.mqtt, sockets.http), &self.tasks)?;
         sockets.admin.map_or(Ok(()), |listener| self.start_admin(config, listener, token))
-    }
-
-    fn runs(
-        &self,
-        requests: mpsc::UnboundedReceiver<RunRequest>,
-        connections: Arc<Semaphore>,
-        data: &Path,
-    ) -> anyhow::Result<Runs> {
-        let (ended, ends) = mpsc::unbounded_channel();
-        let mq = self.backend.listeners.mq.parse().context("the MQ listener has no address")?;
-        let programs = Programs {
-            surroundings: Arc::new(Surroundings::new(
-                &self.names.0,
-                data,
-                mq,
-                self.backend.reloader.invocation.is_tool,
-            )?),
-            count: Arc::clone(&self.programs),
-            tasks: self.tasks.clone(),
-            quiesce: self.intake.clone(),
-            stop: self.connections.clone(),
-            ended,
-        };
-        Ok(Runs {
-            core: self.core.connection(),
-            requests,
-            mq: Arc::clone(&self.mq),
-            connections,
-            tasks: self.tasks.clone(),
-            stop: self.connections.clone(),
-            running: BTreeMap::new(),
-            programs,
-            ended: ends,
-        })
     }
 
     /// For those who look into the data directory.

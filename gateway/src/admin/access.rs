@@ -13,6 +13,7 @@ use serde_json::Value;
 use super::api::Call;
 use super::operators::{Operators, Role};
 use super::routes::Shared;
+use super::socket::LocalPeer;
 use super::token::same_token;
 use super::{OPERATOR_HEADER, Problem};
 use crate::audit::{Entry, Who};
@@ -104,10 +105,14 @@ pub(super) async fn identify_among(
 fn who(request: &Request) -> Who {
     let name = request.headers().get(OPERATOR_HEADER).and_then(|name| name.to_str().ok());
     let bearer = request.extensions().get::<Bearer>();
+    let local = request.extensions().get().map(|LocalPeer(user)| match user {
+        Some(user) => format!("unix:uid={user}"),
+        None => "unix".to_owned(),
+    });
     Who {
         via: bearer.map_or(VIA, |bearer| bearer.via),
         operator: bearer.and_then(|bearer| bearer.name.clone()),
         name: name.map(|name| name.chars().take(NAME_CHARS_MAX).collect()),
-        address: request.extensions().get::<SocketAddr>().map(ToString::to_string),
+        address: request.extensions().get::<SocketAddr>().map(ToString::to_string).or(local),
     }
 }

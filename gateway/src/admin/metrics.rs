@@ -140,6 +140,12 @@ const METRICS: &[Metric<StatusReport>] = &[
 ];
 
 const HEALTH: &[Metric<HealthReport>] = &[
+    (
+        "mqe_backup_last_success_timestamp_seconds",
+        Gauge,
+        "Unix time of the last successful backup, or 0.",
+        |h| h.last_backup.as_ref().map_or(0, |backup| backup.time_ms * 1_000),
+    ),
     ("mqe_sled_entries", Gauge, "Entries of the queue index in sled.", |h| h.index.entries),
     ("mqe_sled_runs", Gauge, "Sorted runs of the queue index.", |h| h.index.runs),
     ("mqe_sled_disk_bytes", Gauge, "Disk space of the queue index.", |h| h.index.disk_bytes),

@@ -14,13 +14,24 @@ use crate::users::rewrite;
 const HEAD: &str = "# Operators of the admin API, managed by `mqe-gateway operators`. Changes apply to the next request.\n\n";
 
 /// What an operator may do.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Role {
     /// Reports, lists and MQSC DISPLAY; no message content and no changes
     ReadOnly,
     /// Everything
     Admin,
+}
+
+impl<'de> Deserialize<'de> for Role {
+    /// Accepts any letter case, and `_` or nothing for `-`.
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        match String::deserialize(deserializer)?.to_ascii_lowercase().trim() {
+            "admin" => Ok(Self::Admin),
+            "read-only" | "read_only" | "readonly" => Ok(Self::ReadOnly),
+            _ => Err(serde::de::Error::custom("unknown role")),
+        }
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -44,7 +55,7 @@ impl Operators {
         };
         let advice = "repair the file, or remove it and add the operators again";
         // The parser's message may quote a line, in which someone may have pasted a token.
-        let operators: Self = toml::from_str(&text).map_err(|error| {
+        let mut operators: Self = toml::from_str(&text).map_err(|error| {
             let before = error.span().map_or(0, |span| span.start);
             let line = 1 + text.bytes().take(before).filter(|byte| *byte == b'\n').count();
             anyhow::anyhow!(
@@ -52,12 +63,11 @@ impl Operators {
                 file.display()
             )
         })?;
-        let is_digest = |text: &str| {
-            text.len() == 64 && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
-        };
+        operators.0.values_mut().for_each(|record| record.token_sha256.make_ascii_lowercase());
+        let is_digest = |text: &str| text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
         if let Some((name, _)) = operators.0.iter().find(|(_, record)| !is_digest(&record.token_sha256)) {
             anyhow::bail!(
-                "{}: token_sha256 of {name:?} is not 64 lowercase hexadecimal digits; {advice}",
+                "{}: token_sha256 of {name:?} is not 64 hexadecimal digits; {advice}",
                 file.display()
             );
         }

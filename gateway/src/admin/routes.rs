@@ -15,7 +15,7 @@ use hyper_util::rt::TokioIo;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, UnixStream};
 use tokio_util::task::TaskTracker;
 
 use super::api::{Api, Call, Nothing};
@@ -98,7 +98,13 @@ fn api(more: MoreRoutes) -> Api {
     monitoring(&mut api);
     api.get("/status", "status", "Get the service status", |call, Nothing {}, Nothing {}| async move {
         let (status, health) = call.backend.try_status().await?;
-        Ok(FullStatus { status, ha: call.backend.ha(), incoming: health.incoming })
+        Ok(FullStatus {
+            status,
+            listening: health.listening,
+            last_backup: health.last_backup,
+            incoming: health.incoming,
+            ha: call.backend.ha(),
+        })
     });
     api.get(
         "/ha",
@@ -202,16 +208,21 @@ async fn upgrade_to_mq(State(shared): State<Arc<Shared>>, mut request: Request) 
     call.require_admin(ACT)?;
     let (_, protocol) = MQ_UPGRADE;
     let peer = request.extensions().get::<SocketAddr>().copied();
-    let is_upgrade = request.headers().get(header::UPGRADE).is_some_and(|asked| asked == protocol);
-    let peer = peer
-        .filter(|_| is_upgrade)
-        .ok_or_else(|| Problem::malformed(format!("send `Upgrade: {protocol}`")))?;
+    if request.headers().get(header::UPGRADE).is_none_or(|asked| asked != protocol) {
+        return Err(Problem::malformed(format!("send `Upgrade: {protocol}`")));
+    }
     // Like any operation, it continues if the trail cannot be written: the line is then in the log.
     let _ = shared.backend.audit().record(Entry::new(call.who, ACT, Value::Null)).await;
     let (upgrade, backend) = (hyper::upgrade::on(&mut request), Arc::clone(&shared.backend));
     shared.tracker.spawn(async move {
         // The client sends nothing before it has the response, so no bytes are buffered.
         let Ok(upgraded) = upgrade.await else { return };
+        let Some(peer) = peer else {
+            if let Ok(parts) = upgraded.downcast::<TokioIo<UnixStream>>() {
+                backend.serve_mq_locally(parts.io.into_inner());
+            }
+            return;
+        };
         match upgraded.downcast::<TokioIo<TcpStream>>() {
             Ok(parts) => backend.serve_mq(parts.io.into_inner(), peer),
             Err(upgraded) => {

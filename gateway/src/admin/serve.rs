@@ -22,7 +22,8 @@ use tokio_util::task::TaskTracker;
 
 use super::access::check_token;
 use super::routes::{MoreRoutes, Shared, monitoring_router, router};
-use super::{AdminBackend, Problem, console};
+use super::socket::LocalPeer;
+use super::{AdminBackend, AdminSocket, Problem, console};
 use crate::settings::Admin;
 
 /// Header fields of a request at most.
@@ -35,6 +36,9 @@ const HEAD_TIME_MAX: Duration = Duration::from_secs(10);
 const STOP_TIME_MAX: Duration = Duration::from_secs(2);
 /// Pause after an accept that failed, as it does when the process has no file handle left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// Concurrent connections to the admin socket. They are counted apart, so that the network cannot use them up.
+const LOCAL_CONNECTIONS_MAX: usize = 8;
 
 /// The configurable limits of the admin listener.
 #[derive(Debug, Clone, Copy)]
@@ -74,7 +78,7 @@ pub async fn serve_bounded(
 ) -> io::Result<()> {
     serve_with(
         listener,
-        Access { token, operators: None, tls: None, console: false },
+        Access { token, operators: None, tls: None, socket: None, console: false },
         (backend, |_| {}),
         bounds,
         stop,
@@ -89,6 +93,7 @@ pub(crate) struct Access {
     /// The data directory whose named operators are admitted too.
     pub(crate) operators: Option<PathBuf>,
     pub(crate) tls: Option<Acceptor>,
+    pub(crate) socket: Option<AdminSocket>,
     /// Whether the web console is served.
     pub(crate) console: bool,
 }
@@ -96,7 +101,7 @@ pub(crate) struct Access {
 /// Like [`serve_bounded`], with the backend's own routes.
 pub(crate) async fn serve_with(
     listener: TcpListener,
-    Access { token, operators, tls, console }: Access,
+    Access { token, operators, tls, socket, console }: Access,
     (backend, more): (Arc<dyn AdminBackend>, MoreRoutes),
     AdminBounds { connections_max, request_time_max }: AdminBounds,
     stop: CancellationToken,
@@ -105,11 +110,12 @@ pub(crate) async fn serve_with(
     let shared = Arc::new(Shared { tracker: tracker.clone(), token, operators, backend, request_time_max });
     let api = router(&shared, more);
     let mut routes = api.clone().layer(from_fn_with_state(Arc::clone(&shared), check_token));
+    let local = accept_locally(socket, routes.clone(), tracker.clone(), stop.clone());
     if console {
         let port = listener.local_addr().map_or(0, |address| address.port());
         routes = routes.merge(console::router(&shared, api, (port, tls.is_some()), stop.clone()));
     }
-    accept(listener, routes, tls, (connections_max, tracker), stop).await;
+    tokio::join!(accept(listener, routes, tls, (connections_max, tracker), stop), local);
 }
 
 /// Serves health checks and metrics, without TLS or a token.
@@ -128,9 +134,37 @@ pub(super) async fn accept(
     listener: TcpListener,
     router: Router,
     tls: Option<Acceptor>,
-    (connections_max, tracker): (usize, TaskTracker),
+    bounds: (usize, TaskTracker),
     stop: CancellationToken,
 ) {
+    let serve = |(stream, peer)| serve_socket(stream, peer, tls.clone(), router.clone(), stop.clone());
+    accept_loop(|| listener.accept(), serve, bounds, &stop).await;
+}
+
+/// Serves the admin socket, if there is one.
+pub(super) async fn accept_locally(
+    socket: Option<AdminSocket>,
+    router: Router,
+    tracker: TaskTracker,
+    stop: CancellationToken,
+) {
+    let Some(socket) = socket else { return };
+    let serve = |(stream, _): (tokio::net::UnixStream, _)| {
+        let peer = LocalPeer(stream.peer_cred().ok().map(|user| user.uid()));
+        serve_connection(stream, peer, router.clone(), stop.clone())
+    };
+    accept_loop(|| socket.listener.accept(), serve, (LOCAL_CONNECTIONS_MAX, tracker), &stop).await;
+}
+
+async fn accept_loop<C, A, S>(
+    accept: impl Fn() -> A,
+    serve: impl Fn(C) -> S,
+    (connections_max, tracker): (usize, TaskTracker),
+    stop: &CancellationToken,
+) where
+    A: Future<Output = io::Result<C>>,
+    S: Future<Output = ()> + Send + 'static,
+{
     let places = Arc::new(Semaphore::new(connections_max.min(Semaphore::MAX_PERMITS)));
     loop {
         let place = tokio::select! {
@@ -141,11 +175,11 @@ pub(super) async fn accept(
         let accepted = tokio::select! {
             biased;
             () = stop.cancelled() => break,
-            accepted = listener.accept() => accepted,
+            accepted = accept() => accepted,
         };
         match accepted {
-            Ok((stream, peer)) => {
-                let connection = serve_socket(stream, peer, tls.clone(), router.clone(), stop.clone());
+            Ok(accepted) => {
+                let connection = serve(accepted);
                 tracker.spawn(async move {
                     connection.await;
                     drop(place);
@@ -195,7 +229,7 @@ async fn serve_socket(
 
 async fn serve_connection(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    peer: SocketAddr,
+    peer: impl Copy + Send + Sync + 'static,
     router: Router,
     stop: CancellationToken,
 ) {

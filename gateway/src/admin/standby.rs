@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::access::{bearer_token, identify_among};
-use super::{API, Problem, console, metrics, serve};
+use super::{API, AdminSocket, Problem, console, metrics, serve};
 use crate::report::HaReport;
 
 /// What a standby's admin listener needs.
@@ -30,10 +30,10 @@ pub(crate) struct StandbyAdmin {
 type Standby = State<Arc<StandbyAdmin>>;
 
 impl StandbyAdmin {
-    /// Serves the admin listener until `stop` is cancelled.
+    /// Serves the admin listener and the admin socket until `stop` is cancelled.
     pub(crate) async fn serve(
         self: Arc<Self>,
-        listener: TcpListener,
+        (listener, socket): (TcpListener, Option<AdminSocket>),
         tls: Option<Acceptor>,
         stop: CancellationToken,
     ) {
@@ -43,7 +43,9 @@ impl StandbyAdmin {
             router = router.merge(console::standby_router(move || (admin.report)()));
         }
         let bounds = (self.connections_max, TaskTracker::new());
-        serve::accept(listener, router.with_state(self), tls, bounds, stop).await;
+        let router = router.with_state(self);
+        let local = serve::accept_locally(socket, router.clone(), TaskTracker::new(), stop.clone());
+        tokio::join!(serve::accept(listener, router, tls, bounds, stop), local);
     }
 
     async fn admits(&self, headers: &HeaderMap) -> bool {

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use anyhow::Context;
@@ -14,7 +15,10 @@ use store::tools::REPLAY_FILE;
 use user_input::Kind;
 
 use super::{ACTS_FILE, OLD_FILES};
-use crate::report::{Intake, Operation};
+use crate::report::{Intake, LastBackup, Operation};
+
+/// The act with which a restore begins the trail of a new data directory.
+pub(crate) const RESTORE: &str = "restore";
 
 /// The acts of an audit trail that were not refused, oldest first.
 #[derive(Debug, Default)]
@@ -24,6 +28,14 @@ pub(crate) struct History {
     unreadable: Vec<String>,
     /// Whether rotation may have deleted older lines.
     is_rotated: bool,
+    /// The times of the first and the last line.
+    pub(crate) span: (Timestamp, Timestamp),
+    /// The backups that succeeded.
+    pub(crate) backups: Vec<LastBackup>,
+    /// The operations of an earlier replay that no start has applied yet.
+    pending: Vec<Operation>,
+    /// The text of each file, oldest first.
+    texts: Vec<String>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -35,6 +47,8 @@ struct Line {
     who: Value,
     #[serde(default)]
     details: Value,
+    #[serde(default)]
+    result: Value,
 }
 
 /// What a restored store must do to follow the trail, and what is left to the operator.
@@ -56,6 +70,12 @@ pub(crate) struct Plan {
     pub(crate) moved: BTreeSet<String>,
     /// MQSC commands that changed rights.
     pub(crate) rights: Vec<String>,
+    /// Other MQSC commands that changed something.
+    pub(crate) definitions: Vec<String>,
+    /// Operators that were added.
+    pub(crate) added_operators: BTreeSet<String>,
+    /// Operations on messages. They are not repeated, because undoing one may be the reason for the restore.
+    pub(crate) not_repeated: Vec<String>,
     /// The operations that a running service refused, with its reasons.
     pub(crate) not_applied: Vec<String>,
     /// Why the plan may be incomplete.
@@ -72,6 +92,9 @@ struct Device {
     has_new_token: bool,
     /// The last `enable` (`None`) or `disable`.
     access: Option<Option<Intake>>,
+    /// The last `pause` (true) or `resume`.
+    is_paused: Option<bool>,
+    is_added: bool,
 }
 
 impl History {
@@ -83,6 +106,11 @@ impl History {
             let old = (1..=OLD_FILES).rev().map(|number| path.join(format!("{ACTS_FILE}.{number}")));
             files = old.chain([path.join(ACTS_FILE)]).filter(|file| file.exists()).collect();
             history.is_rotated = files.len() > OLD_FILES as usize;
+            // A damaged file is no reason to refuse the restore that replaces its directory.
+            match pending(path) {
+                Ok(operations) => history.pending = operations.unwrap_or_default(),
+                Err(_) => history.unreadable.push(path.join(REPLAY_FILE).display().to_string()),
+            }
         }
         let mut lines_read = 0;
         for file in &files {
@@ -94,8 +122,11 @@ impl History {
             }
             let text = user_input::decode(&bytes, Kind::AUDIT).with_context(failed)?;
             for (number, line) in (1..).zip(text.lines()) {
-                match serde_json::from_str(line) {
+                match serde_json::from_str::<Line>(line) {
                     Ok(line) => {
+                        let (first, last) =
+                            if lines_read == 0 { (line.time, line.time) } else { history.span };
+                        history.span = (first.min(line.time), last.max(line.time));
                         lines_read += 1;
                         history.add(line);
                     }
@@ -110,9 +141,10 @@ impl History {
                     }
                 }
             }
+            history.texts.push(text.to_string());
         }
         anyhow::ensure!(
-            lines_read > 0,
+            lines_read > 0 || !history.pending.is_empty(),
             "no audit trail found in {}; specify the old data directory or a copy of its {ACTS_FILE} \
              (JSON lines in UTF-8)",
             path.display()
@@ -120,8 +152,31 @@ impl History {
         Ok(history)
     }
 
+    /// Writes the trail into a restored data directory as its rotated files, so that a later replay sees all of it.
+    pub(crate) fn continue_in(&self, directory: &Path) -> anyhow::Result<()> {
+        for (number, text) in (1..=OLD_FILES).zip(self.texts.iter().rev()) {
+            let path = directory.join(format!("{ACTS_FILE}.{number}"));
+            let file = File::options().write(true).create_new(true).mode(0o600).open(&path);
+            file.and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()))
+                .with_context(|| format!("cannot write {}", path.display()))?;
+        }
+        Ok(File::open(directory)?.sync_all()?)
+    }
+
+    /// Describes what was read, and how much of it is from this time on.
+    pub(crate) fn describe(&self, since: Timestamp) -> String {
+        let ((first, last), later) = (self.span, self.acts.iter().filter(|line| line.time >= since).count());
+        format!(
+            "Read the audit trail from {first:.0} to {last:.0}; {later} of its entries are from {since:.0} on"
+        )
+    }
+
     /// An act has an `asked` line with all details, then one with its outcome. One that lacks the second may have been done.
-    fn add(&mut self, line: Line) {
+    fn add(&mut self, mut line: Line) {
+        let result = line.result.take();
+        if line.act == "backup" {
+            self.backups.extend(LastBackup::deserialize(result));
+        }
         // Acts overlap only as far as there are connections to the admin listener.
         const OVERLAP_MAX: usize = 1_000;
         let begins = |earlier: &Line| {
@@ -141,7 +196,10 @@ impl History {
     /// Sums up the acts from this time on.
     pub(crate) fn since(&self, since: Timestamp) -> Plan {
         let (mut plan, mut devices) = (Plan::default(), BTreeMap::<String, Device>::new());
-        for Line { act, details, .. } in self.acts.iter().filter(|line| line.time >= since) {
+        let pending: Vec<_> = self.pending.iter().map(super::act_and_details).collect();
+        let later = self.acts.iter().filter(|line| line.time >= since).map(|line| (&line.act, &line.details));
+        let acts = later.chain(pending.iter().map(|(act, details)| (act, details)));
+        for (act, details) in acts.filter(|(_, details)| details["dry_run"] != true) {
             let listed = details["devices"].as_array().into_iter().flatten().chain([details]);
             for name in listed.filter_map(|device| device["device"].as_str()) {
                 devices.entry(mq_name(name)).or_default().follow(act, details);
@@ -159,6 +217,15 @@ impl History {
         if let Some(first) = self.acts.first().filter(|first| self.is_rotated && first.time > since) {
             plan.warnings.push(format!(
                 "the audit trail begins at {}; earlier operations were rotated out",
+                first.time
+            ));
+        }
+        if let Some(first) = self.acts.first().filter(|first| first.act == RESTORE && first.time > since)
+            && first.details["time_ms"].as_i64() >= Some(since.as_millisecond())
+        {
+            plan.warnings.push(format!(
+                "the audit trail begins with a restore at {:.0}; earlier operations are in the trail of the data \
+                 directory which that restore replaced, so replay that one first",
                 first.time
             ));
         }
@@ -185,7 +252,16 @@ impl Plan {
                 self.users.insert(text("user"), Some(groups));
             }
             "add-user" | "set-password" => drop(self.passwords.insert(text("user"))),
-            "remove-operator" => drop(self.removed_operators.insert(text("operator"))),
+            "add-operator" => drop(self.added_operators.insert(text("operator"))),
+            "remove-operator" => {
+                self.added_operators.remove(&text("operator"));
+                self.removed_operators.insert(text("operator"));
+            }
+            "purge-device" | "remove-message" | "park" | "drop-entry" | "resolve-channel" => {
+                let words = ["act", "device", "source", "channel", "id", "entry"].map(text);
+                let words = words.iter().map(String::as_str).filter(|word| !word.is_empty());
+                self.not_repeated.push(Vec::from_iter([act].into_iter().chain(words)).join(" "));
+            }
             "move-device" if text("to") != crate::report::ADOPT => {
                 self.moved.insert(mq_name(&text("device")));
             }
@@ -193,6 +269,7 @@ impl Plan {
             "mqsc" if matches!(text("command").split([' ', '(']).nth(1), Some("CHLAUTH" | "AUTHREC")) => {
                 self.rights.push(text("command"));
             }
+            "mqsc" => self.definitions.push(text("command")),
             _ => {}
         }
     }
@@ -206,11 +283,13 @@ impl Device {
                 self.is_locked_out |= details["at_once"] == true;
                 self.has_new_token = true;
             }
-            "remove-device" => (self.is_removed, self.access) = (true, None),
+            "remove-device" => (self.is_removed, self.access, self.is_paused) = (true, None, None),
             "enrol-devices" | "add-device" if self.is_removed => {
                 (self.is_removed, self.is_locked_out, self.has_new_token) = (false, true, true);
             }
             "enrol-devices" => (self.is_enrolled, self.has_new_token) = (true, true),
+            "add-device" => self.is_added = true,
+            "pause-device" | "resume-device" => self.is_paused = Some(act == "pause-device"),
             "disable-device" => {
                 self.access = Some(Some(Intake::deserialize(&details["intake"]).unwrap_or_default()));
             }
@@ -227,13 +306,19 @@ impl Device {
             return plan.operations.push(Operation::RevokeDevice { device: name });
         }
         // A name that the backup does not know could otherwise come back through onboarding.
-        if self.is_locked_out || matches!(self.access, Some(Some(_))) {
+        let is_restricted =
+            self.is_locked_out || matches!(self.access, Some(Some(_))) || self.is_paused == Some(true);
+        if is_restricted || self.is_added && !plan.moved.contains(&name) {
             plan.operations.push(Operation::AddDevice { device: device() });
         }
         plan.operations.extend(self.is_locked_out.then(|| Operation::RevokeDevice { device: device() }));
         plan.operations.extend(self.access.map(|disabled| match disabled {
             Some(intake) => Operation::DisableDevice { device: device(), intake },
             None => Operation::EnableDevice { device: device() },
+        }));
+        plan.operations.extend(self.is_paused.map(|is_paused| match is_paused {
+            true => Operation::PauseDevice { device: device() },
+            false => Operation::ResumeDevice { device: device() },
         }));
         match (self.has_new_token, self.is_enrolled && !self.is_locked_out) {
             (true, true) => plan.to_enrol.push(name),
@@ -249,6 +334,8 @@ pub(crate) fn device_of(operation: &Operation) -> &str {
         Operation::AddDevice { device }
         | Operation::RevokeDevice { device }
         | Operation::DisableDevice { device, .. }
+        | Operation::PauseDevice { device }
+        | Operation::ResumeDevice { device }
         | Operation::EnableDevice { device } => device,
         _ => "",
     }
@@ -314,6 +401,7 @@ mod tests {
                 outcome: (*outcome).to_owned(),
                 who: json!({}),
                 details,
+                result: Value::Null,
             });
         }
         history.since(Timestamp::from_second(10).unwrap())

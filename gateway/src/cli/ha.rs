@@ -13,9 +13,9 @@ use pg_mirror::Database;
 use store::mirror::{self, Copied, Head, Mirror, ReplicaError, State};
 use store::tools;
 
-use super::PROGRAM;
 use super::place::Place;
 use super::table::bytes;
+use super::{PROGRAM, owner};
 use crate::audit::{Audit, Entry, Who};
 use crate::clock;
 use crate::ha::{self, accounts};
@@ -79,6 +79,11 @@ pub(super) fn run(args: &HaArgs) -> anyhow::Result<()> {
     | HaCommand::Export { place, .. }
     | HaCommand::Restored { place }) = &args.command;
     let config = place.config()?;
+    let data = config.store.directory.as_path();
+    let owner = match &args.command {
+        HaCommand::Export { to, .. } => owner::adopt(to, &[data]),
+        _ => owner::adopt(data, &[]),
+    };
     let database = Arc::new(ha::database(&config)?);
     anyhow::ensure!(
         matches!(args.command, HaCommand::Import { .. }) || database.exists()?,
@@ -89,13 +94,18 @@ pub(super) fn run(args: &HaArgs) -> anyhow::Result<()> {
         HaCommand::Status { json, .. } => return status::print(&config, &database, *json),
         HaCommand::Switch { to, .. } => ("ha-switch", switch(&config, &database, to.as_deref())?),
         HaCommand::Import { .. } => ("ha-import", import(&config, database)?),
-        HaCommand::Export { to, .. } => ("ha-export", export(&config, &database, to)?),
+        HaCommand::Export { to, .. } => {
+            let done = export(&config, &database, to)?;
+            owner.map_or(Ok(()), |owner| owner.take(to))?;
+            ("ha-export", done)
+        }
         HaCommand::Restored { .. } => ("ha-restored", restored(&config, &database)?),
     };
     writeln!(io::stdout(), "{done}")?;
     // An operator's machine may have the configuration, but no data directory.
-    if config.store.directory.is_dir() {
-        Audit::new(&config.store.directory, u64::MAX)
+    if data.is_dir() {
+        owner::adopt(data, &[]);
+        Audit::new(data, u64::MAX)
             .record_blocking(&Entry::new(Who::this_process(), act, serde_json::json!({ "done": done })))
             .context("it was done, but could not be recorded in the audit trail")?;
     }

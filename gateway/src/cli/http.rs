@@ -1,9 +1,9 @@
 //! The client of the admin API: finds the address and token of a running service and sends requests to it.
 
-mod tls;
+mod transport;
 
 use std::io::{ErrorKind, Write};
-use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -17,11 +17,12 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use ureq::Agent;
 use ureq::unversioned::resolver::DefaultResolver;
-use ureq::unversioned::transport::{ConnectionDetails, Connector, Either, TcpConnector};
 
-use self::tls::{AdminTls, TlsTransport};
+use self::transport::{AdminTls, Link};
 use super::place::Place;
-use crate::admin::{API, MQ_UPGRADE, OPERATOR_HEADER, Problem, TOKEN_FILE, read_endpoints, read_token};
+use crate::admin::{
+    API, MQ_UPGRADE, OPERATOR_HEADER, Problem, TOKEN_FILE, connect_to_socket, read_endpoints, read_token,
+};
 use crate::audit::login_name;
 use crate::report::{MqscAnswer, MqscRequest, Operation, OperationReport};
 use crate::settings::{Admin, Section};
@@ -39,7 +40,7 @@ const HEAD_BYTES_MAX: usize = 16 << 10;
 /// Where the running service is found.
 #[derive(Debug, Clone, Args)]
 pub(super) struct ServiceArgs {
-    /// Address of the admin listener, or of several nodes separated by commas to use the active one; the token is in the data directory or in MQE_ADMIN_TOKEN [default: from endpoints.json in the data directory, else that of the configuration]
+    /// Address of the admin listener, or of several nodes separated by commas to use the active one; the token is in the data directory or in MQE_ADMIN_TOKEN [default: the socket in the data directory]
     #[arg(long, value_name = "ADDR")]
     admin: Option<String>,
     #[command(flatten)]
@@ -97,7 +98,8 @@ fn unreached(error: anyhow::Error, address: &str) -> anyhow::Error {
     } else if error.downcast_ref().and_then(TlsError::inside).is_some() {
         error.context(Denied::Tls(address.to_owned()))
     } else {
-        error.context(format!(
+        // As text, because a broken pipe would be taken for that of standard output, which is no failure.
+        anyhow::anyhow!("{error:#}").context(format!(
             "no response from the service at {address} (start it with `mqe-gateway run`, or locate it with --data or --admin)"
         ))
     }
@@ -176,22 +178,12 @@ impl ServiceArgs {
     ///
     /// ureq cannot return the socket of an upgraded connection, so this request is written directly.
     pub(super) async fn upgrade_to_mq(&self) -> anyhow::Result<Box<dyn Transport>> {
-        let (address, token, (path, protocol)) = (self.address()?, self.token()?, MQ_UPGRADE);
-        let tls = self.admin_tls(&address)?;
-        let is_plain = tls.is_none();
+        let ((address, link), token, (path, protocol)) = (self.link()?, self.token()?, MQ_UPGRADE);
+        let (is_plain, host) = (matches!(link, Link::Plain), link.host(&address).to_owned());
         let upgrade = async {
-            let socket = first_reachable(&address, |address| {
-                Ok(TcpStream::connect_timeout(&address, CONNECT_TIME_MAX)?)
-            })?;
-            socket.set_nodelay(true)?;
-            socket.set_nonblocking(true)?;
-            let socket = tokio::net::TcpStream::from_std(socket)?;
-            let mut stream: Box<dyn Transport> = match tls {
-                Some(tls) => Box::new(tls.handshake(socket).await?),
-                None => Box::new(socket),
-            };
+            let mut stream = link.open(&address).await?;
             let request = format!(
-                "GET {API}{path} HTTP/1.1\r\nHost: {address}\r\nAuthorization: Bearer {token}\r\n{OPERATOR_HEADER}: {}\r\n\
+                "GET {API}{path} HTTP/1.1\r\nHost: {host}\r\nAuthorization: Bearer {token}\r\n{OPERATOR_HEADER}: {}\r\n\
                  Connection: upgrade\r\nUpgrade: {protocol}\r\n\r\n",
                 login_name()
             );
@@ -230,25 +222,26 @@ impl ServiceArgs {
         path: &str,
         body: &str,
     ) -> anyhow::Result<Answer> {
-        self.ask_at(&self.address()?, time, method, path, body)
+        // Before the link, whose errors would hide a wrong data directory.
+        self.token()?;
+        self.ask_at(self.link()?, time, method, path, body)
     }
 
     fn ask_at(
         &self,
-        address: &str,
+        (address, link): (String, Link),
         time: Option<Duration>,
         method: &str,
         path: &str,
         body: &str,
     ) -> anyhow::Result<Answer> {
-        let token = self.token()?;
-        let tls = self.admin_tls(address)?;
-        let send = || exchange((address, address), tls, &token, time, method, path, body);
+        let (token, host) = (self.token()?, link.host(&address));
+        let send = || exchange((host, host), link, &token, time, method, path, body);
         // The caller may be inside a runtime, and the TLS transport blocks on its own.
         let answer = std::thread::scope(|scope| scope.spawn(send).join());
         answer
             .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-            .map_err(|error| unreached(error, address))
+            .map_err(|error| unreached(error, &address))
     }
 
     /// The JSON of a GET that should succeed.
@@ -258,7 +251,29 @@ impl ServiceArgs {
 
     /// The data directory.
     pub(super) fn data(&self) -> anyhow::Result<PathBuf> {
-        Ok(self.place.directory()?)
+        // The installed service's token is not sent to another address unless its directory is named.
+        Ok(if self.is_named() {
+            self.place.without_system_file().directory()
+        } else {
+            self.place.directory()
+        }?)
+    }
+
+    /// Returns the service's address for messages, and the way to it. The admin socket is preferred, because it needs no
+    /// certificate. A service may lack one, and the socket of a killed service or a copied directory refuses connections.
+    fn link(&self) -> anyhow::Result<(String, Link)> {
+        let data = self.admin.is_none().then(|| self.data()).transpose()?;
+        match data.and_then(|data| Some((connect_to_socket(&data).ok()?, data))) {
+            Some((socket, data)) => {
+                Ok((data.join(store::tools::ADMIN_SOCKET).display().to_string(), Link::Socket(socket)))
+            }
+            None => self.link_to(self.address()?),
+        }
+    }
+
+    fn link_to(&self, address: String) -> anyhow::Result<(String, Link)> {
+        let link = self.admin_tls(&address)?.map_or(Link::Plain, Link::Tls);
+        Ok((address, link))
     }
 
     fn address(&self) -> anyhow::Result<String> {
@@ -279,7 +294,8 @@ impl ServiceArgs {
         self.token()?;
         let (first, mut reasons) = (self.last_active.load(Ordering::Relaxed), Vec::new());
         for (index, node) in nodes.iter().enumerate().cycle().skip(first).take(nodes.len()) {
-            let reason = match self.ask_at(node, Some(CONNECT_TIME_MAX), "GET", "/ha", "") {
+            let ask = |link| self.ask_at(link, Some(CONNECT_TIME_MAX), "GET", "/ha", "");
+            let reason = match self.link_to(node.clone()).and_then(ask) {
                 Ok(Answer { status: 200, body }) if is_standby(&body) => "a standby".to_owned(),
                 // A gateway without [ha] may not have the route.
                 Ok(Answer { status: 200 | 404, .. }) => {
@@ -322,7 +338,7 @@ impl ServiceArgs {
                 read_token(&data).with_context(|| {
                     let file = data.join(TOKEN_FILE);
                     format!(
-                        "no admin token in {} (pass the service's --config or --data, or set MQE_ADMIN_TOKEN)",
+                        "no admin token in {} (pass the service's --config or --data, or set MQE_ADMIN_TOKEN; the installed service needs sudo)",
                         file.display()
                     )
                 })?
@@ -375,30 +391,10 @@ fn first_reachable<T>(
     Err(last)
 }
 
-/// Reports every failure to connect as [`ureq::Error::Other`], to distinguish it from a failure after the request was sent.
-#[derive(Debug)]
-struct MarkConnectErrors(Option<AdminTls>);
-
-impl Connector for MarkConnectErrors {
-    type Out = Either<<TcpConnector as Connector>::Out, TlsTransport>;
-
-    fn connect(
-        &self,
-        details: &ConnectionDetails<'_>,
-        chained: Option<()>,
-    ) -> Result<Option<Self::Out>, ureq::Error> {
-        let connected = match &self.0 {
-            None => TcpConnector::default().connect(details, chained).map(|tcp| tcp.map(Either::A)),
-            Some(tls) => tls.transport(details).map(|tls| Some(Either::B(tls))).map_err(Into::into),
-        };
-        connected.map_err(|error| ureq::Error::Other(error.into_io().into()))
-    }
-}
-
 /// Sends one request to the first of `addresses` that accepts a connection. A request is never sent twice.
 fn exchange(
     (host, addresses): (&str, impl ToSocketAddrs),
-    tls: Option<AdminTls>,
+    link: Link,
     token: &str,
     read_time: Option<Duration>,
     method: &str,
@@ -413,7 +409,7 @@ fn exchange(
         .timeout_per_read(read_time)
         .timeout_per_write(Some(READ_TIME_MAX))
         .build();
-    let agent = Agent::with_parts(config, MarkConnectErrors(tls), DefaultResolver::default());
+    let agent = Agent::with_parts(config, link, DefaultResolver::default());
     let response = first_reachable(addresses, |address| {
         let request = ureq::http::Request::builder()
             .method(method)
@@ -481,7 +477,7 @@ mod tests {
     fn post(addresses: &[SocketAddr]) -> anyhow::Result<Answer> {
         exchange(
             ("gateway", addresses),
-            None,
+            Link::Plain,
             "token",
             Some(Duration::from_secs(10)),
             "POST",

@@ -10,7 +10,9 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use clap::Args;
 
-use crate::settings::{ANNOTATED, Config, DEFAULT_FILE, Overrides};
+use super::owner;
+use super::place::Place;
+use crate::settings::{ANNOTATED, DEFAULT_FILE};
 
 /// Name and content of the example script.
 const SCRIPT: (&str, &str) = ("objects.mqsc", include_str!("../../examples/objects.mqsc"));
@@ -38,19 +40,20 @@ pub(super) struct InitArgs {
     /// Print the MQSC setup script for an IBM MQ administrator instead of writing files
     #[arg(long)]
     ibm_mq: bool,
-    /// Configuration file whose sources --ibm-mq uses [default: ./mqe-gateway.toml, if present]
+    /// Configuration file whose sources --ibm-mq uses [default: as for other commands]
     #[arg(long, value_name = "FILE", requires = "ibm_mq")]
     config: Option<PathBuf>,
 }
 
 pub(super) fn run(args: &InitArgs) -> anyhow::Result<()> {
     if args.ibm_mq {
-        let config = Config::load(args.config.as_deref(), &Overrides::default())?;
+        let config = Place::of_file(args.config.as_deref()).config()?;
         return Ok(io::stdout().write_all(ibm_mq::commands(&config)?.as_bytes())?);
     }
     if args.production {
         return production::write(&args.directory, &args.host, args.data.as_deref());
     }
+    owner::adopt(&args.directory, &[]);
     write_new(&args.directory, [(DEFAULT_FILE, ANNOTATED), SCRIPT])
 }
 

@@ -61,6 +61,7 @@ struct Named {
 pub(super) fn run(args: &OperatorsArgs) -> anyhow::Result<()> {
     match &args.command {
         OperatorsCommand::List { place, json } => {
+            place.stray_warning()?.inspect(|warning| eprintln!("{warning}"));
             let operators = place.with_accounts(Operators::read)?;
             let entries = operators.iter().map(|(name, role)| json!({ "operator": name, "role": role }));
             let row = |entry: Value| {
@@ -74,13 +75,15 @@ pub(super) fn run(args: &OperatorsArgs) -> anyhow::Result<()> {
         }
         OperatorsCommand::Add { named: Named { name, place }, role } => {
             check_word("operator", name, NAME_BYTES_MAX)?;
-            let directory = place.directory()?;
+            let (warning, directory) = (place.stray_warning()?, place.directory_to_change()?);
             let token = place.with_accounts(|files| Operators::change(files, |all| all.add(name, *role)))?;
             record(&directory, "add-operator", json!({ "operator": name, "role": role }))?;
+            warning.inspect(|warning| eprintln!("{warning}"));
+            eprintln!("added operator {name} to the gateway in {}", directory.display());
             Ok(writeln!(io::stdout(), "{token}")?)
         }
         OperatorsCommand::Remove(Named { name, place }) => {
-            let directory = place.directory()?;
+            let directory = place.directory_to_change()?;
             let operators = place.with_accounts(Operators::read)?;
             let near = crate::settings::suggestion(name, operators.iter().map(|(name, _)| name));
             anyhow::ensure!(

@@ -1,19 +1,25 @@
 //! The one rule by which every command finds the configuration and the data directory.
 //!
-//! The configuration is `--config`, else `./mqe-gateway.toml` if it exists, else the defaults. The data directory is
-//! `--data`, else `MQE_DATA`, else `[store] directory` of the configuration.
+//! The configuration is `--config`, else `./mqe-gateway.toml`, else the system's file, else the defaults. The data directory
+//! is `--data`, else `MQE_DATA`, else `[store] directory` of the configuration.
+//!
+//! The system's file applies only if nothing points to another gateway: not with `--data`, and not beside `./mqe-data`.
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use clap::Args;
 
-use super::PROGRAM;
+use super::{PROGRAM, owner};
 use crate::settings::{Config, Overrides, Problems, StoreSection, file_to_read};
+
+/// The configuration that the package's service uses.
+const SYSTEM_FILE: &str = "/etc/mqe-gateway/mqe-gateway.toml";
 
 #[derive(Debug, Clone, Default, Args)]
 pub(super) struct Place {
-    /// Configuration file [default: ./mqe-gateway.toml, if present]
+    /// Configuration file [default: ./mqe-gateway.toml if present, otherwise /etc/mqe-gateway/mqe-gateway.toml]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Data directory [default: from the configuration, otherwise mqe-data]
@@ -22,6 +28,9 @@ pub(super) struct Place {
     /// The directory of the configuration, which is read once.
     #[arg(skip)]
     configured: OnceLock<Result<PathBuf, Problems>>,
+    /// The system's file if it applies. It is decided once, because the command may create `./mqe-data`.
+    #[arg(skip)]
+    system: OnceLock<Option<PathBuf>>,
 }
 
 impl Place {
@@ -30,15 +39,29 @@ impl Place {
         Self { data: Some(data.to_owned()), ..Self::default() }
     }
 
+    /// The place of a command that has `--config` but no `--data`.
+    pub(super) fn of_file(config: Option<&Path>) -> Self {
+        Self { config: config.map(Path::to_owned), ..Self::default() }
+    }
+
+    /// Returns the same place, except that the system's file never applies.
+    pub(super) fn without_system_file(&self) -> Self {
+        Self { config: self.config.clone(), data: self.data.clone(), system: None.into(), ..Self::default() }
+    }
+
     /// Returns the configuration file, if there is one.
     pub(super) fn file(&self) -> Option<PathBuf> {
-        file_to_read(self.config.as_deref())
+        let system = || {
+            let applies = self.data.is_none() && !StoreSection::default().directory.exists();
+            system_file().filter(|file| applies && file.exists())
+        };
+        file_to_read(self.config.as_deref()).or_else(|| self.system.get_or_init(system).clone())
     }
 
     /// Whether `--config` or `--data` was typed, as opposed to taken from the environment.
     pub(super) fn is_on_command_line(&self) -> bool {
-        self.config.is_some()
-            || self.data.is_some() && self.data != std::env::var_os("MQE_DATA").map(PathBuf::from)
+        let is_data = |arg: OsString| arg == "--data" || arg.as_encoded_bytes().starts_with(b"--data=");
+        self.config.is_some() || std::env::args_os().any(is_data)
     }
 
     pub(super) fn overrides(&self) -> Overrides {
@@ -47,12 +70,12 @@ impl Place {
 
     /// Loads the whole configuration, which must be free of errors.
     pub(super) fn config(&self) -> Result<Config, Problems> {
-        Config::load(self.config.as_deref(), &self.overrides())
+        Config::load(self.file().as_deref(), &self.overrides())
     }
 
     /// Loads what is valid of the configuration, so that an error elsewhere in it does not hide the running service.
     pub(super) fn valid_settings(&self) -> Config {
-        Config::examine(self.config.as_deref(), &self.overrides()).1
+        Config::examine(self.file().as_deref(), &self.overrides()).1
     }
 
     /// Returns the data directory.
@@ -61,6 +84,36 @@ impl Place {
             Some(data) => Ok(data.clone()),
             None => self.configured.get_or_init(|| self.read_directory()).clone(),
         }
+    }
+
+    /// Returns the data directory for a command that writes to it, and makes the new files readable for the service.
+    pub(super) fn directory_to_change(&self) -> anyhow::Result<PathBuf> {
+        let directory = self.directory()?;
+        let file = self.file().filter(|_| !directory.exists());
+        owner::adopt(&directory, file.as_deref().as_slice());
+        owner::refuse_other_user(&directory)?;
+        Ok(directory)
+    }
+
+    /// Returns a warning if no service may be using the data directory: it is missing, or it is the default and has no store.
+    pub(super) fn stray_warning(&self) -> Result<Option<String>, Problems> {
+        let (directory, is_default) = (self.directory()?, self.data.is_none() && self.file().is_none());
+        let state = match directory.exists() {
+            false => "did not exist",
+            true if is_default && !store::tools::is_data_directory(&directory) => "has no store",
+            true => return Ok(None),
+        };
+        // An error means that the file's directory exists, but is closed to this user.
+        let installed = system_file().filter(|file| is_default && file.try_exists().unwrap_or(true));
+        let remedy = match installed {
+            Some(file) => format!(
+                "for the installed service, run the command with sudo and --config {}",
+                file.display()
+            ),
+            None => "for a service that uses another one, pass its --config or --data".to_owned(),
+        };
+        let directory = std::path::absolute(&directory).unwrap_or(directory);
+        Ok(Some(format!("{PROGRAM}: warning: the data directory {} {state}; {remedy}", directory.display())))
     }
 
     /// Runs `work` on the directory with the users and operators. Those of a mirrored gateway are in its database.
@@ -74,7 +127,7 @@ impl Place {
     /// An error elsewhere in the file must not cut an operator off from a running service. But the error may be what hides
     /// `[store] directory`, so the default is then accepted only if it holds a store, and with a warning.
     fn read_directory(&self) -> Result<PathBuf, Problems> {
-        let (file, config, problems) = Config::examine(self.config.as_deref(), &Overrides::default());
+        let (file, config, problems) = Config::examine(self.file().as_deref(), &Overrides::default());
         let directory = config.store.directory;
         if !problems.is_empty() && directory == StoreSection::default().directory {
             let Some(file) =
@@ -87,4 +140,10 @@ impl Place {
         }
         Ok(directory)
     }
+}
+
+/// Returns the path of the system's file. `MQE_SYSTEM_CONFIG` names another one, or none if it is empty.
+fn system_file() -> Option<PathBuf> {
+    let file = std::env::var_os("MQE_SYSTEM_CONFIG").unwrap_or_else(|| SYSTEM_FILE.into());
+    (!file.is_empty()).then(|| file.into())
 }

@@ -79,8 +79,16 @@ impl Settings {
 
 pub(super) fn run(args: &RunArgs, registry: Registry) -> anyhow::Result<()> {
     // Settled once: to a reload a file that has gone is an error, and not the wish for all defaults.
-    let (file, overrides) = (args.settings.place.file(), args.settings.overrides());
+    // A trial on a machine with the package must not open the installed service's store.
+    let (file, overrides) = (args.settings.place.without_system_file().file(), args.settings.overrides());
+    if let Some(system) = args.settings.place.file().filter(|_| file.is_none()) {
+        eprintln!(
+            "{PROGRAM}: warning: starting a new gateway in ./mqe-data; to use {}, pass it as --config",
+            system.display()
+        );
+    }
     let config = Config::load(file.as_deref(), &overrides)?;
+    super::owner::adopt(&config.store.directory, &[]);
     refuse_exposed(&config)?;
     telemetry::init_buffered(&config.log)?;
     warn_of_exposure(&config);

@@ -1,13 +1,16 @@
 //! `store`: whether the store is whole, what is in it, backups, and what can be saved when it is not.
 
+mod backup;
+mod generations;
 mod progress;
 mod replay;
+mod restore;
 mod show;
+mod stale;
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use anyhow::Context;
 use clap::{Args, Subcommand};
 use jiff::Timestamp;
 use mqe_tls::TlsArgs;
@@ -17,13 +20,13 @@ use store::tools;
 
 use progress::shown;
 
-use super::Said;
 use super::http::ServiceArgs;
 use super::place::Place;
+use super::{Said, owner};
 use crate::audit::replay::History;
 use crate::cli::response::parse;
-use crate::report::{BackupReport, BackupRequest, IndexReport};
-use crate::{clock, users};
+use crate::report::IndexReport;
+use crate::users;
 
 #[derive(Debug, Args)]
 #[command(
@@ -47,56 +50,24 @@ enum StoreCommand {
     #[command(
         after_help = "Example:\n  mqe-gateway store stat\n  mqe-gateway store stat --data /var/lib/mqe --json"
     )]
-    Stat {
-        #[command(flatten)]
-        data: DataArgs,
-        /// Admin address of the running service [default: from endpoints.json in the data directory]
-        #[arg(long, value_name = "ADDR")]
-        admin: Option<String>,
-        #[command(flatten)]
-        tls: TlsArgs,
-    },
+    Stat(StoreOrService),
     /// Write a consistent backup of the store and users to TO; the service can keep running
     #[command(
         after_help = "Example:\n  mqe-gateway store backup /backup/mqe\n  mqe-gateway store backup /backup/mqe \
-         --incremental\n\n\
+         --incremental\n  mqe-gateway store backup /backup/mqe --keep 6 --keep-days 7\n\n\
          If the service is running, it writes the backup, so TO must be on its machine.\n\
          An interrupted backup leaves TO with either the previous backup or the new one. An interrupted \
          first backup leaves none."
     )]
-    Backup {
-        /// Backup directory; must be new or empty, or hold an earlier backup if --incremental is set
-        #[arg(value_name = "TO")]
-        to: PathBuf,
-        /// Update the earlier backup in TO, copying only what changed
-        #[arg(long)]
-        incremental: bool,
-        #[command(flatten)]
-        data: DataArgs,
-        /// Admin address of the running service [default: from endpoints.json in the data directory]
-        #[arg(long, value_name = "ADDR")]
-        admin: Option<String>,
-        #[command(flatten)]
-        tls: TlsArgs,
-    },
+    Backup(backup::BackupArgs),
     /// Restore the backup in FROM to a new data directory
     #[command(
         after_help = "Example:\n  mqe-gateway store restore /backup/mqe --data /var/lib/mqe-restored\n\n\
              The restored store gets a new identity. The command prints the consequences for devices and \
              MQ."
     )]
-    Restore {
-        /// Backup directory
-        #[arg(value_name = "FROM")]
-        from: PathBuf,
-        /// Also replay revocations made after the backup, from the audit trail in this old data directory or
-        /// file
-        #[arg(long, value_name = "OLD")]
-        replay: Option<PathBuf>,
-        #[command(flatten)]
-        data: DataArgs,
-    },
-    /// Reapply device and user revocations made after the backup, using the old audit trail
+    Restore(restore::RestoreArgs),
+    /// Reapply the revocations, pauses and other decisions made after the backup, using the old audit trail
     #[command(
         after_help = "Example:\n  mqe-gateway store replay /var/lib/mqe --since 2026-03-01T02:00:00Z --data \
              /var/lib/mqe-restored\n\n\
@@ -122,9 +93,12 @@ enum StoreCommand {
         /// Damaged data directory or backup
         #[arg(value_name = "FROM")]
         from: PathBuf,
-        /// New data directory; must not exist
+        /// New data directory; must be missing or empty
         #[arg(value_name = "TO")]
         to: PathBuf,
+        /// Report what would be saved and lost, without writing anything
+        #[arg(long)]
+        dry_run: bool,
         /// Print the report as JSON
         #[arg(long)]
         json: bool,
@@ -140,6 +114,17 @@ struct DataArgs {
     json: bool,
 }
 
+#[derive(Debug, Args)]
+struct StoreOrService {
+    #[command(flatten)]
+    data: DataArgs,
+    /// Admin address of the running service [default: the socket in the data directory]
+    #[arg(long, value_name = "ADDR")]
+    admin: Option<String>,
+    #[command(flatten)]
+    tls: TlsArgs,
+}
+
 /// Prints a report as JSON or as text.
 fn print(as_json: bool, json: impl FnOnce() -> Value, text: impl FnOnce() -> String) -> io::Result<()> {
     let mut out = io::stdout();
@@ -153,14 +138,14 @@ fn print(as_json: bool, json: impl FnOnce() -> Value, text: impl FnOnce() -> Str
 pub(super) fn run(args: &StoreArgs) -> anyhow::Result<()> {
     match &args.command {
         StoreCommand::Check(data) => check(data),
-        StoreCommand::Stat { data, admin, tls } => stat(data, admin.as_deref(), tls),
-        StoreCommand::Backup { to, incremental, data, admin, tls } => {
-            let request = BackupRequest { to: to.clone(), incremental: *incremental };
-            backup(request, data, admin.as_deref(), tls)
-        }
-        StoreCommand::Restore { from, replay, data } => restore(from, replay.as_deref(), data),
+        StoreCommand::Stat(StoreOrService { data, admin, tls }) => stat(data, admin.as_deref(), tls),
+        StoreCommand::Backup(args) => backup::run(args),
+        StoreCommand::Restore(args) => restore::run(args),
         StoreCommand::Replay { old, since, data, tls } => {
-            let mut plan = History::read(old)?.since(*since);
+            let history = History::read(old)?;
+            eprintln!("{}", history.describe(*since));
+            stale::of_trail(old, &history, *since).iter().for_each(|warning| eprintln!("WARNING: {warning}"));
+            let mut plan = history.since(*since);
             let sentences = replay::apply(&mut plan, &data.place, tls)?;
             print(data.json, || json!(plan), || sentences.join("\n") + "\n")?;
             let failed = plan.not_applied.len();
@@ -170,49 +155,49 @@ pub(super) fn run(args: &StoreArgs) -> anyhow::Result<()> {
             );
             Ok(())
         }
-        StoreCommand::Salvage { from, to, json } => {
-            let report = shown("salvage", || tools::salvage(from, to));
-            let mut report = report.map_err(|error| when_stopped(error, "salvage"))?;
-            report.notes.extend(
-                users::read(to).err().map(|error| format!("The service will fail to start: {error:#}")),
-            );
-            Ok(print_copy(*json, from, show::salvage_json(&report), show::salvage(&report))?)
+        StoreCommand::Salvage { from, to, dry_run, json } => salvage(from, to, *dry_run, *json),
+    }
+}
+
+fn salvage(from: &Path, to: &Path, dry_run: bool, as_json: bool) -> anyhow::Result<()> {
+    let owner = owner::adopt(to, &[from]).filter(|_| !dry_run);
+    let salvage = if dry_run { tools::predict_salvage } else { tools::salvage };
+    let mut report =
+        shown("salvage", || salvage(from, to)).map_err(|error| when_stopped(error, "salvage"))?;
+    owner.map_or(Ok(()), |owner| owner.take(to))?;
+    let users = users::read(if dry_run { from } else { to });
+    report.notes.extend(users.err().map(|error| format!("The service will fail to start: {error:#}")));
+    let mut copy = CopyReport::of(from, show::salvage_json(&report), show::salvage(&report));
+    copy.mark_dry_run(dry_run);
+    Ok(copy.print(as_json)?)
+}
+
+/// The report of a command that copies a store, in both forms.
+struct CopyReport {
+    json: Value,
+    text: String,
+}
+
+impl CopyReport {
+    /// Adds to a report what a copy of `from` leaves out.
+    fn of(from: &Path, mut json: Value, mut text: String) -> Self {
+        let left_out = tools::left_out(from);
+        show::sentences(&mut text, "Omitted:", &left_out);
+        json["left_out"] = left_out.into();
+        Self { json, text }
+    }
+
+    fn mark_dry_run(&mut self, dry_run: bool) {
+        self.json["dry_run"] = dry_run.into();
+        if dry_run {
+            self.text
+                .insert_str(0, "dry run: nothing was written; without --dry-run, the result would be:\n\n");
         }
     }
-}
 
-/// Prints the report of a copy of `from`, with what it has left out.
-fn print_copy(as_json: bool, from: &Path, mut json: Value, mut text: String) -> io::Result<()> {
-    let left_out = tools::left_out(from);
-    show::sentences(&mut text, "Omitted:", &left_out);
-    json["left_out"] = left_out.into();
-    print(as_json, || json, || text)
-}
-
-fn restore(from: &Path, old: Option<&Path>, data: &DataArgs) -> anyhow::Result<()> {
-    // First, so that a wrong path leaves nothing half done.
-    let history = old.map(History::read).transpose()?;
-    let directory = data.place.directory()?;
-    let mut report = shown("restore", || tools::restore(from, &directory))?;
-    let since = Timestamp::from_millisecond(report.time_ms.cast_signed())?;
-    let command = format!("mqe-gateway store replay OLD_DATA_DIRECTORY --since {since} --data {}", report.to);
-    let plan = history.map(|history| history.since(since));
-    if plan.is_none() {
-        report.to_do.insert(
-            0,
-            format!("Before the first start, replay later revocations from the audit trail: `{command}`."),
-        );
+    fn print(self, as_json: bool) -> io::Result<()> {
+        print(as_json, || self.json, || self.text)
     }
-    let (mut json, mut text) = (show::restore_json(&report), show::restore(&report));
-    if let Some(mut plan) = plan {
-        // No service is running on a new store.
-        let sentences = replay::apply(&mut plan, &data.place, &TlsArgs::default());
-        let sentences =
-            sentences.with_context(|| format!("the backup was restored, but `{command}` is still needed"))?;
-        show::sentences(&mut text, "From the audit trail:", &sentences);
-        json["replay"] = json!(plan);
-    }
-    Ok(print_copy(data.json, from, json, text)?)
 }
 
 fn check(data: &DataArgs) -> anyhow::Result<()> {
@@ -222,6 +207,7 @@ fn check(data: &DataArgs) -> anyhow::Result<()> {
     // The store copies these files without knowing what they must contain. In a backup they have checksums.
     let beside = [
         (tools::USERS_FILE, users::read(&directory).err()),
+        (tools::OPERATORS_FILE, crate::admin::Operators::read(&directory).err()),
         (tools::REPLAY_FILE, crate::audit::replay::pending(&directory).err()),
     ];
     for (name, error) in beside.into_iter().filter(|_| !report.backup) {
@@ -233,7 +219,7 @@ fn check(data: &DataArgs) -> anyhow::Result<()> {
                 path: directory.join(name).display().to_string(),
                 offset: None,
                 what: format!("{error:#}"),
-                to_do: "repair or replace the file; the service cannot start with it".to_owned(),
+                to_do: "repair or replace the file; the service cannot use it".to_owned(),
                 affected: tools::Affected::default(),
             },
         );
@@ -254,8 +240,8 @@ fn when_stopped(error: StoreError, command: &str) -> anyhow::Error {
 }
 
 fn stat(data: &DataArgs, admin: Option<&str>, tls: &TlsArgs) -> anyhow::Result<()> {
-    let directory = data.place.directory()?;
     if admin.is_none() {
+        let directory = data.place.directory()?;
         match shown("stat", || tools::stat(&directory)) {
             Ok(stat) => {
                 let index = tools::index_stat(&directory).map(IndexReport::from);
@@ -268,7 +254,7 @@ fn stat(data: &DataArgs, admin: Option<&str>, tls: &TlsArgs) -> anyhow::Result<(
     }
     let service = ServiceArgs::of(admin, &data.place, tls);
     let json = service.get_json("/store")?;
-    // A service of release 0.1.0 does not have this route.
+    // An older service may not have this route.
     let index = service.get_json("/store/index").ok().map(|json| parse::<IndexReport>(&json)).transpose()?;
     let (value, report) = (parse(&json)?, parse(&json)?);
     Ok(print(data.json, || with_index(value, index.as_ref()), || show::running(&report, index.as_ref()))?)
@@ -277,27 +263,6 @@ fn stat(data: &DataArgs, admin: Option<&str>, tls: &TlsArgs) -> anyhow::Result<(
 fn with_index(mut stat: Value, index: Option<&IndexReport>) -> Value {
     stat["index"] = json!(index);
     stat
-}
-
-fn backup(request: BackupRequest, data: &DataArgs, admin: Option<&str>, tls: &TlsArgs) -> anyhow::Result<()> {
-    let directory = data.place.directory()?;
-    let now_ms = clock::now().wall_ms;
-    let stopped = || tools::backup(&directory, &request.to, request.incremental, now_ms);
-    let report = match admin.is_none().then(|| shown("backup", stopped)) {
-        None | Some(Err(StoreError::InUse { .. })) => {
-            of_running(request, &ServiceArgs::of(admin, &data.place, tls))?
-        }
-        Some(report) => report?.into(),
-    };
-    Ok(print_copy(data.json, &directory, json!(report), show::backup(&report))?)
-}
-
-fn of_running(mut request: BackupRequest, service: &ServiceArgs) -> anyhow::Result<BackupReport> {
-    // The service is in another directory than we are.
-    request.to = std::path::absolute(&request.to).context("TO is not a valid path")?;
-    let request = serde_json::to_string(&request)?;
-    let text = shown("backup by the service", || service.post_and_wait("/store/backup", &request))?;
-    parse(&text)
 }
 
 #[cfg(test)]

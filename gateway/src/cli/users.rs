@@ -81,17 +81,21 @@ struct Named {
 }
 
 pub(super) fn run(args: &UsersArgs) -> anyhow::Result<()> {
-    apply(args)?;
     let (act, Named { user, place }, groups) = match &args.command {
-        UsersCommand::List { .. } => return Ok(()),
+        UsersCommand::List { place, .. } => {
+            place.stray_warning()?.inspect(|warning| eprintln!("{warning}"));
+            return apply(args);
+        }
         UsersCommand::Add { named, groups, .. } => ("add-user", named, Some(groups)),
         UsersCommand::Passwd { named, .. } => ("set-password", named, None),
         UsersCommand::Groups { named, groups } => ("set-groups", named, Some(groups)),
         UsersCommand::Remove(named) => ("remove-user", named, None),
     };
+    let (warning, directory) = (place.stray_warning()?, place.directory_to_change()?);
+    apply(args)?;
+    warning.inspect(|warning| eprintln!("{warning}"));
     let entry = Entry::new(Who::this_process(), act, serde_json::json!({ "user": user, "groups": groups }));
     // Full files are renamed by the service, which knows their size.
-    let directory = place.directory()?;
     Audit::new(&directory, u64::MAX)
         .record_blocking(&entry)
         .context("the change was made, but could not be recorded in the audit trail")?;
@@ -132,6 +136,8 @@ fn apply(args: &UsersArgs) -> anyhow::Result<()> {
         }
         UsersCommand::Groups { named: Named { user, place }, groups } => {
             let (groups, directory) = (check_groups(groups)?, place.directory()?);
+            // First, so that a mistake creates no directory.
+            find(&mut place.with_accounts(users::read)?, user, &directory)?;
             change(place, |users| {
                 find(users, user, &directory)?.groups = groups;
                 Ok(())
@@ -139,6 +145,7 @@ fn apply(args: &UsersArgs) -> anyhow::Result<()> {
         }
         UsersCommand::Remove(Named { user, place }) => {
             let directory = place.directory()?;
+            find(&mut place.with_accounts(users::read)?, user, &directory)?;
             change(place, |users| {
                 find(users, user, &directory)?;
                 users.remove(user);

@@ -74,6 +74,7 @@ impl PipeIo {
     fn stream(&mut self) -> io::Result<Pin<&mut dyn Duplex>> {
         match &mut self.pipe.stream {
             Stream::Tcp(stream) => Ok(Pin::new(stream)),
+            Stream::Unix(stream) => Ok(Pin::new(stream)),
             Stream::Tls(stream) => Ok(Pin::new(&mut **stream)),
             #[cfg(test)]
             Stream::Simulated(stream) => Ok(Pin::new(stream)),

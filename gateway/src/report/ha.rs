@@ -6,7 +6,7 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{StatusReport, human};
+use super::{LastBackup, ListenerReport, StatusReport, human};
 
 /// The response to `GET /v1/ha`: this node, and the others that it knows of.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
@@ -40,6 +40,8 @@ pub struct NodeReport {
     pub version: String,
     /// Digests of what must be deployed alike to all nodes.
     pub digests: BTreeMap<String, String>,
+    /// The gateway's last successful backup, as far as this node knows.
+    pub last_backup: Option<LastBackup>,
 }
 
 /// Whether a node serves.
@@ -60,6 +62,12 @@ pub enum NodeRole {
 pub(crate) struct FullStatus {
     #[serde(flatten)]
     pub(crate) status: StatusReport,
+    /// Every open listener.
+    #[serde(default)]
+    pub(crate) listening: Vec<ListenerReport>,
+    /// The last successful backup, if one is known.
+    #[serde(default)]
+    pub(crate) last_backup: Option<LastBackup>,
     /// The roles of the nodes, if the store is mirrored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) ha: Option<HaReport>,

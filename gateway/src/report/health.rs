@@ -42,6 +42,10 @@ pub struct HealthReport {
     pub tls_handshakes_failed: u64,
     /// The memory of messages that are being received.
     pub incoming: IncomingReport,
+    /// Every open listener.
+    pub listening: Vec<ListenerReport>,
+    /// The last successful backup, if one is known.
+    pub last_backup: Option<LastBackup>,
     /// What sled holds.
     pub index: super::IndexReport,
     /// The roles of the nodes, if the store is mirrored.
@@ -64,6 +68,46 @@ pub struct IncomingReport {
     pub refused: u64,
     /// Messages since startup that were abandoned because they made no progress.
     pub stalled: u64,
+}
+
+/// An open listener.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct ListenerReport {
+    /// `mq`, `devices`, `mqtt`, `http`, `admin`, `admin-socket`, `monitoring`, or `LISTENER(NAME)` for an MQSC object.
+    pub name: String,
+    /// Its address, or the path of the socket.
+    pub address: String,
+    /// Whether it uses TLS.
+    pub tls: ListenerTls,
+}
+
+/// A listener's use of TLS.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum ListenerTls {
+    /// It accepts only plain connections.
+    Off,
+    /// Each MQ channel decides.
+    Optional,
+    /// It accepts only TLS.
+    Required,
+    /// It accepts only TLS with a client certificate.
+    Mutual,
+}
+
+/// A successful backup.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct LastBackup {
+    /// Time of the backup, in Unix milliseconds.
+    pub time_ms: u64,
+    /// The backup directory.
+    pub to: String,
+    /// The node that has that directory, if the store is mirrored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<String>,
 }
 
 /// The certificate that limits the life of a file: the first of a chain to expire, or the last of a CA bundle.

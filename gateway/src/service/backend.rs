@@ -1,7 +1,7 @@
 //! What the admin listener asks: most is for the core, the rest is counted around it.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -11,11 +11,12 @@ use store::tools::Snapshot;
 use tokio::sync::Mutex;
 
 use super::health::Health;
+use super::listeners::OpenListeners;
 use super::node::NodeState;
 use super::reload::Reloader;
 use super::route::Ways;
 use super::{commands, operate, startup, trigger, watch};
-use crate::admin::{AdminBackend, BackupError, Problem};
+use crate::admin::{AdminBackend, BackupError, Operators, Problem, last_backup};
 use crate::audit::{Audit, Who};
 use crate::clock;
 use crate::core::{Command, ConnectionCount, Core, CoreHandle, Holder, OutboxCommand};
@@ -23,9 +24,9 @@ use crate::mq::{self, MqServer};
 use crate::net::{Accepted, Pipe, Stream};
 use crate::report::{
     BackupReport, BackupRequest, DeviceDiagnosis, DeviceQuery, DeviceReport, ExitReport, HaReport,
-    HealthReport, Listeners, MessageContent, MessageQuery, MessageReport, MqscAnswer, MqscRequest, NodeRole,
-    Operation, OperationReport, Page, ParkedReport, RouteReport, SourceReport, StatusReport, StoreReport,
-    TraceReport, TriggerReport,
+    HealthReport, LastBackup, Listeners, MessageContent, MessageQuery, MessageReport, MqscAnswer,
+    MqscRequest, NodeRole, Operation, OperationReport, Page, ParkedReport, RouteReport, SourceReport,
+    StatusReport, StoreReport, TraceReport, TriggerReport,
 };
 use crate::source::{self, Sources};
 use crate::supervisor::Supervisor;
@@ -38,6 +39,7 @@ pub(super) struct Backend {
     /// Set if the store is mirrored.
     pub(super) node: Option<Arc<NodeState>>,
     pub(super) listeners: Listeners,
+    pub(super) listening: Arc<OpenListeners>,
     pub(super) devices: Arc<ConnectionCount>,
     pub(super) sources: Arc<Sources>,
     pub(super) health: Health,
@@ -60,6 +62,14 @@ impl Backend {
         let accepted = Accepted { pipe, peer, over_limit: None, admin: true, exposed: false, permit: None };
         self.tasks.tracker.spawn(mq::serve(Arc::clone(&self.mq_server), accepted));
     }
+}
+
+/// Returns a problem for each file of accounts that has become invalid since the start.
+fn account_problems(directory: &Path) -> Vec<String> {
+    let operators =
+        Operators::read(directory).err().map(|error| format!("operators cannot log in: {error:#}"));
+    let users = crate::users::read(directory).err().map(|error| format!("the users are invalid: {error:#}"));
+    operators.into_iter().chain(users).collect()
 }
 
 #[async_trait]
@@ -95,6 +105,10 @@ impl AdminBackend for Backend {
         report.store.directory = self.directory.display().to_string();
         report.problems.extend(self.core.audit().problem());
         report.problems.extend(startup::replay_problem(&self.directory));
+        report
+            .problems
+            .extend(self.reloader.problem().into_iter().chain(self.listening.problem.get().cloned()));
+        report.problems.extend(account_problems(&self.directory));
         for source in &report.sources {
             if let Some(reason) = source.reason.as_ref().filter(|reason| !report.problems.contains(reason)) {
                 let (name, kind, queue) = (&source.name, &source.kind, &source.queue);
@@ -103,7 +117,14 @@ impl AdminBackend for Backend {
         }
         let core = self.core.query(Core::health).await?;
         let incoming = self.mq_server.incoming.report();
-        let health = HealthReport { ha: self.ha(), incoming, ..self.health.check(core, &mut report) };
+        let (listening, last_backup) = (self.listening.report(), last_backup::read(&self.directory));
+        let health = HealthReport {
+            ha: self.ha(),
+            listening,
+            last_backup,
+            incoming,
+            ..self.health.check(core, &mut report)
+        };
         report.problems.extend(self.health.incoming_problem(&incoming));
         report.problems.extend(health.ha.iter().flat_map(HaReport::problems));
         Ok((report, health))
@@ -117,6 +138,10 @@ impl AdminBackend for Backend {
 
     fn serve_mq_over_tls(&self, stream: mqe_tls::Stream, peer: std::net::SocketAddr) {
         self.serve_operator(Stream::Tls(Box::new(stream)), peer);
+    }
+
+    fn serve_mq_locally(&self, stream: tokio::net::UnixStream) {
+        self.serve_operator(Stream::Unix(stream), (std::net::Ipv4Addr::LOCALHOST, 0).into());
     }
 
     async fn try_store(&self) -> Result<StoreReport, Problem> {
@@ -134,12 +159,17 @@ impl AdminBackend for Backend {
         let (directory, time_ms) = (self.directory.clone(), clock::now().wall_ms);
         let ticket = self.core.inquire(|answer| Command::Snapshot { answer }).await;
         let ticket = ticket.map_err(|_| BackupError::Stopped)?;
+        let node = self.ha().map(|ha| ha.own.node);
         // Whoever asked may go meanwhile: the copy is finished all the same.
         let copied = tokio::task::spawn_blocking(move || {
             let copied = Snapshot::of(ticket, &directory, time_ms)?.copy_to(&to, incremental);
             match &copied {
                 Ok(report) => {
                     tracing::info!(to = report.to, bytes = report.bytes_copied, "backup completed");
+                    let record = LastBackup { time_ms, to: report.to.clone(), node };
+                    if let Err(error) = last_backup::write(&directory, &record) {
+                        tracing::warn!("cannot record the time of the backup: {error:#}");
+                    }
                 }
                 Err(error) => tracing::warn!(to = %to.display(), %error, "backup failed"),
             }

@@ -1,37 +1,129 @@
-//! Starts the HTTP listeners: the admin API, and the optional one for health checks and metrics.
+//! Starts the HTTP listeners, and keeps the list of all open listeners for `status`.
 
-use std::sync::Arc;
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use anyhow::Context;
 use tokio::net::TcpListener;
 
 use super::backend::Backend;
-use super::{Service, queries};
-use crate::admin::{self, Access, AdminBackend, AdminBounds};
+use super::{Service, Sockets, queries};
+use crate::admin::{self, Access, AdminBackend, AdminBounds, AdminSocket};
+use crate::mq::MqServer;
 use crate::net::{self, DESCRIPTORS};
+use crate::report::{ListenerReport, ListenerTls};
 use crate::settings::Config;
 
+/// The listeners that are open.
+#[derive(Debug, Default)]
+pub(super) struct OpenListeners {
+    all: Mutex<Vec<ListenerReport>>,
+    /// Set if local commands depend on the certificate, because there is no admin socket.
+    pub(super) problem: OnceLock<String>,
+}
+
+impl OpenListeners {
+    pub(super) fn add(&self, name: &str, address: impl ToString, tls: ListenerTls) {
+        self.all().push(ListenerReport { name: name.to_owned(), address: address.to_string(), tls });
+    }
+
+    pub(super) fn remove(&self, name: &str) {
+        self.all().retain(|listener| listener.name != name);
+    }
+
+    /// Returns the configured listeners, followed by the MQSC objects.
+    pub(super) fn report(&self) -> Vec<ListenerReport> {
+        let mut all = self.all().clone();
+        all.sort_by_key(|listener| listener.name.contains('('));
+        all
+    }
+
+    fn all(&self) -> MutexGuard<'_, Vec<ListenerReport>> {
+        self.all.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 impl Service {
+    pub(super) fn list_listeners(&self, config: &Config, sockets: &Sockets) -> anyhow::Result<()> {
+        let (listening, certificates) = (&self.backend.listening, &self.certificates);
+        listening.add("mq", sockets.mq.local_addr()?, mq_tls(&self.mq));
+        for (name, socket, acceptor) in [
+            ("devices", Some(&sockets.devices), &certificates.devices),
+            ("mqtt", sockets.mqtt.as_ref(), &certificates.mqtt),
+            ("http", sockets.http.as_ref(), &certificates.http),
+        ] {
+            let Some(socket) = socket else { continue };
+            listening.add(
+                name,
+                socket.local_addr()?,
+                tls(acceptor.is_some(), config.devices.require_certificate),
+            );
+        }
+        Ok(())
+    }
+
     pub(super) fn start_admin(
         &self,
         config: &Config,
         listener: TcpListener,
         token: String,
     ) -> anyhow::Result<()> {
+        let (listening, directory) = (&self.backend.listening, &config.store.directory);
+        listening.add(
+            "admin",
+            listener.local_addr()?,
+            tls(config.admin.tls, config.admin.client_ca_file.is_some()),
+        );
+        let socket = open_admin_socket(directory);
+        match &socket {
+            Ok(socket) => listening.add("admin-socket", socket.path().display(), ListenerTls::Off),
+            Err(error) if config.admin.tls => drop(listening.problem.set(format!(
+                "{error}; local commands therefore fail if the certificate of [admin] does: use a data directory \
+                 on a file system that supports sockets"
+            ))),
+            Err(_) => {}
+        }
+        // A takeover reads the configuration again, but keeps the listeners and [ha] as they were.
+        if self.backend.node.is_some() {
+            self.backend.reloader.compare_with_file(config);
+        }
         let backend: Arc<dyn AdminBackend> = Arc::<Backend>::clone(&self.backend);
         let bounds = admin_bounds(config);
         if let Some(listener) = listen_for_monitoring(config)? {
+            listening.add("monitoring", listener.local_addr()?, ListenerTls::Off);
             let serve = admin::serve_monitoring(listener, Arc::clone(&backend), bounds, self.last.clone());
             self.tasks.spawn("monitoring listener", serve);
         }
-        let operators = Some(config.store.directory.clone());
-        let access =
-            Access { token, operators, tls: self.certificates.admin.clone(), console: config.admin.console };
+        let (operators, tls) = (Some(directory.clone()), self.certificates.admin.clone());
+        let access = Access { token, operators, tls, socket: socket.ok(), console: config.admin.console };
         let serve =
             admin::serve_with(listener, access, (backend, queries::routes), bounds, self.last.clone());
         self.tasks.spawn("admin listener", serve);
         Ok(())
     }
+}
+
+/// Returns the TLS state that all MQ listeners share.
+pub(super) fn mq_tls(server: &MqServer) -> ListenerTls {
+    match (&server.tls, server.channels.requires_tls) {
+        (None, _) => ListenerTls::Off,
+        (Some(_), false) => ListenerTls::Optional,
+        (Some(_), true) => ListenerTls::Required,
+    }
+}
+
+fn tls(is_on: bool, needs_client_certificate: bool) -> ListenerTls {
+    match (is_on, needs_client_certificate) {
+        (false, _) => ListenerTls::Off,
+        (true, false) => ListenerTls::Required,
+        (true, true) => ListenerTls::Mutual,
+    }
+}
+
+/// Opens the admin socket, and logs a failure. The service can run without one.
+pub(super) fn open_admin_socket(directory: &Path) -> std::io::Result<AdminSocket> {
+    AdminSocket::bind(directory)
+        .inspect_err(|error| tracing::warn!("{error}; commands will use [admin] listen"))
 }
 
 pub(super) fn admin_bounds(config: &Config) -> AdminBounds {

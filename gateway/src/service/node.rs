@@ -182,7 +182,8 @@ async fn refuse_clients(
     let (node, optional) = (state.report().own.node, sockets.optional_addresses()?);
     let Sockets { mq, devices, mqtt, http, admin: listener } = sockets;
     if let Some(listener) = listener {
-        tasks.spawn(admin.serve(listener, certificates.admin.clone(), stop.clone()));
+        let socket = listeners::open_admin_socket(directory).ok();
+        tasks.spawn(admin.serve((listener, socket), certificates.admin.clone(), stop.clone()));
     }
     tasks.spawn(Arc::clone(&certificates).poll(stop.clone()));
     systemd::ready();

@@ -40,6 +40,8 @@ pub(super) struct Reloader {
     pub(super) in_force: Mutex<FromConfig>,
     /// Wakes the retirement of devices when the configuration in force has changed.
     pub(super) changed: Notify,
+    /// The changes that the last reload could not apply.
+    pub(super) needs_restart: tokio::sync::watch::Sender<Vec<String>>,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -139,6 +141,7 @@ impl Reloader {
         if !dry_run {
             *in_force = new;
             self.changed.notify_one();
+            self.needs_restart.send_replace(config.changes(&wanted));
             done.iter().for_each(|line| tracing::info!(what = line, "reload"));
             later.iter().for_each(|line| tracing::warn!(what = line, "reload"));
         }
@@ -149,6 +152,20 @@ impl Reloader {
             done.push("dry run: nothing was applied".to_owned());
         }
         Ok(done)
+    }
+
+    /// Records where the file differs from a configuration that a takeover has just put in force.
+    pub(super) fn compare_with_file(&self, in_force: &Config) {
+        self.needs_restart
+            .send_replace(self.read().map(|wanted| in_force.changes(&wanted)).unwrap_or_default());
+    }
+
+    /// Returns the problem for `status` while a restart is pending. It omits the values, which may be confidential.
+    pub(super) fn problem(&self) -> Option<String> {
+        let changes = self.needs_restart.borrow();
+        let keys: Vec<_> = changes.iter().filter_map(|line| line.split(": ").next()).collect();
+        (!keys.is_empty())
+            .then(|| format!("changes to {} are not in force: restart the service", keys.join(", ")))
     }
 
     fn read(&self) -> anyhow::Result<Config> {

@@ -3,15 +3,19 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::Path;
 use std::sync::Arc;
 
+use anyhow::Context;
 use mqsc::{Attribute, Attributes, Name, ObjectKind};
 use qmgr::RunRequest;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 
+use super::Service;
 use super::initiator::Initiator;
-use super::programs::Programs;
+use super::listeners::{OpenListeners, mq_tls};
+use super::programs::{Programs, Surroundings};
 use crate::core::{Command, CoreHandle, Lane};
 use crate::mq::{self, MqServer};
 use crate::net;
@@ -30,6 +34,7 @@ pub(crate) struct Runs {
     pub(crate) tasks: Supervisor,
     pub(crate) stop: CancellationToken,
     pub(crate) running: BTreeMap<(ObjectKind, Name), Running>,
+    pub(super) listening: Arc<OpenListeners>,
     /// Starts those of services.
     pub(super) programs: Programs,
     /// Services whose programs have ended.
@@ -41,6 +46,43 @@ pub(crate) struct Running {
     process: u32,
     /// Ends it.
     stop: CancellationToken,
+}
+
+impl Service {
+    pub(super) fn runs(
+        &self,
+        requests: mpsc::UnboundedReceiver<RunRequest>,
+        connections: Arc<Semaphore>,
+        data: &Path,
+    ) -> anyhow::Result<Runs> {
+        let (ended, ends) = mpsc::unbounded_channel();
+        let mq = self.backend.listeners.mq.parse().context("the MQ listener has no address")?;
+        let programs = Programs {
+            surroundings: Arc::new(Surroundings::new(
+                &self.names.0,
+                data,
+                mq,
+                self.backend.reloader.invocation.is_tool,
+            )?),
+            count: Arc::clone(&self.programs),
+            tasks: self.tasks.clone(),
+            quiesce: self.intake.clone(),
+            stop: self.connections.clone(),
+            ended,
+        };
+        Ok(Runs {
+            core: self.core.connection(),
+            requests,
+            mq: Arc::clone(&self.mq),
+            connections,
+            tasks: self.tasks.clone(),
+            stop: self.connections.clone(),
+            running: BTreeMap::new(),
+            listening: Arc::clone(&self.backend.listening),
+            programs,
+            ended: ends,
+        })
+    }
 }
 
 impl Runs {
@@ -102,6 +144,9 @@ impl Runs {
                 return;
             }
             self.running.remove(&key);
+            if kind == ObjectKind::Listener {
+                self.listening.remove(&format!("LISTENER({name})"));
+            }
             tracing::info!(%kind, %name, "stopped");
         }
         tell(core, kind, name, None).await;
@@ -128,6 +173,7 @@ impl Runs {
         let listener = (net::Listener::Tcp(socket), net::Use::Mq);
         let accept = net::accept(listener, connections, tracker, running.clone(), serve);
         self.tasks.spawn_until(format!("listener {name}"), running.clone(), accept);
+        self.listening.add(&format!("LISTENER({name})"), address, mq_tls(&self.mq));
         tracing::info!(%name, %address, "listener started");
         Ok((std::process::id(), running))
     }

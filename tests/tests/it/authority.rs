@@ -68,7 +68,7 @@ fn assert_no_secret(service: &Service) {
             let path = entry.unwrap().path();
             if path.is_dir() {
                 folders.push(path);
-            } else {
+            } else if path.is_file() {
                 let bytes = std::fs::read(&path).unwrap();
                 let found = bytes.windows(SECRET.len()).any(|window| window == SECRET.as_bytes());
                 assert!(!found, "{} has a password in it", path.display());

@@ -219,9 +219,10 @@ fn devices_of_another_store_are_named_and_readmitted_in_bulk() {
     assert_eq!(names.map(|name| refusal(&service, foreign(name))), [None; 2]);
 }
 
-fn contents(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+pub(crate) fn contents(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let paths = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
     paths
+        .filter(|path| path.is_dir() || path.is_file())
         .flat_map(|path| {
             if path.is_dir() { contents(&path) } else { [(path.clone(), fs::read(path).unwrap())].into() }
         })

@@ -85,7 +85,13 @@ fn roles_are_enforced_and_audited_and_changes_need_no_restart() {
         let text = std::fs::read_to_string(service.data().join(file)).unwrap();
         assert!(!text.contains(&reader) && !text.contains(&admin), "{file}");
     }
-    std::fs::write(service.data().join("operators.toml"), "[damaged").unwrap();
+    let file = service.data().join("operators.toml");
+    std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace("read-only", "Read-Only")).unwrap();
+    assert_eq!((ask(&reader, "/v1/status", ""), service.problems().as_str()), (200, ""));
+    std::fs::write(&file, "[damaged").unwrap();
+    assert!(service.problems().contains("operators.toml, line 1"));
+    std::fs::write(service.data().join("users.toml"), "[damaged").unwrap();
+    assert!(service.problems().contains("users.toml, line 1"));
     assert_eq!(ask(&reader, "/v1/status", ""), 401);
     assert_eq!(service.get("/status").0, 200);
 }
@@ -119,25 +125,30 @@ fn the_admin_listener_requires_tls_and_the_monitoring_listener_serves_nothing_el
     }
     service.restart();
     app(&service).put_one("DEV.QUEUE.1", "", "over the upgraded connection").unwrap();
-    let with =
-        |args: &[&'static str]| [args, &["--cert", "own/client.pem", "--key", "own/client.key"]].concat();
-    assert!(tool(&service, &with(&["status", "--ca", "own/ca.pem"])).contains("QM1"));
-    assert!(tool(&service, &with(&["status", "--config", "under-test.toml"])).contains("QM1"));
+    let address = service.admin().to_string();
+    let remote = |args: &[&'static str]| [args, &["--admin", &address]].concat();
+    let with = |args| [remote(args), vec!["--cert", "own/client.pem", "--key", "own/client.key"]].concat();
+    assert!(tool(&service, &with(&["status", "--ca", "own/ca.pem"])).contains("client certificate required"));
     assert!(tool(&service, &with(&["amqsbcg", "DEV.QUEUE.1", "--ca", "own/ca.pem"])).contains("over the"));
     assert!(tool(&service, &with(&["store", "stat", "--ca", "own/ca.pem"])).contains("sled"));
     tool(&service, &with(&["store", "backup", "backup", "--ca", "own/ca.pem"]));
     for (args, expected) in [
-        (vec!["amqsbcg", "DEV.QUEUE.1"], "requires TLS"),
-        (vec!["store", "stat", "--ca", "own/ca.pem"], "check --ca, --cert and --key"),
-        (vec!["status"], "this listener requires TLS"),
-        (vec!["status", "--ca", "own/ca.pem"], "requires a client certificate"),
+        (remote(&["amqsbcg", "DEV.QUEUE.1"]), "requires TLS"),
+        (remote(&["store", "stat", "--ca", "own/ca.pem"]), "check --ca, --cert and --key"),
+        (remote(&["status"]), "this listener requires TLS"),
+        (remote(&["status", "--ca", "own/ca.pem"]), "requires a client certificate"),
         (with(&["status", "--ca", "other/ca.pem"]), "not signed by a trusted CA"),
     ] {
         let error = refused(&service, &args);
         assert!(error.contains(expected), "{args:?}: {error}");
     }
+    // Without a socket, as with an older service, a command trusts the certificate that the configuration names.
+    std::fs::remove_file(service.data().join("admin.sock")).unwrap();
+    let local =
+        ["status", "--config", "under-test.toml", "--cert", "own/client.pem", "--key", "own/client.key"];
+    assert!(tool(&service, &local).contains("QM1"));
     std::fs::write(service.folder().join("own/server.pem"), "damaged").unwrap();
-    assert!(refused(&service, &with(&["status", "--config", "under-test.toml"])).contains("pass --ca"));
+    assert!(refused(&service, &local).contains("pass --ca"));
 
     let token = std::fs::read_to_string(service.data().join("admin.token")).unwrap();
     let paths = ["/healthz", "/readyz", "/metrics", "/v1/status", "/openapi.json"];

@@ -24,7 +24,7 @@ fn monitoring_file(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../gateway/monitoring").join(name)
 }
 
-fn shell(folder: &Path, script: &str) -> Finished {
+pub(crate) fn shell(folder: &Path, script: &str) -> Finished {
     let mut command = Command::new("bash");
     command
         .args(["-eo", "pipefail", "-c", script])
@@ -68,6 +68,17 @@ fn the_production_configuration_delivers_over_tls_and_refuses_the_rest() {
     .succeeded()
     .stdout;
     assert!(delivered.contains("\"order") && delivered.contains("reading"), "{delivered}");
+
+    // The guide's commands for dead letters need no channel.
+    let letters = format!(
+        "{password}; echo astray | $G amqsput ORDERS GATE1 {application} {tls}
+         $G amqsbcg DEAD.LETTERS --wait 30 --count 1; $G re-drive --dry-run
+         printf 'WAIT(NO)\\nACTION(DISCARD)\\n' > dead.rules
+         export MQE_DATA=$PWD/data MQSERVER='DEV.ADMIN.SVRCONN/TCP/127.0.0.1({mq})'
+         $G runmqdlq -f dead.rules --data $MQE_DATA"
+    );
+    let letters = shell(&folder, &letters).succeeded().stdout;
+    assert!(letters.contains("astray") && letters.contains("1 discarded"), "{letters}");
 
     // An error in the file hides neither the service nor itself, and a refused enrolment leaves no token file.
     let output = shell(

@@ -29,7 +29,7 @@ pub(crate) fn copy(from: &Path, to: &Path) {
         let to = to.join(entry.file_name());
         if entry.path().is_dir() {
             copy(&entry.path(), &to);
-        } else {
+        } else if entry.path().is_file() {
             fs::write(to, fs::read(entry.path()).unwrap()).unwrap();
         }
     }

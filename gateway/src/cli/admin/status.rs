@@ -4,7 +4,10 @@ use clap::Args;
 
 use crate::cli::response::ReportArgs;
 use crate::cli::table::{bytes, table_of};
-use crate::report::{AreaReport, FullStatus, IncomingReport, Listeners, StatusReport, StoreReport};
+use crate::report::{
+    AreaReport, FullStatus, IncomingReport, LastBackup, ListenerReport, ListenerTls, Listeners, StatusReport,
+    StoreReport, human,
+};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  mqe-gateway status\n  mqe-gateway status --json --data /var/lib/mqe")]
@@ -20,11 +23,20 @@ pub(in crate::cli) fn run(args: &StatusArgs) -> anyhow::Result<()> {
 /// The label and text of each line of the summary.
 type Lines = Vec<(&'static str, String)>;
 
-fn layout(FullStatus { status: r, ha, incoming }: &FullStatus) -> String {
+fn layout(FullStatus { status: r, listening, last_backup, incoming, ha }: &FullStatus) -> String {
     let roles = ha.iter().map(|ha| ("nodes", user_input::escape(&ha.to_string()).into_owned())).collect();
-    let lines =
-        [service_lines(r), roles, area_lines(&r.area), incoming_lines(incoming), store_lines(&r.store)]
-            .concat();
+    // A service that does not list its listeners does not record its backups either.
+    let backup =
+        Vec::from_iter((!listening.is_empty()).then(|| ("last backup", backup(last_backup.as_ref()))));
+    let lines = [
+        service_lines(r, listening),
+        roles,
+        area_lines(&r.area),
+        incoming_lines(incoming),
+        store_lines(&r.store),
+        backup,
+    ]
+    .concat();
     let mut out: String = lines.iter().map(|(label, text)| format!("{label:<15}{text}\n")).collect();
     out.extend(tables(r).iter().map(|table| format!("\n{table}")));
     out.push('\n');
@@ -35,14 +47,35 @@ fn layout(FullStatus { status: r, ha, incoming }: &FullStatus) -> String {
     out
 }
 
-fn service_lines(r: &StatusReport) -> Lines {
-    let Listeners { mq, devices, admin } = &r.listeners;
+fn backup(last: Option<&LastBackup>) -> String {
+    let Some(LastBackup { time_ms, to, node }) = last else { return "none recorded".to_owned() };
+    let node = node.as_ref().map(|node| format!(" on node {node}")).unwrap_or_default();
+    format!("{} in {to}{node}", human::time_and_age(*time_ms, crate::clock::now().wall_ms))
+}
+
+fn listeners(Listeners { mq, devices, admin }: &Listeners, listening: &[ListenerReport]) -> String {
+    if listening.is_empty() {
+        return format!("mq {mq}, devices {devices}, admin {admin}");
+    }
+    let lines = listening.iter().map(|ListenerReport { name, address, tls }| {
+        let tls = match tls {
+            ListenerTls::Off => "no TLS",
+            ListenerTls::Optional => "TLS optional",
+            ListenerTls::Required => "TLS required",
+            ListenerTls::Mutual => "TLS and client certificate required",
+        };
+        format!("{name} {address}, {tls}")
+    });
+    Vec::from_iter(lines).join(&format!("\n{:15}", ""))
+}
+
+fn service_lines(r: &StatusReport, listening: &[ListenerReport]) -> Lines {
     let (known, connected, total) = (r.area.devices, r.device_connections, r.device_connections_total);
     vec![
         ("queue manager", r.queue_manager.clone()),
         ("gateway", r.gateway.clone()),
         ("version", format!("{}, up {}", r.version, duration(r.uptime_s))),
-        ("listeners", format!("mq {mq}, devices {devices}, admin {admin}")),
+        ("listeners", listeners(&r.listeners, listening)),
         ("MQ clients", format!("{} connected, {} since startup", r.mq_connections, r.mq_connections_total)),
         ("devices", format!("{known} known, {connected} connected, {total} connections since startup")),
     ]
@@ -186,7 +219,7 @@ mod tests {
             problems: vec!["the listener is stopped: start it".to_owned()],
             ..Default::default()
         };
-        let text = layout(&FullStatus { status: report, ha: None, incoming: IncomingReport::default() });
+        let text = layout(&FullStatus { status: report, ..FullStatus::default() });
         for part in [
             "queue manager  QM1\n",
             "up 1 h 1 min\n",

@@ -13,7 +13,7 @@ use crate::settings::DEFAULT_FILE;
 const CONFIG: &str = include_str!("../../../examples/production/mqe-gateway.toml");
 const SCRIPT: &str = include_str!("../../../examples/production/objects.mqsc");
 /// The data directory as [`CONFIG`] has it.
-const DATA: &str = "\"/var/lib/mqe-gateway\"";
+const DATA: &str = "/var/lib/mqe-gateway";
 
 pub(super) fn write(directory: &Path, hosts: &[String], data: Option<&Path>) -> anyhow::Result<()> {
     check_hosts(hosts)?;
@@ -21,8 +21,9 @@ pub(super) fn write(directory: &Path, hosts: &[String], data: Option<&Path>) -> 
     if let Some(data) = data {
         let data = std::path::absolute(data)?;
         let data = data.to_str().context("the path of the data directory is not UTF-8")?;
-        config = config.replace(DATA, &toml::Value::from(data).to_string());
+        config = config.replace(&format!("{DATA:?}"), &toml::Value::from(data).to_string());
     }
+    crate::cli::owner::adopt(directory, &[data.unwrap_or(DATA.as_ref())]);
     write_new(directory, [(DEFAULT_FILE, &config), ("objects.mqsc", SCRIPT)])?;
     let (tls, mut out) = (directory.join("tls"), io::stdout());
     if tls.symlink_metadata().is_ok() {

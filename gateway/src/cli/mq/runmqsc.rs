@@ -256,6 +256,7 @@ impl Target {
              directory with --data",
             directory.display()
         );
+        crate::cli::owner::adopt(&directory, &[]);
         let offline = offline(config).with_context(|| format!("cannot open {}", directory.display()))?;
         Ok(Self::Stopped(Box::new(offline)))
     }

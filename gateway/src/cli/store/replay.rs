@@ -10,9 +10,11 @@ use crate::cli::http::{NotDone, ServiceArgs, path_part};
 use crate::cli::place::Place;
 use crate::report::Operation;
 
+const AT_STARTUP: &str = "at the next startup, before connections are accepted";
+
 /// Applies the plan, and returns sentences about what was done and what is left to do.
 pub(super) fn apply(plan: &mut Plan, place: &Place, tls: &mqe_tls::TlsArgs) -> anyhow::Result<Vec<String>> {
-    let directory = place.directory()?;
+    let directory = place.directory_to_change()?;
     anyhow::ensure!(
         tools::is_data_directory(&directory),
         "no store found in {}; specify the restored store with --data",
@@ -33,8 +35,12 @@ pub(super) fn apply(plan: &mut Plan, place: &Place, tls: &mqe_tls::TlsArgs) -> a
     } else if !plan.operations.is_empty() {
         replay::defer(&directory, &plan.operations)?;
     }
-    let when = if is_running { "now" } else { "at the next startup, before connections are accepted" };
-    Ok(sentences(plan, when))
+    Ok(sentences(plan, if is_running { "now" } else { AT_STARTUP }))
+}
+
+/// Returns what [`apply`] would for a stopped store.
+pub(super) fn predict(plan: &Plan) -> Vec<String> {
+    sentences(plan, AT_STARTUP)
 }
 
 /// Sends the operations to a running service, and keeps in the plan only those that were applied.
@@ -82,21 +88,31 @@ fn change_users(plan: &Plan, place: &Place) -> anyhow::Result<()> {
 
 fn sentences(plan: &Plan, when: &str) -> Vec<String> {
     let [mut revoked, mut disabled, mut enabled, mut removed, mut regrouped] = [const { Vec::new() }; 5];
+    let [mut added, mut paused, mut resumed] = [const { Vec::new() }; 3];
     for operation in &plan.operations {
         match operation {
             Operation::RevokeDevice { device } => revoked.push(device),
             Operation::DisableDevice { device, .. } => disabled.push(device),
             Operation::EnableDevice { device } => enabled.push(device),
+            Operation::AddDevice { device } => added.push(device),
+            Operation::PauseDevice { device } => paused.push(device),
+            Operation::ResumeDevice { device } => resumed.push(device),
             _ => {}
         }
     }
+    let restricted: std::collections::BTreeSet<_> =
+        revoked.iter().chain(&disabled).chain(&paused).copied().collect();
+    added.retain(|device| !restricted.contains(device));
     for (user, groups) in &plan.users {
         if groups.is_some() { &mut regrouped } else { &mut removed }.push(user);
     }
-    let lists: [(&str, Vec<&String>); 10] = [
+    let lists: [(&str, Vec<&String>); _] = [
         (&format!("Devices revoked {when}"), revoked),
         (&format!("Devices disabled {when}"), disabled),
         (&format!("Devices enabled {when}"), enabled),
+        (&format!("Devices paused {when}"), paused),
+        (&format!("Devices resumed {when}"), resumed),
+        (&format!("Devices added {when}"), added),
         ("Users removed", removed),
         ("Operators removed", plan.removed_operators.iter().collect()),
         ("Users whose groups were set", regrouped),
@@ -116,6 +132,9 @@ fn sentences(plan: &Plan, when: &str) -> Vec<String> {
             "These devices were moved to another gateway, but the restore brought them back",
             plan.moved.iter().collect(),
         ),
+        ("Add these operators again (`operators add`)", plan.added_operators.iter().collect()),
+        ("These operations on messages are undone, and not repeated", plan.not_repeated.iter().collect()),
+        ("These MQSC commands are undone, and not repeated", plan.definitions.iter().collect()),
     ];
     let listed = lists.iter().filter(|(_, names)| !names.is_empty());
     let mut sentences: Vec<String> = listed.map(|(what, names)| format!("{what}: {}", some(names))).collect();

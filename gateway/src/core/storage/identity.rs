@@ -83,6 +83,11 @@ impl Identity {
         Ok(identity)
     }
 
+    /// Returns random bytes that a stopped store shares only with its backups and restored copies. Reads the whole store.
+    pub(crate) fn origin_of(data: &Path) -> Option<Vec<u8>> {
+        store::tools::value_of(data, HASH_KEY).ok()?
+    }
+
     /// The name of the queue manager in a data directory that nobody uses, as its id has it: long names are cut off
     /// there, and then it is not known. Reads the whole store.
     pub(crate) fn queue_manager_in(data: &Path) -> Option<String> {

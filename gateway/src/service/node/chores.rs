@@ -9,7 +9,9 @@ use anyhow::Context;
 use pg_mirror::Database;
 
 use super::NodeState;
+use crate::admin::last_backup;
 use crate::ha::{self, accounts};
+use crate::report::NodeReport;
 use crate::{admin, clock};
 
 /// The digests need the configuration and its files read again, so they are computed only in one round of this many.
@@ -59,15 +61,28 @@ fn update_digests(state: &NodeState) {
 }
 
 fn round(state: &NodeState, database: &Database) -> anyhow::Result<()> {
+    let directory = &state.config().store.directory;
+    let last = last_backup::read(directory);
+    state.edit(|report| report.own.last_backup = last);
     let own = state.report().own;
     let rows =
         database.report(&serde_json::to_string(&own)?, state.lease_time()).and_then(|()| database.nodes());
     let recent = rows.iter().flatten().filter(|row| row.age < state.lease_time());
     let others = recent.filter_map(|row| serde_json::from_str(&row.report).ok()).collect();
     state.edit(|report| report.others = others);
-    rows?;
+    // Each node keeps the newest record, so that a takeover does not forget the backup.
+    let reports = rows?.into_iter().filter_map(|row| serde_json::from_str::<NodeReport>(&row.report).ok());
+    let newer = own.last_backup.map_or(0, |own| own.time_ms + 1)..=clock::now().wall_ms;
+    let backups =
+        reports.filter_map(|report| report.last_backup).filter(|backup| newer.contains(&backup.time_ms));
+    if let Some(newest) = backups.max_by_key(|backup| backup.time_ms)
+        && store::mirror::is_replica(directory)
+        && let Err(error) = last_backup::write(directory, &newest)
+    {
+        tracing::debug!("cannot record another node's backup: {error:#}");
+    }
     let Some(lease) = state.lease() else { return Ok(()) };
-    let updated = accounts::download(database, &state.config().store.directory, &|| lease.confirm().is_ok());
+    let updated = accounts::download(database, directory, &|| lease.confirm().is_ok());
     if let Err(error) = updated {
         tracing::warn!("cannot update the users and operators: {error:#}");
     }

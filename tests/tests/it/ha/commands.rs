@@ -28,6 +28,7 @@ fn roles_and_lag_are_shown_everywhere_and_a_switch_exchanges_them() {
     let Some(cluster) = Cluster::start(0) else { return };
     let mut nodes = start(&cluster, 2, "[ha]\nlease_ms = 6000");
     put(&nodes[0], "kept");
+    tool(&nodes[0], &["store", "backup", "backup"]);
     for (active, standby, epoch) in [(0, 1, 1), (1, 0, 2)] {
         let [first, second] = [active, standby].map(|node| nodes[node].name().to_owned());
         let (is_active, is_standby) = (
@@ -42,6 +43,10 @@ fn roles_and_lag_are_shown_everywhere_and_a_switch_exchanges_them() {
         says(active, 200, format!("ready: {is_active}; {is_standby}"));
         says(standby, 503, format!("not ready: {is_standby}; {is_active}"));
         assert!(tool(&nodes[active], &["status"]).contains(&is_active));
+        wait::until("the backup on every node", PATIENCE, || {
+            (nodes[active].status()["last_backup"]["node"] == "a").then_some(())
+        });
+        assert!(std::os::unix::net::UnixStream::connect(nodes[standby].data().join("admin.sock")).is_ok());
         assert!(refused(&nodes[standby], &["status"]).contains(&format!("node {second} is a standby")));
         assert_eq!(nodes[active].status()["ha"]["others"][0]["role"], "standby");
         assert_eq!([active, standby].map(|node| nodes[node].metric("mqe_ha_active")), [1.0, 0.0]);

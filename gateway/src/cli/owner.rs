@@ -1,0 +1,76 @@
+//! Makes the files that root creates belong to the service's user, who could not read them otherwise.
+//!
+//! Only the file-system user id changes, and root keeps its access to the files that it names on the command line. The id
+//! belongs to the calling thread and to the threads that it starts later, so a command adopts an owner before it starts any.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use anyhow::Context;
+
+/// A user other than root, and a group.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Owner {
+    user: u32,
+    group: u32,
+}
+
+impl Owner {
+    fn of(path: &Path) -> Option<Self> {
+        let file = path.metadata().ok()?;
+        (file.uid() != 0).then(|| Self { user: file.uid(), group: file.gid() })
+    }
+
+    /// Transfers a directory that belongs to root, such as a new mount point.
+    pub(super) fn take(self, directory: &Path) -> anyhow::Result<()> {
+        if Self::of(directory).is_some() {
+            return Ok(());
+        }
+        std::os::unix::fs::chown(directory, Some(self.user), Some(self.group))
+            .with_context(|| format!("cannot give {} to user {}; use chown", directory.display(), self.user))
+    }
+}
+
+/// Makes root create files for the owner of `target`. If that is missing or root's, the owner is taken from `related`, and
+/// then from the directory in which `target` will be created. Returns the owner, if it has changed.
+pub(super) fn adopt(target: &Path, related: &[&Path]) -> Option<Owner> {
+    if !rustix::process::geteuid().is_root() {
+        return None;
+    }
+    let target = std::path::absolute(target).ok()?;
+    let nearest = target.ancestors().find(|path| path.exists());
+    let owner = [target.as_path()].iter().chain(related).chain(&nearest).find_map(|path| {
+        // The files of a store show who runs its service, even if that is root.
+        let format = path.join("format");
+        if format.exists() { Some(Owner::of(&format)) } else { Owner::of(path).map(Some) }
+    })??;
+    create_files_as(owner);
+    Some(owner)
+}
+
+/// Refuses to go on if a new file in a data directory would not belong to the user of its service.
+pub(super) fn refuse_other_user(directory: &Path) -> anyhow::Result<()> {
+    let Some(Owner { user, .. }) = Owner::of(&directory.join("format")) else { return Ok(()) };
+    // A network file system may map user ids, so only a real file tells. If none can be created, the command fails later.
+    let probe = tempfile::tempfile_in(directory).and_then(|file| file.metadata());
+    anyhow::ensure!(
+        probe.ok().is_none_or(|file| file.uid() == user),
+        "the service of {} could not read the files that this user creates; run the command as user {user}, for \
+         example with `sudo -u '#{user}'`",
+        directory.display()
+    );
+    Ok(())
+}
+
+#[cfg(target_os = "linux")]
+fn create_files_as(Owner { user, group }: Owner) {
+    use rustix::thread::{capabilities, set_capabilities};
+    let Ok(before) = capabilities(None) else { return };
+    nix::unistd::setfsgid(group.into());
+    nix::unistd::setfsuid(user.into());
+    // The change has cleared the capabilities for file access. Without them, a file that is root's alone gives an error.
+    let _ = set_capabilities(None, before);
+}
+
+#[cfg(not(target_os = "linux"))]
+fn create_files_as(_: Owner) {}

@@ -1,0 +1,82 @@
+//! `store backup`: copies a stopped store or asks the running service to, and keeps generations of the result.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Context;
+use clap::Args;
+use serde_json::json;
+use store::{StoreError, tools};
+
+use super::generations::Retention;
+use super::progress::shown;
+use super::{CopyReport, StoreOrService, show};
+use crate::admin::last_backup;
+use crate::audit::{Audit, Entry, Who};
+use crate::cli::http::ServiceArgs;
+use crate::cli::response::parse;
+use crate::cli::{PROGRAM, owner};
+use crate::clock;
+use crate::report::{BackupReport, BackupRequest, LastBackup};
+
+#[derive(Debug, Args)]
+pub(super) struct BackupArgs {
+    /// Backup directory; must be new or empty, or hold an earlier backup if --incremental is set
+    #[arg(value_name = "TO")]
+    to: PathBuf,
+    /// Update the earlier backup in TO, copying only what changed
+    #[arg(long)]
+    incremental: bool,
+    #[command(flatten)]
+    retention: Retention,
+    #[command(flatten)]
+    source: StoreOrService,
+}
+
+pub(super) fn run(args: &BackupArgs) -> anyhow::Result<()> {
+    let StoreOrService { data, admin, tls } = &args.source;
+    let service = ServiceArgs::of(admin.as_deref(), &data.place, tls);
+    let directory = service.data()?;
+    // The service has another working directory.
+    let to = std::path::absolute(&args.to).context("TO is not a valid path")?;
+    let request = BackupRequest { to, incremental: args.incremental || args.retention.is_given() };
+    // The service's next incremental backup must be able to update this one.
+    owner::adopt(&directory, &[]);
+    let stopped = || tools::backup(&directory, &args.to, request.incremental, clock::now().wall_ms);
+    let report = match (!service.is_named()).then(|| shown("backup", stopped)) {
+        None | Some(Err(StoreError::InUse { .. })) => {
+            let request = serde_json::to_string(&request)?;
+            parse(&shown("backup by the service", || service.post_and_wait("/store/backup", &request))?)?
+        }
+        Some(report) => {
+            let report = report?.into();
+            if let Err(error) = record(&directory, &request, &report) {
+                eprintln!(
+                    "{PROGRAM}: warning: the backup is complete, but `status` will not show it: {error:#}"
+                );
+            }
+            report
+        }
+    };
+    let (mut json, mut text) = (json!(report), show::backup(&report));
+    if args.retention.is_given() {
+        let kept = args.retention.apply(&request.to, report.time_ms);
+        let kept = kept.context("the backup is complete, but its generations were not updated")?;
+        show::sentences(&mut text, "Generations:", &kept);
+        json["generations"] = kept.into();
+    }
+    Ok(CopyReport::of(&directory, json, text).print(data.json)?)
+}
+
+/// Records the backup of a stopped store, as a running service does.
+fn record(directory: &Path, request: &BackupRequest, report: &BackupReport) -> anyhow::Result<()> {
+    anyhow::ensure!(
+        !store::mirror::is_replica(directory),
+        "a stopped node may have an outdated store; back up the active node"
+    );
+    owner::refuse_other_user(directory)?;
+    let (time_ms, to) = (report.time_ms, request.to.display().to_string());
+    let record = LastBackup { time_ms, to, node: None };
+    let entry = Entry::new(Who::this_process(), "backup", json!(request)).with_result(json!(record));
+    Audit::new(directory, u64::MAX).record_blocking(&entry)?;
+    last_backup::write(directory, &record)
+}

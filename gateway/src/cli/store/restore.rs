@@ -1,0 +1,86 @@
+//! `store restore`: makes a data directory from a backup, and replays the old audit trail onto it.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Context;
+use clap::Args;
+use jiff::Timestamp;
+use mqe_tls::TlsArgs;
+use serde_json::json;
+use store::tools;
+
+use super::progress::shown;
+use super::{CopyReport, DataArgs, replay, show, stale};
+use crate::admin::last_backup;
+use crate::audit::replay::{History, RESTORE};
+use crate::audit::{Audit, Entry, Who};
+use crate::cli::owner;
+use crate::report::LastBackup;
+
+#[derive(Debug, Args)]
+pub(super) struct RestoreArgs {
+    /// Backup directory, or one of its generations
+    #[arg(value_name = "FROM")]
+    from: PathBuf,
+    /// Also replay the revocations and pauses made after the backup, from the audit trail in this old data directory or
+    /// file
+    #[arg(long, value_name = "OLD")]
+    replay: Option<PathBuf>,
+    /// Verify the backup and report the outcome, without writing anything
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    data: DataArgs,
+}
+
+pub(super) fn run(RestoreArgs { from, replay: old, dry_run, data }: &RestoreArgs) -> anyhow::Result<()> {
+    let (old, place) = (old.as_deref(), &data.place);
+    // First, so that a wrong path leaves nothing half done.
+    let history = old.map(History::read).transpose()?;
+    let directory = place.directory()?;
+    let related: Vec<_> = old.into_iter().filter(|old| old.is_dir()).chain([from.as_path()]).collect();
+    let owner = owner::adopt(&directory, &related);
+    let restore = if *dry_run { tools::predict_restore } else { tools::restore };
+    let mut report = shown("restore", || restore(from, &directory))?;
+    let since = Timestamp::from_millisecond(report.time_ms.cast_signed())?;
+    let command = format!("mqe-gateway store replay OLD_DATA_DIRECTORY --since {since} --data {}", report.to);
+    if history.is_none() {
+        report.to_do.insert(
+            0,
+            format!("Before the first start, replay later revocations from the audit trail: `{command}`."),
+        );
+    }
+    let (mut json, mut text) = (show::restore_json(&report), show::restore(&report));
+    let unfinished = || format!("the backup was restored, but `{command}` is still needed");
+    if !dry_run {
+        owner.map_or(Ok(()), |owner| owner.take(&directory)).with_context(unfinished)?;
+        record(&directory, from, report.time_ms, history.as_ref()).with_context(unfinished)?;
+    }
+    if let Some(history) = &history {
+        let mut plan = history.since(since);
+        let mut sentences = match dry_run {
+            true => replay::predict(&plan),
+            // No service is running on a new store.
+            false => replay::apply(&mut plan, place, &TlsArgs::default()).with_context(unfinished)?,
+        };
+        sentences.insert(0, history.describe(since));
+        show::sentences(&mut text, "From the audit trail:", &sentences);
+        json["replay"] = json!(plan);
+        json["trail"] = json!({ "from": history.span.0.to_string(), "to": history.span.1.to_string() });
+    }
+    let warnings = shown("restore", || stale::of_restore(from, since, old.zip(history.as_ref()), place));
+    let mut copy = CopyReport::of(from, json, text);
+    copy.mark_dry_run(*dry_run);
+    copy.text.extend(warnings.iter().map(|warning| format!("\nWARNING: {warning}\n")));
+    copy.json["warnings"] = warnings.into();
+    Ok(copy.print(data.json)?)
+}
+
+/// Gives the new directory its audit trail, and records its backup as the last one: later ones hold another history.
+fn record(directory: &Path, from: &Path, time_ms: u64, history: Option<&History>) -> anyhow::Result<()> {
+    let from = std::path::absolute(from)?.display().to_string();
+    history.map_or(Ok(()), |history| history.continue_in(directory))?;
+    let entry = Entry::new(Who::this_process(), RESTORE, json!({ "from": from, "time_ms": time_ms }));
+    Audit::new(directory, u64::MAX).record_blocking(&entry)?;
+    last_backup::write(directory, &LastBackup { time_ms, to: from, node: None })
+}

@@ -1,0 +1,93 @@
+//! Warns if a restore was given a backup or an audit trail that is out of date, or that belongs to another gateway.
+
+use std::path::Path;
+
+use jiff::{SignedDuration, Timestamp};
+use store::tools;
+
+use crate::audit::replay::History;
+use crate::cli::place::Place;
+use crate::clock;
+use crate::core::Identity;
+use crate::report::human;
+
+/// The age from which a backup is called stale.
+const BACKUP_AGE_MAX: SignedDuration = SignedDuration::from_hours(24);
+/// The same for a trail. Hourly backups keep that of a running gateway younger.
+const TRAIL_AGE_MAX: SignedDuration = SignedDuration::from_hours(2);
+
+/// Returns the warnings about the backup in `from`, which was made at `made`, and about the trail that is replayed onto it.
+pub(super) fn of_restore(
+    from: &Path,
+    made: Timestamp,
+    trail: Option<(&Path, &History)>,
+    place: &Place,
+) -> Vec<String> {
+    let (mut warnings, made_ms) = (Vec::new(), made.as_millisecond().cast_unsigned());
+    if now().duration_since(made) > BACKUP_AGE_MAX {
+        warnings.push(format!(
+            "the backup is from {}; everything stored since then is lost",
+            human::time_and_age(made_ms, clock::now().wall_ms)
+        ));
+    }
+    if let Some(file) = place.file()
+        && let Ok(config) = place.config()
+        && let Some(name) = Identity::queue_manager_in(from)
+        && name != config.queue_manager.name.to_string()
+    {
+        let (file, configured) = (file.display(), config.queue_manager.name);
+        warnings.push(format!("the backup belongs to queue manager {name}, but {file} is for {configured}"));
+    }
+    let Some((old, history)) = trail else { return warnings };
+    if let Some(newer) = history.backups.last().filter(|last| last.time_ms > made_ms) {
+        let time = human::time_and_age(newer.time_ms, clock::now().wall_ms);
+        warnings.push(format!("a newer backup exists: it was made at {time} in {}", newer.to));
+    }
+    warnings.extend(of_trail(old, history, made));
+    if !history.backups.iter().any(|backup| backup.time_ms == made_ms) {
+        let origins = Identity::origin_of(old).and_then(|old| Some((old, Identity::origin_of(from)?)));
+        let old = old.display();
+        match origins {
+            Some((ours, theirs)) if ours == theirs => {}
+            Some(_) => warnings.push(format!("the backup and {old} belong to different gateways; check both paths")),
+            None => warnings.push(format!(
+                "the audit trail in {old} does not record this backup; check that it belongs to the same gateway and \
+                 is complete"
+            )),
+        }
+    }
+    warnings
+}
+
+/// Returns the reasons to believe that the trail in `old` lacks operations from `since` on.
+pub(super) fn of_trail(old: &Path, history: &History, since: Timestamp) -> Vec<String> {
+    const REMEDY: &str = "later revocations are missing if the gateway ran on, so replay its current trail with `store replay`";
+    let (mut warnings, shown) = (Vec::new(), old.display());
+    let end = last_use(old).map_or(history.span.1, |used| used.max(history.span.1));
+    if end < since {
+        warnings.push(format!("the audit trail in {shown} ends at {end:.0}, before the backup; {REMEDY}"));
+    } else if now().duration_since(end) > TRAIL_AGE_MAX {
+        warnings.push(format!("the audit trail in {shown} ends at {end:.0}, over two hours ago; {REMEDY}"));
+    }
+    // `mv` puts a directory inside its target if that exists.
+    let inside = std::fs::read_dir(old).into_iter().flatten().flatten().map(|entry| entry.path());
+    warnings.extend(inside.filter(|path| tools::is_data_directory(path)).map(|path| {
+        format!(
+            "{} is a data directory too, and its audit trail was not read; check which one is current",
+            path.display()
+        )
+    }));
+    warnings
+}
+
+/// Returns when a service last used a data directory. A trail has no lines for a time without operations.
+fn last_use(directory: &Path) -> Option<Timestamp> {
+    if tools::is_in_use(directory).ok()? {
+        return Some(now());
+    }
+    directory.join("checkpoint").metadata().ok()?.modified().ok()?.try_into().ok()
+}
+
+fn now() -> Timestamp {
+    human::time(clock::now().wall_ms).unwrap_or_default()
+}

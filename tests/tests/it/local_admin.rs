@@ -1,0 +1,212 @@
+//! Commands on the gateway's own machine: how they find and reach the service, and whose files they create.
+
+use std::fs;
+use std::io::Write;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::Path;
+
+use integration_tests::service::{Service, free_address};
+use integration_tests::{process, tools};
+use pretty_assertions::assert_eq;
+use serde_json::{Value, json};
+
+use crate::production::shell;
+use crate::{GATEWAY, configure, refused, tool};
+
+const ADMIN_TLS: &str =
+    "[tls]\ncert_file = 'own/server.pem'\nkey_file = 'own/server.key'\n[admin]\ntls = true\n";
+
+/// Runs a script that must succeed, and returns both of its outputs.
+#[track_caller]
+fn run(folder: &Path, script: &str) -> String {
+    shell(folder, &format!("exec 2>&1; {script}")).succeeded().stdout
+}
+
+#[test]
+fn commands_work_in_any_state_of_the_certificate() {
+    let service = Service::prepare(GATEWAY).with_config(ADMIN_TLS);
+    // Longer than a socket address.
+    let data = service.folder().join("long".repeat(40));
+    let mut service = service.with_data(&data);
+    run(service.folder(), "$G gen-certs own; $G gen-certs other");
+    service.restart();
+    // The next start replaces the socket that this leaves.
+    service.kill();
+    assert!(refused(&service, &["status"]).contains("no response"));
+    service.restart();
+    assert_eq!(fs::metadata(data.join("admin.sock")).unwrap().mode() & 0o777, 0o600);
+    let commands = format!(
+        "export MQE_DATA={}; c='--config under-test.toml'
+         for damage in 'cp other/server.pem own' 'truncate -s 0 own/server.pem' 'rm -r own'; do
+           $damage; $G status $c; $G store backup backup --incremental $c; $G amqsbcg DEV.QUEUE.1 $c
+         done
+         $G devices enrol PUMP7 $c; $G devices revoke PUMP7 $c; echo 'DEFINE QLOCAL(NEW)' | $G runmqsc $c
+         reader=$($G operators add helpdesk --role read-only)
+         MQE_ADMIN_TOKEN=$reader $G status
+         MQE_ADMIN_TOKEN=$reader $G devices add PUMP8 || echo refused
+         MQE_ADMIN_TOKEN=wrong $G status || echo refused",
+        data.display()
+    );
+    let output = run(service.folder(), &commands);
+    for part in ["needs the admin role (status 403)\nrefused", "invalid token"] {
+        assert!(output.contains(part), "{part}: {output}");
+    }
+    assert!(!output.contains("did not create"), "{output}");
+    let trail = fs::read_to_string(data.join("audit.jsonl")).unwrap();
+    assert!(
+        trail.lines().any(|line| line.contains("revoke-device") && line.contains("unix:uid=")),
+        "{trail}"
+    );
+
+    // A second service must not take the socket of the first.
+    assert!(!service.spawn().wait(integration_tests::service::STOP).status.success());
+    tool(&service, &["status"]);
+    service.stop();
+    assert!(!data.join("admin.sock").exists());
+}
+
+#[test]
+fn a_service_without_a_socket_is_reached_over_tcp() {
+    let mut service = Service::prepare(GATEWAY).with_config(ADMIN_TLS);
+    run(service.folder(), "$G gen-certs own; mkdir -p data/admin.sock");
+    service.restart();
+    let status = tool(&service, &["status", "--config", "under-test.toml"]);
+    assert!(
+        status.contains("PROBLEM: cannot create the socket") && !status.contains("admin-socket"),
+        "{status}"
+    );
+}
+
+#[test]
+fn a_connection_that_closes_before_the_request_is_a_failure() {
+    let service = Service::prepare(GATEWAY);
+    run(service.folder(), "mkdir data; (umask 077; echo token > data/admin.token)");
+    let listener = std::os::unix::net::UnixListener::bind(service.data().join("admin.sock")).unwrap();
+    for (response, expected) in
+        [("HTTP/1.1 403 Forbidden\r\ncontent-length: 2\r\n\r\nno", "403"), ("", "no response")]
+    {
+        let error = std::thread::scope(|scope| {
+            scope.spawn(|| listener.accept().unwrap().0.write_all(response.as_bytes()).unwrap());
+            refused(&service, &["accept-clock"])
+        });
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn status_lists_every_listener_and_a_pending_restart() {
+    let (monitoring, object) = (free_address(), free_address());
+    let config = format!(
+        "[tls]\ncert_file = 'own/server.pem'\nkey_file = 'own/server.key'\n[queue_manager]\ntls = true\n\
+         [mqtt]\ntls = true\n[admin]\nmonitoring_listen = '{monitoring}'\n"
+    );
+    let mut service = Service::prepare(GATEWAY).with_config(&config).with_protocols();
+    run(service.folder(), "$G gen-certs own");
+    service.restart();
+    service.mqsc(&format!("DEFINE LISTENER(MORE) TRPTYPE(TCP) IPADDR('127.0.0.1') PORT({})", object.port()));
+    service.mqsc("START LISTENER(MORE)");
+    let listed = |count: usize| {
+        integration_tests::wait::until("the listeners", integration_tests::service::STOP, || {
+            Some(service.status()["listening"].take()).filter(|all| all.as_array().unwrap().len() == count)
+        })
+    };
+    let expected = [
+        ("mq", service.mq().to_string(), "optional"),
+        ("devices", service.devices().to_string(), "off"),
+        ("mqtt", service.mqtt().to_string(), "required"),
+        ("http", service.http().to_string(), "off"),
+        ("admin", service.admin().to_string(), "off"),
+        ("admin-socket", service.data().join("admin.sock").display().to_string(), "off"),
+        ("monitoring", monitoring.to_string(), "off"),
+        ("LISTENER(MORE)", object.to_string(), "optional"),
+    ];
+    let entry = |(name, address, tls)| json!({ "name": name, "address": address, "tls": tls });
+    assert_eq!(listed(8), Value::from_iter(expected.map(entry)));
+    assert!(tool(&service, &["status"]).contains(&format!("mqtt {}, TLS required\n", service.mqtt())));
+    service.mqsc("STOP LISTENER(MORE)");
+    listed(7);
+
+    configure(&service, &format!("{config}[http]\ntls = true\n"));
+    tool(&service, &["reload", "--dry-run"]);
+    assert_eq!(service.problems(), "");
+    tool(&service, &["reload"]);
+    assert_eq!(service.problems(), "changes to [http] tls are not in force: restart the service");
+    configure(&service, &config);
+    tool(&service, &["reload"]);
+    assert_eq!(service.problems(), "");
+}
+
+#[test]
+fn the_system_configuration_applies_unless_something_names_another_gateway() {
+    let mut service = Service::prepare(GATEWAY).with_config("[store]\ndirectory = 'data'\n");
+    service.restart();
+    let elsewhere = process::folder();
+    let system = format!("export MQE_SYSTEM_CONFIG={}", service.config_file().display());
+    let there = |script: &str| run(elsewhere.path(), &format!("{system}; {script}"));
+    let output = there("MQE_ADMIN_TOKEN=$($G operators add helpdesk --role read-only) $G status; $G check");
+    assert!(output.contains("under-test.toml: no problems") && !output.contains("warning"), "{output}");
+    assert_eq!(there("ls -A"), "shell.log\n");
+
+    let output = there(&format!("$G status --admin {} || true", service.admin()));
+    assert!(output.contains("no admin token in mqe-data"), "{output}");
+    let output = there(
+        "$G run --mqsc missing --listen-mq 127.0.0.1:0 --listen-devices 127.0.0.1:0 --listen-admin 127.0.0.1:0 || true",
+    );
+    assert!(output.contains("starting a new gateway in ./mqe-data"), "{output}");
+    for script in [
+        "$G operators list",
+        "rm -r mqe-data; $G operators list --data .",
+        "touch mqe-gateway.toml; $G operators list",
+    ] {
+        assert!(!there(script).contains("helpdesk"), "{script}");
+    }
+}
+
+#[test]
+fn no_command_creates_a_data_directory_silently() {
+    let folder = process::folder();
+    let check =
+        |script: &str| run(folder.path(), &format!("export MQE_SYSTEM_CONFIG= MQ_PASSWORD=secret; {script}"));
+    check(
+        "for args in 'users remove ann' 'users groups ann apps' 'users passwd ann' 'operators remove ann' \\
+           'store backup backup' 'store restore backup' 'dmpmqcfg' 'route Q' 'status'; do
+           if $G $args; then exit 1; fi; test ! -e mqe-data
+         done",
+    );
+    assert!(check("$G operators add ann --role admin").contains("mqe-data did not exist"));
+    assert!(check("$G users add ann").contains("mqe-data has no store"));
+    assert!(check("$G users add ann --data misspelt").contains("misspelt did not exist"));
+    assert!(!check("$G users add bob --data misspelt").contains("warning"));
+}
+
+#[test]
+fn root_creates_files_for_the_user_of_the_service() {
+    if !rustix::process::geteuid().is_root() {
+        return tools::report_skip("only root can create files for another user");
+    }
+    let mut service = Service::prepare(GATEWAY);
+    let folder = service.folder().to_owned();
+    fs::set_permissions(&folder, fs::Permissions::from_mode(0o755)).unwrap();
+    run(
+        &folder,
+        "install -d -o 4242 -g 4242 -m 700 data etc; (umask 077; echo secret > password); $G init --production etc --data data",
+    );
+    run(&folder, "$G users add ann --data data --password-file password; $G gen-certs etc/more");
+    service.restart();
+    tool(&service, &["operators", "add", "bob", "--role", "admin"]);
+    tool(&service, &["store", "backup", "online", "--keep", "1"]);
+    service.stop();
+    let others = run(
+        &folder,
+        "{ echo 'DEFINE QLOCAL(NEW)' | $G runmqsc --data data; $G users remove ann --data data
+           $G store backup offline --keep 1 --data data; $G store salvage data saved
+           mkdir volume; $G store restore online --data volume --replay data; $G store restore offline --data new
+         } > output 2>&1
+         find data etc online offline saved volume new ! -user 4242 -o ! -group 4242",
+    );
+    assert_eq!(others, "");
+
+    let Some(_) = tools::program("setpriv") else { return };
+    let refusal = run(&folder, "setpriv --bounding-set -setuid $G operators remove bob --data data || true");
+    assert!(refusal.contains("run the command as user 4242"), "{refusal}");
+}

@@ -1,0 +1,177 @@
+//! Generations of backups, the record of the last one, and what a restore predicts, warns of and replays.
+
+use std::fs;
+
+use integration_tests::linked::app;
+use integration_tests::service::Service;
+use pretty_assertions::assert_eq;
+use serde_json::{Value, json};
+
+use crate::backup::contents;
+use crate::production::shell;
+use crate::{GATEWAY, tool};
+
+const METRIC: &str = "mqe_backup_last_success_timestamp_seconds";
+
+#[track_caller]
+fn run(service: &Service, script: &str) -> String {
+    shell(service.folder(), script).succeeded().stdout
+}
+
+#[track_caller]
+fn report(service: &Service, args: &str) -> Value {
+    serde_json::from_str(&run(service, &format!("$G store {args} --json"))).unwrap()
+}
+
+#[test]
+fn generations_outlive_later_backups_and_share_their_files() {
+    let mut service = Service::prepare(GATEWAY).with_config("[store]\nsegment_bytes = 1048576");
+    service.restart();
+    assert_eq!((service.metric(METRIC), &service.status()["last_backup"]), (0.0, &Value::Null));
+    app(&service).put_one("DEV.QUEUE.1", "", vec![7; 1_200_000]).unwrap();
+    report(&service, "backup backup --data data");
+    let keep = "backup backup --keep 2 --data data";
+    let first = report(&service, keep);
+    run(&service, "mkdir backup/generations/mine backup/generations/2020-01-01T000000.000Z");
+    let second = report(&service, keep);
+    assert_eq!(second["generations"][1], first["generations"][0]);
+    assert_ne!(run(&service, "find backup/bodies -type f -links 3"), "");
+    service.mqsc("CLEAR QLOCAL(DEV.QUEUE.1)");
+    let third = report(&service, keep);
+    assert_eq!(third["generations"][1], second["generations"][0]);
+    assert_eq!(
+        run(&service, "ls backup/generations | wc -l; ls -d backup/generations/mine"),
+        "3\nbackup/generations/mine\n"
+    );
+
+    // A failed backup does not count, and a restart forgets nothing.
+    assert!(!shell(service.folder(), "$G store backup backup --data data").status.success());
+    service.kill();
+    service.restart();
+    assert_eq!(service.metric(METRIC), third["time_ms"].as_f64().unwrap() / 1e3);
+    service.stop();
+    let offline = report(&service, "backup backup --incremental --data data");
+    service.restart();
+    assert_eq!(service.status()["last_backup"]["time_ms"], offline["time_ms"]);
+    assert!(tool(&service, &["status"]).contains(" ago) in /"));
+
+    service.stop();
+    run(&service, &format!("mv data old; $G store restore {} --data data", second["generations"][0]));
+    service.restart();
+    assert_eq!(
+        (service.depth("DEV.QUEUE.1"), &service.status()["last_backup"]["time_ms"]),
+        (1, &second["time_ms"])
+    );
+}
+
+#[test]
+fn a_dry_run_predicts_the_outcome_on_a_new_volume() {
+    let mut service = Service::start(GATEWAY);
+    app(&service).put_one("DEV.QUEUE.1", "", "small").unwrap();
+    app(&service).put_one("DEV.QUEUE.1", "", vec![7; 1_200_000]).unwrap();
+    run(&service, "mkdir -p {backup,restored,saved,data}/lost+found; $G devices add PUMP7 --data data");
+    assert!(!run(&service, "$G store backup backup --data data").contains("lost+found"));
+    tool(&service, &["devices", "revoke", "PUMP7"]);
+    service.stop();
+    run(&service, "rm data/bodies/*");
+    for (args, target) in
+        [("restore backup --replay data --data restored", "restored"), ("salvage data saved", "saved")]
+    {
+        let before = contents(&service.data());
+        let mut predicted = report(&service, &format!("{args} --dry-run"));
+        assert_eq!(run(&service, &format!("ls -A {target}")), "lost+found\n");
+        assert_eq!(predicted["dry_run"], true);
+        predicted["dry_run"] = false.into();
+        assert_eq!(predicted, report(&service, args));
+        assert!(
+            predicted["lost"][0].is_object() || predicted["replay"]["operations"][1]["do"] == "revoke-device"
+        );
+        assert!(contents(&service.data()) == before);
+        assert!(!run(&service, &format!("$G store check --data {target}")).contains("did not create"));
+        let refusal = shell(service.folder(), &format!("$G store {args} --dry-run 2>&1"));
+        assert!(!refusal.status.success() && refusal.stdout.contains("not empty"), "{}", refusal.stdout);
+    }
+}
+
+#[test]
+fn decisions_survive_repeated_restores_of_any_generation() {
+    let mut service = Service::start(GATEWAY);
+    run(
+        &service,
+        "export MQE_DATA=data; $G devices enrol EARLY STOLEN PAUSED RESUMED; $G devices pause RESUMED
+         $G store backup first; $G devices revoke EARLY; $G store backup second
+         $G devices revoke STOLEN; $G devices pause PAUSED; $G devices resume RESUMED; $G devices add ADDED
+         $G devices purge PAUSED; $G operators add ann --role admin; echo 'DEFINE QLOCAL(NEW)' | $G runmqsc",
+    );
+    let states = |service: &Service| {
+        ["EARLY", "STOLEN", "PAUSED", "RESUMED", "ADDED"].map(|name| {
+            let device = service.device(name).unwrap();
+            json!([name, device["state"], device["credential"], device["paused"]])
+        })
+    };
+    let before = states(&service);
+    assert!(before[2][3] == true && before[0][2] != before[2][2], "{before:?}");
+    service.stop();
+    let output = run(&service, "mv data 1; $G store restore second --data data --replay 1");
+    for part in [
+        "Read the audit trail from 2",
+        "purge-device PAUSED",
+        "`operators add`): ann",
+        "DEFINE QLOCAL('NEW')",
+    ] {
+        assert!(output.contains(part), "{part}: {output}");
+    }
+    assert!(!output.contains("WARNING"), "{output}");
+    // No service has applied that replay, and the next backup is older.
+    let output = run(&service, "mv data 2; $G store restore first --data data --replay 2");
+    assert!(output.contains("WARNING: a newer backup exists"), "{output}");
+    service.restart();
+    assert_eq!((states(&service), service.problems()), (before.clone(), String::new()));
+    service.stop();
+
+    // The same if the replay was a command of its own.
+    run(
+        &service,
+        "rm -r data; $G store restore first --data 3; $G store replay 1 --since 2020-01-01T00:00:00Z --data 3
+         $G store restore first --data data --replay 3",
+    );
+    service.restart();
+    assert_eq!(states(&service), before);
+}
+
+#[test]
+fn a_restore_warns_of_stale_and_foreign_input() {
+    let (mut service, mut other) = (Service::start(GATEWAY), Service::start(GATEWAY));
+    run(
+        &service,
+        "$G devices add PUMP7 --data data; cp data/audit.jsonl copy.jsonl; $G store backup backup --data data",
+    );
+    tool(&other, &["devices", "add", "PUMP8"]);
+    service.stop();
+    other.stop();
+    let line = json!({ "time": "2020-01-02T00:00:00Z", "act": "reload", "outcome": "done", "who": {} });
+    fs::write(service.folder().join("old.jsonl"), line.to_string()).unwrap();
+    fs::write(service.folder().join("other.toml"), "[queue_manager]\nname = 'QM2'\n").unwrap();
+    store::tools::backup(&service.data(), &service.folder().join("ancient"), false, 1_000).unwrap();
+    run(
+        &service,
+        "$G store backup later --data data; $G store restore later --data unreplayed; cp -r data outer; cp -r data outer/inner",
+    );
+    let foreign = format!("later --replay {}", other.data().display());
+    for (args, expected) in [
+        ("later --replay data", &[][..]),
+        ("backup --replay data", &["a newer backup exists"]),
+        ("backup --replay copy.jsonl", &["before the backup", "does not record this backup"]),
+        ("ancient --replay old.jsonl", &["the backup is from 1970", "ends at 2020", "does not record"]),
+        (&foreign, &["before the backup", "different gateways"]),
+        ("later --replay outer", &["outer/inner is a data directory too"]),
+        ("later --config other.toml", &["belongs to queue manager QM1"]),
+    ] {
+        let report = report(&service, &format!("restore {args} --data new --dry-run"));
+        let warnings = report["warnings"].as_array().unwrap();
+        let is_met = warnings.iter().zip(expected).all(|(warning, part)| warning.to_string().contains(part));
+        assert!(is_met && warnings.len() == expected.len(), "{args}: {warnings:?}");
+    }
+    let gap = run(&service, "$G store restore backup --replay unreplayed --data new --dry-run");
+    assert!(gap.contains("WARNING: the audit trail begins with a restore"), "{gap}");
+}
