@@ -169,3 +169,16 @@ tests:
           - exp_labels: {severity: critical, instance: b}
             exp_annotations:
               summary: A node cannot follow, take over or write. Its log has the cause.
+  - interval: 5m
+    input_series:
+      - {series: 'mqe_backup_last_success_timestamp_seconds{instance="working"}', values: 0+300x72}
+      - {series: 'mqe_backup_last_success_timestamp_seconds{instance="failing"}', values: 0x11 3600x60}
+      - {series: 'mqe_backup_last_success_timestamp_seconds{instance="restored"}', values: _x48 0x12 18000x11}
+    alert_rule_test:
+      - {alertname: MqeBackupOverdue, eval_time: 4h25m}
+      - alertname: MqeBackupOverdue
+        eval_time: 5h50m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: failing}
+            exp_annotations:
+              summary: No backup has succeeded for hours. See `systemctl status mqe-gateway-backup`.

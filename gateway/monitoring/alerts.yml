@@ -69,6 +69,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A certificate expires within 30 days. Replace its file.
+      # The delay leaves time for the first hourly backup after an installation, a restore or an outage.
+      - alert: MqeBackupOverdue
+        expr: time() - mqe_backup_last_success_timestamp_seconds > 2 * 3600
+        for: 90m
+        labels: {severity: warning}
+        annotations:
+          summary: No backup has succeeded for hours. See `systemctl status mqe-gateway-backup`.
       - alert: MqeClockJumped
         expr: mqe_clock_jump_seconds > 0
         labels: {severity: critical}
