@@ -56,3 +56,47 @@ fn a_planted_violation_of_the_real_tree_is_found() {
     // No opening, std::fs, todo!.
     assert_eq!(problems(&files).len(), before + 3);
 }
+
+/// Returns the constants that number a stored format, each as `FILE: NAME = VALUE`.
+fn stored_formats(files: &[File]) -> Vec<String> {
+    // These constants belong to protocols, to foreign files, or to the index, which any version can rebuild.
+    const NOT_STORED: [&str; 8] = [
+        "/mq-wire/",
+        "/mq-channel/",
+        "/mqtt",
+        "/mqe-version/",
+        "/mqe-tls/",
+        "/store/src/index",
+        "/mqe/src/frame.rs",
+        "/mqe/src/peer.rs",
+    ];
+    let is_product =
+        |file: &&File| file.is_rust() && file.path.starts_with("gateway/") && !file.path.contains("/tests");
+    let mut found = Vec::new();
+    for file in
+        files.iter().filter(is_product).filter(|file| !NOT_STORED.iter().any(|part| file.path.contains(part)))
+    {
+        found.extend(file.text.lines().filter_map(|line| {
+            let (name, rest) = line.split_once("const ")?.1.split_once(':')?;
+            let value = rest.split_once(" = ")?.1.trim_end_matches(';');
+            (name.ends_with("VERSION") || name.ends_with("MAGIC"))
+                .then(|| format!("{}: {name} = {value}", file.path))
+        }));
+    }
+    found
+}
+
+/// Operators tell from the version whether a program can read a data directory, so one version has one set of formats.
+#[test]
+fn a_changed_format_needs_a_new_version() {
+    let (files, version) = (workspace().unwrap(), env!("CARGO_PKG_VERSION"));
+    let path = format!("tests/fixtures/formats/{version}.txt");
+    let recorded = files.iter().find(|file| file.path == path).map(|file| file.text.trim_end());
+    let found = stored_formats(&files).join("\n");
+    assert!(recorded.is_some(), "{path} is missing; create it with these lines:\n{found}");
+    assert!(
+        recorded == Some(&found),
+        "the stored formats differ from {path}; raise the version in Cargo.toml, and edit that file only if a constant \
+         has moved. They are now:\n{found}"
+    );
+}
