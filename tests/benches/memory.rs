@@ -96,11 +96,12 @@ async fn backlog(devices: usize) {
 
 async fn rebuild(devices: usize, each: usize) {
     let (mut service, numbers) = (Service::start(GATEWAY), Vec::from_iter(0..devices));
-    for _ in 0..each / 20 {
-        swarm::feed(&service, &numbers, 20, BODY_BYTES).await;
+    for _ in 0..20 {
+        swarm::feed(&service, &numbers, each / 20, BODY_BYTES).await;
     }
     let mut results = Vec::new();
-    for (device, has_index) in [(0, true), (1, false)] {
+    // The first start may finish the merges of the puts, so the second one is the normal one.
+    for (device, has_index) in [(0, true), (1, true), (2, false)] {
         service.stop().succeeded();
         if !has_index {
             std::fs::remove_dir_all(service.data().join("index")).unwrap();
@@ -110,7 +111,7 @@ async fn rebuild(devices: usize, each: usize) {
         wait::pause(REST);
         results.push((service.process().peak_kib() as f64 / 1024.0, seconds));
     }
-    let [(normal, normal_s), (rebuilt, rebuilt_s)] = results[..] else { return };
+    let [_, (normal, normal_s), (rebuilt, rebuilt_s)] = results[..] else { return };
     println!(
         "{} messages for {devices} devices: a start peaks at {normal:.0} MiB and delivers after {normal_s:.2} s; \
          without the index {rebuilt:.0} MiB and {rebuilt_s:.2} s, {:.2} x the memory (target 2)",

@@ -8,6 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 const CACHE_BYTES: u64 = 2 << 20;
+/// See [`Sled::hasten_eviction`]. It leaves at most four surplus nodes in a shard.
+const ACCESS_REPEATS: usize = 15;
 /// sled reclaims space only in its flusher, so that stays on.
 const FLUSH_EVERY_MS: u64 = 1000;
 
@@ -125,17 +127,32 @@ impl Drop for Removal {
     }
 }
 
+impl Sled {
+    /// sled evicts from each of its 256 cache shards only after 64 accesses to that shard, so its cache can hold 64 nodes
+    /// in each, hundreds of megabytes, whatever its capacity. Repeating an access costs less than reading a node.
+    fn hasten_eviction(&self, key: &[u8]) {
+        // A failure shows in the access that matters.
+        let _ = guarded(|| (0..ACCESS_REPEATS).try_for_each(|_| self.db.contains_key(key).map(drop)));
+    }
+}
+
 impl Table for Sled {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, TableError> {
-        Ok(guarded(|| self.db.get(key)).map_err(TableError::Read)?.map(|value| value.to_vec()))
+        let value = guarded(|| self.db.get(key)).map_err(TableError::Read)?;
+        self.hasten_eviction(key);
+        Ok(value.map(|value| value.to_vec()))
     }
 
     fn put(&self, key: &[u8], value: Vec<u8>) -> Result<(), TableError> {
-        guarded(|| self.db.insert(key, value)).map(drop).map_err(TableError::Write)
+        guarded(|| self.db.insert(key, value)).map_err(TableError::Write)?;
+        self.hasten_eviction(key);
+        Ok(())
     }
 
     fn remove(&self, key: &[u8]) -> Result<(), TableError> {
-        guarded(|| self.db.remove(key)).map(drop).map_err(TableError::Write)
+        guarded(|| self.db.remove(key)).map_err(TableError::Write)?;
+        self.hasten_eviction(key);
+        Ok(())
     }
 
     fn sync(&self) -> Result<(), TableError> {

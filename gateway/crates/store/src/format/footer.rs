@@ -56,15 +56,27 @@ impl Trailer {
     }
 
     /// The lines, if they are those that the trailer means.
-    pub(crate) fn lines(&self, bytes: &[u8]) -> Option<Vec<(u32, Head)>> {
-        if bytes.len() != self.lines_length as usize || crc32fast::hash(bytes) != self.lines_checksum {
+    pub(crate) fn lines(&self, bytes: Vec<u8>) -> Option<Lines> {
+        if bytes.len() != self.lines_length as usize || crc32fast::hash(&bytes) != self.lines_checksum {
             return None;
         }
         if u64::from(self.records) * SHORT_LINE > bytes.len() as u64 {
             return None;
         }
-        let mut cursor = Cursor::new(bytes);
-        let lines: Option<Vec<_>> = (0..self.records).map(|_| Head::read_line(&mut cursor)).collect();
-        lines.filter(|_| cursor.remaining() == 0)
+        let mut cursor = Cursor::new(&bytes);
+        let is_whole = (0..self.records).all(|_| Head::read_line(&mut cursor).is_some());
+        (is_whole && cursor.remaining() == 0).then_some(Lines(bytes))
+    }
+}
+
+/// The verified lines of a footer. They are parsed as they are visited, which needs a third of the memory.
+#[derive(Debug)]
+pub(crate) struct Lines(Vec<u8>);
+
+impl Lines {
+    /// Returns the offset and head of each record.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (u32, Head)> {
+        let mut cursor = Cursor::new(&self.0);
+        std::iter::from_fn(move || Head::read_line(&mut cursor))
     }
 }

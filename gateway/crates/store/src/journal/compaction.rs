@@ -188,7 +188,7 @@ pub(crate) fn visit_records(
     let number = segment.number;
     if let Some(lines) = read_footer(segment)? {
         for ((offset, head), record) in lines.iter().zip(0..) {
-            visit(Place { segment: number, offset: *offset, record }, head)?;
+            visit(Place { segment: number, offset, record }, &head)?;
         }
         return Ok(());
     }

@@ -469,7 +469,7 @@ fn load(
     };
     if let Some(lines) = read_footer(segment)? {
         for ((offset, head), record) in lines.iter().zip(0..) {
-            live(Place { segment: entry.number, offset: *offset, record }, head)?;
+            live(Place { segment: entry.number, offset, record }, &head)?;
         }
         return Ok(());
     }
@@ -494,7 +494,7 @@ fn load(
 }
 
 /// The lines of the footer, if there is a valid one of this very segment.
-pub(crate) fn read_footer(segment: &SegmentFile) -> Result<Option<Vec<(u32, Head)>>, StoreError> {
+pub(crate) fn read_footer(segment: &SegmentFile) -> Result<Option<footer::Lines>, StoreError> {
     let length = segment.length()?;
     let Some(at) = length.checked_sub(footer::TRAILER) else { return Ok(None) };
     let bytes = segment.read(at, footer::TRAILER as usize)?;
@@ -506,7 +506,7 @@ pub(crate) fn read_footer(segment: &SegmentFile) -> Result<Option<Vec<(u32, Head
         return Ok(None);
     }
     let lines = segment.read(u64::from(trailer.end), trailer.lines_length as usize)?;
-    Ok(trailer.lines(&lines))
+    Ok(trailer.lines(lines))
 }
 
 /// Applies the records of a payload whose first one lies at `place`.

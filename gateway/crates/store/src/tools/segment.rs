@@ -156,7 +156,7 @@ fn footer_of(
         return Ok(Footer::Broken);
     }
     let lines = read(u64::from(trailer.end), trailer.lines_length as usize)?;
-    Ok(trailer.lines(&lines).map_or(Footer::Broken, |lines| Footer::Good(trailer, lines)))
+    Ok(trailer.lines(lines).map_or(Footer::Broken, |lines| Footer::Good(trailer, lines.iter().collect())))
 }
 
 /// What of a group's payload verifies, and what does not.
