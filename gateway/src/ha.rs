@@ -7,6 +7,7 @@ mod digests;
 use std::sync::Arc;
 
 use anyhow::Context;
+use mqe_tls::Connector;
 use pg_mirror::{Database, Options};
 
 pub(crate) use digests::digests;
@@ -15,6 +16,17 @@ use crate::settings::{Config, Replication, SecretFile};
 
 /// Checks the files of `[ha]`, and prepares a connection to the database.
 pub(crate) fn database(config: &Config) -> anyhow::Result<Database> {
+    database_with(config, connector(config)?)
+}
+
+/// Loads the certificate files of `[ha]`, if it names any.
+pub(crate) fn connector(config: &Config) -> anyhow::Result<Option<Connector>> {
+    let files = Some(certificate_files(config)).filter(|files| *files != mqe_tls::Files::default());
+    files.map(Connector::new).transpose().context("[ha]")
+}
+
+/// Like [`database`], with certificates that are already loaded.
+pub(crate) fn database_with(config: &Config, connector: Option<Connector>) -> anyhow::Result<Database> {
     let ha = &config.ha;
     let servers = ha
         .postgres
@@ -22,14 +34,10 @@ pub(crate) fn database(config: &Config) -> anyhow::Result<Database> {
         .context("this needs a node's configuration, with [ha] postgres; pass that file with --config")?;
     let password =
         ha.password_file.as_deref().map(SecretFile::password).transpose().context("[ha] password_file")?;
-    let certificates = certificate_files(config);
-    if certificates != mqe_tls::Files::default() {
-        mqe_tls::Connector::new(certificates.clone()).context("[ha]")?;
-    }
     let options = Options {
         servers,
         password: password.map(|file| Arc::new(move || file.current()) as _),
-        certificates,
+        certificates: certificate_files(config),
         schema: config.ha_schema(),
         gateway: config.gateway.name.to_string(),
         node: node_name(config),
@@ -37,7 +45,7 @@ pub(crate) fn database(config: &Config) -> anyhow::Result<Database> {
         // The holder gives up after half the lease time, which leaves room to repeat a step on a new connection.
         timeout: ha.lease() / 4,
     };
-    Database::new(options).context("cannot start the database client")
+    Ok(Database::new(options).context("cannot start the database client")?.with_connector(connector))
 }
 
 /// Returns the effective name of this node.
@@ -50,7 +58,7 @@ pub(crate) fn node_name(config: &Config) -> String {
 }
 
 /// Returns the files for TLS to the database.
-pub(crate) fn certificate_files(config: &Config) -> mqe_tls::Files {
+fn certificate_files(config: &Config) -> mqe_tls::Files {
     let (ha, mut files) = (&config.ha, mqe_tls::Files::default());
     (files.ca, files.cert, files.key) = (ha.ca_file.clone(), ha.cert_file.clone(), ha.key_file.clone());
     files

@@ -378,6 +378,7 @@ impl Service {
         let certificates = Arc::new(Certificates::load(config)?);
         let (source_tasks, sources) = SourceTasks::new(config, &parts, &chain, &rule)?;
         source_tasks.watch_certificates(&certificates);
+        parts.node.iter().for_each(|node| node.watch_certificates(&certificates));
         let Parts { core, identity, bodies, tasks, in_force, .. } = parts;
         let listeners = sockets.addresses()?;
         let (intake, connections) = (tasks.stopping.clone(), CancellationToken::new());

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use clap::Args;
 use mqe_exits::Registry;
-use mqe_tls::{Connector, EXPIRY_WARNING_DAYS, Expiry, Severity};
+use mqe_tls::{EXPIRY_WARNING_DAYS, Expiry, Severity};
 use mqsc::{Effect, Located, Unmatchable};
 use serde_json::json;
 
@@ -77,6 +77,10 @@ fn check(args: &CheckArgs, registry: &Registry) -> Findings {
     let mut findings = Findings { problems, ..Findings::default() };
     let mut warnings = warnings(&args.settings, &config);
     check_certificates(&config, &mut findings, &mut warnings);
+    // `run` starts in spite of this, but refuses the token of every named operator.
+    if let Err(error) = crate::admin::Operators::read(&config.store.directory) {
+        warnings.push(format!("{error:#}"));
+    }
     findings.read.push(match (findings.problems.len(), warnings.len()) {
         (0, 1..) => format!("{name}: `run` will start, but see the notes"),
         (problems, _) => format!("{name}: {}", verdict(problems)),
@@ -166,9 +170,7 @@ fn check_certificates(config: &Config, findings: &mut Findings, warnings: &mut V
     let certificates = Certificates::load(config).unwrap_or_default();
     let sources =
         config.sources.iter().filter_map(|source| RemoteSettings::of(config, source).ok()?.connector);
-    let database =
-        Some(crate::ha::certificate_files(config)).filter(|files| *files != mqe_tls::Files::default());
-    for connector in sources.chain(database.and_then(|files| Connector::new(files).ok())) {
+    for connector in sources.chain(crate::ha::connector(config).ok().flatten()) {
         certificates.watch("", connector);
     }
     for finding in certificates.findings() {

@@ -51,7 +51,7 @@ pub(super) fn run(config: Config, invocation: Invocation, check: Check) -> anyho
     let _context = runtime.enter();
     let mut signals = Signals::listen()?;
     super::prepare_process(&config);
-    let state = Arc::new(NodeState::new(config, invocation, check));
+    let state = Arc::new(NodeState::new(config, invocation, check)?);
     let mut watcher = Watcher::new(Arc::clone(&state))?;
     state.check(&state.config())?;
     let sockets = Arc::new(KeptSockets::bind(&state.config())?);
@@ -160,6 +160,7 @@ async fn refuse_clients(
     let config = state.config();
     let directory = &config.store.directory;
     let certificates = Arc::new(Certificates::load(&config)?);
+    state.watch_certificates(&certificates);
     let reporter = Arc::clone(state);
     let admin = Arc::new(StandbyAdmin {
         report: Box::new(move || reporter.report()),

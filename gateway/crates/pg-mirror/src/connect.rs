@@ -5,6 +5,7 @@ use std::error::Error;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use mqe_tls::Connector;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::task::JoinSet;
@@ -52,12 +53,16 @@ impl Session {
 }
 
 /// Tries all servers at once, so that one that hangs delays nothing. The error says what is wrong with each.
-pub(crate) async fn primary(options: &Arc<Options>, patience: Duration) -> Result<Session, String> {
+pub(crate) async fn primary(
+    options: &Arc<Options>,
+    connector: Option<&Connector>,
+    patience: Duration,
+) -> Result<Session, String> {
     let mut attempts = JoinSet::new();
     for server in &options.servers.list {
-        let (options, server) = (Arc::clone(options), server.clone());
+        let (options, connector, server) = (Arc::clone(options), connector.cloned(), server.clone());
         attempts.spawn(async move {
-            let outcome = tokio::time::timeout(patience, open(&options, &server)).await;
+            let outcome = tokio::time::timeout(patience, open(&options, connector, &server)).await;
             let outcome = outcome.unwrap_or_else(|_| Err("no response".into()));
             outcome.map_err(|error| format!("{server}: {}", describe(error.as_ref())))
         });
@@ -75,7 +80,7 @@ pub(crate) async fn primary(options: &Arc<Options>, patience: Duration) -> Resul
     Err(format!("cannot connect to a PostgreSQL primary ({failures}){hint}"))
 }
 
-async fn open(options: &Options, server: &Server) -> Result<Session, Failure> {
+async fn open(options: &Options, connector: Option<Connector>, server: &Server) -> Result<Session, Failure> {
     let mut config = options.servers.config.clone();
     if let Some(password) = &options.password {
         config.password(password());
@@ -94,7 +99,9 @@ async fn open(options: &Options, server: &Server) -> Result<Session, Failure> {
             };
             socket.set_nodelay(true)?;
             if uses_tls {
-                let mut tls = mqe_tls::Connector::new(options.certificates.clone())?.client_config();
+                let mut tls = connector
+                    .map_or_else(|| Connector::new(options.certificates.clone()), Ok)?
+                    .client_config();
                 tls.alpn_protocols = vec![b"postgresql".to_vec()];
                 let tls =
                     MakeTlsConnect::<TcpStream>::make_tls_connect(&mut MakeRustlsConnect::new(tls), host)?;

@@ -50,6 +50,7 @@ impl fmt::Debug for Options {
 #[derive(Debug)]
 pub struct Database {
     pub(crate) options: Arc<Options>,
+    connector: Option<mqe_tls::Connector>,
     session: Mutex<Option<Session>>,
     /// It is `None` only while it is dropped.
     runtime: Option<Runtime>,
@@ -102,7 +103,20 @@ impl Database {
     pub fn new(options: Options) -> io::Result<Self> {
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
         let runtime = runtime.worker_threads(1).thread_name("postgres").enable_io().enable_time().build()?;
-        Ok(Self { options: Arc::new(options), session: Mutex::default(), runtime: Some(runtime) })
+        Ok(Self {
+            options: Arc::new(options),
+            connector: None,
+            session: Mutex::default(),
+            runtime: Some(runtime),
+        })
+    }
+
+    /// Uses a connector for the files of [`Options::certificates`]. It keeps the last valid ones while they are broken.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_connector(mut self, connector: Option<mqe_tls::Connector>) -> Self {
+        self.connector = connector;
+        self
     }
 
     /// Runs a statement whose commit need not be durable.
@@ -158,7 +172,13 @@ impl Database {
         let (session, outcome) = runtime.block_on(async {
             let mut session = match session {
                 Some(session) => session,
-                None => match connect::primary(&self.options, timeout.max(CONNECT_TIME_MIN)).await {
+                None => match connect::primary(
+                    &self.options,
+                    self.connector.as_ref(),
+                    timeout.max(CONNECT_TIME_MIN),
+                )
+                .await
+                {
                     Ok(session) => session,
                     Err(why) => return (None, Err(unavailable(why))),
                 },
@@ -181,7 +201,8 @@ impl Database {
 
     /// Explains a statement that has not returned, if the cause is a missing replica.
     async fn diagnose(&self) -> Option<String> {
-        let session = connect::primary(&self.options, self.options.timeout).await.ok()?;
+        let session =
+            connect::primary(&self.options, self.connector.as_ref(), self.options.timeout).await.ok()?;
         let waiting = "SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND usename = current_user";
         let is_waiting = !session.client.query(waiting, &[]).await.ok()?.is_empty();
         is_waiting.then(|| NO_REPLICA.to_owned())

@@ -21,7 +21,7 @@ const DIGEST_ROUNDS: u64 = 60;
 pub(super) struct Chores(Option<(mpsc::Sender<()>, JoinHandle<()>)>);
 
 pub(super) fn start(state: Arc<NodeState>) -> anyhow::Result<Chores> {
-    let (database, (stop, stopped)) = (ha::database(&state.config())?, mpsc::channel());
+    let (database, (stop, stopped)) = (state.database()?, mpsc::channel());
     let run = move || {
         let mut is_connected = false;
         for number in 0_u64.. {

@@ -7,6 +7,7 @@ use store::mirror::Lease;
 
 use super::Check;
 use crate::ha;
+use crate::net::Certificates;
 use crate::report::{HaReport, NodeReport, NodeRole};
 use crate::service::Invocation;
 use crate::settings::Config;
@@ -15,6 +16,8 @@ pub(in crate::service) struct NodeState {
     pub(super) invocation: Invocation,
     check: Check,
     lease_time: Duration,
+    /// The certificates for the database, which outlast a term.
+    connector: Option<mqe_tls::Connector>,
     current: Mutex<Current>,
 }
 
@@ -26,12 +29,23 @@ struct Current {
 }
 
 impl NodeState {
-    pub(super) fn new(config: Config, invocation: Invocation, check: Check) -> Self {
+    pub(super) fn new(config: Config, invocation: Invocation, check: Check) -> anyhow::Result<Self> {
+        let connector = ha::connector(&config)?;
         let version = env!("CARGO_PKG_VERSION").to_owned();
         let own = NodeReport { node: ha::node_name(&config), version, ..NodeReport::default() };
         let (lease_time, report) = (config.ha.lease(), HaReport { own, others: Vec::new() });
         let current = Current { config: Arc::new(config), report, lease: None, is_serving: false };
-        Self { invocation, check, lease_time, current: current.into() }
+        Ok(Self { invocation, check, lease_time, connector, current: current.into() })
+    }
+
+    /// Prepares a connection to the database.
+    pub(super) fn database(&self) -> anyhow::Result<pg_mirror::Database> {
+        ha::database_with(&self.config(), self.connector.clone())
+    }
+
+    /// Includes the certificates for the database in reloads and in `status`.
+    pub(in crate::service) fn watch_certificates(&self, certificates: &Certificates) {
+        self.connector.iter().for_each(|connector| certificates.watch("[ha]", connector.clone()));
     }
 
     pub(super) fn config(&self) -> Arc<Config> {

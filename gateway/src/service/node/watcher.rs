@@ -32,7 +32,7 @@ struct Unfit(anyhow::Error);
 
 impl Watcher {
     pub(super) fn new(state: Arc<NodeState>) -> anyhow::Result<Self> {
-        let database = Arc::new(ha::database(&state.config())?);
+        let database = Arc::new(state.database()?);
         let not_before = clock::now().instant;
         let mut watcher = Self {
             state,
