@@ -162,10 +162,14 @@ impl Destination {
         self.first.0.channel
     }
 
-    /// Like [`Destination::connect`], with a hint if the channel may be unknown because of its letter case, or refuses the
-    /// TLS options.
+    /// Like [`Destination::connect`], with the error [explained](Destination::explain).
     pub(in crate::cli) async fn connect_once(&self) -> anyhow::Result<Connection> {
-        self.connect().await.map_err(|error| match error.reason() {
+        self.connect().await.map_err(|error| self.explain(error))
+    }
+
+    /// Adds a hint if the channel may be unknown because of its letter case, or refuses the TLS options.
+    pub(in crate::cli) fn explain(&self, error: ClientError) -> anyhow::Error {
+        match error.reason() {
             Reason::UNKNOWN_CHANNEL_NAME => with_case_hint(error, &self.channel().to_string()),
             Reason::Q_MGR_NAME_ERROR if self.is_from_table => {
                 anyhow::anyhow!(
@@ -177,7 +181,7 @@ impl Destination {
                 Some(remedy) => anyhow::anyhow!("{error}; {remedy}"),
                 None => error.into(),
             },
-        })
+        }
     }
 
     fn tls_remedy(&self, status: StatusCode) -> Option<String> {

@@ -85,7 +85,8 @@ async fn serve(args: &RunmqtrmArgs) -> anyhow::Result<ExitCode> {
     let manner = Manner { shell: args.shell, server: channel.server() };
     let connect =
         async || Monitor::connect(&destination, args.queue, manner.clone(), Arc::clone(&places)).await;
-    let mut monitor = connect().await.with_context(|| format!("cannot wait on {}", args.queue))?;
+    let first = connect().await.map_err(|error| destination.explain(error));
+    let mut monitor = first.with_context(|| format!("cannot wait on {}", args.queue))?;
     loop {
         let begun = clock::now().instant;
         let Err(error) = monitor.serve(&stop).await else {
