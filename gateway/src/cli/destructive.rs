@@ -22,6 +22,14 @@ pub(super) struct DryRunArgs {
     pub(super) result: ResultArgs,
 }
 
+/// The option of a command that predicts its outcome without the service.
+#[derive(Debug, Args)]
+pub(super) struct DryRun {
+    /// Show the outcome without changing anything; fails if the real command would
+    #[arg(long = "dry-run")]
+    pub(super) is_on: bool,
+}
+
 /// The option of a command that asks before it acts on everything.
 #[derive(Debug, Args)]
 pub(super) struct ConfirmArgs {
@@ -74,10 +82,15 @@ pub(super) fn predict(service: &ServiceArgs, operation: &Operation) -> anyhow::R
 /// Prints what an operation would do.
 pub(super) fn print_prediction(output: &ResultArgs, operation: &Operation) -> anyhow::Result<()> {
     let report = predict(&output.service, operation)?;
-    let text = match output.json {
-        true => serde_json::to_string(&report)?,
-        false => [report.done, vec!["dry run: nothing was changed".to_owned()]].concat().join("\n"),
-    };
+    if !output.json {
+        return print_effects(&report.done);
+    }
+    Ok(writeln!(io::stdout(), "{}", user_input::escape_lines(&serde_json::to_string(&report)?))?)
+}
+
+/// Prints the result of a dry run.
+pub(super) fn print_effects(effects: &[String]) -> anyhow::Result<()> {
+    let text = [effects, &["dry run: nothing was changed".to_owned()]].concat().join("\n");
     Ok(writeln!(io::stdout(), "{}", user_input::escape_lines(&text))?)
 }
 

@@ -13,6 +13,7 @@ use pg_mirror::Database;
 use store::mirror::{self, Copied, Head, Mirror, ReplicaError, State};
 use store::tools;
 
+use super::destructive::{self, ConfirmArgs, DryRun};
 use super::place::Place;
 use super::table::bytes;
 use super::{PROGRAM, owner};
@@ -54,6 +55,8 @@ enum HaCommand {
     Import {
         #[command(flatten)]
         place: Place,
+        #[command(flatten)]
+        dry_run: DryRun,
     },
     /// Move the store out of the database into a standalone data directory
     #[command(after_help = "Example:\n  mqe-gateway ha export /var/lib/mqe-standalone")]
@@ -63,21 +66,27 @@ enum HaCommand {
         to: PathBuf,
         #[command(flatten)]
         place: Place,
+        #[command(flatten)]
+        dry_run: DryRun,
     },
     /// Accept a database that was restored or has lost writes; the store takes a new identity
     #[command(after_help = "Example:\n  mqe-gateway ha restored --config mqe-gateway.toml")]
     Restored {
         #[command(flatten)]
         place: Place,
+        #[command(flatten)]
+        dry_run: DryRun,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
     },
 }
 
 pub(super) fn run(args: &HaArgs) -> anyhow::Result<()> {
     let (HaCommand::Status { place, .. }
     | HaCommand::Switch { place, .. }
-    | HaCommand::Import { place }
+    | HaCommand::Import { place, .. }
     | HaCommand::Export { place, .. }
-    | HaCommand::Restored { place }) = &args.command;
+    | HaCommand::Restored { place, .. }) = &args.command;
     let config = place.config()?;
     let data = config.store.directory.as_path();
     let owner = match &args.command {
@@ -93,13 +102,27 @@ pub(super) fn run(args: &HaArgs) -> anyhow::Result<()> {
     let (act, done) = match &args.command {
         HaCommand::Status { json, .. } => return status::print(&config, &database, *json),
         HaCommand::Switch { to, .. } => ("ha-switch", switch(&config, &database, to.as_deref())?),
+        HaCommand::Import { dry_run, .. } if dry_run.is_on => {
+            return destructive::print_effects(&[predict_import(&config, &database)?]);
+        }
         HaCommand::Import { .. } => ("ha-import", import(&config, database)?),
+        HaCommand::Export { to, dry_run, .. } if dry_run.is_on => {
+            return destructive::print_effects(&[predict_export(&config, &database, to)?]);
+        }
         HaCommand::Export { to, .. } => {
             let done = export(&config, &database, to)?;
             owner.map_or(Ok(()), |owner| owner.take(to))?;
             ("ha-export", done)
         }
-        HaCommand::Restored { .. } => ("ha-restored", restored(&config, &database)?),
+        HaCommand::Restored { dry_run, .. } if dry_run.is_on => {
+            return destructive::print_effects(&predict_restored(&config, &database)?);
+        }
+        HaCommand::Restored { confirm, .. } => {
+            if confirm.must_ask() {
+                destructive::ask(&predict_restored(&config, &database)?)?;
+            }
+            ("ha-restored", restored(&config, &database)?)
+        }
     };
     writeln!(io::stdout(), "{done}")?;
     // An operator's machine may have the configuration, but no data directory.
@@ -158,8 +181,7 @@ fn wait_for(
     Ok(None)
 }
 
-fn import(config: &Config, database: Arc<Database>) -> anyhow::Result<String> {
-    let directory = &config.store.directory;
+fn refuse_unfit_for_import(directory: &Path) -> anyhow::Result<()> {
     anyhow::ensure!(tools::is_data_directory(directory), "no store found in {}", directory.display());
     anyhow::ensure!(
         !directory.join(tools::REPLAY_FILE).exists(),
@@ -171,6 +193,24 @@ fn import(config: &Config, database: Arc<Database>) -> anyhow::Result<String> {
         "the store in {} is damaged; see `{PROGRAM} store check`",
         directory.display()
     );
+    Ok(())
+}
+
+fn predict_import(config: &Config, database: &Database) -> anyhow::Result<String> {
+    let directory = &config.store.directory;
+    refuse_unfit_for_import(directory)?;
+    let head = database.exists()?.then(|| database.head()).transpose()?;
+    Ok(match mirror::predict_import(directory, head.as_ref())? {
+        Some(copied) => {
+            format!("the store would be imported into schema {} {}", config.ha_schema(), describe(copied))
+        }
+        None => format!("{} has already been imported", directory.display()),
+    })
+}
+
+fn import(config: &Config, database: Arc<Database>) -> anyhow::Result<String> {
+    let directory = &config.store.directory;
+    refuse_unfit_for_import(directory)?;
     database.create(State::Importing)?;
     let mut upload_accounts = || accounts::upload(&database, directory).map_err(refused);
     Ok(match mirror::import(directory, Arc::<Database>::clone(&database), &mut upload_accounts)? {
@@ -179,11 +219,34 @@ fn import(config: &Config, database: Arc<Database>) -> anyhow::Result<String> {
     })
 }
 
+fn predict_export(config: &Config, database: &Database, to: &Path) -> anyhow::Result<String> {
+    refuse_if_served(config, database)?;
+    let (copied, schema) = (describe(mirror::predict_export(to, database)?), config.ha_schema());
+    Ok(format!("schema {schema} would be retired, and its store exported to {} {copied}", to.display()))
+}
+
 fn export(config: &Config, database: &Database, to: &Path) -> anyhow::Result<String> {
     refuse_if_served(config, database)?;
     let mut download_accounts = || accounts::download(database, to, &|| true).map_err(refused);
     let copied = mirror::export(to, database, &mut download_accounts)?;
     Ok(format!("exported the store to {} {}; run it without [ha]", to.display(), describe(copied)))
+}
+
+fn predict_restored(config: &Config, database: &Database) -> anyhow::Result<Vec<String>> {
+    refuse_if_served(config, database)?;
+    let head = database.head()?;
+    if head.state == State::Importing {
+        return Err(ReplicaError::Importing.into());
+    }
+    let mut effects = vec![
+        format!("schema {} would be accepted as it is, at step {}", config.ha_schema(), head.seq),
+        "the nodes would discard what else they have, and the store would take a new identity".to_owned(),
+    ];
+    let directory = &config.store.directory;
+    effects.extend(mirror::step_seen_in(directory, &head)?.filter(|seen| *seen > head.seq).map(|seen| {
+        format!("{} has seen step {seen}, so acknowledged changes would be lost", directory.display())
+    }));
+    Ok(effects)
 }
 
 fn restored(config: &Config, database: &Database) -> anyhow::Result<String> {

@@ -8,6 +8,7 @@ use anyhow::Context;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
+use super::destructive::{self, DryRun};
 use super::place::Place;
 use super::table::table;
 use super::users::check_word;
@@ -46,7 +47,12 @@ enum OperatorsCommand {
     },
     /// Remove an operator; the token stops working at once
     #[command(after_help = "Example:\n  mqe-gateway operators remove ann")]
-    Remove(Named),
+    Remove {
+        #[command(flatten)]
+        named: Named,
+        #[command(flatten)]
+        dry_run: DryRun,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -82,15 +88,21 @@ pub(super) fn run(args: &OperatorsArgs) -> anyhow::Result<()> {
             eprintln!("added operator {name} to the gateway in {}", directory.display());
             Ok(writeln!(io::stdout(), "{token}")?)
         }
-        OperatorsCommand::Remove(Named { name, place }) => {
+        OperatorsCommand::Remove { named: Named { name, place }, dry_run } => {
             let directory = place.directory_to_change()?;
             let operators = place.with_accounts(Operators::read)?;
             let near = crate::settings::suggestion(name, operators.iter().map(|(name, _)| name));
-            anyhow::ensure!(
-                remove(place, name)?,
-                "operator {name} not found in {}{near}",
-                directory.display()
-            );
+            let exists = match dry_run.is_on {
+                true => operators.iter().any(|(known, _)| known == name),
+                false => remove(place, name)?,
+            };
+            anyhow::ensure!(exists, "operator {name} not found in {}{near}", directory.display());
+            if dry_run.is_on {
+                destructive::print_effects(&[format!(
+                    "operator {name} would be removed from {}",
+                    directory.display()
+                )])?;
+            }
             Ok(())
         }
     }

@@ -9,11 +9,14 @@ use clap::{Args, Subcommand};
 use mq_wire::UserId;
 use serde_json::json;
 
+use super::destructive::{self, DryRun};
 use super::password::password_of;
 use super::place::Place;
 use super::table::table;
 use crate::audit::{Audit, Entry, Who};
 use crate::users::{self, User, UserTable};
+
+const NO_USERS_LEFT: &str = "that is the last user; without users, the queue manager checks no passwords";
 
 #[derive(Debug, Args)]
 #[command(
@@ -68,7 +71,12 @@ enum UsersCommand {
     },
     /// Remove a user; existing connections stay open
     #[command(after_help = "Example:\n  mqe-gateway users remove ann")]
-    Remove(Named),
+    Remove {
+        #[command(flatten)]
+        named: Named,
+        #[command(flatten)]
+        dry_run: DryRun,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -89,7 +97,8 @@ pub(super) fn run(args: &UsersArgs) -> anyhow::Result<()> {
         UsersCommand::Add { named, groups, .. } => ("add-user", named, Some(groups)),
         UsersCommand::Passwd { named, .. } => ("set-password", named, None),
         UsersCommand::Groups { named, groups } => ("set-groups", named, Some(groups)),
-        UsersCommand::Remove(named) => ("remove-user", named, None),
+        UsersCommand::Remove { named, dry_run } if dry_run.is_on => return predict_removal(named),
+        UsersCommand::Remove { named, .. } => ("remove-user", named, None),
     };
     let (warning, directory) = (place.stray_warning()?, place.directory_to_change()?);
     apply(args)?;
@@ -143,16 +152,27 @@ fn apply(args: &UsersArgs) -> anyhow::Result<()> {
                 Ok(())
             })
         }
-        UsersCommand::Remove(Named { user, place }) => {
+        UsersCommand::Remove { named: Named { user, place }, .. } => {
             let directory = place.directory()?;
             find(&mut place.with_accounts(users::read)?, user, &directory)?;
             change(place, |users| {
                 find(users, user, &directory)?;
                 users.remove(user);
+                if users.is_empty() {
+                    eprintln!("warning: {NO_USERS_LEFT}");
+                }
                 Ok(())
             })
         }
     }
+}
+
+fn predict_removal(Named { user, place }: &Named) -> anyhow::Result<()> {
+    let (directory, mut users) = (place.directory_to_change()?, place.with_accounts(users::read)?);
+    find(&mut users, user, &directory)?;
+    let mut effects = vec![format!("user {user} would be removed from {}", directory.display())];
+    effects.extend((users.len() == 1).then(|| format!("warning: {NO_USERS_LEFT}")));
+    destructive::print_effects(&effects)
 }
 
 pub(super) fn change(

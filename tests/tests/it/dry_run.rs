@@ -87,6 +87,27 @@ fn a_dry_run_has_the_status_and_counts_of_the_real_command() {
 }
 
 #[test]
+fn the_removal_of_an_account_is_predicted() {
+    let service = fleet();
+    let password = service.folder().join("password");
+    std::fs::write(&password, "a long password").unwrap();
+    tool(&service, &["users", "add", "ann", "--password-file", password.to_str().unwrap()]);
+    tool(&service, &["operators", "add", "ann", "--role", "admin"]);
+    for (noun, warning) in [("users", "the last user"), ("operators", "")] {
+        for (line, status, text) in [
+            ("remove anne --dry-run", 1, "not found"),
+            ("remove ann --dry-run", 0, "ann would be removed"),
+            ("remove ann --dry-run", 0, warning),
+            ("remove ann", 0, warning),
+            ("remove ann --dry-run", 1, "not found"),
+        ] {
+            let (code, output) = run(&service, &format!("{noun} {line}"));
+            assert!(code == Some(status) && output.contains(text), "{noun} {line}: {code:?} {output}");
+        }
+    }
+}
+
+#[test]
 fn a_dry_run_still_lists_the_names_without_a_service() {
     let mut service = fleet();
     assert_eq!(tool(&service, &["devices", "disable", "A", "C", "--dry-run"]), "A\nC\n");

@@ -24,8 +24,8 @@ pub(crate) use files::MirroredFiles;
 pub(crate) use follower::Follower;
 pub use lease::{Lease, LeaseEnd, LeaseOptions};
 pub(crate) use marker::NAME as MARKER;
-pub use marker::is_replica;
-pub use migrate::{Copied, export, import};
+pub use marker::{is_replica, step_seen_in};
+pub use migrate::{Copied, export, import, predict_export, predict_import};
 pub use replica::{Active, Replica};
 
 use crate::StoreError;

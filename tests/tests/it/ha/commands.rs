@@ -140,6 +140,11 @@ fn the_database_is_reached_over_verified_tls_with_the_current_password() {
     let encrypted =
         "SELECT bool_and(ssl) FROM pg_stat_ssl JOIN pg_stat_activity USING (pid) WHERE usename = 'gate'";
     assert_eq!(cluster.sql(0, encrypted), "t");
+    // A broken file is reported, and the next connection uses the previous one.
+    std::fs::write(pki.file("ca.pem"), "half a renewal").unwrap();
+    assert!(refused(&node, &["reload"]).contains("[ha] keeps its previous certificates"));
+    cluster.sql(0, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'gate'");
+    cluster.wait_until_sql(0, encrypted, "t");
     assert!(!node.log().contains("hush") && !node.log().contains(integration_tests::postgres::PASSWORD));
 }
 
@@ -198,7 +203,13 @@ fn a_store_is_imported_and_exported_under_its_identity_and_no_kill_leaves_two_th
     let token = tool(&alone, &["operators", "add", "ann", "--role", "admin"]);
     let mut first = Node::new(Service::prepare(GATEWAY).with_data(alone.data()), &cluster, "a", LONG_LEASE);
     assert_failed(&first.ha(&["import"]), "in use");
+    assert_failed(&first.ha(&["import", "--dry-run"]), "in use");
     alone.stop().succeeded();
+    let predicted = first.ha(&["import", "--dry-run"]).succeeded().stdout;
+    assert!(
+        predicted.contains("would be imported") && !store::mirror::is_replica(&alone.data()),
+        "{predicted}"
+    );
     first.start();
     assert_failed(&first.ended(), "ha import");
 
@@ -230,6 +241,9 @@ fn a_store_is_imported_and_exported_under_its_identity_and_no_kill_leaves_two_th
     let export = ["export", out.to_str().unwrap()];
     assert_failed(&second.ha(&export), "stop all nodes first");
     second.stop().succeeded();
+    assert!(second.ha(&["export", "--dry-run", export[1]]).succeeded().stdout.contains("would be retired"));
+    assert_failed(&second.ha(&["export", "--dry-run", second.folder().to_str().unwrap()]), "is not empty");
+    assert!(is_live() && !out.exists());
     let hasty = node(&cluster, "c", "[ha]\nlease_ms = 3000");
     let kills = (1..).take_while(|step| {
         let is_killed = is_killed_at(&cluster, &hasty, &export, *step);

@@ -179,6 +179,8 @@ fn a_database_restored_from_a_backup_is_refused_until_it_is_accepted_and_gets_a_
     cluster.restore(0, &backup);
     cluster.start_server(0);
     assert_failed(&nodes[0].ended(), "ha restored");
+    let predicted = nodes[0].ha(&["restored", "--dry-run"]).succeeded().stdout;
+    assert!(predicted.contains("so acknowledged changes would be lost"), "{predicted}");
     assert!(nodes[0].ha(&["status"]).stdout.contains("PROBLEM: the database has lost"));
     nodes[0].ha(&["restored"]).succeeded();
     nodes[0].start();

@@ -16,6 +16,13 @@ pub fn is_replica(directory: &Path) -> bool {
     directory.join(NAME).exists()
 }
 
+/// Returns the last step that a data directory has seen of the store of `head`, since that was last restored.
+#[doc(hidden)]
+pub fn step_seen_in(directory: &Path, head: &Head) -> Result<Option<u64>, StoreError> {
+    let is_of_head = |known: &Known| (known.store, known.restored_at) == (head.store, head.restored_at);
+    Ok(Known::read(directory)?.filter(is_of_head).map(|known| known.seq))
+}
+
 /// The content of the file: one line of five numbers with 20 digits each.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Known {

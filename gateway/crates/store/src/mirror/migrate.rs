@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::follower::{self, Follower};
 use super::marker::{self, Known};
-use super::{Head, Lease, LeaseOptions, Mirror, ReplicaError, State, random_token};
+use super::{FileEntry, Head, Lease, LeaseOptions, Mirror, ReplicaError, State, random_token};
 use crate::files::real::RealFiles;
 use crate::files::{Files, failed};
 use crate::{StoreError, journal};
@@ -39,15 +39,10 @@ pub fn import(
     let files = RealFiles::new(directory);
     let _lock = journal::lock_directory(&files)?;
     let (known, seen) = (Known::read(directory)?, mirror.head()?);
-    let is_ours = known.is_some_and(|known| known.store == seen.store);
-    match seen.state {
-        State::Importing => {}
-        State::Live if is_ours => return Ok(None),
-        _ => return Err(refused("the schema already holds a store; drop it, or set another [ha] schema")),
-    }
-    // A directory that an interrupted import has marked is still the only copy.
-    if known.is_some_and(|known| !is_ours || known.seq > seen.seq) {
-        mark_as_restored(&files)?;
+    match plan_import(known, &seen)? {
+        ImportPlan::Complete => return Ok(None),
+        ImportPlan::AsRestore => mark_as_restored(&files)?,
+        ImportPlan::AsItIs => {}
     }
     let head = take(mirror.as_ref(), &seen, random_token()?)?;
     let lease = Lease::new(Arc::clone(&mirror), &head, LeaseOptions::new(IMPORT_LEASE)).start(None)?;
@@ -71,6 +66,44 @@ pub fn import(
     Ok(Some(copied))
 }
 
+/// Returns what [`import`] would, and changes nothing. `seen` is the head of the mirror, if that exists yet.
+#[doc(hidden)]
+pub fn predict_import(directory: &Path, seen: Option<&Head>) -> Result<Option<Copied>, ReplicaError> {
+    let files = RealFiles::new(directory);
+    let _lock = journal::lock_directory(&files)?;
+    let new = Head { store: random_token()?, state: State::Importing, ..Head::default() };
+    let is_restore = match plan_import(Known::read(directory)?, seen.unwrap_or(&new))? {
+        ImportPlan::Complete => return Ok(None),
+        ImportPlan::AsRestore => true,
+        ImportPlan::AsItIs => directory.join(journal::RESTORED).exists(),
+    };
+    let mut copied = Copied { is_restore, ..Copied::default() };
+    for path in follower::mirrored_paths(&files)? {
+        copied.bytes += directory.join(&path).metadata().map_err(failed(&files, "read", &path))?.len();
+        copied.files += 1;
+    }
+    Ok(Some(copied))
+}
+
+enum ImportPlan {
+    Complete,
+    AsItIs,
+    AsRestore,
+}
+
+fn plan_import(known: Option<Known>, seen: &Head) -> Result<ImportPlan, ReplicaError> {
+    let is_ours = known.is_some_and(|known| known.store == seen.store);
+    match seen.state {
+        // A directory that an interrupted import has marked is still the only copy.
+        State::Importing if known.is_some_and(|known| !is_ours || known.seq > seen.seq) => {
+            Ok(ImportPlan::AsRestore)
+        }
+        State::Importing => Ok(ImportPlan::AsItIs),
+        State::Live if is_ours => Ok(ImportPlan::Complete),
+        _ => Err(refused("the schema already holds a store; drop it, or set another [ha] schema")),
+    }
+}
+
 /// Retires a mirror and writes its store to an empty directory. It fences the holder of the lease, if there is one.
 /// `before_usable` writes whatever else the directory needs.
 pub fn export(
@@ -78,12 +111,39 @@ pub fn export(
     mirror: &dyn Mirror,
     before_usable: &mut dyn FnMut() -> Result<(), ReplicaError>,
 ) -> Result<Copied, ReplicaError> {
+    let seen = mirror.head()?;
+    let resumed = check_export(directory, &seen)?;
+    let files: Arc<dyn Files> = Arc::new(RealFiles::new(directory));
+    let _lock = journal::lock_directory(files.as_ref())?;
+    let holder = resumed.map_or_else(random_token, |known| Ok(known.holder))?;
+    Known { holder, ..Known::of_store(&seen) }.write(directory)?;
+    let head = take(mirror, &seen, holder)?;
+    set_state(mirror, &head, State::Retired)?;
+    let (_, list) = mirror.list()?;
+    let mut follower = Follower::new(files);
+    follower.catch_up(mirror, &list)?;
+    follower.sync_directories()?;
+    before_usable()?;
+    marker::remove(directory)?;
+    Ok(exported(&list))
+}
+
+/// Returns what [`export`] would, and changes nothing.
+#[doc(hidden)]
+pub fn predict_export(directory: &Path, mirror: &dyn Mirror) -> Result<Copied, ReplicaError> {
+    let (seen, list) = mirror.list()?;
+    check_export(directory, &seen)?;
+    Ok(exported(&list))
+}
+
+/// Refuses an export that cannot be made. Returns the marker of an interrupted one that it continues.
+fn check_export(directory: &Path, seen: &Head) -> Result<Option<Known>, ReplicaError> {
     let is_empty = |entries: std::fs::ReadDir| {
         entries.flatten().all(|entry| {
             matches!(entry.file_name().to_str(), Some("lock" | "mirror.new" | crate::tools::LOST_AND_FOUND))
         })
     };
-    let (known, seen) = (Known::read(directory)?, mirror.head()?);
+    let known = Known::read(directory)?;
     // Only an export records a token without an epoch.
     let resumed = known.filter(|known| known.store == seen.store && known.epoch == 0 && known.holder != 0);
     if resumed.is_none() && !std::fs::read_dir(directory).map_or(true, is_empty) {
@@ -97,20 +157,12 @@ pub fn export(
         State::Importing => return Err(ReplicaError::Importing),
         State::RolledBack => return Err(ReplicaError::RolledBack("a node has recorded this".to_owned())),
     }
-    let files: Arc<dyn Files> = Arc::new(RealFiles::new(directory));
-    let _lock = journal::lock_directory(files.as_ref())?;
-    let holder = resumed.map_or_else(random_token, |known| Ok(known.holder))?;
-    Known { holder, ..Known::of_store(&seen) }.write(directory)?;
-    let head = take(mirror, &seen, holder)?;
-    set_state(mirror, &head, State::Retired)?;
-    let (_, list) = mirror.list()?;
-    let mut follower = Follower::new(files);
-    follower.catch_up(mirror, &list)?;
-    follower.sync_directories()?;
-    before_usable()?;
-    marker::remove(directory)?;
-    let is_restore = directory.join(journal::RESTORED).exists();
-    Ok(Copied { files: list.len(), bytes: list.iter().map(|entry| entry.length).sum(), is_restore })
+    Ok(resumed)
+}
+
+fn exported(list: &[FileEntry]) -> Copied {
+    let is_restore = list.iter().any(|entry| entry.path == journal::RESTORED);
+    Copied { files: list.len(), bytes: list.iter().map(|entry| entry.length).sum(), is_restore }
 }
 
 fn upload(files: &dyn Files, path: &str, lease: &Lease) -> Result<u64, ReplicaError> {
