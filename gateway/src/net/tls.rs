@@ -1,5 +1,6 @@
 //! The service's certificates, their reloading, and the threads that run handshakes.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
@@ -185,10 +186,18 @@ impl Certificates {
 
     /// Describes the files that could not be reloaded.
     pub(crate) fn errors(&self) -> Vec<String> {
-        let describe = |Watched { user, error, .. }: &Watched| {
-            Some(format!("{user} keeps its previous certificates: {}", error.as_ref()?))
+        // Listeners often share their files.
+        let mut users_by_error: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for Watched { user, error, .. } in self.watched().iter() {
+            if let Some(error) = error {
+                users_by_error.entry(error.to_string()).or_default().push(user.clone());
+            }
+        }
+        let describe = |(error, users): (String, Vec<String>)| {
+            let verb = if users.len() == 1 { "keeps its" } else { "keep their" };
+            format!("{} {verb} previous certificates: {error}", users.join(", "))
         };
-        self.watched().iter().filter_map(describe).collect()
+        users_by_error.into_iter().map(describe).collect()
     }
 
     /// Returns what is wrong with the files in use, the most serious first. Listeners often share their files.

@@ -32,7 +32,13 @@ impl FileError {
     }
 
     pub(crate) fn unreadable(path: &Path, error: &user_input::ReadError) -> Self {
-        Self::invalid(path, format!("cannot read the file: {error}"))
+        let remedy = match error {
+            user_input::ReadError::Io(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                "; give this user read access, for example with chown"
+            }
+            _ => "",
+        };
+        Self::invalid(path, format!("cannot read the file: {error}{remedy}"))
     }
 
     /// Building a configuration from parsed files fails only without random numbers.

@@ -54,6 +54,17 @@ impl Identity {
         }
         Ok(Self { certified: Arc::new(CertifiedKey::new(sent, signer)), own, issuers: chain })
     }
+
+    /// Returns this end's certificate and its issuers, without others that the file has, such as a previous certificate.
+    pub(crate) fn path(&self) -> impl Iterator<Item = &Parsed> {
+        let issuer = |below: &&Parsed| {
+            let issuers =
+                self.issuers.iter().filter(|one| !below.is_self_signed() && below.is_issued_by(one));
+            issuers.max_by_key(|one| one.not_after)
+        };
+        // Two CAs may have signed each other.
+        std::iter::successors(Some(&self.own), issuer).take(1 + self.issuers.len())
+    }
 }
 
 /// Loads a PKCS#1, PKCS#8 or SEC1 key, whatever its PEM label said.

@@ -59,8 +59,9 @@ impl Inspection<'_> {
         if let Some(fault) = self.findings(new).into_iter().find(is_new_fault) {
             return Err(FileError::invalid(&fault.file, fault.text));
         }
-        if let (Some(path), Some(current), Some(new)) = (&self.files.cert, &current.identity, &new.identity)
-            && let Some(problem) = self.loss(current, new)
+        if let (Some(path), Some(old), Some(identity)) = (&self.files.cert, &current.identity, &new.identity)
+            && let Some(problem) =
+                self.lost_names(&old.own, &identity.own).or_else(|| lost_issuer(old, identity, new))
         {
             return Err(FileError::invalid(path, problem));
         }
@@ -75,17 +76,22 @@ impl Inspection<'_> {
         !self.files.is_cert_optional || identity.own.check_usage(self.role).is_ok()
     }
 
-    /// Describes what other ends may rely on in the current certificate file, and would miss in the new one.
-    fn loss(&self, current: &Identity, new: &Identity) -> Option<String> {
-        if self.role == Role::Server && current.own.has_alternative_names && !new.own.has_alternative_names {
-            let remedy = "reissue it with the host names, or restart if no client checks them";
+    /// Describes a server's new certificate if no client that checks the host name would accept it.
+    fn lost_names(&self, current: &Parsed, new: &Parsed) -> Option<String> {
+        if self.role != Role::Server || !current.has_alternative_names {
+            return None;
+        }
+        let remedy = "reissue it with the host names, or restart if no client checks them";
+        if !new.has_alternative_names {
             return Some(format!("the certificate no longer has subject alternative names; {remedy}"));
         }
-        let is_issuer = |issuer: &&Parsed| new.own.is_issued_by(issuer);
-        let lost = current.issuers.iter().filter(|issuer| !issuer.is_self_signed()).find(is_issuer)?;
-        let problem =
-            format!("the file no longer has the intermediate certificate {}; append it", lost.title);
-        new.issuers.iter().find(is_issuer).is_none().then_some(problem)
+        let names = current.host_names();
+        // Either certificate may have a wildcard.
+        let is_shared = |names: &[String], other: &Parsed| names.iter().any(|name| other.is_for_host(name));
+        let is_lost = !names.is_empty() && !is_shared(&names, new) && !is_shared(&new.host_names(), current);
+        is_lost.then(|| {
+            format!("the certificate is for none of the current names, such as {}; {remedy}", names[0])
+        })
     }
 
     fn of_identity(&self, path: &Path, identity: &Identity, lists: &Lists) -> Option<Finding> {
@@ -156,6 +162,12 @@ impl Inspection<'_> {
                 Ok(()) if is_due && Some(*not_after) != last_expiry => {
                     (expiry, format!("expires on {}; renew or remove it", date(*not_after)))
                 }
+                Ok(()) if entry.is_ca() && !is_public_bundle && entry.certificate.resembles_an_end(entries.len() > 1) => (
+                    Severity::Note,
+                    "is marked as a CA, so its key can vouch for any name; if it belongs to one client or server, \
+                     reissue it with basicConstraints=CA:FALSE"
+                        .to_owned(),
+                ),
                 Ok(()) if entry.is_ca() => continue,
                 Ok(()) => (
                     Severity::Note,
@@ -216,4 +228,20 @@ impl Inspection<'_> {
     fn seconds(&self) -> i64 {
         self.now.as_secs().cast_signed()
     }
+}
+
+/// Describes a new certificate that comes without its issuer, although the current one needed an intermediate.
+fn lost_issuer(current: &Identity, new: &Identity, material: &Material) -> Option<String> {
+    let intermediate = current.path().nth(1).filter(|issuer| !issuer.is_self_signed())?;
+    let mut roots = current.issuers.iter().chain(material.trusted()).filter(|one| one.is_self_signed());
+    if new.own.is_self_signed() || new.path().nth(1).is_some() || roots.any(|root| new.own.is_issued_by(root))
+    {
+        return None;
+    }
+    Some(match new.own.is_issued_by(intermediate) {
+        true => format!("the file no longer has the intermediate certificate {}; append it", intermediate.title),
+        false => "the file no longer has an intermediate certificate; append the certificate of the new issuer, even \
+                  if that is a root"
+            .to_owned(),
+    })
 }

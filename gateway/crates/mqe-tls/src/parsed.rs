@@ -1,6 +1,8 @@
 //! The fields of a certificate that decide whether it is accepted, and the checks that need no other certificate.
 
-use rustls::pki_types::CertificateDer;
+use std::net::IpAddr;
+
+use rustls::pki_types::{CertificateDer, ServerName};
 use x509_parser::prelude::{
     GeneralName, GeneralSubtree, ParsedExtension, X509Certificate, X509Extension, X509Version,
 };
@@ -88,6 +90,37 @@ impl Parsed {
                 Signature::Unverifiable => self.issuer_key_id.equals(&issuer.key_id) != Some(false),
                 signature => signature == Signature::Valid,
             }
+    }
+
+    /// Returns whether a CA's certificate looks like one that `openssl req -x509` made for a single client or server.
+    pub(crate) fn resembles_an_end(&self, is_one_of_several: bool) -> bool {
+        let has_no_usage = self.is_ca.is_some() && self.key_usage.is_none();
+        self.is_self_signed() && (self.has_alternative_names || is_one_of_several && has_no_usage)
+    }
+
+    /// Returns the DNS names and IP addresses among the alternative names.
+    pub(crate) fn host_names(&self) -> Vec<String> {
+        let certificate = certificate::parse(&self.der);
+        let names = certificate.iter().filter_map(|one| one.subject_alternative_name().ok().flatten());
+        let host = |name: &GeneralName<'_>| match name {
+            GeneralName::DNSName(name) => Some((*name).to_owned()),
+            GeneralName::IPAddress(bytes) => {
+                let address = <[u8; 4]>::try_from(*bytes).map(IpAddr::from);
+                address
+                    .or(<[u8; 16]>::try_from(*bytes).map(IpAddr::from))
+                    .ok()
+                    .map(|address| address.to_string())
+            }
+            _ => None,
+        };
+        names.flat_map(|names| &names.value.general_names).filter_map(host).collect()
+    }
+
+    /// Returns whether a client accepts this certificate for a host. A wildcard in `host` stands for some label.
+    pub(crate) fn is_for_host(&self, host: &str) -> bool {
+        let (host, own) =
+            (ServerName::try_from(host.replace('*', "any")), webpki::EndEntityCert::try_from(&self.der));
+        host.ok().zip(own.ok()).is_some_and(|(host, own)| own.verify_is_valid_for_subject_name(&host).is_ok())
     }
 
     /// Checks that this certificate can identify one end of a connection.

@@ -105,7 +105,12 @@ impl<C> Reloading<C> {
 
     pub(crate) fn expiries(&self) -> Vec<Expiry> {
         let loaded = self.loaded();
-        let own = loaded.material.own_chain().min_by_key(|one| one.not_after);
+        let own = loaded
+            .material
+            .identity
+            .iter()
+            .flat_map(|identity| identity.path())
+            .min_by_key(|one| one.not_after);
         // A bundle keeps an old CA beside its successor. The others are reported as findings.
         let ca = loaded.material.trusted().max_by_key(|one| one.not_after);
         let expiries =
@@ -201,9 +206,13 @@ impl<C> Reloading<C> {
         changed.ok().flatten().is_some_and(|material| self.replace(material, build).is_ok())
     }
 
-    fn replace(&self, material: Material, build: Build<'_, C>) -> Result<(), FileError> {
+    fn replace(&self, mut material: Material, build: Build<'_, C>) -> Result<(), FileError> {
         let (inspection, previous) = (self.inspection(), self.loaded());
         inspection.check_replacement(&previous.material, &material)?;
+        let authorities = material.authorities.clone().unwrap_or_default();
+        if let Some(lists) = material.lists.keeping(&previous.material.lists, &authorities) {
+            material.lists = Arc::new(lists);
+        }
         let loaded = Loaded::new(&inspection, material, build)?;
         let live = {
             let mut state = lock(&self.state);

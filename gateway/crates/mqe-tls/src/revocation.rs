@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::path::Path;
 
+use x509_parser::num_bigint::BigUint;
 use x509_parser::prelude::{CertificateRevocationList, FromDer};
 
 use crate::authorities::Authorities;
@@ -17,7 +18,7 @@ use crate::signature::{self, SUPPORTED_SIGNATURES, Signature};
 #[derive(Debug, Default)]
 pub(crate) struct Lists(Vec<List>);
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct List {
     /// The issuer, for messages.
     title: String,
@@ -26,13 +27,17 @@ struct List {
     signer: Signer,
     /// Without leading zeros.
     serials: HashSet<Box<[u8]>>,
+    /// The time of issue and the CRL number, which order the lists of one CA.
+    version: (i64, Option<BigUint>),
     next_update: Option<i64>,
     unsupported_algorithm: Option<String>,
     /// The CA file has the issuer's name, but only with other keys.
     is_from_other_key: bool,
+    /// It is no longer in the file, but nothing there replaces it.
+    is_kept: bool,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 enum Signer {
     /// The key of an entry of the CA file.
     Known(Vec<u8>),
@@ -59,6 +64,22 @@ impl Lists {
             return Err(FileError::invalid(path, problem));
         }
         Ok(Self(lists))
+    }
+
+    /// Adds the previous lists whose revocations would otherwise be lost, if there are any. Refusing the file instead would
+    /// hold up its new revocations.
+    pub(crate) fn keeping(&self, previous: &Self, authorities: &Authorities) -> Option<Self> {
+        let is_retired = |old: &List| match &old.signer {
+            Signer::Known(key) => authorities.named(&old.issuer).all(|entry| entry.certificate.key != *key),
+            Signer::Unknown(_) => false,
+        };
+        let is_lost = |old: &&List| {
+            !old.serials.is_empty() && !is_retired(old) && !self.0.iter().any(|new| new.replaces(old))
+        };
+        let mut kept =
+            previous.0.iter().filter(is_lost).map(|old| List { is_kept: true, ..old.clone() }).peekable();
+        kept.peek()?;
+        Some(Self(self.0.iter().cloned().chain(kept).collect()))
     }
 
     /// Returns whether a list has the certificate's issuer name and serial number. This needs no signature check.
@@ -98,6 +119,13 @@ impl Lists {
                     &format!("is signed with {algorithm}, which is not supported; {remedy}"),
                 );
             }
+            if list.is_kept {
+                add(
+                    Severity::Warning,
+                    "is missing, or older than the one in use, which stays in force until a restart; put the current \
+                     list of every CA into the file",
+                );
+            }
             if list.is_from_other_key {
                 add(
                     Severity::Note,
@@ -134,6 +162,8 @@ impl List {
             signer: signer
                 .map_or_else(|| Signer::Unknown(der.clone()), |(key, _)| Signer::Known((*key).clone())),
             serials: serials.map(Box::from).collect(),
+            version: (list.last_update().timestamp(), list.crl_number().cloned()),
+            is_kept: false,
             next_update: list.next_update().map(|time| time.timestamp()),
             unsupported_algorithm: signature::unsupported_algorithm(&der),
             is_from_other_key: !signatures.is_empty()
@@ -141,6 +171,15 @@ impl List {
             title,
             issuer,
         })
+    }
+
+    fn replaces(&self, old: &Self) -> bool {
+        let has_same_key = match (&self.signer, &old.signer) {
+            (Signer::Known(key), Signer::Known(old_key)) => key == old_key,
+            _ => self.key_id.equals(&old.key_id) != Some(false),
+        };
+        let is_current = self.version >= old.version || self.serials.is_superset(&old.serials);
+        self.issuer == old.issuer && has_same_key && is_current
     }
 
     fn mentions(&self, certificate: &Parsed) -> bool {

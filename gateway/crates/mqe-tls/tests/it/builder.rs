@@ -113,6 +113,15 @@ impl Cert {
     }
 
     pub(crate) fn list_until(&self, next_update: OffsetDateTime, revoked: &[&Self]) -> Vec<u8> {
+        self.list_of(days(-5), next_update, revoked)
+    }
+
+    pub(crate) fn list_of(
+        &self,
+        this_update: OffsetDateTime,
+        next_update: OffsetDateTime,
+        revoked: &[&Self],
+    ) -> Vec<u8> {
         let entry = |cert: &&Self| RevokedCertParams {
             serial_number: cert.params.serial_number.clone().unwrap(),
             revocation_time: days(-5),
@@ -120,7 +129,7 @@ impl Cert {
             invalidity_date: None,
         };
         let list = CertificateRevocationListParams {
-            this_update: days(-5),
+            this_update,
             next_update,
             crl_number: 1.into(),
             issuing_distribution_point: None,

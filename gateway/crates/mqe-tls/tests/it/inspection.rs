@@ -64,6 +64,57 @@ fn an_unusable_certificate_never_replaces_one_that_works() {
     check(&pki, &files, ("own.pem", &bundle(&[&own])), "no longer has the intermediate", None);
     let nameless = renewed(with(end("end"), |params| params.subject_alt_names.clear()));
     check(&pki, &files, ("own.pem", &bundle(&[&nameless, &issuing])), "subject alternative names", None);
+    let of_next_ca = own.reissue(end("end"), Some(&root.issue(ca("next"))));
+    check(&pki, &files, ("own.pem", &bundle(&[&of_next_ca])), "certificate of the new issuer", None);
+    let foreign = renewed(named("other.example.com"));
+    check(&pki, &files, ("own.pem", &bundle(&[&foreign, &issuing])), "such as localhost", None);
+}
+
+fn named(host: &str) -> rcgen::CertificateParams {
+    with(end("end"), |params| {
+        params.subject_alt_names = vec![rcgen::SanType::DnsName(host.try_into().unwrap())]
+    })
+}
+
+#[test]
+fn a_renewal_may_use_a_wildcard_and_leave_the_old_certificate_in_the_file() {
+    let (pki, root) = (Pki::new(), Cert::new(ca("root"), None));
+    let (own, old) = (root.issue(named("gate.example.com")), root.issue(expired(end("old"))));
+    let running = start(&pki.presenting(&[&own, &root]));
+    for host in ["*.example.com", "other.example.com"] {
+        pki.write("own.pem", bundle(&[&old, &own.reissue(named(host), Some(&root)), &root]));
+        assert_eq!(running.reload(), Ok(true));
+        assert!(running.expiries().iter().all(|one| !one.certificate.subject.contains("old")));
+    }
+}
+
+#[test]
+fn a_self_signed_end_that_is_marked_as_a_ca_gets_a_note() {
+    let (pki, root) = (Pki::new(), Cert::new(ca("root"), None));
+    let device = Cert::new(with(ca("DEV1"), |params| params.key_usages.clear()), None);
+    let findings = start(&pki.trusting(&[&root, &device], "")).findings();
+    assert!(
+        matches!(&findings[..], [one] if one.text.contains("DEV1,O=Example is marked as a CA")),
+        "{findings:?}"
+    );
+}
+
+#[tokio::test]
+async fn a_missing_or_older_list_readmits_nobody() {
+    let (pki, one, two) = (Pki::new(), Cert::new(ca("one"), None), Cert::new(ca("two"), None));
+    let own = one.issue(end("end"));
+    let older = pem("X509 CRL", &one.list_of(days(-9), days(9), &[]));
+    let pair = End::Client.pair(pki.presenting(&[&own]), pki.trusting(&[&one, &two], &one.list(&[&own])));
+    for lists in [two.list(&[]), older] {
+        pki.write("lists.pem", lists);
+        assert_eq!(pair.0.reload(), Ok(true));
+        assert!(End::Client.connect(&pair).await.unwrap_err().contains("is revoked"));
+        assert_eq!(pair.0.findings()[0].severity, Severity::Warning);
+    }
+    // Only the CA can take a revocation back.
+    pki.write("lists.pem", pem("X509 CRL", &one.list_of(days(-1), days(9), &[])));
+    assert_eq!((pair.0.reload(), pair.0.findings()), (Ok(true), Vec::new()));
+    assert!(End::Client.connect(&pair).await.is_ok());
 }
 
 #[test]
