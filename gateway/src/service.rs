@@ -2,6 +2,7 @@
 //! and shuts down cleanly.
 
 mod backend;
+pub(crate) mod backup_target;
 mod command_server;
 mod commands;
 mod dead_letters;
@@ -452,6 +453,7 @@ impl Service {
             core: core.connection(),
             serving: parts.serving,
             node: parts.node,
+            origin: identity.origin(),
             listeners,
             listening: Arc::default(),
             devices: Arc::clone(&devices.count),

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use jiff::Timestamp;
@@ -98,14 +98,15 @@ struct Device {
 }
 
 impl History {
-    /// Reads the trail of a data directory with its rotated files, or one file.
+    /// Reads the trail of a data directory, or a copy of its file, with the rotated files beside it.
     pub(crate) fn read(path: &Path) -> anyhow::Result<Self> {
-        let mut files = vec![path.to_owned()];
-        let mut history = Self::default();
+        let current = if path.is_dir() { path.join(ACTS_FILE) } else { path.to_owned() };
+        let rotated =
+            (1..=OLD_FILES).rev().map(|number| PathBuf::from(format!("{}.{number}", current.display())));
+        let mut files: Vec<_> = rotated.filter(|file| file.exists()).collect();
+        let mut history = Self { is_rotated: files.len() == OLD_FILES as usize, ..Self::default() };
+        files.extend(Some(current).filter(|file| !path.is_dir() || file.exists()));
         if path.is_dir() {
-            let old = (1..=OLD_FILES).rev().map(|number| path.join(format!("{ACTS_FILE}.{number}")));
-            files = old.chain([path.join(ACTS_FILE)]).filter(|file| file.exists()).collect();
-            history.is_rotated = files.len() > OLD_FILES as usize;
             // A damaged file is no reason to refuse the restore that replaces its directory.
             match pending(path) {
                 Ok(operations) => history.pending = operations.unwrap_or_default(),

@@ -80,6 +80,9 @@ enum StoreCommand {
         /// Time of the backup, including its UTC offset
         #[arg(long, value_name = "TIME")]
         since: Timestamp,
+        /// List what would be replayed, without changing anything
+        #[arg(long)]
+        dry_run: bool,
         #[command(flatten)]
         data: DataArgs,
         #[command(flatten)]
@@ -141,12 +144,12 @@ pub(super) fn run(args: &StoreArgs) -> anyhow::Result<()> {
         StoreCommand::Stat(StoreOrService { data, admin, tls }) => stat(data, admin.as_deref(), tls),
         StoreCommand::Backup(args) => backup::run(args),
         StoreCommand::Restore(args) => restore::run(args),
-        StoreCommand::Replay { old, since, data, tls } => {
+        StoreCommand::Replay { old, since, dry_run, data, tls } => {
             let history = History::read(old)?;
             eprintln!("{}", history.describe(*since));
             stale::of_trail(old, &history, *since).iter().for_each(|warning| eprintln!("WARNING: {warning}"));
             let mut plan = history.since(*since);
-            let sentences = replay::apply(&mut plan, &data.place, tls)?;
+            let sentences = replay::apply(&mut plan, &data.place, tls, *dry_run)?;
             print(data.json, || json!(plan), || sentences.join("\n") + "\n")?;
             let failed = plan.not_applied.len();
             anyhow::ensure!(

@@ -10,6 +10,7 @@ use mqe_exits::Chain;
 use store::tools::Snapshot;
 use tokio::sync::Mutex;
 
+use super::backup_target;
 use super::health::Health;
 use super::listeners::OpenListeners;
 use super::node::NodeState;
@@ -47,6 +48,8 @@ pub(super) struct Backend {
     pub(super) tasks: Supervisor,
     pub(super) chain: Arc<Chain>,
     pub(super) directory: PathBuf,
+    /// Identifies the store's own backups.
+    pub(super) origin: Vec<u8>,
     /// Held while a backup is being made.
     pub(super) backup: Arc<Mutex<()>>,
     pub(super) gateway: String,
@@ -150,7 +153,7 @@ impl AdminBackend for Backend {
     }
 
     async fn backup(&self, request: BackupRequest) -> Result<BackupReport, BackupError> {
-        let BackupRequest { to, incremental } = request;
+        let (to, incremental) = (request.to.clone(), request.incremental);
         if !to.is_absolute() {
             return Err(BackupError::Relative { to });
         }
@@ -159,10 +162,12 @@ impl AdminBackend for Backend {
         let (directory, time_ms) = (self.directory.clone(), clock::now().wall_ms);
         let ticket = self.core.inquire(|answer| Command::Snapshot { answer }).await;
         let ticket = ticket.map_err(|_| BackupError::Stopped)?;
-        let node = self.ha().map(|ha| ha.own.node);
+        let (node, origin) = (self.ha().map(|ha| ha.own.node), self.origin.clone());
         // Whoever asked may go meanwhile: the copy is finished all the same.
         let copied = tokio::task::spawn_blocking(move || {
-            let copied = Snapshot::of(ticket, &directory, time_ms)?.copy_to(&to, incremental);
+            let snapshot = Snapshot::of(ticket, &directory, time_ms)?;
+            let copied = backup_target::refuse_foreign_target(&directory, &request, || Some(origin))
+                .and_then(|()| snapshot.copy_to(&to, incremental));
             match &copied {
                 Ok(report) => {
                     tracing::info!(to = report.to, bytes = report.bytes_copied, "backup completed");

@@ -37,7 +37,12 @@ fn generations_outlive_later_backups_and_share_their_files() {
     assert_eq!(second["generations"][1], first["generations"][0]);
     assert_ne!(run(&service, "find backup/bodies -type f -links 3"), "");
     service.mqsc("CLEAR QLOCAL(DEV.QUEUE.1)");
+    let predicted = report(&service, &format!("{keep} --dry-run"));
     let third = report(&service, keep);
+    assert_eq!(
+        [&predicted["deleted_generations"], &third["deleted_generations"]],
+        [&first["generations"]; 2]
+    );
     assert_eq!(third["generations"][1], second["generations"][0]);
     assert_eq!(
         run(&service, "ls backup/generations | wc -l; ls -d backup/generations/mine"),
@@ -62,6 +67,52 @@ fn generations_outlive_later_backups_and_share_their_files() {
         (service.depth("DEV.QUEUE.1"), &service.status()["last_backup"]["time_ms"]),
         (1, &second["time_ms"])
     );
+}
+
+#[test]
+fn a_backup_is_never_replaced_by_that_of_another_store() {
+    let (lost, mut empty) = (Service::start(GATEWAY), Service::start(GATEWAY));
+    let made = report(&lost, "backup backup --keep 1 --data data");
+    let (backup, generation) = (lost.folder().join("backup"), made["generations"][0].as_str().unwrap());
+    let refusal = |service: &Service, args: String| {
+        let outcome = shell(service.folder(), &format!("$G store backup {args} --data data 2>&1"));
+        assert!(!outcome.status.success());
+        outcome.stdout
+    };
+    let before = contents(&backup);
+    assert!(refusal(&empty, format!("{} --keep 1", backup.display())).contains("another store"));
+    empty.stop();
+    assert!(refusal(&empty, format!("{} --incremental", backup.display())).contains("another store"));
+    assert!(refusal(&lost, format!("{generation} --incremental")).contains("is a generation"));
+    assert!(contents(&backup) == before);
+    run(&lost, "$G store backup elsewhere --data data; $G store backup backup --keep 1 --data data");
+}
+
+#[test]
+fn a_later_generation_shows_that_a_trail_is_stale() {
+    let mut service = Service::start(GATEWAY);
+    let keep = "backup backup --keep 2 --data data";
+    let restore = format!("restore {} --replay first", report(&service, keep)["generations"][0]);
+    service.stop();
+    run(&service, "mv data first");
+    assert_eq!(report(&service, &format!("{restore} --data data"))["warnings"], json!([]));
+    service.restart();
+    report(&service, keep);
+    let again = report(&service, &format!("{restore} --data again --dry-run"));
+    assert!(again["warnings"].to_string().contains("after the audit trail in first ends"), "{again}");
+}
+
+#[test]
+fn a_replay_can_be_predicted_and_reads_rotated_copies() {
+    let service = Service::start(GATEWAY);
+    run(
+        &service,
+        "export MQE_DATA=data; $G devices enrol PUMP7; $G devices revoke PUMP7; cp data/audit.jsonl copy.jsonl.1
+         tail -1 data/audit.jsonl | sed s/PUMP7/PUMP8/g > copy.jsonl",
+    );
+    let plan =
+        report(&service, "replay copy.jsonl --since 2020-01-01T00:00:00Z --data data --dry-run").to_string();
+    assert!(plan.contains("PUMP7") && plan.contains("PUMP8") && service.device("PUMP8").is_none(), "{plan}");
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! `store backup`: copies a stopped store or asks the running service to, and keeps generations of the result.
 
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
@@ -7,16 +8,18 @@ use clap::Args;
 use serde_json::json;
 use store::{StoreError, tools};
 
-use super::generations::Retention;
+use super::generations::{self, Retention};
 use super::progress::shown;
 use super::{CopyReport, StoreOrService, show};
 use crate::admin::last_backup;
 use crate::audit::{Audit, Entry, Who};
 use crate::cli::http::ServiceArgs;
 use crate::cli::response::parse;
-use crate::cli::{PROGRAM, owner};
+use crate::cli::{PROGRAM, destructive, owner};
 use crate::clock;
+use crate::core::Identity;
 use crate::report::{BackupReport, BackupRequest, LastBackup};
+use crate::service::backup_target;
 
 #[derive(Debug, Args)]
 pub(super) struct BackupArgs {
@@ -28,6 +31,9 @@ pub(super) struct BackupArgs {
     incremental: bool,
     #[command(flatten)]
     retention: Retention,
+    /// List the generations that would be deleted, and make no backup
+    #[arg(long, requires = "Retention")]
+    dry_run: bool,
     #[command(flatten)]
     source: StoreOrService,
 }
@@ -39,9 +45,33 @@ pub(super) fn run(args: &BackupArgs) -> anyhow::Result<()> {
     // The service has another working directory.
     let to = std::path::absolute(&args.to).context("TO is not a valid path")?;
     let request = BackupRequest { to, incremental: args.incremental || args.retention.is_given() };
+    anyhow::ensure!(
+        !generations::is_generation(&request.to),
+        "{} is a generation, which must not change; specify the backup directory that contains it",
+        args.to.display()
+    );
+    if args.dry_run {
+        let (_, surplus) = args.retention.plan(&request.to, clock::now().wall_ms)?;
+        if data.json {
+            return Ok(writeln!(
+                io::stdout(),
+                "{}",
+                json!({ "dry_run": true, "deleted_generations": surplus })
+            )?);
+        }
+        return destructive::print_effects(&Vec::from_iter(
+            surplus.iter().map(|path| format!("{path} would be deleted")),
+        ));
+    }
     // The service's next incremental backup must be able to update this one.
     owner::adopt(&directory, &[]);
-    let stopped = || tools::backup(&directory, &args.to, request.incremental, clock::now().wall_ms);
+    let stopped = || {
+        // A running service makes this check itself.
+        if tools::is_in_use(&directory).is_ok_and(|is_in_use| !is_in_use) {
+            backup_target::refuse_foreign_target(&directory, &request, || Identity::origin_of(&directory))?;
+        }
+        tools::backup(&directory, &args.to, request.incremental, clock::now().wall_ms)
+    };
     let report = match (!service.is_named()).then(|| shown("backup", stopped)) {
         None | Some(Err(StoreError::InUse { .. })) => {
             let request = serde_json::to_string(&request)?;
@@ -59,10 +89,12 @@ pub(super) fn run(args: &BackupArgs) -> anyhow::Result<()> {
     };
     let (mut json, mut text) = (json!(report), show::backup(&report));
     if args.retention.is_given() {
-        let kept = args.retention.apply(&request.to, report.time_ms);
-        let kept = kept.context("the backup is complete, but its generations were not updated")?;
+        let outcome = args.retention.apply(&request.to, report.time_ms);
+        let (kept, deleted) =
+            outcome.context("the backup is complete, but its generations were not updated")?;
         show::sentences(&mut text, "Generations:", &kept);
-        json["generations"] = kept.into();
+        show::sentences(&mut text, "Deleted generations:", &deleted);
+        (json["generations"], json["deleted_generations"]) = (kept.into(), deleted.into());
     }
     Ok(CopyReport::of(&directory, json, text).print(data.json)?)
 }

@@ -1,11 +1,13 @@
 //! The generations of a backup: linked copies in its `generations` directory, each named after its time.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use clap::Args;
+use jiff::Timestamp;
 use jiff::civil::DateTime;
+use jiff::tz::Offset;
 use store::tools;
 
 use crate::report::human;
@@ -30,26 +32,26 @@ impl Retention {
         self.keep.or(self.keep_days).is_some()
     }
 
-    /// Adds the backup that was just made as a generation, and then deletes the surplus. Returns those that remain.
-    pub(super) fn apply(&self, backup: &Path, time_ms: u64) -> anyhow::Result<Vec<String>> {
-        let root = backup.join(DIRECTORY);
-        let path = |time: &DateTime| root.join(time.strftime(NAME_FORMAT).to_string());
-        let new = human::time(time_ms).context("the backup has an invalid time")?;
-        let new = jiff::tz::Offset::UTC.to_datetime(new);
-        tools::link_backup(backup, &path(&new))?;
-        let mut times = Vec::new();
-        for entry in std::fs::read_dir(&root).with_context(|| format!("cannot list {}", root.display()))? {
-            let entry = entry?;
-            // A generation that was renamed is the operator's, and stays.
-            let time = DateTime::strptime(NAME_FORMAT, entry.file_name().as_encoded_bytes()).ok();
-            times.extend(time.filter(|time| path(time) == entry.path()));
+    /// Adds the backup that was just made as a generation, and then deletes the surplus. Returns what [`Self::plan`] does.
+    pub(super) fn apply(&self, backup: &Path, time_ms: u64) -> anyhow::Result<(Vec<String>, Vec<String>)> {
+        tools::link_backup(backup, &path_of(backup, utc(time_ms)?))?;
+        let (kept, surplus) = self.plan(backup, time_ms)?;
+        for path in &surplus {
+            tools::remove_backup(path.as_ref()).with_context(|| format!("cannot remove {path}"))?;
         }
-        let finished = times.iter().copied().filter(|time| path(time).join("manifest").exists());
-        let kept = self.select(finished.collect(), new);
-        for surplus in times.iter().filter(|time| !kept.contains(time)).map(path) {
-            tools::remove_backup(&surplus).with_context(|| format!("cannot remove {}", surplus.display()))?;
-        }
-        Ok(kept.iter().rev().map(|time| path(time).display().to_string()).collect())
+        Ok((kept, surplus))
+    }
+
+    /// Returns the generations that a backup at this time keeps and those that it deletes, each with the newest first.
+    pub(super) fn plan(&self, backup: &Path, time_ms: u64) -> anyhow::Result<(Vec<String>, Vec<String>)> {
+        let (new, mut all) = (utc(time_ms)?, times_in(backup)?);
+        let finished = all.iter().copied().filter(|time| path_of(backup, *time).join("manifest").exists());
+        let kept = self.select(finished.chain([new]).collect(), new);
+        all.retain(|time| !kept.contains(time));
+        let paths = |times: BTreeSet<_>| {
+            times.into_iter().rev().map(|time| path_of(backup, time).display().to_string()).collect()
+        };
+        Ok((paths(kept), paths(all)))
     }
 
     /// Returns the generations to keep. Those dated after `new` come from a wrong clock, so they displace no others.
@@ -61,6 +63,44 @@ impl Retention {
         let daily = daily.into_iter().take(self.keep_days.unwrap_or(0).into());
         recent.chain(daily).chain(finished.range(new..).copied()).collect()
     }
+}
+
+/// Returns whether a path is that of a generation.
+pub(super) fn is_generation(path: &Path) -> bool {
+    let backup = path.parent().and_then(Path::parent);
+    backup.zip(time_of(path)).is_some_and(|(backup, time)| path_of(backup, time) == path)
+}
+
+/// Returns the time of the newest generation beside this one.
+pub(super) fn newest_beside(generation: &Path) -> Option<Timestamp> {
+    let generation = generation.canonicalize().ok()?;
+    let backup = generation.parent().filter(|parent| parent.ends_with(DIRECTORY))?.parent()?;
+    Offset::UTC.to_timestamp(times_in(backup).ok()?.pop_last()?).ok()
+}
+
+/// Returns the times of a backup's generations. One that was renamed is the operator's, and is left out.
+fn times_in(backup: &Path) -> anyhow::Result<BTreeSet<DateTime>> {
+    let root = backup.join(DIRECTORY);
+    let mut times = BTreeSet::new();
+    if root.exists() {
+        for entry in std::fs::read_dir(&root).with_context(|| format!("cannot list {}", root.display()))? {
+            let path = entry?.path();
+            times.extend(time_of(&path).filter(|_| is_generation(&path)));
+        }
+    }
+    Ok(times)
+}
+
+fn path_of(backup: &Path, time: DateTime) -> PathBuf {
+    backup.join(DIRECTORY).join(time.strftime(NAME_FORMAT).to_string())
+}
+
+fn time_of(generation: &Path) -> Option<DateTime> {
+    DateTime::strptime(NAME_FORMAT, generation.file_name()?.as_encoded_bytes()).ok()
+}
+
+fn utc(time_ms: u64) -> anyhow::Result<DateTime> {
+    Ok(Offset::UTC.to_datetime(human::time(time_ms).context("the backup has an invalid time")?))
 }
 
 #[cfg(test)]

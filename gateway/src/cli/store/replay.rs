@@ -12,8 +12,13 @@ use crate::report::Operation;
 
 const AT_STARTUP: &str = "at the next startup, before connections are accepted";
 
-/// Applies the plan, and returns sentences about what was done and what is left to do.
-pub(super) fn apply(plan: &mut Plan, place: &Place, tls: &mqe_tls::TlsArgs) -> anyhow::Result<Vec<String>> {
+/// Applies the plan unless this is a dry run, and returns sentences about what is done and what is left to do.
+pub(super) fn apply(
+    plan: &mut Plan,
+    place: &Place,
+    tls: &mqe_tls::TlsArgs,
+    is_dry_run: bool,
+) -> anyhow::Result<Vec<String>> {
     let directory = place.directory_to_change()?;
     anyhow::ensure!(
         tools::is_data_directory(&directory),
@@ -26,6 +31,10 @@ pub(super) fn apply(plan: &mut Plan, place: &Place, tls: &mqe_tls::TlsArgs) -> a
         "{} is mirrored; run this command on the active node",
         directory.display()
     );
+    let when = if is_running { "now" } else { AT_STARTUP };
+    if is_dry_run {
+        return Ok([sentences(plan, when), vec!["dry run: nothing was changed".to_owned()]].concat());
+    }
     change_users(plan, place)?;
     for name in &plan.removed_operators {
         crate::cli::operators::remove(place, name)?;
@@ -35,7 +44,7 @@ pub(super) fn apply(plan: &mut Plan, place: &Place, tls: &mqe_tls::TlsArgs) -> a
     } else if !plan.operations.is_empty() {
         replay::defer(&directory, &plan.operations)?;
     }
-    Ok(sentences(plan, if is_running { "now" } else { AT_STARTUP }))
+    Ok(sentences(plan, when))
 }
 
 /// Returns what [`apply`] would for a stopped store.

@@ -61,7 +61,7 @@ pub(super) fn run(RestoreArgs { from, replay: old, dry_run, data }: &RestoreArgs
         let mut sentences = match dry_run {
             true => replay::predict(&plan),
             // No service is running on a new store.
-            false => replay::apply(&mut plan, place, &TlsArgs::default()).with_context(unfinished)?,
+            false => replay::apply(&mut plan, place, &TlsArgs::default(), false).with_context(unfinished)?,
         };
         sentences.insert(0, history.describe(since));
         show::sentences(&mut text, "From the audit trail:", &sentences);

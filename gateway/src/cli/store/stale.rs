@@ -5,6 +5,7 @@ use std::path::Path;
 use jiff::{SignedDuration, Timestamp};
 use store::tools;
 
+use super::generations;
 use crate::audit::replay::History;
 use crate::cli::place::Place;
 use crate::clock;
@@ -44,6 +45,15 @@ pub(super) fn of_restore(
         warnings.push(format!("a newer backup exists: it was made at {time} in {}", newer.to));
     }
     warnings.extend(of_trail(old, history, made));
+    if let Some(newest) =
+        generations::newest_beside(from).filter(|newest| *newest > made.max(end_of(old, history)))
+    {
+        warnings.push(format!(
+            "the gateway made a backup at {newest:.0}, after the audit trail in {} ends, so later revocations are \
+             missing; replay the trail of the data directory that was used last",
+            old.display()
+        ));
+    }
     if !history.backups.iter().any(|backup| backup.time_ms == made_ms) {
         let origins = Identity::origin_of(old).and_then(|old| Some((old, Identity::origin_of(from)?)));
         let old = old.display();
@@ -63,7 +73,7 @@ pub(super) fn of_restore(
 pub(super) fn of_trail(old: &Path, history: &History, since: Timestamp) -> Vec<String> {
     const REMEDY: &str = "later revocations are missing if the gateway ran on, so replay its current trail with `store replay`";
     let (mut warnings, shown) = (Vec::new(), old.display());
-    let end = last_use(old).map_or(history.span.1, |used| used.max(history.span.1));
+    let end = end_of(old, history);
     if end < since {
         warnings.push(format!("the audit trail in {shown} ends at {end:.0}, before the backup; {REMEDY}"));
     } else if now().duration_since(end) > TRAIL_AGE_MAX {
@@ -78,6 +88,10 @@ pub(super) fn of_trail(old: &Path, history: &History, since: Timestamp) -> Vec<S
         )
     }));
     warnings
+}
+
+fn end_of(old: &Path, history: &History) -> Timestamp {
+    last_use(old).map_or(history.span.1, |used| used.max(history.span.1))
 }
 
 /// Returns when a service last used a data directory. A trail has no lines for a time without operations.

@@ -77,13 +77,17 @@ impl Identity {
         let mut commit = Commit::default();
         commit.set(IDENTITY, identity.store.to_vec());
         commit.set(QMGR_ID, identity.qmgr_id.text().into_bytes());
-        commit
-            .set(HASH_KEY, identity.hash_key.iter().flat_map(|word| word.to_be_bytes()).collect::<Vec<u8>>());
+        commit.set(HASH_KEY, identity.origin());
         batch.commit(commit);
         Ok(identity)
     }
 
-    /// Returns random bytes that a stopped store shares only with its backups and restored copies. Reads the whole store.
+    /// Returns random bytes that a store shares only with its backups and restored copies.
+    pub(crate) fn origin(&self) -> Vec<u8> {
+        self.hash_key.iter().flat_map(|word| word.to_be_bytes()).collect()
+    }
+
+    /// Returns the [origin](Self::origin) of a stopped store. Reads the whole store.
     pub(crate) fn origin_of(data: &Path) -> Option<Vec<u8>> {
         store::tools::value_of(data, HASH_KEY).ok()?
     }

@@ -1,0 +1,31 @@
+//! Protects a backup from being replaced by that of another store.
+
+use std::path::Path;
+
+use store::StoreError;
+
+use crate::admin::last_backup;
+use crate::core::Identity;
+use crate::report::BackupRequest;
+
+/// Refuses to update the backup of another store. After a lost disk, a new and empty one would otherwise replace it.
+///
+/// Finding the owner of a backup reads all of it, so the target of the last backup is taken on trust.
+pub(crate) fn refuse_foreign_target(
+    directory: &Path,
+    BackupRequest { to, incremental }: &BackupRequest,
+    own_origin: impl FnOnce() -> Option<Vec<u8>>,
+) -> Result<(), StoreError> {
+    if *incremental
+        && last_backup::read(directory).is_none_or(|last| Path::new(&last.to) != to)
+        && let Some(theirs) = Identity::origin_of(to)
+        && own_origin().is_some_and(|ours| ours != theirs)
+    {
+        return Err(StoreError::Io {
+            action: "make a backup in",
+            path: to.display().to_string(),
+            error: "it holds the backup of another store; restore that backup, or move it away".to_owned(),
+        });
+    }
+    Ok(())
+}
