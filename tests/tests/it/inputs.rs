@@ -317,5 +317,6 @@ fn runmqsc_takes_a_retyped_system_queue_and_names_yaml() {
         "# objects\nkind: ConfigMap\ndata:\n  a.mqsc: |\n    DEFINE QLOCAL(A)\n",
     )
     .unwrap();
-    assert!(crate::refused(&service, &["runmqsc", "-f", "map"]).contains("is YAML"));
+    let refusal = crate::command(&service, &["runmqsc", "-f", "map"]);
+    assert!(!refusal.status.success() && String::from_utf8_lossy(&refusal.stderr).contains("is YAML"));
 }

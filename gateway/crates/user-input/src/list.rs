@@ -26,6 +26,7 @@ const OTHER_NAME_HEADINGS: &str =
     "serial serialnumber hostname thing things thingid registrationid deveui imei result";
 const TOKEN_HEADINGS: &str = "tokens secret password";
 const TOTALS: &str = "total totals sum count summe gesamt";
+const UNKNOWN_HEADING: &str = "this could be a heading or a device; put the heading `name` first";
 const ADD_HEADER: &str = "add a header row that calls the columns `name` and, if there is one, `token`";
 
 /// A row of the list. It has no `Debug`, because of the token.
@@ -282,7 +283,12 @@ fn find_header(
     let Some((row, separator)) = best else { return Ok(None) };
     let (mut names, tokens) = (row.name_columns(), row.token_columns());
     let first = rows(text, separator).find(|other| other.line > row.line);
-    if let Some(first) = first.filter(|_| names.len() > 1) {
+    // Row numbers give a column no precedence.
+    if first.as_ref().is_some_and(|first| names.iter().all(|at| matches!(first.cell(*at), Some("0" | "1")))) {
+        let others = (0..row.cells.len())
+            .filter(|at| !names.contains(at) && is_one_of(OTHER_NAME_HEADINGS, &row.cells[*at]));
+        names.extend(others.collect::<Vec<_>>());
+    } else if let Some(first) = first.filter(|_| names.len() > 1) {
         // Row numbers and descriptions are not device names.
         let is_device = |cell: &str| is_name(cell) && cell.parse::<u64>().is_err();
         let likely: Vec<_> =
@@ -318,6 +324,9 @@ impl Header {
         if row.cells.len() > self.row.cells.len() {
             return Err("the row has more columns than the header".to_owned());
         }
+        if row.cells.len() > 1 && row.cells.iter().all(|cell| self.row.cells.contains(cell)) {
+            return Err("this is a second header with other columns; split the file here".to_owned());
+        }
         let name = row.cell(self.name).ok_or("the row has no device name")?;
         Ok((name, self.token.and_then(|column| row.cell(column))))
     }
@@ -336,6 +345,9 @@ fn cells_without_header(row: &Row, separator: char) -> Result<(&str, Option<&str
         [_, token] if row.cells.len() > 1 && is_phrase(token) => {
             Err(format!("the second column looks like a place or description, not a token; {ADD_HEADER}"))
         }
+        [_, token] if row.cells.len() > 1 && is_public_identifier(token) => Err(format!(
+            "the second column looks like an address, a SIM number or a date, not a token; {ADD_HEADER}"
+        )),
         [name, token] => Ok((name, Some(token))),
         _ => Err(format!(
             "expected NAME or NAME TOKEN; to read a file with titles or other columns, {ADD_HEADER}"
@@ -352,6 +364,27 @@ fn is_phrase(cell: &str) -> bool {
         && parts.any(|part| part.len() > 3 && part.starts_with(char::is_uppercase) && is_word(part))
 }
 
+/// Whether a cell has the form of something that inventories list beside a device, and that others can know.
+fn is_public_identifier(cell: &str) -> bool {
+    let is_number = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
+    let is_octet = |part: &str| part.len() == 2 && part.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let is_mac = cell.len() >= 17 && cell.split(['-', ':']).all(is_octet);
+    let is_domain =
+        |label: &str| (2..=8).contains(&label.len()) && label.bytes().all(|byte| byte.is_ascii_lowercase());
+    let is_host_or_mail =
+        cell.matches(['.', '@']).count() >= 2 && cell.rsplit('.').next().is_some_and(is_domain);
+    let is_sim = cell.starts_with("89") && (19..=20).contains(&cell.len()) && is_number(cell);
+    let is_date = cell.get(..10).is_some_and(|day| {
+        day.split('-').map(|part| part.len() * usize::from(is_number(part))).eq([4, 2, 2])
+    });
+    is_mac
+        || is_host_or_mail
+        || is_sim
+        || is_date
+        || cell.contains("://")
+        || cell.parse::<std::net::IpAddr>().is_ok()
+}
+
 /// Finds an unknown heading in the first row or a total in the last, either of which would become a device.
 fn stray_label(entries: &[Entry], has_header: bool) -> Option<(usize, String)> {
     let [first, .., last] = entries else { return None };
@@ -360,13 +393,26 @@ fn stray_label(entries: &[Entry], has_header: bool) -> Option<(usize, String)> {
         return Some((last.line, "this looks like a total, not a device; remove the row".to_owned()));
     }
     let is_title_case = first.name.starts_with(char::is_uppercase) && first.name.contains(char::is_lowercase);
-    let is_unrelated = |start: &str| entries[1..].iter().all(|entry| !entry.name.starts_with(start));
-    let is_heading = !has_header
-        && is_label(first)
-        && (is_title_case || first.name.get(..3).is_some_and(is_unrelated))
-        && entries[1..].iter().all(|entry| has_digit(&entry.name));
-    is_heading
-        .then(|| (first.line, "this could be a heading or a device; put the heading `name` first".to_owned()))
+    (!has_header && is_title_case && is_only_word(entries)).then(|| (first.line, UNKNOWN_HEADING.to_owned()))
+}
+
+/// Returns the line and the problem if the first row of a list without a header looks unlike all others. It may be a
+/// device, so this matters only to a command that would create it.
+#[doc(hidden)]
+pub fn unlike_first_row(entries: &[Entry]) -> Option<(usize, &'static str)> {
+    let [first, others @ ..] = entries else { return None };
+    let is_unrelated = |start: &str| others.iter().all(|entry| !entry.name.starts_with(start));
+    (is_only_word(entries) && first.name.get(..3).is_some_and(is_unrelated))
+        .then_some((first.line, UNKNOWN_HEADING))
+}
+
+/// Whether the first of several names is the only one without a digit, and has no token.
+fn is_only_word(entries: &[Entry]) -> bool {
+    let [first, others @ ..] = entries else { return false };
+    first.token.is_none()
+        && !has_digit(&first.name)
+        && !others.is_empty()
+        && others.iter().all(|entry| has_digit(&entry.name))
 }
 
 #[cfg(test)]
@@ -407,6 +453,13 @@ mod tests {
     fn an_ambiguous_list_is_refused_by_line_without_its_cells() {
         for (text, expected) in [
             ("A1,Harbour-East\nB2,Harbour-West", "f:1: the second column looks like a place"),
+            ("A1,00-1A-2B-3C-4D-5E", "f:1: the second column looks like an address"),
+            ("A1;ann.smith@example.com", "f:1: the second column looks like an address"),
+            ("A1,a1.north.example.com", "f:1: the second column looks like an address"),
+            ("A1,89441000301234567890", "f:1: the second column looks like an address"),
+            ("A1\t2031-03-01T10:00:00Z", "f:1: the second column looks like an address"),
+            ("Name,Site\nA1,x\nSite,Name\ny,B2", "f:3: this is a second header"),
+            ("id,serial_number\n1,A1", "f:1: columns 1 and 2 could both be the device name"),
             ("A1,,s3cret", "f:1: expected NAME or NAME TOKEN"),
             ("Our pumps today\nA1", "f:1: expected NAME or NAME TOKEN"),
             ("Pump\nA1\nB2", "f:1: this could be a heading"),

@@ -10,17 +10,35 @@ use user_input::list::{self, Entry};
 
 use crate::device::token_digest;
 
+/// The keys with which platforms mark a list as incomplete.
+const NEXT_PAGE_KEYS: [&str; 5] = ["nextToken", "nextLink", "nextPageToken", "continuationToken", "hasNext"];
+
 /// A device, and its token if the file has one.
 pub(super) type Line = (String, Option<String>);
 
+/// What a command does with the devices of a list.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// It acts on existing devices.
+    Select,
+    /// It sets their tokens, and may create them.
+    SetTokens,
+}
+
 /// Returns the devices of a list, or everything that is wrong with it.
-pub(super) fn parse(file: impl Display, text: &str, sets_tokens: bool) -> anyhow::Result<Vec<Line>> {
+pub(super) fn parse(file: impl Display, text: &str, purpose: Purpose) -> anyhow::Result<Vec<Line>> {
+    let sets_tokens = purpose == Purpose::SetTokens;
     let is_json = text.trim_start().starts_with(['[', '{']);
     let entries = if is_json {
         parse_json(&file, text)?
     } else {
         let list = list::parse(&file, text, |name| Some(DeviceId::new(name).ok()?.name()), check_token)?;
         list.note.iter().for_each(|note| eprintln!("{note}"));
+        if let Some((line, problem)) =
+            list::unlike_first_row(&list.entries).filter(|_| sets_tokens && list.note.is_none())
+        {
+            anyhow::bail!("{file}:{line}: {problem}");
+        }
         list.entries
     };
     let (mut first_lines, mut shared) = (HashMap::new(), Capped::default());
@@ -52,12 +70,23 @@ fn check_token(token: &str) -> Result<(), String> {
 /// Parses one or more JSON documents, each a device, a list of them, or an object around such a list. The `line` of an entry
 /// is its position.
 fn parse_json(file: impl Display, text: &str) -> anyhow::Result<Vec<Entry>> {
-    let mut devices = Vec::new();
+    let (mut devices, mut has_next_page) = (Vec::new(), false);
     for document in serde_json::Deserializer::from_str(text).into_iter::<Value>() {
         // The parser's message may quote a value.
         let document =
             document.map_err(|error| anyhow::anyhow!("{file}:{}: not valid JSON", error.line()))?;
+        let is_error = ["error", "message", "errorMessage"].iter().any(|key| document[key].is_string());
+        anyhow::ensure!(!is_error, "{file} looks like an error response, not a list of devices");
+        has_next_page = NEXT_PAGE_KEYS.iter().any(|key| document[key].is_string() || document[key] == true);
         devices.extend(devices_in(document));
+    }
+    if has_next_page {
+        eprintln!(
+            "warning: {file} ends with a page that is not the last; append the further pages to get all devices"
+        );
+    }
+    if let Some((key, _)) = devices.first().map(name_keys).unwrap_or_default().first() {
+        eprintln!("{file}: the names are those of the key `{}`", user_input::escape(key));
     }
     let (mut entries, mut problems, mut seen) = (Vec::new(), Capped::default(), HashMap::new());
     for (position, device) in (1..).zip(&devices) {
@@ -81,7 +110,10 @@ fn parse_json(file: impl Display, text: &str) -> anyhow::Result<Vec<Entry>> {
 }
 
 fn devices_in(mut document: Value) -> Vec<Value> {
-    let is_device = !name_keys(&document).is_empty();
+    // A group has a name too, beside its list of devices.
+    let mut fields = document.as_object().into_iter().flatten();
+    let is_group = fields.any(|(key, value)| value.is_array() && !list::name_columns(&[key]).is_empty());
+    let is_device = !is_group && !name_keys(&document).is_empty();
     if let Some(object) = document.as_object_mut().filter(|_| !is_device)
         && let [list] = &mut object.values_mut().filter(|value| value.is_array()).collect::<Vec<_>>()[..]
     {
@@ -93,9 +125,9 @@ fn devices_in(mut document: Value) -> Vec<Value> {
     }
 }
 
-/// Returns the keys of an object that have text, with that text.
+/// Returns the keys of an object and of its `ids` that have text, with that text.
 fn texts(device: &Value) -> impl Iterator<Item = (&str, &str)> + Clone {
-    let fields = device.as_object().into_iter().flatten();
+    let fields = [device, &device["ids"]].into_iter().filter_map(Value::as_object).flatten();
     fields.filter_map(|(key, value)| Some((key.as_str(), value.as_str().filter(|text| !text.is_empty())?)))
 }
 
@@ -108,6 +140,14 @@ fn name_keys(device: &Value) -> Vec<(&str, &str)> {
 fn name_and_token(device: &Value) -> Result<(&str, Option<&str>), String> {
     if let Some(name) = device.as_str() {
         return Ok((name, None));
+    }
+    if device
+        .as_object()
+        .into_iter()
+        .flatten()
+        .any(|(key, value)| list::is_token_heading(key) && value.is_number())
+    {
+        return Err("the token is a number; put it in quotation marks".to_owned());
     }
     let name = only(name_keys(device), "device name")?;
     let name = name.ok_or("this JSON has no device name; expected a list of objects with `name`, `id`, `deviceId` or `thingName`")?;
@@ -128,7 +168,7 @@ mod tests {
     use super::*;
 
     fn read(text: &str) -> Result<String, String> {
-        let lines = parse("f", text, true).map_err(|error| error.to_string())?;
+        let lines = parse("f", text, Purpose::SetTokens).map_err(|error| error.to_string())?;
         Ok(lines.into_iter().map(|(name, token)| format!("{name}={} ", token.unwrap_or_default())).collect())
     }
 
@@ -137,7 +177,8 @@ mod tests {
         assert_eq!(read("# depot\nA\n\nB,0123456789abcdef\n").unwrap(), "A= B=0123456789abcdef ");
         let shared = "A 0123456789abcdef\nB 0123456789abcdef\n";
         assert!(read(shared).unwrap_err().starts_with("f:2: the same token"));
-        assert!(parse("f", shared, false).is_ok());
+        assert!(parse("f", shared, Purpose::Select).is_ok());
+        assert!(parse("f", "SPARE\nPUMP2", Purpose::Select).is_ok());
         let errors = read("A_1\nA-1\nB secret\nC;secret\nD x y\n").unwrap_err();
         assert_eq!(errors.lines().map(|line| &line[..3]).collect::<Vec<_>>(), ["f:2", "f:3", "f:4", "f:5"]);
         assert!(!errors.contains("secret"), "{errors}");
@@ -151,6 +192,8 @@ mod tests {
             "Result\n--------\ntill-7\ntill-8",
             "DeviceId    Status\n----------  -------\ntill-7      enabled\ntill-8      enabled",
             r#"["till-7", "till-8"]"#,
+            r#"{"name": "north", "devices": ["till-7", "till-8"]}"#,
+            r#"[{"ids": {"device_id": "till-7"}}, {"ids": {"device_id": "till-8", "dev_eui": "08"}}]"#,
             r#"{"things": [{"thingName": "till-7", "thingArn": "arn:7"}, {"thingName": "till-8"}], "nextToken": "x"}"#,
             "{\"id\": \"till-7\", \"tags\": []}\n{\"id\": \"till-8\", \"deviceId\": \"till-8\"}\n",
             r#"{"data": [{"id": {"id": "u7"}, "name": "till-7"}, {"id": 8, "name": "till-8"}]}"#,
@@ -171,6 +214,9 @@ mod tests {
             ("name,kind\nTill 7,till", "f:2: not a valid device name: it contains a blank"),
             ("name\ntill#7", "f:2: not a valid device name: it contains '#'"),
             (r#"[{"deviceId": "till-7", "name": "Front"}]"#, "could both be the device name"),
+            (r#"[{"ids": {"device_id": "till-7"}, "name": "Front"}]"#, "could both be the device name"),
+            (r#"{"id": "request-1", "message": "Unauthorized"}"#, "an error response"),
+            (r#"[{"name": "till-7", "token": 1234567890123456}]"#, "the token is a number"),
             (r#"{"a": [], "b": []}"#, "f: entry 1: this JSON has no device name"),
             (r#"["till-7", "till:7"]"#, "f: entry 2: the device is listed twice"),
             ("[\n{\"name\": s3cret}]", "f:2: not valid JSON"),

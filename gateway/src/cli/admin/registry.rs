@@ -12,7 +12,7 @@ use clap::{Args, Subcommand};
 use mqe::DeviceId;
 use user_input::Capped;
 
-use super::device_list::{self, Line};
+use super::device_list::{self, Line, Purpose};
 use crate::cli::destructive;
 use crate::cli::http::NotDone;
 use crate::cli::response::ResultArgs;
@@ -136,12 +136,12 @@ pub(in crate::cli) fn run(command: &RegistryCommand) -> anyhow::Result<()> {
 
 impl Selection {
     /// Returns the selected devices, or none if a dry run can do no more than list them.
-    fn lines(&self, sets_tokens: bool) -> anyhow::Result<Option<Vec<Line>>> {
+    fn lines(&self, purpose: Purpose) -> anyhow::Result<Option<Vec<Line>>> {
         let lines = match &self.file {
             Some(file) => {
                 let text = user_input::read_or_stdin(Some(file), user_input::Kind::LIST);
                 let text = text.with_context(|| format!("cannot read {}", file.display()))?;
-                device_list::parse(file.display(), &text, sets_tokens).context("no changes were made")?
+                device_list::parse(file.display(), &text, purpose).context("no changes were made")?
             }
             None => self.names.iter().map(|name| (name.to_string(), None)).collect(),
         };
@@ -171,7 +171,7 @@ impl Selection {
 
     /// One device that is refused does not hold up the others.
     pub(super) fn each(&self, operation: impl Fn(String) -> Operation) -> anyhow::Result<()> {
-        let Some(lines) = self.lines(false)? else { return Ok(()) };
+        let Some(lines) = self.lines(Purpose::Select)? else { return Ok(()) };
         let (count, mut report, mut failed) = (lines.len(), OperationReport::default(), Capped::default());
         for (device, _) in lines {
             match self.apply(&operation(device)) {
@@ -209,7 +209,7 @@ impl Selection {
 
 impl Tokens {
     fn give(&self, what: &str, operation: impl Fn(Vec<DeviceToken>) -> Operation) -> anyhow::Result<()> {
-        let Some(lines) = self.devices.lines(true)? else { return Ok(()) };
+        let Some(lines) = self.devices.lines(Purpose::SetTokens)? else { return Ok(()) };
         let prints =
             !self.devices.dry_run && self.out.is_none() && lines.iter().any(|(_, token)| token.is_none());
         anyhow::ensure!(
@@ -273,8 +273,11 @@ impl Tokens {
         devices: &[DeviceToken],
         operation: impl Fn(Vec<DeviceToken>) -> Operation,
     ) -> anyhow::Result<()> {
-        if let Some(file) = self.out.as_ref().filter(|file| file.exists()) {
-            anyhow::bail!("cannot create {}: it already exists", file.display());
+        if let Some(file) = &self.out {
+            let failed = || format!("cannot create {}", file.display());
+            anyhow::ensure!(!file.exists(), "{}: it already exists", failed());
+            tempfile::tempfile_in(std::path::absolute(file)?.parent().unwrap_or(file))
+                .with_context(failed)?;
         }
         let mut report = OperationReport::default();
         for (set, some) in (0..).step_by(REQUEST_DEVICES_MAX).zip(devices.chunks(REQUEST_DEVICES_MAX)) {
