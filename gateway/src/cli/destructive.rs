@@ -1,5 +1,6 @@
 //! The dry run and the confirmation that destructive commands share.
 
+use std::fs::File;
 use std::io::{self, IsTerminal, Write};
 
 use anyhow::Context;
@@ -53,7 +54,7 @@ impl DryRunArgs {
 impl ConfirmArgs {
     /// Returns whether an operator is there to be asked. Scripts never are.
     pub(super) fn must_ask(&self) -> bool {
-        !self.yes && io::stdin().is_terminal() && io::stderr().is_terminal()
+        !self.yes && io::stdin().is_terminal()
     }
 
     /// Shows what an operation would do, and fails unless the operator agrees.
@@ -96,7 +97,11 @@ pub(super) fn print_effects(effects: &[String]) -> anyhow::Result<()> {
 
 /// Shows the effects of a command on the terminal, and fails unless the operator agrees.
 pub(super) fn ask(effects: &[String]) -> anyhow::Result<()> {
-    let mut terminal = io::stderr().lock();
+    // Standard error may be redirected to a log.
+    let mut terminal: Box<dyn Write> = match File::options().write(true).open("/dev/tty") {
+        Ok(terminal) => Box::new(terminal),
+        Err(_) => Box::new(io::stderr()),
+    };
     for line in effects.iter().take(SHOWN_LINES_MAX) {
         writeln!(terminal, "{}", user_input::escape(line))?;
     }

@@ -101,8 +101,8 @@ pub(super) fn run(args: &UsersArgs) -> anyhow::Result<()> {
         UsersCommand::Remove { named, .. } => ("remove-user", named, None),
     };
     let (warning, directory) = (place.stray_warning()?, place.directory_to_change()?);
-    apply(args)?;
     warning.inspect(|warning| eprintln!("{warning}"));
+    apply(args)?;
     let entry = Entry::new(Who::this_process(), act, serde_json::json!({ "user": user, "groups": groups }));
     // Full files are renamed by the service, which knows their size.
     Audit::new(&directory, u64::MAX)

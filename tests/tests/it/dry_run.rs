@@ -69,6 +69,9 @@ fn a_dry_run_has_the_status_and_counts_of_the_real_command() {
         ("devices enrol C", 1, "is revoked"),
         ("park release X", 0, "2 messages waiting"),
         ("park purge", 0, "1 messages for device Y"),
+        ("park purge Y", 1, "nothing is parked"),
+        ("park release Y", 1, "nothing is parked"),
+        ("devices rotate A --out missing/tokens", 1, "cannot create"),
     ] {
         let before = state(&service);
         let predicted = run(&service, &format!("{line} --dry-run"));
@@ -139,6 +142,8 @@ fn a_terminal_is_asked_unless_a_name_limits_the_command() {
         let (is_done, output) = on_terminal(line, "\n");
         assert!(!is_done && output.contains(effect) && output.contains("cancelled"), "{output}");
     }
+    let (is_done, output) = on_terminal("2>/dev/null park purge", "\n");
+    assert!(!is_done && output.contains("Continue?"), "{output}");
     assert_eq!(state(&service), before);
     let (is_done, output) = on_terminal("park purge X", "");
     assert!(is_done && !output.contains("Continue"), "{output}");

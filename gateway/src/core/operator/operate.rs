@@ -117,6 +117,9 @@ impl Core {
             };
             let step = step.map_err(nothing)?;
             ended += step;
+            if ended == 0 {
+                return Err(format!("nothing is parked for device {device}"));
+            }
             if step == 0 || ended >= PURGE_MAX {
                 let more = if step == 0 { "" } else { "; more remain, so run the command again" };
                 return Ok(match again {

@@ -183,8 +183,11 @@ impl Area {
     /// An operator lets a device in for which messages are parked: they wait for it now. How many these are.
     pub fn park_release(&mut self, device: &DeviceName, batch: &mut Batch) -> Result<u64, OnboardError> {
         let unknown = OnboardError::Unknown { device: *device };
-        let number = self.devices.number(device).filter(|number| self.is_parked(*number)).ok_or(unknown)?;
-        let messages = self.devices.get(number).map_or(0, |found| found.queue.len() as u64);
+        let number = self.devices.number(device).filter(|number| self.is_parked(*number));
+        let messages =
+            number.and_then(|number| self.devices.get(number)).map_or(0, |found| found.queue.len() as u64);
+        // The record of a purged name stays until the next sweep.
+        let number = number.filter(|_| messages > 0).ok_or(unknown)?;
         self.unpark(number, true, batch);
         Ok(messages)
     }
