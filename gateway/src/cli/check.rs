@@ -2,8 +2,9 @@
 //! applying scripts, and the certificate files with which handshakes would fail. It changes nothing.
 
 use std::collections::BTreeSet;
+use std::fs::File;
 use std::io::{self, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
@@ -15,7 +16,7 @@ use serde_json::json;
 use super::http::ServiceArgs;
 use super::mq::runmqsc::Target;
 use super::run::{Settings, exposed_by_insecure, refuse_exposed};
-use super::{PROGRAM, Said};
+use super::{PROGRAM, Said, owner};
 use crate::core::{DEVELOPER_CHANNELS, developer_warning};
 use crate::net::Certificates;
 use crate::remote::RemoteSettings;
@@ -77,6 +78,9 @@ fn check(args: &CheckArgs, registry: &Registry) -> Findings {
     let mut findings = Findings { problems, ..Findings::default() };
     let mut warnings = warnings(&args.settings, &config);
     check_certificates(&config, &mut findings, &mut warnings);
+    if findings.problems.is_empty() {
+        warnings.extend(refusals_for_service_user(&config, registry));
+    }
     // `run` starts in spite of this, but refuses the token of every named operator.
     if let Err(error) = crate::admin::Operators::read(&config.store.directory) {
         warnings.push(format!("{error:#}"));
@@ -141,6 +145,19 @@ fn refusals(config: &Config, registry: &Registry) -> Vec<String> {
         }
     }
     found
+}
+
+/// Root can read every file, but the service may not run as root.
+fn refusals_for_service_user(config: &Config, registry: &Registry) -> Vec<String> {
+    let found = owner::as_service_user(&config.store.directory, || {
+        let closed = |script: &PathBuf| Some(format!("{}: {}", script.display(), File::open(script).err()?));
+        [refusals(config, registry), config.queue_manager.mqsc.iter().filter_map(closed).collect()].concat()
+    });
+    let Some((user, found)) = found else { return Vec::new() };
+    found
+        .iter()
+        .map(|refusal| format!("the service will not start as user {user}, who owns its data: {refusal}"))
+        .collect()
 }
 
 /// Returns what is unsafe about a start that `run` allows.

@@ -62,6 +62,36 @@ pub(super) fn refuse_other_user(directory: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// If root runs the command and another user owns the data directory, runs `work` as that user. Returns the user's id too.
+pub(super) fn as_service_user<T: Send>(
+    directory: &Path,
+    work: impl FnOnce() -> T + Send,
+) -> Option<(u32, T)> {
+    let format = directory.join("format");
+    let owner = Owner::of(if format.exists() { &format } else { directory });
+    let owner = owner.filter(|_| rustix::process::geteuid().is_root())?;
+    let work = || become_user(owner).map(|()| (owner.user, work()));
+    std::thread::scope(|scope| scope.spawn(work).join())
+        .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+/// Gives the calling thread the ids and groups of a user for good.
+#[cfg(target_os = "linux")]
+fn become_user(Owner { user, group }: Owner) -> Option<()> {
+    use rustix::thread::{Gid, Uid, set_thread_gid, set_thread_groups, set_thread_uid};
+    let account = nix::unistd::User::from_uid(user.into()).ok().flatten();
+    let name = account.and_then(|account| std::ffi::CString::new(account.name).ok());
+    let groups =
+        name.and_then(|name| nix::unistd::getgrouplist(&name, group.into()).ok()).unwrap_or_default();
+    set_thread_groups(&Vec::from_iter(groups.iter().map(|group| Gid::from_raw(group.as_raw())))).ok()?;
+    set_thread_gid(Gid::from_raw(group)).and_then(|()| set_thread_uid(Uid::from_raw(user))).ok()
+}
+
+#[cfg(not(target_os = "linux"))]
+fn become_user(_: Owner) -> Option<()> {
+    None
+}
+
 #[cfg(target_os = "linux")]
 fn create_files_as(Owner { user, group }: Owner) {
     use rustix::thread::{capabilities, set_capabilities};

@@ -192,6 +192,11 @@ fn root_creates_files_for_the_user_of_the_service() {
         "install -d -o 4242 -g 4242 -m 700 data etc; (umask 077; echo secret > password); $G init --production etc --data data",
     );
     run(&folder, "$G users add ann --data data --password-file password; $G gen-certs etc/more");
+    let check = "$G check --config etc/mqe-gateway.toml --data data";
+    assert!(!run(&folder, check).contains("as user 4242"));
+    let notes =
+        run(&folder, &format!("chown 0:0 etc/tls/server.key; {check}; chown 4242:4242 etc/tls/server.key"));
+    assert!(notes.contains("will not start as user 4242") && notes.contains("server.key"), "{notes}");
     service.restart();
     tool(&service, &["operators", "add", "bob", "--role", "admin"]);
     tool(&service, &["store", "backup", "online", "--keep", "1"]);
