@@ -121,6 +121,12 @@ impl Mq {
         self.runtime.block_on(self.connection.get(handle, md, gmo, BUFFER))
     }
 
+    /// Gets the next message, whatever its length.
+    #[track_caller]
+    pub fn get_whole(&mut self, handle: i32) -> Option<Got> {
+        self.runtime.block_on(self.connection.get_whole(handle, Mqmd::default(), Mqgmo::default())).unwrap()
+    }
+
     /// Gets the next message outside of a unit of work; fails if none comes in time.
     #[track_caller]
     pub fn get_one(&mut self, handle: i32, wait: Duration) -> Got {

@@ -50,7 +50,8 @@ impl Sender {
     fn wait_max(self) -> Duration {
         Duration::from_secs(match self {
             Self::Device => 5,
-            Self::Server => 60,
+            // MQ clients commonly wait a minute for a reply.
+            Self::Server => 45,
         })
     }
 

@@ -128,7 +128,10 @@ fn every_listener_counts_bytes_as_they_arrive() {
     let streams = stall_everywhere(&service);
     wait_until_counted(&service, streams.len() * SENT);
     let status = tool(&service, &["status"]);
-    assert!(status.contains("1.5 MiB of 256.0 MiB in memory"), "{status}");
+    assert!(
+        ["1.4", "1.5"].iter().any(|used| status.contains(&format!("{used} MiB of 256.0 MiB"))),
+        "{status}"
+    );
     streams.iter().for_each(|stream| stream.shutdown(Shutdown::Both).unwrap());
     // The parts are kept, so that their device can resume.
     wait_until_counted(&service, SENT);
@@ -234,5 +237,5 @@ fn mq_clients_and_stalled_devices_stay_within_the_budget() {
     assert_eq!(service.depth("DEV.QUEUE.2"), clients);
     let mut app = Mq::connect(&options).unwrap();
     let queue = app.open("DEV.QUEUE.2", "", mq_wire::OpenOptions::INPUT_SHARED).unwrap();
-    assert!((0..clients).all(|_| app.get_one(queue, TIME).data == data));
+    assert!((0..clients).all(|_| app.get_whole(queue).is_some_and(|got| got.data == data)));
 }

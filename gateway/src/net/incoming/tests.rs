@@ -1,3 +1,5 @@
+//! Tests of the budget, in paused time.
+
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -75,7 +77,7 @@ async fn a_complete_message_counts_until_it_is_stored() {
     let budget = budget(8);
     let charge = begin(&budget, Sender::Device, 3 * MIB, 5 * MIB).0.complete(5 * MIB);
     assert_eq!(budget.report().bytes, 5 << 20);
-    for (sender, seconds) in [(Sender::Device, 5), (Sender::Server, 60)] {
+    for (sender, seconds) in [(Sender::Device, 5), (Sender::Server, 45)] {
         let (mut upload, _) = begin(&budget, sender, 1, 4 * MIB);
         assert_eq!(outcome(&mut upload).await, (Err(UploadError::NoMemory), seconds));
     }
@@ -102,7 +104,12 @@ async fn a_slow_link_makes_progress_but_a_trickle_does_not() {
         let send = async {
             for second in 1..300 {
                 let partial = Partial { received: second * bytes_per_second, expected: MIB };
-                upload.read(partial, tokio::time::sleep(Duration::from_secs(1))).await?;
+                let arrival = tokio::time::timeout(Duration::from_secs(1), std::future::pending::<()>());
+                upload
+                    .read(partial, async {
+                        arrival.await.ok();
+                    })
+                    .await?;
             }
             Ok(())
         };
