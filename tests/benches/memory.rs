@@ -99,21 +99,26 @@ async fn rebuild(devices: usize, each: usize) {
     for _ in 0..20 {
         swarm::feed(&service, &numbers, each / 20, BODY_BYTES).await;
     }
-    let mut results = Vec::new();
-    // The first start may finish the merges of the puts, so the second one is the normal one.
-    for (device, has_index) in [(0, true), (1, true), (2, false)] {
+    // Compaction after the puts would inflate the normal start.
+    let mut written = -1.0;
+    while std::mem::replace(&mut written, service.metric("mqe_store_written_bytes_total")) < written {
+        wait::pause(REST);
+    }
+    let [(normal, normal_s), (rebuilt, rebuilt_s)] = [true, false].map(|has_index| {
         service.stop().succeeded();
         if !has_index {
             std::fs::remove_dir_all(service.data().join("index")).unwrap();
         }
-        let seconds = first_delivery(&mut service, device, each).await;
+        let begun = Instant::now();
+        service.restart();
+        let seconds = begun.elapsed().as_secs_f64();
         // The indexer merges its runs in the background.
         wait::pause(REST);
-        results.push((service.process().peak_kib() as f64 / 1024.0, seconds));
-    }
-    let [_, (normal, normal_s), (rebuilt, rebuilt_s)] = results[..] else { return };
+        (service.process().peak_kib() as f64 / 1024.0, seconds)
+    });
+    swarm::drain(Lean::many(&service, &[0], 100), 1, each).await;
     println!(
-        "{} messages for {devices} devices: a start peaks at {normal:.0} MiB and delivers after {normal_s:.2} s; \
+        "{} messages for {devices} devices: a start peaks at {normal:.0} MiB and is ready after {normal_s:.2} s; \
          without the index {rebuilt:.0} MiB and {rebuilt_s:.2} s, {:.2} x the memory (target 2)",
         devices * each,
         rebuilt / normal
