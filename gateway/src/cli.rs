@@ -249,7 +249,7 @@ struct Said;
 
 fn report(error: &anyhow::Error) -> ExitCode {
     let io = error.chain().find_map(|cause| cause.downcast_ref::<io::Error>());
-    let is_connection = error.chain().any(|cause| cause.is::<mq_client::ClientError>());
+    let is_connection = error.chain().any(<dyn std::error::Error>::is::<mq_client::ClientError>);
     if !is_connection && io.is_some_and(|io| io.kind() == io::ErrorKind::BrokenPipe) {
         // The reader of our output has seen enough, as `head` does.
         return ExitCode::SUCCESS;

@@ -72,7 +72,7 @@ fn an_unusable_certificate_never_replaces_one_that_works() {
 
 fn named(host: &str) -> rcgen::CertificateParams {
     with(end("end"), |params| {
-        params.subject_alt_names = vec![rcgen::SanType::DnsName(host.try_into().unwrap())]
+        params.subject_alt_names = vec![rcgen::SanType::DnsName(host.try_into().unwrap())];
     })
 }
 
