@@ -14,7 +14,7 @@ use crate::report::IncomingReport;
 
 /// Messages up to this length are counted but never wait: they need little more memory than one read.
 const SHORT_BYTES_MAX: usize = 128 * 1024;
-/// A message leaves its own length free for shorter ones, up to this fraction of the budget.
+/// The fraction of the budget that others may hold while the longest messages are received.
 const RESERVE_SHARES: usize = 8;
 /// An upload makes progress each time this many bytes have arrived.
 const PROGRESS_BYTES: usize = 1024;
@@ -138,11 +138,13 @@ impl IncomingBudget {
         self.usage().waiting > 0
     }
 
-    /// Returns whether a message of this length can be completed while others hold `others` bytes. One that is longer than the
-    /// budget fits once the others hold no more than the reserve.
+    /// Returns whether a message of this length can be completed while others hold `others` bytes. It leaves twice its length
+    /// free, up to half the budget, for the copy that joins it and for shorter messages. One that is too long for that fits
+    /// once the others hold no more than the reserve.
     fn fits(&self, length: usize, others: usize) -> bool {
         let reserve = self.0.bytes_max / RESERVE_SHARES;
-        let needed = length.saturating_add(length.min(reserve)).min(self.0.bytes_max - reserve);
+        let spare = length.saturating_mul(2).min(self.0.bytes_max / 2);
+        let needed = length.saturating_add(spare).min(self.0.bytes_max - reserve);
         length <= SHORT_BYTES_MAX || others.saturating_add(needed) <= self.0.bytes_max
     }
 

@@ -231,7 +231,11 @@ fn mq_clients_and_stalled_devices_stay_within_the_budget() {
             puts.iter().all(thread::ScopedJoinHandle::is_finished).then_some(())
         });
     });
-    println!("peak resident memory: {} MiB", service.process().peak_kib() >> 10);
+    let status = std::fs::read_to_string(format!("/proc/{}/status", service.process().id())).unwrap();
+    status
+        .lines()
+        .filter(|line| line.starts_with("VmHWM") || line.starts_with("VmData"))
+        .for_each(|line| println!("{line}"));
     service.kill();
     service.restart();
     assert_eq!(service.depth("DEV.QUEUE.2"), clients);

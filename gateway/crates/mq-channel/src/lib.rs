@@ -19,6 +19,7 @@ mod characters;
 mod client;
 mod error;
 mod event;
+mod joined;
 mod link;
 pub mod message;
 mod negotiate;

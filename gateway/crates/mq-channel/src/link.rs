@@ -13,6 +13,7 @@ use mq_wire::{
 };
 
 use crate::error::PeerError;
+use crate::joined::Joined;
 
 /// The most bytes of a segment until both ends have agreed on less: what both of them announce.
 pub(crate) const SEGMENT_BYTES_MAX: u32 = 32_766;
@@ -82,7 +83,7 @@ impl Arrived {
 /// A call of which not all segments have come.
 struct Joining {
     header: SegmentHeader,
-    whole: Vec<u8>,
+    whole: Joined,
     /// The length that it will have, or else the most that it may have.
     expected: usize,
     cut: Option<Reason>,
@@ -94,18 +95,8 @@ impl Joining {
     /// Keeps only enough of the call to answer it with this reason. The rest is discarded as it arrives.
     fn cut(&mut self, reason: Reason) {
         self.cut.get_or_insert(reason);
-        self.whole.truncate(CUT_BYTES);
-        self.whole.shrink_to_fit();
+        self.whole.cut(CUT_BYTES);
     }
-}
-
-/// Appends to a buffer whose capacity follows the bytes that have arrived, and stops at the `expected` length.
-pub(crate) fn append(buffer: &mut Vec<u8>, bytes: &[u8], expected: usize) {
-    let length = buffer.len() + bytes.len();
-    if length > buffer.capacity() {
-        buffer.reserve_exact((2 * buffer.len()).min(expected).max(length) - buffer.len());
-    }
-    buffer.extend_from_slice(bytes);
 }
 
 /// Returns the length of a whole MQPUT or MQPUT1 from its first segment.
@@ -274,7 +265,9 @@ impl Inbound {
             Entry::Vacant(place) if first => {
                 let expected = put_length(&header, &body).unwrap_or(max).min(max);
                 // A copy: what is joined must not hold the read buffer.
-                place.insert(Joining { header, whole: body.to_vec(), expected, cut: None, heard: now });
+                let mut whole = Joined::default();
+                whole.append(&body, expected);
+                place.insert(Joining { header, whole, expected, cut: None, heard: now });
                 Ok(None)
             }
             Entry::Occupied(mut place) if !first && place.get().header.continues_with(&header) => {
@@ -288,13 +281,13 @@ impl Inbound {
                     if length > joining.expected {
                         joining.expected = max;
                     }
-                    append(&mut joining.whole, &body, joining.expected);
+                    joining.whole.append(&body, joining.expected);
                 }
                 if !last {
                     return Ok(None);
                 }
                 let Joining { header, whole, cut, .. } = place.remove();
-                Ok(Some(Arrived { header, body: whole.into(), cut, own_memory: true }))
+                Ok(Some(Arrived { header, body: whole.into_bytes(), cut, own_memory: true }))
             }
             Entry::Vacant(_) | Entry::Occupied(_) => Err(out_of_order),
         }

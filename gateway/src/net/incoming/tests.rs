@@ -65,9 +65,9 @@ fn interleaved_uploads_all_finish_within_the_budget() {
 fn long_messages_leave_memory_for_shorter_ones() {
     let budget = budget(256);
     let long: Vec<_> = (0..9).map(|_| begin(&budget, Sender::Server, 44 * MIB, 44 * MIB + 1)).collect();
-    assert_eq!(long.iter().filter(|(_, may_read)| *may_read).count(), 5);
+    assert_eq!(long.iter().filter(|(_, may_read)| *may_read).count(), 3);
     assert!(begin(&budget, Sender::Device, 4 * MIB - 1, 4 * MIB).1);
-    let _rest = budget.charge(36 * MIB);
+    let _rest = budget.charge(124 * MIB);
     assert!(!begin(&budget, Sender::Device, 1, MIB).1);
     assert!(begin(&budget, Sender::Device, 1, SHORT_BYTES_MAX).1);
 }

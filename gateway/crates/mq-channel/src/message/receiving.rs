@@ -12,6 +12,7 @@ use super::error::{ChannelEnd, MessageError, unexpected};
 use super::wire::{self, Said, Wire};
 use super::{AgreedTerms, LastBatch, Opened, next_sequence, silence_max};
 use crate::error::PeerError;
+use crate::joined::Joined;
 use crate::link::Arrived;
 
 /// What is in front of the data that MAXMSGL is about; of a message in a group another 72 bytes are (MQMDE), which nobody counts.
@@ -61,7 +62,7 @@ enum State {
 struct Joining {
     msh: Msh,
     coding: Coding,
-    whole: Vec<u8>,
+    whole: Joined,
     /// Segments that have come.
     segments: u32,
 }
@@ -250,7 +251,7 @@ impl ReceivingEnd {
                 }
                 // A copy: what is joined must not hold the read buffer.
                 let joining =
-                    Joining { msh, coding: arrived.header.coding(), whole: Vec::new(), segments: 0 };
+                    Joining { msh, coding: arrived.header.coding(), whole: Joined::default(), segments: 0 };
                 joining.add(&part)?
             }
             _ => return Err(PeerError::Continuation(SegmentType::MESSAGE).into()),
@@ -260,7 +261,7 @@ impl ReceivingEnd {
             return Ok(());
         }
         let Joining { msh, coding, whole, .. } = joining;
-        self.whole(msh, coding, whole.into(), flags, &arrived)
+        self.whole(msh, coding, whole.into_bytes(), flags, &arrived)
     }
 
     /// All of a message is there; `last` is the segment that ended it.
@@ -410,7 +411,7 @@ impl Joining {
         if self.whole.len() + part.len() > self.msh.msg_length as usize {
             return Err(MessageError::Segments { sequence: self.msh.seq_number });
         }
-        crate::link::append(&mut self.whole, part, self.msh.msg_length as usize);
+        self.whole.append(part, self.msh.msg_length as usize);
         self.segments += 1;
         Ok(self)
     }

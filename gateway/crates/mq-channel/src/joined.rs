@@ -1,0 +1,80 @@
+//! The buffer in which the segments of a long message are joined.
+//!
+//! Its memory follows the bytes that have arrived. It grows in blocks of one size, which the allocator can reuse. Buffers that
+//! double leave holes of every size, and many at once need several times their content in address space.
+
+use std::fmt;
+
+use bytes::Bytes;
+
+const BLOCK_BYTES: usize = if cfg!(test) { 16 } else { 256 << 10 };
+
+#[derive(Default)]
+pub(crate) struct Joined {
+    full: Vec<Vec<u8>>,
+    last: Vec<u8>,
+    length: usize,
+}
+
+impl Joined {
+    pub(crate) fn len(&self) -> usize {
+        self.length
+    }
+
+    /// Appends a segment. No memory is reserved beyond the `expected` length of the whole.
+    pub(crate) fn append(&mut self, segment: &[u8], expected: usize) {
+        if !self.last.is_empty() && self.last.len() + segment.len() > BLOCK_BYTES {
+            self.full.push(std::mem::take(&mut self.last));
+        }
+        if self.last.len() + segment.len() > self.last.capacity() {
+            let room = self.length.min(BLOCK_BYTES.saturating_sub(self.last.len()));
+            self.last.reserve_exact(room.min(expected.saturating_sub(self.length)).max(segment.len()));
+        }
+        self.last.extend_from_slice(segment);
+        self.length += segment.len();
+    }
+
+    /// Keeps at most this much of the first block, and frees the rest.
+    pub(crate) fn cut(&mut self, length: usize) {
+        let first = self.full.first().unwrap_or(&self.last);
+        let last = first[..first.len().min(length)].to_vec();
+        *self = Self { full: Vec::new(), length: last.len(), last };
+    }
+
+    pub(crate) fn into_bytes(self) -> Bytes {
+        if self.full.is_empty() {
+            return self.last.into();
+        }
+        let mut whole = Vec::with_capacity(self.length);
+        self.full.into_iter().chain([self.last]).for_each(|block| whole.extend_from_slice(&block));
+        whole.into()
+    }
+}
+
+/// The content may be a password.
+impl fmt::Debug for Joined {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} bytes", self.length)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn segments_of_any_length_are_joined_in_small_blocks() {
+        let whole: Vec<u8> = (0..100).collect();
+        for segment_bytes in 1..40 {
+            let (mut joined, mut cut) = (Joined::default(), Joined::default());
+            for segment in whole.chunks(segment_bytes) {
+                joined.append(segment, whole.len());
+                cut.append(segment, usize::MAX);
+                assert!(joined.last.capacity() <= BLOCK_BYTES.max(segment_bytes).min(2 * joined.len()));
+            }
+            cut.cut(3);
+            assert_eq!((cut.len(), cut.into_bytes()), (3, Bytes::copy_from_slice(&whole[..3])));
+            assert_eq!((joined.len(), joined.into_bytes()), (100, whole.clone().into()));
+        }
+    }
+}
