@@ -132,7 +132,7 @@ fn every_listener_counts_bytes_as_they_arrive() {
         ["1.4", "1.5"].iter().any(|used| status.contains(&format!("{used} MiB of 256.0 MiB"))),
         "{status}"
     );
-    streams.iter().for_each(|stream| stream.shutdown(Shutdown::Both).unwrap());
+    streams.iter().for_each(|stream| stream.shutdown(Shutdown::Write).unwrap());
     // The parts are kept, so that their device can resume.
     wait_until_counted(&service, SENT);
 }
@@ -151,10 +151,13 @@ fn every_listener_ends_a_stalled_upload() {
 
 #[test]
 fn stalled_and_interrupted_uploads_give_way() {
-    let service = start("[limits]\nincoming_bytes_max = 1048576\nupload_stall_seconds_max = 3600");
+    // Both uploads fit, with their spare memory. Each holds more than the reserve, an eighth of the budget.
+    let service = start("[limits]\nincoming_bytes_max = 2000000\nupload_stall_seconds_max = 3600");
     let parts = native_parts(&service, "DEV_PARTS");
+    // Dropping the stream could reset the connection, and lose the end of the last part.
+    parts.shutdown(Shutdown::Write).unwrap();
+    rest(parts);
     wait_until_counted(&service, SENT);
-    drop(parts);
     let stalled = http_put(service.http(), "DEV_STALLED", LENGTH, SENT);
     wait_until_counted(&service, 2 * SENT);
     // It is longer than the whole budget, so it needs the memory of both.
