@@ -98,7 +98,7 @@ struct Device {
 }
 
 impl History {
-    /// Reads the trail of a data directory, or a copy of its file, with the rotated files beside it.
+    /// Reads the trail of a data directory, or a copy of its file, with the rotated files in the same directory.
     pub(crate) fn read(path: &Path) -> anyhow::Result<Self> {
         let current = if path.is_dir() { path.join(ACTS_FILE) } else { path.to_owned() };
         let rotated =

@@ -75,7 +75,7 @@ pub(super) fn as_service_user<T: Send>(
         .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
-/// Gives the calling thread the ids and groups of a user for good.
+/// Permanently switches the calling thread to a user's ids and groups.
 #[cfg(target_os = "linux")]
 fn become_user(Owner { user, group }: Owner) -> Option<()> {
     use rustix::thread::{Gid, Uid, set_thread_gid, set_thread_groups, set_thread_uid};

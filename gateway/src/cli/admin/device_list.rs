@@ -16,12 +16,12 @@ const NEXT_PAGE_KEYS: [&str; 5] = ["nextToken", "nextLink", "nextPageToken", "co
 /// A device, and its token if the file has one.
 pub(super) type Line = (String, Option<String>);
 
-/// What a command does with the devices of a list.
+/// The purpose for which a command reads a device list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
-    /// It acts on existing devices.
+    /// Selects existing devices.
     Select,
-    /// It sets their tokens, and may create them.
+    /// Sets the devices' tokens, and may create the devices.
     SetTokens,
 }
 

@@ -71,7 +71,7 @@ pub(super) fn is_generation(path: &Path) -> bool {
     backup.zip(time_of(path)).is_some_and(|(backup, time)| path_of(backup, time) == path)
 }
 
-/// Returns the time of the newest generation beside this one.
+/// Returns the time of the newest generation of the same backup.
 pub(super) fn newest_beside(generation: &Path) -> Option<Timestamp> {
     let generation = generation.canonicalize().ok()?;
     let backup = generation.parent().filter(|parent| parent.ends_with(DIRECTORY))?.parent()?;
