@@ -1,8 +1,9 @@
-//! MQeFields: an unordered set of (name, type, value), and its canonical bytes.
+//! MQeFields: an unordered set of named, typed values, and its canonical encoding.
 //!
-//! Bytes: count u16; for each field, in ascending order of the names: length of the name u8, name, type u8, value.
-//! Values of fixed size stand as they are, others behind a length u32; an array is a count u32, the type of its
-//! elements u8, and the elements. Big-endian. Equal objects have equal bytes, and what is not canonical is refused.
+//! The encoding is a u16 field count, followed by the fields in ascending name order. Each field is a u8 name
+//! length, the name, a u8 type and the value. Fixed-size values are written directly, and others have a u32
+//! length prefix. An array is a u32 count, a u8 element type and the elements. All integers are big-endian.
+//! Equal objects have equal encodings, and non-canonical input is rejected.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -16,7 +17,7 @@ pub const VALUES_MAX: usize = 8_192;
 /// The maximum nesting depth of objects.
 pub const DEPTH_MAX: usize = 8;
 
-/// A value of a field. The numbers are the type codes of the C interface.
+/// The value of a field. The hexadecimal numbers are the type codes of MQ Everyplace's C interface.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Value {
     /// 0xC0: bytes without a type.
@@ -25,21 +26,22 @@ pub enum Value {
     Ascii(String),
     /// 0xC2: text, encoded as big-endian UTF-16.
     Unicode(String),
-    /// 0xC3.
+    /// 0xC3: a boolean.
     Boolean(bool),
-    /// 0xC4.
+    /// 0xC4: an unsigned byte.
     Byte(u8),
-    /// 0xC5.
+    /// 0xC5: a 16-bit integer.
     Short(i16),
-    /// 0xC6.
+    /// 0xC6: a 32-bit integer.
     Int(i32),
-    /// 0xC7: 8 bytes. The manual's table gives 4 in error.
+    /// 0xC7: a 64-bit integer. The MQ Everyplace manual wrongly gives its size as 4 bytes.
     Long(i64),
-    /// 0xC8.
+    /// 0xC8: a 32-bit float.
     Float(f32),
-    /// 0xC9.
+    /// 0xC9: a 64-bit float.
     Double(f64),
-    /// 0xCA: values of one type other than array. An empty array represents null, and its element type is bytes.
+    /// 0xCA: values of one type other than array. An empty array represents null, and its element type is
+    /// bytes.
     Array(Vec<Value>),
     /// 0xCB: a nested object.
     Fields(Fields),
@@ -67,7 +69,7 @@ impl Value {
     }
 }
 
-/// Why a field cannot be set.
+/// The reason why a field cannot be set.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FieldError {
     /// The name is not a valid field name.
@@ -75,25 +77,25 @@ pub enum FieldError {
         "{name:?} is not a field name: 1 to 255 visible ASCII characters without {{ }} [ ] # ( ) : ; , ' \" ="
     )]
     Name {
-        /// The name.
+        /// The invalid name.
         name: String,
     },
     /// An ASCII value contains other characters.
     #[error("the value of {name} is not ASCII text")]
     NotAscii {
-        /// The field.
+        /// The name of the field.
         name: String,
     },
-    /// Elements of an array that differ in type, or are arrays themselves.
+    /// The elements of an array differ in type, or are arrays themselves.
     #[error("the elements of {name} do not all have the same simple type")]
     Mixed {
-        /// The field.
+        /// The name of the field.
         name: String,
     },
     /// The object has too many values, or is nested too deeply.
     #[error("{name} makes the object larger than {VALUES_MAX} values or deeper than {DEPTH_MAX} objects")]
     TooLarge {
-        /// The field.
+        /// The name of the field.
         name: String,
     },
 }
@@ -123,7 +125,8 @@ impl Fields {
         Ok(())
     }
 
-    /// For names and values that are known to be right: those of our own tables.
+    /// Sets a field without validation. Use it only for this crate's own names and values, which are known to
+    /// be valid.
     pub(crate) fn put(&mut self, name: &'static str, value: Value) {
         debug_assert!(is_name(name.as_bytes()));
         self.0.insert(name.into(), value);
@@ -156,7 +159,7 @@ impl Fields {
 
     /// Returns the canonical encoding.
     pub fn to_bytes(&self) -> Bytes {
-        // About what a field takes: to grow is to copy.
+        // Estimate the size of each field, to avoid reallocating.
         let mut out = BytesMut::with_capacity(2 + 32 * self.len());
         self.encode(&mut out);
         out.freeze()
@@ -164,7 +167,7 @@ impl Fields {
 
     /// Appends the canonical encoding.
     pub fn encode(&self, out: &mut BytesMut) {
-        // `set` keeps the number of fields below VALUES_MAX, which fits.
+        // The cast is safe because `set` limits the number of fields to `VALUES_MAX`.
         out.put_u16(self.0.len() as u16);
         for (name, value) in &self.0 {
             put_head(out, name, value.code());
@@ -185,7 +188,8 @@ impl Fields {
         self.0.values().map(count).sum()
     }
 
-    /// Typed looks at a field, for the tables of messages and frames; absent and another type are one.
+    /// Returns the value of a bytes field. Like the other typed getters, it returns `None` if the field is
+    /// absent or has another type.
     pub(crate) fn bytes(&self, name: &str) -> Option<&Bytes> {
         if let Some(Value::Bytes(bytes)) = self.0.get(name) { Some(bytes) } else { None }
     }
@@ -197,7 +201,7 @@ impl Fields {
     pub(crate) fn int(&self, name: &str) -> Option<i32> {
         match self.0.get(name) {
             Some(Value::Int(value)) => Some(*value),
-            // Some say byte, some say integer; accept any that fits.
+            // Senders differ in which integer type they use, so accept any value that fits.
             Some(Value::Byte(value)) => Some(i32::from(*value)),
             Some(Value::Short(value)) => Some(i32::from(*value)),
             Some(Value::Long(value)) => i32::try_from(*value).ok(),
@@ -210,8 +214,9 @@ impl Fields {
     }
 }
 
-/// Writes the canonical bytes of an object that is never built: each message has an envelope, and building it costs an
-/// allocation a field. Names must come in ascending order.
+/// Writes the canonical encoding of an object without building it. Every message has an envelope, and
+/// building a [`Fields`] for it would cost one allocation per field. Fields must be written in ascending name
+/// order.
 pub(crate) struct FieldsWriter {
     out: BytesMut,
     count: u16,
@@ -233,7 +238,7 @@ impl FieldsWriter {
         put_counted(self.begin(name, BYTES), bytes);
     }
 
-    /// Characters: ASCII where they are, else bytes.
+    /// Writes a text field as ASCII if possible, and otherwise as bytes.
     pub(crate) fn text(&mut self, name: &'static str, text: &[u8]) {
         put_counted(self.begin(name, if text.is_ascii() { ASCII } else { BYTES }), text);
     }
@@ -392,7 +397,8 @@ fn decode_value(
             if element == 0xCA || (count == 0 && element != 0xC0) || !(0xC0..=0xCB).contains(&element) {
                 return Err(at.error("Fields.element type", DecodeErrorKind::Code { found: element }));
             }
-            // Nothing is reserved on the word of `count`: each element takes bytes and a part of VALUES_MAX.
+            // Do not preallocate, because `count` is untrusted. The loop is bounded, since each element
+            // consumes input and counts against `VALUES_MAX`.
             let mut values = Vec::new();
             for _ in 0..count {
                 values.push(decode_value(cursor, element, depth, left)?);

@@ -1,8 +1,9 @@
-//! The frames of the device protocol: types, bytes, limits, error codes
-//! (`device-protocol.md` is the same for people who write a device).
+//! The frames of the device protocol: their types, encoding, limits and error codes. `device-protocol.md`
+//! specifies them for device implementers.
 //!
-//! A frame is: length u32 of what follows, type u8, request id u32, body. Big-endian. What frames mean, and in which
-//! order they come, is for the two machines and the area.
+//! A frame consists of a u32 length of the remainder, a u8 type, a u32 request id and the body. All integers
+//! are big-endian. The meaning and order of frames are handled by the state machines at the two ends and by
+//! `crate::area`.
 
 mod body;
 mod splitter;
@@ -17,19 +18,20 @@ use crate::{
 
 pub use splitter::{FrameError, Splitter};
 
-/// The newest version of the protocol that this crate speaks.
+/// The newest protocol version that this crate supports.
 pub const VERSION: u16 = 2;
-/// The oldest.
+/// The oldest protocol version that this crate supports.
 pub const VERSION_MIN: u16 = 1;
-/// Longest frame by default, in bytes behind the length: 4 MiB of payload and what stands around it.
+/// The default maximum frame size in bytes, excluding the length field. It allows a 4 MiB payload plus
+/// headers and envelope.
 pub const FRAME_BYTES_MAX: usize = 4 * 1024 * 1024 + 64 * 1024;
-/// Longest frame before HELLO was accepted.
+/// The maximum frame size until HELLO has been accepted.
 pub const HELLO_BYTES_MAX: usize = 4 * 1024;
-/// Most uids in one RESUME or CONFIRM.
+/// The maximum number of uids in one CONFIRM, or in each list of a RESUME.
 pub const UIDS_MAX: usize = 16_384;
-/// Bytes of the length field.
+/// The size of the length field.
 pub const LENGTH_BYTES: usize = 4;
-/// Bytes of type and request id.
+/// The combined size of the type and request id fields.
 pub const HEAD_BYTES: usize = 5;
 
 mq_wire::constants! {
@@ -62,32 +64,33 @@ impl ErrorCode {
     }
 }
 
-/// What the device says of itself.
+/// The body of HELLO, a device's login request.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Hello {
-    /// The oldest protocol version that it speaks.
+    /// The oldest protocol version that the device supports.
     pub version: u16,
-    /// The newest.
+    /// The newest protocol version that the device supports.
     pub version_max: u16,
-    /// Its name.
+    /// The device's name.
     pub device: DeviceName,
-    /// The incarnation of its store; 0 if it has none.
+    /// The incarnation of the device's store, or 0 if it has none.
     pub incarnation: Incarnation,
-    /// The session under which its store last resumed; 0 if none.
+    /// The session in which the device's store last sent RESUME, or 0 if it never did.
     pub last_session: SessionId,
-    /// What proves who it is; empty if nothing.
+    /// The device's authentication token, or empty if it has none.
     pub token: Bytes,
-    /// What it is, for people; at most 64 characters.
+    /// A human-readable product description of at most 64 characters.
     pub product: String,
-    /// Who gave its incarnation, as the last WELCOME said (exactly-once.md#moving-a-device).
+    /// The identity of the gateway store that assigned the incarnation, from the last WELCOME
+    /// (exactly-once.md#moving-a-device).
     pub giver: Option<StoreIdentity>,
-    /// Longer payloads shall come in parts of this length; 0: all come whole.
+    /// The part size in which the gateway should send longer payloads. 0 disables splitting.
     pub part_bytes: u32,
-    /// A message of whose payload it has the first so many bytes.
+    /// A partially received message: its uid, and the number of payload bytes that the device has.
     pub partial: Option<(Uid, u32)>,
 }
 
-/// Leaves out the token.
+/// Omits the token.
 impl std::fmt::Debug for Hello {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Hello")
@@ -105,7 +108,7 @@ impl std::fmt::Debug for Hello {
 }
 
 impl Hello {
-    /// Of a device with a new store, which asks for nothing special.
+    /// Creates the HELLO of a device with a new store and default options.
     pub fn new(device: DeviceName) -> Self {
         Self {
             version: VERSION_MIN,
@@ -121,61 +124,65 @@ impl Hello {
         }
     }
 
-    /// Encodes the frame with `id` in place of the name that it maps to.
+    /// Encodes the frame with the device id `id` instead of the device name.
     pub(crate) fn to_bytes_as(&self, id: DeviceId, request: RequestId) -> Bytes {
         let mut out = BytesMut::new();
         framed(HELLO, request, &mut out, |out| body::encode_hello(self, id, out));
         out.freeze()
     }
 
-    /// Returns the id in a HELLO frame without its length. The decoded frame has only the name that it maps to.
+    /// Returns the device id from an encoded HELLO, given without its length field. The decoded frame has
+    /// only the name that the id maps to.
     pub(crate) fn id_in(frame: &[u8]) -> Option<DeviceId> {
         crate::fields::Fields::from_bytes(frame.get(HEAD_BYTES..)?).ok()?.ascii("device")?.parse().ok()
     }
 
-    /// The newest version that both the device and this crate speak.
+    /// Returns the newest version that both the device and this crate support.
     pub fn common_version(&self) -> Option<u16> {
         Some(self.version_max.min(VERSION)).filter(|common| *common >= self.version.max(VERSION_MIN))
     }
 }
 
-/// What the gateway answers to HELLO.
+/// The body of WELCOME, the gateway's response to HELLO.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Welcome {
-    /// The protocol version that will be spoken.
+    /// The negotiated protocol version.
     pub version: u16,
     /// The gateway's name.
     pub gateway: QMgrName,
-    /// The session that begins.
+    /// The new session.
     pub session: SessionId,
-    /// The device's incarnation from now on.
+    /// The incarnation that the device must use from this session on.
     pub incarnation: Incarnation,
-    /// Limits that hold for this connection.
+    /// The limits for this connection.
     pub limits: Limits,
-    /// Messages that wait for the device.
+    /// The number of messages waiting for the device.
     pub waiting: u32,
-    /// What the device names in its next HELLO as the giver of its incarnation.
+    /// The identity of the gateway store that assigned the incarnation. The device repeats it in its next
+    /// HELLO.
     pub giver: Option<StoreIdentity>,
-    /// Puts may come in parts of up to this length; 0: they may not.
+    /// The maximum size of a part of a put. 0 means that puts must not be split.
     pub part_bytes: u32,
-    /// A put of whose payload the gateway has the first so many bytes.
+    /// A partially received put: its sequence number, and the number of payload bytes that the gateway has.
     pub partial: Option<(Sequence, u32)>,
 }
 
-/// Limits that the gateway names.
+/// The connection limits that the gateway announces in WELCOME.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Milliseconds of silence after which the device sends PING; after three times that the gateway cuts.
+    /// The idle time in milliseconds after which the device sends PING. The gateway disconnects after three
+    /// times as long without input.
     pub heartbeat_ms: u32,
-    /// Longest frame, in bytes behind the length, in both directions.
+    /// The maximum frame size in both directions, excluding the length field.
     pub frame_bytes_max: u32,
-    /// Most messages in a window.
+    /// The maximum number of messages in a window (the response to one GET).
     pub window_messages_max: u32,
-    /// Most bytes in a window (one message may be larger).
+    /// The maximum number of bytes in a window. A single message may exceed it.
     pub window_bytes_max: u32,
-    /// Longest wait of a GET.
+    /// The maximum wait time of a GET.
     pub wait_ms_max: u32,
-    /// Puts that may be unanswered: no sequence at or above the lowest unanswered one + this.
+    /// The flow control window for puts. A put's sequence number must be less than the lowest unanswered one
+    /// plus this value.
     pub put_credit: u32,
 }
 
@@ -204,7 +211,7 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// Kind and detail, as RESUME and a device's store have them.
+    /// Returns the kind and detail fields that encode the refusal in RESUME and in a device's store.
     pub(crate) fn to_parts(self) -> (u8, u32) {
         match self {
             Self::Rejected(reason) => (1, reason.0 as u32),
@@ -223,16 +230,17 @@ impl Refusal {
     }
 }
 
-/// What stands before a message's envelope in MESSAGE.
+/// The header of a MESSAGE frame, which precedes the envelope.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MessageHead {
-    /// Its name.
+    /// The message's unique id.
     pub uid: Uid,
-    /// How often it was sent, this time included; stops at 7. For information only.
+    /// The number of times the message was sent, including this one. It saturates at 7, and is informational
+    /// only.
     pub deliveries: u8,
-    /// Whether it may have been sent before.
+    /// Whether the message may have been sent before.
     pub resent: bool,
-    /// Milliseconds until it expires.
+    /// The time until the message expires, in milliseconds.
     pub remaining_ms: Option<u64>,
 }
 
@@ -247,134 +255,134 @@ pub enum PutOutcome {
     Busy(u32),
 }
 
-/// How a rejected message ended.
+/// The outcome of rejecting a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum RejectOutcome {
-    /// It is on the dead-letter queue.
+    /// The message is on the dead-letter queue.
     DeadLettered,
-    /// It was gone already, or never handed out to this device.
+    /// The message was already deleted, or was never delivered to this device.
     Gone,
 }
 
-/// A put of a device.
+/// A message that a device puts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Put {
-    /// Its number within the incarnation.
+    /// The put's sequence number within the incarnation.
     pub sequence: Sequence,
-    /// The queue that it is for.
+    /// The destination queue.
     pub queue: QName,
-    /// The queue manager of that queue; blank lets the gateway's own decide.
+    /// The destination queue manager. If blank, the gateway's own queue manager resolves the queue.
     pub queue_manager: QMgrName,
-    /// The message, all but the payload.
+    /// The encoded message without its payload.
     pub envelope: Bytes,
     /// The payload.
     pub payload: Bytes,
 }
 
-/// A frame.
+/// A frame of the device protocol.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Frame {
-    /// 0x01, device: who I am.
+    /// 0x01, from the device: logs in.
     Hello(Hello),
-    /// 0x02, device: what I have stored, and refused, and saw no answer to.
+    /// 0x02, from the device: reports the confirms and refusals that were never acknowledged.
     Resume {
-        /// Stored, not seen confirmed.
+        /// Stored messages whose confirm has not been acknowledged.
         stored: Vec<Uid>,
-        /// Refused, not seen answered.
+        /// Refusals that have not been acknowledged.
         refused: Vec<(Uid, Refusal)>,
     },
-    /// 0x03, device: give me messages.
+    /// 0x03, from the device: requests messages.
     Get {
-        /// At most so many.
+        /// The maximum number of messages.
         messages: u32,
-        /// At most so many bytes (but always one message).
+        /// The maximum number of bytes. The first message is sent whatever its size.
         bytes: u32,
-        /// Milliseconds to wait if there is none.
+        /// The time to wait if no message is available, in milliseconds.
         wait_ms: u32,
     },
-    /// 0x04, device: these are stored.
+    /// 0x04, from the device: confirms that these messages are stored.
     Confirm(Vec<Uid>),
-    /// 0x05, device: I can never take this one.
+    /// 0x05, from the device: refuses a message permanently.
     Reject {
-        /// Which.
+        /// The rejected message.
         uid: Uid,
-        /// Why.
+        /// The MQ reason code for the dead-letter header.
         reason: Reason,
     },
-    /// 0x06, device: not now.
+    /// 0x06, from the device: returns a message for later delivery.
     Release(Uid),
-    /// 0x07, device: a message for MQ or another device.
+    /// 0x07, from the device: puts a message to MQ or to another device.
     Put(Put),
-    /// 0x08, device: I am still here.
+    /// 0x08, from the device: a heartbeat.
     Ping,
-    /// 0x09, device, version 2: a part of a put. The last one has the envelope.
+    /// 0x09, from the device, version 2: a part of a put. Only the last part has the envelope.
     PutPart(Span, Put),
-    /// 0x0A, device, version 2: a release with a delay.
+    /// 0x0A, from the device, version 2: releases a message with a delay.
     Defer {
-        /// Which.
+        /// The released message.
         uid: Uid,
-        /// For so long it is not handed out.
+        /// The time before the message may be redelivered, in milliseconds.
         delay_ms: u32,
     },
-    /// 0x20, in the place of HELLO, and as its answer: this is a link between gateways.
+    /// 0x20: opens a link between gateways. It is sent instead of HELLO, and also as the response.
     Peer {
-        /// Who says so.
+        /// The name of the sending gateway.
         gateway: QMgrName,
-        /// Random, so that nothing of another link is good on this one.
+        /// A random value that prevents frames from another link from being replayed on this one.
         nonce: [u8; 32],
     },
-    /// 0x81: session and limits.
+    /// 0x81: accepts HELLO, and gives the session and limits.
     Welcome(Welcome),
-    /// 0x82: all that RESUME named as stored or released may be forgotten.
+    /// 0x82: acknowledges RESUME. The device may forget the uids that it listed as stored or released.
     Resumed {
-        /// How many of them ended now.
+        /// The number of messages that this request completed.
         ended: u32,
     },
-    /// 0x83: a message.
+    /// 0x83: a message for the device, as header, envelope and payload.
     Message(MessageHead, Bytes, Bytes),
-    /// 0x84: the end of what a GET gives.
+    /// 0x84: ends the response to a GET.
     End {
-        /// Messages given.
+        /// The number of messages sent.
         given: u32,
-        /// Messages that still wait.
+        /// The number of messages still waiting.
         waiting: u32,
-        /// Messages in doubt.
+        /// The number of messages in doubt.
         in_doubt: u32,
     },
-    /// 0x85: what CONFIRM named may be forgotten.
+    /// 0x85: acknowledges CONFIRM. The device may forget the confirmed uids.
     Confirmed {
-        /// How many of them ended now.
+        /// The number of messages that this request completed.
         ended: u32,
     },
-    /// 0x86: the refusal may be forgotten.
+    /// 0x86: acknowledges a rejection. The device may forget the refusal.
     Rejected(Uid, RejectOutcome),
-    /// 0x87: the refusal may be forgotten.
+    /// 0x87: acknowledges a release. The device may forget the refusal.
     Released(Uid),
-    /// 0x88: what became of a put.
+    /// 0x88: the outcome of a put.
     PutAnswer(Sequence, PutOutcome),
-    /// 0x89: so am I.
+    /// 0x89: the response to PING.
     Pong,
-    /// 0x8A: messages wait, and no GET does.
+    /// 0x8A: notifies the device that messages are waiting. It is sent only when no GET is pending.
     Wake {
-        /// How many.
+        /// The number of waiting messages.
         waiting: u32,
     },
-    /// 0x8B, version 2: a part of a message. The last one has the envelope.
+    /// 0x8B, version 2: a part of a message. Only the last part has the envelope.
     MessagePart(Span, MessageHead, Bytes, Bytes),
-    /// 0x8C, version 2: the device is served there. [`ErrorCode::MOVED`] follows.
+    /// 0x8C, version 2: redirects the device to the gateway that serves it. [`ErrorCode::MOVED`] follows.
     Redirect {
-        /// The other gateway.
+        /// The other gateway's name.
         gateway: QMgrName,
-        /// Its `host:port`.
+        /// The other gateway's `host:port`.
         address: String,
     },
-    /// 0xFF: something is wrong.
+    /// 0xFF: reports an error.
     Error {
-        /// What.
+        /// The error code.
         code: ErrorCode,
-        /// Milliseconds after which it may be tried again; 0 if that does not depend on time.
+        /// The delay before a retry, in milliseconds, or 0 if waiting does not help.
         retry_after_ms: u32,
-        /// For people.
+        /// A human-readable description.
         text: String,
     },
 }
@@ -392,12 +400,12 @@ fn framed(code: u8, request: RequestId, out: &mut BytesMut, body: impl FnOnce(&m
 }
 
 impl Frame {
-    /// An ERROR frame.
+    /// Creates an ERROR frame.
     pub fn error(code: ErrorCode, retry_after_ms: u32, text: impl Into<String>) -> Self {
         Self::Error { code, retry_after_ms, text: text.into() }
     }
 
-    /// Its bytes, the length included.
+    /// Encodes the frame, including its length field.
     pub fn to_bytes(&self, request: RequestId) -> Bytes {
         let carried = match self {
             Self::Message(_, envelope, payload) | Self::Put(Put { envelope, payload, .. }) => {
@@ -405,18 +413,19 @@ impl Frame {
             }
             _ => 0,
         };
-        // With room for the fields of most frames: to grow is to copy.
+        // Reserve enough for the fields of most frames, to avoid reallocating.
         let mut out = BytesMut::with_capacity(carried + 128);
         self.encode(request, &mut out);
         out.freeze()
     }
 
-    /// Appends its bytes, the length included.
+    /// Appends the encoded frame, including its length field.
     pub fn encode(&self, request: RequestId, out: &mut BytesMut) {
         framed(self.code(), request, out, |out| body::encode(self, out));
     }
 
-    /// Reads a frame without its length. An unknown type is [`Decoded::Unknown`], no error.
+    /// Decodes a frame, given without its length field. An unknown type is not an error, and yields
+    /// [`Decoded::Unknown`].
     pub fn decode(bytes: &Bytes) -> Result<(RequestId, Decoded), DecodeError> {
         body::decode(bytes)
     }
@@ -451,11 +460,11 @@ impl Frame {
     }
 }
 
-/// What a frame turned out to be.
+/// The result of decoding a frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Decoded {
-    /// A frame.
+    /// A frame of a known type.
     Frame(Frame),
-    /// A type that this version does not know.
+    /// The type code of a frame that this version does not support.
     Unknown(u8),
 }

@@ -1,12 +1,13 @@
-//! The gateway's end of a device connection, without I/O: decodes requests, encodes responses and tracks timeouts.
+//! The gateway's end of a device connection, without I/O: decodes requests, encodes responses and tracks
+//! timeouts.
 //!
 //! ```text
 //!  Hello ──HELLO──> Greeting ──WELCOME sent──> Open ──error, time-out, close──> Ended
 //! ```
 //!
-//! `crate::area` acts on the requests. This module enforces size limits, requires HELLO first and in time, closes silent
-//! connections and responds to PING. The caller must drain all events before reading more input, and must not read while
-//! [`DeviceConnection::wants_input`] is false.
+//! `crate::area` acts on the requests. This module enforces size limits, requires HELLO first and in time,
+//! closes silent connections and responds to PING. The caller must drain all events before reading more
+//! input, and must not read while [`DeviceConnection::wants_input`] is false.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -20,44 +21,46 @@ use crate::frame::{
 use crate::parts::Cutter;
 use crate::{DecodeError, DeviceId, RequestId, Uid};
 
-/// Output beyond which nothing more is read.
+/// The amount of pending output at which reading pauses.
 const OUTPUT_BYTES_MAX: usize = 256 * 1024;
-/// Payloads up to this are copied behind their head; longer ones go out as they are.
+/// The maximum size of a payload that is copied into its frame's buffer. Longer payloads are queued without
+/// copying.
 const COPY_BYTES_MAX: usize = 16 * 1024;
-/// Silent heartbeats after which a connection ends.
+/// The number of heartbeat intervals without input after which the connection is closed.
 const SILENT_HEARTBEATS: u32 = 3;
 
-/// What the owner is told.
+/// An event for the caller to handle.
 #[derive(Debug, Clone, PartialEq)]
 pub enum DeviceEvent {
-    /// A request, for the area: HELLO, RESUME, GET, CONFIRM, REJECT, RELEASE, DEFER or PUT; PUT_PART, for
-    /// [`crate::parts::Uploads`]; or PEER, with which the socket is no device's.
+    /// A request. HELLO, RESUME, GET, CONFIRM, REJECT, RELEASE, DEFER and PUT go to `crate::area`, and
+    /// PUT_PART goes to [`crate::parts::Uploads`]. PEER means that the connection is from another gateway
+    /// rather than a device.
     Request {
-        /// Its id, for the answer.
+        /// The request id, which the response must repeat.
         request: RequestId,
         /// The request.
         frame: Frame,
     },
-    /// The connection is over: write what is left of the output, then close the socket.
+    /// The connection has ended. The caller must write the remaining output and then close the socket.
     Ended(EndReason),
 }
 
-/// Why a connection ended on this side.
+/// The reason why the gateway closed a connection.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EndReason {
-    /// The stream of frames cannot be read.
+    /// The input cannot be split into frames.
     #[error("the device sent {0}")]
     Frame(#[from] FrameError),
-    /// A frame cannot be read.
+    /// A frame cannot be decoded.
     #[error("the device sent a frame that cannot be read: {0}")]
     Decode(#[from] DecodeError),
-    /// Another frame than HELLO came first, or one that only gateways send.
+    /// The first frame was not HELLO, or the device sent a frame that only gateways send.
     #[error("the device sent an unexpected frame")]
     Unexpected,
-    /// No HELLO in time.
+    /// The handshake did not complete in time.
     #[error("timed out waiting for HELLO")]
     HandshakeTimeout,
-    /// Nothing came for several heartbeats.
+    /// Nothing was received for several heartbeat intervals.
     #[error("nothing received for {SILENT_HEARTBEATS} heartbeats")]
     Silent,
 }
@@ -70,26 +73,26 @@ enum State {
     Ended,
 }
 
-/// The gateway's end. See the module's text.
+/// The state machine for the gateway's end of a device connection. See the module documentation.
 #[derive(Debug)]
 pub struct DeviceConnection {
     state: State,
     splitter: Splitter,
     limits: Limits,
-    /// What WELCOME said.
+    /// The protocol version sent in WELCOME.
     version: u16,
     cutter: Cutter<Uid>,
     heard: Instant,
     output: VecDeque<Bytes>,
     output_bytes: usize,
-    /// The newest PING that was not answered: one PONG answers all.
+    /// The request id of the latest unanswered PING. One PONG answers all earlier ones too.
     pong: Option<RequestId>,
     ended: Option<EndReason>,
     id: Option<DeviceId>,
 }
 
 impl DeviceConnection {
-    /// A connection that was accepted now.
+    /// Creates the state for a newly accepted connection.
     pub fn new(now: Instant, limits: Limits, handshake_timeout: Duration) -> Self {
         Self {
             state: State::Hello { until: now + handshake_timeout },
@@ -106,7 +109,7 @@ impl DeviceConnection {
         }
     }
 
-    /// Bytes came.
+    /// Buffers bytes received from the socket.
     pub fn handle_bytes(&mut self, now: Instant, bytes: &[u8]) {
         if self.state != State::Ended {
             self.heard = now;
@@ -114,7 +117,7 @@ impl DeviceConnection {
         }
     }
 
-    /// Time has come.
+    /// Closes the connection if its handshake or idle deadline has passed.
     pub fn handle_timeout(&mut self, now: Instant) {
         if self.poll_timeout().is_none_or(|at| at > now) {
             return;
@@ -128,7 +131,7 @@ impl DeviceConnection {
         self.fail(RequestId(0), ErrorCode::TIMED_OUT, text.to_owned(), reason);
     }
 
-    /// When [`DeviceConnection::handle_timeout`] wants to be called.
+    /// Returns the time at which [`DeviceConnection::handle_timeout`] should be called.
     pub fn poll_timeout(&self) -> Option<Instant> {
         match self.state {
             State::Hello { until } | State::Greeting { until } => Some(until),
@@ -140,7 +143,7 @@ impl DeviceConnection {
         }
     }
 
-    /// What came, one at a time.
+    /// Returns the next event from the buffered input.
     pub fn poll_event(&mut self) -> Option<DeviceEvent> {
         while self.state != State::Ended {
             let bytes = match self.splitter.next_frame() {
@@ -177,22 +180,23 @@ impl DeviceConnection {
         self.ended.take().map(DeviceEvent::Ended)
     }
 
-    /// The id in the last HELLO, whose event has only the name that it maps to.
+    /// Returns the device id from the last HELLO. The HELLO event has only the name that the id maps to.
     pub fn id(&self) -> Option<DeviceId> {
         self.id
     }
 
-    /// Whether the owner may read more from the socket.
+    /// Returns whether the caller may read more from the socket.
     pub fn wants_input(&self) -> bool {
         self.state != State::Ended && self.output_bytes < OUTPUT_BYTES_MAX
     }
 
-    /// The length of the frame that has begun to come: the owner may want room for it before it reads on.
+    /// Returns the declared length of the next frame, so that the caller can reserve memory for it before
+    /// reading more.
     pub fn announced(&self) -> Option<usize> {
         self.splitter.announced()
     }
 
-    /// Returns the bytes of input that have not become events yet.
+    /// Returns the number of input bytes that have not been turned into events yet.
     #[doc(hidden)]
     pub fn buffered(&self) -> usize {
         self.splitter.buffered()
@@ -232,7 +236,8 @@ impl DeviceConnection {
         self.push_with(request, &Frame::Message(head, envelope, Bytes::new()), payload);
     }
 
-    /// A frame, and behind it the payload with which it ends.
+    /// Queues a frame that was built with an empty payload, followed by `payload`, and corrects the frame's
+    /// length field.
     fn push_with(&mut self, request: RequestId, frame: &Frame, payload: Bytes) {
         let mut start = BytesMut::new();
         frame.encode(request, &mut start);
@@ -242,14 +247,15 @@ impl DeviceConnection {
         self.push(payload);
     }
 
-    /// The owner ends the connection, behind what was sent. Nothing is read any more.
+    /// Closes the connection. Output that is already queued can still be polled, but no more input is
+    /// processed.
     pub fn close(&mut self) {
         self.state = State::Ended;
         self.splitter.clear();
         self.pong = None;
     }
 
-    /// What must be written, in this order.
+    /// Returns the next bytes to write to the socket.
     pub fn poll_output(&mut self) -> Option<Bytes> {
         if let Some(request) = self.pong.take() {
             self.push(Frame::Pong.to_bytes(request));
@@ -259,12 +265,12 @@ impl DeviceConnection {
         Some(bytes)
     }
 
-    /// Bytes that wait to be written.
+    /// Returns the number of bytes waiting to be written.
     pub fn output_bytes(&self) -> usize {
         self.output_bytes
     }
 
-    /// Whether nothing will be read any more.
+    /// Returns whether the connection is closed to further input.
     pub fn is_ended(&self) -> bool {
         self.state == State::Ended
     }
@@ -277,7 +283,8 @@ impl DeviceConnection {
             }
             (State::Hello { until }, Frame::Peer { .. }) => self.state = State::Greeting { until },
             (State::Open, Frame::Defer { .. }) if self.version >= 2 => {}
-            // On a slow link the device's PING stands behind all parts: it must hear something meanwhile.
+            // On a slow link, the device's PING is queued after all its parts. Send a PONG so that the device
+            // does not time out meanwhile.
             (State::Open, Frame::PutPart(..)) if self.version >= 2 => {
                 self.pong.get_or_insert(RequestId(0));
             }

@@ -1,4 +1,5 @@
-//! Names and numbers of the device protocol: device, store identity, uid, session, incarnation, sequence.
+//! Identifiers of the device protocol: device names and ids, store identities, uids, sessions, incarnations
+//! and sequence numbers.
 
 use std::fmt;
 use std::str::FromStr;
@@ -12,7 +13,7 @@ use crate::wire::{Cursor, DecodeError};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DeviceName([u8; 48]);
 
-/// A text is not a valid device name.
+/// The error for an invalid device name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a device name has 1 to 48 of the characters A-Z a-z 0-9 . _ %")]
 #[non_exhaustive]
@@ -27,13 +28,14 @@ impl DeviceName {
         QMgrName::new(text).map(|name| Self(*name.0.as_bytes()))
     }
 
-    /// Like [`Self::new`], with an error that states the rule for device names. It does not repeat the text, which may have
-    /// been split from a token in the wrong place.
+    /// Like [`Self::new`], with an error that states the rule for device names. The error omits the text,
+    /// because it may contain part of a token.
     pub fn checked(text: &str) -> Result<Self, InvalidDeviceName> {
         Self::new(text).map_err(|_| InvalidDeviceName)
     }
 
-    /// Returns the address of a whole class: `/` followed by its name. MQ names may contain `/`, but device names may not.
+    /// Returns the address of a whole class: `/` followed by its name. MQ names may contain `/`, but device
+    /// names may not.
     pub fn of_class(class: &str) -> Result<Self, NameError> {
         Self::new(class)?;
         QMgrName::new(&format!("/{class}")).map(|name| Self(*name.0.as_bytes()))
@@ -44,7 +46,7 @@ impl DeviceName {
         text.strip_prefix('/').map_or_else(|| Self::new(text), Self::of_class)
     }
 
-    /// The same, as the store has it.
+    /// Parses a device name or a class address from the bytes of a store record.
     pub(crate) fn stored(bytes: &[u8]) -> Option<Self> {
         Self::or_class(std::str::from_utf8(bytes).ok()?).ok()
     }
@@ -91,11 +93,12 @@ impl fmt::Debug for DeviceName {
     }
 }
 
-/// What a device calls itself: a [`DeviceName`] that may also contain `-` and `:`, as serial numbers, MAC addresses and UUIDs do.
+/// The id that a device logs in with: a [`DeviceName`] that may also contain `-` and `:`, as serial numbers,
+/// MAC addresses and UUIDs do.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DeviceId([u8; 48]);
 
-/// A text is not a valid device id.
+/// The error for an invalid device id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a device name has 1 to 48 of the characters A-Z a-z 0-9 . _ % - :")]
 #[non_exhaustive]
@@ -113,7 +116,8 @@ impl DeviceId {
         Ok(Self(padded))
     }
 
-    /// Returns the device's name in MQ, which has `_` for each `-` and `:`. The gateway admits one id for each name.
+    /// Returns the device's name in MQ, which has `_` for each `-` and `:`. The gateway admits one id for
+    /// each name.
     pub fn name(&self) -> DeviceName {
         DeviceName(self.0.map(|byte| if matches!(byte, b'-' | b':') { b'_' } else { byte }))
     }
@@ -165,7 +169,8 @@ impl fmt::Debug for StoreIdentity {
     }
 }
 
-/// A message's unique id in the device protocol: the store that accepted it, and its id there (exactly-once.md#general-rules).
+/// A message's unique id in the device protocol: the store that accepted it, and its id there
+/// (exactly-once.md#general-rules).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Uid {
     /// The store that accepted the message.
@@ -222,7 +227,8 @@ macro_rules! numbers {
     )+ };
 }
 
-/// Computes a 64-bit FNV-1a hash, for uses where a collision is harmless. The values are stored and sent on the wire.
+/// Computes a 64-bit FNV-1a hash, for uses where a collision is harmless. The values are stored and sent on
+/// the wire.
 pub fn digest(bytes: &[u8]) -> u64 {
     bytes
         .iter()
@@ -238,6 +244,6 @@ numbers! {
     Sequence(u64);
     /// Matches a response to its request, and is chosen by the device. Unsolicited frames have 0.
     RequestId(u32);
-    /// A connection, numbered by its owner and never used again.
+    /// Identifies a connection. The caller assigns the number, and must never reuse it.
     ConnId(u64);
 }

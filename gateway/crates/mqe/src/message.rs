@@ -1,7 +1,8 @@
-//! A message between gateway and device: where it goes, the MQ descriptor, properties, payload; and its envelope.
+//! The message exchanged between gateway and device (destination, MQ descriptor, properties and payload), and
+//! its envelope encoding.
 //!
-//! The *envelope* is everything but the payload, as [`Fields`] with reserved names
-//! (only values that are not the default are there; the payload is never changed). `device-protocol.md` lists the names for devices.
+//! The *envelope* is everything except the payload, encoded as [`Fields`] with reserved names. Default values
+//! are omitted, and the payload is never modified. `device-protocol.md` lists the field names.
 
 use bytes::Bytes;
 use mq_wire::{
@@ -16,46 +17,49 @@ use crate::convert::RawHeaders;
 use crate::fields::{Fields, FieldsWriter, Value};
 use crate::wire::{DecodeError, DecodeErrorKind};
 
-/// Replaces the store's body file in builds without the store. It has no values, so [`DeviceMessage::file`] is always `None`.
+/// Replaces the store's body file in builds without the store. It has no values, so [`DeviceMessage::file`]
+/// is always `None`.
 #[cfg(not(feature = "gateway"))]
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum BodyFile {}
 
-/// The longest envelope that is accepted, in bytes.
+/// The maximum size of an envelope, in bytes.
 pub const ENVELOPE_BYTES_MAX: usize = 60 * 1024;
 
 /// A message for a device, or from one.
 #[derive(Debug, Clone, PartialEq)]
 pub struct DeviceMessage {
-    /// The queue at its destination.
+    /// The destination queue.
     pub queue: QName,
     /// The queue manager that first accepted the message, or blank if unknown.
     pub origin_qmgr: QMgrName,
-    /// The queue name that the application used, which a dead-letter header reports. Blank if it equals the queue at the
-    /// device.
+    /// The queue name that the application used, which a dead-letter header reports. Blank if it equals the
+    /// queue at the device.
     pub via_queue: QName,
     /// The queue manager name that the application used.
     pub via_qmgr: QMgrName,
     /// The expiry time, in milliseconds since 1970.
     pub expiry_ms: Option<u64>,
-    /// The descriptor, version 2. Priority and persistence are resolved; `expiry` is not used (see `expiry_ms`).
+    /// The descriptor, version 2. Priority and persistence are resolved; `expiry` is not used (see
+    /// `expiry_ms`).
     pub descriptor: Mqmd,
-    /// Properties of the application.
+    /// The application's message properties.
     pub properties: Fields,
-    /// The original MQ headers, kept for converting the message back ([`crate::convert`]). Devices can ignore them.
+    /// The original MQ headers, kept for converting the message back ([`crate::convert`]). Devices can ignore
+    /// them.
     pub headers: Option<RawHeaders>,
     /// The data, as it was put.
     pub payload: Bytes,
-    /// The store's file that holds the tail of exactly this payload, if one was written. Clear it when changing the payload.
-    /// It never leaves the gateway.
+    /// The store's file that holds the tail of exactly this payload, if one was written. Clear it when
+    /// changing the payload. It never leaves the gateway.
     pub file: Option<BodyFile>,
 }
 
-/// Room for an envelope with ids and context.
+/// The initial capacity of an envelope buffer, which is enough for one with ids and context fields.
 const ENVELOPE_BYTES_USUAL: usize = 448;
 
-/// Tenths of a second to milliseconds.
+/// MQ's expiry unit, a tenth of a second, in milliseconds.
 const EXPIRY_UNIT_MS: u64 = 100;
 
 impl DeviceMessage {
@@ -75,8 +79,8 @@ impl DeviceMessage {
         }
     }
 
-    /// Converts an MQ message. The descriptor's expiry counts from now. An unresolved priority becomes 0, and unresolved
-    /// persistence becomes not persistent.
+    /// Converts an MQ message. The descriptor's expiry counts from now. An unresolved priority becomes 0, and
+    /// unresolved persistence becomes not persistent.
     pub fn from_mq(
         queue: QName,
         origin_qmgr: QMgrName,
@@ -120,8 +124,8 @@ impl DeviceMessage {
         Self { file, ..self }
     }
 
-    /// Returns the MQ descriptor with the remaining expiry, rounded up. Returns `None` if the message has expired and must not
-    /// be put.
+    /// Returns the MQ descriptor with the remaining expiry, rounded up. Returns `None` if the message has
+    /// expired and must not be put.
     pub fn to_mq(&self, wall_ms: u64) -> Option<Mqmd> {
         let expiry = match self.expiry_ms {
             None => -1,
@@ -149,7 +153,7 @@ impl DeviceMessage {
         let base = plain();
         let mut writer = FieldsWriter::with_capacity(ENVELOPE_BYTES_USUAL);
         let out = &mut writer;
-        // In the order of the names.
+        // The fields must be written in ascending name order.
         id(out, ACCOUNTING, &md.accounting_token.0);
         text(out, APPL_IDENTITY, &md.appl_identity_data);
         text(out, APPL_ORIGIN, &md.appl_origin_data);
@@ -212,7 +216,7 @@ impl DeviceMessage {
         if !origin_qmgr.is_valid() {
             return Err(wrong(ORIGIN, DecodeErrorKind::Name));
         }
-        // What an application wrote, which need not be a name.
+        // These fields hold whatever the application specified, so they need not be valid names.
         let (via_queue, via_qmgr) = (QName(chars(&fields, VIA_QUEUE)?), QMgrName(chars(&fields, VIA_QMGR)?));
         let base = plain();
         let int = |name: &'static str, default: i32| match fields.get(name) {
@@ -321,7 +325,7 @@ const HEADERS: &str = "headers";
 const HEADERS_ENCODING: &str = "headers_encoding";
 const HEADERS_CCSID: &str = "headers_ccsid";
 
-/// What a message without any optional field has.
+/// Returns the descriptor of a message whose envelope has no optional fields.
 fn plain() -> Mqmd {
     Mqmd { version: 2, priority: 0, persistence: Persistence::NOT_PERSISTENT, ..Mqmd::default() }
 }
@@ -366,7 +370,7 @@ fn id(out: &mut FieldsWriter, name: &'static str, value: &[u8]) {
     }
 }
 
-/// Bytes of fixed length; shorter ones are padded with zeros, as MQ ids are.
+/// Reads a fixed-length id field. Shorter values are padded with zeros, as MQ ids are.
 fn fixed<const N: usize>(fields: &Fields, name: &'static str) -> Result<[u8; N], DecodeError> {
     let mut padded = [0; N];
     match fields.get(name) {

@@ -1,16 +1,18 @@
-//! The outbox: what must reach other queue managers later, in order, once and once only (exactly-once.md#device-to-mq). Puts of devices, reports
-//! and dead letters are entered in the unit of their cause; each is a message record of its own.
+//! The outbox: messages that must be put to other queue managers later, in order and exactly once
+//! (exactly-once.md#device-to-mq). Device puts, reports and dead letters are added in the same store
+//! transaction as the event that causes them. Each entry is a separate message record.
 //!
-//! A pure state machine on the store's batches, like the area. A *target* is a queue manager; its task asks for the next
-//! batch, which is noted as in flight, puts it in one unit of work with a sync message that names number and entries, and
-//! ends it here. After a cut the sync message says what was committed.
+//! Like `Area`, the outbox is a state machine without I/O that writes to store batches. A *target* is a queue
+//! manager. The target's task requests the next batch, which is recorded as in flight. It puts the batch in
+//! one unit of work, together with a sync message that holds the batch number and entry ids, and then
+//! completes the batch here. After a disconnect, the sync message shows what was committed.
 //!
 //! | key | value |
 //! |---|---|
-//! | `oT` target's name | version, number, last committed batch, ids in flight (count first), the queue manager's identifier |
-//! | `oR` target's name | the id of the newest entry that came from a backup, until an operator has decided about these entries |
+//! | `oT` + target name | version, target number, last committed batch, count and ids of the entries in flight, queue manager id |
+//! | `oR` + target name | the id of the newest entry restored from a backup, until an operator has decided about these entries |
 //!
-//! Owners of its records have the two top bits set; what is below is the target's number.
+//! The owner id of an outbox record has its two top bits set. The lower bits are the target's number.
 
 mod entry;
 
@@ -27,80 +29,81 @@ use crate::{DeviceMessage, DeviceName, Now, digest};
 
 pub use entry::{EntryKind, OutboxEntry};
 
-/// Of owners of the outbox's records.
+/// The bits that are set in the owner id of every outbox record.
 const OUTBOX_BITS: u64 = 0b11 << 62;
 const TARGET: &[u8] = b"oT";
 const RESTORED: &[u8] = b"oR";
 const VERSION: u8 = 1;
 
-/// Waits of a device whose put found no room: doubled each time up to the longest.
+/// The initial backoff for a device whose put was refused temporarily. It doubles on each retry, up to
+/// `LONGEST_HOLD`.
 const FIRST_HOLD: Duration = Duration::from_secs(1);
 const LONGEST_HOLD: Duration = Duration::from_secs(60);
 
-/// Whether an owner is the outbox's.
+/// Returns whether records with this owner id belong to the outbox.
 pub fn is_outbox(owner: OwnerId) -> bool {
     owner.0 & OUTBOX_BITS == OUTBOX_BITS
 }
 
-/// What a target may hold.
+/// The name and capacity of a target.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TargetSettings {
-    /// Its name: that of the source.
+    /// The target's name, which is that of its source.
     pub name: String,
-    /// Most entries.
+    /// The maximum number of entries.
     pub messages_max: u32,
-    /// Most bytes.
+    /// The maximum total size of the entries.
     pub bytes_max: u64,
 }
 
-/// An entry does not fit.
+/// The reason why an entry cannot be added.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OutboxError {
-    /// It holds as much as it may.
+    /// The target's outbox is full.
     #[error("the outbox for {target} holds {messages} messages and {bytes} bytes, which is its limit")]
     Full {
-        /// The target.
+        /// The target's name.
         target: String,
-        /// Its entries.
+        /// The current number of entries.
         messages: usize,
-        /// Their bytes.
+        /// The current total size of the entries.
         bytes: u64,
     },
-    /// Nobody has configured it.
+    /// The target is not configured.
     #[error("there is no source {target} to put to")]
     NoTarget {
-        /// The name.
+        /// The target's name.
         target: String,
     },
 }
 
-/// What is kept under a key that cannot be read.
+/// A target's stored state cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the stored state of the outbox for {target} cannot be read")]
 pub struct OutboxRecoverError {
-    /// The target.
+    /// The target's name.
     pub target: String,
 }
 
-/// What the journal knows of a target.
+/// A target's state, as recorded in the journal.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TargetState {
-    /// The queue manager's identifier; empty until the first batch.
+    /// The queue manager's identifier. It is empty until the first batch.
     pub q_mgr_id: String,
-    /// The last batch that is known to be committed there.
+    /// The number of the last batch that is known to be committed at the queue manager.
     pub committed: u64,
-    /// The entries of the batch that is under way, or was when it was cut.
+    /// The entries of the batch that is in progress, or was when the connection was lost.
     pub in_flight: Vec<Id>,
 }
 
-/// What waits for a target.
+/// A summary of the entries waiting for a target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Depth {
-    /// Entries.
+    /// The number of entries.
     pub messages: usize,
-    /// Their bytes.
+    /// The total size of the entries.
     pub bytes: u64,
-    /// The oldest.
+    /// The id of the oldest entry.
     pub oldest: Option<Id>,
 }
 
@@ -108,7 +111,7 @@ pub struct Depth {
 struct Entry {
     place: Place,
     bytes: u32,
-    /// Names the device whose order it keeps.
+    /// A hash of the device's name. Entries with the same lane are put in order.
     lane: u64,
 }
 
@@ -124,15 +127,16 @@ struct Target {
     settings: TargetSettings,
     entries: BTreeMap<Id, Entry>,
     bytes: u64,
-    /// Entries of open units, and their bytes.
+    /// The number and total size of the entries in uncommitted units.
     unreal: (usize, u64),
     state: TargetState,
     holds: BTreeMap<u64, Hold>,
-    /// The entries up to this one came from a backup. They may have been put since, so none is put until an operator decides.
+    /// The id of the newest entry restored from a backup. Entries up to it may have been put since the
+    /// backup, so nothing is put until an operator decides.
     restored: Option<Id>,
 }
 
-/// The outbox. See the module's text.
+/// The outbox state machine. See the module documentation.
 #[derive(Debug, Default)]
 pub struct Outbox {
     targets: BTreeMap<String, Target>,
@@ -141,7 +145,8 @@ pub struct Outbox {
 }
 
 impl Outbox {
-    /// The outbox with what the store holds. A target that is not configured any more keeps what it has.
+    /// Rebuilds the outbox from the recovered store. A target that was removed from the configuration keeps
+    /// its entries.
     pub fn new(
         targets: &[TargetSettings],
         recovered: &Recovered,
@@ -180,7 +185,8 @@ impl Outbox {
         Ok(outbox)
     }
 
-    /// Holds the entries of a store that was just restored, or those that an earlier start held.
+    /// Puts the entries of a newly restored store on hold, or reloads the hold that an earlier start
+    /// recorded.
     fn recover_restored(
         &mut self,
         recovered: &Recovered,
@@ -233,7 +239,7 @@ impl Outbox {
         self.targets.get_mut(self.by_number.get(&number)?)
     }
 
-    /// Enters something in a unit: it is put when the unit is real.
+    /// Adds an entry as part of `unit`. The entry can be put once the unit has committed.
     pub fn put(
         &mut self,
         target: &str,
@@ -249,7 +255,8 @@ impl Outbox {
         let bytes = envelope.len() + message.payload.len();
         let messages = found.entries.len() + found.unreal.0;
         let held = found.bytes + found.unreal.1;
-        // What must be said of an end is not refused for want of room: it is as bounded as the messages that have ended.
+        // Reports and dead letters are exempt from the limits, because their number is bounded by the deleted
+        // messages that caused them.
         let bounded = matches!(entry.kind, EntryKind::Put);
         let full = messages >= found.settings.messages_max as usize
             || held + bytes as u64 > found.settings.bytes_max;
@@ -263,7 +270,8 @@ impl Outbox {
             order: None,
             priority: 0,
             persistent: true,
-            // It expires where it is put, or on its way there: then that is seen.
+            // The store must not expire the entry. Expiry is detected when the entry is put, or at its
+            // destination.
             expiry_ms: 0,
             tags: [lane, 0],
             envelope,
@@ -276,7 +284,8 @@ impl Outbox {
         Ok(stored.id)
     }
 
-    /// The unit's commit was added to the batch. Gives the targets that have something now.
+    /// Makes a unit's entries available, after its commit record was added to the batch. Returns the targets
+    /// that received entries.
     pub fn unit_is_real(&mut self, unit: UnitId) -> BTreeSet<String> {
         let mut touched = BTreeSet::new();
         for (number, id, entry) in self.units.remove(&unit).unwrap_or_default() {
@@ -289,7 +298,8 @@ impl Outbox {
         touched
     }
 
-    /// The unit will never be real. Gives what it had written.
+    /// Discards the entries of a unit that will never commit. Returns the deletions for the records that it
+    /// wrote.
     pub fn unit_dropped(&mut self, unit: UnitId) -> Vec<Kill> {
         let mut kills = Vec::new();
         for (number, id, entry) in self.units.remove(&unit).unwrap_or_default() {
@@ -301,12 +311,12 @@ impl Outbox {
         kills
     }
 
-    /// What the journal knows of a target.
+    /// Returns a target's state, as recorded in the journal.
     pub fn state(&self, target: &str) -> TargetState {
         self.targets.get(target).map(|target| target.state.clone()).unwrap_or_default()
     }
 
-    /// A target goes on with this queue manager, from this number; nothing is in flight.
+    /// Sets a target's queue manager id and last committed batch number, and clears its entries in flight.
     pub fn begin(&mut self, target: &str, q_mgr_id: &str, number: u64, commit: &mut Commit) {
         if let Some(found) = self.targets.get_mut(target) {
             found.state =
@@ -315,8 +325,9 @@ impl Outbox {
         }
     }
 
-    /// The next entries in order, and the number of their batch; noted as in flight. None of a device that is held back. When
-    /// the commit is durable so are the entries, and they may be put.
+    /// Returns the number and entries of the next batch, and records the entries as in flight. Devices that
+    /// are backing off are skipped. The entries may be put once `commit` is durable, which implies that they
+    /// are durable too.
     pub fn next_batch(
         &mut self,
         now: Now,
@@ -346,7 +357,8 @@ impl Outbox {
         (number, entries)
     }
 
-    /// The batch with this number was committed with these entries: they end. Nothing if that is known already.
+    /// Records that the queue manager committed batch `number`, and deletes its entries `ids`. Does nothing
+    /// and returns `false` if `number` is not the next expected batch, as when it was already recorded.
     pub fn end(&mut self, target: &str, number: u64, ids: &[Id], commit: &mut Commit) -> bool {
         let Some(found) = self.targets.get_mut(target).filter(|found| found.state.committed + 1 == number)
         else {
@@ -365,7 +377,7 @@ impl Outbox {
         true
     }
 
-    /// An entry ends without having been put. False if there is none.
+    /// Deletes an entry that has not been put. Returns `false` if there is no such entry.
     pub fn remove(&mut self, target: &str, id: Id, commit: &mut Commit) -> bool {
         let Some(found) = self.targets.get_mut(target) else { return false };
         let Some(entry) = found.entries.remove(&id) else { return false };
@@ -380,18 +392,19 @@ impl Outbox {
         true
     }
 
-    /// Whether anything of the device is still to be put.
+    /// Returns whether any entry of the device is still waiting to be put.
     pub fn holds(&self, device: &DeviceName) -> bool {
         let lane = lane_of(device);
         self.targets.values().flat_map(|target| target.entries.values()).any(|entry| entry.lane == lane)
     }
 
-    /// What keeps its order with an entry has the same lane.
+    /// Returns an entry's lane. Entries with the same lane belong to one device, and are put in order.
     pub fn lane(&self, target: &str, id: Id) -> Option<u64> {
         Some(self.targets.get(target)?.entries.get(&id)?.lane)
     }
 
-    /// The device of an entry is held back for a while: its put found no room. Gives for how long.
+    /// Delays all entries of this entry's device, because its put was refused temporarily. Returns the delay,
+    /// which grows exponentially.
     pub fn hold(&mut self, now: Now, target: &str, id: Id) -> Option<Duration> {
         let found = self.targets.get_mut(target)?;
         let lane = found.entries.get(&id)?.lane;
@@ -401,17 +414,17 @@ impl Outbox {
         Some(wait)
     }
 
-    /// Whether an entry waits, for whatever target.
+    /// Returns whether the entry is waiting for any target.
     pub fn has(&self, id: Id) -> bool {
         self.targets.values().any(|target| target.entries.contains_key(&id))
     }
 
-    /// When something that is held back may go on.
+    /// Returns the earliest time at which a device's backoff ends.
     pub fn next_due(&self, target: &str) -> Option<Instant> {
         self.targets.get(target)?.holds.values().map(|hold| hold.until).min()
     }
 
-    /// What waits for a target.
+    /// Returns a summary of the entries waiting for a target.
     pub fn depth(&self, target: &str) -> Depth {
         self.targets.get(target).map_or(Depth::default(), |target| Depth {
             messages: target.entries.len(),
@@ -420,12 +433,13 @@ impl Outbox {
         })
     }
 
-    /// All targets.
+    /// Returns the names of all targets.
     pub fn targets(&self) -> impl Iterator<Item = &str> {
         self.targets.keys().map(String::as_str)
     }
 
-    /// A live entry lies elsewhere now. True if the old place is kept nowhere after that.
+    /// Updates the location of an entry that compaction moved. Always returns `true`, meaning that no
+    /// reference to the old location remains.
     pub fn moved(&mut self, moved: &Moved) -> bool {
         if let Some(target) = self.numbered((moved.owner.0 & !OUTBOX_BITS) as u32)
             && let Some(entry) = target.entries.get_mut(&moved.id)
@@ -455,7 +469,7 @@ impl Outbox {
 }
 
 impl Target {
-    /// An entry of an open unit is none any more.
+    /// Removes an entry from the uncommitted totals, because its unit has committed or was dropped.
     fn arrived(&mut self, entry: &Entry) {
         self.unreal = (self.unreal.0.saturating_sub(1), self.unreal.1.saturating_sub(u64::from(entry.bytes)));
     }
@@ -475,7 +489,7 @@ fn read_state(mut value: &[u8]) -> Option<(u32, TargetState)> {
     Some((number, TargetState { q_mgr_id, committed, in_flight }))
 }
 
-/// Names a device's lane; 0 is nobody's.
+/// Returns a device's lane. Lane 0 is reserved for entries without a device.
 fn lane_of(device: &DeviceName) -> u64 {
     digest(device.trimmed()).max(1)
 }

@@ -1,7 +1,8 @@
-//! Long payloads in parts, so that a cut costs one part and not the whole (`device-protocol.md`, "Parts").
+//! Splits long payloads into parts and reassembles them, so that a disconnect loses only one part
+//! (`device-protocol.md`, "Parts").
 //!
-//! Parts are a matter of the two ends alone: the area sees whole messages and whole puts, so no rule of once and once only
-//! depends on them. Whoever loses what it had of a payload gets it again from the beginning.
+//! Only the two ends of a connection handle parts. `Area` sees whole messages and puts, so no exactly-once
+//! rule depends on them. A receiver that loses its partial payload receives it again from the start.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -12,21 +13,22 @@ use crate::frame::{ErrorCode, FRAME_BYTES_MAX, Frame, Put, Welcome};
 use crate::wire::Cursor;
 use crate::{DecodeError, DeviceName, Incarnation, Sequence, SessionId};
 
-/// The length of a part unless a device wants another.
+/// The default part size. A device may request another.
 pub const PART_BYTES: u32 = 64 * 1024;
-/// Shorter parts would be mostly heads.
+/// The minimum part size. Shorter parts would be mostly headers.
 const PART_BYTES_MIN: u32 = 1024;
-/// A put to which nothing was added for so long gives way when its room is needed.
+/// The idle time after which an incomplete put may be evicted to free memory.
 const STALE_AFTER: Duration = Duration::from_secs(30);
 
-/// Where a part belongs.
+/// The position of a part within its payload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Span {
-    /// Bytes of the payload before it.
+    /// The byte offset of the part.
     pub offset: u32,
-    /// Bytes of the whole payload.
+    /// The size of the whole payload.
     pub total: u32,
-    /// CRC-32 of the whole payload: parts of two connections must be of the same one.
+    /// The CRC-32 of the whole payload. It ensures that parts received on different connections belong to the
+    /// same payload.
     pub checksum: u32,
 }
 
@@ -43,25 +45,25 @@ impl Span {
     }
 }
 
-/// Why a part is not taken.
+/// The reason why a part is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum PartError {
-    /// The whole is longer than a frame may be.
+    /// The whole payload exceeds the maximum frame size.
     #[error("a payload of {0} bytes in parts, the limit is {FRAME_BYTES_MAX}")]
     TooLong(u32),
-    /// It does not go on where the one before ended, or goes beyond the whole.
+    /// The part does not start where the previous one ended, or extends past the end of the payload.
     #[error("the part at byte {0} does not continue the previous parts")]
     OutOfPlace(u32),
-    /// The whole is not what its sender had.
+    /// The reassembled payload does not match its checksum.
     #[error("the checksum of the reassembled parts does not match")]
     Checksum,
-    /// Other puts have all the memory for this.
+    /// Other incomplete puts have used up the memory budget.
     #[error("the gateway has reached its limit of concurrent long puts")]
     NoRoom,
 }
 
 impl PartError {
-    /// What the device is told.
+    /// Returns the ERROR frame to send to the device.
     pub fn to_frame(self) -> Frame {
         let (code, retry_after_ms) = match self {
             Self::TooLong(_) => (ErrorCode::TOO_LONG, 0),
@@ -72,19 +74,21 @@ impl PartError {
     }
 }
 
-/// The sending side of a connection; `K` names a payload.
+/// Splits payloads into parts on the sending side of a connection. `K` identifies a payload.
 #[derive(Debug)]
 pub(crate) struct Cutter<K> {
-    /// 0: all goes whole.
+    /// The part size. 0 disables splitting.
     pub(crate) part_bytes: u32,
-    /// What the other end had when the connection began.
+    /// The payload that the peer had partly received when the connection opened, and the number of bytes that
+    /// it had.
     pub(crate) partial: Option<(K, u32)>,
 }
 
 impl<K: PartialEq> Cutter<K> {
     pub(crate) const WHOLE: Self = Self { part_bytes: 0, partial: None };
 
-    /// Span, envelope and data of each part that the other end lacks; none if the payload goes whole.
+    /// Returns the span, envelope and data of each part that the peer lacks, or `None` if the payload is sent
+    /// whole.
     pub(crate) fn cut(
         &mut self,
         key: &K,
@@ -95,7 +99,8 @@ impl<K: PartialEq> Cutter<K> {
         if self.part_bytes == 0 || total <= step {
             return None;
         }
-        // Taken in any case: the other end keeps one payload, and another one replaces it.
+        // Clear `partial` even if it does not match, because the peer keeps only one partial payload and this
+        // one replaces it.
         let partial = self.partial.take().filter(|(of, bytes)| of == key && *bytes < total);
         let checksum = crc32fast::hash(payload);
         let part = |offset: u32| {
@@ -107,19 +112,20 @@ impl<K: PartialEq> Cutter<K> {
     }
 }
 
-/// The receiving side: the beginning of one payload, with the span that the next part must have.
+/// Reassembles parts on the receiving side. Holds the received prefix of one payload, and the span that the
+/// next part must have.
 #[derive(Debug)]
 pub(crate) struct Joiner<K>(Option<(K, Span, BytesMut)>);
 
 impl<K: Copy + PartialEq> Joiner<K> {
     pub(crate) const EMPTY: Self = Self(None);
 
-    /// Of which payload it has how much.
+    /// Returns the key of the incomplete payload and the number of bytes received.
     pub(crate) fn partial(&self) -> Option<(K, u32)> {
         self.0.as_ref().map(|(key, next, _)| (*key, next.offset))
     }
 
-    /// Gives the payload when it is whole. After an error nothing is kept.
+    /// Adds a part, and returns the payload once it is complete. An error discards the received prefix.
     pub(crate) fn add(&mut self, key: K, span: Span, data: &[u8]) -> Result<Option<Bytes>, PartError> {
         let mut bytes = match self.0.take() {
             _ if span.total as usize > FRAME_BYTES_MAX => return Err(PartError::TooLong(span.total)),
@@ -143,8 +149,8 @@ impl<K: Copy + PartialEq> Joiner<K> {
     }
 }
 
-/// What a gateway has of puts that are not whole: one for each device at most, all within a budget. It is kept apart from
-/// the connections, since after a cut the old one is often still open when the device is back.
+/// The gateway's incomplete puts: at most one per device, within a shared memory budget. They are kept
+/// outside the connections, because a device often reconnects while its old connection is still open.
 #[derive(Debug)]
 pub struct Uploads {
     all: BTreeMap<DeviceName, Upload>,
@@ -153,7 +159,7 @@ pub struct Uploads {
     bytes_max: u64,
 }
 
-/// The session that sends parts.
+/// Identifies the session that sends parts.
 #[derive(Debug, Clone, Copy)]
 pub struct Uploader {
     device: DeviceName,
@@ -173,18 +179,20 @@ impl Uploader {
 struct Upload {
     joiner: Joiner<(Incarnation, Sequence)>,
     session: SessionId,
-    /// Counted in full from the first part on, so that what has begun can end.
+    /// The size of the whole payload. It is charged to the budget from the first part, so that a started put
+    /// can always finish.
     total: u64,
     touched: Instant,
 }
 
 impl Uploads {
-    /// With a budget; one put is taken however small that is.
+    /// Creates an empty set with a memory budget. One put is accepted however small the budget is.
     pub fn new(bytes_max: u64) -> Self {
         Self { all: BTreeMap::new(), by_age: BTreeSet::new(), bytes: 0, bytes_max }
     }
 
-    /// A session begins: its WELCOME says that parts may come, and what is here. Older sessions add nothing any more.
+    /// Starts a session, and fills in the part size and any partial put in its WELCOME. Older sessions can no
+    /// longer add to that put.
     pub fn welcome(&mut self, device: DeviceName, welcome: &mut Welcome) -> Uploader {
         let Welcome { incarnation, session, .. } = *welcome;
         if welcome.version >= 2 {
@@ -198,7 +206,7 @@ impl Uploads {
         Uploader { device, incarnation, session }
     }
 
-    /// Gives the put when it is whole.
+    /// Adds a part, and returns the put once it is complete.
     pub fn add(
         &mut self,
         now: Instant,

@@ -1,7 +1,8 @@
-//! What gateways say to each other when a device moves (exactly-once.md#moving-a-device), and its bytes. What it means is the area's; the socket
-//! and the proof of who speaks are the owner's.
+//! The requests and responses that gateways exchange when a device moves (exactly-once.md#moving-a-device),
+//! and their encoding. `Area` acts on them. The caller handles the socket and authenticates the peer.
 //!
-//! The gateway that gives a device up sends a list of requests, at most one for each device, and gets a list of answers.
+//! The gateway that the device is leaving sends a list of requests, at most one per device, and receives a
+//! list of responses.
 
 use bytes::{BufMut, Bytes};
 
@@ -12,89 +13,94 @@ use crate::{
     DecodeError, DecodeErrorKind, DeviceMessage, DeviceName, Incarnation, SessionId, StoreIdentity, Uid,
 };
 
-/// The first byte of each list.
+/// The format version, which is the first byte of each request or response list.
 const VERSION: u8 = 1;
 const WHAT: &str = "frame between gateways";
-/// Longest reason, put mark or standing.
+/// The maximum size of a refusal reason, an encoded put history or an encoded access state.
 const SHORT_BYTES_MAX: usize = 16 * 1024;
 
-/// Names a move of a device.
+/// Identifies a move of a device.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct MoveId {
-    /// One higher than that of the move before.
+    /// The move's number, which is one higher than that of the device's previous move.
     pub number: u32,
-    /// When it was ordered, and then when the device was frozen. A device that was removed and enrolled again begins with number 1 again.
+    /// The time at which the move was requested, later replaced by the time at which the device was frozen.
+    /// It keeps ids distinct, because `number` restarts at 1 for a device that is removed and enrolled again.
     pub ordered_ms: u64,
 }
 
-/// A request about a device. `B` is a message: where it lies, or itself.
+/// A request about a device. `B` represents a message, either by its location in the store or by its
+/// contents.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Request<B = DeviceMessage> {
-    /// Which batch did you take last?
+    /// Asks for the last batch that the receiver accepted.
     Ask,
-    /// The device comes.
+    /// Starts moving the device to the receiver.
     Begin(MoveId),
-    /// Messages in their order, under the number that follows the last. A flush is sent as an empty batch with the top
-    /// bit of its number set.
+    /// A batch number, one higher than the last, and the batch's messages in order. A flush is sent as an
+    /// empty batch with the top bit of its number set.
     Batch(u64, Vec<(Passage, B)>),
-    /// Serve it. Without a state when an abandoned move is given back: the other side has kept it.
+    /// Completes the move, so that the receiver serves the device. The state is `None` when the device is
+    /// returned after an abandoned move, because the receiver has kept it.
     End(MoveId, Option<Box<Handover>>),
-    /// Give back what you have got, unless the move has ended.
+    /// Asks the receiver to return what it has received, unless the move has completed.
     Abandon(MoveId),
 }
 
-/// The state in which a message travels.
+/// The delivery state that is transferred with a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Passage {
-    /// Its name at the sender.
+    /// The message's uid at the sending gateway.
     pub uid: Uid,
-    /// When it expires there; 0 is never.
+    /// The expiry time at the sending gateway, or 0 if the message never expires.
     pub expiry_ms: u64,
-    /// How often the device has released it.
+    /// The number of times the device has released the message.
     pub releases: u8,
-    /// If it is in doubt: the name under which the device may have it, and since when.
+    /// For a message in doubt, the uid under which the device may have stored it, and the time at which it
+    /// became in doubt.
     pub doubt: Option<(Uid, u64)>,
 }
 
-/// All that is known of a device, but for its messages.
+/// The state of a device that a move transfers, apart from its messages.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Handover {
     pub(crate) given: Incarnation,
     pub(crate) in_force: Incarnation,
     pub(crate) last_session: SessionId,
-    /// No session that it was ever given is higher.
+    /// An upper bound on the session numbers that were ever assigned to the device.
     pub(crate) highest_session: SessionId,
     pub(crate) is_reset: bool,
     pub(crate) givers: Vec<StoreIdentity>,
     pub(crate) tombstones: Vec<Uid>,
     pub(crate) put_marks: Vec<(Incarnation, Vec<u8>)>,
     pub(crate) standing: Vec<u8>,
-    /// 0 is never.
+    /// The time at which the device was last seen, or 0 if it never was.
     pub(crate) last_seen_ms: u64,
-    /// The device's id and hosted session. It follows the rest, in a request type of its own, and only if it is not empty, so
-    /// that other devices can still move to gateways that do not know it.
+    /// The encoded device id and hosted session. If not empty, it is appended to END under a separate request
+    /// type, so that other devices can still move to gateways that do not support it.
     pub(crate) hosted: Vec<u8>,
 }
 
-/// An answer. It leaves when what it says is durable.
+/// The response to a [`Request`]. It is sent only when the state that it reports is durable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
-    /// To `Ask` and `Batch`: number and uids of the last batch that was taken.
+    /// The response to `Ask` and `Batch`: the number and uids of the last accepted batch.
     Last(u64, Vec<Uid>),
-    /// The move is open here.
+    /// The move is in progress at the receiver.
     Begun,
-    /// The move has ended here.
+    /// The move has completed at the receiver.
     Ended,
-    /// To `Abandon`: nothing of the move is here.
+    /// A response to `Abandon`: the receiver has no record of the move.
     NeverBegun,
-    /// To `Abandon`: what is here comes back, as the next move. To a flush: messages are still on their way.
+    /// In response to `Abandon`, the receiver returns what it has received, as the next move. In response to
+    /// a flush, messages are still being forwarded.
     Returning,
-    /// Nothing was done, for this reason; try again.
+    /// The request had no effect for the given reason, and should be retried.
     Refused(String),
 }
 
 impl<B> Request<B> {
-    /// The same with each message in another form.
+    /// Converts each message in the request with `change`.
     pub fn try_map<C, E>(self, mut change: impl FnMut(B) -> Result<C, E>) -> Result<Request<C>, E> {
         Ok(match self {
             Self::Ask => Request::Ask,
@@ -109,7 +115,7 @@ impl<B> Request<B> {
     }
 }
 
-/// The bytes of requests whose messages are envelope and payload.
+/// Encodes requests whose messages are given as envelope and payload.
 pub fn encode_requests(requests: &[(DeviceName, Request<(Bytes, Bytes)>)]) -> Vec<u8> {
     let mut out = vec![VERSION];
     put_list(requests, &mut out, |(device, request), out| {
@@ -146,7 +152,7 @@ pub fn encode_requests(requests: &[(DeviceName, Request<(Bytes, Bytes)>)]) -> Ve
     out
 }
 
-/// Reads requests; payloads are not copied.
+/// Decodes requests without copying their payloads.
 pub fn decode_requests(bytes: &Bytes) -> Result<Vec<(DeviceName, Request)>, DecodeError> {
     let message = |cursor: &mut Cursor<'_>| {
         let (passage, envelope) = (Passage::read(cursor)?, cursor.counted(WHAT, ENVELOPE_BYTES_MAX)?);
@@ -174,7 +180,7 @@ pub fn decode_requests(bytes: &Bytes) -> Result<Vec<(DeviceName, Request)>, Deco
     })
 }
 
-/// The bytes of answers, in the order of their requests.
+/// Encodes responses, which must be in the order of their requests.
 pub fn encode_answers(answers: &[Answer]) -> Vec<u8> {
     let mut out = vec![VERSION];
     put_list(answers, &mut out, |answer, out| match answer {
@@ -195,7 +201,7 @@ pub fn encode_answers(answers: &[Answer]) -> Vec<u8> {
     out
 }
 
-/// Reads answers.
+/// Decodes responses.
 pub fn decode_answers(bytes: &[u8]) -> Result<Vec<Answer>, DecodeError> {
     whole(bytes, |cursor| {
         Ok(match cursor.u8(WHAT)? {
@@ -287,7 +293,7 @@ impl Handover {
     }
 }
 
-/// A count, then each. What is optional is a list of at most one.
+/// Writes a u32 count followed by the items. An optional value is written as a list of at most one item.
 pub(crate) fn put_list<T>(
     items: impl IntoIterator<Item = T, IntoIter: ExactSizeIterator>,
     out: &mut Vec<u8>,
@@ -298,7 +304,8 @@ pub(crate) fn put_list<T>(
     items.for_each(|item| write(item, out));
 }
 
-/// Nothing is reserved by the count: one that lies runs into the end of the bytes.
+/// Reads a list written by `put_list`. The count is untrusted, so nothing is preallocated, and a false count
+/// fails at the end of the input.
 pub(crate) fn list<'a, T>(
     cursor: &mut Cursor<'a>,
     read: impl Fn(&mut Cursor<'a>) -> Result<T, DecodeError>,

@@ -1,4 +1,5 @@
-//! The rules of exactly-once.md as tests of two machines, an area, and a variable called `time`.
+//! Tests of the rules in exactly-once.md, using the two protocol state machines, an `Area` and a simulated
+//! clock.
 
 mod acceptance;
 mod breaks;

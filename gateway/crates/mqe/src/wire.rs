@@ -1,67 +1,67 @@
-//! Reading of big-endian bytes with bounds, and what can be wrong with them. Used by fields, frames and records.
+//! Bounds-checked reading of big-endian data, and decoding errors. Used for fields, frames and records.
 
-/// Bytes that cannot be read as what they should be.
+/// An error from decoding bytes.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{what} at offset {offset}: {kind}")]
 pub struct DecodeError {
-    /// Structure and field.
+    /// The structure and field that were being decoded.
     pub what: &'static str,
-    /// Offset from the start of what was being read.
+    /// The offset from the start of the input.
     pub offset: usize,
-    /// What is wrong.
+    /// The kind of error.
     pub kind: DecodeErrorKind,
 }
 
-/// What can be wrong with bytes.
+/// The kind of a decoding error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum DecodeErrorKind {
-    /// There are fewer bytes than it needs.
+    /// The input ends too early.
     #[error("needs {needed} bytes, but only {left} are left")]
     Truncated {
-        /// Bytes needed.
+        /// The number of bytes needed.
         needed: usize,
-        /// Bytes left.
+        /// The number of bytes remaining.
         left: usize,
     },
-    /// Bytes are left behind the end.
+    /// The input has extra bytes after the end of the value.
     #[error("{left} bytes too many")]
     Trailing {
-        /// Bytes left.
+        /// The number of extra bytes.
         left: usize,
     },
-    /// A number outside of its bounds.
+    /// A number exceeds its limit.
     #[error("{found} is more than {max}")]
     TooLarge {
-        /// The number.
+        /// The number that was read.
         found: u64,
-        /// The most.
+        /// The limit.
         max: u64,
     },
-    /// A code that does not exist.
+    /// A type or kind code is unknown.
     #[error("unknown code {found:#04x}")]
     Code {
-        /// The code.
+        /// The code that was read.
         found: u8,
     },
-    /// A name that may not be one.
+    /// A name is invalid.
     #[error("not a valid name")]
     Name,
-    /// Not in ascending order, or there twice.
+    /// Field names are out of order or duplicated.
     #[error("names are not in strictly ascending order")]
     Order,
-    /// Text that is not in its character set.
+    /// Text is not valid in its character set.
     #[error("not valid text")]
     Text,
-    /// A field that must be there is not, or has another type.
+    /// A required field is missing, or has the wrong type.
     #[error("missing, or of another type")]
     Missing,
-    /// A checksum that does not fit.
+    /// A checksum does not match.
     #[error("checksum mismatch")]
     Checksum,
 }
 
-/// A place in bytes that are being read.
+/// A read position in a byte slice.
 #[derive(Debug, Clone)]
 pub(crate) struct Cursor<'a> {
     bytes: &'a [u8],
@@ -116,7 +116,7 @@ impl<'a> Cursor<'a> {
         self.array(what).map(u64::from_be_bytes)
     }
 
-    /// Bytes behind a length of 32 bits, at most `max`.
+    /// Reads at most `max` bytes with a u32 length prefix.
     pub(crate) fn counted(&mut self, what: &'static str, max: usize) -> Result<&'a [u8], DecodeError> {
         let at = self.clone();
         let length = self.u32(what)?;
@@ -127,7 +127,7 @@ impl<'a> Cursor<'a> {
         self.take(what, length)
     }
 
-    /// Text of ASCII bytes behind a length of 8 bits.
+    /// Reads ASCII text with a u8 length prefix.
     pub(crate) fn short_text(&mut self, what: &'static str) -> Result<&'a str, DecodeError> {
         let length = self.u8(what)?;
         let at = self.clone();
@@ -136,12 +136,12 @@ impl<'a> Cursor<'a> {
         text.ok_or_else(|| at.error(what, DecodeErrorKind::Text))
     }
 
-    /// The name of a gateway behind its length.
+    /// Reads a gateway name with a u8 length prefix.
     pub(crate) fn gateway(&mut self, what: &'static str) -> Result<mq_wire::QMgrName, DecodeError> {
         mq_wire::QMgrName::new(self.short_text(what)?).map_err(|_| self.error(what, DecodeErrorKind::Name))
     }
 
-    /// That nothing is left.
+    /// Fails if any input remains.
     pub(crate) fn finish(&self, what: &'static str) -> Result<(), DecodeError> {
         match self.left() {
             0 => Ok(()),

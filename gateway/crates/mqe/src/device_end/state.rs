@@ -1,5 +1,5 @@
-//! What a device keeps over a crash: incarnation and session, what it has stored and refused without an answer, and
-//! its outbox.
+//! A device's durable state: its incarnation and session, the messages that it stored or refused without an
+//! acknowledgement, and its outbox.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,9 +26,9 @@ pub struct OutboxPut {
 /// A device's durable protocol state, which results from applying its records in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeviceState {
-    /// 0 before the first WELCOME, and for a store that was lost.
+    /// The incarnation of the device's store. It is 0 before the first WELCOME, and after the store was lost.
     pub incarnation: Incarnation,
-    /// The session under which it last sent RESUME.
+    /// The session in which the device last sent RESUME.
     pub session: SessionId,
     /// Stored messages whose confirm has not been acknowledged.
     pub noted: BTreeSet<Uid>,
@@ -38,7 +38,7 @@ pub struct DeviceState {
     pub outbox: BTreeMap<Sequence, OutboxPut>,
     /// The next put's number. Numbers are never reused within an incarnation.
     pub next_sequence: Sequence,
-    /// The store that assigned the incarnation.
+    /// The identity of the gateway store that assigned the incarnation.
     pub giver: Option<StoreIdentity>,
     /// The `host:port` to which a REDIRECT has sent the device.
     pub address: Option<String>,
@@ -93,8 +93,8 @@ impl DeviceState {
         }
     }
 
-    /// Returns records that rebuild this state, for compacting a file. They do not include stored messages: also keep each
-    /// [`DeviceRecord::Noted`] that the application has not used.
+    /// Returns records that rebuild this state, for compacting a file. They do not include message contents,
+    /// so the caller must also keep each [`DeviceRecord::Noted`] that the application has not consumed.
     pub fn snapshot(&self) -> Vec<DeviceRecord> {
         let (incarnation, session) = (self.incarnation, self.session);
         let mut records = vec![

@@ -1,4 +1,4 @@
-//! Fields: canonical bytes, golden bytes, what is refused.
+//! Tests of the fields encoding: canonical form, golden bytes and invalid input.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -48,7 +48,7 @@ fn fields_round_trip_and_every_prefix_is_refused() {
     refused(&longer, &DecodeErrorKind::Trailing { left: 1 });
 }
 
-/// The layout of device-protocol.md, byte by byte.
+/// Checks the layout specified in device-protocol.md, byte by byte.
 #[test]
 fn golden_bytes() {
     let mut fields = Fields::new();
@@ -56,10 +56,10 @@ fn golden_bytes() {
     fields.set("a", Value::Ascii("hi".to_owned())).unwrap();
     fields.set("c", Value::Array(vec![Value::Byte(1), Value::Byte(2)])).unwrap();
     let expected = [
-        &[0, 3][..],                              // three fields, in the order of their names
-        &[1, b'a', 0xC1, 0, 0, 0, 2, b'h', b'i'], // ascii behind its length
-        &[1, b'b', 0xC5, 1, 2],                   // short as it stands
-        &[1, b'c', 0xCA, 0, 0, 0, 2, 0xC4, 1, 2], // array: count, type of the elements, elements
+        &[0, 3][..],                              // three fields, in name order
+        &[1, b'a', 0xC1, 0, 0, 0, 2, b'h', b'i'], // ASCII, with a length prefix
+        &[1, b'b', 0xC5, 1, 2],                   // short, with no prefix
+        &[1, b'c', 0xCA, 0, 0, 0, 2, 0xC4, 1, 2], // array: count, element type, elements
     ]
     .concat();
     assert_eq!(fields.to_bytes(), expected);
@@ -102,7 +102,7 @@ fn lengths_and_counts_are_not_believed() {
     many.extend(vec![0; 65_535]);
     let max = VALUES_MAX as u64;
     refused(&many, &DecodeErrorKind::TooLarge { found: max + 1, max });
-    // Objects in objects, deeper than any that can be set.
+    // Nest objects more deeply than `set` allows.
     let mut deep = vec![0, 0];
     for _ in 0..DEPTH_MAX {
         let length = u32::try_from(deep.len()).unwrap().to_be_bytes();
@@ -162,7 +162,7 @@ proptest! {
         prop_assert_eq!(Fields::from_bytes(&fields.to_bytes()), Ok(fields));
     }
 
-    /// What is read is canonical: written again it is the same bytes.
+    /// Any input that decodes is canonical, so encoding it again gives the same bytes.
     #[test]
     fn what_is_read_is_canonical(at in 0usize..300, flip in 1u8..=255) {
         let mut bytes = sample().to_bytes().to_vec();

@@ -1,4 +1,5 @@
-//! The bodies of frames. HELLO and WELCOME are fields, so that they can grow; the others are fixed layouts.
+//! Encodes and decodes frame bodies. HELLO and WELCOME use [`Fields`] so that they can be extended. The other
+//! frames have fixed layouts.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use mq_wire::{QMgrName, QName, Reason};
@@ -13,11 +14,11 @@ use crate::parts::Span;
 use crate::wire::{Cursor, DecodeErrorKind};
 use crate::{DecodeError, DeviceId, Incarnation, RequestId, Sequence, SessionId, StoreIdentity, Uid};
 
-/// Longest text of an ERROR, in bytes.
+/// The maximum size of the text in ERROR.
 const TEXT_BYTES_MAX: usize = 1024;
-/// Longest token of a HELLO, in bytes.
+/// The maximum size of the token in HELLO.
 const TOKEN_BYTES_MAX: usize = 2048;
-/// Longest product text of a HELLO, in bytes.
+/// The maximum size of the product description in HELLO.
 const PRODUCT_BYTES_MAX: usize = 64;
 
 pub(super) fn encode(frame: &Frame, out: &mut BytesMut) {
@@ -345,7 +346,7 @@ fn decode_put(bytes: &Bytes, cursor: &mut Cursor<'_>) -> Result<Put, DecodeError
     Ok(Put { sequence, queue, queue_manager, envelope, payload })
 }
 
-/// An envelope behind its length, and the rest of the frame; both without a copy.
+/// Reads a length-prefixed envelope, and the rest of the frame as the payload. Neither is copied.
 fn message(
     bytes: &Bytes,
     cursor: &mut Cursor<'_>,
@@ -357,7 +358,7 @@ fn message(
 }
 
 fn put_name(name: &[u8], out: &mut BytesMut) {
-    // Names have at most 48 bytes, addresses are cut.
+    // The cast is safe because names have at most 48 bytes, and the caller truncates addresses.
     out.put_u8(name.len() as u8);
     out.put_slice(name);
 }
@@ -376,7 +377,8 @@ fn uids(cursor: &mut Cursor<'_>) -> Result<Vec<Uid>, DecodeError> {
     (0..count).map(|_| Uid::read(cursor)).collect()
 }
 
-/// A count of elements that are there: checked before anything is reserved for them.
+/// Reads an element count, and checks it against the limit and the remaining input so that the caller can
+/// safely allocate for it.
 fn count(cursor: &mut Cursor<'_>, what: &'static str, each: usize) -> Result<usize, DecodeError> {
     let at = cursor.clone();
     let count = cursor.u32(what)? as usize;
@@ -395,13 +397,14 @@ fn all_fields(cursor: &mut Cursor<'_>) -> Result<Fields, DecodeError> {
     Fields::from_bytes(rest)
 }
 
-/// A whole number that fits; it may stand as an int or a long.
+/// Returns a required integer field, which may be encoded as an int or a long. Fails if the value does not
+/// fit in `T`.
 fn number<T: TryFrom<i64>>(fields: &Fields, what: &'static str, name: &str) -> Result<T, DecodeError> {
     let value = fields.long(name).or_else(|| fields.int(name).map(i64::from)).ok_or(missing(what))?;
     T::try_from(value).map_err(|_| missing(what))
 }
 
-/// The same, where it may be left out.
+/// Like `number`, but returns `None` if the field is absent.
 fn optional<T: TryFrom<i64>>(
     fields: &Fields,
     what: &'static str,
@@ -410,7 +413,7 @@ fn optional<T: TryFrom<i64>>(
     fields.get(name).map(|_| number(fields, what, name)).transpose()
 }
 
-/// Just so many bytes, where they may be left out.
+/// Returns an optional bytes field, which must have exactly `N` bytes.
 fn fixed<const N: usize>(
     fields: &Fields,
     what: &'static str,
@@ -424,7 +427,7 @@ fn missing(what: &'static str) -> DecodeError {
     DecodeError { what, offset: 0, kind: DecodeErrorKind::Missing }
 }
 
-/// At most `max` bytes of the text, whole characters.
+/// Truncates the text to at most `max` bytes, at a character boundary.
 fn cut(text: &str, max: usize) -> &str {
     &text[..text.floor_char_boundary(max)]
 }

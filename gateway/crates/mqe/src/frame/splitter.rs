@@ -1,29 +1,30 @@
-//! Cuts a stream of bytes into frames. Bounded: a frame is refused by its length before any of it is kept.
+//! Splits a byte stream into frames. Memory is bounded, because an oversized frame is rejected as soon as its
+//! length field is read.
 
 use bytes::{Buf, Bytes, BytesMut};
 
 use super::{HEAD_BYTES, LENGTH_BYTES};
 
-/// A length that cannot be right; nothing behind it can be read.
+/// An invalid frame length, which makes the rest of the stream unreadable.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// Longer than the limit.
+    /// The frame exceeds the size limit.
     #[error("a frame of {length} bytes, the limit is {max}")]
     TooLong {
-        /// What the length field says.
+        /// The value of the length field.
         length: usize,
-        /// The most.
+        /// The size limit.
         max: usize,
     },
-    /// Shorter than type and request id.
+    /// The frame is too short to hold a type and a request id.
     #[error("a frame of {length} bytes has no type and request id")]
     TooShort {
-        /// What the length field says.
+        /// The value of the length field.
         length: usize,
     },
 }
 
-/// What has come and is not a whole frame yet.
+/// Buffers received bytes until they form a complete frame.
 #[derive(Debug)]
 pub struct Splitter {
     buffer: BytesMut,
@@ -31,38 +32,38 @@ pub struct Splitter {
 }
 
 impl Splitter {
-    /// Frames of at most so many bytes behind the length.
+    /// Creates a splitter for frames of at most `frame_bytes_max` bytes, excluding the length field.
     pub fn new(frame_bytes_max: usize) -> Self {
         Self { buffer: BytesMut::new(), frame_bytes_max }
     }
 
-    /// Another limit from now on.
+    /// Changes the frame size limit.
     pub fn set_frame_bytes_max(&mut self, frame_bytes_max: usize) {
         self.frame_bytes_max = frame_bytes_max;
     }
 
-    /// Takes what came. The owner takes the frames out before it reads more, so that this holds at most one frame
-    /// and one read.
+    /// Appends received bytes. The caller must drain all frames before reading more, so that the buffer holds
+    /// at most one frame plus one read.
     pub fn extend(&mut self, bytes: &[u8]) {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// Forgets what came.
+    /// Discards the buffered input.
     pub fn clear(&mut self) {
         self.buffer = BytesMut::new();
     }
 
-    /// Bytes that are kept.
+    /// Returns the number of buffered bytes.
     pub fn buffered(&self) -> usize {
         self.buffer.len()
     }
 
-    /// The length of the frame that has begun to come.
+    /// Returns the declared length of the next frame, if its length field has arrived.
     pub fn announced(&self) -> Option<usize> {
         self.buffer.first_chunk().map(|length| u32::from_be_bytes(*length) as usize)
     }
 
-    /// The next whole frame, without its length.
+    /// Returns the next complete frame, without its length field.
     pub fn next_frame(&mut self) -> Result<Option<Bytes>, FrameError> {
         let Some(length) = self.buffer.first_chunk::<LENGTH_BYTES>() else { return Ok(None) };
         let length = u32::from_be_bytes(*length) as usize;
@@ -78,7 +79,7 @@ impl Splitter {
         self.buffer.advance(LENGTH_BYTES);
         let frame = self.buffer.split_to(length).freeze();
         if self.buffer.is_empty() {
-            // An idle connection holds no buffer.
+            // Free the buffer, so that an idle connection uses no memory for it.
             self.buffer = BytesMut::new();
         }
         Ok(Some(frame))

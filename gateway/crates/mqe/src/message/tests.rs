@@ -1,4 +1,4 @@
-//! Messages: envelopes, and the way from and to MQ's descriptor.
+//! Tests of message envelopes, and of conversion to and from the MQ descriptor.
 
 mod fields;
 
@@ -12,7 +12,7 @@ use super::{DeviceMessage, ENVELOPE_BYTES_MAX};
 use crate::DecodeErrorKind;
 use crate::fields::{Fields, Value};
 
-/// Every field of the descriptor has another value than its default.
+/// Returns a message with non-default values in its descriptor fields.
 fn full() -> DeviceMessage {
     let descriptor = Mqmd {
         version: 2,
@@ -74,7 +74,7 @@ fn envelopes_round_trip() {
     assert!(full().envelope().len() < ENVELOPE_BYTES_MAX / 50);
 }
 
-/// Only values that are not the default are stored.
+/// Default values are omitted from the envelope.
 #[test]
 fn a_plain_message_has_a_short_envelope() {
     let plain = DeviceMessage::new(QName::new("Q").unwrap(), Bytes::new());

@@ -1,31 +1,32 @@
-//! An entry of the outbox as it is stored: what it is, where it goes, and the message.
+//! An outbox entry (its kind, destination and message) and its stored format.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use mq_wire::{Chars, QMgrName, Reason};
 
 use crate::{DecodeError, DecodeErrorKind, DeviceMessage, DeviceName};
 
-/// What an entry is.
+/// The kind of an outbox entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EntryKind {
-    /// A put of a device.
+    /// A message that a device put.
     Put,
-    /// A report.
+    /// A report message.
     Report,
-    /// A dead letter with this reason; its message's `via` fields are the names for the header.
+    /// A dead letter with this reason. The message's `via` fields hold the destination for the dead-letter
+    /// header.
     DeadLetter(Reason),
 }
 
-/// Something that must reach a queue manager.
+/// A message that must be put to a queue manager.
 #[derive(Debug, Clone, PartialEq)]
 pub struct OutboxEntry {
-    /// What it is.
+    /// The kind of entry.
     pub kind: EntryKind,
-    /// The device that put it, or whose message it is about.
+    /// The device that put the message, or whose message the report or dead letter concerns.
     pub device: Option<DeviceName>,
-    /// The queue manager of its queue; blank is the target itself.
+    /// The destination queue manager. Blank means the target itself.
     pub q_mgr: QMgrName,
-    /// Queue, descriptor, expiry, properties, data.
+    /// The message, including its destination queue.
     pub message: DeviceMessage,
 }
 
@@ -33,7 +34,7 @@ const WHAT: &str = "an entry of the outbox";
 const VERSION: u8 = 1;
 
 impl OutboxEntry {
-    /// Everything but the data.
+    /// Encodes everything except the payload.
     pub(super) fn envelope(&self) -> Bytes {
         let message = self.message.envelope();
         let (kind, reason) = match self.kind {
@@ -55,7 +56,7 @@ impl OutboxEntry {
         out.freeze()
     }
 
-    /// The entry that was stored.
+    /// Decodes an entry from its store record.
     pub fn from_record(envelope: &[u8], body: Bytes) -> Result<Self, DecodeError> {
         let wrong = |kind| DecodeError { what: WHAT, offset: 0, kind };
         let mut rest = envelope;

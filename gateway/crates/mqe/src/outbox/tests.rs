@@ -1,4 +1,5 @@
-//! The outbox against a queue manager that may be cut off at any step, and a store that crashes (exactly-once.md#device-to-mq).
+//! Tests of the outbox with a queue manager that may disconnect at any step, and a store that crashes
+//! (exactly-once.md#device-to-mq).
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -30,14 +31,15 @@ fn entry(of: usize, text: &str) -> OutboxEntry {
     }
 }
 
-/// What the queue manager has: texts in the order of their commits, and the sync message.
+/// A mock queue manager: the payloads in commit order, and the sync message.
 #[derive(Debug, Default)]
 struct Mq {
     queue: Vec<String>,
     sync: Option<(u64, Vec<Id>)>,
 }
 
-/// Outbox, store and queue manager; the gateway's side crashes, MQ's stays.
+/// An outbox, its store and a queue manager. A crash restarts the first two, and the queue manager keeps its
+/// state.
 struct World {
     store: MemStore,
     outbox: Outbox,
@@ -99,7 +101,7 @@ impl World {
         self.write(|outbox, commit| outbox.next_batch(now, HQ, max, 1 << 20, commit))
     }
 
-    /// MQCMIT of a batch.
+    /// Simulates MQCMIT of a batch.
     fn commit(&mut self, number: u64, batch: &[(Id, Place)]) {
         for (id, place) in batch {
             let text = self.text(*id, *place);
@@ -108,7 +110,8 @@ impl World {
         self.mq.sync = Some((number, batch.iter().map(|(id, _)| *id).collect()));
     }
 
-    /// After a cut: the sync message one further than the journal says what was drained.
+    /// Recovers after a disconnect. If the sync message is one batch ahead of the journal, the entries that
+    /// it lists were committed.
     fn recover(&mut self) {
         let (number, entries) = self.mq.sync.clone().unwrap();
         let committed = self.outbox.state(HQ).committed;
@@ -132,10 +135,12 @@ impl World {
     }
 }
 
-/// "sync message names the entries": else twice in MQ, or told OK and nowhere.
+/// The sync message lists the entries that were put. Otherwise a put could reach MQ twice, or be acknowledged
+/// and lost.
 #[test]
 fn row_the_sync_message_names_the_entries_wherever_the_cut_falls() {
-    // Behind: nothing, the batch noted, put and cut before MQCMIT, MQCMIT done and its answer lost, ended here.
+    // The disconnect happens after: 0 nothing, 1 recording the batch, 2 the puts, 3 MQCMIT (whose response is
+    // lost), 4 completing the batch.
     for (cut, crash) in (0..5).flat_map(|cut| [(cut, false), (cut, true)]) {
         let mut world = World::new();
         for (of, text) in [(1, "a1"), (2, "b1"), (1, "a2"), (2, "b2"), (1, "a3")] {
@@ -143,7 +148,7 @@ fn row_the_sync_message_names_the_entries_wherever_the_cut_falls() {
         }
         if cut >= 1 {
             let (number, batch) = world.next(3);
-            // What is not in the unit of work in the end is not named: the second one found no room.
+            // The second put is refused, so it is neither in the unit of work nor listed in the sync message.
             let put = [batch[0], batch[2]];
             if cut >= 3 {
                 world.commit(number, &put);
@@ -171,7 +176,7 @@ fn row_the_sync_message_names_the_entries_wherever_the_cut_falls() {
     }
 }
 
-/// "entry durable before it is put": what is noted as in flight is written behind the entry.
+/// An entry is durable before it is put, because the in-flight record is written after the entry.
 #[test]
 fn row_an_entry_is_durable_before_it_is_put() {
     let mut world = World::new();
@@ -225,7 +230,7 @@ fn a_device_that_is_held_back_holds_nobody_else_and_keeps_its_order() {
     world.now.instant += Duration::from_secs(1);
 }
 
-/// Else an operator would be asked about a batch of which nothing is left.
+/// Otherwise an operator could be asked to decide about a batch that has no entries left.
 #[test]
 fn an_entry_that_ends_without_being_put_is_in_flight_no_more_and_holds_nothing() {
     let mut world = World::new();

@@ -1,4 +1,4 @@
-//! Acceptance checks, and cases from the field, that are about one device's sessions.
+//! Acceptance tests and real-world scenarios that involve the sessions of one device.
 
 use mq_wire::Reason;
 
@@ -7,7 +7,8 @@ use crate::area::{Counter, NoticeKind, Policy};
 use crate::frame::ErrorCode;
 use crate::{ConnId, RequestId};
 
-/// The next thing that can happen: a few bytes on the link, or a write of one of the disks. False if there is none.
+/// Performs the next possible step: carries a few bytes over the link, completes a disk write or drains the
+/// outbox. Returns `false` if there is none.
 fn step(pair: &mut Pair, conn: ConnId) -> bool {
     let link = &pair.links[&conn];
     if !link.up.is_empty() {
@@ -23,7 +24,7 @@ fn step(pair: &mut Pair, conn: ConnId) -> bool {
     true
 }
 
-/// The steps at the other queue manager are in the crash tests, under the same number.
+/// The crash tests cover faults in the corresponding steps at the remote queue manager.
 #[test]
 fn acceptance_03_a_cut_or_a_kill_at_any_step_of_pull_and_put_leaves_exactly_one_copy() {
     let faults: [fn(&mut Pair, ConnId); 4] = [
@@ -76,7 +77,7 @@ fn acceptance_12_p53_of_two_devices_with_one_name_the_newest_wins_for_good() {
     assert_eq!((pair.ended_with(0), pair.devices[0].held.len()), (Some(ErrorCode::FENCED), 1));
     let notice = pair.area.take_notices().find(|notice| notice.kind == NoticeKind::PossiblyBoth).unwrap();
     assert!(notice.text.ends_with(&format!(": {}", unconfirmed.id)), "{notice:?}");
-    // They do not throw each other out in turns.
+    // The older device is refused, so the two do not keep fencing each other.
     pair.visit(Decide::Store);
     assert_eq!((pair.ended_with(0), pair.ended_with(twin)), (Some(ErrorCode::INCARNATION), None));
     assert_eq!((pair.have(0), pair.have(twin)), (vec![], vec![1, 2]));
@@ -101,7 +102,7 @@ fn a_device_neither_gets_nor_settles_the_messages_of_another() {
         });
         format!("{out:?}").replace(&format!("{uid:?}"), "")
     };
-    // The answers do not even say that they exist.
+    // The responses are the same as for an unknown uid, so they do not reveal that the messages exist.
     let for_nothing = answers(crate::Uid { id: store::Id::new(1, 9_999), ..uids[0] });
     assert!(uids.iter().all(|uid| answers(*uid) == for_nothing));
     assert_eq!((pair.view(), pair.have(other)), (before, vec![]));
@@ -110,7 +111,7 @@ fn a_device_neither_gets_nor_settles_the_messages_of_another() {
 #[test]
 fn p47_a_long_backlog_comes_whole_and_in_order() {
     let mut pair = Pair::new();
-    // More than may be in doubt at once.
+    // More messages than may be in doubt at once.
     let count = pair.settings.in_doubt_max + 500;
     pair.give_all(0..count);
     assert!(pair.area.index_bytes() < 25 * u64::from(count));
@@ -160,7 +161,7 @@ fn p57_after_a_drop_the_unconfirmed_come_first_within_their_priority() {
 fn p58_what_was_in_flight_comes_again_and_lost_links_poison_nothing() {
     let mut pair = Pair::under(Policy { releases_max: 1, ..Policy::default() });
     let uids: Vec<_> = (1..=4).map(|number| pair.give(number, 0)).collect();
-    // A restart knows that they were sent, and not how often.
+    // After a restart, the gateway knows that the messages were sent, but not how many times.
     for (kill, deliveries) in [(false, 1), (true, 2), (false, 3), (false, 4)] {
         if kill {
             pair.crash_gateway();

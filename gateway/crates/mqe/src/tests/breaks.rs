@@ -1,7 +1,7 @@
-//! Crash matrices: each exchange is broken at each of its steps, in each way.
+//! Fault injection tests: each protocol exchange is interrupted at every step, by every kind of fault.
 //!
-//! A put has one flow here (exactly-once.md#device-to-mq), so the rows of 2.2 are: the put or its answer is lost, the device's note of the
-//! answer is lost, and the put comes to nothing.
+//! A put takes a single exchange (exactly-once.md#device-to-mq), so its cases are: the put or its response is
+//! lost, the device's record of the response is lost, and the put is refused.
 
 use super::pair::{Decide, Pair, Puts};
 use crate::ConnId;
@@ -15,12 +15,13 @@ const REJECT: u8 = 5;
 const RELEASE: u8 = 6;
 const PUT: u8 = 7;
 
-/// The length of the first frame.
+/// Returns the length of the first frame, including its length field.
 fn first(bytes: &std::collections::VecDeque<u8>) -> usize {
     4 + u32::from_be_bytes(std::array::from_fn(|at| bytes[at])) as usize
 }
 
-/// The least that can happen: a write of either disk, a frame either way. Notes the request that is on its way.
+/// Performs the smallest possible step: one write to either disk, or one frame in either direction. Records
+/// the type of the request in transit in `request`.
 fn step(pair: &mut Pair, conn: ConnId, request: &mut Option<u8>) -> bool {
     if pair.sync() {
         return true;
@@ -40,7 +41,8 @@ fn step(pair: &mut Pair, conn: ConnId, request: &mut Option<u8>) -> bool {
     true
 }
 
-/// Breaks a conversation of two messages and two puts everywhere from a request of this type up to the next other one.
+/// Runs an exchange of two messages and two puts, and injects each fault at every step from a request of type
+/// `kind` until the next request of another type.
 fn check(kind: u8, decide: Decide, puts: Puts) {
     let faults: [fn(&mut Pair); 4] = [
         |pair| pair.give_up(0),
@@ -59,7 +61,7 @@ fn check(kind: u8, decide: Decide, puts: Puts) {
             pair.settle();
             (pair.devices[0].decide, pair.puts) = (decide, puts);
             let (conn, mut request) = (pair.connect(0), None);
-            // What is released comes again and again.
+            // Limit the steps, because released messages are redelivered indefinitely.
             if steps == 60 || !(0..steps).all(|_| step(&mut pair, conn, &mut request)) {
                 break 'all;
             }

@@ -1,5 +1,5 @@
-//! A purge: what waits is gone at once for everybody, ends in steps, is counted in the unit of its end, and a crash at
-//! any point changes nothing of that.
+//! Tests of purging. Waiting messages become invisible at once, are deleted in steps, and are counted in the
+//! transaction that deletes them, even with a crash at any point.
 
 use std::collections::BTreeSet;
 
@@ -38,7 +38,7 @@ fn what_waits_is_gone_at_once_and_ends_in_steps() {
     assert_eq!((view.waiting, view.clearing, view.bytes, view.first), (0, 2_500, 0, None));
     assert_eq!(view.counters.get(Counter::Accepted), 2_500);
     assert_eq!(pair.area.messages(&name(0)).unwrap().count(), 0);
-    // What comes later is not meant.
+    // The purge does not affect later messages.
     pair.offer(name(0), &message(3_000, 0)).unwrap();
     let removed = pair.turn(|area, _, batch, out| area.remove_device(&name(0), batch, out));
     assert_eq!(removed, Err(OnboardError::HasMessages { device: name(0), messages: 2_501 }));
@@ -60,7 +60,7 @@ fn what_waits_is_gone_at_once_and_ends_in_steps() {
     assert_eq!((purged(&pair), view.counters.get(Counter::Accepted), view.waiting), (2_500, 2_501, 0));
 }
 
-/// Nothing to purge leaves nothing behind.
+/// A purge that finds no waiting messages writes nothing.
 #[test]
 fn an_empty_queue_is_purged() {
     let mut pair = Pair::new();
@@ -72,7 +72,7 @@ fn an_empty_queue_is_purged() {
     assert_eq!(pair.disk.pending(), 0);
 }
 
-/// In doubt and in an open unit: both stay, through a crash as well.
+/// A purge keeps messages that are in doubt or in an open unit, even across a crash.
 #[test]
 fn what_the_device_may_have_and_what_is_not_visible_stays() {
     for crash in [false, true] {
@@ -105,7 +105,8 @@ fn what_the_device_may_have_and_what_is_not_visible_stays() {
             pair.crash_gateway();
             assert_eq!((pair.view().clearing, pair.view().in_doubt), (7 - in_doubt, in_doubt));
         }
-        // The device comes with an empty hand: what was in doubt waits again, and is not purged.
+        // The device reconnects with an empty store, so the messages in doubt return to waiting, and are not
+        // purged.
         pair.lose_device_store(0);
         pair.devices[0].decide = Decide::Store;
         pair.connect(0);
@@ -120,7 +121,7 @@ fn what_the_device_may_have_and_what_is_not_visible_stays() {
     }
 }
 
-/// By turns a step of the area, and some of what is to be synced.
+/// Alternates between running one purge step and syncing some of the pending batches.
 fn advance(pair: &mut Pair, at: usize) {
     match at % 2 {
         0 => drop(step(pair)),
@@ -128,7 +129,7 @@ fn advance(pair: &mut Pair, at: usize) {
     }
 }
 
-/// After each sync, and between them, and again during what the restart goes on with.
+/// Crashes before and after each round of syncs, and again while the restarted gateway continues the purge.
 #[test]
 fn a_crash_at_any_point() {
     for (first, second) in (0..9).flat_map(|first| (0..6).map(move |second| (first, second))) {
@@ -138,7 +139,7 @@ fn a_crash_at_any_point() {
         }
         pair.sync_all();
         clear(&mut pair);
-        // There is room at once for what comes later.
+        // The purge frees capacity for later messages immediately.
         for number in 2_000..2_200 {
             pair.offer(name(0), &message(number, 0)).unwrap();
         }
@@ -161,7 +162,7 @@ fn a_crash_at_any_point() {
             pair.area.messages(&name(0)).unwrap().map(|message| message.uid).collect();
         let all = waiting.len() as u64 + purged(&pair);
         assert_eq!(pair.view().counters.get(Counter::Accepted), all, "after {first} and {second}");
-        // Each command meant all that waited then, or is not on disk.
+        // Each purge either deleted all the messages that were waiting, or never became durable.
         for numbers in [0..1_700, 2_000..2_200] {
             let taken: Vec<Uid> = numbers.filter_map(|number| pair.ledger.uid(number)).collect();
             let left = taken.iter().filter(|uid| waiting.contains(uid)).count();
@@ -170,7 +171,7 @@ fn a_crash_at_any_point() {
     }
 }
 
-/// Messages move while they wait for their end.
+/// Compaction relocates messages that are waiting to be purged.
 #[test]
 fn what_is_being_purged_is_moved() {
     let mut pair = Pair::new();

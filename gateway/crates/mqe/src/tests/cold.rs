@@ -1,4 +1,4 @@
-//! Entries of idle devices leave memory, and nobody can tell but by the time it takes.
+//! Tests of evicting and offloading the queue entries of idle devices, which must affect nothing but latency.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -6,15 +6,15 @@ use std::time::Duration;
 use super::pair::{Pair, message, name};
 use crate::area::{Cleared, ColdWork, Counter, Undelivered};
 
-/// A budget with which one of them may stay.
+/// An index memory budget that fits the entries of one device.
 const ONE: u64 = 450;
 
-/// An area that evicts, with ten messages for each of the devices 0 to 2.
+/// Returns a gateway that evicts entries over the budget, with ten messages for each of devices 0 to 2.
 fn filled(index_bytes_max: u64) -> Pair {
     fill(Pair::with(|settings| settings.index_bytes_max = index_bytes_max))
 }
 
-/// The same with offloading, and no memory for offline devices.
+/// Like `filled`, but with offloading enabled and no memory budget for offline devices.
 fn offloading() -> Pair {
     fill(Pair::with(|settings| settings.index_bytes_max = 0).offloading())
 }
@@ -27,7 +27,7 @@ fn fill(mut pair: Pair) -> Pair {
     pair
 }
 
-/// Time for everything that waits for none.
+/// Advances time by three seconds, and runs all pending evictions, loads and syncs.
 fn calm(pair: &mut Pair) {
     for _ in 0..10 {
         pair.pass(Duration::from_millis(300));
@@ -53,7 +53,7 @@ fn idle_devices_leave_until_the_budget_is_kept() {
         assert_eq!((before.waiting, before.bytes, before.counters), (now.waiting, now.bytes, now.counters));
     }
     assert!(pair.area.poll_timeout().is_none_or(|at| at > pair.time));
-    // After a start all are in memory, and leave it again.
+    // After a restart, all entries are in memory, and are then evicted again.
     pair.crash_gateway();
     assert_eq!(away(&pair), [0, 0, 0]);
     calm(&mut pair);
@@ -68,7 +68,7 @@ fn who_is_connected_stays_and_who_comes_gets_everything() {
     pair.settle();
     calm(&mut pair);
     assert_eq!(away(&pair), [0, 10, 10], "a connected one is not at rest");
-    // More for one that is away: in memory, then away as well.
+    // A new message for an offloaded device is in memory at first, and is offloaded later.
     pair.offer(name(1), &message(100, 9)).unwrap();
     pair.sync_all();
     let view = pair.area.device(&name(1)).unwrap();
@@ -88,7 +88,8 @@ fn who_is_connected_stays_and_who_comes_gets_everything() {
     assert_eq!(away(&pair), [0, 0, 10], "a start does not load offloaded queues");
 }
 
-/// The device comes while its entries go, and goes while they come.
+/// One device connects while its entries are being evicted, and another disconnects while its entries are
+/// being loaded.
 #[test]
 fn both_at_once() {
     let mut pair = filled(0);
@@ -102,7 +103,7 @@ fn both_at_once() {
     }
     pair.offer(name(1), &message(205, 0)).unwrap();
     pair.sync_all();
-    // Twice round: who was there lately is spared once.
+    // The eviction scan needs two passes, because it skips a recently active device once.
     for _ in 0..3 {
         pair.pass(Duration::from_secs(2));
         pair.gateway_timeout();
@@ -113,7 +114,7 @@ fn both_at_once() {
     pair.cold.extend(work);
     pair.settle();
     assert_eq!(pair.have(0).len(), 15);
-    // It comes, and is gone before its entries are there.
+    // This device disconnects before its entries are loaded.
     let device = pair.add_device(2);
     let before = pair.area.device(&name(2)).unwrap();
     assert_eq!(before.away, 10);
@@ -195,7 +196,8 @@ fn moves_of_what_is_away_are_left_to_the_store() {
     }
 }
 
-/// A move or a message while entries are on their way out: they stay, as they are now.
+/// If compaction relocates entries while they are being evicted, the eviction is cancelled and the updated
+/// entries stay in memory.
 #[test]
 fn what_changes_on_its_way_out_stays() {
     let mut pair = filled(ONE);
@@ -224,11 +226,11 @@ fn other_entries_than_those_that_left_are_refused() {
     }
     pair.turn(|area, _, batch, out| area.loaded(number, &entries, batch, out)).unwrap();
     assert_eq!(pair.area.device(&name(gone)).unwrap().away, 0);
-    // Nobody asked for that.
+    // A load result that was not requested is ignored.
     pair.turn(|area, _, batch, out| area.loaded(number, b"?", batch, out)).unwrap();
 }
 
-/// What could not be kept stays, and is tried again after a while.
+/// If an eviction fails, the entries stay in memory and it is retried after a delay.
 #[test]
 fn what_cannot_be_kept_stays() {
     let mut pair = filled(ONE);
@@ -243,7 +245,7 @@ fn what_cannot_be_kept_stays() {
     assert_eq!(away(&pair).iter().sum::<usize>(), 20);
 }
 
-/// What was kept is gone: the store has the same, at the newest places.
+/// If the evicted entries are lost, they are reloaded from the store, with their current locations.
 #[test]
 fn what_the_index_has_lost_comes_from_the_store() {
     let mut pair = filled(0);
@@ -262,7 +264,8 @@ fn what_the_index_has_lost_comes_from_the_store() {
     assert_eq!(away(&pair), [10, 0, 10]);
 }
 
-/// Neither index nor store can give them: the device waits, others do not, and it is tried again.
+/// If neither the index nor the store can supply a device's entries, its login fails and can be retried.
+/// Other devices are unaffected.
 #[test]
 fn who_cannot_be_served_is_told_to_come_later() {
     let mut pair = offloading();
@@ -278,14 +281,15 @@ fn who_cannot_be_served_is_told_to_come_later() {
     pair.connect(device);
     pair.settle();
     assert_eq!((pair.have(device).len(), away(&pair)), (10, vec![10, 0, 10]));
-    // Nobody waits for it any more.
+    // A load failure is harmless when no login is waiting for it.
     pair.turn(|area, _, _, out| area.lost(number, out));
     pair.connect(0);
     pair.settle();
     assert_eq!((pair.have(0).len(), away(&pair)), (10, vec![0, 0, 10]));
 }
 
-/// Full, and some of it expired, but not in memory: it may go later.
+/// A full queue whose expired messages are offloaded refuses a message only temporarily, until its entries
+/// are loaded.
 #[test]
 fn a_full_device_waits_for_its_entries() {
     let mut pair = Pair::with(|settings| {

@@ -1,4 +1,4 @@
-//! A store that keeps what was synced, and forgets the rest in a crash.
+//! A simulated store that keeps synced batches, and loses the rest in a crash.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -16,21 +16,22 @@ pub(super) struct Disk {
     keyed: BTreeMap<Vec<u8>, Bytes>,
     messages: BTreeMap<Id, RecoveredMessage>,
     units: BTreeMap<UnitId, Vec<RecoveredMessage>>,
-    /// Of these, the ones that a crash spares, with what their owner noted.
+    /// The prepared units, which survive a crash, with the note that was stored for each.
     prepared: BTreeMap<UnitId, Bytes>,
-    /// Bodies stay readable after the death of their message.
+    /// The envelope and body of each message. They stay readable after the message is deleted.
     bodies: BTreeMap<Id, (Bytes, Bytes)>,
-    /// Where each message lies that lives as the core knows it, what is not synced included.
+    /// The current location of each live message, including changes that are not synced yet.
     places: BTreeMap<Id, Place>,
-    /// Old places that somebody keeps.
+    /// Previous locations of relocated messages that the `Area` still refers to.
     kept: BTreeMap<Id, Vec<Place>>,
-    /// Moves of the batch that is open.
+    /// The relocations in the open batch.
     moving: Vec<Moved>,
     moves: u32,
 }
 
 impl Disk {
-    /// Every batch has a start of its own, so that ids and positions grow over batches and crashes.
+    /// Starts a batch. Each batch has its own base, so that ids and positions increase across batches and
+    /// crashes.
     pub(super) fn begin(&mut self) -> Batch {
         self.batches += 1;
         Batch::detached(self.batches)
@@ -61,14 +62,14 @@ impl Disk {
         self.pending.push_back((batch.position(), batch.ops().to_vec(), moving));
     }
 
-    /// Messages that compaction may move: they are on disk, and live.
+    /// Returns the messages that compaction may relocate: those that are durable and not deleted.
     pub(super) fn movable(&self) -> Vec<Id> {
         let written = self.units.values().flatten().map(|message| message.id);
         let real = self.messages.keys().copied();
         written.chain(real).filter(|id| self.places.contains_key(id)).collect()
     }
 
-    /// Whether the area keeps the place where the message lay.
+    /// Records whether the `Area` still refers to a relocated message's old location.
     pub(super) fn told(&mut self, moved: &Moved, kept: bool) {
         if kept {
             self.kept.entry(moved.id).or_default().push(moved.from);
@@ -77,7 +78,7 @@ impl Disk {
         }
     }
 
-    /// Moves one of them in the turn whose batch is open; the area must be told.
+    /// Relocates a movable message as part of the open batch. The caller must notify the `Area`.
     pub(super) fn relocate(&mut self, id: Id) -> Moved {
         let written = self.units.values().flatten().find(|message| message.id == id);
         let RecoveredMessage { owner, order, priority, .. } =
@@ -90,7 +91,7 @@ impl Disk {
         moved
     }
 
-    /// Syncs the oldest batch. False if there was none.
+    /// Syncs the oldest pending batch. Returns `false` if there is none.
     pub(super) fn sync(&mut self) -> bool {
         let Some((position, ops, moved)) = self.pending.pop_front() else { return false };
         ops.into_iter().for_each(|op| self.apply(op));
@@ -132,7 +133,7 @@ impl Disk {
         }
     }
 
-    /// The messages of an owner that are on disk.
+    /// Returns an owner's durable messages.
     pub(super) fn messages_of(&self, owner: OwnerId) -> Vec<RecoveredMessage> {
         self.messages.values().filter(|message| message.owner == owner).copied().collect()
     }
@@ -160,13 +161,13 @@ impl Disk {
         self.bodies[&id].clone()
     }
 
-    /// The first durable key that begins so, with its value.
+    /// Returns the first durable key with this prefix, and its value.
     pub(super) fn first(&self, prefix: &[u8]) -> Option<(Vec<u8>, Bytes)> {
         let found = self.keyed.iter().find(|(key, _)| key.starts_with(prefix));
         found.map(|(key, value)| (key.to_vec(), value.clone()))
     }
 
-    /// Values of the durable keys that begin so.
+    /// Returns the values of the durable keys with this prefix.
     pub(super) fn values(&self, prefix: &[u8]) -> Vec<Bytes> {
         let keys = self.keyed.iter().filter(|(key, _)| key.starts_with(prefix));
         keys.map(|(_, value)| value.clone()).collect()

@@ -1,4 +1,4 @@
-//! A message to a whole class.
+//! Tests of sending a message to every device of a class.
 
 use mq_wire::Reason;
 

@@ -1,4 +1,4 @@
-//! Long payloads whose end lies in a file of the store already.
+//! Tests of long payloads whose tail is already in one of the store's body files.
 
 use bytes::Bytes;
 use store::{BodyFile, Op, Store, mem::MemStore};
@@ -6,7 +6,7 @@ use store::{BodyFile, Op, Store, mem::MemStore};
 use super::pair::{Pair, message, name};
 use crate::DeviceMessage;
 
-/// What the record of a message says of its file.
+/// Accepts the message, and returns the body and the body file length from its store record.
 fn stored(message: &DeviceMessage) -> (Bytes, Option<u64>) {
     let mut pair = Pair::new();
     pair.turn(|area, now, batch, _| {
@@ -29,10 +29,10 @@ fn the_record_names_the_file_of_the_payload() {
     assert_eq!(stored(&plain), (plain.payload.clone(), None));
     let long = plain.clone().with_file(Some(file));
     assert_eq!(stored(&long), (plain.payload.clone(), Some(4_000)), "the body is whole, the file its end");
-    // It is no part of what a device gets.
+    // The file is not part of what the device receives.
     let again = DeviceMessage::from_envelope(&long.envelope(), long.payload.clone()).unwrap();
     assert_eq!((again.envelope(), again.file), (plain.envelope(), None));
-    // A file that is longer than the payload is not of this payload.
+    // A file that is longer than the payload cannot belong to it, and is ignored.
     let cut = DeviceMessage { payload: long.payload.slice(..3_000), ..long };
     assert_eq!(stored(&cut), (cut.payload.clone(), None));
 }

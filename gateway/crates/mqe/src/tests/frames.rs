@@ -1,4 +1,5 @@
-//! Frames: round trip, every prefix, random bytes; records of a device's store; the gateway's end of a connection.
+//! Tests of the frame encoding (round trips, truncation, random bytes), the records of a device's store, and
+//! the gateway's end of a connection.
 
 use std::time::{Duration, Instant};
 
@@ -122,7 +123,8 @@ fn every_prefix_of_a_body_is_refused_or_shorter_data() {
         for length in 0..bytes.len() {
             match Frame::decode(&bytes.slice(..length)) {
                 Err(_) => {}
-                // Data that runs to the end of its frame has no length of its own.
+                // A payload runs to the end of its frame and has no length field, so truncating it is not
+                // detected here.
                 Ok((
                     _,
                     Decoded::Frame(
@@ -145,7 +147,7 @@ fn lengths_are_checked_before_anything_is_kept() {
     let mut splitter = Splitter::new(100);
     splitter.extend(&4u32.to_be_bytes());
     assert_eq!(splitter.next_frame(), Err(FrameError::TooShort { length: 4 }));
-    // A count of uids that are not there.
+    // A uid count with no uids after it.
     let mut bytes = BytesMut::new();
     bytes.extend_from_slice(&[0x04, 0, 0, 0, 1]);
     bytes.extend_from_slice(&u32::MAX.to_be_bytes());
@@ -263,7 +265,7 @@ fn an_open_connection_answers_pings_and_ends_in_silence() {
     }
     assert_eq!(events(&mut machine), []);
     assert_eq!(said(&mut machine), [Frame::Pong], "one answers all");
-    // An unknown type is answered; the connection stays.
+    // An unknown frame type gets an error response, and the connection stays open.
     machine.handle_bytes(time, &[0, 0, 0, 5, 0x70, 0, 0, 0, 9]);
     assert_eq!(events(&mut machine), []);
     assert_eq!(code(&said(&mut machine)), Some(ErrorCode::UNKNOWN_TYPE));
@@ -313,7 +315,7 @@ proptest! {
         let at = at % bytes.len();
         bytes[at] ^= flip;
         if let Ok((request, Decoded::Frame(frame))) = Frame::decode(&Bytes::from(bytes)) {
-            // What can be read can be written and read again.
+            // Any frame that decodes must round-trip.
             let again = frame.to_bytes(request).slice(4..);
             prop_assert_eq!(Frame::decode(&again), Ok((request, Decoded::Frame(frame))));
         }

@@ -1,4 +1,4 @@
-//! The rows of exactly-once.md#device-to-mq, the local part: device to gateway to the local queue manager.
+//! Tests of the rules in exactly-once.md#device-to-mq for puts from a device to the local queue manager.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ fn ready(pair: &mut Pair) -> ConnId {
     conn
 }
 
-/// Puts and carries them to the gateway, as far as the exits.
+/// Puts messages and carries them to the gateway, where they enter the exits.
 fn put_up(pair: &mut Pair, conn: ConnId, numbers: &[u32]) {
     for number in numbers {
         pair.put(0, *number);
@@ -32,7 +32,7 @@ fn row_mark_in_the_unit_of_the_put() {
         for _ in 0..syncs {
             pair.sync();
         }
-        // The answer is lost, in any case.
+        // The response is lost whether or not the put was synced.
         pair.crash_gateway();
         pair.connect(0);
         pair.settle();
@@ -48,7 +48,7 @@ fn row_answer_to_a_put_waits_until_it_is_durable() {
     let conn = ready(&mut pair);
     put_up(&mut pair, conn, &[1]);
     assert!(pair.links[&conn].down.is_empty());
-    // Nor may a repeat on a new session be told "taken" before.
+    // A repeat in a new session must not be acknowledged before the put is durable either.
     let conn = pair.connect(0);
     for _ in 0..3 {
         pair.carry_up(conn, 1000);
@@ -84,7 +84,7 @@ fn row_second_look_after_the_exits() {
     let conn = ready(&mut pair);
     put_up(&mut pair, conn, &[1]);
     assert_eq!(pair.in_exits.len(), 1);
-    // While it is in the exits the device comes again and repeats it.
+    // While the put is in the exits, the device reconnects and repeats it.
     pair.connect(0);
     pair.settle();
     assert_eq!(pair.in_exits.len(), 2);
@@ -122,7 +122,7 @@ fn row_refusal_is_an_outcome_in_the_mark() {
         }
         let decided = pair.disk.pending() == 0;
         pair.crash_gateway();
-        // The rights have changed: what was decided durably is not decided again.
+        // Permissions now allow the put, but a durable refusal is never reconsidered.
         pair.puts = Puts::Take;
         put_up(&mut pair, conn, &[2]);
         pair.connect(0);
@@ -144,7 +144,7 @@ fn row_busy_holds_later_puts() {
     pair.puts = Puts::Hold;
     put_up(&mut pair, conn, &[1, 2, 3]);
     assert_eq!(pair.in_exits.len(), 3);
-    // The first is told BUSY; the others are through the exits already.
+    // The first put gets BUSY, when the others are already in the exits.
     pair.puts = Puts::Busy;
     pair.out_of_exits();
     pair.puts = Puts::Take;
@@ -164,7 +164,7 @@ fn row_busy_refuses_what_comes_later_on_the_session() {
     pair.puts = Puts::Busy;
     put_up(&mut pair, conn, &[1]);
     pair.puts = Puts::Hold;
-    // The device has not read BUSY yet and sends on.
+    // The device has not read BUSY yet, and sends its next put.
     put_up(&mut pair, conn, &[2]);
     assert!(pair.in_exits.is_empty(), "answered at once, no exit sees it");
     pair.puts = Puts::Take;
@@ -227,7 +227,7 @@ fn row_an_outcome_is_answered_again_after_crashes_of_the_device() {
     put_up(&mut pair, conn, &[1, 2]);
     pair.sync_all();
     pair.carry_down(conn, 10_000);
-    // The device has read the answers, its disk has not got them.
+    // The device has received the responses, but has not made them durable.
     assert_eq!(pair.devices[0].decided.len(), 2);
     pair.crash_device(0);
     assert_eq!(pair.devices[0].machine.state().outbox.len(), 2);
@@ -262,7 +262,7 @@ fn row_marks_belong_to_an_incarnation() {
     pair.lose_device_store(0);
     pair.connect(0);
     pair.settle();
-    // The new store counts from one again.
+    // The new store numbers its puts from 1 again.
     pair.put(0, 3);
     pair.settle();
     assert_eq!(pair.in_mq(), [1, 2, 3]);

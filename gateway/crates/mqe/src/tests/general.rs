@@ -1,4 +1,4 @@
-//! The rows of exactly-once.md#general-rules, and enrolment.
+//! Tests of the rules in exactly-once.md#general-rules, and of enrolment.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use crate::area::{Accepted, Counter, Happened, OnboardError, Onboarding, Sought,
 use crate::frame::{ErrorCode, Frame, Hello};
 use crate::{Incarnation, RequestId, StoreIdentity};
 
-/// Of a device whose store is new.
+/// Returns the HELLO of a device with a new store.
 pub(super) fn hello() -> Hello {
     Hello {
         version: 1,
@@ -19,8 +19,8 @@ pub(super) fn hello() -> Hello {
     }
 }
 
-/// Row "already gone depends on the position that made it true": the first confirm is not on disk yet, the same confirm
-/// on a new session is not answered before it is.
+/// A confirm that is repeated in a new session is not acknowledged until the deletion caused by the first
+/// confirm is durable.
 #[test]
 fn row_already_gone_waits_for_its_position() {
     let mut pair = Pair::new();
@@ -28,7 +28,7 @@ fn row_already_gone_waits_for_its_position() {
     pair.connect(0);
     pair.settle();
     assert_eq!(pair.have(0), [1]);
-    // A second message whose confirm reaches the gateway and is not synced.
+    // The confirm of a second message reaches the gateway, but is not synced.
     pair.give(2, 0);
     let conn = pair.devices[0].conn.unwrap();
     while pair.have(0).len() < 2 {
@@ -41,7 +41,7 @@ fn row_already_gone_waits_for_its_position() {
     pair.carry_up(conn, 1000);
     assert_eq!(pair.view().counters.get(Counter::Delivered), 2);
     assert!(pair.disk.pending() > 0, "the end of 2 is not on disk");
-    // The device comes again and says the same.
+    // The device reconnects, and reports the message again in RESUME.
     let conn = pair.connect(0);
     pair.carry_up(conn, 1000);
     pair.carry_down(conn, 1000);
@@ -50,7 +50,8 @@ fn row_already_gone_waits_for_its_position() {
     pair.carry_up(conn, 1000);
     pair.carry_down(conn, 1000);
     assert!(!pair.devices[0].machine.is_ready(), "RESUMED may not say what is not durable");
-    // The crash takes the end with it; the device still has its note, so the message is not lost nor doubled.
+    // The crash loses the deletion. The device still has the uid noted, so the message is neither lost nor
+    // duplicated.
     pair.crash_gateway();
     assert!(pair.devices[0].machine.state().noted.len() == 1);
     pair.connect(0);
@@ -60,8 +61,7 @@ fn row_already_gone_waits_for_its_position() {
     assert_eq!(pair.ledger.check(&[], true), []);
 }
 
-/// Row "none depends on the position that made it true": a message has expired, and that there is none is not said before its
-/// end is on disk.
+/// When the only message has expired, GET does not report an empty queue until the deletion is durable.
 #[test]
 fn row_none_waits_for_its_position() {
     let mut pair = Pair::new();
@@ -87,7 +87,7 @@ fn row_none_waits_for_its_position() {
     assert!(get(&mut pair), "and again at once");
 }
 
-/// Row "an answer leaves when what it says is durable", for every request that changes something.
+/// For each request that changes state, the response is sent only when the change is durable.
 #[test]
 fn row_an_answer_leaves_when_what_it_says_is_durable() {
     let mut pair = Pair::new();
@@ -127,7 +127,7 @@ fn row_an_answer_leaves_when_what_it_says_is_durable() {
     });
 }
 
-/// The same for RESUME, whose unit ends what the device has.
+/// RESUMED is sent only when the deletion of the messages listed in RESUME is durable.
 #[test]
 fn row_resumed_leaves_when_its_unit_is_durable() {
     let mut pair = Pair::new();
@@ -140,7 +140,7 @@ fn row_resumed_leaves_when_its_unit_is_durable() {
         pair.carry_down(conn, 1000);
         pair.device_sync(0);
     }
-    // The confirm is lost; the device comes again as far as RESUME.
+    // The confirm is lost. The device reconnects and sends RESUME.
     pair.gateway_sees_end(conn);
     let conn = pair.connect(0);
     pair.carry_up(conn, 1000);
@@ -158,14 +158,14 @@ fn row_resumed_leaves_when_its_unit_is_durable() {
     assert_eq!(pair.view().counters.get(Counter::Delivered), 1);
 }
 
-/// Row "frames leave in the order in which the core made them": a message that is sent again stands before the answer
-/// to its confirm, and the device ignores it.
+/// Frames are sent in the order in which the core produced them. A resent message therefore precedes the
+/// response to its confirm, and the device ignores it.
 #[test]
 fn row_frames_leave_in_the_order_of_the_core() {
     let mut pair = Pair::new();
     pair.give(1, 0);
     let conn = pair.connect(0);
-    // Delivered and stored; the confirm is on its way.
+    // Run until the message is stored and its confirm is in transit.
     while pair.have(0).is_empty() {
         pair.sync();
         pair.carry_up(conn, 1000);
@@ -180,14 +180,14 @@ fn row_frames_leave_in_the_order_of_the_core() {
     assert!(pair.devices[0].machine.is_settled());
 }
 
-/// Row "a uid above the mark ends nothing": the word of a store on a message that it was never handed.
+/// Confirming a uid that was never sent to this device deletes nothing.
 #[test]
 fn row_a_uid_above_the_mark_ends_nothing() {
     let mut pair = Pair::new();
     let conn = pair.connect(0);
     pair.settle();
     let uid = pair.give(1, 0);
-    // Take the waiting GET away, so that the message waits.
+    // Cancel the pending GET, so that the message stays waiting.
     pair.connect(0);
     pair.devices[0].machine.disconnected();
     pair.gateway_sees_end(conn);
@@ -209,7 +209,7 @@ fn row_a_uid_above_the_mark_ends_nothing() {
     assert_eq!(pair.view().counters.get(Counter::Strange), 2);
 }
 
-/// Row "a restored store goes on under a new identity": new messages have it, old ones keep theirs.
+/// A restored store gets a new identity. New messages have it in their uids, and old messages keep theirs.
 #[test]
 fn row_a_restored_store_goes_on_under_a_new_identity() {
     let mut pair = Pair::new();
@@ -225,8 +225,8 @@ fn row_a_restored_store_goes_on_under_a_new_identity() {
     assert_eq!(stated, [old, new], "also after another start");
 }
 
-/// Row "every end and every counter changes in the unit of its cause": wherever the crash falls, what was taken is
-/// what is there and what has ended.
+/// Each deletion and counter changes in the transaction that causes it. Wherever the crash occurs, the
+/// accepted count equals the queued messages plus the delivered count.
 #[test]
 fn row_every_end_is_counted_in_the_unit_of_its_cause() {
     for syncs in 0..12 {
@@ -266,7 +266,7 @@ fn devices_enrol_by_pattern_up_to_the_cap() {
     pair.sync_all();
     pair.crash_gateway();
     assert!(pair.area.device(&other).unwrap().listed, "the list survives");
-    // Nothing of an unknown device gets in by HELLO either.
+    // An unknown device cannot enrol by logging in either.
     let device = pair.add_device(2);
     pair.connect(device);
     pair.settle();
@@ -346,11 +346,11 @@ fn an_idle_session_is_woken_and_a_long_poll_served() {
     pair.devices[0].machine.connected(pair.time);
     let conn = pair.connect(0);
     pair.settle();
-    // It waits in a long poll; the message goes at once.
+    // The device is waiting in a long poll, so the message is delivered immediately.
     pair.offer(name(0), &message(1, 0)).unwrap();
     pair.settle();
     assert_eq!(pair.have(0), [1]);
-    // The poll ends after its time, with nothing.
+    // The next poll times out with no messages.
     pair.pass(Duration::from_secs(31));
     pair.gateway_timeout();
     pair.sync_all();

@@ -1,6 +1,8 @@
-//! QoS 2 in hosted sessions, on a disk that lags and loses what was not synced (exactly-once.md#mqtt-and-http).
+//! Tests of QoS 2 in hosted sessions, on a disk that syncs late and loses unsynced writes
+//! (exactly-once.md#mqtt-and-http).
 //!
-//! A kill of the real program rarely falls between a change and its sync. Here most do.
+//! Killing the real process rarely hits the window between a change and its sync. Most crashes in these tests
+//! do.
 
 mod state;
 
@@ -15,7 +17,7 @@ use crate::area::{AreaEffect, Claim, Counter, Join, Joined, PutCheck, Slot, Step
 use crate::frame::{Frame, Hello, PutOutcome};
 use crate::{ConnId, RequestId, Sequence, Uid};
 
-/// What the gateway sends once its position is durable.
+/// An MQTT packet that the gateway sends once its journal position is durable.
 #[derive(Debug, Clone, Copy)]
 enum Packet {
     Publish(u16, Uid, u32),
@@ -24,18 +26,19 @@ enum Packet {
     Pubcomp,
 }
 
-/// A client that keeps its session, with the gateway's connection task.
+/// Simulates an MQTT client with a persistent session, together with the gateway's connection task.
 #[derive(Default)]
 pub(super) struct Client {
     conn: u64,
     outgoing: VecDeque<(Position, Packet)>,
-    /// The gateway's view of its own puts.
+    /// The gateway's claim on the packet id of the client's current put.
     claim: Option<Claim>,
     next_put: Sequence,
-    /// Messages between PUBLISH and PUBREL.
+    /// The messages for which PUBLISH has arrived but PUBREL has not, by packet id.
     held: BTreeMap<u16, u32>,
     pub(super) got: Vec<u32>,
-    /// Its puts all use packet id 1: how many are complete, and whether the next has had its PUBREC.
+    /// The number of completed puts, and whether the current one has received PUBREC. All puts use packet
+    /// id 1.
     puts: (u8, bool),
 }
 
@@ -52,7 +55,7 @@ impl Client {
             (out, area.take_joined(conn))
         });
         let Some(AreaEffect::Frame { needs: Some(needs), .. }) = out.last() else { panic!("{out:?}") };
-        // CONNACK waits for it, and the client does nothing before.
+        // CONNACK waits for this position to be durable, and the client sends nothing before CONNACK.
         while pair.disk.durable() < *needs {
             assert!(pair.sync());
         }
@@ -89,7 +92,7 @@ impl Client {
         }));
     }
 
-    /// Sends the PUBLISH or PUBREL of its current put. The put's effect in MQ is a key of its own.
+    /// Sends the PUBLISH or PUBREL of the current put. A store key represents the put's effect in MQ.
     fn put(&mut self, pair: &mut Pair) {
         let (conn, (number, is_received)) = (self.conn(), self.puts);
         if number == PUTS {
@@ -114,7 +117,7 @@ impl Client {
         self.queue(pair, out, Some(Packet::Pubrec));
     }
 
-    /// Takes one packet, if its position is durable.
+    /// Receives the next packet if its position is durable. Returns whether it did.
     pub(super) fn receive(&mut self, pair: &mut Pair) -> bool {
         let Some((_, packet)) = self.outgoing.pop_front_if(|(needs, _)| *needs <= pair.disk.durable()) else {
             return false;
@@ -180,7 +183,7 @@ fn a_message_that_is_ended_by_force_frees_its_packet_id_with_pubrel() {
     assert_eq!((client.got, pair.view().tombstones), (vec![1], 0));
 }
 
-/// Lets time pass, and runs the timers.
+/// Advances the clock and runs the timers.
 fn pass(pair: &mut Pair, seconds: u64) {
     pair.pass(Duration::from_secs(seconds));
     pair.area.set_wall_clock(pair.wall_ms);
@@ -189,7 +192,8 @@ fn pass(pair: &mut Pair, seconds: u64) {
     pair.sync_all();
 }
 
-/// Opens a session and asks for messages. Returns whether it was resumed, and what is sent.
+/// Opens a session and requests messages. Returns whether the session was resumed, and the uids that are
+/// sent.
 fn join(pair: &mut Pair, conn: ConnId, join: Join) -> (bool, Vec<Uid>) {
     let get = Step::Get { request: RequestId(2), qos: Some(1), bytes: u32::MAX, wait: Duration::ZERO };
     let mut out = Vec::new();

@@ -1,4 +1,4 @@
-//! Intake of messages for a device: the exact size limits, the stored tags, and WAKE.
+//! Tests of accepting messages for a device: the exact size limits, the stored tags, and WAKE.
 
 use bytes::Bytes;
 use mq_wire::ReportOptions;
@@ -39,12 +39,13 @@ fn envelope_limit_is_inclusive() {
         message.properties.set("padding", Value::Bytes(Bytes::from(vec![0; length]))).unwrap();
         message
     };
-    // Measure near the limit, because the size of a length prefix depends on its value.
+    // Measure the envelope's overhead near the limit.
     let overhead = padded(ENVELOPE_BYTES_MAX).envelope().len() - ENVELOPE_BYTES_MAX;
     check_largest(Pair::new(), ENVELOPE_BYTES_MAX - overhead, padded);
 }
 
-/// Recovery reads the lowest bit of the second tag as the request for reports, so the digest must not leak into it.
+/// Recovery reads the lowest bit of the second tag as the request for reports, so the digest must not leak
+/// into it.
 #[test]
 fn report_tag_ignores_correlation_id() {
     for (report, expected) in [(ReportOptions::empty(), 0), (ReportOptions::COD, 1)] {

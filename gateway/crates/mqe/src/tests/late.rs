@@ -1,4 +1,4 @@
-//! Units that are prepared, and decided later: what a remote source's batches do to the pair.
+//! Support for prepared units that are committed or backed out later, as a remote source's batches are.
 
 use bytes::Bytes;
 use store::{Commit, Prepare};
@@ -8,7 +8,8 @@ use crate::DeviceMessage;
 use crate::area::Accepted;
 
 impl Pair {
-    /// A message for device 0 in a unit that is decided later. One that will be dropped is never offered.
+    /// Adds a message for device 0 in a prepared unit. If the unit will be backed out, the ledger does not
+    /// record the message as offered.
     pub(super) fn prepare(&mut self, message: &DeviceMessage, becomes_real: bool) {
         let number = number_of(&message.payload);
         let (unit, accepted, position) = self.turn(|area, now, batch, _| {
@@ -27,7 +28,7 @@ impl Pair {
         }
     }
 
-    /// The oldest of these units is decided. False if there is none.
+    /// Commits or backs out the oldest prepared unit. Returns `false` if there is none.
     pub(super) fn decide_prepared(&mut self) -> bool {
         let Some((unit, (_, becomes_real))) = self.prepared.pop_first() else { return false };
         self.turn(|area, now, batch, out| {

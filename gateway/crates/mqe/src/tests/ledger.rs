@@ -1,4 +1,5 @@
-//! The application's own book: what was offered, what came, in which order. It shares no filter with the machines.
+//! An independent record of which messages were offered and which arrived, in order. It shares no
+//! deduplication logic with the state machines under test.
 
 use std::collections::BTreeMap;
 
@@ -14,11 +15,11 @@ struct Offered {
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
     offered: BTreeMap<u32, Offered>,
-    /// Numbers in the order in which each device's store got them.
+    /// The device and message number of each arrival, in the order in which the devices stored them.
     arrived: Vec<(usize, u32)>,
 }
 
-/// What a ledger can find.
+/// A violation of the delivery guarantees.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Fault {
     Lost(u32),
@@ -36,7 +37,7 @@ impl Ledger {
         self.arrived.push((device, number));
     }
 
-    /// Forgets what the store never had: its unit was not synced.
+    /// Forgets a message that was lost in a crash before its unit was synced.
     pub(super) fn never_durable(&mut self, number: u32) {
         self.offered.remove(&number);
     }
@@ -45,8 +46,8 @@ impl Ledger {
         self.offered.get(&number).map(|offered| offered.uid)
     }
 
-    /// What is wrong, where each device gets its messages once, and in order within a priority. `ended` are those
-    /// that ended otherwise.
+    /// Returns the violations of exactly-once delivery and, if `order` is set, of ordering within a priority.
+    /// `ended` lists the messages that had an outcome other than delivery.
     pub(super) fn check(&self, ended: &[u32], order: bool) -> Vec<Fault> {
         let mut faults = Vec::new();
         let mut counts: BTreeMap<u32, u32> = BTreeMap::new();

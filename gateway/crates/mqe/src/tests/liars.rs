@@ -1,5 +1,5 @@
-//! Devices that keep no rule, against a model: any frame at any time on any connection, with true, old, foreign and
-//! made-up values. The model says what each is answered and what becomes of each message.
+//! Tests misbehaving devices against a model. They send any frame at any time on any connection, with valid,
+//! stale, foreign and invented values. The model predicts each response and the state of each message.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::area::{Accepted, MessageState};
 use crate::frame::{Decoded, ErrorCode, Frame, Hello, Put, PutOutcome, Refusal, RejectOutcome, Splitter};
 use crate::{ConnId, Incarnation, RequestId, Sequence, SessionId, StoreIdentity, Uid};
 
-/// A connection without a device's machine behind it.
+/// Opens a raw connection that is not driven by a device state machine.
 pub(super) fn open(pair: &mut Pair) -> ConnId {
     let conn = pair.connect(0);
     pair.devices[0].conn = None;
@@ -21,7 +21,7 @@ pub(super) fn open(pair: &mut Pair) -> ConnId {
     conn
 }
 
-/// All that comes back, but WAKE.
+/// Sends a frame, and returns all frames received in response except WAKE.
 pub(super) fn say(pair: &mut Pair, conn: ConnId, frame: &Frame) -> Vec<Frame> {
     say_bytes(pair, conn, &frame.to_bytes(RequestId(1)))
 }
@@ -48,7 +48,7 @@ fn say_bytes(pair: &mut Pair, conn: ConnId, bytes: &[u8]) -> Vec<Frame> {
         .collect()
 }
 
-/// A session that has resumed.
+/// Opens a raw connection and completes HELLO and RESUME.
 pub(super) fn session(pair: &mut Pair, hello: Hello) -> ConnId {
     let conn = open(pair);
     say(pair, conn, &Frame::Hello(hello));
@@ -65,17 +65,18 @@ pub(super) fn error(code: ErrorCode) -> Frame {
 
 #[derive(Default)]
 struct Model {
-    /// Each with whether it is in doubt.
+    /// The queued messages, each with whether it is in doubt.
     messages: BTreeMap<Uid, bool>,
-    /// The highest handed out since the last RESUME.
+    /// The highest uid delivered since the last RESUME.
     mark: Option<Uid>,
     deliveries: BTreeMap<Uid, u32>,
-    /// The message that has had seven deliveries, the last in this session. Nothing follows it while it is in doubt.
+    /// A suspected poison message: one delivered at least seven times, most recently in this session. No
+    /// other message is sent while it is in doubt.
     suspect: Option<Uid>,
     given: u32,
     in_force: u32,
     last_session: SessionId,
-    /// The newest session, and whether it has resumed.
+    /// The newest session's connection, incarnation and id, and whether it has sent RESUME.
     link: Option<(ConnId, u32, SessionId, bool)>,
     puts: BTreeMap<u32, BTreeSet<u64>>,
 }
@@ -99,7 +100,8 @@ impl Model {
         (self.link, self.suspect) = (Some((conn, welcome.incarnation.0, welcome.session, false)), None);
     }
 
-    /// The messages that a frame of the newest session is given, and the answer behind them.
+    /// Applies a frame of the newest session. Returns the messages that should be delivered, and the response
+    /// that follows them.
     fn answer(&mut self, frame: &Frame) -> (Vec<Uid>, Frame) {
         let (conn, incarnation, session, resumed) = self.link.unwrap();
         let mut given = Vec::new();
@@ -232,7 +234,8 @@ fn any_sequence_of_frames_is_answered_as_the_model_says() {
                     if let Some((older, ..)) =
                         model.link.filter(|link| ended.is_none() && conns.contains(&link.0))
                     {
-                        // Two of one name: the older is told, and not heard any more.
+                        // A second login with the same name fences the older connection, whose requests then
+                        // have no effect.
                         assert_eq!(
                             say(&mut pair, older, &Frame::Confirm(uids.clone())),
                             [error(ErrorCode::FENCED)]
@@ -268,7 +271,7 @@ fn any_sequence_of_frames_is_answered_as_the_model_says() {
             }
         }
         assert_eq!(pair.in_mq().len(), models.iter().flat_map(|model| model.puts.values()).flatten().count());
-        // All that the lies have left on disk can be read again.
+        // Recovery must succeed with everything that the invalid requests left on disk.
         pair.crash_gateway();
     }
 }
@@ -278,7 +281,7 @@ fn every_byte_of_every_frame_wrong_touches_nothing_of_another_device() {
     let mut pair = Pair::new();
     pair.offer(name(99), &message(1, 0)).unwrap();
     let before = pair.area.device(&name(99));
-    // These two never reach the area.
+    // These two frame types never reach the `Area`.
     for frame in
         all_samples().iter().filter(|frame| !matches!(frame, Frame::PutPart(..) | Frame::Peer { .. }))
     {

@@ -1,4 +1,5 @@
-//! Limits and their policies, the poison limit, and the age limit of what is in doubt. `pNN` are cases from the field.
+//! Tests of queue limits and their policies, the poison message limit, and the age limit for messages in
+//! doubt.
 
 use std::time::Duration;
 
@@ -54,7 +55,7 @@ fn reconnecting_does_not_restart_a_suspects_time_in_doubt() {
     let mut pair =
         Pair::under(Policy { in_doubt_age_max: Some(Duration::from_secs(4)), ..Policy::default() });
     pair.give_all(1..=2);
-    // Six times together, and then the first alone until its time is up.
+    // Both messages are sent together six times. Then the first is sent alone until it reaches the age limit.
     for _ in 0..11 {
         pair.visit(Decide::Hold);
         pair.pass(Duration::from_secs(1));
@@ -187,7 +188,7 @@ fn row_the_age_limit_forces_an_end_and_the_tombstone_answers_the_late_word() {
         pair.give(1, 0);
         pair.after(30 * DAY);
         pair.visit(Decide::Hold);
-        // The device stores it, and its confirm never leaves.
+        // The device stores the message, but never sends its confirm.
         pair.give_up(0);
         pair.devices[0].decide = Decide::Store;
         pair.decide_held(0);

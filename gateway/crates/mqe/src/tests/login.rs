@@ -1,4 +1,4 @@
-//! Tokens, certificates, enrolment, and the limit on failed logins.
+//! Tests of tokens, certificates, enrolment, and the limit on failed logins.
 
 use std::time::Duration;
 
@@ -11,7 +11,8 @@ use crate::{ConnId, RequestId};
 const REFUSED: Result<(), ErrorCode> = Err(ErrorCode::NOT_AUTHENTICATED);
 const LATER: Result<(), ErrorCode> = Err(ErrorCode::LATER);
 
-/// Device 0 has the token `one`; devices up to 9 may enrol with `key`, two of them at most.
+/// Returns a gateway that requires tokens. Device 0 has the token `one`. At most two of the devices up to 9
+/// may enrol with the key `key`.
 fn guarded() -> Pair {
     let mut pair = Pair::with(|settings| {
         settings.onboarding.patterns.clear();
@@ -52,7 +53,7 @@ fn login(pair: &mut Pair, device: usize, token: &'static str) -> Result<(), Erro
 
 #[test]
 fn a_digest_is_the_first_half_of_sha_256() {
-    // FIPS 180-2, B.1.
+    // The test vector from FIPS 180-2, B.1.
     let abc = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
     assert_eq!(TokenDigest::from_hex(abc), Some(TokenDigest::of(b"abc")));
     assert_eq!(TokenDigest::from_hex(&abc.replacen('b', "+", 1)), None);

@@ -1,4 +1,4 @@
-//! What devices and messages cost, in the process and in keys of the store.
+//! Measures the process memory and the store keys that devices and messages use.
 
 use std::time::Instant;
 
@@ -10,7 +10,8 @@ use super::pair::{IDENTITY, Pair, message, name};
 use crate::area::{Area, AreaSettings, Counter};
 use crate::{DeviceName, Now};
 
-/// A device that was only given messages has its record in the store, and nothing else; counts stay exact.
+/// A device that only has queued messages uses one key, its device record. Its counters are still exact after
+/// a restart.
 #[test]
 fn a_device_that_was_only_given_messages_has_one_key() {
     let mut pair = Pair::new();
@@ -24,7 +25,7 @@ fn a_device_that_was_only_given_messages_has_one_key() {
     );
     pair.crash_gateway();
     assert_eq!(pair.view().counters.get(Counter::Accepted), 5);
-    // One that expired on its way is counted in its unit, also when it is the only one.
+    // A message that has expired on arrival is counted in its unit, even if it is the unit's only message.
     let mut late = message(9, 0);
     late.expiry_ms = Some(1);
     pair.offer(name(0), &late).unwrap();
@@ -45,7 +46,7 @@ fn a_device_that_was_only_given_messages_has_one_key() {
     pair.settle();
     pair.gateway_timeout();
     pair.sync_all();
-    // All that can happen to a device leaves record, counters and put mark.
+    // After receiving and putting messages, an idle device has only its record, counters and put history.
     assert_eq!(
         (keys(&pair, b"dD"), keys(&pair, b"dC"), keys(&pair, b"dM"), keys(&pair, b"dP")),
         (2, 2, 0, 1)
@@ -54,11 +55,11 @@ fn a_device_that_was_only_given_messages_has_one_key() {
     assert_eq!(pair.view().counters, before);
 }
 
-/// Fewer where the compiler does not optimize.
+/// The number of devices, which is smaller in unoptimized builds.
 const DEVICES: u32 = if cfg!(debug_assertions) { 10_000 } else { 100_000 };
 const EACH: u32 = 10;
 
-/// What the process holds in memory, if the system says so.
+/// Returns the resident memory of the process in bytes, if the system reports it.
 fn resident() -> Option<f64> {
     let text = std::fs::read_to_string("/proc/self/statm").ok()?;
     let pages: f64 = text.split(' ').nth(1)?.parse().ok()?;
@@ -77,7 +78,8 @@ fn device(number: u32) -> DeviceName {
     DeviceName::new(&format!("DEV{number:06}")).unwrap()
 }
 
-/// Records of devices, made by hand: an area that was here before would leave memory that is used again.
+/// Builds device records by hand. Creating them with an `Area` would leave freed memory to be reused, which
+/// would distort the measurement.
 fn devices() -> Recovered {
     let record = |number: u32| {
         let value = [&[1][..], &number.to_be_bytes(), &[0; 16], &[1]].concat();
@@ -90,8 +92,8 @@ fn recover(recovered: &Recovered, start: u32) -> Area {
     Area::new(settings(), recovered, now(), &mut Batch::detached(start)).unwrap()
 }
 
-/// Prints what the area takes that recovers a million messages (run it alone, with `--release`). What it asserts is that
-/// all is there.
+/// Prints the memory that an `Area` uses after recovering a million messages. Run it alone, with `--release`.
+/// It asserts only that all messages are recovered.
 #[test]
 fn a_million_recovered_messages() {
     let mut recovered = devices();
@@ -101,7 +103,7 @@ fn a_million_recovered_messages() {
     assert_eq!(idle.device_count(), DEVICES as usize);
     let message = |number: u32| RecoveredMessage {
         id: Id::new(1, u64::from(number) + 1),
-        // Round about, so that no queue is filled at one go.
+        // Assign owners round-robin, so that no queue is filled all at once.
         owner: OwnerId(1 << 63 | u64::from(number % DEVICES + 1)),
         order: u64::from(number) + 1,
         priority: 0,
@@ -124,7 +126,7 @@ fn a_million_recovered_messages() {
     }
 }
 
-/// The same by the way of intake, ten rounds over all devices.
+/// Prints the memory used by a million messages that are accepted in ten rounds over all devices.
 #[test]
 fn a_million_messages_taken_in() {
     let mut area = recover(&devices(), 2);

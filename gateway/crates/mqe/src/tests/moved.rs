@@ -1,5 +1,5 @@
-//! Compaction moves messages while they wait, are in doubt, or belong to a unit that is not real yet: their ends name
-//! the newest place. (The disk checks the place of every kill.)
+//! Tests that compaction can relocate messages that are waiting, in doubt or in an uncommitted unit, and that
+//! their deletions use the new location. The simulated disk checks the location of every deletion.
 
 use store::{Commit, Id, Moved, OwnerId, Place};
 

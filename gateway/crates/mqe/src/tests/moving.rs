@@ -1,4 +1,5 @@
-//! The rows of exactly-once.md#moving-a-device, and seeded schedules of moves with every fault.
+//! Tests of the rules in exactly-once.md#moving-a-device, and seeded schedules of moves with every kind of
+//! fault.
 
 mod lost;
 mod operated;
@@ -12,13 +13,14 @@ use super::random::Dice;
 use crate::area::{Counter, MoveError, NonPersistent, OnboardError, Role, TokenDigest, WhenFull};
 use crate::frame::ErrorCode;
 
-/// Steps until ASK, BEGIN, the one batch and END are answered. One less: the answer is under way.
+/// The number of link steps after which ASK has its response. The constants below are for BEGIN, the only
+/// batch, and END. One step earlier, the response is in transit.
 const ASKED: usize = 3;
 const BEGUN: usize = 6;
 const SENT: usize = 9;
 const ENDED: usize = 12;
 
-/// Messages 1 and 2 wait at A, and the move to B has taken so many steps.
+/// Queues messages 1 and 2 at A, starts a move to B, and runs `steps` link steps of it.
 fn moving(steps: usize) -> World {
     let mut world = World::new();
     world.give_expiring(1);
@@ -29,7 +31,7 @@ fn moving(steps: usize) -> World {
     world
 }
 
-/// The device has decided so about message 1, and A has not heard of it.
+/// Returns a world in which the device has made the given decision on message 1, but A has not received it.
 fn in_doubt(decide: Decide) -> World {
     let mut world = World::new();
     world.give_expiring(1);
@@ -215,14 +217,15 @@ fn row_late_arrivals_are_forwarded_and_expire_only_at_the_new_gateway() {
 #[test]
 fn row_a_gateway_serves_its_own_devices_only() {
     let mut world = World::new();
-    // Another store of that name has incarnation 1 at B; the stray has a later session, so only the giver tells them apart.
+    // Another device with the same name has incarnation 1 at B. The device from A has a later session, so
+    // only the store that issued the incarnation distinguishes them.
     world.gates[B].connect(0);
     world.gates[B].settle();
     world.gates[B].give_up(0);
     world.visit(A);
     assert!(!world.visit(B));
     assert_eq!(world.gates[B].ended_with(0), Some(ErrorCode::INCARNATION));
-    // Nor does a move make one device of the two.
+    // A move does not merge the two devices either.
     world.order(A, B).unwrap();
     world.steps(A, B, BEGUN);
     assert!(
@@ -260,7 +263,7 @@ fn row_begin_of_a_move_that_has_ended_is_answered_like_end() {
 
 #[test]
 fn row_moves_are_numbered() {
-    // Both are frozen: only the number says whose BEGIN is the old one.
+    // The device is frozen at both gateways, so only the move number shows which BEGIN is stale.
     let mut world = moving(ENDED - 1);
     world.cut(A, B);
     world.order(B, A).unwrap();
@@ -359,7 +362,7 @@ fn seeded_moves_with_every_fault_are_exact() {
     assert!((0..seeds).map(schedule).sum::<u64>() > seeds * 10, "messages must have moved");
 }
 
-/// How often messages have moved.
+/// Runs one seeded schedule. Returns the number of message transfers between gateways.
 fn schedule(seed: u64) -> u64 {
     println!("seed {seed}");
     let (mut world, mut dice) = (World::new(), Dice(seed));
@@ -373,7 +376,8 @@ fn schedule(seed: u64) -> u64 {
             (1, _) => world.cut(one, other),
             (2 | 3, _) => drop(world.late(one, other)),
             (4, _) => drop(world.abandon(one)),
-            // Not what a stray has left behind: that would be another device.
+            // Do not move a record that was created by connecting to the wrong gateway, because that would be
+            // a different device.
             (5..=7, _)
                 if world.gates[one].area.device(&name(0)).is_some_and(|view| view.incarnation.0 > 0) =>
             {

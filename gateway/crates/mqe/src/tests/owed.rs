@@ -1,4 +1,4 @@
-//! What is owed after an end, the park area, and units that were prepared: over crashes at each step.
+//! Tests of pending reports and dead letters, the park area, and prepared units, with a crash at each step.
 
 use std::time::{Duration, Instant};
 
@@ -28,15 +28,17 @@ fn owed(pair: &Pair) -> Vec<Owed> {
     pair.letters.iter().filter_map(owes).collect()
 }
 
-/// Reports that were made: each once.
+/// Returns the number of distinct reports and dead letters that were created.
 fn reports(pair: &Pair) -> usize {
     pair.disk.values(b"y").len()
 }
 
-/// exactly-once.md#device-to-mq, "report in the unit of the confirm": lost or twice else.
+/// The pending report is recorded in the confirm's transaction. Otherwise the report could be lost or
+/// duplicated (exactly-once.md#device-to-mq).
 #[test]
 fn row_the_report_is_owed_in_the_unit_of_the_confirm() {
-    // A crash after: the confirm is on disk, the debt is with the owner, paid, paid on disk.
+    // The crash happens after: 1 the confirm is durable, 2 the pending report is passed to the caller, 3 the
+    // report is created, 4 the report is durable.
     for crash in 1..5 {
         let mut pair = Pair::new();
         pair.offer(name(0), &reporting(1)).unwrap();
@@ -134,7 +136,7 @@ fn parked_messages_wait_for_their_device_over_restarts() {
         let parked: Vec<_> = pair.area.parked().collect();
         assert_eq!((parked.len(), parked[0].device, parked[0].messages), (1, stranger(), 5));
         assert_eq!(pair.area.parked_totals().0, 5);
-        // HELLO does not make it known, an operator does.
+        // A HELLO does not enrol the device. An operator has to release its messages.
         let released = pair.turn(|area, _, batch, _| area.park_release(&stranger(), batch));
         assert_eq!(released, Ok(5));
         pair.sync_all();
@@ -189,13 +191,13 @@ fn the_park_area_has_limits_and_can_be_purged() {
     let purged = pair.turn(|area, _, batch, _| area.park_purge(&stranger(), batch));
     assert_eq!((purged, pair.area.parked_totals()), (Ok(3), (0, 0)));
     assert!(park(&mut pair, 5).is_ok());
-    // A device that is known takes what is parked for it at once.
+    // Once the device is enrolled, its parked messages join its queue immediately.
     pair.turn(|area, _, batch, _| area.add_device(stranger(), batch)).unwrap();
     assert!(park(&mut pair, 6).is_ok());
     assert_eq!(pair.area.device(&stranger()).unwrap().waiting, 2);
 }
 
-/// A batch of a remote source: durable, invisible, and decided later.
+/// A remote source's batch is prepared: it is durable but invisible until it is committed or backed out.
 #[test]
 fn a_prepared_unit_is_invisible_until_it_is_decided_over_crashes() {
     let settings = || AreaSettings {
@@ -270,7 +272,7 @@ fn while_the_clock_is_not_trusted_the_park_area_does_not_ask_for_steps() {
     assert!(pair.area.sweep_paused_until().is_some());
     assert!(pair.area.poll_timeout().is_some_and(|at| at > pair.time), "nothing can be done now");
     assert_eq!((owed(&pair), pair.area.parked_totals().0), (Vec::new(), 2));
-    // Later the clock is believed.
+    // After the pause, the new wall clock time is trusted.
     pair.pass(Duration::from_secs(600));
     (0..3).for_each(|_| pair.gateway_timeout());
     assert_eq!((owed(&pair).len(), pair.area.parked_totals().0), (2, 0));
@@ -297,7 +299,7 @@ fn non_persistent_parked_messages_that_a_start_loses_leave_nothing() {
     }
 }
 
-/// Each accepted message ends as exactly one of the list, counted for ever.
+/// Each accepted message has exactly one outcome, which stays counted after the device is forgotten.
 #[test]
 fn ends_in_the_park_area_stay_counted_when_the_device_is_forgotten() {
     let mut pair = listed(ParkLimits { time_max: Duration::from_secs(100), ..ParkLimits::default() });
@@ -321,7 +323,8 @@ fn ends_in_the_park_area_stay_counted_when_the_device_is_forgotten() {
     }
 }
 
-/// exactly-once.md#gateway-to-device, "mark per priority of what was handed out": what never was is not kept from expiry.
+/// A message that commits late with an id below the high-water mark was never sent, so it is not in doubt and
+/// can still expire (exactly-once.md#gateway-to-device).
 #[test]
 fn row_a_unit_that_becomes_real_below_the_mark_was_not_handed_out() {
     let mut pair = Pair::new();

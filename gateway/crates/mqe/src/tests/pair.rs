@@ -1,6 +1,8 @@
-//! Gateway and devices side by side: the machines, the links between them byte by byte, two disks, and the time.
+//! A test harness that connects a gateway to devices: their state machines, byte-level links between them,
+//! simulated disks on both sides, and a simulated clock.
 //!
-//! Nothing happens by itself: each step is a call. `settle` takes all steps that need no fault until nothing is left.
+//! Nothing runs in the background, so each step is an explicit call. `settle` takes every fault-free step
+//! until no work is left.
 
 mod mq;
 mod policy;
@@ -26,25 +28,25 @@ use crate::{ConnId, DeviceMessage, DeviceName, Now, RequestId, Sequence, StoreId
 
 pub(super) const IDENTITY: StoreIdentity = StoreIdentity([7; 16]);
 
-/// How the device decides what comes.
+/// The decision that a device makes on each message it receives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Decide {
     Store,
     Reject,
     Release,
-    /// Not yet: the test says so later.
+    /// Postpones the decision until the test chooses another.
     Hold,
 }
 
-/// How the gateway's owner decides a put.
+/// How the harness, acting as the gateway's core, handles a put.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Puts {
     Take,
     Refuse,
     Busy,
-    /// It stays in the exits.
+    /// Leaves the put waiting in the exits.
     Hold,
-    /// Into the outbox; it is answered when the entry has ended.
+    /// Adds the put to the outbox. The response is sent when the entry has completed.
     Enter,
 }
 
@@ -55,9 +57,9 @@ pub(super) struct Link {
     held: VecDeque<(Option<Position>, AreaEffect)>,
     pub(super) up: VecDeque<u8>,
     pub(super) down: VecDeque<u8>,
-    /// The gateway has not seen the end.
+    /// Whether the connection is still open at the gateway.
     pub(super) at_gateway: bool,
-    /// The device has not given it up.
+    /// Whether the connection is still open at the device.
     pub(super) at_device: bool,
 }
 
@@ -94,18 +96,19 @@ pub(super) struct Pair {
     pub(super) letters: VecDeque<AreaEffect>,
     pub(super) ledger: Ledger,
     pub(super) cold: VecDeque<ColdWork>,
-    /// Set if queues are offloaded: the summary of each, and the position from which it survives a crash.
+    /// If offloading is enabled, the summary of each offloaded queue, and the position from which it survives
+    /// a crash.
     pub(super) offloaded: Option<BTreeMap<OwnerId, (Summary, Position)>>,
-    /// Entries that were evicted, by number and part.
+    /// The evicted entries, by device number and part.
     pub(super) kept: BTreeMap<(u32, u32), Bytes>,
-    /// Nothing can be kept any more, and what was kept cannot be read.
+    /// If set, evictions fail and evicted entries cannot be read.
     pub(super) index_broken: bool,
     pub(super) evictions: usize,
-    /// Whether a device that restarts sends its first GET behind RESUME.
+    /// Whether a restarted device sends its first GET immediately after RESUME.
     pub(super) gets_early: bool,
-    /// Units that are durable or will be, and invisible: with the number of their message, and what becomes of them.
+    /// The prepared units, each with its message's number and whether it will commit.
     pub(super) prepared: BTreeMap<UnitId, (u32, bool)>,
-    /// Offered, and not on disk.
+    /// The position and number of each offered message that is not durable yet.
     pub(super) undurable: Vec<(Position, u32)>,
     next_conn: u64,
     next_mq: u64,
@@ -136,7 +139,7 @@ impl Pair {
         let mut settings = AreaSettings::new(QMgrName::new("GATE1").unwrap(), IDENTITY);
         settings.onboarding = Onboarding { patterns: vec!["DEV*".to_owned()], devices_max: 100 };
         change(&mut settings);
-        // The only look at a clock: instants cannot be made out of nothing.
+        // The only read of the real clock, because an `Instant` cannot be created any other way.
         let time = Instant::now();
         let mut disk = Disk::default();
         let mut batch = disk.begin();
@@ -171,7 +174,8 @@ impl Pair {
         pair
     }
 
-    /// Another device store; the number is that of its name, so that two may have one name.
+    /// Adds a device with an empty store, and returns its index. `number` selects its name, so two devices
+    /// can share one.
     pub(super) fn add_device(&mut self, number: usize) -> usize {
         let mut settings = DeviceSettings::new(name(number));
         settings.window_messages = 4;
@@ -202,7 +206,7 @@ impl Pair {
 
     // --- gateway ---
 
-    /// One turn of the core.
+    /// Runs `f` as one turn of the core, then submits its batch and handles its effects.
     pub(super) fn turn<T>(
         &mut self,
         f: impl FnOnce(&mut Area, Now, &mut Batch, &mut Vec<AreaEffect>) -> T,
@@ -230,7 +234,7 @@ impl Pair {
         value
     }
 
-    /// A message for a device out of MQ, in a unit of its own, not synced.
+    /// Offers a message from MQ to a device in its own unit, without syncing.
     pub(super) fn offer(
         &mut self,
         device: DeviceName,
@@ -253,7 +257,7 @@ impl Pair {
         Ok(accepted)
     }
 
-    /// The same for device 0, durable.
+    /// Offers a message to device 0 and makes it durable.
     pub(super) fn give(&mut self, number: u32, priority: u8) -> Uid {
         let accepted = self.offer(name(0), &message(number, priority)).unwrap();
         self.sync_all();
@@ -294,7 +298,7 @@ impl Pair {
             let decision = (number.parse().unwrap(), becomes_real.parse().unwrap());
             self.prepared.insert(prepared.unit, decision);
         }
-        // Nobody was told that these were taken.
+        // These messages were lost before they were acknowledged.
         for (_, number) in self.undurable.drain(..) {
             self.ledger.never_durable(number);
         }
@@ -303,12 +307,12 @@ impl Pair {
         self.area = Area::new(self.settings.clone(), &recovered, now, &mut batch).unwrap();
         summaries.into_iter().for_each(|summaries| self.area.start_offloading(summaries).unwrap());
         self.disk.submit(&batch);
-        // Durable before anything is served (store.md#start-and-recovery).
+        // Recovery's writes must be durable before any request is served (store.md#start-and-recovery).
         self.sync_all();
         self.tidy();
     }
 
-    /// Up to `bytes` of a link reach the gateway, and it acts on them.
+    /// Delivers up to `bytes` of a link's data to the gateway, which then processes it.
     pub(super) fn carry_up(&mut self, conn: ConnId, bytes: usize) {
         let now = self.now();
         let Some(link) = self.links.get_mut(&conn).filter(|link| link.at_gateway) else { return };
@@ -319,7 +323,7 @@ impl Pair {
             match event {
                 DeviceEvent::Request { request, frame } => self.request(conn, request, frame),
                 DeviceEvent::Ended(_) => {
-                    // Its last word goes out first.
+                    // Send the connection's final output before closing it.
                     self.release();
                     self.gateway_sees_end(conn);
                 }
@@ -387,7 +391,7 @@ impl Pair {
         self.area.device(&name(0)).unwrap()
     }
 
-    /// Lets frames go whose position is durable, in the order in which they were made.
+    /// Sends the frames whose position is durable, in the order in which they were produced.
     fn release(&mut self) {
         let durable = self.disk.durable();
         for link in self.links.values_mut() {
@@ -451,7 +455,7 @@ impl Pair {
         conn
     }
 
-    /// The device closes its connection. What it has sent may still reach the gateway.
+    /// Closes the device's end of its connection. Data that it already sent may still reach the gateway.
     pub(super) fn give_up(&mut self, device: usize) {
         if let Some(conn) = self.devices[device].conn.take() {
             self.devices[device].machine.disconnected();
@@ -464,7 +468,7 @@ impl Pair {
         self.tidy();
     }
 
-    /// Up to `bytes` of a link reach the device, and it acts on them.
+    /// Delivers up to `bytes` of a link's data to the device, which then processes it.
     pub(super) fn carry_down(&mut self, conn: ConnId, bytes: usize) {
         let Some(link) = self.links.get_mut(&conn).filter(|link| link.at_device) else { return };
         let device = link.device;
@@ -478,7 +482,7 @@ impl Pair {
         }
     }
 
-    /// The device's disk takes one step. False if there was none.
+    /// Completes the oldest pending write on the device's disk. Returns `false` if there is none.
     pub(super) fn device_sync(&mut self, device: usize) -> bool {
         let side = &mut self.devices[device];
         let Some(op) = side.disk.pop_front() else { return false };
@@ -530,7 +534,7 @@ impl Pair {
         sequence
     }
 
-    /// Carries out what the device's machine wants.
+    /// Performs the actions that the device's state machine requests, and queues its output on the link.
     pub(super) fn act(&mut self, device: usize) {
         while let Some(action) = self.devices[device].machine.poll_action() {
             let side = &mut self.devices[device];
@@ -581,7 +585,7 @@ impl Pair {
 
     // --- both ---
 
-    /// Everything that needs no fault, until nothing is left to do.
+    /// Takes every fault-free step until no work is left.
     pub(super) fn settle(&mut self) {
         for _ in 0..100_000 {
             let mut moved = self.sync() | self.cold_step();
@@ -624,12 +628,12 @@ impl Pair {
         (up > 0 && at_gateway) || (at_device && (down > 0 || !at_gateway))
     }
 
-    /// Connections that both sides have left are gone.
+    /// Removes the links that both sides have closed.
     fn tidy(&mut self) {
         self.links.retain(|_, link| link.at_gateway || link.at_device);
     }
 
-    /// Numbers that the device's application has, in the order in which they came.
+    /// Returns the numbers of the messages that the device has stored, in order of arrival.
     pub(super) fn have(&self, device: usize) -> Vec<u32> {
         let mut seen = Vec::new();
         for record in Records::new(&self.devices[device].file) {
@@ -640,7 +644,7 @@ impl Pair {
         seen
     }
 
-    /// The last error frame's code that ended a connection of the device.
+    /// Returns the error code with which the gateway closed the device's last connection, if it sent one.
     pub(super) fn ended_with(&self, device: usize) -> Option<ErrorCode> {
         match self.devices[device].ended.last()? {
             EndWhy::Gateway { code, .. } => Some(*code),
@@ -648,7 +652,7 @@ impl Pair {
         }
     }
 
-    /// Uids in doubt by the area's view.
+    /// Returns the uids that the gateway considers in doubt for device 0.
     pub(super) fn in_doubt(&self) -> BTreeSet<Uid> {
         use crate::area::MessageState;
         let messages = self.area.messages(&name(0)).unwrap();

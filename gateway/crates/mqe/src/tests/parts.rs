@@ -1,4 +1,5 @@
-//! What version 2 adds: parts that go on after a cut, release with a delay; and what a device of version 1 sees of it.
+//! Tests of the features of protocol version 2 (parts that resume after a disconnect, and DEFER), and of
+//! compatibility with version 1 devices.
 
 use std::time::Duration;
 
@@ -23,7 +24,8 @@ fn long_messages_come_over_a_link_that_never_carries_one_whole() {
     pair.offer(name(0), &long(1)).unwrap();
     for cuts in 0..10 {
         if cuts == 2 {
-            // It overtakes, and takes the place of what the device has of the first.
+            // A higher-priority message overtakes the first, and replaces the prefix of it that the device
+            // has.
             let mut urgent = long(2);
             urgent.descriptor.priority = 9;
             pair.offer(name(0), &urgent).unwrap();

@@ -1,5 +1,5 @@
-//! Puts that are answered when they are in the other queue manager
-//! (exactly-once.md#device-to-mq; "where a queue waits for MQ before it answers, the answer to a repeat waits too").
+//! Tests of `put_wait`, with which a put is acknowledged only once it is in the remote queue manager. The
+//! response to a repeated put waits too (exactly-once.md#device-to-mq).
 
 use std::time::Duration;
 
@@ -81,7 +81,7 @@ fn row_the_answer_to_a_repeat_waits_too_whatever_broke() {
     }
 }
 
-/// The entry and the mark are one unit: a crash leaves both or none.
+/// The outbox entry and the put history change in one unit, so a crash leaves both or neither.
 #[test]
 fn row_an_entry_that_was_not_durable_is_made_once() {
     for syncs in 0..3 {
@@ -102,7 +102,8 @@ fn row_an_entry_that_was_not_durable_is_made_once() {
     }
 }
 
-/// The end of the entry is lost with the answer: the sync message says after the crash that it has ended.
+/// A crash loses the entry's completion and the response. The entry is completed again afterwards, as the
+/// sync message would require.
 #[test]
 fn row_an_end_that_was_not_durable_is_said_again() {
     let mut pair = entering();
@@ -122,7 +123,7 @@ fn row_what_can_never_be_put_is_refused_and_stays_refused() {
     put(&mut pair, &[1, 2]);
     pair.drain(Some(Reason::MSG_TOO_BIG_FOR_CHANNEL));
     pair.sync_all();
-    // The answer is lost.
+    // The response is lost.
     pair.crash_gateway();
     pair.connect(0);
     pair.settle();
@@ -134,7 +135,8 @@ fn row_what_can_never_be_put_is_refused_and_stays_refused() {
     assert_eq!((counters.get(Counter::PutTaken), counters.get(Counter::PutRefused)), (1, 1));
 }
 
-/// A request of a device never waits longer than WELCOME says: BUSY decides nothing, and the put comes again.
+/// A request never waits longer than the limit in WELCOME. It then gets BUSY, which is not an outcome, and
+/// the device repeats the put.
 #[test]
 fn a_wait_ends_with_busy_and_the_repeat_finds_its_entry() {
     let mut pair = Pair::with(|settings| settings.limits.wait_ms_max = 5_000);
@@ -151,7 +153,7 @@ fn a_wait_ends_with_busy_and_the_repeat_finds_its_entry() {
         pair.settle();
     }
     assert_eq!((pair.devices[0].decided.clone(), pair.ended_with(0)), (vec![], None));
-    // In MQ while the device pauses: it hears it when it comes again.
+    // The put reaches MQ while the device is backing off. The device learns the outcome when it retries.
     pair.pass(Duration::from_secs(5));
     pair.gateway_timeout();
     pair.settle();
@@ -176,7 +178,7 @@ fn waits_are_bounded_by_the_credit() {
     pair.settle();
     put(&mut pair, &[1, 2, 3, 4, 5]);
     assert_eq!(pair.area.awaited_entries().count(), 3, "the device sends no more");
-    // One that is repeated on the connection counts once.
+    // A put that is repeated on the same connection counts only once against the credit.
     let conn = pair.devices[0].conn.unwrap();
     pair.turn(|area, now, _, out| {
         area.put_arrived(conn, RequestId(99), Sequence(1), out);

@@ -1,5 +1,5 @@
-//! A seeded schedule of everything: messages both ways, cuts at any byte, crashes of either end, lost answers, refusals;
-//! then peace, and the ledger.
+//! Seeded simulation with messages in both directions, disconnects at any byte, crashes of either end, lost
+//! responses and refusals. Each run then settles, and is checked against the ledger.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use super::pair::{Decide, Pair, Puts, message, name};
 use crate::area::{AreaEffect, Counter};
 use crate::{ConnId, DeviceMessage};
 
-/// SplitMix64: small, and the same everywhere.
+/// A SplitMix64 random number generator, which is small and gives the same sequence on every platform.
 pub(super) struct Dice(pub(super) u64);
 
 impl Dice {
@@ -23,7 +23,7 @@ impl Dice {
     }
 }
 
-/// What a schedule may do besides the plain work.
+/// The faults and features that a run includes in addition to normal traffic.
 #[derive(Debug, Clone, Copy)]
 struct Faults {
     gateway_crashes: bool,
@@ -32,7 +32,7 @@ struct Faults {
     expiry: bool,
     moves: bool,
     evictions: bool,
-    /// Senders that want reports, and units that are decided late.
+    /// Whether messages request reports, and prepared units are resolved late.
     debts: bool,
 }
 
@@ -42,10 +42,10 @@ struct Run {
     faults: Faults,
     next: u32,
     next_put: u32,
-    /// A disk that is slow in this run: one in so many syncs comes about.
+    /// The slowness of the gateway's disk: on average, one in this many sync attempts succeeds.
     lazy: u64,
     mortal: BTreeSet<u32>,
-    /// Numbers whose senders want to hear of their end.
+    /// The numbers of the messages that request reports.
     reporting: BTreeSet<u32>,
 }
 
@@ -128,7 +128,7 @@ impl Run {
             }
             58..70 => {
                 if self.dice.roll(self.lazy) == 0 {
-                    // All that waits goes in one group, or the oldest alone.
+                    // Sync either all pending batches as a group, or only the oldest.
                     let all = self.dice.roll(2) == 0;
                     while self.pair.sync() && all {}
                 }
@@ -209,14 +209,14 @@ impl Run {
         self.pair.connect(0);
         self.pair.settle();
         for _ in 0..3 {
-            // A device that was told BUSY comes again, a window that was full goes on.
+            // Let the device retry after BUSY, and let delivery continue after a full window.
             self.pair.pass(Duration::from_secs(61));
             self.pair.device_timeout(0);
             self.pair.gateway_timeout();
             self.pair.settle();
         }
         for _ in 0..20 {
-            // What could not be paid is tried again.
+            // Let reports that could not be sent be retried.
             if self.pair.area.owed() > 0 {
                 self.pair.pass(Duration::from_secs(61));
                 self.pair.gateway_timeout();
@@ -234,7 +234,7 @@ impl Run {
         assert_eq!(count(Counter::Rejected), pair.dead_letters() as u64, "seed {seed}");
         assert_eq!(count(Counter::Strange), 0, "seed {seed}");
 
-        // Which ones ended otherwise the application cannot know; how many it can.
+        // The application cannot know which messages had another outcome than delivery, only how many.
         let have: BTreeSet<u32> = pair.have(0).into_iter().collect();
         assert_eq!(have.len(), pair.have(0).len(), "seed {seed}: something came twice: {:?}", pair.have(0));
         assert_eq!(have.len() as u64, count(Counter::Delivered), "seed {seed}");
@@ -245,7 +245,8 @@ impl Run {
         if !self.faults.refusals {
             assert!(missing.iter().all(|number| self.mortal.contains(number)), "seed {seed}: {missing:?}");
         }
-        // One report for each that wants one; none for what was refused or purged.
+        // Each delivered or expired message that requests a report gets exactly one. Rejected and purged
+        // messages get none.
         let wants = |number: &&u32| self.reporting.contains(number);
         let delivered = have.iter().filter(wants).count();
         let expired = missing.iter().filter(wants).count();
@@ -259,7 +260,8 @@ impl Run {
         assert_eq!((pair.area.owed(), pair.area.bytes()), (0, 0), "seed {seed}");
         assert_eq!(pair.disk.values(b"dO").len(), 0, "seed {seed}");
 
-        // What a device releases or refuses it takes out of its order, and what is decided late comes late.
+        // Order is not checked if messages can be released, rejected or committed late, because these change
+        // it.
         let faults = pair.ledger.check(&missing, !self.faults.refusals && !self.faults.debts);
         assert_eq!(faults, [], "seed {seed}");
 
@@ -273,7 +275,7 @@ impl Run {
     }
 }
 
-/// How often entries left memory.
+/// Runs a simulation for each seed. Returns the total number of evictions.
 fn runs(seeds: std::ops::Range<u64>, faults: Faults) -> usize {
     let mut evictions = 0;
     for seed in seeds {

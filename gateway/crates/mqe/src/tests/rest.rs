@@ -1,4 +1,4 @@
-//! The mark goes when it says nothing any more: nothing is in doubt, and the device is gone.
+//! Tests that a device's high-water mark is removed once nothing is in doubt and the device has disconnected.
 
 use super::pair::{Decide, Pair, message, name};
 use crate::area::{AreaEffect, Counter};
@@ -9,7 +9,7 @@ fn marks(pair: &Pair) -> usize {
     pair.disk.values(b"dM").len()
 }
 
-/// Time for what waits for none.
+/// Runs the timers that are due, and syncs.
 fn calm(pair: &mut Pair) {
     pair.gateway_timeout();
     pair.sync_all();
@@ -32,7 +32,7 @@ fn a_settled_device_leaves_no_mark() {
     leave(&mut pair);
     calm(&mut pair);
     assert_eq!(marks(&pair), 0);
-    // What comes later was never handed out, whatever happens.
+    // A later message was never sent, so it is not in doubt after a crash.
     pair.give(2, 0);
     pair.crash_gateway();
     assert_eq!((pair.view().waiting, pair.view().in_doubt), (1, 0));
@@ -42,7 +42,8 @@ fn a_settled_device_leaves_no_mark() {
     assert_eq!(pair.view().counters.get(Counter::Strange), 0);
 }
 
-/// Also when it comes back before the removal, or the crash comes before it is on disk.
+/// Delivery stays correct if the device reconnects before its mark is removed, or if the gateway crashes
+/// before the removal is durable.
 #[test]
 fn at_any_moment() {
     for (steps, crash) in (0..4).flat_map(|steps| [(steps, false), (steps, true)]) {
@@ -88,7 +89,7 @@ fn what_is_in_doubt_keeps_the_mark() {
     pair.crash_gateway();
     calm(&mut pair);
     assert_eq!((marks(&pair), pair.view().in_doubt), (1, 1));
-    // An operator's word ends it; the tombstone stays for the device.
+    // An operator removes the message by force. Its tombstone remains for the device to report on.
     let uid = *pair.in_doubt().first().unwrap();
     pair.turn(|area, now, batch, _| area.force(now, &name(0), uid, batch)).unwrap();
     calm(&mut pair);
@@ -97,7 +98,7 @@ fn what_is_in_doubt_keeps_the_mark() {
     assert_eq!(pair.view().tombstones, 1);
 }
 
-/// A session without a machine on the other side, up to a message that it was handed out.
+/// Opens a session directly on the `Area`, fetches one message, and returns its uid.
 fn fetch(pair: &mut Pair, device: usize, conn: ConnId) -> Uid {
     pair.turn(|area, now, batch, out| {
         let hello = Hello {
@@ -115,7 +116,7 @@ fn fetch(pair: &mut Pair, device: usize, conn: ConnId) -> Uid {
     })
 }
 
-/// What was released waits again, and a restart does not take it for handed out.
+/// A released message returns to waiting, and is not in doubt after a restart.
 #[test]
 fn what_was_released_waits_on() {
     let mut pair = Pair::new();
@@ -137,7 +138,7 @@ fn what_was_released_waits_on() {
     assert_eq!(pair.have(0), [1]);
 }
 
-/// A start after a crash with many connected devices removes their marks in steps.
+/// After a crash with many connected devices, their marks are removed in steps.
 #[test]
 fn many_marks_go_in_steps() {
     let mut pair = Pair::with(|settings| settings.onboarding.devices_max = 10_000);
@@ -160,7 +161,7 @@ fn many_marks_go_in_steps() {
     assert_eq!(left, [2_500, 1_500, 500, 0]);
 }
 
-/// A session on a connection, with a GET of one message; gives what was handed out.
+/// Opens a session on the connection, requests one message, and returns the uids that were sent.
 fn session(pair: &mut Pair, conn: u64, incarnation: u32) -> Vec<Uid> {
     pair.turn(|area, now, batch, out| {
         let hello = Hello {
@@ -183,7 +184,7 @@ fn session(pair: &mut Pair, conn: u64, incarnation: u32) -> Vec<Uid> {
     })
 }
 
-/// The mark of a device that has come back, and has something again, before its mark went is needed again.
+/// A mark that is due for removal is kept if the device reconnects and is sent a message first.
 #[test]
 fn a_mark_that_is_needed_again_stays() {
     let mut pair = Pair::new();

@@ -1,4 +1,5 @@
-//! Room in doubt that comes free without the device's own request: the GET that waits is served.
+//! Tests that a pending GET is served when the number of messages in doubt drops below its limit without a
+//! request from the device.
 
 use std::time::Duration;
 
@@ -6,7 +7,7 @@ use super::pair::{Decide, Pair, name};
 use super::to_device::until_get;
 use crate::RequestId;
 
-/// A message that ends in the dead-letter queue makes room for the next: the GET that waits gets it.
+/// Dead-lettering a message frees in-doubt capacity, so the pending GET receives the next message.
 #[test]
 fn row_room_in_doubt_after_a_dead_letter_is_for_the_get_that_waits() {
     let mut pair = Pair::with(|settings| settings.in_doubt_max = 1);
@@ -25,7 +26,7 @@ fn row_room_in_doubt_after_a_dead_letter_is_for_the_get_that_waits() {
     pair.finish_letter();
     pair.gateway_timeout();
     assert_eq!(pair.in_doubt().into_iter().collect::<Vec<_>>(), [two]);
-    // With nothing in doubt and no GET nothing is left to wait for.
+    // With nothing in doubt and no pending GET, no timer remains.
     pair.turn(|area, now, batch, out| {
         let reason = mq_wire::Reason::UNKNOWN_OBJECT_NAME;
         area.reject(conn, RequestId(62), two, reason, batch, out);
@@ -35,7 +36,7 @@ fn row_room_in_doubt_after_a_dead_letter_is_for_the_get_that_waits() {
     assert_eq!(pair.area.poll_timeout(), None);
 }
 
-/// The same when an operator ends it.
+/// An operator's forced removal frees in-doubt capacity, so the pending GET receives the next message.
 #[test]
 fn row_room_in_doubt_after_a_force_is_for_the_get_that_waits() {
     let mut pair = Pair::with(|settings| settings.in_doubt_max = 1);

@@ -1,4 +1,5 @@
-//! The disk is full: nothing new is taken, what drains goes on, and afterwards all goes on in its order (store.md#a-full-or-failing-disk).
+//! Tests of a full disk: new work is refused, queues keep draining, and work resumes in order afterwards
+//! (store.md#a-full-or-failing-disk).
 
 use std::time::Duration;
 
@@ -26,7 +27,8 @@ fn messages_are_refused_for_the_time() {
         assert_eq!(refused, Undelivered::NoRoom { device: name(device) });
         assert_eq!((refused.reason(), refused.is_temporary()), (Reason::STORAGE_MEDIUM_FULL, true));
     }
-    // What would be refused for good needs room elsewhere: it waits too.
+    // An invalid message is also refused only temporarily, because a permanent refusal would need disk space
+    // elsewhere.
     let mut bad = message(3, 0);
     bad.queue = Default::default();
     assert!(pair.offer(name(0), &bad).unwrap_err().is_temporary());
@@ -43,7 +45,7 @@ fn what_drains_goes_on() {
         pair.give(number, 0);
     }
     pair.area.set_room(Room::Short);
-    // A refusal, a release, confirms, and RESUMEs.
+    // Reject, release and confirm messages, with a RESUME after each.
     pair.devices[0].decide = Decide::Hold;
     pair.connect(0);
     pair.settle();
@@ -73,7 +75,7 @@ fn puts_wait_and_go_on_in_their_order() {
     pair.settle();
     pair.put(0, 1);
     pair.settle();
-    // One is in the exits when the room goes.
+    // One put is in the exits when the disk fills up.
     pair.puts = Puts::Hold;
     pair.put(0, 2);
     pair.settle();
@@ -86,12 +88,12 @@ fn puts_wait_and_go_on_in_their_order() {
     pair.settle();
     wait_out(&mut pair);
     assert_eq!(pair.in_mq(), [1]);
-    // A refusal is a decision too.
+    // Refusals are postponed too, because they are recorded outcomes.
     pair.puts = Puts::Refuse;
     wait_out(&mut pair);
     pair.puts = Puts::Take;
     assert_eq!(pair.view().counters.get(Counter::PutRefused), 0);
-    // Also on another connection, and what was taken before is answered.
+    // Puts stay blocked on a new connection, while those accepted earlier are still acknowledged.
     pair.connect(0);
     pair.settle();
     wait_out(&mut pair);
@@ -116,7 +118,7 @@ fn new_devices_come_later() {
     let listed = pair.turn(|area, _, batch, _| area.add_device(name(2), batch));
     assert_eq!(listed, Err(OnboardError::NoRoom { device: name(2) }));
     assert_eq!(pair.area.device_count(), 1);
-    // A known one that lost its store is let in.
+    // A known device that lost its store can still log in.
     pair.lose_device_store(0);
     pair.connect(0);
     pair.settle();

@@ -1,4 +1,4 @@
-//! Pause, disable, and removals that take their time.
+//! Tests of pausing and disabling a device, and of removals that take several steps.
 
 use mq_wire::Reason;
 
@@ -66,7 +66,7 @@ fn acceptance_11_a_long_removal_goes_on_after_a_crash_and_ends_each_message_once
         assert_eq!((pair.view().waiting, pair.give_all(5_000..5_001)), (200, 1));
         pair.gateway_timeout();
         pair.sync_all();
-        // The device is gone, and its dead letters are still owed.
+        // The device is removed, but its dead letters are still pending.
         pair.crash_gateway();
         pair.after(0);
         let counters = pair.area.unknown_counters();

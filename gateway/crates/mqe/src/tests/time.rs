@@ -1,4 +1,4 @@
-//! What time does to the area: the bounded sweep, the clock that jumps, windows that are sent again in pieces.
+//! Tests of expiry: the bounded sweep, wall clock jumps, and a GET that skips many expired messages.
 
 use std::time::Duration;
 

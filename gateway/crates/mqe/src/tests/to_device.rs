@@ -1,4 +1,5 @@
-//! The rows of exactly-once.md#gateway-to-device, each with what breaks without it.
+//! Tests of the rules in exactly-once.md#gateway-to-device. Each checks for the failure that its rule
+//! prevents.
 
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use crate::area::{AreaEffect, Counter, NonPersistent};
 use crate::frame::{ErrorCode, Frame, Hello, VERSION};
 use crate::{ConnId, Incarnation, RequestId, Sequence, SessionId};
 
-/// Steps until the device's machine is ready and its first GET is at the gateway, without any more.
+/// Connects device 0, and runs only until it is ready and its first GET has reached the gateway.
 pub(super) fn until_get(pair: &mut Pair) -> ConnId {
     let conn = pair.connect(0);
     while !pair.devices[0].machine.is_ready() {
@@ -51,7 +52,7 @@ fn row_frames_wait_for_the_mark() {
     assert!(pair.links[&conn].down.is_empty(), "the mark is not on disk: nothing leaves");
     pair.sync_all();
     assert!(!pair.links[&conn].down.is_empty());
-    // The device has it; the gateway crashes: it is in doubt, and does not expire.
+    // The device stores the message and the gateway crashes. The message stays in doubt, and does not expire.
     pair.carry_down(conn, 1000);
     while pair.device_sync(0) {}
     assert_eq!(pair.have(0), [1]);
@@ -67,7 +68,7 @@ fn row_frames_wait_for_the_mark() {
 #[test]
 fn row_mark_per_priority_of_what_was_handed_out() {
     let mut pair = Pair::with(|settings| settings.limits.window_messages_max = 1);
-    // The urgent one has the higher number; the other was never handed out.
+    // The urgent message has the higher id, and is the only one that is sent.
     let (patient, urgent) = (mortal(&pair, 1, 0), mortal(&pair, 2, 9));
     pair.offer(name(0), &patient).unwrap();
     pair.offer(name(0), &urgent).unwrap();
@@ -109,7 +110,7 @@ fn row_note_is_forgotten_after_the_answer() {
     pair.sync_all();
     pair.carry_down(conn, 1000);
     while pair.device_sync(0) {}
-    // CONFIRM is on its way and never arrives.
+    // CONFIRM has been sent, but never arrives.
     assert!(!pair.links[&conn].up.is_empty());
     assert_eq!(pair.devices[0].machine.state().noted.len(), 1, "the note stays until the answer");
     pair.gateway_sees_end(conn);
@@ -131,7 +132,7 @@ fn row_frames_of_an_older_session_are_refused() {
     pair.carry_down(old, 1000);
     while pair.device_sync(0) {}
     assert!(!pair.links[&old].up.is_empty(), "the confirm on the old connection");
-    // A second device of the same name; it has another store.
+    // A second device with the same name and a different store connects.
     let other = pair.add_device(0);
     pair.devices[other].decide = Decide::Hold;
     let new = pair.connect(other);
@@ -163,7 +164,7 @@ fn row_device_reads_nothing_more_from_the_old_connection() {
     pair.carry_down(old, 10_000);
     while pair.device_sync(0) {}
     assert_eq!(pair.have(0), [], "what the old connection still holds never comes");
-    // It comes to wait again, and may expire.
+    // RESUME returns the message to waiting, so it can expire.
     pair.devices[0].decide = Decide::Hold;
     pair.carry_up(new, 1000);
     pair.sync_all();
@@ -175,7 +176,7 @@ fn row_device_reads_nothing_more_from_the_old_connection() {
     assert_eq!(pair.have(0), []);
 }
 
-/// The device's half in time: what the owner holds undecided from the old connection holds HELLO back.
+/// The device delays HELLO until the application has decided on the messages from the old connection.
 #[test]
 fn row_device_decides_what_it_read_before_it_says_hello() {
     let mut pair = Pair::new();
@@ -200,13 +201,13 @@ fn row_device_decides_what_it_read_before_it_says_hello() {
 #[test]
 fn row_welcome_reserves_and_resume_puts_in_force() {
     let mut pair = Pair::new();
-    // A HELLO(0) that is late: the device gave that connection up.
+    // A HELLO with incarnation 0 arrives late, after the device has abandoned its connection.
     let late = pair.connect(0);
     let bytes: Vec<u8> = pair.links[&late].up.iter().copied().collect();
     pair.connect(0);
     pair.settle();
     assert_eq!(pair.view().incarnation, Incarnation(2), "the first number was reserved and never used");
-    // The same bytes once more, on a connection of their own.
+    // Replay the same HELLO on another connection.
     pair.give_up(0);
     let again = pair.connect(0);
     pair.links.get_mut(&again).unwrap().up = bytes.into_iter().collect();
@@ -384,7 +385,7 @@ fn row_repeat_of_a_rejected_message_is_ignored() {
     pair.sync_all();
     pair.carry_down(conn, 1000);
     while pair.device_sync(0) {}
-    // REJECT is on its way; the gateway sends the message again meanwhile.
+    // While REJECT is in transit, the gateway resends the message.
     pair.pass(Duration::from_secs(61));
     pair.gateway_timeout();
     pair.sync_all();
@@ -440,7 +441,8 @@ fn row_refusals_are_said_again_in_resume() {
     }
 }
 
-/// The dead-letter put falls into a time in which the device resumes, on either side of it.
+/// A rejected message is dead-lettered exactly once, whether a crash or a RESUME comes before or after the
+/// dead-letter put.
 #[test]
 fn row_a_rejected_message_ends_once_wherever_the_crash_falls() {
     for crash in 0..4 {
@@ -460,11 +462,12 @@ fn row_a_rejected_message_ends_once_wherever_the_crash_falls() {
                 pair.crash_gateway();
             }
             2 => {
-                // The device comes again while the letter is on its way.
+                // The device reconnects while the dead letter is pending.
                 pair.connect(0);
             }
             _ => {
-                // The same, and the crash comes when RESUME was answered.
+                // The device reconnects while the dead letter is pending, and the gateway crashes after
+                // RESUMED.
                 until_get(&mut pair);
                 pair.sync_all();
                 pair.crash_gateway();
@@ -480,7 +483,7 @@ fn row_a_rejected_message_ends_once_wherever_the_crash_falls() {
     }
 }
 
-/// The dead-letter queue does not take it: the letter comes again, by time and by the device's word.
+/// If the dead-letter put fails, it is retried after a timeout or when the device repeats its rejection.
 #[test]
 fn row_a_rejected_message_is_not_forgotten_when_its_letter_fails() {
     for by_time in [true, false] {
@@ -495,7 +498,7 @@ fn row_a_rejected_message_is_not_forgotten_when_its_letter_fails() {
         assert_eq!(pair.letters.len(), 1);
         pair.letters.clear();
         if by_time {
-            // Also when the device has gone.
+            // The retry happens even if the device has disconnected.
             pair.gateway_sees_end(conn);
             pair.pass(Duration::from_secs(61));
             pair.gateway_timeout();
@@ -519,7 +522,7 @@ fn row_resume_settles_all_in_one_unit() {
     pair.sync_all();
     pair.devices[0].decide = Decide::Hold;
     pair.carry_down(conn, 10_000);
-    // Two of the four are stored when the link breaks.
+    // Two of the four messages are stored when the connection is lost.
     pair.devices[0].decide = Decide::Store;
     pair.decide_held(0);
     pair.device_sync(0);
@@ -554,7 +557,7 @@ fn row_resume_clears_the_mark() {
     let conn = until_get(&mut pair);
     pair.sync_all();
     pair.gateway_sees_end(conn);
-    // The device never got it and says so; then another is handed out instead.
+    // RESUME shows that the device never received the first message. The second is then sent instead.
     pair.offer(name(0), &two).unwrap();
     pair.sync_all();
     until_get(&mut pair);
@@ -581,7 +584,7 @@ fn row_resume_clears_the_mark_also_on_disk() {
     pair.give_up(0);
     pair.gateway_sees_end(old);
     assert_eq!(pair.view().in_doubt, 1);
-    // The device resumes and asks for nothing.
+    // The device resumes, but sends no GET.
     let (incarnation, last_session) = {
         let state = pair.devices[0].machine.state();
         (state.incarnation, state.session)
@@ -598,7 +601,8 @@ fn row_resume_clears_the_mark_also_on_disk() {
     assert_eq!(pair.view().counters.get(Counter::Expired), 1, "not kept from expiry for nothing");
 }
 
-/// Requests of the older connection that were read before it was closed, and come into the core behind the new HELLO.
+/// The core refuses requests of an older connection that were read before it was closed, but arrive after the
+/// new HELLO.
 #[test]
 fn row_frames_of_an_older_session_are_refused_in_the_core_too() {
     let mut pair = Pair::new();
@@ -628,7 +632,7 @@ fn row_frames_of_an_older_session_are_refused_in_the_core_too() {
     }
     assert_eq!(fenced, 4);
     assert_eq!(pair.view().in_doubt, 1, "nothing ended");
-    // Nor does the late end of the older connection end the newer session.
+    // The late close of the older connection does not end the newer session either.
     pair.turn(|area, _, _, _| area.closed(old));
     assert_eq!(pair.view().session.map(|(conn, _)| conn), Some(ConnId(100)));
 }
@@ -649,7 +653,7 @@ fn row_a_message_that_was_not_refused_is_not_dead_lettered() {
     assert_eq!(pair.view().in_doubt, 1);
 }
 
-/// What came and was not even told to the owner when the connection broke never came.
+/// On a disconnect, the device discards messages that it has read but not yet passed to the application.
 #[test]
 fn row_device_forgets_what_it_read_and_did_not_tell() {
     let mut pair = Pair::new();

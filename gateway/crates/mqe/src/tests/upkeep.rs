@@ -1,4 +1,4 @@
-//! The store's part in the tests of the area: compaction, and queues that leave memory.
+//! Simulates the store's maintenance work for tests of `Area`: compaction, offloading and eviction.
 //!
 //! The gateway offloads queues. Eviction is used only by callers of the library that do not start offloading.
 
@@ -10,7 +10,7 @@ use super::pair::Pair;
 use crate::area::{ColdWork, cold_entries, owner_of, unsettled_owners};
 
 impl Pair {
-    /// Turns offloading on, also for later starts. Call it before the first message.
+    /// Enables offloading, including after restarts. Call it before adding any message.
     pub(super) fn offloading(mut self) -> Self {
         self.offloaded = Some(BTreeMap::new());
         self.area.start_offloading(Vec::new()).unwrap();
@@ -25,7 +25,8 @@ impl Pair {
         self.evictions += count as usize;
     }
 
-    /// Replaces the messages of offloaded queues with their summaries, as the gateway's start does, and checks the summaries.
+    /// Replaces the messages of offloaded queues with their summaries, as the gateway's start does, and
+    /// checks the summaries.
     pub(super) fn take_summaries(&mut self, recovered: &mut Recovered) -> Option<Vec<(OwnerId, Summary)>> {
         let (offloaded, unsettled) = (self.offloaded.as_mut()?, unsettled_owners(recovered));
         offloaded.retain(|owner, (summary, position)| {
@@ -42,7 +43,7 @@ impl Pair {
         Some(offloaded.iter().map(|(owner, (summary, _))| (*owner, *summary)).collect())
     }
 
-    /// Compaction writes some of the live messages again at other places.
+    /// Simulates compaction by relocating the live messages whose index `wanted` selects.
     pub(super) fn compact(&mut self, wanted: impl Fn(usize) -> bool) {
         let ids = self.disk.movable();
         let ids = ids.into_iter().enumerate().filter(|(at, _)| wanted(*at)).map(|(_, id)| id);
@@ -56,7 +57,7 @@ impl Pair {
         self.disk.submit(&batch);
     }
 
-    /// One piece of work on entries that leave memory, or come back.
+    /// Performs one pending eviction or load. Returns `false` if there is none.
     pub(super) fn cold_step(&mut self) -> bool {
         self.cold.extend(std::iter::from_fn(|| self.area.poll_cold()));
         let Some(work) = self.cold.pop_front() else { return false };
@@ -95,7 +96,7 @@ impl Pair {
     }
 }
 
-/// The ids of entries as they are kept.
+/// Returns the ids from encoded queue entries.
 fn ids(entries: &[u8]) -> BTreeSet<&[u8]> {
     entries.chunks(33).map(|entry| &entry[..8]).collect()
 }

@@ -1,9 +1,10 @@
-//! The rules of "Moving a device" (architecture.md) in every order of events, for two gateways and one device.
-//! It tries the rules, and uses none of the crate's code.
+//! An exhaustive model check of the rules in exactly-once.md#moving-a-device, over every order of events for
+//! two gateways and one device. It tests the rules themselves, and uses none of the crate's code.
 //!
-//! Messages and moves are bounded; faults are not. A step is one durable unit, and a batch holds one message.
-//! Left to the seeded schedules: order, tombstones, the device's puts, limits, removal, a third gateway.
-//! `Leaving` is `Home` here, since they differ in puts alone.
+//! The numbers of messages and moves are bounded, but faults are not. A step is one durable transaction, and
+//! a batch holds one message. Ordering, tombstones, the device's puts, limits, removal and a third gateway
+//! are left to the seeded schedules. The `Leaving` role is modelled as `Home`, because they differ only in
+//! how they handle puts.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 
@@ -42,9 +43,10 @@ fn every_rule_is_needed() {
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Rule {
     AliasIsKept,
-    /// Else the second hop names a message by the uid of the gateway between, which the device never saw.
+    /// Without this rule, the second hop identifies a message by the intermediate gateway's uid, which the
+    /// device never saw.
     AliasTravelsOn,
-    /// Else one that is handed out anew travels under the name of its earlier hand-out.
+    /// Without this rule, a redelivered message is transferred under the uid of its earlier delivery.
     AliasEndsAtResume,
     DoubtHoldsOffExpiry,
     HeldDoesNotExpire,
@@ -55,7 +57,8 @@ enum Rule {
     EndIsRemembered,
     AbandonWaitsForAnswer,
     AbandonCanBeTooLate,
-    /// `NeverBegun` stores nothing, so only the newer link keeps out a BEGIN that ABANDON has overtaken.
+    /// The `NeverBegun` response stores nothing, so only fencing by the newer link rejects a BEGIN that
+    /// ABANDON has overtaken.
     LateBeginIsFenced,
 }
 
@@ -71,9 +74,11 @@ enum Harm {
 #[derive(Debug, Clone, Copy)]
 struct Model {
     messages: usize,
-    /// Orders of an operator; the return after an abandon is not counted.
+    /// The maximum number of moves that an operator starts. The return after an abandoned move is not
+    /// counted.
     moves: u8,
-    /// Requests and answers can cross, and outlive their link. Else they arrive at once or never: fewer states.
+    /// Whether requests and responses can cross, and outlive their link. Otherwise they arrive immediately or
+    /// never, which gives fewer states.
     has_delays: bool,
     without: Option<Rule>,
 }
@@ -81,9 +86,9 @@ struct Model {
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 struct World {
     gateways: [Gateway; 2],
-    /// Where the device has resumed, unless it is offline.
+    /// The gateway at which the device has resumed, or `None` if it is offline.
     session: Option<usize>,
-    /// What the device has stored, and not seen confirmed.
+    /// The stored messages whose confirm has not been acknowledged.
     notes: BTreeSet<Uid>,
     fates: Vec<Fate>,
     moves: u8,
@@ -99,15 +104,15 @@ struct Fate {
 struct Gateway {
     role: Role,
     move_number: u8,
-    /// The last move whose END it took.
+    /// The number of the last move whose END this gateway accepted.
     ended: u8,
     queue: Vec<Entry>,
-    /// The sender's uid of the last batch taken.
+    /// The sender's uid for the message in the last accepted batch.
     last: Option<Uid>,
-    /// A batch that it has forwarded may have been taken without its knowing.
+    /// Whether the peer may have accepted a forwarded batch without this gateway receiving the response.
     is_unsure: bool,
     link: Link,
-    /// A request of its own on a broken link: it can still arrive.
+    /// A request that this gateway sent on a broken link, and that can still arrive.
     late: Option<Request>,
 }
 
@@ -131,7 +136,7 @@ struct Link {
     answer: Option<Answer>,
 }
 
-/// Each hop makes a new one.
+/// A message's uid, which changes with each hop.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Uid {
     message: usize,
@@ -164,7 +169,7 @@ enum Answer {
     Refused,
 }
 
-/// Offers a step: its name, whether it can happen, and what it does.
+/// A callback that receives a candidate step: its name, whether it is enabled, and its effect.
 type Offer<'a> = dyn FnMut(&'static str, bool, &dyn Fn(&mut World)) + 'a;
 
 impl Model {
@@ -218,7 +223,7 @@ impl Model {
                 w.fates[entry.uid.message].deliveries += 1;
                 w.notes.insert(entry.uid);
             });
-            // A confirm that is lost is one that is not made.
+            // A lost confirm is not modelled, because it is equivalent to not sending one.
             for (name, is_heard) in [("confirm", true), ("confirm, answer lost", false)] {
                 step(name, is_noted, &|w| {
                     w.gateways[at].queue.remove(index);
@@ -269,7 +274,7 @@ impl Gateway {
     }
 
     fn lose_link(&mut self) {
-        // A late ASK changes nothing.
+        // A late ASK has no effect, so it is not kept.
         self.late = self.link.request.filter(|request| *request != Request::Ask).or(self.late);
         self.link = Link::default();
     }
@@ -386,10 +391,10 @@ impl World {
     }
 }
 
-/// A step into a state: from which, its name, and at which gateway.
+/// A transition into a state: the source state, the step's name, and the gateway at which it happens.
 type Edge = (usize, &'static str, usize);
 
-/// Looks for the expected harm, or for all if none is expected, and prints the shortest way to it.
+/// Searches for the expected violation, or for any if none is expected, and prints the shortest trace to it.
 fn check(model: Model, expected: Option<Harm>) {
     let mut harms = vec![Harm::Lost, Harm::DeliveredTwice, Harm::ExpiredAndDelivered, Harm::ServedByBoth];
     harms.retain(|harm| expected.is_none_or(|expected| expected == *harm));
@@ -434,7 +439,8 @@ fn explore(model: Model, harms: &[Harm], edges: &mut Vec<Vec<Edge>>) -> Option<(
     first_stuck(ends, edges).map(|state| (Harm::Stuck, state))
 }
 
-/// Walks back from the ends. A way out that needs an operator, a fault or expiry does not count.
+/// Returns the first state that cannot reach a final state, by searching backwards from the final states.
+/// Paths that need an operator, a fault or an expiry do not count.
 fn first_stuck(mut open: Vec<usize>, edges: &[Vec<Edge>]) -> Option<usize> {
     let is_progress = |name: &str| {
         !name.ends_with("lost") && !["put", "expire", "move", "abandon", "restart"].contains(&name)

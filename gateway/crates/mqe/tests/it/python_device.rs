@@ -1,5 +1,6 @@
-//! `device-protocol.md` is enough to write a device: the one in Python (`examples/device.py`) fetches and puts through a
-//! connection that is cut at the worst moment, and everything comes once.
+//! Checks that `device-protocol.md` is sufficient to implement a device. The Python device in
+//! `examples/device.py` gets and puts messages over a connection that drops at CONFIRM, and each message
+//! arrives exactly once.
 
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test may fail loudly, its helpers too")]
 
@@ -24,7 +25,7 @@ struct Gateway {
     begun: Instant,
     puts: Vec<Bytes>,
     conns: u64,
-    /// The connection is cut when CONFIRM has come, before anything is made of it.
+    /// Whether to drop the connection when CONFIRM arrives, before processing it.
     cut_at_confirm: bool,
 }
 
@@ -127,7 +128,7 @@ impl Gateway {
     }
 }
 
-/// Runs the device once; its lines.
+/// Runs the Python device once, and returns the lines that it printed.
 fn device(gateway: &mut Gateway, listener: &TcpListener, state: &Path, more: &[&str]) -> Vec<String> {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/device.py");
     let port = listener.local_addr().unwrap().port().to_string();
@@ -151,7 +152,7 @@ fn a_device_in_python_gets_and_puts_everything_once() {
     if Command::new("python3").arg("--version").output().is_err() {
         let is_ci = std::env::var("CI").is_ok_and(|value| !["", "0", "false"].contains(&value.as_str()));
         assert!(!is_ci, "python3 is not installed; tests are not skipped when CI is set");
-        // The harness would capture `eprintln!`.
+        // Write directly, because the test harness would capture `eprintln!`.
         std::io::stderr().write_all(b"SKIPPED python_device: python3 is not installed\n").unwrap();
         return;
     }
@@ -170,7 +171,7 @@ fn a_device_in_python_gets_and_puts_everything_once() {
     assert!(lines[0].contains("taken") && lines[1].contains("first") && lines[2].contains("second"));
     assert_eq!(gateway.area.device(&name).unwrap().in_doubt, 2);
 
-    // It comes again with what it noted: nothing is printed or put a second time.
+    // The device reconnects with the uids that it noted, so nothing is printed or put a second time.
     gateway.cut_at_confirm = false;
     gateway.give(name, "third");
     let lines = device(&mut gateway, &listener, &state, &[]);

@@ -1,4 +1,4 @@
-//! What the sweep looks at, counted.
+//! Tests of the expiry sweep, including how many devices it scans.
 
 use std::time::{Duration, Instant};
 
@@ -46,7 +46,7 @@ impl World {
         self.now.wall_ms += time.as_millis() as u64;
     }
 
-    /// As long as the area says that its time has come: the messages that each step ended.
+    /// Runs the sweep for as long as a timeout is due. Returns the number of messages that each step expired.
     fn sweep(&mut self) -> Vec<u64> {
         let mut steps = Vec::new();
         while self.area.poll_timeout().is_some_and(|at| at <= self.now.instant) {
@@ -72,7 +72,7 @@ fn name(number: u32) -> DeviceName {
     DeviceName::new(&format!("DEV{number:06}")).unwrap()
 }
 
-/// One message that expires among a hundred thousand devices costs a look at one of them.
+/// With 100,000 devices and one expiring message, the sweep scans only one device.
 #[test]
 fn the_sweep_looks_at_what_expires() {
     let mut world = World::new();
@@ -86,7 +86,7 @@ fn the_sweep_looks_at_what_expires() {
     assert_eq!(world.seconds_to_timeout(), None);
     let expiry_ms = world.now.wall_ms + 45_250;
     world.give(name(77_000), 0, Some(expiry_ms));
-    // Its second is over then.
+    // The timeout is rounded up to the end of the second in which the message expires.
     assert_eq!(world.seconds_to_timeout(), Some(45.5));
     world.wait(Duration::from_secs(45));
     assert_eq!(world.sweep(), []);
@@ -96,7 +96,7 @@ fn the_sweep_looks_at_what_expires() {
     assert_eq!(world.seconds_to_timeout(), None);
 }
 
-/// A message that went otherwise leaves at most one look.
+/// A message that was sent before it expired causes at most one needless scan.
 #[test]
 fn what_was_fetched_is_not_looked_for() {
     let mut world = World::new();
@@ -134,7 +134,7 @@ fn what_was_fetched_is_not_looked_for() {
 fn a_step_ends_a_thousand_at_most() {
     let mut world = World::new();
     let wall_ms = world.now.wall_ms;
-    // Many of one device, and many devices.
+    // Many messages for one device, and one message each for many devices.
     (0..2_500).for_each(|number| world.give(name(0), (number % 3) as u8, Some(wall_ms + 1_000 + number)));
     (1..1_500).for_each(|number| world.give(name(number), 0, Some(wall_ms + 1_000)));
     world.wait(Duration::from_secs(31));
@@ -145,7 +145,7 @@ fn a_step_ends_a_thousand_at_most() {
     assert_eq!(world.area.bytes(), 0);
 }
 
-/// Times that no calendar has are no reason to fail, or to look all the time.
+/// Expiry times far in the future cause neither a failure nor continuous scanning.
 #[test]
 fn what_expires_in_another_age_waits() {
     let mut world = World::new();
@@ -162,7 +162,7 @@ fn what_expires_in_another_age_waits() {
     assert_eq!(world.sweep(), [0], "kept; a GET will not give it");
 }
 
-/// Against the plain rule: nothing that has expired waits after a sweep.
+/// Checks with random expiry times that no expired message is still waiting after a sweep.
 #[test]
 fn random_times() {
     let mut world = World::new();

@@ -1,4 +1,4 @@
-//! The put mark by itself.
+//! Unit tests of the put history, `PutMark`.
 
 use mq_wire::Reason;
 
@@ -50,7 +50,7 @@ fn what_is_below_the_credit_is_not_remembered() {
     assert!(long.to_bytes().len() <= 10 + 2 * CREDIT_MAX as usize);
 }
 
-/// Ids that are far apart, so that none is taken for another.
+/// Returns an outbox entry id. The ids are far apart so that they cannot be confused.
 fn entry(number: u64) -> Id {
     Id::from_u64(number << 40)
 }
@@ -65,7 +65,7 @@ fn a_put_waits_for_its_own_entry_and_then_has_an_outcome() {
     let ended = [
         mark.entry_ended(2, entry(2), None),
         mark.entry_ended(3, entry(3), Some(Reason::Q_FULL)),
-        // Not its own, and once more.
+        // An entry of another put, and a repeated completion.
         mark.entry_ended(1, entry(3), None),
         mark.entry_ended(2, entry(2), None),
     ];
@@ -76,7 +76,8 @@ fn a_put_waits_for_its_own_entry_and_then_has_an_outcome() {
     for length in before.len() - 13..before.len() {
         assert!(PutMark::from_bytes(&before[..length]).is_err(), "{length} of {}", before.len());
     }
-    // What the device has long seen an answer to is not kept.
+    // Puts that fall below the credit window are forgotten, because the device has already received their
+    // responses.
     mark.record(Sequence(CREDIT_MAX + 1), Decision::Taken);
     assert_eq!(mark.waits().count(), 0);
 }

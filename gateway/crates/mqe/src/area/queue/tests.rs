@@ -1,4 +1,4 @@
-//! The queue against a plain sorted list, and its bytes.
+//! Tests of a device's queue: its behaviour compared with a sorted list, and its memory use.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,8 @@ fn entry(number: u64, priority: u8, expiry_ms: u64) -> Entry {
     Entry::new(Id::from_u64(number), place, priority, 10, expiry_ms, true)
 }
 
-/// What malloc takes for a block: 8 bytes of its own, in steps of 16, at least 32.
+/// Returns the size that malloc uses for an allocation: 8 bytes of overhead, rounded up to a multiple of 16,
+/// and at least 32.
 fn block(bytes: usize) -> usize {
     if bytes == 0 { 0 } else { (bytes + 8).next_multiple_of(16).max(32) }
 }
@@ -24,7 +25,8 @@ fn bytes(queue: &SubQueue) -> usize {
     block(size_of::<Waiting>()) + slots + more + expiries
 }
 
-/// At most 40 bytes a stored message, with what malloc takes and a deque keeps in reserve.
+/// In a queue of ten or more, a message takes less than 40 bytes, including malloc overhead and the deque's
+/// spare capacity.
 #[test]
 fn a_message_is_small() {
     assert_eq!((size_of::<Slot>(), size_of::<SubQueue>(), size_of::<Waiting>()), (24, 8, 56));
@@ -33,7 +35,7 @@ fn a_message_is_small() {
         (0..count).for_each(|number| queue.insert(entry(number, 0, 0)));
         assert!(bytes(&queue) <= most * count as usize, "{count}: {}", bytes(&queue));
     }
-    // One that can expire costs 16 more.
+    // A message with an expiry time takes 16 bytes more.
     for (count, most) in [(10, 56), (100, 45), (10_000, 45)] {
         let mut queue = SubQueue::default();
         (0..count).for_each(|number| queue.insert(entry(number, 0, 1)));
@@ -104,7 +106,7 @@ fn expired_ones_are_taken_in_pieces() {
 
 #[test]
 fn the_queue_is_a_sorted_list() {
-    // A fixed multiplicative walk is random enough.
+    // A simple linear congruential generator is random enough here.
     let mut state = 1u64;
     let mut roll = move |sides: u64| {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);

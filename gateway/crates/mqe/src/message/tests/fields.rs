@@ -1,4 +1,4 @@
-//! Each field of MQ's descriptor and the field of a device's message that it is, tried alone in both
+//! Tests the mapping between MQ descriptor fields and envelope fields, one field at a time and in both
 //! directions.
 
 use bytes::Bytes;
@@ -12,10 +12,10 @@ use super::DeviceMessage;
 use crate::DecodeErrorKind;
 use crate::fields::{Fields, Value};
 
-/// When messages are converted: milliseconds since 1970.
+/// The time at which messages are converted, in milliseconds since 1970.
 const NOW: u64 = 1_700_000_000_000;
 
-/// A field of the descriptor with a value that is not its default, and what a device has for it.
+/// A descriptor field with a non-default value, and the corresponding envelope field.
 struct Row {
     field: &'static str,
     set: fn(&mut Mqmd),
@@ -39,7 +39,8 @@ fn rows() -> Vec<Row> {
     rows! {
         report = ReportOptions::COD_WITH_FULL_DATA => "report", Value::Int(0x3800);
         msg_type = MsgType::REQUEST => "type", Value::Int(1);
-        // A tenth of a second is the unit there, a point in time in milliseconds here.
+        // MQ's expiry is a duration in tenths of a second. The envelope's is an absolute time in
+        // milliseconds.
         expiry = 10 => "expires", Value::Long(NOW as i64 + 1_000);
         feedback = Feedback::COD => "feedback", Value::Int(260);
         encoding = Encoding::BIG => "encoding", Value::Int(273);
@@ -54,7 +55,7 @@ fn rows() -> Vec<Row> {
         reply_to_q_mgr = QMgrName::new("QM9").unwrap() => "reply_to_qmgr", ascii("QM9");
         user_identifier = Chars::cut("mueller") => "user", ascii("mueller");
         accounting_token = AccountingToken([3; 32]) => "accounting", bytes(&[3; 32]);
-        // What is not ASCII stays what it is, whatever character set it is in.
+        // Non-ASCII text is passed through as bytes, whatever its character set.
         appl_identity_data = Chars::from_bytes(*b"gr\xFCn                            ") => "appl_identity", bytes(b"gr\xFCn");
         put_appl_type = ApplType::JAVA => "put_appl_type", Value::Int(28);
         put_appl_name = Chars::cut("orders.jar") => "put_appl_name", ascii("orders.jar");
@@ -69,11 +70,12 @@ fn rows() -> Vec<Row> {
     }
 }
 
-/// Names of the fields in which descriptors differ. The version is not one of a message.
+/// Returns the names of the fields in which two descriptors differ. The version is ignored, because it is not
+/// part of the message.
 fn differences(one: &Mqmd, other: &Mqmd) -> Vec<&'static str> {
     macro_rules! fields {
         ($($field:ident)+) => {{
-            // A field that is missing here does not compile.
+            // This pattern fails to compile if a field is missing from the list.
             let Mqmd { version: _, $($field: _),+ } = one;
             let mut found = Vec::new();
             $(if one.$field != other.$field { found.push(stringify!($field)) })+
@@ -91,7 +93,7 @@ fn queue() -> QName {
     QName::new("ORDERS").unwrap()
 }
 
-/// What a device says that has this field and no other.
+/// Returns the descriptor for a device's envelope that has only the queue and this field.
 fn from_device(name: &str, value: Value) -> Result<Mqmd, DecodeErrorKind> {
     let mut fields = Fields::new();
     fields.set("queue", Value::Ascii(queue().to_string())).unwrap();
@@ -135,7 +137,8 @@ fn each_field_of_the_device_becomes_its_field_of_mq_and_no_other() {
     }
 }
 
-/// A priority may be a byte or an integer, ids are padded; what MQ's fields cannot hold is refused, never cut.
+/// A priority may be a byte or an int, and short ids are padded. Values too long for MQ's fields are
+/// rejected, never truncated.
 #[test]
 fn other_forms_of_a_devices_fields() {
     assert_eq!(from_device("priority", Value::Int(9)).unwrap().priority, 9);

@@ -1,4 +1,4 @@
-//! The other gateway of a move is lost, or stays away for a long time.
+//! Tests of moves in which the other gateway is lost, or is unreachable for a long time.
 
 use super::world::{A, B, World};
 use super::{BEGUN, ENDED, SENT, in_doubt, moving};

@@ -1,4 +1,4 @@
-//! A move meets what else an operator does with a device.
+//! Tests of how moves interact with other operator commands on a device.
 
 use super::world::{A, B, World};
 use super::{BEGUN, ENDED, SENT, moving};
@@ -68,7 +68,7 @@ fn what_the_new_gateway_does_not_take_is_returned_once_it_has_said_so() {
 #[test]
 fn nothing_is_forwarded_during_a_removal_and_that_goes_on_after_a_crash() {
     let mut world = moving(ENDED);
-    // More than one step of a removal ends.
+    // Queue more messages than one removal step deletes.
     for number in 3..1_010 {
         world.gates[A].give(number, 0);
     }

@@ -1,10 +1,12 @@
-//! A device returns to a gateway that forwards its messages by way of others.
+//! Tests of message order when a device returns to a gateway that forwards its messages through other
+//! gateways.
 
 use super::world::{A, B, C, D, World};
 use super::{ASKED, BEGUN};
 use crate::area::Role;
 
-/// The device has moved from A along this route. Message 1 has got as far as B, and message 2 waits at A.
+/// Moves the device from A along `route`, and starts a move back to A. Message 1 has been forwarded as far as
+/// B, and message 2 is waiting at A.
 fn on_the_way(route: &[usize]) -> World {
     let mut world = World::new();
     for hop in route.windows(2) {

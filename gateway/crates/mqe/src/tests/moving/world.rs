@@ -1,4 +1,5 @@
-//! Four gateways, the links between them step by step, and one device that goes where it is sent.
+//! A test harness with four gateways, links between them that advance step by step, and one device that
+//! follows redirects.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -19,7 +20,7 @@ pub(super) const C: usize = 2;
 pub(super) const D: usize = 3;
 const GATES: usize = 4;
 
-/// What is under way on a link, and what must be durable before it goes on.
+/// The data in transit on a link, and the position that must be durable before it is delivered.
 enum Flight {
     Requests(Bytes, Position),
     Answers(Vec<u8>, Position),
@@ -29,14 +30,14 @@ enum Flight {
 struct Link {
     number: u64,
     flight: Option<Flight>,
-    /// Sent on a link that was given up; it may still arrive.
+    /// A request that was sent on a link that has since closed, with that link's number. It may still arrive.
     late: Option<(u64, Bytes)>,
 }
 
 pub(super) struct World {
     pub(super) gates: [Pair; GATES],
     links: BTreeMap<(usize, usize), Link>,
-    /// The pair that has the device.
+    /// The index of the gateway whose `Pair` currently holds the device.
     pub(super) at: usize,
     pub(super) in_outbox: bool,
 }
@@ -46,7 +47,7 @@ pub(super) fn gate(index: usize) -> QMgrName {
 }
 
 impl World {
-    /// The device has been at A once, and is offline.
+    /// Creates a world in which the device has connected to A once, and is offline.
     pub(super) fn new() -> Self {
         let mut gates = [A, B, C, D].map(|own| {
             Pair::with(|settings| {
@@ -67,7 +68,7 @@ impl World {
         world
     }
 
-    /// A message that expires in an hour.
+    /// Queues a message at A that expires in an hour.
     pub(super) fn give_expiring(&mut self, number: u32) {
         let mut message = message(number, 0);
         message.expiry_ms = Some(self.gates[A].wall_ms + 3_600_000);
@@ -87,7 +88,7 @@ impl World {
         self.gates[at].area.device(&name(0)).and_then(|view| view.moving).map_or(Role::Home, |view| view.role)
     }
 
-    /// Of all gateways together.
+    /// Returns the sum of the device's counter over all gateways.
     pub(super) fn count(&self, counter: Counter) -> u64 {
         self.gates
             .iter()
@@ -107,7 +108,8 @@ impl World {
         }
     }
 
-    /// One step of a link, if it can take one: a round is made, or taken, or its answers are. Three make a request.
+    /// Advances a link by one step: creates a request, delivers it, or delivers its response. Returns `false`
+    /// if no step is possible.
     pub(super) fn step(&mut self, from: usize, to: usize) -> bool {
         let link = self.links.get_mut(&(from, to)).unwrap();
         let [sender, receiver] = self.gates.get_disjoint_mut([from, to]).unwrap();
@@ -138,7 +140,7 @@ impl World {
         true
     }
 
-    /// So many steps, each made durable.
+    /// Advances a link by `count` steps, and syncs all gateways after each.
     #[track_caller]
     pub(super) fn steps(&mut self, from: usize, to: usize, count: usize) {
         for _ in 0..count {
@@ -158,7 +160,7 @@ impl World {
         self.gates[from].turn(|area, now, _, _| area.link_ended(now, gate(to), Some("cut")));
     }
 
-    /// The request of a link that was given up arrives; whether it was taken.
+    /// Delivers the request that was left on a closed link. Returns whether it was accepted.
     pub(super) fn late(&mut self, from: usize, to: usize) -> bool {
         let late = self.links.get_mut(&(from, to)).unwrap().late.take();
         late.is_some_and(|(number, bytes)| take(&mut self.gates[to], from, number, &bytes).is_some())
@@ -173,14 +175,14 @@ impl World {
         self.gates[at].crash_gateway();
     }
 
-    /// Restarts a gateway without its `[[peer]]` section for another.
+    /// Restarts gateway `at` without the `[[peer]]` section for `peer`.
     pub(super) fn forget_peer(&mut self, at: usize, peer: usize) {
         self.gates[at].sync_all();
         self.gates[at].settings.peers.remove(&gate(peer));
         self.crash(at);
     }
 
-    /// Gives every link but one a step each second.
+    /// Runs for `seconds`, advancing every link except `stalled` by one step per second.
     pub(super) fn run_without(&mut self, stalled: (usize, usize), seconds: usize) {
         let ways: Vec<_> = self.links.keys().copied().filter(|way| *way != stalled).collect();
         for _ in 0..seconds {
@@ -192,7 +194,7 @@ impl World {
         }
     }
 
-    /// The gateways do all that they have to.
+    /// Runs the gateways until they have no more work for each other.
     pub(super) fn finish(&mut self) {
         for _ in 0..1_000 {
             let ways: Vec<_> = self.links.keys().copied().collect();
@@ -222,7 +224,7 @@ impl World {
         self.gates[to].connect(0)
     }
 
-    /// Where the device believes that it is served.
+    /// Returns the gateway that the device was last redirected to, or A if there is none.
     pub(super) fn address(&self) -> usize {
         self.gates[self.at].devices[0]
             .machine
@@ -232,7 +234,8 @@ impl World {
             .map_or(A, |address| address.parse().unwrap())
     }
 
-    /// The device connects, does all that it can, and goes; whether it was let in.
+    /// Connects the device, runs until it is idle, and disconnects it. Returns whether its login was
+    /// accepted.
     pub(super) fn visit(&mut self, to: usize) -> bool {
         self.connect(to);
         self.gates[to].settle();
@@ -242,7 +245,8 @@ impl World {
         was_ready
     }
 
-    /// All comes to its end, and the device follows; what it has then.
+    /// Finishes all moves, lets the device follow redirects and fetch its messages, and checks the
+    /// invariants. Returns the messages that the device has.
     #[track_caller]
     pub(super) fn peace(&mut self) -> Vec<u32> {
         self.finish();

@@ -1,4 +1,4 @@
-//! What becomes of puts and of refused messages: keys of the same disk stand for MQ.
+//! Simulates MQ for puts, reports and dead letters, by representing each as a key on the gateway's disk.
 
 use bytes::Bytes;
 use mq_wire::Reason;
@@ -8,11 +8,11 @@ use super::{Pair, Puts, number_of};
 use crate::area::{AreaEffect, Owed, PutGone};
 use crate::frame::PutOutcome;
 
-/// Keys that stand for entries of the outbox.
+/// The prefix of the keys that represent outbox entries.
 const ENTRY: &[u8] = b"w";
 
 impl Pair {
-    /// The oldest put comes out of the exits, and is decided.
+    /// Takes the oldest put from the exits, and handles it according to the current [`Puts`] setting.
     pub(in super::super) fn out_of_exits(&mut self) {
         let Some((conn, request, put)) = self.in_exits.pop_front() else { return };
         let (sequence, how, key) = (put.sequence, self.puts, self.next_mq);
@@ -38,7 +38,7 @@ impl Pair {
                 let mut commit = Commit::default();
                 let outcome = match area.put_in_unit(conn, sequence, &mut commit) {
                     Ok(()) => {
-                        // What stands for MQ: keys of the same store, in the same unit.
+                        // A key in the same store and unit represents the message in MQ.
                         commit.set([&b"q"[..], &key.to_be_bytes()].concat(), put.payload.clone());
                         PutOutcome::Taken
                     }
@@ -51,7 +51,7 @@ impl Pair {
         });
     }
 
-    /// The oldest entry of the outbox is in MQ, or is refused there, and ends.
+    /// Completes the oldest outbox entry, either by putting it to MQ or with the reason `refused`.
     pub(in super::super) fn drain(&mut self, refused: Option<Reason>) {
         let Some((key, payload)) = self.disk.first(ENTRY) else { return };
         let number = key[ENTRY.len()..].try_into().map(u64::from_be_bytes).unwrap();
@@ -66,8 +66,8 @@ impl Pair {
         });
     }
 
-    /// The oldest refused message goes to the dead-letter queue, or the oldest debt is paid: a key stands for what is
-    /// then in MQ.
+    /// Handles the oldest pending dead letter, report or class fan-out. A key represents the resulting
+    /// message in MQ.
     pub(in super::super) fn finish_letter(&mut self) {
         let (device, uid) = match self.letters.pop_front() {
             None => return,
@@ -98,7 +98,7 @@ impl Pair {
         });
     }
 
-    /// The durable content of what stands for MQ, in the order of the puts.
+    /// Returns the numbers of the messages that are durably in the simulated MQ, in put order.
     pub(in super::super) fn in_mq(&self) -> Vec<u32> {
         self.disk.values(b"q").iter().map(|payload| number_of(payload)).collect()
     }

@@ -1,4 +1,4 @@
-//! Short words for tests of limits and of what operators decide.
+//! Helpers for tests of limits and operator commands.
 
 use std::time::Duration;
 
@@ -6,12 +6,12 @@ use super::{Decide, Pair, message, name, number_of};
 use crate::area::{AreaSettings, Class, Counter, NoticeKind, Owed, Policy};
 
 impl Pair {
-    /// With this policy for all devices.
+    /// Creates a pair with this policy for all devices.
     pub(in super::super) fn under(policy: Policy) -> Self {
         Self::with(|settings| settings.classes.default = policy)
     }
 
-    /// With a class `c` of the devices 0 to 9,999.
+    /// Creates a pair with a class `c` that contains devices 0 to 9,999.
     pub(in super::super) fn with_class(change: impl FnOnce(&mut Class, &mut AreaSettings)) -> Self {
         Self::with(|settings| {
             let (name, pattern, policy) = ("c".to_owned(), "DEV0*".to_owned(), Policy::default());
@@ -22,14 +22,14 @@ impl Pair {
         })
     }
 
-    /// Offers these to device 0; how many were refused.
+    /// Offers messages with these numbers to device 0, and syncs. Returns how many were refused.
     pub(in super::super) fn give_all(&mut self, numbers: impl Iterator<Item = u32>) -> usize {
         let refused = numbers.filter(|number| self.offer(name(0), &message(*number, 0)).is_err()).count();
         self.sync_all();
         refused
     }
 
-    /// Device 0 starts, connects and decides so about all that comes.
+    /// Restarts device 0, connects it, and applies the given decision to every message that it receives.
     pub(in super::super) fn visit(&mut self, decide: Decide) {
         self.crash_device(0);
         self.devices[0].decide = decide;
@@ -37,7 +37,7 @@ impl Pair {
         self.settle();
     }
 
-    /// Time passes, and the gateway does all that is due then.
+    /// Advances the clock, and runs all the gateway's work that is then due.
     pub(in super::super) fn after(&mut self, seconds: u64) {
         self.pass(Duration::from_secs(seconds));
         self.offload();
@@ -51,7 +51,7 @@ impl Pair {
         panic!("something is due for ever");
     }
 
-    /// The numbers of the messages that the gateway holds for a device.
+    /// Returns the numbers of the messages that the gateway holds for a device.
     pub(in super::super) fn held(&self, device: usize) -> Vec<u32> {
         self.area.messages(&name(device)).unwrap().map(|view| number_of(&self.disk.body(view.id).1)).collect()
     }
@@ -60,7 +60,7 @@ impl Pair {
         counters.map(|counter| self.view().counters.get(counter))
     }
 
-    /// For how many messages this was done.
+    /// Returns how many reports or dead letters of this kind were created.
     pub(in super::super) fn paid(&self, owed: Owed) -> usize {
         self.disk.values(b"y").iter().filter(|value| value[..] == *format!("{owed:?}").as_bytes()).count()
     }
