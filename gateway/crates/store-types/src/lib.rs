@@ -1,42 +1,44 @@
 //! The identifiers that the store assigns: message ids, owners, record locations and journal positions.
 //!
-//! `store` re-exports them. They have their own crate so that a device can use message ids without linking the journal or sled.
+//! `store` re-exports them. They have their own crate so that a device can use message ids without linking
+//! the journal or sled.
 
 use std::fmt;
 use std::num::ParseIntError;
 use std::str::FromStr;
 
-/// The id of a message: the number of the start in which it was made, and a counter. Never reused, never changed,
-/// also when the record is moved.
+/// A message id, made of a start number and a counter. A *start* is one opening of the store for writing.
+///
+/// An id is never reused, and does not change when compaction moves the record.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Id(u64);
 
-/// Bits of the counter: 2^40 ids a start, 2^24 starts.
+/// The width of the counter. It allows 2^40 ids per start, and leaves 24 bits for the start number.
 const COUNTER_BITS: u32 = 40;
 const COUNTER_MASK: u64 = (1 << COUNTER_BITS) - 1;
 
 impl Id {
-    /// An id from its two parts; bits that do not fit are cut off.
+    /// Creates an id from its two parts. Excess high bits are discarded.
     pub const fn new(start: u32, counter: u64) -> Self {
         Self(((start as u64) << COUNTER_BITS) | (counter & COUNTER_MASK))
     }
 
-    /// The number of the start that made it.
+    /// Returns the number of the start that assigned the id.
     pub const fn start(self) -> u32 {
         (self.0 >> COUNTER_BITS) as u32
     }
 
-    /// The counter within its start.
+    /// Returns the counter, which is unique within one start.
     pub const fn counter(self) -> u64 {
         self.0 & COUNTER_MASK
     }
 
-    /// The id as one number that sorts like the id.
+    /// Returns the id as an integer with the same sort order.
     pub const fn as_u64(self) -> u64 {
         self.0
     }
 
-    /// The id of [`Id::as_u64`].
+    /// Creates an id from the result of [`Id::as_u64`].
     pub const fn from_u64(value: u64) -> Self {
         Self(value)
     }
@@ -54,7 +56,7 @@ impl fmt::Debug for Id {
     }
 }
 
-/// As it is printed.
+/// Parses the `Display` format, such as `3-17`.
 impl FromStr for Id {
     type Err = IdError;
 
@@ -62,17 +64,17 @@ impl FromStr for Id {
         let wrong = |_: ParseIntError| IdError;
         let (start, counter) = text.split_once('-').ok_or(IdError)?;
         let id = Self::new(start.parse().map_err(wrong)?, counter.parse().map_err(wrong)?);
-        // Bits that do not fit would make another one of it.
+        // Require a round trip, because `new` would truncate an out-of-range part to a different id.
         if id.to_string() == text { Ok(id) } else { Err(IdError) }
     }
 }
 
-/// A text that is no id.
+/// The error returned when a string is not a valid [`Id`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("an id is two numbers with a hyphen between them, like 3-17")]
 pub struct IdError;
 
-/// The id of a unit under which records are written ahead; made like an [`Id`], from a counter of its own.
+/// The id of a unit (a store transaction). It has the same form as an [`Id`], but uses a separate counter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct UnitId(pub Id);
 
@@ -82,18 +84,19 @@ impl fmt::Display for UnitId {
     }
 }
 
-/// Whose a message is: a queue, a device's sub-queue, an outbox. The callers give the numbers.
+/// Identifies the owner of a message: a queue, a device's sub-queue or an outbox. The caller assigns the
+/// numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct OwnerId(pub u64);
 
-/// Where a record lies.
+/// The location of a record in the journal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Place {
-    /// Number of the segment.
+    /// The segment number.
     pub segment: u32,
-    /// Offset of the record in it, in bytes.
+    /// The byte offset of the record in the segment.
     pub offset: u32,
-    /// Number of the record in it, which is the number of its dead bit.
+    /// The index of the record in the segment, and of its bit in the segment's bitmap of dead records.
     pub record: u32,
 }
 
@@ -103,12 +106,13 @@ impl fmt::Display for Place {
     }
 }
 
-/// How far the journal has come: batches of one start, counted from 1. Positions of an older start are smaller.
+/// The sequence number of a batch, used to track durability. Batches count from 1 in each start, and
+/// positions of an earlier start compare as smaller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Position {
-    /// The number of the start.
+    /// The start number.
     pub start: u32,
-    /// The number of the batch in it.
+    /// The batch number within that start.
     pub batch: u64,
 }
 

@@ -1,8 +1,8 @@
-//! A batch of records: what one turn of the core makes durable.
+//! A batch: the records that one iteration of the core's loop makes durable.
 //!
-//! Atomicity never comes from the batch: each operation is real by itself or not at all. Whatever belongs together
-//! is written ahead under a unit ([`NewMessage::unit`]) and made real by one [`Commit`], which also kills old
-//! messages and sets keyed state. Several machines may contribute to one [`Commit`] before it is added.
+//! A batch is not atomic. Each operation takes effect or is lost independently. Records that belong together
+//! are written ahead in a unit ([`NewMessage::unit`]) and take effect with one [`Commit`], which also deletes
+//! messages and sets keyed state. Several state machines may contribute to one [`Commit`] before it is added.
 
 use std::sync::Arc;
 
@@ -18,31 +18,31 @@ use crate::{
 /// A message to be stored.
 #[derive(Debug, Clone)]
 pub struct NewMessage {
-    /// The unit that makes it real, or none: then it is real by itself.
+    /// The unit that commits the message. With `None`, the message is committed as soon as it is written.
     pub unit: Option<UnitId>,
-    /// Whose it is.
+    /// The owner of the message.
     pub owner: OwnerId,
-    /// The order key within owner and priority; `None` takes the id.
+    /// The key that orders messages with the same owner and priority. `None` uses the message id.
     pub order: Option<u64>,
-    /// 0 to 9.
+    /// The priority, from 0 to 9.
     pub priority: u8,
-    /// Whether it survives a restart.
+    /// Whether the message should survive a restart.
     pub persistent: bool,
-    /// Wall clock milliseconds since 1970 at which it expires; 0 is never.
+    /// The expiry time in milliseconds since the Unix epoch, or 0 for never.
     pub expiry_ms: u64,
-    /// Two hashes of the caller's, kept in the index (MsgId and CorrelId).
+    /// Two hashes chosen by the caller (of MsgId and CorrelId), which are kept in the index.
     pub tags: [u64; 2],
-    /// The caller's description of the body.
+    /// The caller's metadata for the body.
     pub envelope: Bytes,
-    /// The body, all of it.
+    /// The complete body.
     pub body: Bytes,
-    /// The file that holds the end of the body, written before ([`crate::BodyFiles::write`]): the record has only
-    /// what comes before that.
+    /// The file that holds the tail of the body, already written with [`crate::BodyFiles::write`]. The record
+    /// then contains only the part before the tail.
     pub file: Option<BodyFile>,
 }
 
 impl NewMessage {
-    /// What a start would find of it, once it is real.
+    /// Returns the index entry that a restart would find for this message once it is committed.
     pub fn recovered(&self, stored: &Stored) -> RecoveredMessage {
         RecoveredMessage {
             id: stored.id,
@@ -59,48 +59,48 @@ impl NewMessage {
     }
 }
 
-/// What became of a [`NewMessage`].
+/// The id, order key and location assigned to a [`NewMessage`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stored {
-    /// Its id.
+    /// The message id.
     pub id: Id,
-    /// Its order key.
+    /// The order key.
     pub order: u64,
-    /// Where it will lie.
+    /// The location at which the record will be written.
     pub place: Place,
 }
 
-/// The death of a message.
+/// The deletion of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Kill {
-    /// Which message.
+    /// The message id.
     pub id: Id,
-    /// Where it lies.
+    /// The location of the message's record.
     pub place: Place,
 }
 
-/// A change of keyed state: a value, or none to remove the key.
+/// A change of keyed state, which sets or removes one key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyedChange {
-    /// Composite, big-endian, so that a scan is the order wanted.
+    /// The key. Composite keys are big-endian, so that a scan returns them in the intended order.
     pub key: Vec<u8>,
-    /// The new value.
+    /// The new value, or `None` to remove the key.
     pub value: Option<Bytes>,
 }
 
-/// Makes a unit real, kills messages and changes keyed state: all of it or nothing.
+/// A record that atomically commits a unit, deletes messages and changes keyed state.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Commit {
-    /// The unit whose records become real. None where nothing was written ahead.
+    /// The unit to commit, or `None` if no records were written ahead.
     pub unit: Option<UnitId>,
-    /// What dies with it.
+    /// The messages to delete.
     pub kills: Vec<Kill>,
-    /// What is set with it.
+    /// The keys to set or remove.
     pub changes: Vec<KeyedChange>,
 }
 
 impl Commit {
-    /// Adds a death.
+    /// Deletes a message as part of this commit.
     pub fn kill(&mut self, id: Id, place: Place) {
         self.kills.push(Kill { id, place });
     }
@@ -115,96 +115,99 @@ impl Commit {
         self.changes.push(KeyedChange { key: key.into(), value: None });
     }
 
-    /// Whether it says nothing.
+    /// Returns `true` if the commit has no unit, deletions or changes.
     pub fn is_empty(&self) -> bool {
         self.unit.is_none() && self.kills.is_empty() && self.changes.is_empty()
     }
 }
 
-/// A unit that was asked "can you commit?" and said yes: it survives a restart, with what it holds.
+/// The prepare record of a two-phase commit. A prepared unit and its records survive a restart.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Prepare {
-    /// The unit; what was written under it before belongs to it.
+    /// The unit to prepare, including all records already written in it.
     pub unit: UnitId,
-    /// The messages that its commit will kill.
+    /// The messages that the commit will delete.
     pub kills: Vec<Kill>,
-    /// The caller's description of it (the transaction manager's name for it, say).
+    /// The caller's description of the unit, such as the transaction manager's id for it.
     pub note: Bytes,
 }
 
-/// One operation of a batch, as it goes into the journal.
+/// One operation in a batch, which becomes a journal record.
 #[derive(Debug, Clone)]
 pub enum Op {
     /// A message.
     Message(Stored, NewMessage),
-    /// A change of keyed state that becomes real with its unit; without one it is real by itself.
+    /// A change of keyed state. It takes effect when its unit commits, or immediately if it has no unit.
     Keyed(Option<UnitId>, KeyedChange),
     /// A commit record.
     Commit(Commit),
-    /// The end of a unit that did not become real, with what it had written.
+    /// The rollback of a unit, with the messages that were written in it.
     BackOut(UnitId, Vec<Kill>),
-    /// A unit that is prepared.
+    /// A prepare record.
     Prepare(Prepare),
-    /// Copies of live records, which compaction has read elsewhere. Only [`crate::Store::compact`] adds this.
+    /// Copies of live records that compaction is moving. Only [`crate::Store::compact`] adds this.
     Moved(Vec<MovedRecord>),
 }
 
-/// A copy of a record, byte for byte.
+/// An exact copy of a record that compaction is moving.
 #[derive(Debug, Clone)]
 pub struct MovedRecord {
-    /// Where it lay.
+    /// The old location.
     pub(crate) from: Place,
     pub(crate) bytes: Bytes,
-    /// Its unit is not decided.
+    /// Whether the record's unit is still open or prepared.
     pub(crate) undecided: bool,
     pub(crate) what: MovedWhat,
 }
 
-/// What a copy is of.
+/// The kind of record that was copied.
 #[derive(Debug, Clone)]
 pub(crate) enum MovedWhat {
     Message {
         id: Id,
-        /// The unit under which it was written, decided or not.
+        /// The unit in which the message was written, even if that has since committed.
         unit: Option<UnitId>,
-        /// Somebody still keeps the old place.
+        /// Whether the caller still refers to the old location.
         kept: bool,
     },
     Keyed(Vec<u8>),
-    /// A change of a unit that is not decided, or the record that it is prepared.
+    /// A keyed change or the prepare record of an open or prepared unit.
     OfUnit(UnitId),
 }
 
-/// The records of one turn of the core. See the module's text on what is atomic.
+/// The records of one iteration of the core's loop.
+///
+/// A batch is not atomic. Use a unit and a [`Commit`] for records that must take effect together.
 #[derive(Debug)]
 pub struct Batch {
     pub(crate) position: Position,
     pub(crate) next_id: u64,
     pub(crate) next_unit: u64,
     pub(crate) ops: Vec<Op>,
-    /// Where the record of each operation lies.
+    /// The location of each operation's record.
     pub(crate) places: Vec<Place>,
-    /// Index of the operation of each message: their ids follow each other.
+    /// The index in `ops` of each message. The messages have consecutive ids.
     pub(crate) messages: Vec<u32>,
     pub(crate) groups: Vec<GroupPlan>,
-    /// Where segments end that this batch leaves behind.
+    /// The end offsets of the segments that this batch fills.
     pub(crate) left: Vec<Spot>,
     pub(crate) bytes: usize,
-    /// Bytes of bodies that are in files, which this keeps in memory beside.
+    /// The length of the body parts that are stored in body files, which the batch also keeps in memory.
     pub(crate) file_bytes: usize,
-    /// Fixed when the first record is added: until then the committer may still place a mark.
+    /// Taken from `head` when the first record is added. Until then the committer may still append a mark
+    /// group.
     layout: Option<Layout>,
     head: Arc<Head>,
 }
 
 impl Batch {
-    /// A batch that belongs to no store, for tests of machines that write into one.
+    /// Creates a batch that belongs to no store, for testing state machines that write to a batch.
     pub fn detached(start: u32) -> Self {
         let layout = Layout::new(DETACHED_SEGMENT_BYTES, Spot { segment: 1, offset: 0 }, 0, 0);
         Self::new(Position { start, batch: 1 }, 1, 1, Arc::new(Head::new(layout)))
     }
 
-    /// The batch with this position, whose ids and units begin here.
+    /// Creates a batch whose message and unit ids begin at the given counters.
     pub(crate) fn new(position: Position, next_id: u64, next_unit: u64, head: Arc<Head>) -> Self {
         Self {
             position,
@@ -222,24 +225,24 @@ impl Batch {
         }
     }
 
-    /// The position at which what was added is durable; for the answers that depend on it.
+    /// Returns the position that must be durable before this batch's records are acknowledged.
     pub fn position(&self) -> Position {
         self.position
     }
 
-    /// The number of this start.
+    /// Returns the store's current start number.
     pub fn start(&self) -> u32 {
         self.position.start
     }
 
-    /// A new unit id. It costs nothing until something is written under it.
+    /// Allocates a unit id. Nothing is stored until a record is written in the unit.
     pub fn new_unit(&mut self) -> UnitId {
         let unit = UnitId(Id::new(self.position.start, self.next_unit));
         self.next_unit += 1;
         unit
     }
 
-    /// Adds a message; id and place are final. Envelope and body together may have up to 1 GiB.
+    /// Adds a message, and returns its assigned id and location. Envelope and body may total up to 1 GiB.
     pub fn message(&mut self, message: NewMessage) -> Stored {
         let id = Id::new(self.position.start, self.next_id);
         self.next_id += 1;
@@ -254,13 +257,13 @@ impl Batch {
         stored
     }
 
-    /// Adds a change of keyed state under a unit, or one that is real by itself.
+    /// Adds a change of keyed state. It takes effect when `unit` commits, or immediately without a unit.
     pub fn keyed(&mut self, unit: Option<UnitId>, change: KeyedChange) {
         let place = self.place(record::keyed_length(&change), 1, record::SHORT_LINE);
         self.push(Op::Keyed(unit, change), place);
     }
 
-    /// Adds a commit record; an empty one is left out.
+    /// Adds a commit record, unless it is empty.
     pub fn commit(&mut self, commit: Commit) {
         if !commit.is_empty() {
             let records = 1 + commit.changes.len() as u32;
@@ -270,19 +273,19 @@ impl Batch {
         }
     }
 
-    /// Ends a unit that shall never become real; `written` is what it had written.
+    /// Rolls back a unit. `written` lists the messages that were written in it.
     pub fn back_out(&mut self, unit: UnitId, written: Vec<Kill>) {
         let place = self.place(record::SHORT_HEAD, 1, record::SHORT_LINE);
         self.push(Op::BackOut(unit, written), place);
     }
 
-    /// Adds the record that a unit is prepared: from now on it survives a restart.
+    /// Adds a prepare record, which makes the unit survive a restart.
     pub fn prepare(&mut self, prepare: Prepare) {
         let place = self.place(record::prepare_length(&prepare), 1, record::SHORT_LINE);
         self.push(Op::Prepare(prepare), place);
     }
 
-    /// Adds copies of records; gives where each will lie.
+    /// Adds copies of records for compaction, and returns their new locations.
     pub(crate) fn moved(&mut self, moved: Vec<MovedRecord>) -> Vec<Place> {
         let lines = record::moved_lines_length(&moved);
         let place = self.place(record::moved_length(&moved), 1 + moved.len() as u32, lines);
@@ -291,22 +294,22 @@ impl Batch {
         places
     }
 
-    /// What was added so far.
+    /// Returns the operations added so far.
     pub fn ops(&self) -> &[Op] {
         &self.ops
     }
 
-    /// Whether nothing was added.
+    /// Returns `true` if no operations were added.
     pub fn is_empty(&self) -> bool {
         self.ops.is_empty()
     }
 
-    /// Bytes of all records so far, as they will be written; the core hands a batch over when it is large enough.
+    /// Returns the encoded size of all records so far. The core uses it to decide when to submit the batch.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// The body of a message that was added, before the batch is handed over.
+    /// Returns a handle to a message in this batch, for reading it before the batch is submitted.
     pub fn body(&self, id: Id) -> Option<BodyRef> {
         let (stored, message) = self.find(id)?;
         let NewMessage { owner, envelope, body, file, .. } = message.clone();
@@ -314,7 +317,7 @@ impl Batch {
         Some(BodyRef::new(id, stored.place, Arc::new(Added(record))))
     }
 
-    /// The message with this id, if it is in this batch.
+    /// Returns the message with this id, if it is in this batch.
     pub(crate) fn find(&self, id: Id) -> Option<(&Stored, &NewMessage)> {
         let first = self.next_id.checked_sub(self.messages.len() as u64)?;
         let index = usize::try_from(id.counter().checked_sub(first)?).ok()?;
@@ -324,7 +327,7 @@ impl Batch {
         }
     }
 
-    /// Ends the last group and gives the layout back to the store.
+    /// Closes the last group, and returns the layout to the journal head.
     pub(crate) fn seal(&mut self) {
         if let Some(mut layout) = self.layout.take() {
             layout.close();
@@ -352,7 +355,7 @@ impl Batch {
     }
 }
 
-/// A record that is still to be written.
+/// A message in a batch that has not been submitted yet.
 #[derive(Debug)]
 struct Added(Record);
 
@@ -372,7 +375,7 @@ const DETACHED_SEGMENT_BYTES: u64 = 64 << 20;
 mod tests {
     use super::*;
 
-    /// What a batch will write bounds the gathering, whatever it is made of.
+    /// The core limits a batch by its size, so every kind of record must count towards it.
     #[test]
     fn every_record_counts() {
         let mut batch = Batch::detached(1);
@@ -407,7 +410,7 @@ mod tests {
             add(&mut batch);
             assert!(batch.bytes() - before >= least, "{:?}", batch.ops().last());
         }
-        // Just what lies between the first record and where the next one would.
+        // The size equals the distance from the first record to where the next one would begin.
         let end = batch.place(1, 1, 1);
         assert_eq!(batch.places[0].offset as usize + batch.bytes() - 1, end.offset as usize);
     }

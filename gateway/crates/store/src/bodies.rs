@@ -1,7 +1,9 @@
-//! Files of long bodies (store.md#bodies): written and synced by whoever has the bytes, before the record that names them.
+//! Files for large message bodies (store.md#bodies). The task that holds the bytes writes and syncs the file
+//! before the record that refers to it.
 //!
-//! A file has a number of its own and is counted by the messages that name it; it goes when the death of the last one
-//! is in a durable checkpoint. One that no record ever named goes with its handle.
+//! Each file has a unique number, and is reference-counted by the messages that use it. It is removed once a
+//! durable checkpoint covers the deletion of the last one. A file that no record ever referred to is removed
+//! when its last handle is dropped.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -10,18 +12,18 @@ use crate::files::{Files, failed};
 use crate::planted::{Bug, is_planted};
 use crate::{Id, StoreError};
 
-/// Bodies longer than this belong into a file (store.md#files).
+/// The size above which a body should be stored in its own file (store.md#files).
 pub const BODY_FILE_BYTES: usize = 1 << 20;
 
-/// The directory of the bodies.
+/// The subdirectory for body files.
 pub(crate) const DIRECTORY: &str = "bodies";
 
-/// The path of a body's file.
+/// Returns the relative path of the body file with this number.
 pub(crate) fn path_of(number: u64) -> String {
     format!("{DIRECTORY}/{number}")
 }
 
-/// What a record says of the file.
+/// A record's reference to a body file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct BodyName {
     pub(crate) number: u64,
@@ -29,7 +31,8 @@ pub(crate) struct BodyName {
     pub(crate) checksum: u32,
 }
 
-/// A file with the end of a body. It stays as long as somebody holds this, or a record names it.
+/// A handle to a file that holds the tail of a body. The file exists as long as a handle or a record refers
+/// to it.
 #[derive(Debug, Clone)]
 pub struct BodyFile {
     pub(crate) name: BodyName,
@@ -45,17 +48,17 @@ impl PartialEq for BodyFile {
 impl Eq for BodyFile {}
 
 impl BodyFile {
-    /// How many bytes it holds: these are the last ones of the body.
+    /// Returns the length of the file, which holds that many bytes from the end of the body.
     pub fn length(&self) -> u64 {
         self.name.length
     }
 
-    /// Whether somebody else holds it.
+    /// Returns whether other handles to the file exist.
     pub(crate) fn is_held(&self) -> bool {
         Arc::strong_count(&self.guard) > 1
     }
 
-    /// Removes it: the last record that named it is dead for good.
+    /// Removes the file. The deletion of the last record that referred to it must be durable.
     pub(crate) fn remove(&self) {
         let (files, path) = (self.guard.files.as_ref(), path_of(self.name.number));
         if let Err(error) = files.remove(&path) {
@@ -63,7 +66,7 @@ impl BodyFile {
         }
     }
 
-    /// Reads and verifies it.
+    /// Reads the file, and verifies its length and checksum.
     pub(crate) fn read(&self) -> Result<Vec<u8>, StoreError> {
         let BodyName { number, length, checksum } = self.name;
         let (files, path) = (self.guard.files.as_ref(), path_of(number));
@@ -83,17 +86,17 @@ impl BodyFile {
     }
 }
 
-/// Removes the file when nobody holds it and no record names it.
+/// Removes a body file when its last handle is dropped, unless a record has referred to it.
 #[derive(Debug)]
 pub(crate) struct Guard {
     files: Arc<dyn Files>,
     number: u64,
-    /// A record names it: the journal decides when it goes.
+    /// Whether a record has referred to the file, so that the journal is responsible for removing it.
     named: AtomicBool,
 }
 
 impl Guard {
-    /// A record names the file: from now on the journal decides when it goes.
+    /// Marks the file as referenced by a record, which makes the journal responsible for removing it.
     pub(crate) fn name(&self) {
         self.named.store(true, Ordering::Release);
     }
@@ -108,7 +111,8 @@ impl Drop for Guard {
                     tracing::warn!(%error, path = files.show(&path), "cannot remove an unused body file");
                 }
             };
-            // It may be long, and this may be the core's turn. A simulation does it in its order.
+            // Removing a large file can be slow, and this may be the core's thread. Tests remove it inline,
+            // to keep the simulation deterministic.
             if cfg!(test) {
                 remove();
             } else if let Err(error) =
@@ -120,7 +124,7 @@ impl Drop for Guard {
     }
 }
 
-/// Writes the files of long bodies. Clones write the same store's.
+/// Creates the files for large bodies. Clones write to the same store.
 #[derive(Debug, Clone)]
 pub struct BodyFiles {
     files: Arc<dyn Files>,
@@ -133,13 +137,14 @@ impl BodyFiles {
         Self { files, start, next: Arc::new(AtomicU64::new(1)) }
     }
 
-    /// Writes and syncs a file with these bytes, and its directory. Blocks; not for the core.
+    /// Writes `bytes` to a new body file, and syncs the file and its directory. This blocks, so the core must
+    /// not call it.
     pub fn write(&self, bytes: &[u8]) -> Result<BodyFile, StoreError> {
         let number = Id::new(self.start, self.next.fetch_add(1, Ordering::Relaxed)).as_u64();
         let (files, path) = (self.files.as_ref(), path_of(number));
         let name = BodyName { number, length: bytes.len() as u64, checksum: crc32fast::hash(bytes) };
         let file = files.create(&path, name.length).map_err(failed(files, "create", &path))?;
-        // From here on whatever fails removes the file.
+        // Create the handle first, so that any failure below removes the file.
         let body = self.handle(name);
         file.write_at(bytes, 0).map_err(failed(files, "write", &path))?;
         if is_planted(Bug::BodyNotSynced) {
@@ -150,7 +155,7 @@ impl BodyFiles {
         Ok(body)
     }
 
-    /// A handle on a file that is there.
+    /// Returns a handle to an existing file.
     pub(crate) fn handle(&self, name: BodyName) -> BodyFile {
         let files = Arc::clone(&self.files);
         BodyFile {

@@ -1,6 +1,6 @@
-//! The file layer under the journal: few operations, each of which can fail, and a simulation beside the real one.
+//! The journal's file system abstraction: a few fallible operations, with real and simulated implementations.
 //!
-//! Names are given relative to the data directory.
+//! Paths are relative to the data directory.
 
 pub(crate) mod mem;
 pub(crate) mod overlay;
@@ -14,31 +14,30 @@ use std::sync::Arc;
 
 use crate::StoreError;
 
-/// A directory tree.
+/// A file system rooted at the data directory.
 pub(crate) trait Files: Send + Sync + Debug {
-    /// Creates a directory if it is not there, and its parents.
+    /// Creates a directory and its parents, if they do not exist.
     fn make_directory(&self, path: &str) -> io::Result<()>;
-    /// The names in a directory.
+    /// Returns the names of the entries in a directory.
     fn list(&self, path: &str) -> io::Result<Vec<String>>;
-    /// Creates a file that is not there yet and reserves its space.
+    /// Creates a new file, and preallocates `reserve` bytes.
     fn create(&self, path: &str, reserve: u64) -> io::Result<Arc<dyn File>>;
-    /// Opens a file for reading and syncing; none if it is not there.
+    /// Opens an existing file. Returns `None` if it does not exist.
     fn open(&self, path: &str) -> io::Result<Option<Arc<dyn File>>>;
-    /// Renames a file, over another one if that exists.
+    /// Renames a file, replacing `to` if it exists.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
-    /// Removes a file.
     fn remove(&self, path: &str) -> io::Result<()>;
     /// Makes creations, renames and removals in a directory durable.
     fn sync_directory(&self, path: &str) -> io::Result<()>;
-    /// Locks a file for as long as the guard lives; none if another process has it.
+    /// Locks a file until the guard is dropped. Returns `None` if another process holds the lock.
     fn lock(&self, path: &str) -> io::Result<Option<Box<dyn Lock>>>;
-    /// The path as the user knows it, for messages.
+    /// Returns the full path, for error messages and logs.
     fn show(&self, path: &str) -> String;
-    /// Whether the files exceed a size limit other than the disk's. Writes still succeed.
+    /// Returns whether the files exceed a size limit other than the disk's capacity. Writes still succeed.
     fn is_over_quota(&self) -> bool {
         false
     }
-    /// Whether syncs also go to a mirror.
+    /// Returns whether syncs are also sent to a mirror.
     fn is_mirrored(&self) -> bool {
         false
     }
@@ -46,41 +45,44 @@ pub(crate) trait Files: Send + Sync + Debug {
 
 /// Holds a lock until dropped.
 pub(crate) trait Lock: Send + Sync + Debug {
-    /// Whether the locked file is still the one at its path. Where that cannot be seen it is taken to be so.
+    /// Returns whether the lock's path still refers to the locked file. Returns `true` if that cannot be
+    /// determined.
     fn is_in_place(&self) -> bool;
 }
 
-/// Whoever is about to use a path asks first whether the directory is still the one that was locked: a file handle
-/// goes on to work in a directory that nobody can find any more, and a path leads into another one.
+/// Fails if the data directory is not the one that was locked. Call this before using a path: if the
+/// directory was replaced, open handles keep writing to the unreachable old one, while paths resolve to the
+/// new one.
 pub(crate) fn still_ours(files: &dyn Files, lock: &dyn Lock) -> Result<(), StoreError> {
     if lock.is_in_place() { Ok(()) } else { Err(StoreError::Replaced { directory: files.show("") }) }
 }
 
 /// An open file, which stays readable after its removal.
 pub(crate) trait File: Send + Sync + Debug {
-    /// Reads up to the length of the buffer; fewer bytes only at the end of the file.
+    /// Reads into `buffer` at `offset`. A short read occurs only at the end of the file.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
-    /// Reads what the system has in memory, and never waits for the disk. None where it has nothing, or cannot tell.
+    /// Reads from the page cache without waiting for the disk. Returns `None` if the data is not cached, or
+    /// if the platform does not support this.
     fn read_cached_at(&self, _buffer: &mut [u8], _offset: u64) -> Option<usize> {
         None
     }
-    /// Writes all bytes.
+    /// Writes all of `bytes` at `offset`.
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
-    /// Makes content and length durable.
+    /// Makes the file's content and length durable.
     fn sync(&self) -> io::Result<()>;
     fn length(&self) -> io::Result<u64>;
-    /// When the file was last changed, if that is known.
+    /// Returns the modification time, if it is available.
     fn modified(&self) -> Option<std::time::SystemTime> {
         None
     }
-    /// Makes the file longer, up to `length`, and reserves the space for that. After a failure any part of it may be
-    /// there; after a crash too, until the next sync.
+    /// Extends the file to `length`, and preallocates the space. After a failure, or a crash before the next
+    /// sync, the file may be only partly extended.
     fn reserve(&self, length: u64) -> io::Result<()>;
-    /// Shortens the file, and gives back the space behind its new end.
+    /// Truncates the file, and frees the space after its new end.
     fn set_length(&self, length: u64) -> io::Result<()>;
 }
 
-/// What went wrong with which file.
+/// Returns a function that converts an I/O error into a [`StoreError`] naming the action and the file.
 pub(crate) fn failed(
     files: &dyn Files,
     action: &'static str,

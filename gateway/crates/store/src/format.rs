@@ -1,6 +1,7 @@
-//! The bytes of the journal: what `disk-format.md` describes, in code. Little-endian throughout.
+//! Encodes and decodes the journal's on-disk format, as specified in `disk-format.md`. All integers are
+//! little-endian.
 //!
-//! Encoding and decoding only; where things lie is `layout`, what they mean is for the journal.
+//! `layout` decides where records are written, and `journal` interprets them.
 
 pub(crate) mod checkpoint;
 pub(crate) mod footer;
@@ -10,10 +11,11 @@ pub(crate) mod record;
 /// The version in the `format` file that this code writes and reads.
 pub(crate) const VERSION: u32 = 2;
 
-/// Groups begin at multiples of this (store.md#records-units-and-groups), so that no acknowledged byte is ever written again.
+/// The alignment of groups (store.md#records-units-and-groups), which ensures that an acknowledged byte is
+/// never rewritten.
 pub(crate) const BLOCK: u64 = 4096;
 
-/// A reader over bytes that may be anything: every step is checked.
+/// A bounds-checked reader for untrusted bytes.
 #[derive(Debug)]
 pub(crate) struct Cursor<'a> {
     rest: &'a [u8],
@@ -47,7 +49,7 @@ impl<'a> Cursor<'a> {
     }
 }
 
-/// Little-endian numbers at the end of a buffer.
+/// Appends little-endian integers to a buffer.
 pub(crate) trait Append {
     fn put_u32(&mut self, value: u32);
     fn put_u64(&mut self, value: u64);

@@ -1,11 +1,11 @@
-//! The head of the journal: the one place where the core, which lays out batches, and the committer, which may want
-//! a block for a mark after idling, agree on what comes next.
+//! The journal's append offset. It is shared by the core, which lays out batches, and the committer, which
+//! appends a mark group when idle.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::layout::{Layout, Spot};
 
-/// Where the next group begins, and who counts on its beginning there.
+/// The offset of the next group, and the reservations that prevent it from moving.
 #[derive(Debug)]
 pub(crate) struct Head {
     state: Mutex<State>,
@@ -14,9 +14,9 @@ pub(crate) struct Head {
 #[derive(Debug)]
 struct State {
     layout: Layout,
-    /// A batch is being laid out there.
+    /// Whether the core is laying out a batch at this offset.
     taken: bool,
-    /// Checkpoints of just that place that the committer has not got yet.
+    /// The number of checkpoints taken at this offset that the committer has not received yet.
     promised: u32,
 }
 
@@ -25,26 +25,28 @@ impl Head {
         Self { state: Mutex::new(State { layout, taken: false, promised: 0 }) }
     }
 
-    /// The layout for a batch that gets its first record.
+    /// Reserves the layout for a batch, when its first record is added.
     pub(crate) fn take(&self) -> Layout {
         let mut state = self.lock();
         state.taken = true;
         state.layout
     }
 
-    /// The layout behind a batch that is handed over.
+    /// Stores the layout as it is after a submitted batch, and ends the reservation.
     pub(crate) fn give_back(&self, layout: Layout) {
         let mut state = self.lock();
         state.layout = layout;
         state.taken = false;
     }
 
-    /// A batch begins. One that was begun before and never handed over has left nothing behind.
+    /// Ends the reservation of a batch that was dropped without being submitted. Called when a new batch
+    /// begins.
     pub(crate) fn release(&self) {
         self.lock().taken = false;
     }
 
-    /// The block for a mark, if the journal has been written up to `written` and nothing is laid out behind that.
+    /// Allocates a block for a mark group, if the journal is written up to `written` and that offset is not
+    /// reserved.
     pub(crate) fn take_mark(&self, written: Spot) -> Option<Spot> {
         let mut state = self.lock();
         if state.taken || state.promised > 0 || state.layout.spot() != written {
@@ -53,8 +55,8 @@ impl Head {
         state.layout.take_mark()
     }
 
-    /// Leaves the segment for the next one, whose first block is for a mark; gives where the old one ends. Not while a
-    /// batch is laid out, or a checkpoint is on its way that counts on the place.
+    /// Switches to the next segment, whose first block is for a mark group, and returns the end of the old
+    /// segment. Returns `None` while a batch or a pending checkpoint has reserved the current offset.
     pub(crate) fn leave_segment(&self) -> Option<Spot> {
         let mut state = self.lock();
         if state.taken || state.promised > 0 {
@@ -63,20 +65,21 @@ impl Head {
         Some(state.layout.leave_segment())
     }
 
-    /// Where the next group begins, for a checkpoint: until [`Head::captured`] no mark moves it.
+    /// Returns the offset of the next group for a checkpoint. No mark group is appended until
+    /// [`Head::captured`] is called.
     pub(crate) fn promise(&self) -> Spot {
         let mut state = self.lock();
         state.promised += 1;
         state.layout.spot()
     }
 
-    /// The committer has got a checkpoint.
+    /// Ends a checkpoint's reservation, once the committer has received the checkpoint.
     pub(crate) fn captured(&self) {
         let mut state = self.lock();
         state.promised = state.promised.saturating_sub(1);
     }
 
-    /// Where the next group begins.
+    /// Returns the offset of the next group.
     pub(crate) fn spot(&self) -> Spot {
         self.lock().layout.spot()
     }

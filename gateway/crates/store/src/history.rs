@@ -1,7 +1,7 @@
 //! A log of small events in sled, bounded by age and size (store.md#message-history).
 //!
-//! sled does not return the space of deleted values, so the log is a series of databases, and the oldest one is deleted as a
-//! whole. Only the newest stays open.
+//! sled does not return the space of deleted values, so the log is a series of databases, and the oldest one
+//! is deleted as a whole. Only the newest stays open.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -12,29 +12,31 @@ use crate::packing;
 use crate::table::{Folder, SledFolder, Table, TableError};
 
 const DIRECTORY: &str = "history";
-/// A database is closed when it has this share of either limit.
+/// The divisor for the size of one database: it is closed when it reaches this fraction of the age or size
+/// limit.
 const DATABASES: u64 = 4;
 const PACK_EVENTS: usize = 256;
 /// The key of a database's [`Extent`].
 const EXTENT: &[u8] = b"extent1";
-/// Not empty while sled is being opened. If damage crashes the process there, the next start deletes the history.
+/// A note that is non-empty while sled is being opened. If damage crashes the process at that point, the next
+/// start deletes the history.
 const OPENING_NOTE: &str = "opening";
 
 /// An event. The first number is its wall-clock time in milliseconds; the caller defines the others.
 pub type Event = [u64; 4];
 
-/// Why the history cannot be written.
+/// An error while writing the history.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error(transparent)]
 pub struct HistoryError(#[from] TableError);
 
-/// What the history holds.
+/// Statistics of the history.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct HistoryStat {
-    /// Stored events.
+    /// The number of stored events.
     pub events: u64,
-    /// Bytes of sled's files.
+    /// The size of sled's files in bytes.
     pub disk_bytes: u64,
     /// The time of the oldest event that a scan can return.
     pub since_ms: Option<u64>,
@@ -56,7 +58,7 @@ pub struct History {
     folder: SledFolder,
     age_ms_max: u64,
     bytes_max: u64,
-    /// Oldest first.
+    /// One extent per database, oldest first.
     extents: VecDeque<Extent>,
     /// The database of the last extent, while it accepts events.
     newest: Option<Arc<dyn Table>>,
@@ -108,7 +110,7 @@ impl History {
             extent.disk_bytes < self.bytes_max / DATABASES
                 && last_ms.saturating_sub(extent.first_ms) < self.age_ms_max / DATABASES
         };
-        // After an error the database is not put back, so the next call starts a new one.
+        // After an error `self.newest` stays empty, so the next call starts a new database.
         let (table, mut extent) = match self.newest.take().zip(self.extents.back().copied().filter(has_room))
         {
             Some(newest) => newest,
@@ -139,7 +141,7 @@ impl History {
         Ok(())
     }
 
-    /// Deletes the oldest databases until both limits hold.
+    /// Deletes the oldest databases until the age and size limits are both met.
     pub fn prune(&mut self, now_ms: u64) {
         while let Some(oldest) = self.extents.front()
             && (now_ms.saturating_sub(oldest.last_ms) > self.age_ms_max
@@ -153,7 +155,8 @@ impl History {
         }
     }
 
-    /// Visits the events that are not too old, in the order in which they were appended. Damaged ones are skipped.
+    /// Visits the events within the age limit, in the order in which they were appended. Damaged events are
+    /// skipped.
     pub fn scan(&self, now_ms: u64, mut visit: impl FnMut(&Event)) {
         let since_ms = now_ms.saturating_sub(self.age_ms_max);
         for (at, extent) in self.extents.iter().enumerate() {
@@ -167,7 +170,7 @@ impl History {
         }
     }
 
-    /// Returns what it holds.
+    /// Returns the history's statistics.
     pub fn stat(&self, now_ms: u64) -> HistoryStat {
         HistoryStat {
             events: self.extents.iter().map(|extent| extent.events).sum(),

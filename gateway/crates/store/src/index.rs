@@ -1,9 +1,10 @@
-//! The queue index in sled: which messages each owner has, so that a caller need not keep them in memory
+//! The queue index in sled. It lists each owner's messages, so that the caller need not keep them in memory
 //! (store.md#the-queue-index).
 //!
-//! A row states that a record was written at a place. That never becomes false, and the ledger says which places are
-//! still live, so deleting a message does not write to the index. This file is the part that runs in the core: it buffers
-//! rows until a checkpoint is durable, and then hands them to the indexer's thread.
+//! A row states that a record was written at a location. That never becomes false, and the ledger tracks
+//! which locations are still live, so deleting a message does not write to the index. This file is the part
+//! that runs in the core: it buffers rows until a checkpoint is durable, and then sends them to the indexer's
+//! thread.
 
 mod buffer;
 mod indexer;
@@ -40,36 +41,36 @@ use crate::table::Folder;
 use crate::{Batch, Id, Op, OwnerId, RecoveredMessage, Room, StoreError};
 
 pub(crate) const DIRECTORY: &str = "index";
-/// The memory for a rebuild, unless the caller sets another budget.
+/// The default memory budget for a rebuild.
 pub(crate) const BYTES_MAX: u64 = 64 << 20;
-/// Time between attempts to rebuild the index, or to write to it after a failure.
+/// The interval between attempts to rebuild the index, or to write to it after a failure.
 const RETRY_AFTER: Duration = Duration::from_secs(if cfg!(test) { 0 } else { 5 });
 
 #[cfg(test)]
 thread_local! {
-    /// Starts on this thread that found an index out of date.
+    /// The number of starts on this thread that found an outdated index.
     pub(crate) static STALE_INDEXES: std::cell::Cell<u32> = const { std::cell::Cell::new(0) };
-    /// Starts on this thread whose newly built index disagreed with the journal.
+    /// The number of starts on this thread whose rebuilt index did not match the journal.
     pub(crate) static WRONG_REBUILDS: std::cell::Cell<u32> = const { std::cell::Cell::new(0) };
 }
 
-/// The messages of an owner that its caller does not hold in memory: all live ones with an id up to `last`.
+/// A summary of an owner's offloaded messages, which are all of its live messages with an id up to `last`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Summary {
-    /// How many there are.
+    /// The number of messages.
     pub messages: u64,
-    /// The bytes of their envelopes and bodies.
+    /// The total length of the envelopes and bodies.
     pub bytes: u64,
-    /// Their lowest id.
+    /// The lowest message id.
     pub first: Id,
-    /// Their highest id.
+    /// The highest message id.
     pub last: Id,
-    /// The earliest expiry among them, in wall-clock milliseconds; 0 is never.
+    /// The earliest expiry time in milliseconds since the Unix epoch, or 0 if no message expires.
     pub next_expiry_ms: u64,
 }
 
 impl Summary {
-    /// No messages.
+    /// The summary of zero messages.
     pub const EMPTY: Self =
         Self { messages: 0, bytes: 0, first: Id::from_u64(0), last: Id::from_u64(0), next_expiry_ms: 0 };
 
@@ -84,7 +85,7 @@ impl Summary {
     }
 }
 
-/// Where the index is, and whose messages it holds.
+/// The configuration of the index: its folder, and the owners whose messages it covers.
 #[derive(Debug, Clone)]
 pub(crate) struct Setup {
     pub(crate) folder: Arc<dyn Folder>,
@@ -97,31 +98,31 @@ pub(crate) struct Setup {
 pub(crate) struct Index {
     shared: Arc<Shared>,
     worker: Worker,
-    /// Rows since the last checkpoint, which has the number before `epoch`.
+    /// The rows added since the last checkpoint. Each checkpoint freezes the buffer and increments `epoch`.
     buffer: Buffer,
     epoch: u64,
     /// Earlier buffers that the indexer has not published yet, with their epochs.
     frozen: VecDeque<(u64, Arc<Buffer>)>,
     /// The flush of the checkpoint that is being written.
     staged: Option<Flush>,
-    /// Owners of which the caller may hold messages in memory.
+    /// The owners whose messages the caller may hold in memory.
     open: HashSet<u64>,
     /// Summaries that changed since the last checkpoint.
     changed: HashMap<u64, Summary>,
-    /// The summaries that the start found, until the caller takes them.
+    /// The summaries found at startup, until the caller takes them.
     recovered: Vec<(OwnerId, Summary)>,
     last_retry: Option<Instant>,
     lookups: u64,
 }
 
-/// What a start leaves for the index.
+/// The initial state of the index, produced by recovery.
 #[derive(Debug)]
 pub(crate) struct Resumed {
-    /// `None` if the index must be rebuilt.
+    /// The existing index, or `None` if it must be rebuilt.
     pub(crate) saved: Option<Saved>,
-    /// Rows of the records that the saved index does not have.
+    /// The rows for records that the saved index does not cover.
     pub(crate) buffer: Buffer,
-    /// Owners of which the caller is given messages.
+    /// The owners whose messages recovery returns to the caller.
     pub(crate) open: HashSet<u64>,
 }
 
@@ -166,7 +167,7 @@ impl Index {
         self.frozen.retain(|(epoch, _)| *epoch > published);
     }
 
-    /// Whether a checkpoint should be taken for the index's sake.
+    /// Returns whether the index needs a checkpoint, to flush its buffer or to retry after a failure.
     pub(crate) fn wants_checkpoint(&mut self, is_idle: bool) -> bool {
         let is_behind = self.shared.is_damaged.load(Ordering::Relaxed) || self.shared.published().is_unsaved;
         if is_behind && self.frozen.is_empty() && self.last_retry.is_none_or(|at| at.elapsed() >= RETRY_AFTER)
@@ -177,7 +178,7 @@ impl Index {
         is_idle && (self.buffer.has_messages() || !self.changed.is_empty())
     }
 
-    /// Prepares the flush for a checkpoint that is being taken. It includes that of an abandoned checkpoint.
+    /// Prepares the flush for a new checkpoint, and merges in the flush of an abandoned checkpoint.
     pub(crate) fn stage(&mut self, ledger: &Ledger, position: Spot) {
         self.release_buffers();
         let buffer = Arc::new(self.buffer.take());
@@ -198,9 +199,10 @@ impl Index {
         self.staged = Some(flush.after(self.staged.take()));
     }
 
-    /// Starts the staged flush, whose checkpoint is durable.
+    /// Starts the staged flush. Its checkpoint must be durable.
     pub(crate) fn flush(&mut self, checkpoint: Checkpoint, segments: &Segments, room: Room) {
-        // At a close, a second checkpoint is staged before the first is durable. If it fails, nothing is flushed.
+        // During shutdown, a second checkpoint can be staged before the first is durable. If the second
+        // fails, nothing is flushed.
         let Some(flush) = self.staged.take_if(|flush| flush.checkpoint.position == checkpoint.position)
         else {
             return;
@@ -238,10 +240,10 @@ impl Index {
     }
 }
 
-/// The caller's access to the queue index; see [`crate::Journal::open_indexed`].
+/// The caller's handle to the queue index. See [`crate::Journal::open_indexed`].
 ///
-/// The index knows the batches that were submitted. Call [`Self::offloaded`] and [`Self::load`] only when all changes of
-/// that owner have been submitted.
+/// The index reflects only submitted batches. Call [`Self::offloaded`] and [`Self::load`] only when all
+/// changes for that owner have been submitted.
 #[derive(Debug)]
 pub struct QueueIndex<'a> {
     pub(crate) index: &'a mut Index,
@@ -249,27 +251,29 @@ pub struct QueueIndex<'a> {
 }
 
 impl QueueIndex<'_> {
-    /// Returns, once, the summaries of the messages that the start left out of [`crate::Recovered::messages`].
+    /// Takes the summaries of the messages that recovery omitted from [`crate::Recovered::messages`]. Later
+    /// calls return an empty list.
     pub fn take_summaries(&mut self) -> Vec<(OwnerId, Summary)> {
         std::mem::take(&mut self.index.recovered)
     }
 
-    /// Whether loads can be served. That is not the case until a missing index has been rebuilt.
+    /// Returns whether the index can serve loads. It cannot while a missing index is being rebuilt.
     pub fn is_ready(&self) -> bool {
         self.index.shared.published().view.is_some()
     }
 
-    /// Records that the caller holds none of an owner's messages, and that `summary` describes all of them. The caller
-    /// must [load](Self::load) them before it deletes one.
+    /// Records that the caller holds none of an owner's messages, and that `summary` describes all of them.
+    /// The caller must [load](Self::load) them before it deletes one.
     pub fn offloaded(&mut self, owner: OwnerId, summary: Summary) {
         self.index.open.remove(&owner.0);
         self.index.changed.insert(owner.0, summary);
     }
 
-    /// Starts to load an owner's messages. If this returns `None`, or the lookup fails, use [`crate::Store::entries`].
+    /// Starts to load an owner's messages. If this returns `None`, or the lookup fails, use
+    /// [`crate::Store::entries`].
     ///
-    /// Until the candidates are [resolved](Self::resolve), the caller must tell [`crate::Store::compact`] that it keeps the
-    /// old places of this owner's messages.
+    /// Until the candidates are [resolved](Self::resolve), the callback of [`crate::Store::compact`] must
+    /// return `false` for this owner's messages, so that their old locations stay valid.
     pub fn load(&mut self, owner: OwnerId) -> Option<Lookup> {
         self.index.open.insert(owner.0);
         if !is_planted(Bug::SummaryKeptOnLoad) {
@@ -284,7 +288,8 @@ impl QueueIndex<'_> {
         self.index.look_up(Wanted::Id(id))
     }
 
-    /// Returns the candidates that are live, in the order of their ids. Messages of undecided units are among them.
+    /// Returns the candidates that are still live, sorted by id. This includes messages of open and prepared
+    /// units.
     pub fn resolve(&self, candidates: Candidates) -> Vec<RecoveredMessage> {
         let mut messages = candidates.0;
         messages.retain_mut(|message| {
@@ -295,7 +300,7 @@ impl QueueIndex<'_> {
         messages
     }
 
-    /// Returns what the index holds.
+    /// Returns the index's statistics.
     pub fn stat(&self) -> IndexStat {
         self.index.stat()
     }

@@ -1,8 +1,8 @@
 //! The on-disk store: the part of the journal that runs in the core task.
 //!
-//! The core lays out batches, tracks live records in the ledger and takes checkpoints. The committer thread makes them
-//! durable. store.md explains the rules, and `disk-format.md` specifies the bytes. `upkeep` decides which segment to compact,
-//! and when.
+//! The core lays out batches, tracks live records in the ledger and takes checkpoints. The committer thread
+//! makes them durable. store.md explains the rules, and `disk-format.md` specifies the bytes. `upkeep`
+//! decides which segment to compact, and when.
 
 mod chain;
 mod checkpoints;
@@ -58,30 +58,31 @@ use crate::{
 };
 
 const LOCK: &str = "lock";
-/// store.md#files.
+/// The default segment size (store.md#files).
 const SEGMENT_BYTES: u64 = 64 << 20;
-/// Less than this is not worth a segment.
+/// The minimum segment size. Smaller settings are raised to this.
 const SEGMENT_BYTES_MIN: u64 = 64 << 10;
 const CACHE_BYTES: usize = 8 << 20;
-/// A mark follows after this time without work (store.md#records-units-and-groups).
+/// The idle time after which the committer appends a mark group (store.md#records-units-and-groups).
 const MARK_AFTER: Duration = Duration::from_millis(100);
-/// How a journal is opened.
+/// Options for opening a [`Journal`].
 #[derive(Debug, Clone)]
 pub struct OpenOptions {
-    /// The data directory; created if it is not there.
+    /// The data directory, which is created if it does not exist.
     pub directory: PathBuf,
-    /// Who is told what became of the batches.
+    /// The receiver of durability and failure notifications.
     pub watch: Arc<dyn Watch>,
-    /// The size of a segment.
+    /// The segment size in bytes.
     pub segment_bytes: u64,
-    /// Bytes of the newest batches that stay in memory for reading, beside those that are not on disk yet.
+    /// The size in bytes of the read cache of recent batches. Batches that are not yet durable stay in memory
+    /// regardless.
     pub cache_bytes: usize,
-    /// Whether the store offers [`Store::cold_index`].
+    /// Whether the store provides [`Store::cold_index`].
     pub index: bool,
 }
 
 impl OpenOptions {
-    /// The usual way to open what is in `directory`.
+    /// Returns the default options for `directory`.
     pub fn new(directory: impl Into<PathBuf>, watch: Arc<dyn Watch>) -> Self {
         Self {
             directory: directory.into(),
@@ -93,7 +94,7 @@ impl OpenOptions {
     }
 }
 
-/// The store on disk.
+/// The on-disk implementation of [`Store`].
 #[derive(Debug)]
 pub struct Journal {
     shared: Arc<Shared>,
@@ -106,26 +107,27 @@ pub struct Journal {
     ledger: Ledger,
     start: u32,
     nonce: u64,
-    /// The newest batch handed over.
+    /// The number of the last submitted batch.
     batch: u64,
     next_id: u64,
     next_unit: u64,
-    /// The newest batches, oldest first, and their bytes.
+    /// The most recent batches, oldest first, which serve as a read cache.
     recent: VecDeque<Arc<Batch>>,
     recent_bytes: usize,
-    /// Where messages lay that batches have moved which are not on disk yet: they are read there until then.
+    /// The old locations of the messages moved by each batch. They are read from there until the batch is
+    /// durable.
     moving: VecDeque<(Position, HashMap<Id, Place>)>,
     checkpoints: u64,
     recoveries: u64,
     index_rebuilds: u64,
-    /// A checkpoint that the committer has not done yet.
+    /// Whether the committer has a checkpoint that it has not finished yet.
     checkpoint_in_work: bool,
-    /// The position of the newest checkpoint, and since when something lies behind it.
+    /// The journal offset of the latest durable checkpoint.
     covered: Spot,
     uncovered_since_ms: Option<u64>,
-    /// Who waits for a copy of the store.
+    /// Snapshot requests that wait for a checkpoint.
     snapshots: VecDeque<snapshot::Request>,
-    /// The file that says so is still there.
+    /// Whether the marker file of a restore still exists.
     restored: bool,
     body_files: BodyFiles,
     options: OpenOptions,
@@ -136,12 +138,12 @@ pub struct Journal {
 #[derive(Debug)]
 enum Worker {
     Thread(JoinHandle<()>),
-    /// A test does the committer's turns itself.
+    /// A committer that the test drives on its own thread.
     #[cfg(test)]
     Inline(Box<Committer>),
 }
 
-/// Whether the committer and the compactor have threads.
+/// Whether the committer and the compactor run on their own threads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Threads {
     Own,
@@ -150,7 +152,7 @@ enum Threads {
 }
 
 impl Journal {
-    /// Opens a data directory, or makes one. When this returns, the start is durable.
+    /// Opens or creates a data directory. The new start is durable when this returns.
     pub fn open(options: OpenOptions) -> Result<(Self, Recovered), StoreError> {
         Self::open_on(standalone(&options)?, options, None, Threads::Own)
     }
@@ -183,8 +185,8 @@ impl Journal {
         Self::open_on(files, options, Some(Setup { folder, owners, bytes_max }), Threads::Own)
     }
 
-    /// Opens a data directory without changing it: whatever the start and the caller write stays in memory, and is
-    /// gone when the journal is dropped. No service can use the directory meanwhile.
+    /// Opens a data directory without modifying it. All writes by recovery and by the caller stay in memory,
+    /// and are discarded when the journal is dropped. No service can use the directory in the meantime.
     pub fn open_unchanged(options: OpenOptions) -> Result<(Self, Recovered), StoreError> {
         let files = Arc::new(crate::files::overlay::Overlay::new(&options.directory));
         Self::open_on(files, OpenOptions { index: false, ..options }, None, Threads::Own)
@@ -201,7 +203,8 @@ impl Journal {
         Self::begin_start(files, lock, options, index_setup, threads, None)
     }
 
-    /// A start on a directory that we have; with a `cut` in a process that has served.
+    /// Begins a new start on a locked directory. For a recovery in a running process, `cut` is the last
+    /// synced offset.
     fn begin_start(
         files: Arc<dyn Files>,
         lock: Arc<dyn Lock>,
@@ -265,7 +268,7 @@ impl Journal {
             lock,
         };
         if let Some(index) = &mut journal.index {
-            // The start has written this checkpoint.
+            // Reconstruct the checkpoint that recovery has already written.
             let checkpoint = recover::take_checkpoint(&journal.ledger, (start, nonce), written, (1, 1));
             index.stage(&journal.ledger, written);
             index.flush(checkpoint, &journal.segments, journal.shared.room());
@@ -273,9 +276,9 @@ impl Journal {
         Ok((journal, recovered))
     }
 
-    /// Enters what a batch says into the ledger.
+    /// Applies a batch's records to the ledger and the index.
     fn enter(&mut self, batch: &Batch) {
-        // What became real matters to a replay only.
+        // Only replay uses the list of committed changes.
         let mut real = Vec::new();
         let ledger = &mut self.ledger;
         ledger.release_last_bodies();
@@ -305,7 +308,7 @@ impl Journal {
         }
     }
 
-    /// Forgets the oldest batches in memory, but never one that is not on disk.
+    /// Evicts the oldest batches from the cache. Batches that are not yet durable are never evicted.
     fn trim_recent(&mut self) {
         self.trim_recent_to(self.options.cache_bytes);
     }
@@ -322,7 +325,8 @@ impl Journal {
         }
     }
 
-    /// A checkpoint of this turn, to be handed over in the same turn.
+    /// Captures a checkpoint of the current state. The caller must queue it for the committer in the same
+    /// loop iteration.
     fn take_checkpoint(&mut self) -> Taken {
         let position = self.shared.head.promise();
         self.ledger.set_end(position.segment, position.offset);
@@ -345,7 +349,7 @@ impl Journal {
         }
     }
 
-    /// Takes up what the committer has done of a checkpoint.
+    /// Processes the result of a checkpoint, if the committer has finished one.
     fn settle_checkpoint(&mut self) {
         let Some(outcome) = self.shared.take_checkpointed() else { return };
         self.checkpoint_in_work = false;
@@ -360,12 +364,14 @@ impl Journal {
         }
     }
 
-    /// Removes the marker of a restore once the caller's first batch, with the new identity, is durable. This comes before
-    /// any later batch: a start that finds the marker takes all that the store holds for the content of the backup.
+    /// Removes the restore marker once the caller's first batch, which holds the new identity, is durable.
+    /// This must precede any later batch, because a start that finds the marker treats the store's entire
+    /// content as coming from the backup.
     fn forget_restore(&mut self) {
         if self.restored && self.shared.durable_position().batch > 0 {
             self.restored = false;
-            // A mirror gets the removal with its next step at the latest, and the core must not wait for that.
+            // A mirror receives the removal with its next step at the latest, and the core must not wait for
+            // that.
             let sync = |()| if self.files.is_mirrored() { Ok(()) } else { self.files.sync_directory("") };
             if let Err(error) = self.files.remove(RESTORED).and_then(sync) {
                 tracing::warn!(%error, "cannot remove the restore marker; the next start will again be treated as the first after a restore");
@@ -380,7 +386,8 @@ impl Journal {
     fn by_segment(&self) -> Vec<SegmentStat> {
         let current = self.shared.head.spot();
         let mut all: Vec<SegmentStat> = self.ledger.segments().map(|(n, segment)| segment.stat(n)).collect();
-        // The ledger is told where a segment ends when a checkpoint is taken, or when it is left.
+        // The ledger's end offset for the current segment is outdated. It is updated only at a checkpoint or
+        // a segment switch.
         if let Some(last) = all.last_mut().filter(|last| last.number == current.segment) {
             last.bytes = u64::from(current.offset);
         }
@@ -392,7 +399,7 @@ impl Journal {
         self.scratch.iter().for_each(ColdIndex::close);
     }
 
-    /// Ends the committer, having done what was handed over.
+    /// Stops the committer after it has finished the queued jobs.
     fn stop(&mut self) {
         self.shared.stop();
         let ended = match self.worker.take() {
@@ -410,7 +417,7 @@ impl Journal {
 impl Store for Journal {
     fn begin(&mut self) -> Batch {
         let head = Arc::clone(&self.shared.head);
-        // A batch that was begun and never handed over has left nothing behind.
+        // Discard the reservation of an earlier batch that was never submitted.
         head.release();
         let position = Position { start: self.start, batch: self.batch + 1 };
         Batch::new(position, self.next_id, self.next_unit, head)
@@ -419,7 +426,7 @@ impl Store for Journal {
     fn submit(&mut self, mut batch: Batch) -> Position {
         self.forget_restore();
         if batch.position.start != self.start {
-            // Begun before a recovery: nothing of it was told to anybody.
+            // The batch predates a recovery. None of its records were acknowledged, so it can be dropped.
             return Position { start: self.start, batch: self.batch };
         }
         self.next_unit = batch.next_unit;
@@ -453,12 +460,14 @@ impl Store for Journal {
                 let (batch, place) = (Arc::clone(batch), stored.place);
                 return match self.segments.slot(place.segment) {
                     Some(slot) => BodyRef::new(id, place, Arc::new(Recent::new(&batch, slot, file))),
-                    // The message is dead or was moved, and all of its segment was dead: it is nowhere else.
+                    // The message was deleted or moved and its segment was removed, so only the cached batch
+                    // has it.
                     None => BodyRef::new(id, place, batch),
                 };
             }
         }
-        // While the copy is not on disk, the message is read where it was; that segment goes only after it is.
+        // Read a moved message from its old location until the copy is durable. The old segment is kept until
+        // then.
         let durable = self.shared.durable_position();
         let moving = self.moving.iter().rev().take_while(|(position, _)| *position > durable);
         let from = moving.filter_map(|(_, from)| from.get(&id).copied()).next();
@@ -633,7 +642,7 @@ pub(crate) fn lock_directory(files: &dyn Files) -> Result<Arc<dyn Lock>, StoreEr
     lock.map(Arc::from).ok_or_else(|| StoreError::InUse { directory: files.show("") })
 }
 
-/// Returns the files of a data directory that is not a replica.
+/// Returns the file layer for a standalone data directory. Fails if the directory is a replica.
 fn standalone(options: &OpenOptions) -> Result<Arc<dyn Files>, StoreError> {
     let files = RealFiles::new(&options.directory);
     if crate::mirror::is_replica(&options.directory) {
@@ -653,7 +662,7 @@ fn start_thread(shared: &Arc<Shared>, committer: Committer) -> Result<Worker, St
     Ok(Worker::Thread(thread))
 }
 
-/// The committer's thread.
+/// Runs the committer's loop until the store stops or fails.
 fn run(shared: &Shared, mut committer: Committer) {
     let _told = TellOfPanic(shared);
     loop {
@@ -669,7 +678,7 @@ fn run(shared: &Shared, mut committer: Committer) {
     }
 }
 
-/// Fails the store when its committer or compactor panics, so that the owner recovers it.
+/// Fails the store if the committer or compactor panics, so that the caller starts a recovery.
 struct TellOfPanic<'a>(&'a Shared);
 
 impl Drop for TellOfPanic<'_> {
@@ -680,12 +689,12 @@ impl Drop for TellOfPanic<'_> {
     }
 }
 
-/// The ticket of a store that cannot be copied.
+/// Returns a snapshot ticket that always fails, for a store that cannot be copied.
 pub(crate) fn no_snapshot() -> SnapshotTicket {
     snapshot::pair().1
 }
 
-/// What a batch in memory costs, roughly.
+/// Estimates the memory used by a cached batch.
 fn memory_of(batch: &Batch) -> usize {
     let each = size_of::<Op>() + size_of::<Place>();
     batch.bytes + batch.file_bytes + batch.ops.capacity() * each

@@ -1,13 +1,14 @@
-//! Where records come to lie: the arithmetic of places.
+//! Assigns journal locations to records.
 //!
-//! The length of every record is known when it is added to a batch, so its place is too, long before the committer
-//! writes it. Groups begin at 4 KiB boundaries; a record is never split; what does not fit goes into the next
-//! segment. Bytes are made elsewhere (`format`), and the committer checks that both agree.
+//! The length of a record is known when it is added to a batch, so its location can be computed before the
+//! committer writes it. Groups begin at 4 KiB boundaries. A record is never split, and moves to the next
+//! segment if it does not fit. `format` encodes the bytes, and the committer checks that they match the
+//! layout.
 
 use crate::Place;
 use crate::format::{BLOCK, footer, group};
 
-/// A point between groups: everything before it is one piece of the journal.
+/// A segment number and a byte offset in it, normally a boundary between groups.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Hash)]
 pub(crate) struct Spot {
     pub(crate) segment: u32,
@@ -20,35 +21,37 @@ impl std::fmt::Display for Spot {
     }
 }
 
-/// The beginning of a group in a batch.
+/// The planned position of a group in a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct GroupPlan {
     pub(crate) spot: Spot,
     pub(crate) first_record: u32,
-    /// Index of its first operation in the batch.
+    /// The index of the group's first operation in the batch.
     pub(crate) first_op: usize,
 }
 
-/// Where the next record will lie.
+/// Tracks the location of the next record.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Layout {
-    /// Bytes of a segment, unless one record alone needs more.
+    /// The segment size, which is exceeded only for a single larger record.
     segment_bytes: u64,
     segment: u32,
-    /// Of the next record if a group is open, else of the next group.
+    /// The offset of the next record if a group is open, and otherwise of the next group.
     at: u64,
     open: bool,
     record: u32,
     lines: u64,
-    /// Whether the block that every group leaves for a mark is still free.
+    /// Whether the block reserved for a mark after the last group is still unused.
     mark_free: bool,
 }
 
-/// Blocks that must stay free behind a group: one for a mark after idling, one for the mark of the seal.
+/// The number of blocks that must stay free after a group: one for an idle mark, and one for the mark that
+/// seals the segment.
 const MARK_BLOCKS: u64 = 2;
 
 impl Layout {
-    /// The layout that goes on in `segment` behind what its start wrote.
+    /// Creates a layout that continues at `spot`, in a segment that already has `record` records and `lines`
+    /// bytes of footer lines.
     pub(crate) fn new(segment_bytes: u64, spot: Spot, record: u32, lines: u64) -> Self {
         Self {
             segment_bytes,
@@ -61,8 +64,8 @@ impl Layout {
         }
     }
 
-    /// Room for a record of `bytes`, which counts as `records` and has `lines` bytes of lines in the footer.
-    /// The second value is where a new group begins, if it opens one.
+    /// Allocates `bytes` for a record that counts as `records` records and needs `lines` bytes in the footer.
+    /// Returns its location, and the offset of the new group if it opens one.
     pub(crate) fn place(&mut self, bytes: u64, records: u32, lines: u64) -> (Place, Option<Spot>) {
         let begin = if self.open { self.at } else { self.at + group::HEADER };
         let need = size_of_segment(begin + bytes, self.lines + lines);
@@ -83,8 +86,8 @@ impl Layout {
         (place, opened)
     }
 
-    /// Goes on in the next segment, behind a mark that takes its first block. Gives where the old one ends. No group
-    /// may be open.
+    /// Switches to the next segment, whose first block is for a mark group. Returns the end of the old
+    /// segment. No group may be open.
     pub(crate) fn leave_segment(&mut self) -> Spot {
         let left = self.end_of_group();
         *self = Self {
@@ -99,7 +102,7 @@ impl Layout {
         left
     }
 
-    /// Ends the group: the next one begins at the next boundary.
+    /// Closes the open group, so that the next one begins at the next block boundary.
     pub(crate) fn close(&mut self) {
         if self.open {
             self.at = align(self.at);
@@ -108,7 +111,7 @@ impl Layout {
         }
     }
 
-    /// Takes the block for a mark, if there is one.
+    /// Allocates the block for a mark group, if it is available.
     pub(crate) fn take_mark(&mut self) -> Option<Spot> {
         if self.open || !self.mark_free {
             return None;
@@ -119,23 +122,24 @@ impl Layout {
         Some(spot)
     }
 
-    /// Where the group that is open would end, or the last one has ended.
+    /// Returns the aligned end of the open group, or else of the last group.
     pub(crate) fn end_of_group(&self) -> Spot {
         Spot { segment: self.segment, offset: align(self.at) as u32 }
     }
 
-    /// Where the next group begins; with a group open, where the next record does.
+    /// Returns the offset of the next group, or of the next record if a group is open.
     pub(crate) fn spot(&self) -> Spot {
         Spot { segment: self.segment, offset: self.at as u32 }
     }
 }
 
-/// The next boundary at or behind `offset`.
+/// Rounds `offset` up to a block boundary.
 pub(crate) fn align(offset: u64) -> u64 {
     offset.next_multiple_of(BLOCK)
 }
 
-/// What a segment must hold whose last group ends at `end` and whose footer has `lines` bytes of lines.
+/// Returns the size that a segment needs if its last group ends at `end` and its footer lines take `lines`
+/// bytes.
 pub(crate) fn size_of_segment(end: u64, lines: u64) -> u64 {
     align(end) + MARK_BLOCKS * BLOCK + footer::TRAILER + lines
 }

@@ -1,5 +1,6 @@
-//! What lives: a dead bit for each record of each segment, the record that holds each key, the units that are not
-//! decided yet, and who uses which file of a body. The core's half of the journal, and what a checkpoint is taken from.
+//! The ledger, which tracks the live records in the journal. It holds a bitmap of dead records per segment,
+//! the location of each key's value, the undecided (open or prepared) units, and the references to body
+//! files. The core maintains it, and takes checkpoints from it.
 
 mod bodies;
 mod keys;
@@ -21,21 +22,21 @@ use bodies::Bodies;
 use keys::Keys;
 pub(crate) use segment::Segment;
 
-/// What lives in the journal.
+/// The in-memory record of which journal records are live.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     segments: BTreeMap<u32, Segment>,
     keys: Keys,
     units: HashMap<UnitId, Unit>,
     messages: u64,
-    /// Random bits of the start that writes now.
+    /// The nonce of the start that writes new segments.
     nonce: u64,
-    /// Messages that were moved while somebody kept their old place: where they lie now.
+    /// The current locations of moved messages whose old location the caller still uses.
     moved: HashMap<Id, Place>,
     bodies: Bodies,
 }
 
-/// What was written under a unit.
+/// The records written in an undecided unit.
 #[derive(Debug, Default)]
 struct Unit {
     messages: BTreeSet<Place>,
@@ -43,7 +44,7 @@ struct Unit {
     prepared: Option<Place>,
 }
 
-/// A change of a key that became real: its value, or none, and where it lies.
+/// A committed change of a key: the new value and its location, or `None` for a removal.
 #[derive(Debug, Clone)]
 pub(crate) struct RealChange {
     pub(crate) key: Vec<u8>,
@@ -56,28 +57,29 @@ impl Ledger {
         self.segments.entry(number).or_insert_with(|| Segment::new(nonce))
     }
 
-    /// The start that writes the segments from now on.
+    /// Sets the nonce for the segments that are added from now on.
     pub(crate) fn begin_start(&mut self, nonce: u64) {
         self.nonce = nonce;
     }
 
-    /// A record that is no message was written; it lives.
+    /// Adds a live record that is not a message.
     fn add(&mut self, place: Place) {
         self.segment(place.segment).add(place.record);
     }
 
-    /// A record that is no message dies. Whether it lived.
+    /// Marks a record that is not a message as dead. Returns whether it was live.
     fn kill(&mut self, place: Place) -> bool {
         self.segments.get_mut(&place.segment).is_some_and(|segment| segment.kill(place.record))
     }
 
-    /// A record was written whose effect is in the ledger itself: nothing needs it after the next checkpoint.
+    /// Adds a record that is immediately dead. The ledger holds its effect, so it is not needed after the
+    /// next checkpoint.
     pub(crate) fn pass(&mut self, place: Place) {
         self.add(place);
         self.kill(place);
     }
 
-    /// A message of `bytes` was written.
+    /// Adds a live message whose record is `bytes` long.
     pub(crate) fn message(
         &mut self,
         unit: Option<UnitId>,
@@ -95,7 +97,7 @@ impl Ledger {
         }
     }
 
-    /// A message dies, which lies there or did before it was moved.
+    /// Deletes a message. `place` may be its location from before a move.
     pub(crate) fn kill_message(&mut self, id: Id, place: Place) {
         let place = self.moved.remove(&id).unwrap_or(place);
         self.kill_message_at(place);
@@ -108,7 +110,7 @@ impl Ledger {
         }
     }
 
-    /// A keyed record. What became real goes to `real`.
+    /// Applies a keyed record. Without a unit, the change is committed and appended to `real`.
     pub(crate) fn keyed(
         &mut self,
         unit: Option<UnitId>,
@@ -123,7 +125,7 @@ impl Ledger {
         }
     }
 
-    /// A commit record: what its unit wrote becomes real, then its own changes.
+    /// Applies a commit record: first the unit's records, then the deletions, then the record's own changes.
     pub(crate) fn commit(
         &mut self,
         unit: Option<UnitId>,
@@ -153,7 +155,8 @@ impl Ledger {
         }
     }
 
-    /// The end of a unit: what it wrote dies. `place` is that of the record that says so, if there is one.
+    /// Backs out a unit, and marks its records as dead. `place` is the location of the back-out record, if
+    /// there is one.
     pub(crate) fn back_out(&mut self, unit: UnitId, place: Option<Place>, written: &[Kill]) {
         if let Some(place) = place {
             self.pass(place);
@@ -173,14 +176,14 @@ impl Ledger {
 
     pub(crate) fn prepare(&mut self, unit: UnitId, place: Place) {
         self.add(place);
-        // Prepared again: the newer record says what it holds.
+        // If the unit is prepared again, the newer record replaces the older one.
         if let Some(older) = self.units.entry(unit).or_default().prepared.replace(place) {
             self.kill(older);
         }
     }
 
-    /// The record of a key's value is now this one; the older one dies. A removal needs no record once the older
-    /// value's bit says that it is dead.
+    /// Commits a keyed change, and marks the key's previous record as dead. A removal is dead immediately,
+    /// because the previous record's dead bit is enough to represent it.
     fn set(&mut self, change: KeyedChange, place: Place, real: &mut Vec<RealChange>) {
         let KeyedChange { key, value } = change;
         if is_planted(Bug::KeyOrderOfRecords) && self.keys.get(&key).is_some_and(|there| there > place) {
@@ -200,8 +203,9 @@ impl Ledger {
         real.push(RealChange { key, value: value.map(|v| (v, place)) });
     }
 
-    /// A record of what was moved, and where its copies lie: each lives if just that record lived at its old place
-    /// (store.md#checkpoints-and-compaction; what died in the meantime stays dead).
+    /// Applies a moved record, whose copies are at `places`. A copy is live only if its original was still
+    /// live, so a record that was deleted in the meantime stays deleted
+    /// (store.md#checkpoints-and-compaction).
     pub(crate) fn moved(
         &mut self,
         place: Place,
@@ -227,7 +231,7 @@ impl Ledger {
         }
     }
 
-    /// The same for one copy as it was read. Gives the message that lies elsewhere now.
+    /// Applies one copy of a moved record during replay. For a live message, returns its id and new location.
     pub(crate) fn replay_moved(&mut self, copy: &ParsedCopy) -> Option<(Id, Place)> {
         let (from, to) = (copy.from, copy.to);
         match &copy.parsed {
@@ -242,7 +246,7 @@ impl Ledger {
         None
     }
 
-    /// Whether it lived.
+    /// Moves a message to `to`. Returns whether it was live at `from`.
     fn move_message(&mut self, unit: Option<UnitId>, from: Place, to: Place, bytes: u64) -> bool {
         self.segment(to.segment).add_message(to.record, bytes);
         let lived = self.segments.get_mut(&from.segment).is_some_and(|s| s.kill_message(from.record))
@@ -283,27 +287,27 @@ impl Ledger {
         self.kill(dead);
     }
 
-    /// Whether the record at this place lives.
+    /// Returns whether the record at `place` is live.
     pub(crate) fn is_live(&self, place: Place) -> bool {
         self.segments.get(&place.segment).is_some_and(|segment| segment.is_live(place.record))
     }
 
-    /// Where a message lies that somebody looks for there.
+    /// Returns the current location of a message that the caller last saw at `place`.
     pub(crate) fn resolve(&self, id: Id, place: Place) -> Place {
         if self.moved.is_empty() { place } else { self.moved.get(&id).copied().unwrap_or(place) }
     }
 
-    /// The changes of an undecided unit, in their order, and where they lie.
+    /// Returns the keyed changes of an undecided unit, in order, with their locations.
     pub(crate) fn keyed_of(&self, unit: UnitId) -> &[(KeyedChange, Place)] {
         self.units.get(&unit).map(|u| u.keyed.as_slice()).unwrap_or_default()
     }
 
-    /// Whether the unit is not decided.
+    /// Returns whether the unit is open or prepared.
     pub(crate) fn is_undecided(&self, unit: UnitId) -> bool {
         self.units.contains_key(&unit)
     }
 
-    /// The units that are not decided, open ones and prepared ones.
+    /// Returns the open units and the prepared units, each sorted by id.
     pub(crate) fn units(&self) -> (Vec<UnitId>, Vec<UnitId>) {
         let (mut open, mut prepared) = (Vec::new(), Vec::new());
         for (id, unit) in &self.units {
@@ -314,33 +318,34 @@ impl Ledger {
         (open, prepared)
     }
 
-    /// The keyed changes that were written under a unit, in their order.
+    /// Returns copies of the keyed changes of an undecided unit, in order.
     pub(crate) fn changes_of(&self, unit: UnitId) -> Vec<KeyedChange> {
         self.keyed_of(unit).iter().map(|k| k.0.clone()).collect()
     }
 
-    /// Live messages, those of undecided units included.
+    /// Returns the number of live messages, including those of undecided units.
     pub(crate) fn messages(&self) -> u64 {
         self.messages
     }
 
-    /// Keys that have a value.
+    /// Returns the number of keys that have a value.
     pub(crate) fn keys(&self) -> usize {
         self.keys.len()
     }
 
-    /// The number of records of a segment.
+    /// Returns the number of live records in a segment.
     #[cfg(test)]
     pub(crate) fn live(&self, segment: u32) -> u32 {
         self.segments.get(&segment).map_or(0, Segment::live)
     }
 
-    /// The groups of the segment end here.
+    /// Sets the offset at which a segment's groups end.
     pub(crate) fn set_end(&mut self, segment: u32, end: u32) {
         self.segment(segment).end = end;
     }
 
-    /// The segment was written by a start with these random bits; it has this many records, all dead but those that will be added again from a checkpoint's list.
+    /// Restores a segment from a checkpoint, with all records marked dead. The caller then restores the live
+    /// ones.
     pub(crate) fn restore(&mut self, entry: &SegmentEntry, nonce: u64) {
         let segment = self.segment(entry.number);
         segment.nonce = nonce;
@@ -348,12 +353,14 @@ impl Ledger {
         segment.restore(entry.records);
     }
 
-    /// The part of a restored segment that the index covers. Its live records count as messages without being read.
+    /// Restores the part of a segment that the index covers. Its live records are counted as messages without
+    /// being read.
     pub(crate) fn restore_indexed(&mut self, entry: &SegmentEntry, indexed: &IndexedSegment) {
         self.messages += u64::from(self.segment(entry.number).restore_indexed(entry, indexed));
     }
 
-    /// Takes one record back out of [`Self::restore_indexed`], so that it can be restored as what it is.
+    /// Undoes [`Self::restore_indexed`] for one record, so that it can be restored individually with its
+    /// actual kind.
     pub(crate) fn unrestore(&mut self, place: Place, message_bytes: Option<u64>) {
         self.kill_message_at(place);
         if let Some(bytes) = message_bytes {
@@ -361,17 +368,18 @@ impl Ledger {
         }
     }
 
-    /// All segments, as an index that is flushed now covers them.
+    /// Returns the part of each segment that an index flush would cover now.
     pub(crate) fn indexed_segments(&self) -> Vec<IndexedSegment> {
         self.segments.iter().map(|(number, segment)| segment.indexed(*number)).collect()
     }
 
-    /// A dead message of a checkpoint's list: only its bytes count, for the share of those that live.
+    /// Counts a message that is dead in the checkpoint. Its size is needed to estimate the segment's live
+    /// bytes.
     pub(crate) fn restore_dead_message(&mut self, segment: u32, bytes: u64) {
         self.segment(segment).count_message(bytes);
     }
 
-    /// A message of a checkpoint's list.
+    /// Restores a message that is live in the checkpoint.
     pub(crate) fn restore_message(
         &mut self,
         unit: Option<UnitId>,
@@ -383,94 +391,96 @@ impl Ledger {
         self.message(unit, place, bytes, file);
     }
 
-    /// A keyed record of a checkpoint's list.
+    /// Restores a keyed record that is live in the checkpoint.
     pub(crate) fn restore_keyed(&mut self, unit: Option<UnitId>, change: KeyedChange, place: Place) {
         self.segment(place.segment).revive(place.record);
         self.keyed(unit, change, place, &mut Vec::new());
     }
 
-    /// A prepared unit of a checkpoint's list.
+    /// Restores a prepare record that is live in the checkpoint.
     pub(crate) fn restore_prepare(&mut self, unit: UnitId, place: Place) {
         self.segment(place.segment).revive(place.record);
         self.prepare(unit, place);
     }
 
-    /// The segments in which something lives, and all from `current` on, as a checkpoint lists them.
+    /// Returns the checkpoint entries for the segments that have live records, and for all segments from
+    /// `current` on.
     pub(crate) fn entries(&self, current: u32) -> Vec<SegmentEntry> {
         let needed =
             self.segments.iter().filter(|(number, segment)| segment.live() > 0 || **number >= current);
         needed.map(|(number, segment)| segment.entry(*number)).collect()
     }
 
-    /// A segment as a checkpoint would list it now.
+    /// Returns the current checkpoint entry for one segment.
     pub(crate) fn entry(&self, number: u32) -> Option<SegmentEntry> {
         self.segments.get(&number).map(|segment| segment.entry(number))
     }
 
-    /// The segments before `current` in which nothing lives.
+    /// Returns the segments before `current` that have no live records.
     pub(crate) fn wholly_dead(&self, current: u32) -> Vec<u32> {
         let dead = self.segments.range(..current).filter(|(_, segment)| segment.live() == 0);
         dead.map(|(number, _)| *number).collect()
     }
 
-    /// Whether something lives in a segment that is known.
+    /// Returns whether the segment exists and has live records.
     pub(crate) fn segment_lives(&self, number: u32) -> bool {
         self.segments.get(&number).is_some_and(|segment| segment.live() > 0)
     }
 
-    /// Each segment.
+    /// Returns the segments with their numbers, in ascending order.
     pub(crate) fn segments(&self) -> impl Iterator<Item = (u32, &Segment)> {
         self.segments.iter().map(|(number, segment)| (*number, segment))
     }
 
-    /// Segments that are gone.
+    /// Removes segments whose files are no longer needed.
     pub(crate) fn forget(&mut self, segments: &[u32]) {
         for segment in segments {
             self.segments.remove(segment);
         }
     }
 
-    /// How many bytes of the journal live; see [`Segment::live_bytes`].
+    /// Estimates the live bytes in the journal. See [`Segment::live_bytes`].
     pub(crate) fn live_bytes(&self) -> u64 {
         self.segments.values().map(Segment::live_bytes).sum()
     }
 
-    /// Releases the body files that the last batch deleted. Call it before the next batch, and when the store is idle.
+    /// Releases the body files of the messages that the last batch deleted. Call this before the next batch,
+    /// and when the store is idle.
     pub(crate) fn release_last_bodies(&mut self) {
         self.bodies.next_batch();
     }
 
-    /// Whether a checkpoint would remove a body file.
+    /// Returns whether a checkpoint would remove a body file.
     pub(crate) fn has_dead_bodies(&self) -> bool {
         self.bodies.has_dead()
     }
 
-    /// Files of bodies whose last user has died since this was last asked.
+    /// Returns the body files whose last message was deleted since the previous call.
     pub(crate) fn take_dead_bodies(&mut self) -> Vec<BodyFile> {
         self.bodies.take_dead()
     }
 
-    /// The file that holds the end of the body at this place.
+    /// Returns the body file of the message at `place`, if it has one.
     pub(crate) fn body_at(&self, place: Place) -> Option<BodyFile> {
         self.bodies.at(place)
     }
 
-    /// The file of a body that is in use.
+    /// Returns the body file with this number, if a live message uses it.
     pub(crate) fn body_file(&self, number: u64) -> Option<BodyFile> {
         self.bodies.get(number)
     }
 
-    /// The files of bodies in use, and their bytes.
+    /// Returns the number and total size of the body files in use.
     pub(crate) fn bodies(&self) -> (u64, u64) {
         self.bodies.figures()
     }
 
-    /// The files of bodies in use.
+    /// Returns the body files in use.
     pub(crate) fn body_files(&self) -> Vec<BodyFile> {
         self.bodies.all()
     }
 
-    /// Bytes of memory that the ledger takes, roughly.
+    /// Estimates the ledger's memory usage in bytes.
     pub(crate) fn memory(&self) -> u64 {
         let segments: usize = self.segments.values().map(Segment::memory).sum();
         (segments + self.keys.memory() + self.moved.capacity() * (size_of::<(Id, Place)>() + 1)) as u64

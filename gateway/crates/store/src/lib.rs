@@ -1,12 +1,17 @@
-//! Durable storage behind one trait. The journal and its checkpoint are authoritative, and sled is a derived index.
+//! Durable storage, accessed through the [`Store`] trait. The journal and its checkpoint are authoritative,
+//! and sled is a derived index.
 //!
-//! The crate knows nothing about MQ. It stores *messages* (an envelope and a body, with an owner and an order key), *keyed
-//! state* (small values under composite big-endian keys) and *units* (transactions that commit several of these atomically).
-//! Callers define the meaning of owners, envelopes and keys.
+//! The crate is independent of MQ. It stores *messages* (an envelope and a body, with an owner and an order
+//! key), *keyed state* (small values under composite big-endian keys) and *units* (transactions that commit
+//! several of these atomically). Callers define the meaning of owners, envelopes and keys.
 //!
-//! The caller is one single-threaded core. In each iteration of its loop it takes a [`Batch`] from [`Store::begin`], lets its
-//! state machines add records, and passes it to [`Store::submit`]. A committer thread writes and syncs the batch while the
-//! core fills the next one. Nothing may be acknowledged before the batch's position is durable.
+//! The caller is one single-threaded core. In each iteration of its loop it takes a [`Batch`] from
+//! [`Store::begin`], lets its state machines add records, and passes it to [`Store::submit`]. A committer
+//! thread writes and syncs the batch while the core fills the next one. Nothing may be acknowledged before
+//! the batch's position is durable.
+//!
+//! A *start* is one opening of the store for writing, at startup or in a recovery. Each has a number and a
+//! random nonce. A record is *live* until it is deleted or superseded, and *dead* afterwards.
 
 mod batch;
 mod bodies;
@@ -41,168 +46,181 @@ pub use store_types::{Id, IdError, OwnerId, Place, Position, UnitId};
 
 /// A durable store of messages, keyed state and units.
 pub trait Store: Send + Debug {
-    /// Begins a batch. At most one is open at a time; its ids and places are those that come next.
+    /// Begins a batch, which assigns the next ids and record locations. At most one batch may be open at a
+    /// time.
     fn begin(&mut self) -> Batch;
 
-    /// Hands a batch over to be written. Its records are readable at once through [`Store::body`], and durable when
-    /// the [`Watch`] has been told of the position that comes back. An empty batch costs nothing and gets the
-    /// position of the batch before it.
+    /// Queues a batch for writing, and returns its position.
+    ///
+    /// Its records are readable immediately through [`Store::body`], and are durable once the [`Watch`] has
+    /// been notified of that position. An empty batch is not written, and returns the position of the
+    /// previous batch.
     fn submit(&mut self, batch: Batch) -> Position;
 
-    /// A handle on a stored message that stays readable however long the reader takes, and after its death.
+    /// Returns a handle to a stored message. The handle stays readable while it is held, even if the message
+    /// is deleted.
     fn body(&self, id: Id, place: Place) -> BodyRef;
 
-    /// The newest position that is on disk.
+    /// Returns the latest durable position.
     fn durable(&self) -> Position;
 
-    /// Batches handed over that are not on disk yet. The core gathers while this is at its bound.
+    /// Returns the number of submitted batches that are not yet durable. While too many are in flight, the
+    /// core keeps filling its open batch.
     fn in_flight(&self) -> usize;
 
-    /// Called in the core's turn every second or so: takes a checkpoint when one is due, and looks whether the data
-    /// directory is still there.
+    /// Takes a checkpoint if one is due, and checks that the data directory still exists. The core calls this
+    /// about once a second.
     fn maintain(&mut self, monotonic_ms: u64);
 
-    /// Called in the core's turn, with the batch that is open: adds the copies of live records that compaction has
-    /// read since (store.md#checkpoints-and-compaction). `moved` is told of each message; it says whether nobody keeps the old place any more.
-    /// While somebody does, the store goes on to understand it. Costs nothing while there is nothing to move; when
-    /// there is, [`Watch::turn_wanted`] was called.
+    /// Adds to the open batch the copies of live records that compaction has read since the last call
+    /// (store.md#checkpoints-and-compaction).
+    ///
+    /// `moved` is called for each message, and returns `true` if the caller has replaced all references to
+    /// the old location. Otherwise the store continues to accept the old location. The call is cheap when
+    /// there is nothing to move. When there is, the store signals that with [`Watch::turn_wanted`].
     fn compact(&mut self, batch: &mut Batch, moved: &mut dyn FnMut(&Moved) -> bool);
 
-    /// Whether new messages may be taken. What drains the store may go on in either case: space is kept for it.
+    /// Returns whether there is disk space for new messages. Operations that drain the store may continue in
+    /// either case, because space is reserved for them.
     fn room(&self) -> Room;
 
-    /// The files of long bodies.
+    /// Returns the writer for the files that hold large bodies.
     fn body_files(&self) -> BodyFiles;
 
-    /// The messages of one owner as they are now, for whoever has let go of their index entries. They are read when the
-    /// ticket is.
+    /// Returns a ticket for the current messages of one owner, for a caller that has offloaded their index
+    /// entries. The I/O is deferred until the ticket is read.
     fn entries(&mut self, owner: OwnerId) -> EntriesTicket;
 
-    /// Scratch space for the caller's own index entries, unless the store was opened without it.
+    /// Returns scratch space for the caller's own index entries, unless the store was opened without it.
     fn cold_index(&self) -> Option<ColdIndex>;
 
-    /// The queue index, if the store was opened with one.
+    /// Returns the queue index, if the store was opened with one.
     fn queue_index(&mut self) -> Option<QueueIndex<'_>> {
         None
     }
 
-    /// What the queue index holds, if there is one.
+    /// Returns the statistics of the queue index, if there is one.
     fn index_stat(&self) -> Option<IndexStat> {
         None
     }
 
-    /// A consistent copy of the store while it runs: the ticket is good when the next checkpoint is durable, which is
-    /// due at once.
+    /// Requests a consistent copy of the running store. A checkpoint becomes due immediately, and the ticket
+    /// is ready once that checkpoint is durable.
     fn snapshot(&mut self) -> SnapshotTicket;
 
-    /// After [`Watch::failed`], in a process that has served: decides by store.md#start-and-recovery what is real, begins a new start
-    /// and goes on with that. Whoever was answered nothing must be told nothing: all positions and batches of before
-    /// are void. An error means that the process must end. May block.
+    /// Recovers the store in a running process after [`Watch::failed`]. It determines the committed state
+    /// (store.md#start-and-recovery) and continues under a new start number. May block.
+    ///
+    /// Do not respond to pending requests: all earlier positions and batches are invalid. If this returns an
+    /// error, the process must exit.
     fn recover(&mut self) -> Result<Recovered, StoreError>;
 
-    /// Figures for status and benches.
+    /// Returns statistics for status reports and benchmarks.
     fn stat(&self) -> Stat;
 
-    /// Ends cleanly: everything handed over is durable, a checkpoint is written, the directory is free again.
+    /// Shuts down cleanly: makes all submitted batches durable, writes a checkpoint and unlocks the
+    /// directory.
     fn close(self: Box<Self>) -> Result<(), StoreError>;
 }
 
-/// Told by the committer what has become of the batches; called on its thread, so it must not block.
+/// Receives notifications about submitted batches. The methods run on the committer's thread, so they must
+/// not block.
 pub trait Watch: Send + Sync + Debug {
-    /// Every batch up to this one is on disk.
+    /// Called when all batches up to and including `position` are durable.
     fn durable(&self, position: Position);
-    /// A write or a sync failed, or the directory is gone: nothing after the last durable position may be answered.
-    /// In the second case it may be called in the core's turn.
+    /// Called when a write or sync has failed, or the data directory has disappeared. Nothing after the last
+    /// durable position may be acknowledged. A missing directory may be reported on the core's thread.
     fn failed(&self, error: StoreError);
-    /// The core should take a turn soon although nobody has asked it anything: compaction has something to move, or
-    /// [`Store::room`] has changed.
+    /// Requests that the core run its loop soon, even if it has no pending commands: compaction has records
+    /// to move, or [`Store::room`] has changed.
     fn turn_wanted(&self) {}
 }
 
-/// Whether there is room for new messages.
+/// Whether the disk has space for new messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Room {
-    /// There is.
+    /// New messages are accepted.
     #[default]
     Enough,
-    /// The disk is full but for what is kept for draining: new messages are refused until there is room again, which
-    /// the store finds out by itself.
+    /// The disk is full, except for the reserve that allows draining. New messages are refused until the
+    /// store detects free space again.
     Short,
 }
 
-/// A message that compaction wrote again at another place, under the same id.
+/// A message that compaction has rewritten at a new location, under the same id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Moved {
-    /// Which message.
+    /// The message id.
     pub id: Id,
-    /// Whose it is.
+    /// The owner of the message.
     pub owner: OwnerId,
-    /// Its order key.
+    /// The order key.
     pub order: u64,
-    /// Its priority.
+    /// The priority.
     pub priority: u8,
-    /// Where it lay.
+    /// The old location.
     pub from: Place,
-    /// Where it lies now.
+    /// The new location.
     pub to: Place,
 }
 
-/// What a store holds when it is opened, given to the core once.
+/// The contents of a store, returned to the core once when the store is opened.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Recovered {
-    /// The keyed state, in the order of the keys.
+    /// The keyed state, sorted by key.
     pub keyed: Vec<(Vec<u8>, Bytes)>,
-    /// The live messages, in the order of their ids, except those of [`QueueIndex::take_summaries`]. Non-persistent ones
-    /// are among them: the caller decides.
+    /// The live messages, sorted by id, except those covered by [`QueueIndex::take_summaries`].
+    /// Non-persistent messages are included, and the caller decides whether to keep them.
     pub messages: Vec<RecoveredMessage>,
-    /// The units that were prepared and not decided, in the order of their ids.
+    /// The units that are prepared but neither committed nor backed out, sorted by id.
     pub prepared: Vec<PreparedUnit>,
-    /// Whether this is the first start on a restored backup: what was handed out after the backup was made is not
-    /// known here, so the store needs a new identity (exactly-once.md#general-rules).
+    /// Whether this is the first start after a restore from backup. The store has no record of what was
+    /// delivered after the backup, so it needs a new identity (exactly-once.md#general-rules).
     pub restored: bool,
 }
 
-/// A unit that was prepared and is not decided; it waits for its commit or back-out.
+/// A prepared unit that awaits its commit or back-out.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PreparedUnit {
-    /// Which unit.
+    /// The unit id.
     pub unit: UnitId,
-    /// The messages written under it, invisible until it is committed; not among [`Recovered::messages`].
+    /// The messages written in the unit. They are invisible until it commits, and are not in
+    /// [`Recovered::messages`].
     pub messages: Vec<RecoveredMessage>,
-    /// The keyed changes written under it.
+    /// The keyed changes written in the unit.
     pub changes: Vec<KeyedChange>,
-    /// The messages that its commit will kill; they are among [`Recovered::messages`].
+    /// The messages that the commit will delete. They are also in [`Recovered::messages`].
     pub kills: Vec<Kill>,
-    /// What the caller said of it.
+    /// The caller's description of the unit, from [`Prepare::note`].
     pub note: Bytes,
 }
 
-/// The index entry of a message that was found at start.
+/// The index entry of a message that was found at startup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RecoveredMessage {
-    /// Its id, never reused.
+    /// The message id, which is never reused.
     pub id: Id,
-    /// Whose it is.
+    /// The owner of the message.
     pub owner: OwnerId,
-    /// The order key within owner and priority.
+    /// The key that orders messages with the same owner and priority.
     pub order: u64,
-    /// 0 to 9.
+    /// The priority, from 0 to 9.
     pub priority: u8,
-    /// Whether it survives a restart.
+    /// Whether the message should survive a restart.
     pub persistent: bool,
-    /// Wall clock milliseconds since 1970 at which it expires; 0 is never.
+    /// The expiry time in milliseconds since the Unix epoch, or 0 for never.
     pub expiry_ms: u64,
-    /// Two hashes that the caller chose (MsgId and CorrelId).
+    /// Two hashes chosen by the caller (of MsgId and CorrelId).
     pub tags: [u64; 2],
-    /// Where it lies.
+    /// The location of the record.
     pub place: Place,
-    /// Bytes of the envelope alone.
+    /// The length of the envelope in bytes.
     pub envelope_length: u32,
-    /// Bytes of the body alone.
+    /// The length of the body in bytes.
     pub body_length: u32,
 }
 
-/// A handle on a stored message: reads, and checks id and checksum, outside of the core.
+/// A handle for reading a stored message outside the core. Reads verify the id and the checksum.
 #[derive(Debug, Clone)]
 pub struct BodyRef {
     id: Id,
@@ -211,86 +229,88 @@ pub struct BodyRef {
 }
 
 impl BodyRef {
-    /// A handle on the record at `place` of `source`.
+    /// Creates a handle to the record at `place` in `source`.
     pub fn new(id: Id, place: Place, source: std::sync::Arc<dyn ReadRecord>) -> Self {
         Self { id, source, place }
     }
 
-    /// The id of the message.
+    /// Returns the message id.
     pub fn id(&self) -> Id {
         self.id
     }
 
-    /// Reads the record. May block on the disk: call it where blocking is allowed, unless [`BodyRef::is_cached`].
+    /// Reads the record. This may block on disk I/O, unless [`BodyRef::is_cached`] is `true`.
     pub fn read(&self) -> Result<Record, StoreError> {
         self.source.read(self.id, self.place)
     }
 
-    /// The record, if it can be had without waiting for the disk: from the store's memory or the system's. Else, and if anything
-    /// is wrong with it, ask [`BodyRef::read`].
+    /// Returns the record if it is in the store's cache or the page cache. Returns `None` on a cache miss or
+    /// any error, in which case use [`BodyRef::read`].
     pub fn try_read(&self) -> Option<Record> {
         self.source.try_read(self.id, self.place)
     }
 
-    /// Whether [`BodyRef::read`] answers from memory, if it comes before the store needs the room.
+    /// Returns whether [`BodyRef::read`] would be served from memory now. The store may evict the record
+    /// later.
     pub fn is_cached(&self) -> bool {
         self.source.is_cached(self.place)
     }
 }
 
-/// Reads records of one piece of the store (a segment, a group in memory).
+/// A source of message records, such as a segment file or a batch in memory.
 pub trait ReadRecord: Send + Sync + Debug {
     /// Reads and verifies the message `id` at `place`.
     fn read(&self, id: Id, place: Place) -> Result<Record, StoreError>;
-    /// Whether the bytes at `place` are in memory.
+    /// Returns whether the record at `place` is in memory.
     fn is_cached(&self, place: Place) -> bool;
-    /// See [`BodyRef::try_read`].
+    /// Reads the message if that is possible without blocking. See [`BodyRef::try_read`].
     fn try_read(&self, id: Id, place: Place) -> Option<Record> {
         self.is_cached(place).then(|| self.read(id, place).ok())?
     }
 }
 
-/// A message as it was stored.
+/// A message that was read from the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
-    /// Whose it is (or was).
+    /// The owner under which the message was stored.
     pub owner: OwnerId,
-    /// The caller's description of the body.
+    /// The caller's metadata for the body.
     pub envelope: Bytes,
-    /// The body, all of it.
+    /// The complete body.
     pub body: Bytes,
-    /// The file that holds the end of the body, if one does: who stores the same body again may name it again.
+    /// The file that holds the tail of the body, if any. A new message with the same body can reuse it.
     pub file: Option<BodyFile>,
 }
 
-/// Why the store cannot do what it was asked.
+/// An error from the store.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum StoreError {
-    /// Another process has the directory.
+    /// Another process has locked the directory.
     #[error(
         "the data directory {directory} is in use by another process; stop that process, or use another --data"
     )]
     InUse {
-        /// The directory.
+        /// The data directory.
         directory: String,
     },
-    /// The directory is no longer the one that was opened: what is acknowledged would be nowhere.
+    /// The directory was removed or replaced after it was opened, so further acknowledged writes would be
+    /// lost.
     #[error(
         "the data directory {directory} was removed or replaced while it was in use, so writing has stopped; put \
          it back or restore a backup, then restart"
     )]
     Replaced {
-        /// The directory.
+        /// The data directory.
         directory: String,
     },
-    /// The directory is a replica of a mirror, so it must not be changed on its own.
+    /// The directory is a replica of a mirror, so it must not be modified as a standalone store.
     #[error(
         "the data directory {directory} is a copy of a store in PostgreSQL; use it with its [ha] configuration, or \
          get a standalone directory with `mqe-gateway ha export`"
     )]
     Mirrored {
-        /// The directory.
+        /// The data directory.
         directory: String,
     },
     /// The directory was written by a newer version.
@@ -298,55 +318,55 @@ pub enum StoreError {
         "the data directory {directory} has format {found}, but this program supports formats up to {known}; use a newer program"
     )]
     Format {
-        /// The directory.
+        /// The data directory.
         directory: String,
         /// The version in its `format` file.
         found: u32,
-        /// The newest version that we can read.
+        /// The newest version that this program can read.
         known: u32,
     },
     /// A file could not be read or written.
     #[error("cannot {action} {path}: {error}")]
     Io {
-        /// What was tried: "create", "write", "sync", ...
+        /// The operation that failed, such as "create", "write" or "sync".
         action: &'static str,
-        /// The file.
+        /// The path of the file.
         path: String,
-        /// What the system said.
+        /// The operating system's error message.
         error: String,
     },
-    /// What had been synced does not verify.
+    /// Data that had been synced fails verification.
     #[error("{path} is damaged at {offset}: {what}; {}", advice(path))]
     Damaged {
-        /// The file.
+        /// The path of the file.
         path: String,
-        /// Where in it.
+        /// The byte offset of the damage.
         offset: u64,
-        /// What does not fit.
+        /// A description of the damage.
         what: String,
     },
-    /// A record is larger than any place can hold.
+    /// A record exceeds the maximum record size.
     #[error("a record of {bytes} bytes exceeds the store's limit (1 GiB)")]
     TooLarge {
-        /// Its length.
+        /// The length of the record.
         bytes: u64,
     },
-    /// The store was closed, or has failed before.
+    /// The store is closed, or has already failed.
     #[error("the store has stopped")]
     Stopped,
-    /// A record asked for is not there.
+    /// The requested message is not at the given location.
     #[error("message {id} is not at {place}: {what}")]
     NotThere {
-        /// The message.
+        /// The message id.
         id: Id,
-        /// Where it should be.
+        /// The expected location.
         place: Place,
-        /// What is there.
+        /// A description of what was found instead.
         what: &'static str,
     },
 }
 
-/// Returns the commands that recover the data directory in which this file is damaged.
+/// Returns the commands that recover the data directory containing the damaged `file`.
 fn advice(file: &str) -> String {
     let mut directory = std::path::Path::new(file).parent().unwrap_or(".".as_ref());
     if directory.ends_with("journal") || directory.ends_with(bodies::DIRECTORY) {

@@ -1,7 +1,7 @@
-//! A store in memory: the same rules, nothing survives. For tests and simulation.
+//! An in-memory store with the same semantics as the journal, for tests and simulation.
 //!
-//! [`MemStore::recovered`] and [`MemStore::restart`] say what a restart would find, so that the conformance suite can
-//! hold it against the journal.
+//! [`MemStore::recovered`] and [`MemStore::restart`] model a restart, so that the conformance suite can
+//! compare this store with the journal.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,10 +17,10 @@ use crate::{
     SnapshotTicket, Stat, Store, StoreError, UnitId, Watch,
 };
 
-/// Only for the arithmetic of places.
+/// The nominal segment size, used only to compute record locations.
 const SEGMENT_BYTES: u64 = 64 << 20;
 
-/// A store in memory; every batch is "durable" as soon as it is submitted.
+/// An in-memory store. Every batch is reported as durable as soon as it is submitted.
 #[derive(Debug)]
 pub struct MemStore {
     start: u32,
@@ -39,7 +39,7 @@ pub struct MemStore {
     recoveries: u64,
 }
 
-/// A unit that is not decided.
+/// An open or prepared unit.
 #[derive(Debug, Clone, Default)]
 struct Unit {
     messages: Vec<RecoveredMessage>,
@@ -69,7 +69,7 @@ impl ReadRecord for Shared {
 }
 
 impl MemStore {
-    /// An empty store.
+    /// Creates an empty store.
     pub fn new(watch: Option<Arc<dyn Watch>>) -> (Self, Recovered) {
         let layout = Layout::new(SEGMENT_BYTES, Spot { segment: 1, offset: 0 }, 0, 0);
         let store = Self {
@@ -91,12 +91,12 @@ impl MemStore {
         (store, Recovered::default())
     }
 
-    /// What [`Store::room`] says from now on.
+    /// Sets the value that [`Store::room`] returns.
     pub fn set_room(&mut self, room: Room) {
         self.room = room;
     }
 
-    /// What a restart would find now.
+    /// Returns the state that a restart would recover now.
     pub fn recovered(&self) -> Recovered {
         let prepared = self.units.iter().filter_map(|(unit, written)| {
             let prepare = written.prepared.as_ref()?;
@@ -116,13 +116,14 @@ impl MemStore {
         }
     }
 
-    /// A start of the same store: open units are gone, ids are new.
+    /// Simulates a restart, which discards open units and increments the start number.
     pub fn restart(mut self) -> (Self, Recovered) {
         let recovered = self.begin_start();
         (self, recovered)
     }
 
-    /// Takes what another store was given in a batch: this one is the disk under that one, and holds what was synced.
+    /// Applies a batch that was submitted to another store. This store then acts as the other's disk, and
+    /// holds the synced data.
     pub fn replay(&mut self, position: Position, ops: impl IntoIterator<Item = Op>) {
         self.batches = position.batch;
         for op in ops {
@@ -131,8 +132,8 @@ impl MemStore {
         }
     }
 
-    /// A start from the disk that this is: a store of its own with what is here, and what it finds. Open units are gone,
-    /// ids are new.
+    /// Simulates a restart with this store as the disk, and returns an independent store with the recovered
+    /// state. Open units are discarded, and the start number is incremented.
     pub fn start_from(&mut self) -> (Self, Recovered) {
         let recovered = self.begin_start();
         let layout = Layout::new(SEGMENT_BYTES, Spot { segment: self.start, offset: 0 }, 0, 0);
@@ -268,7 +269,7 @@ impl Store for MemStore {
     }
 
     fn snapshot(&mut self) -> SnapshotTicket {
-        // There are no files to be copied: the request is dropped, and whoever waits is told so.
+        // There are no files to copy, so the ticket fails immediately.
         crate::journal::no_snapshot()
     }
 

@@ -1,7 +1,7 @@
-//! Mirrors the store's files into a database, so that another machine can take over (mirror.md).
+//! Mirrors the store's files into a database, so that another node can take over (mirror.md).
 //!
-//! The database is authoritative and the data directory is a cache of it. One node holds the [`Lease`] and sends its
-//! changes as numbered [`Step`]s. The other nodes keep a [`Replica`]. A [`Mirror`] is the database.
+//! The database is authoritative and the data directory is a cache of it. One node holds the [`Lease`] and
+//! sends its changes as numbered [`Step`]s. The other nodes keep a [`Replica`]. A [`Mirror`] is the database.
 
 mod files;
 mod follower;
@@ -30,7 +30,8 @@ pub use replica::{Active, Replica};
 
 use crate::StoreError;
 
-/// The file content in one step, at most. A large body therefore delays the journal by one such step.
+/// The maximum amount of file content in one step. A large body therefore delays the journal by at most one
+/// such step.
 const STEP_BYTES_MAX: usize = 4 << 20;
 
 /// The checksum of an empty file.
@@ -38,43 +39,47 @@ pub const EMPTY_CHECKSUM: u64 = 0xef46_db37_51d8_e999;
 
 /// A database that holds the files of one store. All methods block, for a bounded time.
 ///
-/// A method that writes may return `Ok` only when the write would survive the loss of a machine. After an error its
-/// outcome is unknown. Only repeating the call settles it, because a read may show a commit that is not replicated.
+/// A method that writes may return `Ok` only when the write would survive the loss of a database server.
+/// After an error the outcome is unknown. Only repeating the call resolves it, because a read may show a
+/// commit that is not replicated.
 pub trait Mirror: Send + Sync + Debug {
-    /// Reads the head.
+    /// Reads the mirror's [`Head`].
     fn head(&self) -> Result<Head, MirrorError>;
 
-    /// Reads the head and the files at one point in time.
+    /// Reads the head and the list of files in one consistent snapshot.
     fn list(&self) -> Result<(Head, Vec<FileEntry>), MirrorError>;
 
-    /// Reads up to `length` bytes of a file from `offset`. Returns none if the file has been removed.
+    /// Reads up to `length` bytes of a file from `offset`. The result is empty if the file has been removed.
     fn read(&self, file: u64, offset: u64, length: u64) -> Result<Vec<u8>, MirrorError>;
 
-    /// Raises the epoch and gives the lease to `holder`, if epoch, sequence number and state are still those of `seen`.
-    /// It also succeeds if `holder` has the lease already. Returns the new head, or `None` if the condition failed.
+    /// Increments the epoch and grants the lease to `holder`, if the epoch, sequence number and state still
+    /// match `seen`. Also succeeds if `holder` already has the lease. Returns the new head, or `None` if the
+    /// condition failed.
     fn take(&self, seen: &Head, holder: u64) -> Result<Option<Head>, MirrorError>;
 
-    /// Applies a step atomically, or confirms it if it was the last one applied. `meanwhile` may be called while the step
-    /// is on its way.
+    /// Applies a step atomically, or confirms it if it was the last one applied. `meanwhile` may be called
+    /// while the step is in flight.
     fn append(&self, step: &Step, meanwhile: &mut dyn FnMut()) -> Result<Receipt, MirrorError>;
 
-    /// Frees the lease, if `holder` has it.
+    /// Releases the lease, if `holder` has it.
     fn release(&self, holder: u64) -> Result<(), MirrorError>;
 
-    /// Sets the state, if store, restore time and epoch are still those of `seen`. Returns whether they were.
+    /// Sets the state, if the store id, restore time and epoch still match `seen`. Returns whether they
+    /// matched.
     fn set_state(&self, seen: &Head, state: State) -> Result<bool, MirrorError>;
 }
 
-/// Which store a mirror holds, how far it has got, and who may write.
+/// A mirror's metadata: the store's id, the last step and the lease holder.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Head {
     /// A random number that identifies the store.
     pub store: u64,
-    /// When an operator last accepted a restored database, in milliseconds since 1970, or 0.
+    /// The time at which an operator last accepted a restored database, in milliseconds since the Unix epoch,
+    /// or 0.
     pub restored_at: u64,
     /// Whether the store may be served.
     pub state: State,
-    /// How often the lease has been taken.
+    /// The number of times that the lease has been acquired.
     pub epoch: u64,
     /// The sequence number of the last step. It continues across epochs.
     pub seq: u64,
@@ -82,9 +87,9 @@ pub struct Head {
     pub changed: u64,
     /// The random token of the lease's holder, or `None` if the lease is free.
     pub holder: Option<u64>,
-    /// The name of the node that took the lease last.
+    /// The name of the node that last acquired the lease.
     pub node: String,
-    /// The node to which an operator wants the lease handed.
+    /// The node to which an operator has requested a handover of the lease.
     pub successor: Option<String>,
 }
 
@@ -93,25 +98,25 @@ pub struct Head {
 pub enum State {
     /// An import has begun and is not complete.
     Importing,
-    /// It may be served.
+    /// The store may be served.
     #[default]
     Live,
-    /// A node has seen steps that the database no longer has.
+    /// The database has lost steps that a node has seen.
     RolledBack,
-    /// It has been exported.
+    /// The store has been exported.
     Retired,
 }
 
-/// A file of a mirror.
+/// The metadata of a file in a mirror.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileEntry {
-    /// Its id, which is never used again.
+    /// The file id, which is never reused.
     pub id: u64,
-    /// Its path in the data directory.
+    /// The path in the data directory.
     pub path: String,
-    /// The bytes written to it, without reserved space.
+    /// The number of bytes written, excluding preallocated space.
     pub length: u64,
-    /// The XXH64 of those bytes.
+    /// The XXH64 checksum of the written bytes.
     pub checksum: u64,
 }
 
@@ -133,19 +138,19 @@ pub struct Step {
 pub enum Change {
     /// Creates an empty file.
     Create {
-        /// Its path.
+        /// The path in the data directory.
         path: String,
     },
     /// Appends to the file.
     Append {
-        /// Its length before.
+        /// The file's length before the append.
         offset: u64,
-        /// What is appended.
+        /// The data to append.
         bytes: Bytes,
-        /// Its checksum afterwards.
+        /// The checksum of the whole file after the append.
         checksum: u64,
     },
-    /// Moves the file to a path that is free.
+    /// Renames the file to an unused path.
     Rename {
         /// The new path.
         path: String,
@@ -154,41 +159,41 @@ pub enum Change {
     Remove,
 }
 
-/// The answer to a step.
+/// The mirror's response to a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Receipt {
     /// The step is durable.
     Applied {
-        /// Whether an operator wants the lease handed to another node.
+        /// Whether an operator has requested a handover of the lease to another node.
         hand_over: bool,
     },
     /// Nothing was applied, because the sender no longer has the lease or the step is not the next one.
     Fenced,
 }
 
-/// Why a mirror did not answer a call.
+/// An error from a mirror.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum MirrorError {
     /// The database is unreachable, slow or failing.
     #[error("{0}")]
     Unavailable(String),
-    /// The write is committed on one machine, but may not be on a second.
+    /// The write is committed on the primary, but may not have reached a database replica.
     #[error("the database did not confirm that a replica has the commit: {0}")]
     Unconfirmed(String),
-    /// The database holds something else than this program can use. Retrying does not help.
+    /// The database holds data that this program cannot use. Retrying does not help.
     #[error("{0}")]
     Unusable(String),
 }
 
-/// Why a data directory cannot follow, serve, enter or leave a mirror.
+/// An error while following, taking over, importing or exporting a mirrored store.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReplicaError {
-    /// The database failed.
+    /// A database operation failed.
     #[error(transparent)]
     Mirror(#[from] MirrorError),
-    /// The data directory failed.
+    /// An operation on the data directory failed.
     #[error(transparent)]
     Store(#[from] StoreError),
     /// The lease was lost.
@@ -235,13 +240,13 @@ pub enum ReplicaError {
         /// The path in the data directory.
         path: String,
     },
-    /// An import or export cannot be done.
+    /// An import or export was refused for the given reason.
     #[error("{0}")]
     Refused(String),
 }
 
 impl ReplicaError {
-    /// Whether only an operator can resolve it.
+    /// Returns whether the error requires action by an operator.
     pub fn is_permanent(&self) -> bool {
         matches!(
             self,
@@ -255,7 +260,7 @@ impl ReplicaError {
     }
 }
 
-/// Whether a path is one of the store's own files. Spares, the reserve and derived data stay local.
+/// Returns whether the file at `path` is mirrored. Spare segments, the reserve and derived data stay local.
 fn is_mirrored(path: &str) -> bool {
     let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     match path.split_once('/') {

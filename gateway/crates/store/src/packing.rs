@@ -1,8 +1,9 @@
 //! Packs rows of numbers into checksummed sled values.
 //!
-//! A row is stored as its difference (XOR) from the row before. Each number takes a mask byte and the bytes that differ.
+//! A row is stored as its difference (XOR) from the row before. Each number takes a mask byte and the bytes
+//! that differ.
 
-/// Rows that are being packed.
+/// A sled value under construction.
 #[derive(Debug)]
 pub(crate) struct Pack<const N: usize> {
     bytes: Vec<u8>,

@@ -1,60 +1,60 @@
-//! Bugs that the crash test plants in the code to see that it would find them: the switches of the store's model, by
-//! their names there (store.md#how-it-is-tested). Outside of this crate's tests none is ever planted, and all of this is nothing.
+//! Deliberate bugs that the crash test can enable, to verify that it detects them
+//! (store.md#how-it-is-tested). Outside this crate's tests, they are always disabled and compile to nothing.
 
-/// A rule that is broken.
+/// A deliberate violation of one of the store's rules.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Bug {
-    /// `bug-ack-before-sync`
+    /// Batches are acknowledged before they are synced.
     AckBeforeSync,
-    /// `bug-drop-before-checkpoint`
+    /// Segments and body files are removed before their checkpoint is durable.
     DropBeforeCheckpoint,
-    /// `bug-no-dirsync`
+    /// The directory is not synced after a segment is created.
     NoDirSync,
-    /// `bug-checkpoint-not-synced`
+    /// The new checkpoint file is not synced before it is renamed.
     CheckpointNotSynced,
-    /// `bug-checkpoint-rename-not-synced`
+    /// The directory is not synced after the checkpoint is renamed.
     CheckpointRenameNotSynced,
-    /// `bug-checkpoint-ahead`
+    /// A checkpoint is written before the journal is synced up to its position.
     CheckpointAhead,
-    /// `bug-move-without-recheck`
+    /// Compaction's copy of a message becomes live even if the original was deleted.
     MoveWithoutRecheck,
-    /// `bug-mark-before-sync`
+    /// A group header claims data that is not synced yet.
     MarkBeforeSync,
-    /// `bug-ignored-sync-error`
+    /// A failed segment sync is treated as successful.
     IgnoredSyncError,
-    /// `bug-retried-sync`
+    /// A failed segment sync is retried, and the second result is trusted.
     RetriedSync,
-    /// `bug-cut-at-valid`
+    /// Recovery in a running process keeps all valid groups, instead of stopping at the last successful sync.
     CutAtValid,
-    /// `bug-body-unlinked-early`
+    /// A body file is removed before the deletion of its last message is durable.
     BodyUnlinkedEarly,
-    /// `bug-body-not-synced`
+    /// A body file is not synced.
     BodyNotSynced,
-    /// `bug-orphans-early`
+    /// Recovery removes unreferenced body files before the new start is durable.
     OrphansEarly,
-    /// `bug-no-backout`
+    /// Recovery does not back out open units.
     NoBackout,
-    /// `start-durable` off
+    /// The start group is not synced.
     StartNotDurable,
-    /// `ck-resync` off
+    /// The checkpoint is not synced again when it is read at startup.
     CheckpointNotResynced,
-    /// `key-order` off
+    /// A key takes the value that was written last, instead of the one that was committed last.
     KeyOrderOfRecords,
-    /// `commit-keys` off
+    /// The keyed changes within a commit record are not counted as live.
     CommitKeysUncounted,
-    /// `foot-name` off
+    /// A footer is accepted even if it belongs to another segment.
     FooterUnnamed,
-    /// `claim-rule` off: a bad group is never damage
+    /// Sync claims are ignored, so an invalid group is always treated as a torn tail.
     NothingClaims,
-    /// The index is used without a look at its stamp.
+    /// The index is used without checking that its manifest matches the checkpoint.
     IndexUnchecked,
-    /// The start does not compare the index's summaries with the journal.
+    /// Recovery does not compare the index's summaries with the journal.
     SummariesUncounted,
-    /// A summary stays in force although its owner was loaded.
+    /// A summary remains valid after its owner's messages were loaded.
     SummaryKeptOnLoad,
-    /// A node that takes over does not bring the files that it has up to date.
+    /// A node that takes over does not update the files that it already has.
     LocalFilesTrusted,
-    /// An unknown outcome of a step is settled by reading the mirror's head.
+    /// The unknown outcome of a step is resolved by reading the mirror's head.
     SettledByReading,
     /// A commit whose wait for a replica was cancelled counts as durable.
     WarningIgnored,
@@ -98,19 +98,19 @@ thread_local! {
     static PLANTED: std::cell::Cell<Option<Bug>> = const { std::cell::Cell::new(None) };
 }
 
-/// Whether this one is planted now.
+/// Returns whether `bug` is enabled on this thread.
 #[cfg(test)]
 pub(crate) fn is_planted(bug: Bug) -> bool {
     PLANTED.get() == Some(bug)
 }
 
-/// Whether this one is planted: never.
+/// Returns `false`, because bugs are enabled only in tests.
 #[cfg(not(test))]
 pub(crate) const fn is_planted(_bug: Bug) -> bool {
     false
 }
 
-/// Plants one in what this thread does, or none.
+/// Enables one bug on this thread, or disables all with `None`.
 #[cfg(test)]
 pub(crate) fn plant(bug: Option<Bug>) {
     PLANTED.set(bug);

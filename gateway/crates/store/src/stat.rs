@@ -1,80 +1,81 @@
-//! Figures of a store, for status, metrics and benches.
+//! Store statistics for status reports, metrics and benchmarks.
 
 use crate::Room;
 
-/// Figures of a store. Sums count from this start on, unless they say otherwise.
+/// Statistics of a store. Cumulative counters begin at the current start, unless noted otherwise.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Stat {
-    /// Live messages, those of undecided units included.
+    /// The number of live messages, including those of open and prepared units.
     pub messages: u64,
-    /// Keys of keyed state.
+    /// The number of keys in the keyed state.
     pub keys: u64,
-    /// Bytes of the live records, taking those of one segment to be of like size.
+    /// The size of the live records in bytes, estimated from the average record sizes in each segment.
     pub live_bytes: u64,
-    /// Segments on disk.
+    /// The number of segments on disk.
     pub segments: u64,
-    /// Bytes on disk: segments, those kept for reuse, the reserve, bodies.
+    /// The total size in bytes of the segments, spare segments, disk reserve and body files.
     pub disk_bytes: u64,
-    /// Files of long bodies, and their bytes.
+    /// The number of body files in use.
     pub body_files: u64,
-    /// Bytes of the files of long bodies.
+    /// The total size of the body files in bytes.
     pub body_bytes: u64,
-    /// Groups written.
+    /// The number of groups written.
     pub groups: u64,
-    /// Syncs.
+    /// The number of syncs.
     pub syncs: u64,
-    /// Records written.
+    /// The number of records written.
     pub records: u64,
-    /// Bytes of records written, by kind: message, keyed, commit, back-out, prepare, moved.
+    /// The bytes of records written, by kind: message, keyed, commit, back-out, prepare, moved.
     pub bytes_by_kind: [u64; 6],
-    /// Bytes written to segments, padding included.
+    /// The bytes written to segments, including padding.
     pub written_bytes: u64,
-    /// Bytes of records that compaction wrote again.
+    /// The bytes of records that compaction has rewritten.
     pub moved_bytes: u64,
-    /// Segments that compaction has emptied.
+    /// The number of segments that compaction has emptied.
     pub compacted: u64,
-    /// Segments that were used again.
+    /// The number of segment files that were reused.
     pub recycled: u64,
-    /// Bytes of each write.
+    /// The distribution of write sizes, in bytes.
     pub group_bytes: Histogram,
-    /// Microseconds of each sync.
+    /// The distribution of sync durations, in microseconds.
     pub sync_us: Histogram,
-    /// Microseconds that each batch waited from being handed over to being durable.
+    /// The distribution of the time from a batch's submission until it is durable, in microseconds.
     pub wait_us: Histogram,
-    /// Checkpoints.
+    /// The number of checkpoints written, including those before a recovery in this process.
     pub checkpoints: u64,
-    /// Recoveries in this process.
+    /// The number of recoveries in this process.
     pub recoveries: u64,
-    /// Times at which the index in sled was written anew.
+    /// The number of times that the queue index was rebuilt, including those before a recovery in this
+    /// process.
     pub index_rebuilds: u64,
-    /// Bytes of memory that the store's own maps take, roughly.
+    /// The estimated memory usage of the ledger and the batch cache, in bytes.
     pub memory_bytes: u64,
-    /// Whether new messages are taken.
+    /// Whether there is disk space for new messages.
     pub room: Room,
-    /// Records that compaction found damaged, as "segment, offset, what".
+    /// The error messages for the damaged records that compaction has found.
     pub damaged: Vec<String>,
-    /// The number of this start.
+    /// The current start number.
     pub start: u32,
-    /// Each segment.
+    /// The statistics of each segment.
     pub by_segment: Vec<SegmentStat>,
 }
 
-/// Figures of one segment.
+/// Statistics of one segment.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SegmentStat {
-    /// Its number.
+    /// The segment number.
     pub number: u32,
-    /// Where its groups end.
+    /// The offset at which the segment's groups end.
     pub bytes: u64,
-    /// Records in it.
+    /// The number of records, including dead ones.
     pub records: u32,
-    /// Those that live.
+    /// The number of live records.
     pub live: u32,
 }
 
 const BUCKETS: usize = 40;
 
-/// How often values of each size were seen: bucket `n` counts those below 2^n.
+/// A histogram with power-of-two buckets. Bucket `n` counts the values below 2^n that no lower bucket counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Histogram {
     buckets: [u64; BUCKETS],
@@ -89,7 +90,7 @@ impl Default for Histogram {
 }
 
 impl Histogram {
-    /// One more value.
+    /// Records a value.
     pub fn add(&mut self, value: u64) {
         let bucket = (u64::BITS - value.leading_zeros()) as usize;
         self.buckets[bucket.min(BUCKETS - 1)] += 1;
@@ -97,23 +98,23 @@ impl Histogram {
         self.max = self.max.max(value);
     }
 
-    /// How many values.
+    /// Returns the number of recorded values.
     pub fn count(&self) -> u64 {
         self.buckets.iter().sum()
     }
 
-    /// Their sum.
+    /// Returns the sum of the recorded values.
     pub fn sum(&self) -> u64 {
         self.sum
     }
 
-    /// The largest.
+    /// Returns the largest recorded value.
     pub fn max(&self) -> u64 {
         self.max
     }
 
-    /// A bound that `percent` of the values do not reach, exact to a factor of two; the largest value where that is
-    /// less.
+    /// Returns an upper bound for the given percentile. It is accurate to a factor of two, and never exceeds
+    /// the maximum.
     pub fn percentile(&self, percent: u8) -> u64 {
         let wanted = (self.count() * u64::from(percent)).div_ceil(100);
         let mut seen = 0;
@@ -126,7 +127,7 @@ impl Histogram {
         self.max
     }
 
-    /// The counts: bucket `n` has those below 2^n that the buckets before have not.
+    /// Returns the bucket counts. Bucket `n` counts the values below 2^n that no lower bucket counts.
     pub fn buckets(&self) -> &[u64] {
         &self.buckets
     }

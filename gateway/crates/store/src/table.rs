@@ -1,4 +1,4 @@
-//! sled behind two small traits, so that the crash simulation can replace it. No other file uses sled.
+//! Wraps sled in two small traits, so that the crash simulation can replace it. No other file uses sled.
 
 use std::fmt::Debug;
 use std::io::Write;
@@ -8,12 +8,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 const CACHE_BYTES: u64 = 2 << 20;
-/// See [`Sled::hasten_eviction`]. It leaves at most four surplus nodes in a shard.
+/// The number of extra accesses in [`Sled::hasten_eviction`]. It leaves at most four surplus nodes in a cache
+/// shard.
 const ACCESS_REPEATS: usize = 15;
-/// sled reclaims space only in its flusher, so that stays on.
+/// The interval of sled's background flusher, which must stay enabled because only it reclaims space.
 const FLUSH_EVERY_MS: u64 = 1000;
 
-/// Why derived data cannot be used.
+/// An error from a database of derived data.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum TableError {
     #[error("cannot read it: {0}")]
@@ -22,7 +23,7 @@ pub(crate) enum TableError {
     Write(String),
 }
 
-/// One database. All calls block.
+/// A key-value database. All methods block.
 pub(crate) trait Table: Send + Sync + Debug {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, TableError>;
     fn put(&self, key: &[u8], value: Vec<u8>) -> Result<(), TableError>;
@@ -30,18 +31,18 @@ pub(crate) trait Table: Send + Sync + Debug {
     /// Makes all earlier changes durable.
     fn sync(&self) -> Result<(), TableError>;
     fn disk_bytes(&self) -> u64;
-    /// Deletes the database once nobody uses it.
+    /// Schedules the database for deletion when its last reference is dropped.
     fn discard(&self);
 }
 
 /// A folder of numbered databases, and of notes: small files that are never synced and may be lost.
 pub(crate) trait Folder: Send + Sync + Debug {
-    /// The numbers of the databases, ascending.
+    /// Returns the numbers of the databases, in ascending order.
     fn tables(&self) -> Vec<u32>;
     /// Opens or creates a database.
     fn open(&self, number: u32) -> Result<Arc<dyn Table>, TableError>;
     fn delete(&self, number: u32);
-    /// A missing note is empty.
+    /// Returns the content of a note, which is empty if the note does not exist.
     fn read_note(&self, name: &str) -> Vec<u8>;
     fn write_note(&self, name: &str, bytes: &[u8]);
     fn append_note(&self, name: &str, bytes: &[u8]);
@@ -51,7 +52,7 @@ pub(crate) trait Folder: Send + Sync + Debug {
 pub(crate) struct SledFolder(pub(crate) PathBuf);
 
 impl SledFolder {
-    /// Creates the folder, but not its parent: a data directory that was removed must not come back.
+    /// Creates the folder but not its parent, so that a removed data directory is not recreated.
     fn create(&self) -> std::io::Result<()> {
         if self.0.is_dir() {
             return Ok(());
@@ -102,7 +103,7 @@ impl Folder for SledFolder {
     }
 }
 
-/// Fields drop in order, so the database is closed before its folder is removed.
+/// An open sled database. Fields drop in order, so the database is closed before its folder is removed.
 struct Sled {
     db: sled::Db,
     folder: Removal,
@@ -128,10 +129,13 @@ impl Drop for Removal {
 }
 
 impl Sled {
-    /// sled evicts from each of its 256 cache shards only after 64 accesses to that shard, so its cache can hold 64 nodes
-    /// in each, hundreds of megabytes, whatever its capacity. Repeating an access costs less than reading a node.
+    /// Repeats an access to make sled evict cached nodes sooner.
+    ///
+    /// sled evicts from each of its 256 cache shards only after 64 accesses to that shard. Its cache can
+    /// therefore hold 64 nodes per shard, or hundreds of megabytes, regardless of its configured capacity.
+    /// Repeating an access costs less than reading a node.
     fn hasten_eviction(&self, key: &[u8]) {
-        // A failure shows in the access that matters.
+        // Ignore errors here, because the real access reports them.
         let _ = guarded(|| (0..ACCESS_REPEATS).try_for_each(|_| self.db.contains_key(key).map(drop)));
     }
 }
@@ -168,7 +172,7 @@ impl Table for Sled {
     }
 }
 
-/// sled panics on some kinds of damage.
+/// Runs a sled operation, and converts a panic into an error. sled panics on some kinds of damage.
 fn guarded<T>(work: impl FnOnce() -> sled::Result<T>) -> Result<T, String> {
     match std::panic::catch_unwind(AssertUnwindSafe(work)) {
         Ok(result) => result.map_err(|error| error.to_string()),
@@ -176,7 +180,7 @@ fn guarded<T>(work: impl FnOnce() -> sled::Result<T>) -> Result<T, String> {
     }
 }
 
-/// Removes a folder, or a file that is in its place.
+/// Removes the folder or file at `path`.
 fn remove(path: &Path) {
     let removed = if path.is_dir() { std::fs::remove_dir_all(path) } else { std::fs::remove_file(path) };
     if let Err(error) = removed

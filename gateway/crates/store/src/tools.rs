@@ -1,8 +1,7 @@
-//! What an operator does with a store: look whether it is whole, see what is in it, back it up, restore it, save what
-//! can be saved. All of it on real directories, blocking, and but for the backup of a running service on a store that
-//! nobody uses.
+//! Operator tools for a store: check, inspect, back up, restore and salvage. All of them block and work on
+//! real directories. Except for the backup of a running service, they require a store that is not in use.
 //!
-//! The reading here is a second one, beside the journal's own: it goes on behind damage, where a start must stop.
+//! The tools have their own journal reader, which continues past damage that would abort a normal start.
 
 mod backup;
 mod bodies;

@@ -1,4 +1,4 @@
-//! Files in memory, for the store in memory: what is written is there, and nothing ever fails.
+//! An in-memory file system for the in-memory store. It simulates no faults.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,4 +1,5 @@
-//! A real directory with all changes kept in memory, so that a journal can recover without writing to the disk.
+//! A copy-on-write view of a real directory. All changes stay in memory, so that a journal can recover
+//! without writing to the disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, TryLockError};
@@ -25,9 +26,9 @@ struct OverlayFile {
 #[derive(Debug, Default)]
 struct Changes {
     length: u64,
-    /// How much of the real file has not been cut off.
+    /// The length of the underlying file that remains visible after truncation.
     real_length: u64,
-    /// Offset and bytes, oldest first.
+    /// The offset and bytes of each write, oldest first.
     writes: Vec<(u64, Vec<u8>)>,
 }
 
@@ -60,7 +61,7 @@ impl Overlay {
         let length = real.metadata()?.len();
         let changes = Mutex::new(Changes { length, real_length: length, writes: Vec::new() });
         let file = Arc::new(OverlayFile { real: Some(RealFile(real)), changes });
-        // Bodies are only read, and there may be more of them than file descriptors.
+        // Do not cache body files. They are only read, and could exhaust the file descriptors.
         if !path.starts_with(crate::bodies::DIRECTORY) {
             files.insert(path.to_owned(), Some(Arc::clone(&file)));
         }

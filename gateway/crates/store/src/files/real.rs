@@ -1,4 +1,4 @@
-//! The real file layer: a directory of this machine.
+//! The file layer's implementation for the local file system.
 
 use std::fs::{self, OpenOptions, TryLockError};
 use std::io;
@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use super::{File, Files, Lock};
 
-/// Whoever asks whether a directory is in use (`tools::is_in_use`) holds its lock for an instant, which must not make a
-/// start fail.
+/// The number of attempts to take the lock. `tools::is_in_use` holds the lock briefly, which must not make
+/// startup fail.
 const LOCK_TRIES: u32 = 3;
 const LOOKED_AT: Duration = Duration::from_millis(5);
 
-/// Files under one directory.
+/// The files under one directory.
 #[derive(Debug)]
 pub(crate) struct RealFiles {
     root: PathBuf,
@@ -36,10 +36,11 @@ impl Files for RealFiles {
         if path.is_dir() {
             return Ok(());
         }
-        // Messages and the passwords of channels are in it: what is made here is its owner's alone.
+        // Restrict access to the owner, because the directory holds messages and channel passwords.
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&path)?;
         match path.parent() {
-            // The entry of the new directory lives in its parent; "" is the current one.
+            // Sync the parent, which holds the new directory's entry. An empty parent means the current
+            // directory.
             Some(parent) if parent.as_os_str().is_empty() => fs::File::open(".")?.sync_all(),
             Some(parent) => fs::File::open(parent)?.sync_all(),
             None => Ok(()),
@@ -52,14 +53,14 @@ impl Files for RealFiles {
     }
 
     fn create(&self, path: &str, reserve: u64) -> io::Result<Arc<dyn File>> {
-        // The directory may have been made by somebody else, with wider permissions.
+        // Restrict the file's mode too, because an existing directory may have wider permissions.
         let file =
             OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(self.path(path))?;
         let file = RealFile(file);
         if reserve > 0
             && let Err(error) = file.reserve(reserve)
         {
-            // An empty file of that name would be in the way of the next attempt.
+            // A leftover empty file would make the next attempt fail.
             let _ = fs::remove_file(self.path(path));
             return Err(error);
         }
@@ -67,7 +68,7 @@ impl Files for RealFiles {
     }
 
     fn open(&self, path: &str) -> io::Result<Option<Arc<dyn File>>> {
-        // Writable, because some systems sync nothing through a handle that only reads.
+        // Open for writing, because some systems do not sync through a read-only handle.
         match OpenOptions::new().read(true).write(true).open(self.path(path)) {
             Ok(file) => Ok(Some(Arc::new(RealFile(file)))),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -113,7 +114,8 @@ struct RealLock {
 }
 
 impl Drop for RealLock {
-    /// Closing is not enough: a child that another thread is just starting has a copy of the descriptor until its exec.
+    /// Unlocks explicitly. Closing is not enough, because a child process that another thread is spawning
+    /// holds a copy of the descriptor until it calls `exec`.
     fn drop(&mut self) {
         let _ = self.file.unlock();
     }
@@ -121,7 +123,7 @@ impl Drop for RealLock {
 
 impl Lock for RealLock {
     fn is_in_place(&self) -> bool {
-        // While we have the file open, no other one can get its inode.
+        // The inode number cannot be reused while the file is open.
         match (self.file.metadata(), fs::metadata(&self.path)) {
             (Ok(ours), Ok(there)) => (ours.dev(), ours.ino()) == (there.dev(), there.ino()),
             (_, Err(error)) => {
@@ -179,10 +181,11 @@ impl File for RealFile {
     fn reserve(&self, length: u64) -> io::Result<()> {
         let present = self.length()?;
         let Some(more) = length.checked_sub(present).filter(|more| *more > 0) else { return Ok(()) };
-        // The new length is real with the next `sync`: fdatasync leaves out only what is not needed to read the data.
+        // The next `sync` makes the new length durable, because fdatasync includes the metadata that is
+        // needed to read the data.
         let flags = rustix::fs::FallocateFlags::empty();
         match rustix::io::retry_on_intr(|| rustix::fs::fallocate(&self.0, flags, present, more)) {
-            // A file system that cannot reserve still can write.
+            // The file system does not support preallocation, so only extend the file.
             Err(rustix::io::Errno::OPNOTSUPP) => self.0.set_len(length),
             outcome => Ok(outcome?),
         }

@@ -1,8 +1,8 @@
-//! A simulated disk: a page cache over sectors, with power loss, failing syncs and no space, all from a seed.
+//! A simulated disk with a page cache. A seed determines power losses, sync failures and out-of-space errors.
 //!
-//! What is not synced may be kept, lost or torn, sector by sector; directory operations may be forgotten one by one;
-//! a failed sync marks pages clean that the disk may never have got, and clean pages may be evicted at any time. A
-//! fuse stops the machine inside any operation that changes something.
+//! Each unsynced sector may be kept, lost or torn, and each unsynced directory operation may be lost. A
+//! failed sync marks pages clean that may not have reached the disk, and clean pages may be evicted at any
+//! time. A countdown can crash the simulated host during any mutating operation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -12,7 +12,7 @@ use super::{File, Files, Lock};
 
 const SECTOR: usize = 512;
 
-/// A small generator of our own, so that a seed means the same for ever.
+/// A small xorshift generator. It is implemented here so that a seed always produces the same sequence.
 #[derive(Debug, Clone)]
 pub(crate) struct Random(u64);
 
@@ -21,7 +21,7 @@ impl Random {
         Self(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1)
     }
 
-    /// A number below `bound`.
+    /// Returns a random number below `bound`.
     pub(crate) fn below(&mut self, bound: u32) -> u32 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
@@ -34,20 +34,21 @@ impl Random {
     }
 }
 
-/// A rule of the journal that is broken under its feet, to see that the crash test finds it.
+/// A durability guarantee that the disk silently violates, to verify that the crash test detects the
+/// violation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lie {
     /// The entries of this directory are never synced.
     Directory(&'static str),
-    /// Files created under a name with this end are never synced.
+    /// Files whose names have this suffix are never synced.
     Files(&'static str),
     /// A sync never makes a new length durable.
     Lengths,
-    /// A failed sync is taken for a good one.
+    /// A failed sync reports success.
     FailedSync,
 }
 
-/// A machine with a disk. Clones are the same machine.
+/// A simulated host and its disk. Clones share the same state.
 #[derive(Debug, Clone)]
 pub(crate) struct SimFiles {
     state: Arc<Mutex<State>>,
@@ -58,29 +59,29 @@ struct State {
     random: Random,
     inodes: Vec<Inode>,
     directories: BTreeMap<String, Directory>,
-    /// Operations until the machine stops.
+    /// The number of mutating operations left before the simulated crash.
     fuse: Option<u32>,
     stopped: bool,
-    /// Syncs that may still fail.
+    /// The remaining number of syncs that may fail.
     failing_syncs: u32,
-    /// Bytes that may still be reserved.
+    /// The free space in bytes, or `None` if unlimited.
     room: Option<u64>,
     locked: bool,
     lie: Option<Lie>,
-    /// What was done, in its order.
+    /// The mutating operations performed, oldest first.
     log: Vec<String>,
 }
 
 #[derive(Debug, Default, Clone)]
 struct Inode {
-    /// As it was created or last renamed.
+    /// The path from the creation or the last rename.
     name: String,
     disk: Vec<u8>,
     cache: Vec<u8>,
     dirty: BTreeSet<usize>,
-    /// Whether the length on disk is that of the cache.
+    /// Whether the cached length has not been synced to the disk.
     length_dirty: bool,
-    /// What was written since it has its name: begin and end.
+    /// The byte ranges written since the creation or the last rename, used to detect overwrites.
     written: Vec<(usize, usize)>,
 }
 
@@ -135,37 +136,37 @@ impl SimFiles {
         Self { state: Arc::new(Mutex::new(state)) }
     }
 
-    /// Stops the machine inside the operation after `operations` more.
+    /// Schedules a crash inside the operation that follows the next `operations` mutating operations.
     pub(crate) fn set_fuse(&self, operations: Option<u32>) {
         self.lock().fuse = operations;
     }
 
-    /// Whether the fuse has gone off.
+    /// Returns whether the scheduled crash has occurred.
     pub(crate) fn is_stopped(&self) -> bool {
         self.lock().stopped
     }
 
-    /// Lets up to `count` syncs fail, at random.
+    /// Makes up to `count` randomly chosen syncs fail.
     pub(crate) fn set_failing_syncs(&self, count: u32) {
         self.lock().failing_syncs = count;
     }
 
-    /// Leaves room for this many bytes of new files, and of files that grow.
+    /// Sets the free space for creating and extending files. `None` is unlimited.
     pub(crate) fn set_room(&self, room: Option<u64>) {
         self.lock().room = room;
     }
 
-    /// Breaks a rule.
+    /// Sets the durability guarantee that the disk violates.
     pub(crate) fn set_lie(&self, lie: Option<Lie>) {
         self.lock().lie = lie;
     }
 
-    /// What was done since this was last asked.
+    /// Returns the operations performed since the last call.
     pub(crate) fn take_log(&self) -> Vec<String> {
         std::mem::take(&mut self.lock().log)
     }
 
-    /// The process is killed: the page cache stays.
+    /// Simulates killing the process, which preserves the page cache.
     pub(crate) fn kill(&self) {
         let mut state = self.lock();
         state.stopped = false;
@@ -173,7 +174,7 @@ impl SimFiles {
         state.locked = false;
     }
 
-    /// Power is lost: the synced stays, of the rest an arbitrary part.
+    /// Simulates a power loss, which preserves synced data and a random part of the unsynced data.
     pub(crate) fn power_loss(&self) {
         self.kill();
         let state = &mut *self.lock();
@@ -205,12 +206,12 @@ impl SimFiles {
         }
     }
 
-    /// Allows what has been written to be written again, as a follower does after it has cut a file.
+    /// Allows written ranges to be overwritten, as a mirror follower does after truncating a file.
     pub(crate) fn forget_writes(&self) {
         self.lock().inodes.iter_mut().for_each(|inode| inode.written.clear());
     }
 
-    /// Clean pages are thrown out: the cache shows what the disk has.
+    /// Evicts clean pages, so that reads return the data on the disk.
     pub(crate) fn evict(&self) {
         for inode in &mut self.lock().inodes {
             if inode.length_dirty {
@@ -219,7 +220,7 @@ impl SimFiles {
             for sector in 0..inode.cache.len().div_ceil(SECTOR) {
                 if !inode.dirty.contains(&sector) {
                     let range = sector * SECTOR..((sector + 1) * SECTOR).min(inode.cache.len());
-                    // Where a failed sync has left the disk shorter, there is nothing but zeros to be read.
+                    // If a failed sync left the file shorter on disk, the missing part reads as zeros.
                     for at in range {
                         inode.cache[at] = inode.disk.get(at).copied().unwrap_or(0);
                     }
@@ -228,13 +229,13 @@ impl SimFiles {
         }
     }
 
-    /// The bytes of a file, as a reader sees them.
+    /// Returns the content of a file as a reader would see it.
     pub(crate) fn content(&self, path: &str) -> Option<Vec<u8>> {
         let state = self.lock();
         Some(state.inodes[state.find(path)?].cache.clone())
     }
 
-    /// Turns over bits of one byte, on disk and in the cache.
+    /// Flips the `mask` bits of one byte, on disk and in the cache.
     pub(crate) fn flip(&self, path: &str, offset: usize, mask: u8) {
         let mut state = self.lock();
         let inode = state.find(path).unwrap();
@@ -245,7 +246,7 @@ impl SimFiles {
         }
     }
 
-    /// Replaces what a file holds, on disk and in the cache.
+    /// Replaces the content of a file, on disk and in the cache.
     pub(crate) fn set_content(&self, path: &str, content: Vec<u8>) {
         let mut state = self.lock();
         let inode = state.find(path).unwrap();
@@ -253,7 +254,7 @@ impl SimFiles {
         state.inodes[inode].cache = content;
     }
 
-    /// Cuts a file, on disk and in the cache.
+    /// Truncates a file, on disk and in the cache.
     pub(crate) fn cut(&self, path: &str, length: usize) {
         let mut state = self.lock();
         let inode = state.find(path).unwrap();
@@ -261,7 +262,7 @@ impl SimFiles {
         state.inodes[inode].disk.truncate(length);
     }
 
-    /// A machine with a copy of what this one has.
+    /// Returns an independent copy of the disk and the cache, with no faults configured.
     pub(crate) fn fork(&self, seed: u64) -> Self {
         let state = self.lock();
         let copy = State {
@@ -324,7 +325,7 @@ impl State {
         self.directories.get_mut(path).unwrap()
     }
 
-    /// One more operation that changes something: whether the machine stops inside it.
+    /// Counts and logs a mutating operation. Returns whether the crash occurs inside it.
     fn tick(&mut self, what: &str, path: &str) -> io::Result<bool> {
         if self.stopped {
             return Err(io::Error::other("the machine has stopped"));
@@ -343,11 +344,12 @@ impl State {
         }
     }
 
-    /// As [`State::tick`], for what happens wholly or not at all.
+    /// Like [`State::tick`], for an atomic operation.
     fn step(&mut self, what: &str, path: &str) -> io::Result<()> {
         let before = !self.stopped && self.random.one_in(2);
         match self.tick(what, path)? {
-            // Whether the stop comes before or after it is left to the next operation.
+            // The crash precedes or follows the operation at random. In the second case, the next operation
+            // reports it.
             true if before => Err(io::Error::other("the machine has stopped")),
             _ => Ok(()),
         }
@@ -520,7 +522,7 @@ impl File for SimFile {
         let fails = state.sync_fails();
         let inode = &mut state.inodes[self.inode];
         if fails {
-            // Some of it may have reached the disk; all of it now counts as clean.
+            // A random part of the data reaches the disk, but all of it is marked clean.
             for sector in std::mem::take(&mut inode.dirty) {
                 if state.random.one_in(2) {
                     inode.persist(sector, SECTOR);

@@ -1,25 +1,25 @@
-//! The checkpoint's content, which stands in its file twice: at the beginning, and at half of the length.
+//! The checkpoint format. The file holds two copies: one at offset 0, and one at half of its length.
 
 use super::{Append, BLOCK, Cursor};
 use crate::layout::Spot;
 use crate::{Id, Place, UnitId};
 
 const MAGIC: &[u8; 8] = b"MQECKPT2";
-/// Of a checkpoint of format 1, which does not say whose the segments are.
+/// The magic number of format 1, which has no nonce for each segment.
 const MAGIC_1: &[u8; 8] = b"MQECKPT1";
 const PREFIX: usize = 16;
 
-/// What the journal was at one point.
+/// The state of the journal at one offset: its live records and undecided units.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Checkpoint {
-    /// The start that wrote it, and its random bits.
+    /// The number and the nonce of the start that wrote the checkpoint.
     pub(crate) start: u32,
     pub(crate) nonce: u64,
-    /// Everything before this point is in the lists below.
+    /// The journal offset up to which the lists below are complete.
     pub(crate) position: Spot,
-    /// Checksum of the group before that point.
+    /// The checksum of the group that ends at `position`.
     pub(crate) previous: u32,
-    /// The counters of that start.
+    /// The next message and unit counters of that start.
     pub(crate) next_id: u64,
     pub(crate) next_unit: u64,
     pub(crate) segments: Vec<SegmentEntry>,
@@ -27,16 +27,16 @@ pub(crate) struct Checkpoint {
     pub(crate) prepared: Vec<UnitId>,
 }
 
-/// A segment that is needed.
+/// A checkpoint's entry for a segment that is still needed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SegmentEntry {
     pub(crate) number: u32,
-    /// What lies behind this does not belong to the lists.
+    /// The offset at which the checkpoint's coverage of the segment ends.
     pub(crate) end: u32,
     pub(crate) records: u32,
-    /// Random bits of the start that wrote the segment; none where the checkpoint is of format 1.
+    /// The nonce of the start that wrote the segment, or `None` in a checkpoint of format 1.
     pub(crate) nonce: Option<u64>,
-    /// A bit for each record; set is dead.
+    /// A bitmap with one bit per record. A set bit means that the record is dead.
     pub(crate) dead: Vec<u8>,
 }
 
@@ -46,7 +46,7 @@ impl SegmentEntry {
             || self.dead.get(record as usize / 8).is_none_or(|byte| byte & (1 << (record % 8)) != 0)
     }
 
-    /// Counts the live records before this one.
+    /// Counts the live records with an index below `record`.
     pub(crate) fn live_before(&self, record: u32) -> u32 {
         let record = record.min(self.records);
         let whole: u32 = self.dead.iter().take(record as usize / 8).map(|byte| byte.count_zeros()).sum();
@@ -68,7 +68,7 @@ impl Checkpoint {
         self.open.binary_search(&unit).is_ok() || self.prepared.binary_search(&unit).is_ok()
     }
 
-    /// Counts the live records from one segment and record up to, but excluding, another.
+    /// Counts the live records in the range `from..to`. Each bound is a segment number and a record index.
     pub(crate) fn live_between(&self, from: (u32, u32), to: (u32, u32)) -> u64 {
         let within = self.segments.iter().filter(|entry| (from.0..=to.0).contains(&entry.number));
         let live = within.map(|entry| {
@@ -79,7 +79,7 @@ impl Checkpoint {
         live.sum()
     }
 
-    /// The whole file.
+    /// Encodes the checkpoint file, with both copies.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut payload = Vec::new();
         payload.put_u32(self.start);
@@ -113,7 +113,7 @@ impl Checkpoint {
         copy
     }
 
-    /// The content of a file; the second value is whether both copies verify.
+    /// Decodes a checkpoint file. Also returns whether both copies are valid.
     pub(crate) fn decode(file: &[u8]) -> Option<(Self, bool)> {
         if !file.len().is_multiple_of(2 * BLOCK as usize) {
             return None;

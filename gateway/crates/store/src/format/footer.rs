@@ -1,21 +1,22 @@
-//! The footer of a sealed segment: a line for each record, so that a start need not read the records themselves.
+//! The footer of a sealed segment. It has one *line* (a copy of the record's head, with its offset) per
+//! record, so that startup need not read the records.
 //!
-//! It ends with a trailer, which is the end of the file and names the segment.
+//! The footer ends with a trailer, which is at the end of the file and identifies the segment.
 
 use super::record::{Head, SHORT_LINE};
 use super::{Append, Cursor};
 
-/// Bytes of the trailer.
+/// The length of the trailer in bytes.
 pub(crate) const TRAILER: u64 = 40;
 
 const MAGIC: &[u8; 8] = b"MQEFOOT1";
 
-/// What the trailer says.
+/// The fixed-size end of a footer, which locates and checksums its lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Trailer {
     pub(crate) segment: u32,
     pub(crate) start: u32,
-    /// Where the last group ends.
+    /// The offset at which the last group ends and the lines begin.
     pub(crate) end: u32,
     pub(crate) records: u32,
     pub(crate) lines_length: u32,
@@ -23,7 +24,7 @@ pub(crate) struct Trailer {
 }
 
 impl Trailer {
-    /// Appends the trailer to the lines.
+    /// Appends the encoded trailer to `out`.
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
         let at = out.len();
         out.extend_from_slice(MAGIC);
@@ -36,7 +37,7 @@ impl Trailer {
         out.put_u32(checksum);
     }
 
-    /// The trailer in these bytes, if they are one.
+    /// Decodes a trailer. Returns `None` if the magic number or checksum is wrong.
     pub(crate) fn read(bytes: &[u8]) -> Option<Self> {
         let checked = bytes.get(..TRAILER as usize - 4)?;
         let mut cursor = Cursor::new(bytes);
@@ -55,7 +56,7 @@ impl Trailer {
         (crc32fast::hash(checked) == cursor.u32()?).then_some(trailer)
     }
 
-    /// The lines, if they are those that the trailer means.
+    /// Verifies that `bytes` are the footer lines that this trailer describes.
     pub(crate) fn lines(&self, bytes: Vec<u8>) -> Option<Lines> {
         if bytes.len() != self.lines_length as usize || crc32fast::hash(&bytes) != self.lines_checksum {
             return None;
@@ -69,7 +70,8 @@ impl Trailer {
     }
 }
 
-/// The verified lines of a footer. They are parsed as they are visited, which needs a third of the memory.
+/// The verified lines of a footer. They are parsed lazily, which takes a third of the memory of a parsed
+/// list.
 #[derive(Debug)]
 pub(crate) struct Lines(Vec<u8>);
 

@@ -1,45 +1,46 @@
-//! The header of a group, and the three kinds of group: records, mark, start (store.md#records-units-and-groups).
+//! Group headers. A *group* is a checksummed, block-aligned run of records in a segment
+//! (store.md#records-units-and-groups).
 
 use super::{Append, Cursor};
 use crate::layout::Spot;
 
-/// Bytes of a header.
+/// The length of a group header in bytes.
 pub(crate) const HEADER: u64 = 80;
 
 const MAGIC: &[u8; 8] = b"MQEGRP01";
 const CHECKED: usize = HEADER as usize - 4;
 
-/// What a group is for.
+/// The purpose of a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum GroupKind {
-    /// Records of batches.
+    /// A group that holds records from batches.
     Records,
-    /// Nothing but a claim.
+    /// An empty group that only records how far the journal is synced, in its header's `claim`.
     Mark,
-    /// The first group of a start: goes on from this spot, with copies of what survived behind it.
+    /// The first group of a start. The journal continues from the offset `from`, and the group holds copies
+    /// of the records that survived after that offset.
     Start { from: Spot },
 }
 
-/// The header of a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct GroupHeader {
     pub(crate) kind: GroupKind,
     pub(crate) start: u32,
     pub(crate) spot: Spot,
-    /// Random bits of the start, so that no body can pass for a group.
+    /// The random nonce of the start, which prevents a message body from being mistaken for a group.
     pub(crate) nonce: u64,
-    /// Checksum of the group before, across segments too.
+    /// The checksum of the previous group's header, which may be in the previous segment.
     pub(crate) previous: u32,
     pub(crate) payload_checksum: u32,
     pub(crate) payload_length: u32,
     pub(crate) first_record: u32,
     pub(crate) records: u32,
-    /// Up to where the journal was known synced when this was written.
+    /// The offset up to which the journal was known to be synced when this header was written.
     pub(crate) claim: Spot,
 }
 
 impl GroupHeader {
-    /// The bytes, the last four of which are the checksum by which the next group names this one.
+    /// Encodes the header. The last four bytes are its checksum, which the next group stores in `previous`.
     pub(crate) fn encode(&self) -> [u8; HEADER as usize] {
         let (kind, from) = match self.kind {
             GroupKind::Records => (0, Spot::default()),
@@ -74,7 +75,7 @@ impl GroupHeader {
         bytes
     }
 
-    /// The header in `bytes` and its checksum, if they are one.
+    /// Decodes a header, and returns it with its checksum. Returns `None` if it is invalid.
     pub(crate) fn decode(bytes: &[u8]) -> Option<(Self, u32)> {
         let checked = bytes.get(..CHECKED)?;
         let mut cursor = Cursor::new(bytes);
@@ -118,18 +119,18 @@ impl GroupHeader {
         Some((header, checksum))
     }
 
-    /// The checksum in the encoded header, by which the next group names this one.
+    /// Returns the checksum of an encoded header, which the next group stores in `previous`.
     pub(crate) fn checksum(bytes: &[u8; HEADER as usize]) -> u32 {
         let [.., a, b, c, d] = *bytes;
         u32::from_le_bytes([a, b, c, d])
     }
 
-    /// Whether it begins a start.
+    /// Returns whether this is the first group of a start.
     pub(crate) fn is_start(&self) -> bool {
         matches!(self.kind, GroupKind::Start { .. })
     }
 
-    /// Where the next group begins.
+    /// Returns the offset at which the next group begins.
     pub(crate) fn end(&self) -> Spot {
         let end = crate::layout::align(u64::from(self.spot.offset) + HEADER + u64::from(self.payload_length));
         Spot { segment: self.spot.segment, offset: u32::try_from(end).unwrap_or(u32::MAX) }

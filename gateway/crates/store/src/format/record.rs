@@ -1,7 +1,8 @@
-//! Records: messages, keyed state, commits, back-outs, prepared units, and copies of those that were moved. Each is
-//! self-contained: it names messages by id and never refers to the bytes of another.
+//! The record formats: message, keyed change, commit, back-out, prepare and moved. Each record is
+//! self-contained: it refers to messages by id, and never to the bytes of another record.
 //!
-//! Every record begins with its length, a checksum of the rest, and a head that also stands in the footer's line.
+//! Every record begins with its length, a checksum of the rest, and a head that is repeated in the segment's
+//! footer.
 
 use bytes::Bytes;
 
@@ -10,32 +11,34 @@ use crate::batch::MovedRecord;
 use crate::bodies::BodyName;
 use crate::{Commit, Id, KeyedChange, NewMessage, OwnerId, Place, Prepare, RecoveredMessage, Stored, UnitId};
 
-/// The largest record: more does not fit the numbers of a place.
+/// The maximum length of a record, limited by the 32-bit offsets in a record location.
 pub(crate) const LENGTH_MAX: u64 = 1 << 30;
 
-/// Bytes of a message before envelope and body.
+/// The length of a message record's head, which precedes the envelope and body.
 pub(crate) const MESSAGE_HEAD: u64 = 72;
-/// Bytes of a keyed record before key and value, and of a back-out.
+/// The length of a keyed record's head, and of a whole back-out record.
 pub(crate) const SHORT_HEAD: u64 = 24;
-/// Bytes of a commit or prepare before the ids.
+/// The length of the head of a commit, prepare or moved record.
 pub(crate) const LONG_HEAD: u64 = 32;
-/// Bytes of a footer's line of a message, and of anything else: the offset, and the head without its checksum.
+/// The length of a footer line for a message, and (`SHORT_LINE`) for any other record. A line is the record's
+/// head with the offset in place of the checksum.
 pub(crate) const MESSAGE_LINE: u64 = MESSAGE_HEAD;
 pub(crate) const SHORT_LINE: u64 = SHORT_HEAD;
 
 const CHECKED_FROM: usize = 8;
 const PERSISTENT: u8 = 1;
 const SET: u8 = 1;
-/// The end of a message's body is in a file; its name is the end of the record.
+/// The flag for a message whose body's tail is in a body file. The record then ends with a reference to that
+/// file.
 const IN_FILE: u8 = 2;
-/// Bytes of that name.
+/// The length of an encoded body file reference.
 const BODY_NAME: u64 = 24;
-/// Bytes of an old place, and what else is said of a copy, in a record of what was moved.
+/// The length of one copy's old location and flags in a moved record.
 const OLD_PLACE: u64 = 16;
-/// The unit under which it was written is not decided yet.
+/// The flag for a copy whose unit is still open or prepared.
 const UNDECIDED: u32 = 1;
 
-/// What a record is.
+/// The kind of a record, with its on-disk value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     Message = 1,
@@ -46,7 +49,7 @@ pub(crate) enum Kind {
     Moved = 6,
 }
 
-/// How many kinds there are.
+/// The number of record kinds.
 pub(crate) const KINDS: usize = 6;
 
 impl Kind {
@@ -63,14 +66,14 @@ impl Kind {
     }
 }
 
-/// The head of a record, as it stands in front of it and in the footer.
+/// The fixed-size fields of a record, which are stored at its beginning and in the footer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Head {
     pub(crate) length: u32,
     pub(crate) kind: Kind,
     flags: u8,
     priority: u8,
-    /// Length of the envelope or key, or number of the ids killed.
+    /// The length of the envelope or key, or the number of deletions or copies.
     count: u32,
     pub(crate) unit: Option<UnitId>,
     message: Option<MessageHead>,
@@ -86,7 +89,7 @@ struct MessageHead {
 }
 
 impl Head {
-    /// Reads the length, and what follows the checksum.
+    /// Reads the fields that follow the checksum. `length` is the length of the whole record.
     fn read(length: u32, cursor: &mut Cursor<'_>) -> Option<Self> {
         let kind = Kind::of(cursor.u8()?)?;
         let (flags, priority) = (cursor.u8()?, cursor.u8()?);
@@ -107,25 +110,25 @@ impl Head {
         Some(head)
     }
 
-    /// Reads one line of a footer: the offset of the record, and its head.
+    /// Reads one footer line, and returns the record's offset and head.
     pub(crate) fn read_line(cursor: &mut Cursor<'_>) -> Option<(u32, Self)> {
         let offset = cursor.u32()?;
         let length = cursor.u32()?;
         Some((offset, Self::read(length, cursor)?))
     }
 
-    /// Whether it is a message whose body ends in a file: the record itself says in which.
+    /// Returns whether this is a message with a body file. Only the full record identifies the file.
     pub(crate) fn has_file(&self) -> bool {
         self.kind == Kind::Message && self.flags & IN_FILE != 0
     }
 
-    /// Whether it is a message of this owner.
+    /// Returns whether this is a message of `owner`.
     pub(crate) fn is_message_of(&self, owner: OwnerId) -> bool {
         self.message.is_some_and(|message| message.owner == owner)
     }
 
-    /// The index entry, if it is that of a message whose lengths are possible. Where the body ends in a file, its
-    /// length is not in it: [`body_name`] says.
+    /// Returns the index entry of a message, or `None` for other records and inconsistent lengths. The body
+    /// length excludes the part in a body file, which [`body_name`] provides.
     pub(crate) fn recovered(&self, place: Place) -> Option<RecoveredMessage> {
         let message = self.message?;
         let name = if self.has_file() { BODY_NAME } else { 0 };
@@ -145,13 +148,13 @@ impl Head {
     }
 }
 
-/// A record as it was read.
+/// A decoded record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Parsed {
-    /// The third is the file that holds the end of the body.
+    /// A message, its unit, and the file that holds the tail of its body.
     Message(RecoveredMessage, Option<UnitId>, Option<BodyName>),
     Keyed(Option<UnitId>, KeyedChange),
-    /// Each change is a record of its own: the second number is where it lies.
+    /// A commit. Each change is a nested record, and is paired with its own location.
     Commit {
         unit: Option<UnitId>,
         kills: Vec<Id>,
@@ -163,46 +166,47 @@ pub(crate) enum Parsed {
         kills: Vec<Id>,
         note: Bytes,
     },
-    /// Copies of records, byte for byte: each with where it lay, and where it lies now if it lived there.
+    /// Records that compaction has copied. Each is live at its new location if it was live at the old one.
     Moved(Vec<ParsedCopy>),
 }
 
-/// A copy of a record, as it was read.
+/// A decoded copy within a moved record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ParsedCopy {
     pub(crate) from: Place,
     pub(crate) to: Place,
     pub(crate) bytes: u64,
-    /// Its unit was not decided when it was moved: else it is real whatever unit it names.
+    /// Whether the record's unit was open or prepared at the time of the move. Otherwise the record is
+    /// committed, even if it has a unit id.
     pub(crate) undecided: bool,
-    /// A message, keyed record or prepare.
+    /// The copied record: a message, keyed change or prepare record.
     pub(crate) parsed: Parsed,
 }
 
-/// Bytes of the record of a message.
+/// Returns the encoded length of a message record.
 pub(crate) fn message_length(message: &NewMessage) -> u64 {
     let name = if message.file.is_some() { BODY_NAME } else { 0 };
     MESSAGE_HEAD + message.envelope.len() as u64 + inline(message).len() as u64 + name
 }
 
-/// What of the body stands in the record.
+/// Returns the part of the body that is stored in the record rather than in a body file.
 fn inline(message: &NewMessage) -> &[u8] {
     let in_file = message.file.as_ref().map_or(0, |file| file.name.length as usize);
     &message.body[..message.body.len().saturating_sub(in_file)]
 }
 
-/// Bytes of a record of what was moved.
+/// Returns the encoded length of a moved record.
 pub(crate) fn moved_length(moved: &[MovedRecord]) -> u64 {
     LONG_HEAD + moved.iter().map(|m| OLD_PLACE + m.bytes.len() as u64).sum::<u64>()
 }
 
-/// Bytes of its lines.
+/// Returns the length of the footer lines for a moved record and its copies.
 pub(crate) fn moved_lines_length(moved: &[MovedRecord]) -> u64 {
     let line = |m: &MovedRecord| if is_message(&m.bytes) { MESSAGE_LINE } else { SHORT_LINE };
     SHORT_LINE + moved.iter().map(line).sum::<u64>()
 }
 
-/// Where the copies in the record at `place` lie.
+/// Returns the locations of the copies within the moved record at `place`.
 pub(crate) fn moved_places(moved: &[MovedRecord], place: Place) -> impl Iterator<Item = Place> + '_ {
     let mut offset = place.offset + (LONG_HEAD + OLD_PLACE * moved.len() as u64) as u32;
     moved.iter().zip(1..).map(move |(copy, number)| {
@@ -212,7 +216,7 @@ pub(crate) fn moved_places(moved: &[MovedRecord], place: Place) -> impl Iterator
     })
 }
 
-/// Which kind a record is, counted from 0.
+/// Returns the zero-based index of an encoded record's kind.
 pub(crate) fn kind_index(record: &[u8]) -> Option<usize> {
     record.get(CHECKED_FROM).and_then(|kind| usize::from(*kind).checked_sub(1))
 }
@@ -221,23 +225,23 @@ fn is_message(record: &[u8]) -> bool {
     record.get(CHECKED_FROM) == Some(&(Kind::Message as u8))
 }
 
-/// Bytes of a keyed record.
+/// Returns the encoded length of a keyed record.
 pub(crate) fn keyed_length(change: &KeyedChange) -> u64 {
     SHORT_HEAD + change.key.len() as u64 + change.value.as_ref().map_or(0, |v| v.len() as u64)
 }
 
-/// Bytes of a commit record, those of its changes included.
+/// Returns the encoded length of a commit record, including its changes.
 pub(crate) fn commit_length(commit: &Commit) -> u64 {
     let changes: u64 = commit.changes.iter().map(keyed_length).sum();
     LONG_HEAD + 8 * commit.kills.len() as u64 + changes
 }
 
-/// Bytes of a prepare record.
+/// Returns the encoded length of a prepare record.
 pub(crate) fn prepare_length(prepare: &Prepare) -> u64 {
     LONG_HEAD + 8 * prepare.kills.len() as u64 + prepare.note.len() as u64
 }
 
-/// Where the changes of the commit record at `place` lie, one after the other.
+/// Returns the locations of the changes within the commit record at `place`, in order.
 pub(crate) fn change_places(commit: &Commit, place: Place) -> impl Iterator<Item = Place> + '_ {
     let mut offset = place.offset + (LONG_HEAD as u32) + 8 * commit.kills.len() as u32;
     commit.changes.iter().zip(1..).map(move |(change, number)| {
@@ -251,7 +255,7 @@ fn unit_number(unit: Option<UnitId>) -> u64 {
     unit.map_or(0, |u| u.0.as_u64())
 }
 
-/// Appends the head of a record, with room for length and checksum; gives where it begins.
+/// Appends a record head with placeholders for the length and checksum, and returns its offset in `out`.
 fn begin(
     out: &mut Vec<u8>,
     kind: Kind,
@@ -267,7 +271,7 @@ fn begin(
     at
 }
 
-/// Fills in length and checksum of the record that begins at `at`.
+/// Fills in the length and checksum of the record that begins at `at`.
 fn end(out: &mut [u8], at: usize) {
     let length = (out.len() - at) as u32;
     out[at..at + 4].copy_from_slice(&length.to_le_bytes());
@@ -275,7 +279,7 @@ fn end(out: &mut [u8], at: usize) {
     out[at + 4..at + 8].copy_from_slice(&checksum.to_le_bytes());
 }
 
-/// Appends a message.
+/// Appends a message record to `out`.
 pub(crate) fn write_message(out: &mut Vec<u8>, stored: &Stored, message: &NewMessage) {
     let persistent = if message.persistent { PERSISTENT } else { 0 };
     let flags = persistent | if message.file.is_some() { IN_FILE } else { 0 };
@@ -301,7 +305,7 @@ pub(crate) fn write_message(out: &mut Vec<u8>, stored: &Stored, message: &NewMes
     end(out, at);
 }
 
-/// Appends a keyed record.
+/// Appends a keyed record to `out`.
 pub(crate) fn write_keyed(out: &mut Vec<u8>, unit: Option<UnitId>, change: &KeyedChange) {
     let flags = if change.value.is_some() { SET } else { 0 };
     let at = begin(out, Kind::Keyed, flags, 0, change.key.len(), unit);
@@ -312,7 +316,7 @@ pub(crate) fn write_keyed(out: &mut Vec<u8>, unit: Option<UnitId>, change: &Keye
     end(out, at);
 }
 
-/// Appends a commit record.
+/// Appends a commit record to `out`.
 pub(crate) fn write_commit(out: &mut Vec<u8>, commit: &Commit) {
     let at = begin(out, Kind::Commit, 0, 0, commit.kills.len(), commit.unit);
     out.put_u32(commit.changes.len() as u32);
@@ -326,13 +330,13 @@ pub(crate) fn write_commit(out: &mut Vec<u8>, commit: &Commit) {
     end(out, at);
 }
 
-/// Appends the back-out of a unit.
+/// Appends a back-out record to `out`.
 pub(crate) fn write_back_out(out: &mut Vec<u8>, unit: UnitId) {
     let at = begin(out, Kind::BackOut, 0, 0, 0, Some(unit));
     end(out, at);
 }
 
-/// Appends a prepared unit.
+/// Appends a prepare record to `out`.
 pub(crate) fn write_prepare(out: &mut Vec<u8>, prepare: &Prepare) {
     let at = begin(out, Kind::Prepare, 0, 0, prepare.kills.len(), Some(prepare.unit));
     out.put_u32(prepare.note.len() as u32);
@@ -344,7 +348,7 @@ pub(crate) fn write_prepare(out: &mut Vec<u8>, prepare: &Prepare) {
     end(out, at);
 }
 
-/// Appends copies of records.
+/// Appends a moved record, which holds the copies made by compaction.
 pub(crate) fn write_moved(out: &mut Vec<u8>, moved: &[MovedRecord]) {
     let at = begin(out, Kind::Moved, 0, 0, moved.len(), None);
     out.put_u64(0);
@@ -360,8 +364,8 @@ pub(crate) fn write_moved(out: &mut Vec<u8>, moved: &[MovedRecord]) {
     end(out, at);
 }
 
-/// Appends the lines of the record at the beginning of `record`, which lies at `offset` of its segment, and of the
-/// changes or copies in it. Gives how many records that is.
+/// Appends the footer lines for `record` and for the changes or copies nested in it, and returns the number
+/// of lines. `offset` is the record's offset in its segment.
 pub(crate) fn write_lines(out: &mut Vec<u8>, offset: u32, record: &[u8]) -> u32 {
     let mut line = |offset: u32, record: &[u8]| {
         let head = if record[CHECKED_FROM] == Kind::Message as u8 { MESSAGE_HEAD } else { SHORT_HEAD };
@@ -378,8 +382,8 @@ pub(crate) fn write_lines(out: &mut Vec<u8>, offset: u32, record: &[u8]) -> u32 
     records
 }
 
-/// The records within a commit record or one of what was moved that verifies, each with where it begins; nothing for
-/// other kinds.
+/// Returns the records nested in a verified commit or moved record, with their offsets. Other kinds have
+/// none.
 fn records_in(record: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
     let each = match record.get(CHECKED_FROM).copied().and_then(Kind::of) {
         Some(Kind::Commit) => Some(8),
@@ -397,25 +401,26 @@ fn records_in(record: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
     })
 }
 
-/// The length that the record at the beginning of `bytes` says of itself, if it is there whole.
+/// Returns the declared length of the first record in `bytes`, if the length is valid and the record is
+/// complete.
 fn length_of(bytes: &[u8]) -> Option<usize> {
     let length = bytes.get(..4).and_then(|b| b.try_into().ok()).map(u32::from_le_bytes)? as usize;
     (length >= SHORT_HEAD as usize && length <= bytes.len()).then_some(length)
 }
 
-/// The record at the beginning of `bytes`, verified.
+/// Returns the first record in `bytes`, if it is complete and its checksum matches.
 pub(crate) fn split(bytes: &[u8]) -> Option<&[u8]> {
     let record = bytes.get(..length_of(bytes)?)?;
     let checksum = record.get(4..8).and_then(|b| b.try_into().ok()).map(u32::from_le_bytes)?;
     (crc32fast::hash(&record[CHECKED_FROM..]) == checksum).then_some(record)
 }
 
-/// The head of a record that [`split`] gave.
+/// Decodes the head of a record returned by [`split`].
 pub(crate) fn head(record: &[u8]) -> Option<Head> {
     Head::read(record.len() as u32, &mut Cursor::new(record.get(CHECKED_FROM..)?))
 }
 
-/// What a record that [`split`] gave says. It lies at `place`.
+/// Decodes a record returned by [`split`]. `place` is the record's location.
 pub(crate) fn parse(record: &[u8], place: Place) -> Option<Parsed> {
     let head = head(record)?;
     let mut cursor = Cursor::new(record);
@@ -488,14 +493,14 @@ pub(crate) fn parse(record: &[u8], place: Place) -> Option<Parsed> {
     }
 }
 
-/// The name of the file at the end of the record of a message whose body ends in one.
+/// Decodes the body file reference at the end of a message record. The message must have a body file.
 pub(crate) fn body_name(record: &[u8]) -> Option<BodyName> {
     let at = record.len().checked_sub(BODY_NAME as usize)?;
     let mut cursor = Cursor::new(record.get(at..)?);
     Some(BodyName { number: cursor.u64()?, length: cursor.u64()?, checksum: cursor.u32()? })
 }
 
-/// What a record says, and how many records it counts for.
+/// Returns the number of records that `parsed` counts as, including nested changes and copies.
 pub(crate) fn records_of(parsed: &Parsed) -> u32 {
     match parsed {
         Parsed::Commit { changes, .. } => 1 + changes.len() as u32,

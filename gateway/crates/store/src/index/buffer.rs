@@ -11,9 +11,9 @@ use crate::{Op, OwnerId, Place};
 #[derive(Debug)]
 pub(crate) struct Buffer {
     owners: RangeInclusive<u64>,
-    /// Each row with the position of the previous row of its owner.
+    /// The rows, each with the index of the previous row of the same owner.
     rows: Vec<(Row, Option<u32>)>,
-    /// The position of each owner's newest row.
+    /// The index in `rows` of each owner's newest row.
     newest: HashMap<u64, u32>,
 }
 
@@ -69,7 +69,7 @@ impl Buffer {
         }
     }
 
-    /// Adds the rows of a record that was read.
+    /// Adds the rows for a decoded record.
     pub(crate) fn add_parsed(&mut self, parsed: &Parsed, place: Place, length: u32) {
         match parsed {
             Parsed::Message(message, unit, file) => {
@@ -106,7 +106,7 @@ impl Buffer {
         self.rows.len()
     }
 
-    /// Whether it has a message of an indexed owner.
+    /// Returns whether the buffer contains a message of an indexed owner.
     pub(super) fn has_messages(&self) -> bool {
         !self.newest.is_empty()
     }

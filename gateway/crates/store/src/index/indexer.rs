@@ -1,5 +1,5 @@
-//! The indexer: writes buffered rows to sled as runs, merges runs, and rebuilds the index from the journal. It has its
-//! own thread, so no acknowledgement waits for sled.
+//! The indexer: writes buffered rows to sled as runs, merges runs, and rebuilds the index from the journal.
+//! It has its own thread, so no acknowledgement waits for sled.
 
 mod rebuild;
 
@@ -21,13 +21,15 @@ use crate::format::checkpoint::Checkpoint;
 use crate::journal::SegmentFile;
 use crate::table::{Folder, Table, TableError};
 
-/// Runs are merged when there are this many of similar size.
+/// The number of similarly sized runs that triggers a merge.
 const MERGE_RUNS: usize = if cfg!(test) { 3 } else { 6 };
-/// Larger runs are not merged with others, which bounds how long a merge delays the next flush.
+/// The row count from which a run is not merged with others. This bounds how long a merge delays the next
+/// flush.
 const RUN_ROWS_FULL: u64 = if cfg!(test) { 30 } else { 500_000 };
-/// The most rows that one merge writes.
+/// The maximum number of rows that one merge writes.
 const MERGE_ROWS_MAX: u64 = MERGE_RUNS as u64 * RUN_ROWS_FULL;
-/// sled reuses space but rarely returns it. A database above this size plus a multiple of its content is replaced.
+/// The allowance for unused space. sled rarely shrinks its files, so a database is replaced once it exceeds
+/// this size plus `SWOLLEN_FACTOR` times its content.
 const SWOLLEN_BYTES: u64 = if cfg!(test) { 2_000 } else { 16 << 20 };
 const SWOLLEN_FACTOR: u64 = 6;
 
@@ -38,17 +40,18 @@ pub(super) struct Flush {
     pub(super) checkpoint: Checkpoint,
     pub(super) segments: Vec<IndexedSegment>,
     pub(super) buffers: Vec<Arc<Buffer>>,
-    /// Later ones replace earlier ones.
+    /// The changed summaries by owner. A later entry replaces an earlier one.
     pub(super) summaries: Vec<(u64, Summary)>,
     pub(super) open: Vec<u64>,
     /// The checkpoint's segments, if the index must be rebuilt.
     pub(super) rebuild_from: Option<Vec<Arc<SegmentFile>>>,
-    /// The last free space of a full disk is left to the journal.
+    /// Whether the disk has free space. If not, the index is not written, to leave the remaining space to the
+    /// journal.
     pub(super) has_room: bool,
 }
 
 impl Flush {
-    /// Takes over the changes of an earlier flush that will not happen.
+    /// Merges in the changes of an earlier flush that will not be run.
     pub(super) fn after(mut self, earlier: Option<Self>) -> Self {
         if let Some(Self { buffers, summaries, .. }) = earlier {
             self.buffers.splice(..0, buffers);
@@ -57,7 +60,7 @@ impl Flush {
         self
     }
 
-    /// Where the part of the journal that it covers ends, as [`run::RunInfo::end`].
+    /// Returns the end of the journal range that this flush covers, encoded like [`run::RunInfo::end`].
     fn end(&self) -> u64 {
         self.checkpoint.segments.last().map_or(0, |entry| join(entry.number, entry.records))
     }
@@ -67,7 +70,7 @@ impl Flush {
     }
 }
 
-/// What lookups read. A run stays in sled while a view has it.
+/// A snapshot of the index for lookups. A run stays in sled while any view refers to it.
 #[derive(Debug)]
 pub(super) struct View {
     pub(super) runs: Vec<Arc<Run>>,
@@ -77,14 +80,14 @@ pub(super) struct View {
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Published {
-    /// The buffers up to this epoch are no longer needed.
+    /// The latest epoch whose buffer the core may drop.
     pub(super) epoch: u64,
     pub(super) view: Option<Arc<View>>,
     pub(super) is_unsaved: bool,
     pub(super) stat: IndexStat,
 }
 
-/// What the core, the indexer and lookups share.
+/// The state shared by the core, the indexer and lookups.
 #[derive(Debug)]
 pub(super) struct Shared {
     folder: Arc<dyn Folder>,
@@ -120,7 +123,7 @@ impl Shared {
         self.folder.append_note(REOPENED_NOTE, &owner.to_le_bytes());
     }
 
-    /// Drops the loads that a durable manifest knows of.
+    /// Removes the loads that a durable manifest already covers.
     fn forget_reopened(&self, saved_epoch: u64) {
         let mut reopened = lock(&self.reopened);
         reopened.retain(|(_, epoch)| *epoch > saved_epoch);
@@ -133,7 +136,7 @@ impl Shared {
 #[derive(Debug)]
 pub(super) enum Worker {
     Thread(mpsc::Sender<Flush>, JoinHandle<()>),
-    /// For simulations.
+    /// Runs flushes synchronously, for simulations.
     Inline(Box<Indexer>),
     Stopped,
 }
@@ -186,9 +189,9 @@ impl Worker {
 pub(super) struct Indexer {
     setup: Setup,
     shared: Arc<Shared>,
-    /// Whether the runs and the unsaved rows together have every live record.
+    /// Whether the runs and the unsaved rows together cover every live record.
     is_complete: bool,
-    /// The database for new runs; none after a write has failed.
+    /// The database for new runs, or `None` after a write has failed.
     table: Option<Arc<dyn Table>>,
     /// Databases to delete once a newer one has a manifest.
     old_tables: Vec<Arc<dyn Table>>,
@@ -274,7 +277,8 @@ impl Indexer {
         }
     }
 
-    /// sled refuses all writes after an I/O error, so the next attempt uses a new database.
+    /// Records a failure and retires the current database, because sled refuses all writes after an I/O
+    /// error.
     fn failed(&mut self, error: &dyn std::error::Error) {
         if !std::mem::replace(&mut self.stat.is_failing, true) {
             tracing::warn!(%error, "cannot update the queue index; its entries stay in memory until that succeeds");
@@ -290,7 +294,7 @@ impl Indexer {
     fn save(&mut self, flush: &Flush) -> Result<(), TableError> {
         let table = self.write_runs(flush)?;
         self.stat.flushes += 1;
-        // The core can drop its buffers before the merges.
+        // Publish now, so that the core can drop its buffers without waiting for the merges.
         self.publish(flush.epoch, false);
         while !self.shared.is_stopping.load(Ordering::Relaxed)
             && let Some(range) = self.next_merge(flush)
@@ -328,7 +332,7 @@ impl Indexer {
         Ok(())
     }
 
-    /// Returns the current database. If there is none, it makes one and copies all runs into it.
+    /// Returns the current database. If there is none, creates one and copies all runs into it.
     fn table(&mut self) -> Result<Arc<dyn Table>, TableError> {
         if let Some(table) = &self.table {
             return Ok(Arc::clone(table));
@@ -369,12 +373,13 @@ impl Indexer {
         Ok(())
     }
 
-    /// Where the part of the journal begins that the run at this position covers.
+    /// Returns the beginning of the journal range covered by the run at this index.
     fn begin_of(&self, run: usize) -> u64 {
         run.checked_sub(1).map_or(0, |before| self.entry_runs[before].info.end)
     }
 
-    /// Chooses a run that is mostly dead, or else neighbours of which none has more than a third of their rows.
+    /// Selects the runs to merge next: one run that is mostly dead, or else adjacent runs of which none has
+    /// more than a third of their total rows.
     fn next_merge(&self, flush: &Flush) -> Option<Range<usize>> {
         let runs = self.entry_runs.iter().enumerate();
         let live: Vec<u64> =
@@ -410,7 +415,8 @@ impl Indexer {
         Ok(())
     }
 
-    /// Keeps the summaries that a start reads within a small multiple of the number of owners.
+    /// Merges summary runs, so that the number of rows read at startup stays within a small multiple of the
+    /// number of owners.
     fn merge_summaries(&mut self, table: &Arc<dyn Table>) -> Result<(), TableError> {
         let [oldest, newer @ ..] = &self.summary_runs[..] else { return Ok(()) };
         let from = match newer.iter().map(|run| run.info.rows).sum::<u64>() {
@@ -446,7 +452,7 @@ impl Indexer {
         self.stat.buffered_entries = self.unsaved.len() as u64;
         let view = || Arc::new(View { runs: self.entry_runs.clone(), unsaved: Arc::clone(&self.unsaved) });
         let published = Published { epoch, view: self.is_complete.then(view), is_unsaved, stat: self.stat };
-        // The old view is dropped after the lock, because that may close a database.
+        // Drop the old view after releasing the lock, because dropping it may close a database.
         let _old = std::mem::replace(&mut *lock(&self.shared.published), published);
     }
 }

@@ -1,4 +1,4 @@
-//! Reads an owner's entries from the index, outside of the core.
+//! Reads an owner's entries from the index, outside the core.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -23,7 +23,7 @@ impl Wanted {
     }
 }
 
-/// A read of the index as it was when the lookup was made.
+/// A pending read of the index, which sees the state at the time the lookup was created.
 #[derive(Debug)]
 pub struct Lookup {
     pub(super) wanted: Wanted,
@@ -33,12 +33,13 @@ pub struct Lookup {
     pub(super) epoch: u64,
 }
 
-/// Messages that may be live; [`crate::QueueIndex::resolve`] says which are.
+/// Messages that may still be live. Use [`crate::QueueIndex::resolve`] to filter them.
 #[derive(Debug)]
 pub struct Candidates(pub(super) Vec<RecoveredMessage>);
 
 impl Lookup {
-    /// Reads sled, and blocks. Returns `None` if the index is damaged; the store then rebuilds it.
+    /// Performs the blocking read from sled. Returns `None` if the index is damaged, in which case the store
+    /// rebuilds it.
     pub fn read(self) -> Option<Candidates> {
         if let Wanted::Owner(owner) = self.wanted {
             self.shared.note_reopened(owner, self.epoch);

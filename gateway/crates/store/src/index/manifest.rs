@@ -1,4 +1,5 @@
-//! The manifest, which stamps the index with the checkpoint that it describes, and the notes beside it.
+//! The index manifest, which identifies the checkpoint that the index describes, and the statistics file next
+//! to it.
 
 use std::path::Path;
 
@@ -8,11 +9,12 @@ use crate::layout::Spot;
 use crate::packing;
 use crate::table::{Folder, SledFolder, Table, TableError};
 
-/// The last byte is the version: an index of another version has no manifest, and is rebuilt.
+/// The manifest's key, whose last byte is the format version. An index of another version appears to have no
+/// manifest, and is rebuilt.
 const KEY: &[u8] = b"manifest1";
 const STAT_NOTE: &str = "stat";
 
-/// The first word of each row of the manifest.
+/// The row types, stored in the first word of each manifest row.
 const STAMP: u64 = 0;
 const SEGMENT: u64 = 1;
 const ENTRY_RUN: u64 = 2;
@@ -23,25 +25,25 @@ const OPEN: u64 = 4;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct IndexedSegment {
     pub(crate) number: u32,
-    /// The random bits of the start that wrote it, which identify the store.
+    /// The nonce of the start that wrote the segment, which ties the index to this store.
     pub(crate) nonce: u64,
     pub(crate) records: u32,
-    /// The messages among those records, dead ones included, and their bytes.
+    /// The number and total size of the messages among those records, including deleted ones.
     pub(crate) messages: u32,
     pub(crate) message_bytes: u64,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Manifest {
-    /// The random bits of the start that took the checkpoint, and its position.
+    /// The nonce of the start that took the checkpoint.
     pub(super) nonce: u64,
     pub(super) position: Spot,
     pub(super) owners: (u64, u64),
     pub(super) segments: Vec<IndexedSegment>,
-    /// Oldest first.
+    /// The runs of index entries, oldest first.
     pub(super) entry_runs: Vec<RunInfo>,
     pub(super) summary_runs: Vec<RunInfo>,
-    /// Owners with messages that their summary may not cover, ascending.
+    /// The owners that may have messages not covered by their summary, in ascending order.
     pub(super) open: Vec<u64>,
 }
 
@@ -95,38 +97,40 @@ impl Manifest {
     }
 }
 
-/// What the queue index holds. Counts of events begin when the store is opened.
+/// Statistics of the queue index. The event counters start at zero when the store is opened.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct IndexStat {
-    /// Entries in sled, one for each message or other record. Those of deleted records count until they are merged away.
+    /// The number of entries in sled, one per message or other record. Entries of deleted records are counted
+    /// until a merge removes them.
     pub entries: u64,
-    /// The sorted runs that hold them. A load reads from each.
+    /// The number of sorted runs. A load reads from each run.
     pub runs: u64,
-    /// Bytes of the packed entries.
+    /// The size of the packed entries in bytes.
     pub content_bytes: u64,
-    /// Bytes of sled's files.
+    /// The size of sled's files in bytes.
     pub disk_bytes: u64,
     /// The segment and offset up to which sled covers the journal.
     pub position: (u32, u32),
-    /// Entries that are only in memory so far.
+    /// The number of entries that have not been written to sled yet.
     pub buffered_entries: u64,
-    /// Loads of an owner's messages.
+    /// The number of times that an owner's messages were loaded.
     pub lookups: u64,
-    /// Entries that loads have read from sled.
+    /// The number of entries that lookups have read from sled.
     pub entries_read: u64,
-    /// Times that the buffer was written to sled.
+    /// The number of times that the buffer was written to sled.
     pub flushes: u64,
-    /// Times that the index was built from the journal.
+    /// The number of times that the index was rebuilt from the journal.
     pub rebuilds: u64,
-    /// Whether the start used the index that it found.
+    /// Whether the existing index was reused at startup.
     pub was_reused: bool,
     /// Whether the last attempt to write or rebuild the index failed.
     pub is_failing: bool,
 }
 
 impl IndexStat {
-    /// Leaves the figures for `store stat`, because opening sled would change its files.
+    /// Saves the statistics in a plain file for `store stat`, which cannot open sled without modifying its
+    /// files.
     pub(super) fn write_note(&self, folder: &dyn Folder) {
         let row = [
             self.entries,
@@ -139,7 +143,7 @@ impl IndexStat {
     }
 }
 
-/// Returns what the index of a stopped store held after its last flush.
+/// Returns the index statistics of a stopped store, as of the last flush.
 pub(crate) fn stopped_stat(directory: &Path) -> Option<IndexStat> {
     let note = SledFolder(directory.join(super::DIRECTORY)).read_note(STAT_NOTE);
     let [entries, runs, content_bytes, disk_bytes, position] =

@@ -1,4 +1,4 @@
-//! A row of the index: what a start or a load must know of a record without reading it.
+//! An index row: the metadata that startup or a load needs about a record without reading it.
 
 use std::ops::RangeInclusive;
 
@@ -8,15 +8,15 @@ use crate::journal::SegmentFile;
 use crate::{Id, OwnerId, Place, RecoveredMessage, StoreError, UnitId};
 
 pub(super) const WORDS: usize = 12;
-/// The key of the rows that every start reads: keyed state, prepared units, messages of owners that are not indexed, and
-/// messages with a body file.
+/// The key of the rows that are always read at startup: keyed state, prepared units, messages of unindexed
+/// owners, and messages with a body file.
 pub(super) const AT_START: u64 = u64::MAX;
 
 const MESSAGE: u32 = 1;
 const PERSISTENT: u32 = 2;
 const HAS_FILE: u32 = 4;
 
-/// Plain numbers, so that rows can be packed. The first is the key by which runs are sorted.
+/// An index entry as an array of integers, so that it can be packed. The first word is the sort key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Row(pub(super) [u64; WORDS]);
 
@@ -29,7 +29,7 @@ pub(super) fn split(word: u64) -> (u32, u32) {
 }
 
 impl Row {
-    /// The row of a record that is not a message.
+    /// Creates the row for a record that is not a message.
     pub(crate) fn of_record(place: Place, length: u32, unit: Option<UnitId>) -> Self {
         let mut words = [0; WORDS];
         words[..4].copy_from_slice(&[
@@ -54,7 +54,7 @@ impl Row {
             join(flags, message.priority.into()),
             message.id.as_u64(),
             message.owner.0,
-            // Most order keys are the id, and this packs them into nothing.
+            // The order key usually equals the id, so the XOR is zero and packs well.
             message.order ^ message.id.as_u64(),
             message.expiry_ms,
             join(message.envelope_length, message.body_length),
@@ -64,7 +64,8 @@ impl Row {
         row
     }
 
-    /// The row of a footer's line. A message with a body file is read, because only the record has its length.
+    /// Creates the row for a record from its head. A message with a body file is read from disk, because only
+    /// the full record has the body length.
     pub(crate) fn of_head(segment: &SegmentFile, place: Place, head: &Head) -> Result<Self, StoreError> {
         let message = match head.has_file() {
             false => head.recovered(place),
@@ -95,8 +96,8 @@ impl Row {
         self.0[0]
     }
 
-    /// Returns the forms in which this row is indexed: under its owner if that is one of `owners`, and under [`AT_START`] if
-    /// every start must read it.
+    /// Returns the copies of this row to index: one keyed by its owner, if that is in `owners`, and one keyed
+    /// by [`AT_START`], if startup must always read it.
     pub(super) fn keyed_for(self, owners: &RangeInclusive<u64>) -> (Option<Self>, Option<Self>) {
         let owner = self.message().map(|message| message.owner.0);
         let owned = owner.filter(|owner| owners.contains(owner) && *owner != AT_START).map(|owner| {
@@ -107,7 +108,7 @@ impl Row {
         (owned, (owned.is_none() || self.has_file()).then_some(self))
     }
 
-    /// The order of rows in a run: by key, then as in the journal.
+    /// Returns the sort key within a run: the row's key, then its position in the journal.
     pub(super) fn rank(&self) -> (u64, u64) {
         (self.0[0], self.0[1])
     }
@@ -129,7 +130,7 @@ impl Row {
         split(self.0[4]).0 & HAS_FILE != 0
     }
 
-    /// 0 unless it is a message.
+    /// Returns the message id, or 0 if the record is not a message.
     pub(super) fn id(&self) -> u64 {
         self.0[5]
     }

@@ -6,24 +6,25 @@ use super::row::{Row, WORDS};
 use crate::packing::{self, Pack};
 use crate::table::{Table, TableError};
 
-/// sled reads and writes nodes of up to sixteen values, so a lookup reads sixteen times this.
+/// The target size of one sled value. sled reads and writes nodes of up to sixteen values, so a lookup reads
+/// up to sixteen times this size.
 const PACK_BYTES: usize = if cfg!(test) { 100 } else { 2 << 10 };
-/// The pack number under which a run's fences are stored.
+/// The pack number under which a run's fences (the first key of each pack) are stored.
 const FENCES: u32 = u32::MAX;
 
-/// What the manifest says of a run.
+/// A run's metadata, as stored in the manifest.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct RunInfo {
-    /// Random, so that a leftover of another run never passes for a part of this one.
+    /// A random id, so that leftover values of another run cannot be mistaken for this run's.
     pub(super) id: u64,
     pub(super) rows: u64,
     pub(super) bytes: u64,
     /// The lowest and highest message id.
     pub(super) first_id: u64,
     pub(super) last_id: u64,
-    /// The segment and record before which its part of the journal ends.
+    /// The exclusive end of the journal range that the run covers, as a segment number and record index.
     pub(super) end: u64,
-    /// The records that were live in that part when the run was written.
+    /// The number of live records in that range when the run was written.
     pub(super) live: u64,
 }
 
@@ -51,7 +52,7 @@ impl Run {
         Ok(Arc::new(Self { info, table: Arc::clone(table), fences }))
     }
 
-    /// Writes sorted rows.
+    /// Writes sorted rows as a new run.
     pub(super) fn write(
         table: &Arc<dyn Table>,
         rows: impl Iterator<Item = Result<Row, TableError>>,
@@ -97,7 +98,7 @@ impl Run {
     }
 }
 
-/// Reads a run forwards.
+/// A forward iterator over the rows of a run.
 pub(super) struct Cursor<'a> {
     run: &'a Run,
     next_pack: usize,
@@ -105,7 +106,7 @@ pub(super) struct Cursor<'a> {
 }
 
 impl Cursor<'_> {
-    /// Visits the rows with this key. Keys must be asked for in ascending order.
+    /// Visits the rows with this key. Successive calls must use ascending keys.
     pub(super) fn visit(&mut self, key: u64, mut visit: impl FnMut(Row)) -> Result<(), TableError> {
         let first_pack = self.run.fences.partition_point(|fence| *fence < key).saturating_sub(1);
         if first_pack >= self.next_pack {
@@ -117,7 +118,7 @@ impl Cursor<'_> {
         Ok(())
     }
 
-    /// The key of the next row.
+    /// Returns the key of the next row without advancing.
     fn key(&self) -> Option<u64> {
         self.rows
             .as_slice()
@@ -142,7 +143,7 @@ impl Iterator for Cursor<'_> {
     }
 }
 
-/// The rows of several runs in the order of their keys; for equal keys, in the order of the runs.
+/// Merges the rows of several runs by key. Rows with equal keys follow the order of the runs.
 pub(super) fn merged<'a>(
     runs: impl Iterator<Item = &'a Arc<Run>>,
 ) -> impl Iterator<Item = Result<Row, TableError>> {
@@ -153,7 +154,7 @@ pub(super) fn merged<'a>(
     })
 }
 
-/// The newest row of each key in runs that are ordered from oldest to newest.
+/// Returns the newest row for each key. `runs` must be ordered from oldest to newest.
 pub(super) fn newest(runs: &[Arc<Run>]) -> impl Iterator<Item = Result<Row, TableError>> {
     let mut last = None;
     merged(runs.iter().rev())

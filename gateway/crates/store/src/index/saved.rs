@@ -1,4 +1,4 @@
-//! Opens the index that an earlier start left, and decides whether it belongs to this journal.
+//! Opens the index saved by an earlier start, and checks that it belongs to this journal.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -12,13 +12,14 @@ use crate::format::checkpoint::Checkpoint;
 use crate::planted::{Bug, is_planted};
 use crate::table::{Table, TableError};
 
-/// Owners that were loaded after the manifest's checkpoint, so that their summaries no longer hold. If this note is lost,
-/// the start's count of messages does not add up and the index is rebuilt.
+/// The note that lists the owners loaded after the manifest's checkpoint, whose summaries are therefore
+/// invalid. If it is lost, the message count does not match at startup and the index is rebuilt.
 pub(super) const REOPENED_NOTE: &str = "reopened";
-/// Not empty while sled is being opened. If damage crashes the process there, the next start does not try again.
+/// A note that is non-empty while sled is being opened. If damage crashes the process at that point, the next
+/// start discards the index.
 const OPENING_NOTE: &str = "opening";
 
-/// Why a start does not use the index.
+/// The reason why the saved index cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Unusable {
     #[error("no index exists")]
@@ -45,11 +46,11 @@ pub(crate) struct Saved {
     pub(super) entry_runs: Vec<Arc<Run>>,
     pub(super) summary_runs: Vec<Arc<Run>>,
     pub(super) reopened: BTreeSet<u64>,
-    /// The summaries that still hold, without the empty ones.
+    /// The non-empty summaries that are still valid.
     pub(crate) summaries: HashMap<u64, Summary>,
-    /// The rows of the live records that the start must restore, in the order of the journal.
+    /// The rows of the live records that recovery must restore, in journal order.
     pub(crate) rows: Vec<Row>,
-    /// Whether this start has built it.
+    /// Whether the index was rebuilt during this start.
     pub(crate) is_rebuilt: bool,
 }
 
@@ -63,7 +64,7 @@ impl Saved {
         }
         folder.write_note(OPENING_NOTE, b"1");
         let mut saved = Err(Unusable::Missing);
-        // The newest database has no manifest if the process ended while the index was copied into it.
+        // The newest database has no manifest if the process exited while copying the index into it.
         for number in folder.tables().into_iter().rev() {
             if saved.is_err() {
                 saved = Self::open_table(setup, number, checkpoint);
@@ -77,7 +78,7 @@ impl Saved {
         saved
     }
 
-    /// Deletes an index whose summaries turned out to disagree with the journal.
+    /// Deletes an index whose summaries do not match the journal.
     pub(crate) fn discard(setup: &Setup) -> Result<Self, Unusable> {
         setup.folder.tables().into_iter().for_each(|number| setup.folder.delete(number));
         #[cfg(test)]
@@ -138,7 +139,8 @@ impl Saved {
         Ok(saved)
     }
 
-    /// The live records that no summary covers, and all that have a body file.
+    /// Returns the rows of the live records that no summary covers, and of all live messages with a body
+    /// file.
     fn rows_to_restore(&self, checkpoint: &Checkpoint) -> Result<Vec<Row>, TableError> {
         let keys: BTreeSet<u64> =
             self.manifest.open.iter().chain(&self.reopened).copied().chain([AT_START]).collect();
@@ -160,7 +162,7 @@ impl Saved {
         Ok(rows)
     }
 
-    /// Returns what the index covers of a segment.
+    /// Returns the part of a segment that the index covers.
     pub(crate) fn segment(&self, number: u32) -> Option<&IndexedSegment> {
         find(&self.manifest, number)
     }
@@ -170,7 +172,8 @@ fn find(manifest: &Manifest, number: u32) -> Option<&IndexedSegment> {
     manifest.segments.get(manifest.segments.binary_search_by_key(&number, |segment| segment.number).ok()?)
 }
 
-/// Whether the manifest is that of this checkpoint, or of an earlier one of the same journal.
+/// Returns whether the manifest was written for this checkpoint, or for an earlier checkpoint of the same
+/// journal.
 fn describes(manifest: &Manifest, checkpoint: &Checkpoint) -> bool {
     let older = || checkpoint.segments.iter().filter(|entry| entry.number <= manifest.position.segment);
     let is_same = older().all(|entry| {

@@ -1,4 +1,4 @@
-//! Scratch space in sled for callers that keep their own entries. It does not outlive a start.
+//! Scratch space in sled for callers that keep their own index entries. It does not survive a restart.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -6,11 +6,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use crate::OwnerId;
 use crate::table::{Folder, SledFolder, Table};
 
-/// Its number among the databases in `index/`; those of the queue index count from 1.
+/// The number of the scratch database in `index/`. The queue index numbers its databases from 1.
 const TABLE: u32 = 0;
 
-/// Keeps a caller's own index entries until the store is closed. Its calls block. [`crate::QueueIndex`] is the
-/// alternative that persists.
+/// Stores a caller's own index entries until the store is closed. All methods block. [`crate::QueueIndex`] is
+/// the persistent alternative.
 #[derive(Debug, Clone)]
 pub struct ColdIndex {
     state: Arc<Mutex<State>>,
@@ -18,7 +18,7 @@ pub struct ColdIndex {
 
 #[derive(Debug)]
 struct State {
-    /// `None` once the store is closed.
+    /// The index folder, or `None` once the store is closed.
     folder: Option<SledFolder>,
     table: Option<Arc<dyn Table>>,
 }
@@ -29,8 +29,8 @@ impl ColdIndex {
         Self { state: Arc::new(Mutex::new(State { folder, table: None })) }
     }
 
-    /// Stores one part of an owner's entries, replacing an earlier part of that number. If it returns false, the caller
-    /// must keep them.
+    /// Stores one part of an owner's entries, replacing any earlier part with that number. If this returns
+    /// `false`, the caller must keep the entries in memory.
     pub fn put(&self, owner: OwnerId, part: u32, entries: &[u8]) -> bool {
         let State { folder: Some(folder), table } = &mut *self.lock() else { return false };
         if table.is_none() {

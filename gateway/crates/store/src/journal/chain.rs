@@ -1,5 +1,6 @@
-//! Finds what of the journal behind the checkpoint is real, by store.md#start-and-recovery rules 1 and 2: start groups first, then
-//! the groups between them, then what is claimed.
+//! Finds the valid groups after the checkpoint (store.md#start-and-recovery, steps 1 and 2). It locates the
+//! start groups, follows the checksum chain between them, and checks the end against the sync claims in later
+//! headers.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -12,33 +13,35 @@ use crate::format::group::{GroupHeader, GroupKind, HEADER};
 use crate::layout::Spot;
 use crate::planted::{Bug, is_planted};
 
-/// Bytes read at once when looking for headers.
+/// The read size when scanning for group headers.
 const SCAN_BYTES: usize = 1 << 20;
 
-/// The segments as they were found.
+/// The segment files found at startup.
 #[derive(Debug)]
 pub(crate) struct View {
     segments: BTreeMap<u32, (Arc<SegmentFile>, u64)>,
-    /// Starts and their random bits. A header with others is a body that looks like one.
+    /// The known start numbers and their nonces. A header with any other pair is message data that resembles
+    /// a header.
     starts: HashSet<(u32, u64)>,
 }
 
-/// A group that verifies.
+/// A group that has passed verification.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Found {
     pub(crate) header: GroupHeader,
     pub(crate) checksum: u32,
 }
 
-/// The groups behind the checkpoint.
+/// The valid groups after the checkpoint, in order.
 #[derive(Debug)]
 pub(crate) struct Chain {
     pub(crate) groups: Vec<Found>,
-    /// Up to where the journal is known synced.
+    /// The offset up to which the journal is known to be synced.
     pub(crate) claim: Spot,
 }
 
-/// What begins at P or with a start group, and ends where the next start goes on.
+/// A contiguous part of the journal. It begins at the checkpoint or at a start group, and ends where the next
+/// start continues from.
 struct Piece {
     begin: Spot,
     limit: Option<Spot>,
@@ -53,7 +56,8 @@ impl View {
         view.starts.insert((checkpoint.start, checkpoint.nonce));
         for (number, segment) in segments {
             view.segments.insert(*number, (Arc::clone(segment), segment.length()?));
-            // A segment belongs to one start; no body can lie at its beginning.
+            // A segment belongs to one start, and its header at offset 0 can be trusted because no message
+            // data is stored there.
             if let Some((header, _)) = view.raw_header(Spot { segment: *number, offset: 0 })? {
                 view.starts.insert((header.start, header.nonce));
             }
@@ -61,23 +65,24 @@ impl View {
         Ok(view)
     }
 
-    /// The newest start of which anything is known.
+    /// Returns the highest start number found in the checkpoint or the segments.
     pub(crate) fn newest_start(&self) -> u32 {
         self.starts.iter().map(|s| s.0).max().unwrap_or(0)
     }
 
-    /// What is at this place of a segment.
+    /// Returns the segment with this number.
     pub(crate) fn segment(&self, number: u32) -> Option<&Arc<SegmentFile>> {
         self.segments.get(&number).map(|s| &s.0)
     }
 
-    /// The random bits of the start that wrote a listed segment, which must be those that the list says: a file of
-    /// another store may have the same number, and groups that verify.
+    /// Returns the nonce of the start that wrote a listed segment, and checks it against the checkpoint. A
+    /// segment from another store could have the same number and valid groups.
     pub(crate) fn nonce_of(&self, entry: &SegmentEntry) -> Result<u64, StoreError> {
         let at = Spot { segment: entry.number, offset: 0 };
         let found = self.raw_header(at)?.map(|(header, _)| header.nonce);
         match (found, entry.nonce) {
-            // Nothing was written into it yet, or that header is damaged: then the footer or the scan decides.
+            // The segment is empty or its first header is damaged. Reading the footer or scanning the groups
+            // will show which.
             (None, _) => Ok(entry.nonce.unwrap_or_default()),
             (Some(found), None) => Ok(found),
             (Some(found), Some(listed)) if found == listed => Ok(found),
@@ -98,13 +103,13 @@ impl View {
         Ok(GroupHeader::decode(&bytes).filter(|(header, _)| header.spot == at))
     }
 
-    /// The header at `at`, if there is one.
+    /// Returns the header at `at` and its checksum, if it is valid and belongs to a known start.
     fn header(&self, at: Spot) -> Result<Option<(GroupHeader, u32)>, StoreError> {
         let header = self.raw_header(at)?;
         Ok(header.filter(|(header, _)| self.starts.contains(&(header.start, header.nonce))))
     }
 
-    /// The group at `at`, if all of it verifies, with its payload.
+    /// Returns the group at `at` and its payload, if both pass verification.
     pub(crate) fn group(&self, at: Spot) -> Result<Option<(Found, Vec<u8>)>, StoreError> {
         let Some((header, checksum)) = self.header(at)? else { return Ok(None) };
         let Some((segment, length)) = self.segments.get(&at.segment) else { return Ok(None) };
@@ -112,7 +117,8 @@ impl View {
         if begin + u64::from(header.payload_length) > *length {
             return Ok(None);
         }
-        // A record has 24 bytes at least, so these numbers cannot be larger than the file: nothing grows by them.
+        // A record is at least 24 bytes long. Rejecting impossible counts bounds the allocations that depend
+        // on them.
         if u64::from(header.records) * 24 > u64::from(header.payload_length)
             || u64::from(header.first_record) * 24 > u64::from(at.offset)
         {
@@ -139,7 +145,8 @@ impl View {
         }
     }
 
-    /// Pieces, newest first found: each start group says where the piece before it ends.
+    /// Splits the journal after `p` into pieces, and returns them oldest first. The search runs backwards,
+    /// because each start group records where the previous piece ends.
     fn pieces(&self, p: Spot) -> Result<Vec<Piece>, StoreError> {
         let mut pieces = Vec::new();
         let mut limit: Option<Spot> = None;
@@ -169,7 +176,8 @@ impl View {
         Ok(pieces)
     }
 
-    /// The segment behind `at` into which the journal rolled, if the group before was `last`.
+    /// Returns the beginning of the segment in which the journal continues after `at`, if any. `last` is the
+    /// checksum of the previous group.
     fn rolled(&self, at: Spot, limit: Option<Spot>, last: u32) -> Result<Option<Spot>, StoreError> {
         let newest = limit.map_or(u32::MAX, |l| l.segment);
         if at.segment >= newest {
@@ -186,8 +194,10 @@ impl View {
         Ok(None)
     }
 
-    /// The groups behind the checkpoint, or what is damaged. In a process that has served, those up to where its last
-    /// sync that returned has come: all of them must be there, and nothing behind counts.
+    /// Returns the valid groups after the checkpoint, or an error that locates the damage.
+    ///
+    /// For a recovery in a running process, `cut` is the offset of the last successful sync. All groups
+    /// before it must be valid, and everything after it is ignored.
     pub(crate) fn chain(&self, checkpoint: &Checkpoint, cut: Option<Spot>) -> Result<Chain, StoreError> {
         let p = checkpoint.position;
         let (mut groups, mut claim, mut last) = (Vec::new(), p, checkpoint.previous);
@@ -243,7 +253,7 @@ impl View {
         Ok(Chain { groups, claim })
     }
 
-    /// Every header from `from` on, at boundaries only.
+    /// Visits every valid header at a block boundary, starting at `from`.
     fn each_header(
         &self,
         from: Spot,
@@ -266,8 +276,8 @@ impl View {
         Ok(())
     }
 
-    /// Visits the groups of a segment without a footer, from its beginning up to where a checkpoint says that it
-    /// ends.
+    /// Visits the groups of a segment that has no footer, from offset 0 to the `end` recorded in the
+    /// checkpoint.
     pub(crate) fn scan(
         &self,
         number: u32,

@@ -1,4 +1,5 @@
-//! The checkpoint's file: written beside the old one, synced, renamed, and the directory synced.
+//! Reads and atomically replaces the checkpoint file. A write creates a temporary file, syncs it, renames it
+//! and syncs the directory.
 
 use super::space::Space;
 use crate::StoreError;
@@ -9,12 +10,12 @@ use crate::planted::{Bug, is_planted};
 pub(crate) const NAME: &str = "checkpoint";
 const NEW: &str = "checkpoint.new";
 
-/// How a checkpoint failed.
+/// An error while writing a checkpoint.
 #[derive(Debug)]
 pub(crate) enum Failure {
-    /// The old one still holds: nothing is lost but the attempt.
+    /// The write was abandoned, and the previous checkpoint is still valid.
     GivenUp(StoreError),
-    /// It is not known which one holds.
+    /// It is unknown whether the old or the new checkpoint is in effect.
     Unknown(StoreError),
 }
 
@@ -26,7 +27,8 @@ impl Failure {
     }
 }
 
-/// Writes a checkpoint. Each attempt uses a new file: a failed sync is never repeated (store.md#checkpoints-and-compaction).
+/// Writes a checkpoint. Each attempt uses a new file, so that a failed sync is never retried
+/// (store.md#checkpoints-and-compaction).
 pub(crate) fn write(
     files: &dyn Files,
     lock: &dyn Lock,
@@ -48,7 +50,8 @@ pub(crate) fn write(
         file.sync().map_err(failed(files, "sync", NEW))
     };
     let prepared = prepare();
-    // Also when it failed: that may be why. In another store's directory our checkpoint would be damage.
+    // Check even after a failure, which a replaced directory may have caused. Renaming this checkpoint into
+    // another store's directory would corrupt that store.
     still_ours(files, lock).map_err(Failure::Unknown)?;
     prepared.map_err(Failure::GivenUp)?;
     files.rename(NEW, NAME).map_err(failed(files, "rename", NEW)).map_err(Failure::Unknown)?;
@@ -58,8 +61,8 @@ pub(crate) fn write(
     files.sync_directory("").map_err(failed(files, "sync", "")).map_err(Failure::Unknown)
 }
 
-/// Reads the checkpoint. It is synced again before anything is dropped on its word: the page cache may show what the
-/// disk does not have.
+/// Reads the checkpoint, and syncs it again before anything is deleted because of it. The page cache may hold
+/// data that never reached the disk.
 pub(crate) fn read(files: &dyn Files) -> Result<Checkpoint, StoreError> {
     let damaged =
         |what: &str| StoreError::Damaged { path: files.show(NAME), offset: 0, what: what.to_owned() };

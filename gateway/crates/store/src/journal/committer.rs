@@ -1,7 +1,8 @@
-//! The committer: takes all that waits, writes once, syncs once, and tells the core.
+//! The committer, which implements group commit: it writes all queued batches with one write and one sync,
+//! and then notifies the core.
 //!
-//! It owns the end of the journal. [`Committer::turn`] and [`Committer::idle`] are plain functions; the thread that
-//! calls them is in `journal`, and a test may call them itself.
+//! It owns the end of the journal. The thread that calls [`Committer::turn`] and [`Committer::idle`] is in
+//! `journal`, and tests can call them directly.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,12 +21,13 @@ use crate::layout::GroupPlan;
 use crate::planted::{Bug, is_planted};
 use crate::{BodyFile, Op, Position, Room, StoreError};
 
-/// A write is not made larger than this by taking more that waits; it bounds what a start may have to copy.
+/// The buffered size above which the committer flushes before taking more jobs. This bounds how much data
+/// recovery may have to copy.
 const WRITE_BYTES: usize = 4 << 20;
-/// How often a disk that was full is asked whether it still is.
+/// The interval between checks for free space while the disk is full.
 const LOOK_FOR_ROOM: Duration = Duration::from_secs(1);
 
-/// Writes and syncs what the core hands over.
+/// Writes and syncs the batches and checkpoints that the core submits.
 #[derive(Debug)]
 pub(crate) struct Committer {
     files: Arc<dyn Files>,
@@ -33,16 +35,16 @@ pub(crate) struct Committer {
     segments: Arc<Segments>,
     shared: Arc<Shared>,
     pub(crate) writer: Writer,
-    /// Written and not yet answered: the newest batch, how many, and what they set.
+    /// The position of the newest batch, and the number of batches, that are not yet reported as durable.
     unanswered: Option<(Position, usize)>,
-    /// Since when each of them has waited.
+    /// The submission time of each unacknowledged batch.
     since: Vec<Instant>,
     checkpoint: Option<Taken>,
-    /// Files of bodies whose death is in no durable checkpoint yet: the one that had it was given up.
+    /// Unused body files from abandoned checkpoints. They can be removed after the next durable checkpoint.
     unconfirmed: Vec<BodyFile>,
-    /// Files of bodies that are dead in a durable checkpoint, and still read by somebody.
+    /// Body files that a durable checkpoint no longer needs, but that readers still hold.
     lingering: Vec<BodyFile>,
-    /// When room was last looked for.
+    /// The time of the last check for free space.
     looked: Instant,
 }
 
@@ -68,7 +70,8 @@ impl Committer {
         }
     }
 
-    /// Does what waited. After an error the committer is done: it is not known what is on disk.
+    /// Processes a list of jobs. After an error the committer must not be used again, because the state of
+    /// the disk is unknown.
     pub(crate) fn turn(&mut self, jobs: Vec<Job>) -> Result<(), StoreError> {
         for job in jobs {
             match job {
@@ -105,8 +108,9 @@ impl Committer {
         self.write_checkpoint()
     }
 
-    /// Nothing has come for a while: claims what is on disk (store.md#records-units-and-groups), unless a batch is being laid out there, or a
-    /// checkpoint is on its way that was taken there.
+    /// Does the idle-time work. Appends a mark group to record the synced offset
+    /// (store.md#records-units-and-groups), unless an open batch or a pending checkpoint has reserved the end
+    /// of the journal.
     pub(crate) fn idle(&mut self) -> Result<(), StoreError> {
         if self.writer.is_unclaimed()
             && let Some(spot) = self.shared.head.take_mark(self.writer.written)
@@ -119,7 +123,7 @@ impl Committer {
         self.write_checkpoint()
     }
 
-    /// Whether [`Committer::idle`] has something to do.
+    /// Returns whether [`Committer::idle`] has work to do.
     pub(crate) fn wants_idle(&self) -> bool {
         self.writer.is_unclaimed()
             || self.checkpoint.is_some()
@@ -127,12 +131,13 @@ impl Committer {
             || !self.lingering.is_empty()
     }
 
-    /// Whether there is no room, or the core has not yet been told that there is again.
+    /// Returns whether disk space is low, or is still reported to the core as low.
     fn is_short(&self) -> bool {
         self.writer.space.is_short() || self.shared.room() == Room::Short
     }
 
-    /// While intake pauses for want of room: looks again every second, for ever (store.md#a-full-or-failing-disk).
+    /// Checks for free space once a second, for as long as intake is paused
+    /// (store.md#a-full-or-failing-disk).
     fn look_for_room(&mut self) {
         if self.is_short() && self.looked.elapsed() >= LOOK_FOR_ROOM {
             self.look_for_room_now();
@@ -183,7 +188,7 @@ impl Committer {
         self.writer.end_group(GroupKind::Records)
     }
 
-    /// One write, one sync, one answer for all.
+    /// Writes and syncs the buffered groups, and reports all of their batches as durable.
     fn flush(&mut self) -> Result<(), StoreError> {
         if self.writer.waiting_bytes() == 0 {
             return Ok(());
@@ -201,7 +206,8 @@ impl Committer {
         Ok(())
     }
 
-    /// The journal is synced just up to the checkpoint's position: now the checksum there is known.
+    /// Accepts a checkpoint for writing, and fills in the checksum of the preceding group. The journal must
+    /// be synced exactly up to the checkpoint's position.
     fn capture(&mut self, mut taken: Taken) {
         self.shared.head.captured();
         if taken.checkpoint.position == self.writer.synced {
@@ -215,14 +221,15 @@ impl Committer {
         }
     }
 
-    /// What a planted bug does instead: nobody looks whether the journal is synced.
+    /// Like `capture`, without checking that the journal is synced. Used only for a planted bug.
     fn capture_ahead(&mut self, mut taken: Taken) {
         self.shared.head.captured();
         taken.checkpoint.previous = self.writer.last;
         self.checkpoint = Some(taken);
     }
 
-    /// Writes the checkpoint; once it is durable, what it does not need goes.
+    /// Writes the pending checkpoint. Once it is durable, removes the segments and body files that it does
+    /// not need.
     fn write_checkpoint(&mut self) -> Result<(), StoreError> {
         let Some(mut taken) = self.checkpoint.take() else { return Ok(()) };
         if is_planted(Bug::DropBeforeCheckpoint) {
@@ -251,9 +258,9 @@ impl Committer {
 }
 
 impl Committer {
-    /// What the checkpoint, which is durable, does not need.
+    /// Removes the segments and body files that a durable checkpoint does not need.
     fn drop_dead(&mut self, taken: &mut Taken) {
-        // Before anything goes: whoever copies the store needs it as it was.
+        // Complete the snapshot first, because it needs the files as they were at the checkpoint.
         if let Some(mut request) = taken.snapshot.take() {
             let checkpoint = taken.checkpoint.clone();
             let segments = checkpoint.segments.iter().filter_map(|entry| self.segments.get(entry.number));
@@ -265,7 +272,7 @@ impl Committer {
             self.writer.retire(*segment, slot);
         }
         for file in self.unconfirmed.drain(..).chain(taken.dead_bodies.drain(..)) {
-            // One that was named again, and died again, is here already.
+            // A file that was reused and released again is already in the list.
             if !self.lingering.contains(&file) {
                 self.lingering.push(file);
             }
@@ -273,7 +280,7 @@ impl Committer {
         self.remove_bodies();
     }
 
-    /// Removes the files of dead bodies that nobody reads any more.
+    /// Removes the unused body files that no reader holds.
     fn remove_bodies(&mut self) {
         self.lingering.retain(|file| {
             if !file.is_held() {
@@ -284,7 +291,7 @@ impl Committer {
     }
 }
 
-/// Bytes of the record of an operation, and of its lines.
+/// Returns the length of an operation's record, and of its footer lines.
 fn sizes(op: &Op) -> (u64, u64) {
     match op {
         Op::Message(_, message) => (record::message_length(message), record::MESSAGE_LINE),
@@ -299,5 +306,5 @@ fn sizes(op: &Op) -> (u64, u64) {
     }
 }
 
-// The room that a layout keeps for a segment's end must cover what `Writer::seal` puts there.
+// The space that the layout reserves at the end of a segment must cover what `Writer::seal` writes there.
 const _: () = assert!(footer::TRAILER < crate::format::BLOCK && group::HEADER < crate::format::BLOCK);

@@ -1,5 +1,6 @@
-//! Compaction: reads what lives in sparse segments, outside of the core, so that the core can write it again
-//! (store.md#checkpoints-and-compaction). Which segment, and how much at a time, is decided by the core's half, in `journal`.
+//! The reading half of compaction. It reads the live records of sparse segments on a separate thread, so that
+//! the core can append them again (store.md#checkpoints-and-compaction). `upkeep` selects the segments and
+//! limits the rate.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -17,27 +18,28 @@ use crate::format::record::{self, Head};
 use crate::layout::Spot;
 use crate::{Place, StoreError};
 
-/// What is read and handed over at once: it goes into one batch of the core's, so it bounds what a put may wait for.
+/// The number of bytes sent to the core at a time. A chunk is written in one batch, so this bounds how long
+/// compaction can delay a put.
 const CHUNK_BYTES: usize = 128 << 10;
 
-/// A record that lived when its segment was chosen, verified.
+/// A verified record that was live when its segment was selected.
 #[derive(Debug)]
 pub(crate) struct Candidate {
     pub(crate) from: Place,
     pub(crate) bytes: Bytes,
 }
 
-/// What reading has brought.
+/// The result of one step of reading a segment.
 #[derive(Debug)]
 pub(crate) enum Progress {
     Records(Vec<Candidate>),
-    /// The segment was read to its end.
+    /// The segment has been read completely.
     Done,
-    /// A record does not verify, or cannot be read: the segment stays.
+    /// A record is damaged or unreadable, so this segment is kept.
     Stuck(u32, StoreError),
 }
 
-/// Reads segments one after the other.
+/// Reads segments for compaction, one at a time.
 #[derive(Debug)]
 pub(crate) enum Compactor {
     Thread {
@@ -45,7 +47,7 @@ pub(crate) enum Compactor {
         progress: Receiver<Progress>,
         thread: Option<JoinHandle<()>>,
     },
-    /// Reads when it is asked, for tests that do every turn themselves.
+    /// Reads synchronously in `progress`, for single-threaded tests.
     #[cfg(test)]
     Inline(Option<Reading>),
 }
@@ -63,17 +65,18 @@ impl Compactor {
         Ok(Self::Thread { work, progress, thread: Some(thread) })
     }
 
-    /// Begins to read what lives in a segment. The one before must be done.
+    /// Starts reading the live records of a segment. The previous segment must be finished.
     pub(crate) fn begin(&mut self, segment: Arc<SegmentFile>, entry: SegmentEntry) {
         match self {
-            // Full only if one is being read, and closed only at the end.
+            // The send cannot fail: the channel is full only while a segment is being read, and closed only
+            // at shutdown.
             Self::Thread { work, .. } => drop(work.try_send((segment, entry))),
             #[cfg(test)]
             Self::Inline(reading) => *reading = Some(Reading::new(segment, entry)),
         }
     }
 
-    /// What was read since.
+    /// Returns the next result, if one is available, without blocking.
     pub(crate) fn progress(&mut self) -> Option<Progress> {
         match self {
             Self::Thread { progress, .. } => progress.try_recv().ok(),
@@ -93,7 +96,7 @@ impl Drop for Compactor {
     fn drop(&mut self) {
         match self {
             Self::Thread { work, progress, thread } => {
-                // Without the other ends the thread ends, whatever it does.
+                // Dropping both channel ends makes the thread exit, whether it is sending or receiving.
                 (*work, _) = sync_channel(1);
                 (_, *progress) = sync_channel(1);
                 if let Some(thread) = thread.take()
@@ -126,12 +129,12 @@ fn run(queue: &Receiver<(Arc<SegmentFile>, SegmentEntry)>, progress: &SyncSender
     }
 }
 
-/// The reading of one segment.
+/// Reads the live records of one segment in chunks.
 #[derive(Debug)]
 pub(crate) struct Reading {
     segment: Arc<SegmentFile>,
     entry: SegmentEntry,
-    /// The live records, in their order, once they are known: place and length.
+    /// The locations and lengths of the remaining live records, in order. `None` until the first read.
     live: Option<std::vec::IntoIter<(Place, u32)>>,
     window: Window,
 }
@@ -166,7 +169,7 @@ impl Reading {
     }
 }
 
-/// The records that live.
+/// Returns the location and length of each live record.
 fn live_records(segment: &SegmentFile, entry: &SegmentEntry) -> Result<Vec<(Place, u32)>, StoreError> {
     let mut live = Vec::new();
     visit_records(segment, Some(entry.end), |place, head| {
@@ -178,8 +181,10 @@ fn live_records(segment: &SegmentFile, entry: &SegmentEntry) -> Result<Vec<(Plac
     Ok(live)
 }
 
-/// Visits the records of a segment, by the footer or, where there is none, by the groups themselves: up to where they
-/// end, or if that is not known up to the first that does not verify, as it is with the segment that is being written.
+/// Visits the records of a segment, using its footer if it has one.
+///
+/// Otherwise this reads the groups up to `end`. Without `end` it stops at the first invalid group, which
+/// suits the segment that is still being written.
 pub(crate) fn visit_records(
     segment: &SegmentFile,
     end: Option<u32>,

@@ -1,5 +1,6 @@
-//! The index entries of one owner, read from the segments: for whoever has let go of them and cannot get them from the
-//! derived index (store.md#the-queue-index). What lives is fixed in the core's turn; the reading is outside of it.
+//! Reads one owner's index entries from the segments, for a caller that has offloaded them and cannot use the
+//! queue index (store.md#the-queue-index). The core captures the set of live records, and the reading happens
+//! outside the core.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,26 +12,27 @@ use crate::format::checkpoint::SegmentEntry;
 use crate::format::record::{self, Parsed};
 use crate::{Id, Op, OwnerId, Place, RecoveredMessage, StoreError, UnitId};
 
-/// The messages of one owner as of the turn in which it was given; see [`crate::Store::entries`].
+/// A pending read of one owner's messages, as of the time the ticket was created. See
+/// [`crate::Store::entries`].
 #[derive(Debug, Default)]
 pub struct EntriesTicket {
     pub(crate) owner: u64,
-    /// With what is dead in them.
+    /// The segments to scan, each with its bitmap of dead records.
     pub(crate) segments: Vec<(SegmentEntry, Arc<Slot>)>,
-    /// Messages written under these are not real yet.
+    /// The open and prepared units, whose messages are not committed yet.
     pub(crate) undecided: BTreeSet<UnitId>,
-    /// What may not be on disk yet.
+    /// The batches that may not be on disk yet.
     pub(crate) batches: Vec<Arc<Batch>>,
-    /// What is known already.
+    /// Messages that are already known and need no I/O.
     pub(crate) known: Vec<RecoveredMessage>,
 }
 
 impl EntriesTicket {
-    /// Reads them, in the order of their ids. Blocks; not for the core.
+    /// Reads the entries, sorted by id. This blocks, so the core must not call it.
     pub fn read(self) -> Result<Vec<RecoveredMessage>, StoreError> {
         let mut found: BTreeMap<Id, RecoveredMessage> = self.known.iter().map(|m| (m.id, *m)).collect();
         for (entry, slot) in &self.segments {
-            // One that is not created yet has nothing that is on disk.
+            // A segment that has not been created yet has no records on disk.
             let Some(segment) = slot.get() else { continue };
             visit_records(segment, None, |place, head| {
                 if !head.is_message_of(OwnerId(self.owner)) || entry.is_dead(place.record) {

@@ -1,4 +1,4 @@
-//! Lets tests take the turns of the committer themselves.
+//! Lets tests drive the committer synchronously, without a thread.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use crate::files::Files;
 use crate::{Recovered, StoreError};
 
 impl Journal {
-    /// Opens on other files, with the committer's turns left to the caller.
+    /// Opens a journal on `files`, with a committer that the caller must drive.
     pub(super) fn open_inline(
         files: Arc<dyn Files>,
         options: &OpenOptions,
@@ -17,17 +17,17 @@ impl Journal {
         Self::open_on(files, options.clone(), None, Threads::Inline)
     }
 
-    /// One turn of the committer, if it has no thread.
+    /// Lets the inline committer process the queued jobs.
     pub(super) fn turn_inline(&mut self) {
         self.inline(|committer, shared| committer.turn(shared.take()));
     }
 
-    /// What the committer does after a while without work.
+    /// Runs the inline committer's idle work.
     pub(super) fn idle_inline(&mut self) {
         self.inline(|committer, _| committer.idle());
     }
 
-    /// The committer looks whether there is room again, whenever it has last looked.
+    /// Makes the committer check for free space now, regardless of the check interval.
     pub(super) fn look_for_room_inline(&mut self) {
         self.inline(|committer, _| {
             committer.look_for_room_now();
@@ -35,7 +35,7 @@ impl Journal {
         });
     }
 
-    /// Nothing is kept for bad times any more.
+    /// Releases the entire disk reserve and all spare segments.
     pub(super) fn use_up_reserve_inline(&mut self) {
         self.inline(|committer, _| {
             committer.writer.space.use_up();

@@ -1,4 +1,4 @@
-//! Reading messages outside of the core: from a batch while the journal has it in memory, then from a segment's file.
+//! Reads messages outside the core: from a batch while it is cached, and otherwise from the segment file.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
@@ -10,14 +10,15 @@ use crate::files::{File, Files};
 use crate::format::record;
 use crate::{BodyFile, Id, Place, ReadRecord, Record, StoreError};
 
-/// Enough for most records, so that one read does.
+/// The size of the first read of a record, which is enough for most records.
 const FIRST_READ_BYTES: usize = 8192;
-/// The same for a read from the system's cache, where a second read costs little and each byte is a copy.
+/// The size of the first read from the page cache. It is smaller, because a second read is cheap and every
+/// byte must be copied.
 const FIRST_CACHED_BYTES: usize = 2048;
-/// To copy and verify a longer record takes too long for somebody who may not block.
+/// The maximum record size for a non-blocking read. Copying and verifying a larger record takes too long.
 const CACHED_BYTES_MAX: usize = 64 << 10;
 
-/// A segment's open file. Whoever holds it can read, also after the file was removed.
+/// An open segment file. It stays readable after the file is removed.
 #[derive(Debug)]
 pub(crate) struct SegmentFile {
     pub(crate) number: u32,
@@ -44,7 +45,7 @@ impl SegmentFile {
         self.file.length().map_err(|error| self.io("read", &error))
     }
 
-    /// The record at `offset`, verified.
+    /// Reads and verifies the record at `offset`.
     pub(crate) fn record(&self, offset: u32) -> Result<Vec<u8>, StoreError> {
         let mut bytes = self.read(u64::from(offset), FIRST_READ_BYTES)?;
         let length = bytes.get(..4).and_then(|b| b.try_into().ok()).map_or(0, u32::from_le_bytes);
@@ -58,7 +59,7 @@ impl SegmentFile {
         match record::split(&bytes).map(<[u8]>::len) {
             Some(length) => {
                 bytes.truncate(length);
-                // Whoever keeps a small record shall not keep the room of the read.
+                // Free the excess capacity, because the caller may keep the record for a long time.
                 bytes.shrink_to_fit();
                 Ok(bytes)
             }
@@ -66,7 +67,7 @@ impl SegmentFile {
         }
     }
 
-    /// The message `id` at `place`, verified; `file` holds the end of its body, if the record says that one does.
+    /// Reads and verifies the message `id` at `place`. `file` must be its body file, if it has one.
     pub(crate) fn read_message(
         &self,
         id: Id,
@@ -76,7 +77,7 @@ impl SegmentFile {
         self.message(self.record(place.offset)?.into(), id, place, file)
     }
 
-    /// The same of a short message without a file, if the system has it in memory.
+    /// Reads a small message that has no body file from the page cache, without blocking.
     fn read_cached(&self, id: Id, place: Place) -> Option<Record> {
         let (mut first, offset) = ([0; FIRST_CACHED_BYTES], u64::from(place.offset));
         let read = self.file.read_cached_at(&mut first, offset)?;
@@ -94,7 +95,7 @@ impl SegmentFile {
         self.message(bytes.into(), id, place, None).ok()
     }
 
-    /// What a verified record says.
+    /// Decodes a verified message record, and reads its body file if it has one.
     fn message(
         &self,
         bytes: Bytes,
@@ -128,10 +129,10 @@ impl SegmentFile {
     }
 }
 
-/// What one read of a [`Window`] brings.
+/// The minimum size of one read by a [`Window`].
 const WINDOW_BYTES: usize = 64 << 10;
 
-/// What was read of a segment last: neighbours come with one read.
+/// A read-ahead buffer for a segment, so that adjacent records need only one read.
 #[derive(Debug, Default)]
 pub(crate) struct Window {
     at: u64,
@@ -139,7 +140,7 @@ pub(crate) struct Window {
 }
 
 impl Window {
-    /// A copy of the record, verified, just as long as it is.
+    /// Verifies the record at `offset`, and returns a copy of exactly its bytes.
     pub(crate) fn record(
         &mut self,
         segment: &SegmentFile,
@@ -165,7 +166,7 @@ impl Window {
     }
 }
 
-/// A message in a segment, and the file with the end of its body, if there is one: both stay while this is held.
+/// A message in a segment file. It keeps the segment and the body file, if any, readable.
 #[derive(Debug)]
 pub(crate) struct Stored {
     pub(crate) segment: Arc<Slot>,
@@ -189,7 +190,7 @@ impl ReadRecord for Stored {
     }
 }
 
-/// A batch in memory: not written yet, or among the newest.
+/// Reads from a batch in memory, which is either not yet written or still cached.
 impl ReadRecord for Batch {
     fn read(&self, id: Id, place: Place) -> Result<Record, StoreError> {
         let Some((_, message)) = self.find(id).filter(|(stored, _)| stored.place == place) else {
@@ -208,8 +209,8 @@ impl ReadRecord for Batch {
     }
 }
 
-/// A message of a batch that the journal still has in memory, as one that is not on disk always is. A handle keeps no
-/// batch there: once the journal has let it go, the segment is read.
+/// A message in a cached batch. The handle does not keep the batch in memory, and reads from the segment once
+/// the journal has evicted it. A batch is never evicted before it is durable.
 #[derive(Debug)]
 pub(crate) struct Recent {
     batch: Weak<Batch>,
@@ -230,7 +231,7 @@ impl ReadRecord for Recent {
         }
         match self.segment.get() {
             Some(segment) => segment.read_message(id, place, self.file.as_ref()),
-            // The store ended before it was written.
+            // The store stopped before the batch was written.
             None => Missing.read(id, place),
         }
     }
@@ -247,7 +248,7 @@ impl ReadRecord for Recent {
     }
 }
 
-/// What is given out for a place that the store does not have.
+/// The reader for a location whose segment does not exist. Every read fails.
 #[derive(Debug)]
 pub(crate) struct Missing;
 
@@ -261,11 +262,11 @@ impl ReadRecord for Missing {
     }
 }
 
-/// The file of a segment, or where it will be: the core lays out batches in segments that the committer has yet to
-/// create. Whoever holds it can read, also after the segment was forgotten.
+/// A segment file that may not exist yet, because the core lays out batches before the committer creates
+/// their segments. A holder can still read the file after the segment is removed from `Segments`.
 pub(crate) type Slot = OnceLock<Arc<SegmentFile>>;
 
-/// The segments that can be read, shared by the core and the committer.
+/// The readable segments, shared by the core and the committer.
 #[derive(Debug, Default)]
 pub(crate) struct Segments {
     open: Mutex<Open>,
@@ -274,7 +275,7 @@ pub(crate) struct Segments {
 #[derive(Debug, Default)]
 struct Open {
     slots: HashMap<u32, Arc<Slot>>,
-    /// The highest number that was ever here. None is used twice.
+    /// The highest segment number inserted so far. Numbers are never reused.
     newest: u32,
 }
 
@@ -283,7 +284,7 @@ impl Segments {
         self.lock().slots.get(&number)?.get().cloned()
     }
 
-    /// The segment, which may have yet to come; none if it is gone.
+    /// Returns the slot of an existing or future segment, or `None` if the segment was removed.
     pub(crate) fn slot(&self, number: u32) -> Option<Arc<Slot>> {
         let mut open = self.lock();
         if number > open.newest {
@@ -298,15 +299,15 @@ impl Segments {
         open.slots.entry(segment.number).or_default().get_or_init(|| segment);
     }
 
-    /// Number and bytes of the segments, for figures.
+    /// Returns the number of segments and their total size in bytes.
     pub(crate) fn sizes(&self) -> (u64, u64) {
         let open = self.lock();
         let files = || open.slots.values().filter_map(|slot| slot.get());
         (files().count() as u64, files().filter_map(|segment| segment.length().ok()).sum())
     }
 
-    /// Forgets a segment: from now on nobody can get it, but those who have it go on. What is given back may be the
-    /// last hold on it.
+    /// Removes a segment from the table, and returns its slot, which may be the last reference. Existing
+    /// readers are unaffected.
     pub(crate) fn forget(&self, number: u32) -> Option<Arc<Slot>> {
         self.lock().slots.remove(&number)
     }
@@ -316,15 +317,15 @@ impl Segments {
     }
 }
 
-/// The directory of the segments.
+/// The subdirectory for segment files.
 pub(crate) const DIRECTORY: &str = "journal";
 
-/// The file of a segment.
+/// Returns the relative path of the segment with this number.
 pub(crate) fn path_of(number: u32) -> String {
     format!("{DIRECTORY}/{number:08}.seg")
 }
 
-/// The segment whose file has this name.
+/// Parses the segment number from a file name.
 pub(crate) fn number_of(name: &str) -> Option<u32> {
     name.strip_suffix(".seg").filter(|n| n.len() >= 8).and_then(|n| n.parse().ok())
 }

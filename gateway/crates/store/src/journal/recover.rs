@@ -1,7 +1,8 @@
-//! A start: what the directory holds, and a new segment to go on in (store.md#start-and-recovery).
+//! Startup and recovery: reads the data directory, and continues the journal in a new segment
+//! (store.md#start-and-recovery).
 //!
-//! Nothing is given out, removed or cleaned before the start group, its mark and the checkpoint are durable. A failure
-//! anywhere here ends the start; only the next one may decide again.
+//! Nothing is served or removed before the start group, its mark group and the checkpoint are durable. Any
+//! failure aborts the start, and the next start evaluates the journal again.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -26,16 +27,16 @@ use crate::{Id, Place, Recovered, StoreError};
 
 const FORMAT: &str = "format";
 const FORMAT_NEW: &str = "format.new";
-/// There from a restore until the first start on it is done.
+/// The marker file that exists from a restore until the first start after it has completed.
 pub(crate) const RESTORED: &str = "restored";
-/// What differs is only what this one did not know (disk-format.md).
+/// The oldest readable format. Newer formats only add to it (disk-format.md).
 const OLDEST_VERSION: u32 = 1;
-/// The peak memory for each record that a start restores without the index.
+/// The peak memory for each record that recovery restores without the index.
 const RESTORED_RECORD_BYTES: u64 = 200;
-/// An id has so many bits for the start.
+/// The limit on start numbers, which have 24 bits in an id.
 const STARTS_MAX: u32 = 1 << 24;
 
-/// A journal that can go on.
+/// A recovered journal that is ready for writing.
 #[derive(Debug)]
 pub(crate) struct Opened {
     pub(crate) writer: Writer,
@@ -45,30 +46,31 @@ pub(crate) struct Opened {
     pub(crate) index: Option<Resumed>,
 }
 
-/// How an attempt to start has ended.
+/// The outcome of one recovery attempt.
 #[derive(Debug)]
 pub(crate) enum Attempt {
     Opened(Box<Opened>),
-    /// The index's summaries disagree with the journal, so the start must be repeated without them. If the attempt has
-    /// written its start group, it counts as a start that crashed.
+    /// The index's summaries do not match the journal, so recovery must be repeated without them. If the
+    /// attempt has written its start group, it is treated as a start that crashed.
     IndexIsStale {
         has_written: bool,
         next: IndexPlan,
     },
 }
 
-/// Where an attempt to start gets its index.
+/// How a recovery attempt obtains its index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum IndexPlan {
-    /// From the previous start, or else as for `Rebuild`.
+    /// Use the index of the previous start, and rebuild it if it is unusable.
     Reuse,
-    /// It builds one first.
+    /// Rebuild the index before replaying the journal.
     Rebuild,
-    /// It restores every message into memory, and the index is built afterwards.
+    /// Restore every message into memory, and build the index afterwards.
     Postpone,
 }
 
-/// Starts on a directory; with a `cut`, in a process that has served. Also returns the random bits of the new start.
+/// Recovers the journal in a directory, and also returns the nonce of the new start. For a recovery in a
+/// running process, `cut` is the last synced offset.
 pub(crate) fn open(
     files: &Arc<dyn Files>,
     lock: &dyn Lock,
@@ -93,7 +95,7 @@ pub(crate) fn open(
             Begin { segment_bytes, nonce, version, cut, is_recovery, trusts_cache, index, index_plan };
         match recover(files, lock, space, &begin)? {
             Attempt::Opened(opened) => return Ok((*opened, nonce)),
-            // A start group that was written records the cut.
+            // A start group already records the truncation point, so the next attempt does not need it.
             Attempt::IndexIsStale { has_written, next } => {
                 (cut, index_plan) = (cut.filter(|_| !has_written), next);
             }
@@ -101,8 +103,8 @@ pub(crate) fn open(
     }
 }
 
-/// Makes an empty store of an empty directory, or looks whether this program may read what is there. Gives the
-/// version found.
+/// Initializes an empty directory as a store, or checks that an existing store's format is supported. Returns
+/// the format version.
 pub(crate) fn prepare_directory(
     files: &dyn Files,
     lock: &dyn Lock,
@@ -122,7 +124,7 @@ pub(crate) fn prepare_directory(
         }
         return Ok(found);
     }
-    // The format file comes last, so without it the store was never used.
+    // The format file is written last, so a store without it was never used.
     let names = files.list(DIRECTORY).map_err(failed(files, "list", DIRECTORY))?;
     if names.iter().any(|name| number_of(name).is_some()) {
         let what = "it is missing, but there is a journal".to_owned();
@@ -134,7 +136,7 @@ pub(crate) fn prepare_directory(
     Ok(VERSION)
 }
 
-/// Makes the directories that are not there.
+/// Creates the subdirectories that are missing.
 pub(crate) fn make_directories(files: &dyn Files) -> Result<(), StoreError> {
     for directory in [DIRECTORY, bodies::DIRECTORY] {
         files.make_directory(directory).map_err(failed(files, "create", directory))?;
@@ -142,7 +144,7 @@ pub(crate) fn make_directories(files: &dyn Files) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Says that the directory has the present version.
+/// Atomically writes the current version to the `format` file.
 fn write_version(files: &dyn Files) -> Result<(), StoreError> {
     if files.open(FORMAT_NEW).map_err(failed(files, "open", FORMAT_NEW))?.is_some() {
         files.remove(FORMAT_NEW).map_err(failed(files, "remove", FORMAT_NEW))?;
@@ -154,26 +156,26 @@ fn write_version(files: &dyn Files) -> Result<(), StoreError> {
     files.sync_directory("").map_err(failed(files, "sync", ""))
 }
 
-/// How a start goes about it.
+/// The parameters of one recovery attempt.
 #[derive(Debug)]
 pub(crate) struct Begin {
     pub(crate) segment_bytes: u64,
-    /// The random bits of the new start.
+    /// The random nonce of the new start.
     pub(crate) nonce: u64,
-    /// The version of the directory.
+    /// The directory's format version.
     pub(crate) version: u32,
-    /// In a process that has served: where the last sync that returned has come. Nothing behind that is real, whatever
-    /// the page cache shows (store.md#start-and-recovery).
+    /// The offset of the last successful sync, for a recovery in a running process. Later data is discarded
+    /// even if the page cache has it (store.md#start-and-recovery).
     pub(crate) cut: Option<Spot>,
-    /// In a process that has served.
+    /// Whether this is a recovery in a running process.
     pub(crate) is_recovery: bool,
-    /// A planted bug: everything that verifies is taken to be on disk.
+    /// A planted bug that treats every valid group as durable.
     pub(crate) trusts_cache: bool,
     pub(crate) index: Option<Setup>,
     pub(crate) index_plan: IndexPlan,
 }
 
-/// Opens the index that an earlier start left, or builds it. `tail` is where the groups after the checkpoint begin.
+/// Opens the saved index, or rebuilds it. `tail` yields the offsets of the groups after the checkpoint.
 fn open_index(
     begin: &Begin,
     checkpoint: &Checkpoint,
@@ -210,7 +212,7 @@ fn open_index(
     Ok(rebuilt.ok())
 }
 
-/// Returns the messages that these groups delete, or prepare to.
+/// Returns the ids of the messages that the commit and prepare records in these groups delete.
 fn deleted_by(view: &View, groups: impl Iterator<Item = Spot>) -> Result<HashSet<Id>, StoreError> {
     let mut deleted = HashSet::new();
     for spot in groups {
@@ -226,7 +228,7 @@ fn deleted_by(view: &View, groups: impl Iterator<Item = Spot>) -> Result<HashSet
     Ok(deleted)
 }
 
-/// Reads what is there, and begins a new start behind it.
+/// Replays the journal, and begins a new start after it.
 pub(crate) fn recover(
     files: &Arc<dyn Files>,
     lock: &dyn Lock,
@@ -328,7 +330,7 @@ pub(crate) fn recover(
     }
     ledger.forget(&ledger.wholly_dead(number));
     let needed: Vec<u32> = ledger.segments().map(|(number, _)| number).collect();
-    // Else the files would seem to be read by somebody.
+    // Drop these references, or the segments would appear to be in use and could not be recycled.
     drop((view, found));
     for unneeded in present.iter().filter(|n| !needed.contains(n)) {
         let slot = segments.forget(*unneeded);
@@ -342,7 +344,7 @@ pub(crate) fn recover(
     Ok(Attempt::Opened(Box::new(Opened { writer, segments, ledger, recovered, index })))
 }
 
-/// Leaves the messages that summaries cover out of `recovered`.
+/// Removes the messages that summaries cover from `recovered`, and returns the index's initial state.
 fn resume_index(
     setup: &Setup,
     saved: Option<Saved>,
@@ -359,8 +361,8 @@ fn resume_index(
     Resumed { saved, buffer, open }
 }
 
-/// Removes the files of bodies that no live record names: those of earlier starts, since this one has written none.
-/// In a running process somebody may be about to name one of its own; those are left to their handles.
+/// Removes the body files that no live record refers to. They all belong to earlier starts, because this one
+/// has not written any yet.
 fn remove_orphans(files: &dyn Files, ledger: &Ledger) {
     let names = match files.list(bodies::DIRECTORY) {
         Ok(names) => names,
@@ -376,7 +378,7 @@ fn remove_orphans(files: &dyn Files, ledger: &Ledger) {
     }
 }
 
-/// A checkpoint of what the ledger says, at `position`, but for the checksum there.
+/// Builds a checkpoint of the ledger at `position`. The caller must fill in the checksum `previous`.
 pub(crate) fn take_checkpoint(
     ledger: &Ledger,
     (start, nonce): (u32, u64),
@@ -388,7 +390,8 @@ pub(crate) fn take_checkpoint(
     Checkpoint { start, nonce, position, previous: 0, next_id, next_unit, segments, open, prepared }
 }
 
-/// Opens the segments that the checkpoint lists, and those from P on; older ones are leftovers.
+/// Opens the segments that the checkpoint lists, and all segments from its position on. Other segments are
+/// leftovers.
 fn open_segments(
     files: &dyn Files,
     checkpoint: &Checkpoint,
@@ -410,8 +413,8 @@ fn open_segments(
     Ok(found)
 }
 
-/// Enters what lives in a segment that the checkpoint lists. `indexed` is the part that the index covers, with the rows to
-/// restore from it; the footer is read only for the rest.
+/// Restores the live records of a segment that the checkpoint lists. `indexed` is the part that the index
+/// covers, with the rows to restore from it. The footer is read only for the remainder.
 fn load(
     view: &View,
     checkpoint: &Checkpoint,
@@ -493,7 +496,8 @@ fn load(
     })
 }
 
-/// The lines of the footer, if there is a valid one of this very segment.
+/// Reads the footer's lines. Returns `None` if the footer is missing or invalid, or belongs to another
+/// segment.
 pub(crate) fn read_footer(segment: &SegmentFile) -> Result<Option<footer::Lines>, StoreError> {
     let length = segment.length()?;
     let Some(at) = length.checked_sub(footer::TRAILER) else { return Ok(None) };
@@ -509,7 +513,7 @@ pub(crate) fn read_footer(segment: &SegmentFile) -> Result<Option<footer::Lines>
     Ok(trailer.lines(lines))
 }
 
-/// Applies the records of a payload whose first one lies at `place`.
+/// Replays the records in a group's payload. `place` is the location of the first record.
 fn apply_all(view: &View, payload: &[u8], mut place: Place, replay: &mut Replay) -> Result<(), StoreError> {
     let spot = Spot { segment: place.segment, offset: place.offset };
     let mut rest = payload;
@@ -527,7 +531,7 @@ fn apply_all(view: &View, payload: &[u8], mut place: Place, replay: &mut Replay)
     Ok(())
 }
 
-/// The records of a payload.
+/// Splits a payload into records, and stops at the first invalid one.
 pub(crate) fn split_all(mut payload: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let record = record::split(payload)?;

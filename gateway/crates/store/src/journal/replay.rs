@@ -1,4 +1,5 @@
-//! What the journal says: applies records, from a checkpoint's lists and from the groups behind it, in their order.
+//! Rebuilds the store's state by applying records in order: first the checkpoint's live records, then the
+//! groups after the checkpoint.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -12,7 +13,7 @@ use crate::ledger::{Ledger, RealChange};
 use crate::planted::{Bug, is_planted};
 use crate::{Id, KeyedChange, Kill, Place, PreparedUnit, Recovered, RecoveredMessage, UnitId};
 
-/// The state that grows while records are applied.
+/// The state accumulated during replay.
 #[derive(Debug)]
 pub(crate) struct Replay {
     pub(crate) ledger: Ledger,
@@ -21,14 +22,14 @@ pub(crate) struct Replay {
     prepared: HashMap<UnitId, (Vec<Id>, Bytes)>,
     keyed: BTreeMap<Vec<u8>, (Bytes, Place)>,
     files: BodyFiles,
-    /// Collects rows for an index that is reused.
+    /// The buffer that collects index rows for the replayed records, if a saved index is used.
     pub(crate) buffer: Option<Buffer>,
-    /// Whether a message was deleted that had not been restored.
+    /// Whether a commit deleted a message that had not been restored.
     has_missed_a_kill: bool,
 }
 
-/// Messages by id, in two large pieces of memory that go back to the system as a whole: a node for each would leave a
-/// heap full of holes under everything that the process allocates afterwards.
+/// Messages by id. They are kept in two large allocations that can be returned to the system whole, because
+/// one allocation per message would fragment the heap for the rest of the process.
 #[derive(Debug, Default)]
 struct Messages {
     entries: Vec<Entry>,
@@ -68,7 +69,7 @@ impl Messages {
         Some(entry.message)
     }
 
-    /// The real ones in the order of their ids.
+    /// Returns the live, committed messages, sorted by id.
     fn into_real(self) -> Vec<RecoveredMessage> {
         let real = self.entries.into_iter().filter(|entry| entry.is_alive && entry.is_real);
         let mut real: Vec<RecoveredMessage> = real.map(|entry| entry.message).collect();
@@ -79,7 +80,7 @@ impl Messages {
     }
 }
 
-/// Whether a message is among those of its owner's summary.
+/// Returns whether a message is covered by its owner's summary.
 pub(crate) fn is_covered(summaries: &HashMap<u64, Summary>, message: &RecoveredMessage) -> bool {
     summaries.get(&message.owner.0).is_some_and(|summary| message.id <= summary.last)
 }
@@ -98,12 +99,14 @@ impl Replay {
         }
     }
 
-    /// Whether the summaries and the restored messages together are exactly the live messages.
+    /// Returns whether the summaries and the restored messages together account for exactly the live
+    /// messages.
     pub(crate) fn agrees_with(&self, summaries: &HashMap<u64, Summary>) -> bool {
         let alive = self.messages.entries.iter().filter(|entry| entry.is_alive);
         let restored = alive.filter(|entry| !is_covered(summaries, &entry.message)).count() as u64;
         let summed: u64 = summaries.values().map(|summary| summary.messages).sum();
-        // A prepared unit has deleted nothing yet, so the count cannot show that its messages were loaded.
+        // A prepared unit has not deleted anything yet, so the count cannot show whether its pending
+        // deletions were loaded.
         let is_restored =
             |id: &Id| self.messages.get(*id).is_some_and(|message| !is_covered(summaries, message));
         let has_prepared_kills = self.prepared.values().flat_map(|(kills, _)| kills).all(is_restored);
@@ -111,12 +114,12 @@ impl Replay {
             || (!self.has_missed_a_kill && has_prepared_kills && restored + summed == self.ledger.messages())
     }
 
-    /// A segment of a checkpoint's list.
+    /// Restores a segment that the checkpoint lists.
     pub(crate) fn restore(&mut self, entry: &SegmentEntry, nonce: u64) {
         self.ledger.restore(entry, nonce);
     }
 
-    /// A live message of a checkpoint's list.
+    /// Restores a message that is live in the checkpoint.
     pub(crate) fn restore_message(
         &mut self,
         entry: RecoveredMessage,
@@ -129,7 +132,7 @@ impl Replay {
         self.enter(entry, unit);
     }
 
-    /// A live keyed record of a checkpoint's list.
+    /// Restores a keyed record that is live in the checkpoint.
     pub(crate) fn restore_keyed(&mut self, unit: Option<UnitId>, change: KeyedChange, place: Place) {
         if unit.is_none() {
             let value = change.value.clone().map(|v| (v, place));
@@ -138,13 +141,13 @@ impl Replay {
         self.ledger.restore_keyed(unit, change, place);
     }
 
-    /// A live prepare record of a checkpoint's list.
+    /// Restores a prepare record that is live in the checkpoint.
     pub(crate) fn restore_prepare(&mut self, unit: UnitId, kills: Vec<Id>, note: Bytes, place: Place) {
         self.prepared.insert(unit, (kills, note));
         self.ledger.restore_prepare(unit, place);
     }
 
-    /// The next record of the journal, of this length.
+    /// Applies the next journal record, which is `bytes` long.
     pub(crate) fn apply(&mut self, parsed: Parsed, place: Place, bytes: u64) {
         if let Some(buffer) = &mut self.buffer {
             buffer.add_parsed(&parsed, place, bytes as u32);
@@ -227,7 +230,7 @@ impl Replay {
         self.ledger.back_out(unit, place, &[]);
     }
 
-    /// Units that the crash cut off get dead bits; what is left is what the store holds.
+    /// Backs out the units that the crash left open, and returns the ledger and the store's contents.
     pub(crate) fn finish(mut self) -> (Ledger, Recovered) {
         let (open, _) = self.ledger.units();
         for unit in open {
@@ -241,7 +244,7 @@ impl Replay {
         for (unit, (kills, note)) in prepared {
             let kill = |id| self.messages.get(id).map(|entry| Kill { id, place: entry.place });
             let mut written = self.written.remove(&unit).unwrap_or_default();
-            // As they were written: those that were moved lie elsewhere.
+            // Sort by id to restore the write order, because compaction may have moved some of the messages.
             written.sort_unstable();
             recovered.prepared.push(PreparedUnit {
                 unit,

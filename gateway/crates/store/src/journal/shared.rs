@@ -1,4 +1,4 @@
-//! What the core and the committer share: the queue between them, how far the disk is, and figures.
+//! The state shared by the core and the committer: the job queue, the durable position and statistics.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -13,42 +13,42 @@ use crate::head::Head;
 use crate::layout::Spot;
 use crate::{BodyFile, Histogram, Position, Room, StoreError, Watch};
 
-/// Of what waits, at most this is taken for one turn.
+/// The limits on the bytes and jobs that the committer takes from the queue at a time.
 const TURN_BYTES: usize = 4 << 20;
 const TURN_JOBS: usize = 256;
 
-/// A batch that was handed over, and when.
+/// A submitted batch and its submission time.
 #[derive(Debug)]
 pub(crate) struct Submitted {
     pub(crate) batch: Arc<Batch>,
     pub(crate) since: Instant,
 }
 
-/// A checkpoint of one turn of the core, and the segments that nobody needs once it is durable.
+/// A checkpoint captured by the core, with the files that can be removed once it is durable.
 #[derive(Debug)]
 pub(crate) struct Taken {
     pub(crate) checkpoint: Checkpoint,
     pub(crate) droppable: Vec<u32>,
-    /// Files of bodies that nobody uses as of then.
+    /// The body files that were unused when the checkpoint was captured.
     pub(crate) dead_bodies: Vec<BodyFile>,
-    /// Who wants a copy of the store as of then.
+    /// A request for a snapshot at this checkpoint.
     pub(crate) snapshot: Option<Request>,
 }
 
-/// Work for the committer, in the order of the core's turns.
+/// A job for the committer. Jobs run in the order in which the core queued them.
 #[derive(Debug)]
 pub(crate) enum Job {
     Batch(Submitted),
     Checkpoint(Taken),
-    /// The last job.
+    /// Writes a final checkpoint and seals the segment. No job follows it.
     Close(Taken),
-    /// Nothing was written for a while: old segments need not be kept.
+    /// Removes the spare segments, because the store is idle.
     DropSpares,
-    /// Go on in this segment, which the core has begun.
+    /// Switches to the segment with this number, which the core has already selected.
     Roll(u32),
 }
 
-/// What a wait of the committer ended with.
+/// The result of the committer's wait for jobs.
 #[derive(Debug)]
 pub(crate) enum Work {
     Jobs(Vec<Job>),
@@ -78,15 +78,15 @@ struct Queue {
     synced: Option<Spot>,
 }
 
-/// What the committer has done.
+/// The committer's statistics.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Figures {
     pub(crate) written: Written,
     pub(crate) wait_us: Histogram,
     pub(crate) recycled: u64,
-    /// Bytes kept beside the segments.
+    /// The size of the disk reserve and the spare segments.
     pub(crate) kept_bytes: u64,
-    /// What of the reserve the running service may take.
+    /// The part of the disk reserve that the running service may still use.
     pub(crate) left_bytes: u64,
 }
 
@@ -104,7 +104,7 @@ impl Shared {
         }
     }
 
-    /// Hands a job over. After a failure it goes nowhere.
+    /// Queues a job. After a failure, the job is dropped.
     pub(crate) fn push(&self, job: Job) {
         if matches!(job, Job::Batch(_)) {
             self.in_flight.fetch_add(1, Ordering::AcqRel);
@@ -116,7 +116,7 @@ impl Shared {
         }
     }
 
-    /// Waits for work; with `idle_after`, not longer than that.
+    /// Waits for jobs or a stop request. Returns `Work::Idle` if `idle_after` elapses first.
     pub(crate) fn wait(&self, idle_after: Option<Duration>) -> Work {
         let until = idle_after.map(|after| Instant::now() + after);
         let mut queue = self.lock();
@@ -140,20 +140,20 @@ impl Shared {
         }
     }
 
-    /// What waits, without waiting.
+    /// Takes the queued jobs without waiting.
     #[cfg(test)]
     pub(crate) fn take(&self) -> Vec<Job> {
         self.lock().take()
     }
 
-    /// No more jobs will come.
+    /// Makes the committer stop once the queue is empty.
     pub(crate) fn stop(&self) {
         self.lock().stop = true;
         self.wake.notify_one();
     }
 
-    /// Everything up to `position` is on disk, which are `count` batches more than before. After a failure nobody is
-    /// told: the core may have found that the directory is gone while the committer was at it.
+    /// Reports that `count` more batches, up to `position`, are durable. Does nothing after a failure,
+    /// because the core may have found the directory missing during the write.
     pub(crate) fn durable(&self, position: Position, count: usize) {
         if self.failure().is_some() {
             return;
@@ -163,7 +163,8 @@ impl Shared {
         self.watch.durable(position);
     }
 
-    /// Nothing more will be on disk. The watch is told once.
+    /// Marks the store as failed, and discards the queued jobs. The watch is notified only of the first
+    /// failure.
     pub(crate) fn fail(&self, error: StoreError) {
         let mut queue = self.lock();
         queue.jobs.clear();
@@ -185,17 +186,17 @@ impl Shared {
         self.in_flight.load(Ordering::Acquire)
     }
 
-    /// The committer has done with a checkpoint: it is durable, or none if it was given up.
+    /// Records the result of a checkpoint: `Some` if it is durable, or `None` if it was abandoned.
     pub(crate) fn checkpointed(&self, outcome: Option<Taken>) {
         self.lock().checkpointed = Some(outcome);
     }
 
-    /// What became of the checkpoint, once.
+    /// Takes the result of the last checkpoint, if the committer has finished it.
     pub(crate) fn take_checkpointed(&self) -> Option<Option<Taken>> {
         self.lock().checkpointed.take()
     }
 
-    /// What was written, after each flush; and up to where the last sync that returned has come.
+    /// Publishes the writer's statistics, synced offset and disk space state. Called after each flush.
     pub(crate) fn set_figures(&self, writer: &Writer, waited: impl Iterator<Item = Instant>) {
         let mut queue = self.lock();
         let before = queue.synced.replace(writer.synced);
@@ -219,12 +220,12 @@ impl Shared {
         if self.short.load(Ordering::Acquire) { Room::Short } else { Room::Enough }
     }
 
-    /// The core has something to do of its own.
+    /// Requests an iteration of the core's loop for background work.
     pub(crate) fn want_turn(&self) {
         self.watch.turn_wanted();
     }
 
-    /// Where the journal was known synced last.
+    /// Returns the offset of the last successful sync.
     pub(crate) fn synced(&self) -> Option<Spot> {
         self.lock().synced
     }

@@ -1,4 +1,4 @@
-//! A consistent copy of a running store: what a checkpoint lists, with the files held open until they are copied.
+//! Snapshots of a running store. A snapshot is a checkpoint, with its files held open until they are copied.
 
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 
@@ -6,7 +6,8 @@ use super::reader::SegmentFile;
 use crate::format::checkpoint::Checkpoint;
 use crate::{BodyFile, StoreError};
 
-/// The store as of one durable checkpoint. Its files stay readable, and are not written again, while this is held.
+/// The files of the store at one durable checkpoint. They stay readable, and are not recycled, while this is
+/// held.
 #[derive(Debug, Clone)]
 pub(crate) struct Parts {
     pub(crate) checkpoint: Checkpoint,
@@ -22,15 +23,15 @@ struct Slot {
     done: Condvar,
 }
 
-/// The store's end: is filled once, at the latest when it is dropped.
+/// The store's side of a snapshot request. It is completed once, and with an error if it is dropped first.
 #[derive(Debug)]
 pub(crate) struct Request {
     slot: Arc<Slot>,
-    /// Files of bodies as of the checkpoint's turn.
+    /// The body files in use when the checkpoint was captured.
     pub(crate) bodies: Vec<BodyFile>,
 }
 
-/// The asker's end.
+/// The caller's handle to a requested snapshot. See [`crate::Store::snapshot`].
 #[derive(Debug)]
 pub struct SnapshotTicket {
     slot: Arc<Slot>,
@@ -58,7 +59,7 @@ impl Drop for Request {
 }
 
 impl SnapshotTicket {
-    /// Waits until the checkpoint is durable. Blocks; not for the core.
+    /// Waits until the checkpoint is durable. This blocks, so the core must not call it.
     pub(crate) fn parts(self) -> Result<Parts, StoreError> {
         let mut slot = self.slot.outcome.lock().unwrap_or_else(PoisonError::into_inner);
         loop {

@@ -1,9 +1,11 @@
-//! Room on disk beside the segments: a reserve for bad times, and old segments that are kept to be written again.
+//! Manages spare disk space: an emergency reserve, and old segments that are kept for reuse.
 //!
-//! The reserve is one file with space and nothing in it. When the disk is full it is shortened, step by step, for
-//! those who drain the store (store.md#a-full-or-failing-disk); from then on intake pauses, until the reserve is whole again and there is a
-//! little more. A segment that nobody needs keeps its blocks: to write into those again is cheaper than to get new
-//! ones, and it keeps room for us that nobody else can take.
+//! The reserve is a preallocated file with no content. When the disk is full, it is shrunk in steps so that
+//! the store can still be drained (store.md#a-full-or-failing-disk). Intake then pauses until the reserve is
+//! restored and some additional space is free.
+//!
+//! An unneeded segment is kept as a spare, because overwriting its blocks is cheaper than allocating new
+//! ones, and other processes cannot take that space.
 
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
@@ -12,38 +14,42 @@ use super::reader::{DIRECTORY, SegmentFile, Slot, path_of};
 use crate::StoreError;
 use crate::files::{File, Files, failed};
 
-/// What the reserve holds: three of these (store.md#a-full-or-failing-disk). A whole segment each would be a fifth of a gigabyte for an
-/// empty store; what must go on without room (starts, confirms, commits, moves) is small.
+/// The size of each of the reserve's three parts (store.md#a-full-or-failing-disk). Parts of a whole segment
+/// would cost an empty store 200 MB, and the writes that must continue on a full disk (starts, confirms,
+/// commits, compaction) are small.
 const RESERVE_PART_BYTES: u64 = 8 << 20;
 const RESERVE_PARTS: u64 = 3;
-/// What there must be beside a whole reserve before intake goes on, so that it does not pause again at once.
+/// The free space required in addition to a full reserve before intake resumes, so that it does not pause
+/// again immediately.
 const HEADROOM_PARTS: u64 = 1;
-/// Old segments that are kept. One is enough: it is taken when the segment that will be the next one begins to die.
+/// The maximum number of spare segments. One is enough, because it is reused before the next segment becomes
+/// free.
 const SPARES_MAX: usize = 1;
 
 const RESERVE: &str = "journal/reserve";
 const SPARE_PREFIX: &str = "spare-";
 
-/// See the module's text.
+/// The disk reserve and the spare segments.
 #[derive(Debug)]
 pub(crate) struct Space {
     files: Arc<dyn Files>,
     reserve: Option<Arc<dyn File>>,
-    /// What the reserve holds, and what it should.
+    /// The current size of the reserve in bytes.
     held: u64,
     part: u64,
     short: bool,
-    /// Names of the spares, and their bytes.
+    /// The paths and sizes of the spare segments.
     spares: Vec<(String, u64)>,
     next_spare: u32,
-    /// What of the reserve may not be given up: the last part belongs to a start and its checkpoint.
+    /// The minimum size of the reserve. The last part is kept for the next start and its checkpoint.
     floor: u64,
-    /// Segments before this are not written again: somebody may have them from before a recovery.
+    /// The lowest segment number that may be recycled. Readers from before a recovery may still hold earlier
+    /// segments.
     written_again_from: u32,
     pub(crate) recycled: u64,
 }
 
-/// An old segment that is written again, and its length.
+/// A recycled segment file and its length.
 #[derive(Debug)]
 pub(crate) struct Spare {
     pub(crate) file: Arc<dyn File>,
@@ -55,7 +61,8 @@ impl Space {
         Arc::clone(&self.files)
     }
 
-    /// Takes up what an earlier start has left. Nothing is created yet: a start may need the room.
+    /// Finds the reserve and the spares of an earlier start. Nothing is allocated yet, because recovery may
+    /// need the space.
     pub(crate) fn open(files: &Arc<dyn Files>, segment_bytes: u64) -> Result<Self, StoreError> {
         let names = files.list(DIRECTORY).map_err(failed(files.as_ref(), "list", DIRECTORY))?;
         let mut space = Self {
@@ -83,7 +90,8 @@ impl Space {
         Ok(space)
     }
 
-    /// Does something that needs room; where there is none, room is made as long as there is any kept.
+    /// Runs `work`. While it fails because the disk is full, releases spare space and retries, until none is
+    /// left.
     pub(crate) fn with_room<T>(
         &mut self,
         mut work: impl FnMut(&dyn Files) -> io::Result<T>,
@@ -96,27 +104,28 @@ impl Space {
         }
     }
 
-    /// In a process that has served: readers, and whoever copies the store, may hold what is there now.
+    /// Excludes segments below `number` from recycling. After a recovery in a running process, readers and
+    /// snapshots may still hold them.
     pub(crate) fn write_again_from(&mut self, number: u32) {
         self.written_again_from = number;
     }
 
-    /// The start is done: from now on the last part of the reserve is for the next one.
+    /// Protects the last part of the reserve for the next start. Called once the current start is complete.
     pub(crate) fn keep_for_next_start(&mut self) {
         self.floor = self.part;
     }
 
-    /// What the running service may still take of what is kept.
+    /// Returns the part of the reserve that the running service may still use.
     pub(crate) fn left(&self) -> u64 {
         self.held.saturating_sub(self.floor)
     }
 
-    /// Whether intake must pause.
+    /// Returns whether intake must pause for lack of space.
     pub(crate) fn is_short(&self) -> bool {
         self.short || self.files.is_over_quota()
     }
 
-    /// Makes the reserve whole, if there is room for that and a little more; then it is short no longer.
+    /// Restores the reserve to its full size. The low-space state ends if there is also some headroom.
     pub(crate) fn refill(&mut self) {
         let whole = self.part * RESERVE_PARTS;
         if !self.short && self.held >= whole {
@@ -126,7 +135,7 @@ impl Space {
             Ok(()) => self.short = false,
             Err(error) if is_full(&error) => self.short = true,
             Err(error) => {
-                // Not for want of room: intake need not suffer for it.
+                // The disk is not full, so intake can continue.
                 tracing::warn!(%error, path = self.files.show(RESERVE), "cannot create the disk reserve");
                 self.short = false;
             }
@@ -139,14 +148,15 @@ impl Space {
         }
         let Some(file) = &self.reserve else { return Ok(()) };
         if self.held > whole {
-            // Of an earlier start with longer segments.
+            // An earlier start with larger segments left a larger reserve.
             file.set_length(whole)?;
             self.held = whole;
         }
         let outcome = file.reserve(whole + headroom);
         let mut reached = file.length()?.min(whole);
         if outcome.is_err() {
-            // The last blocks of the disk are not for us: whoever starts beside us has a file to write too.
+            // Leave some of the disk free, because another process that is starting also needs to write a
+            // file.
             reached = reached.saturating_sub(self.part / 8).max(self.held.min(reached));
         }
         file.set_length(reached)?;
@@ -154,7 +164,7 @@ impl Space {
         outcome
     }
 
-    /// Gives back some of what is kept. False if there is nothing.
+    /// Frees a spare segment or a part of the reserve. Returns `false` if nothing could be freed.
     fn release(&mut self) -> bool {
         self.short = true;
         if let Some((path, _)) = self.spares.pop() {
@@ -167,7 +177,7 @@ impl Space {
         if self.held <= self.floor {
             return false;
         }
-        // An eighth of a part at a time: the others shall find some too.
+        // Release an eighth of a part at a time, so that some is left for later writes.
         let left = self.held.saturating_sub((self.part / 8).max(1)).max(self.floor);
         if let Err(error) = file.set_length(left) {
             tracing::warn!(%error, path = self.files.show(RESERVE), "cannot release the disk reserve");
@@ -177,8 +187,8 @@ impl Space {
         true
     }
 
-    /// An old segment under a new name, whose entry is durable: what is in it may be overwritten. None if there is no
-    /// spare one.
+    /// Renames a spare to segment `number` and syncs the directory, after which its content may be
+    /// overwritten. Returns `None` if there is no spare.
     pub(crate) fn take_spare(&mut self, number: u32) -> Result<Option<Spare>, StoreError> {
         let Some((spare, bytes)) = self.spares.pop() else { return Ok(None) };
         let (files, path) = (self.files.as_ref(), path_of(number));
@@ -194,8 +204,8 @@ impl Space {
         Ok(Some(Spare { file, bytes }))
     }
 
-    /// A segment that no checkpoint needs, and that nobody can find any more: it is kept if nobody reads it and few
-    /// are kept, else it is removed.
+    /// Disposes of a segment that no checkpoint needs and that was removed from the segment table. It becomes
+    /// a spare if it has no readers and a spare is needed. Otherwise it is deleted.
     pub(crate) fn retire(&mut self, number: u32, slot: Option<Arc<Slot>>, segment_bytes: u64) {
         let path = path_of(number);
         let bytes = sole_owner(slot).and_then(|segment| segment.length().ok()).unwrap_or(0);
@@ -213,7 +223,7 @@ impl Space {
         }
     }
 
-    /// Removes the spares: nothing was written for a while.
+    /// Removes the spare segments. Called when the store is idle.
     pub(crate) fn drop_spares(&mut self) {
         for (path, _) in self.spares.drain(..) {
             if let Err(error) = self.files.remove(&path) {
@@ -222,7 +232,7 @@ impl Space {
         }
     }
 
-    /// Bytes that are kept.
+    /// Returns the total size of the reserve and the spare segments.
     pub(crate) fn bytes(&self) -> u64 {
         self.held + self.spares.iter().map(|s| s.1).sum::<u64>()
     }
@@ -236,7 +246,7 @@ impl Space {
     }
 }
 
-/// The segment, if nobody else has it or can get it.
+/// Returns the segment file if `slot` is the only reference to it.
 fn sole_owner(slot: Option<Arc<Slot>>) -> Option<SegmentFile> {
     Arc::into_inner(slot?)?.into_inner().and_then(Arc::into_inner)
 }

@@ -1,5 +1,5 @@
-//! What the core's half does beside its batches: decides when a checkpoint is due, which segment is compacted and how
-//! fast, and what goes when nothing is written (store.md#checkpoints-and-compaction).
+//! The journal's background maintenance in the core. It decides when a checkpoint is due, which segment is
+//! compacted and how fast, and what is released when the store is idle (store.md#checkpoints-and-compaction).
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::{Duration, Instant};
@@ -13,66 +13,70 @@ use crate::index::Index;
 use crate::ledger::Segment;
 use crate::{Moved, Op, Room, StoreError, UnitId};
 
-/// A checkpoint is due after this many bytes, or this long after the first record that none covers (store.md#checkpoints-and-compaction).
+/// A checkpoint is due after this many bytes, or `CHECKPOINT_AFTER_MS` after the first record since the last
+/// checkpoint (store.md#checkpoints-and-compaction).
 const CHECKPOINT_BYTES: u64 = 64 << 20;
 const CHECKPOINT_AFTER_MS: u64 = 60_000;
-/// Or at once when half a segment only waits for it to be dropped, but not more often than this (a seed of the simulation
-/// must mean the same whenever it runs).
+/// The minimum interval between early checkpoints, which are taken to free dead segments. It is zero in
+/// tests, so that a simulation seed does not depend on timing.
 const CHECKPOINT_TO_DROP: Duration = Duration::from_millis(if cfg!(test) { 0 } else { 50 });
-/// After this long without writes, a checkpoint is taken so that the index's buffer goes to sled.
+/// The idle time after which a checkpoint is taken, to flush the index's buffer to sled.
 const FLUSH_INDEX_AFTER_MS: u64 = 1_500;
-/// Without writes for so long, what is kept for them is given back.
+/// The idle time after which spare disk space is released.
 const IDLE_AFTER_MS: u64 = 10_000;
-/// A segment that is being written is left when so much of it is dead and nothing is written.
+/// The amount of dead data at which an idle store seals the current segment.
 const IDLE_DEAD_BYTES: u64 = 8 << 20;
-/// And while there is no room, already then.
+/// The amount of dead data at which the current segment is sealed while disk space is low.
 const SHORT_DEAD_BYTES: u64 = 4 << 20;
-/// What a checkpoint may take beside the records that are moved for it.
+/// The disk space allowed for a checkpoint, in addition to the records that compaction moves.
 const CHECKPOINT_ROOM_BYTES: u64 = 1 << 20;
-/// Compaction begins when the sealed segments hold more than this part of what lives, and half a segment beside.
+/// Compaction starts when the sealed segments exceed this percentage of their live bytes, plus half a
+/// segment.
 const EXCESS_PERCENT: u64 = 110;
-/// A segment is moved when less of it lives than this.
+/// A segment is compacted when less than this percentage of it is live.
 const SHARE_PERCENT: u64 = 50;
-/// The newest sealed segments are moved only when they are stable: their messages are often delivered within seconds.
+/// The number of newest sealed segments that are compacted only when stable, because their messages are often
+/// delivered within seconds.
 const YOUNG_SEGMENTS: u32 = if cfg!(test) { 0 } else { 2 };
-/// One of which more lives is moved when nothing of it has died for a while: else it may soon be empty by itself.
+/// The higher live percentage that applies to a stable segment, which has had no deletions for
+/// `STABLE_AFTER_MS`. A segment that is not stable may soon become empty without compaction.
 const STABLE_SHARE_PERCENT: u64 = 90;
 const STABLE_AFTER_MS: u64 = 5_000;
-/// So many segments that are much shorter than usual are left alone.
+/// The number of unusually small segments that are tolerated before they are compacted.
 const SHORT_SEGMENTS_MAX: usize = 16;
-/// Compaction may write so much in a second, and half of what all others write beside (its share is in
-/// [`crate::Stat::moved_bytes`]).
+/// The base write rate of compaction. It may also write half as much as all other writers do.
+/// [`crate::Stat::moved_bytes`] reports its total.
 const MOVE_BYTES_PER_SECOND: u64 = 16 << 20;
 const MOVE_BUDGET_MAX: u64 = 32 << 20;
 
-/// See the module's text.
+/// The state of compaction and idle-time maintenance.
 #[derive(Debug)]
 pub(crate) struct Upkeep {
     compactor: Compactor,
-    /// The segment that is being read.
+    /// The segment that the compactor is reading.
     reading: Option<u32>,
-    /// The batch with the newest moves. While that is not handed over the ledger does not know of them, and the same
-    /// records would be moved twice.
+    /// The number of the last batch that contains moves. No segment is selected until it is submitted,
+    /// because the ledger does not reflect those moves yet and the same records would be moved twice.
     moved_in: u64,
-    /// One is done: is there another?
+    /// Whether a segment was just finished, so that the next one should be selected.
     choose_again: bool,
-    /// Segments with a record that does not verify: they stay.
+    /// The segments with a damaged record, which are never compacted.
     stuck: BTreeSet<u32>,
-    /// What compaction may write now.
+    /// The number of bytes that compaction may currently write.
     budget: u64,
     budget_at_ms: u64,
     written_before: u64,
-    /// Segments read to their end.
+    /// The number of segments that compaction has read completely.
     pub(super) compacted: u64,
     pub(super) damaged: Vec<String>,
-    /// Whether something was handed over since [`Journal::keep_up`] last looked, and since when not.
+    /// Whether a batch was submitted since the last call to [`Journal::keep_up`].
     touched: bool,
     idle_since_ms: Option<u64>,
     spares_dropped: bool,
     checkpoint_at: Instant,
-    /// The segment that was being synced when the core last looked: when it is another one, a sealed one was added.
+    /// The segment of the last sync at the previous check. A change means that another segment was sealed.
     segment: u32,
-    /// How many records of each segment lived, and since when no fewer.
+    /// The live record count of each segment, and the time at which it last changed.
     lived: HashMap<u32, (u32, u64)>,
     now_ms: u64,
 }
@@ -100,7 +104,8 @@ impl Upkeep {
         }
     }
 
-    /// A batch was handed over. Whether the core should soon look after the segments.
+    /// Records that a batch was submitted. Returns whether the core should soon select another segment to
+    /// compact.
     pub(super) fn touched(&mut self) -> bool {
         self.touched = true;
         self.choose_again
@@ -108,7 +113,7 @@ impl Upkeep {
 }
 
 impl Journal {
-    /// Everything that is due by the clock, but for the checkpoint.
+    /// Runs the periodic maintenance, except for checkpoints.
     pub(super) fn keep_up(&mut self, monotonic_ms: u64) {
         self.index.iter_mut().for_each(Index::release_buffers);
         self.refill_budget(monotonic_ms);
@@ -135,12 +140,12 @@ impl Journal {
             || self.can_drop()
     }
 
-    /// Whether enough waits for a checkpoint to be dropped, and there was none just before.
+    /// Returns whether an early checkpoint would free enough space, and the previous one is long enough ago.
     fn can_drop(&mut self) -> bool {
         let due = self.upkeep.checkpoint_at.elapsed() >= CHECKPOINT_TO_DROP
             && match self.shared.room() {
                 Room::Enough => self.dead_bytes() >= self.options.segment_bytes / 2,
-                // Every bit of room counts.
+                // When space is low, any amount is worth a checkpoint.
                 Room::Short => self.dead_bytes() > 0 || self.ledger.has_dead_bodies(),
             };
         if due {
@@ -149,8 +154,8 @@ impl Journal {
         due
     }
 
-    /// A turn in which the journal has come to another segment, or compaction to an end: there may be something to drop
-    /// or to move, and under load the next second would be too late.
+    /// Checks for segments to free or compact, right after a segment was sealed or compacted. Under load, the
+    /// next periodic check would be too late.
     fn keep_up_in_turn(&mut self) {
         self.settle_checkpoint();
         self.choose();
@@ -160,7 +165,7 @@ impl Journal {
         }
     }
 
-    /// Remembers how many records of each segment live.
+    /// Updates the live record count of each segment, to detect stable segments.
     fn see_what_lives(&mut self, monotonic_ms: u64) {
         let lived = &mut self.upkeep.lived;
         lived.retain(|number, _| self.ledger.segment_lives(*number));
@@ -180,7 +185,7 @@ impl Journal {
             .saturating_sub(u64::from(self.covered.offset))
     }
 
-    /// Bytes of segments that only wait for a checkpoint.
+    /// Returns the size of the dead segments that the next checkpoint will free.
     fn dead_bytes(&self) -> u64 {
         let current = self.shared.head.spot().segment;
         let dead =
@@ -200,8 +205,8 @@ impl Journal {
         (upkeep.budget_at_ms, upkeep.written_before) = (monotonic_ms, by_others);
     }
 
-    /// Nothing was written for a while: old segments need not be kept, and a segment full of what is dead need not be
-    /// the one that is written next.
+    /// Releases resources while the store is idle: cached batches, spare segments, and a current segment with
+    /// much dead data.
     fn give_back_when_idle(&mut self, monotonic_ms: u64) {
         if std::mem::take(&mut self.upkeep.touched) {
             self.upkeep.idle_since_ms = None;
@@ -209,7 +214,7 @@ impl Journal {
         }
         let since = *self.upkeep.idle_since_ms.get_or_insert(monotonic_ms);
         if monotonic_ms > since {
-            // The page cache has them; here they keep the files of bodies that are dead.
+            // Cached batches keep deleted body files on disk, and the page cache has the same data.
             self.trim_recent_to(0);
             self.ledger.release_last_bodies();
         }
@@ -219,7 +224,8 @@ impl Journal {
         self.give_back_spares_and_segment();
     }
 
-    /// Without room the segment that is written is left as soon as a step of it is dead: only sealed ones come free.
+    /// Seals the current segment if disk space is low and enough of the segment is dead. Only sealed segments
+    /// can be freed.
     fn leave_when_short(&mut self) {
         if self.shared.room() == Room::Short && self.dead_in_current() >= SHORT_DEAD_BYTES {
             self.leave_segment();
@@ -239,7 +245,7 @@ impl Journal {
         if self.dead_in_current() >= IDLE_DEAD_BYTES.min(self.options.segment_bytes / 4)
             && self.leave_segment()
         {
-            // What comes free of it is not kept either.
+            // The sealed segment may become a spare, which must be removed too.
             self.upkeep.spares_dropped = false;
         }
     }
@@ -251,7 +257,7 @@ impl Journal {
         true
     }
 
-    /// Chooses the segment that is moved next, if one should be.
+    /// Starts compacting the next segment, if one qualifies.
     fn choose(&mut self) {
         let upkeep = &self.upkeep;
         if upkeep.reading.is_some() || upkeep.moved_in > self.batch || self.shared.failure().is_some() {
@@ -266,7 +272,7 @@ impl Journal {
     }
 
     fn sparsest(&self) -> Option<u32> {
-        // Whatever lies before the last sync's segment is sealed and on disk.
+        // All segments before that of the last sync are sealed and durable.
         let synced = self.shared.synced()?.segment;
         let sealed = || {
             let before = self.ledger.segments().take_while(|(number, _)| *number < synced);
@@ -283,7 +289,8 @@ impl Journal {
                     *live == segment.live() && self.upkeep.now_ms.saturating_sub(*since) >= STABLE_AFTER_MS
                 })
             };
-            // Without room nothing comes back before all of it is moved and a checkpoint is durable: that must fit.
+            // Compaction frees nothing until the whole segment is moved and a checkpoint is durable. When
+            // space is low, both must fit in the reserve.
             let fits = match self.shared.room() {
                 Room::Enough => u64::MAX,
                 Room::Short => self.shared.figures().left_bytes.saturating_sub(CHECKPOINT_ROOM_BYTES) / 2,
@@ -308,9 +315,9 @@ impl Journal {
         None
     }
 
-    /// Takes up what compaction has read, and adds copies of what still lives to the batch.
+    /// Takes the next chunk that compaction has read, and adds copies of its live records to the batch.
     pub(super) fn move_some(&mut self, batch: &mut Batch, moved: &mut dyn FnMut(&Moved) -> bool) {
-        // Without room there is nothing more urgent.
+        // Ignore the budget when space is low, because freeing space has priority.
         if self.upkeep.budget == 0 && self.shared.room() == Room::Enough {
             return;
         }
@@ -348,8 +355,8 @@ impl Journal {
         self.upkeep.stuck.insert(number);
     }
 
-    /// Checks again that each lives: it may have died since it was read. What dies in the batch that is open is seen
-    /// when that is entered into the ledger.
+    /// Adds copies of the records that are still live to the batch. Some may have been deleted since they
+    /// were read. Deletions in the open batch are handled when it is applied to the ledger.
     fn move_records(
         &mut self,
         records: Vec<Candidate>,
@@ -370,7 +377,8 @@ impl Journal {
                     MovedWhat::Message { id: entry.id, unit, kept: true }
                 }
                 Some(Parsed::Keyed(Some(unit), _)) if self.ledger.is_undecided(unit) => {
-                    // Behind changes of the same unit in this batch the copies would tell a wrong order: later.
+                    // Postpone the move if this batch has changes of the same unit, because copies after them
+                    // would reorder the unit's changes.
                     if !is_written_under(batch, unit) {
                         units.insert(unit);
                     }
@@ -419,7 +427,8 @@ impl Journal {
         Ok(())
     }
 
-    /// The changes of an undecided unit, all of them in their order: their places tell that order.
+    /// Copies all keyed changes of an undecided unit, in order, because their locations determine the order
+    /// of replay.
     fn copy_changes(&self, unit: UnitId, copies: &mut Vec<MovedRecord>) {
         for (change, from) in self.ledger.keyed_of(unit) {
             let mut bytes = Vec::new();
@@ -430,7 +439,8 @@ impl Journal {
     }
 }
 
-/// Whether the batch has changes of the unit, or copies of some.
+/// Returns whether the batch contains keyed changes of the unit, or moved copies of its changes or prepare
+/// record.
 fn is_written_under(batch: &Batch, unit: UnitId) -> bool {
     batch.ops.iter().any(|op| match op {
         Op::Keyed(of, _) => *of == Some(unit),

@@ -1,6 +1,8 @@
-//! Writes groups into segments: encodes, writes once, syncs once, seals a full segment and begins the next.
+//! Writes groups to segment files: encodes them, writes and syncs them together, seals a full segment and
+//! begins the next.
 //!
-//! It knows the order of writes and syncs that store.md#records-units-and-groups asks for, and nothing of batches or threads.
+//! This module enforces the order of writes and syncs in store.md#records-units-and-groups. It does not deal
+//! with batches or threads.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -16,14 +18,14 @@ use crate::layout::{Spot, align, size_of_segment};
 use crate::planted::{Bug, is_planted};
 use crate::{Place, StoreError};
 
-/// More than this is not kept for the next group.
+/// The maximum capacity that the write buffer keeps after a flush.
 const BUFFER_KEEP_BYTES: usize = 4 << 20;
 
-/// Space is reserved ahead in steps of this, never beyond the size of a segment: a start then needs one step, and a
-/// process that is killed leaves less than that behind what it wrote.
+/// The step in which segment space is preallocated, up to the segment size. Startup needs only one step, and
+/// a killed process leaves less than one step unused.
 const STEP_BYTES: u64 = 4 << 20;
 
-/// The end of the journal that is being written.
+/// Appends groups to the end of the journal.
 #[derive(Debug)]
 pub(crate) struct Writer {
     files: Arc<dyn Files>,
@@ -32,22 +34,22 @@ pub(crate) struct Writer {
     pub(crate) start: u32,
     pub(crate) nonce: u64,
     segment: Arc<SegmentFile>,
-    /// What of the segment has space reserved, which is its length, and how far that may grow.
+    /// The preallocated length of the segment file, which can grow up to `limit`.
     reserved: u64,
     limit: u64,
-    /// Checksum of the last group.
+    /// The checksum of the last group.
     pub(crate) last: u32,
-    /// Where the next group goes.
+    /// The offset of the next group.
     pub(crate) written: Spot,
-    /// Everything before this is on disk.
+    /// The offset up to which the journal is durable.
     pub(crate) synced: Spot,
-    /// Everything before this is claimed by a group on disk.
+    /// The highest sync claim in a durable group header.
     claimed: Spot,
     /// The end of the last group that is not a mark.
     records_end: Spot,
     lines: Vec<u8>,
     records: u32,
-    /// Groups that are not written yet, and where they go.
+    /// The encoded groups that are not written yet. They belong at the offset `buffer_at`.
     buffer: Vec<u8>,
     buffer_at: u32,
     group_at: usize,
@@ -56,21 +58,22 @@ pub(crate) struct Writer {
     pub(crate) written_figures: Written,
 }
 
-/// What was written since the start.
+/// Write statistics since the current start.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Written {
     pub(crate) groups: u64,
     pub(crate) syncs: u64,
     pub(crate) records: u64,
-    /// Of all writes, padding included.
+    /// The total bytes written, including padding.
     pub(crate) bytes: u64,
-    /// Of records, by kind.
+    /// The bytes of records written, by record kind.
     pub(crate) by_kind: [u64; record::KINDS],
     pub(crate) group_bytes: Histogram,
     pub(crate) sync_us: Histogram,
 }
 
-/// Where a start goes on: the place, and the checksum of the group before it.
+/// The point from which a new start continues the journal: an offset, and the checksum of the group that ends
+/// there.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct From {
     pub(crate) spot: Spot,
@@ -78,8 +81,8 @@ pub(crate) struct From {
 }
 
 impl Writer {
-    /// Begins a new segment with a start group that holds `copies`, and makes it durable, then claims it: start
-    /// group, fdatasync, directory sync, mark, fdatasync (store.md#start-and-recovery).
+    /// Begins a new segment with a start group that holds `copies`, and makes it durable. The order is: start
+    /// group, fdatasync, directory sync, mark group, fdatasync (store.md#start-and-recovery).
     pub(crate) fn start(
         segments: Arc<Segments>,
         mut space: Space,
@@ -91,7 +94,8 @@ impl Writer {
     ) -> Result<Self, StoreError> {
         let files = space.files();
         let payload: u64 = copies.iter().map(|c| c.len() as u64).sum();
-        // A record's line is never longer than the record; one block more for the mark of the start.
+        // A record's footer line is never longer than the record. The extra block is for the mark after the
+        // start group.
         let need = size_of_segment(align(group::HEADER + payload) + crate::format::BLOCK, payload);
         let limit = need.max(segment_bytes);
         let reserved = step_up(need, segment_bytes, limit);
@@ -135,7 +139,7 @@ impl Writer {
         Ok(writer)
     }
 
-    /// Where the next record of the open group will lie.
+    /// Returns the location of the next record in the open group.
     pub(crate) fn next_place(&self) -> Place {
         Place {
             segment: self.written.segment,
@@ -144,17 +148,17 @@ impl Writer {
         }
     }
 
-    /// Bytes of the lines so far, which the layout counts on.
+    /// Returns the length of the segment's footer lines so far, which the layout must account for.
     pub(crate) fn lines_length(&self) -> u64 {
         self.lines.len() as u64
     }
 
-    /// Records of the segment so far.
+    /// Returns the number of records in the segment so far.
     pub(crate) fn records(&self) -> u32 {
         self.records
     }
 
-    /// Opens a group at `spot`, which must be where the journal ends.
+    /// Opens a group at `spot`, which must be the end of the journal.
     pub(crate) fn begin_group(&mut self, spot: Spot, first_record: u32) -> Result<(), StoreError> {
         if spot != self.written || first_record != self.records {
             return Err(self
@@ -170,7 +174,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Adds a record to the open group, at the place that was laid out for it.
+    /// Adds a record to the open group. `place` must match the location that the layout assigned.
     pub(crate) fn record(
         &mut self,
         place: Place,
@@ -194,7 +198,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Ends the group: fills in its header and goes to the next boundary.
+    /// Closes the open group: fills in its header, and pads it to the next block boundary.
     pub(crate) fn end_group(&mut self, kind: GroupKind) -> Result<(), StoreError> {
         let payload = &self.buffer[self.group_at + group::HEADER as usize..];
         let header = GroupHeader {
@@ -222,30 +226,30 @@ impl Writer {
         Ok(())
     }
 
-    /// Whether something is on disk that nothing on disk claims.
+    /// Returns whether some durable records are not yet covered by the sync claim of a durable header.
     pub(crate) fn is_unclaimed(&self) -> bool {
         self.claimed < self.records_end && self.records_end <= self.synced
     }
 
-    /// A group that holds nothing but a claim.
+    /// Appends a mark group, which has no records and only carries a sync claim.
     pub(crate) fn mark(&mut self, spot: Spot) -> Result<(), StoreError> {
         self.begin_group(spot, self.records)?;
         self.end_group(GroupKind::Mark)
     }
 
-    /// Bytes that wait to be written.
+    /// Returns the number of buffered bytes.
     pub(crate) fn waiting_bytes(&self) -> usize {
         self.buffer.len()
     }
 
-    /// One write, one sync of all groups that wait.
+    /// Writes all buffered groups with one write and one sync.
     pub(crate) fn flush(&mut self) -> Result<(), StoreError> {
         if self.buffer.is_empty() {
             return Ok(());
         }
         self.reserve()?;
-        // Where space cannot be reserved, it is the write that finds none. The same bytes at the same place again are
-        // harmless as long as nothing was synced.
+        // Without preallocation, the write itself can fail on a full disk. Retrying the same bytes at the
+        // same offset is safe, because they have not been synced yet.
         let (segment, buffer, at) = (&self.segment, &self.buffer, u64::from(self.buffer_at));
         let written = self.space.with_room(|_| segment.file.write_at(buffer, at));
         written.map_err(failed(self.files.as_ref(), "write", &self.segment.path))?;
@@ -262,7 +266,7 @@ impl Writer {
         Ok(())
     }
 
-    /// What a planted bug does instead.
+    /// Like `flush`, without the sync. Used only for a planted bug.
     fn flush_without_sync(&mut self) -> Result<(), StoreError> {
         let written = self.segment.file.write_at(&self.buffer, u64::from(self.buffer_at));
         written.map_err(failed(self.files.as_ref(), "write", &self.segment.path))?;
@@ -271,8 +275,11 @@ impl Writer {
         Ok(())
     }
 
-    /// Goes on in a new segment, whose first group and its lines need this much: the old one is synced, claimed and
-    /// sealed before the new one exists, and that one's directory entry is synced before anything is in it.
+    /// Switches to a new segment. `payload` and `lines` are the sizes of its first group's records and footer
+    /// lines.
+    ///
+    /// The old segment is synced, marked and sealed before the new one is created. The new one's directory
+    /// entry is synced before anything is written to it.
     pub(crate) fn roll(&mut self, number: u32, payload: u64, lines: u64) -> Result<(), StoreError> {
         self.seal()?;
         let need = size_of_segment(group::HEADER + payload, lines);
@@ -287,7 +294,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Claims what was written, and ends the segment with its footer.
+    /// Seals the segment by appending a mark group and the footer, and syncs it.
     pub(crate) fn seal(&mut self) -> Result<(), StoreError> {
         self.flush()?;
         self.mark(self.written)?;
@@ -312,15 +319,17 @@ impl Writer {
         self.sync()
     }
 
-    /// A segment that nobody needs goes, or is kept to be written again.
+    /// Deletes an unneeded segment, or keeps it as a spare.
     pub(crate) fn retire(&mut self, number: u32, slot: Option<Arc<Slot>>) {
         self.space.retire(number, slot, self.segment_bytes);
     }
 
-    /// Makes the segment long enough for what waits, and with it for the marks and the footer that may follow: these
-    /// never fail for want of room. Nothing is synced here. The sync that acknowledges the groups makes the new length
-    /// durable too, because fdatasync flushes a change of size that is needed to read the data; until then the file
-    /// may come back at any length between the old and the new, with nothing lost that anybody was told of.
+    /// Preallocates space for the buffered groups, and for the marks and footer that may follow, so that
+    /// those cannot fail on a full disk.
+    ///
+    /// This does not sync. The fdatasync that acknowledges the groups also makes the new length durable,
+    /// because the length is needed to read the data. A crash before then may leave any length between the
+    /// old and the new, but loses no acknowledged data.
     fn reserve(&mut self) -> Result<(), StoreError> {
         let end = u64::from(self.buffer_at) + self.buffer.len() as u64;
         let need = match self.records_end {
@@ -365,13 +374,13 @@ impl Writer {
     }
 }
 
-/// Where the space that is reserved ends when `need` bytes must have some.
+/// Rounds `need` up to the next preallocation step. The result exceeds `limit` only if `need` does.
 fn step_up(need: u64, segment_bytes: u64, limit: u64) -> u64 {
     let step = align(STEP_BYTES.min(segment_bytes / 2)).max(crate::format::BLOCK);
     need.next_multiple_of(step).min(limit).max(need)
 }
 
-/// A segment that was not there before: an old one written again, or a new one. Gives its length too.
+/// Creates a segment, recycling a spare if there is one. Returns the segment and its length.
 fn create(
     files: &dyn Files,
     segments: &Segments,

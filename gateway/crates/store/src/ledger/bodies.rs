@@ -1,4 +1,4 @@
-//! Who uses which file of a body. Only messages with one cost anything here.
+//! Reference counts for body files. Messages without a body file use no memory here.
 
 use std::collections::HashMap;
 
@@ -8,11 +8,12 @@ use crate::planted::{Bug, is_planted};
 
 #[derive(Debug, Default)]
 pub(super) struct Bodies {
-    /// By number: the file, and how many live records name it.
+    /// The files by number, each with the count of live records that refer to it.
     uses: HashMap<u64, (BodyFile, u32)>,
     at: HashMap<(u32, u32), u64>,
     dead: Vec<BodyFile>,
-    /// Where a body was until the newest batch: whoever got the message in that turn asks for its body afterwards.
+    /// The files of the messages that the latest batch deleted or moved, by old location. A caller that
+    /// retrieved such a message reads its body after the batch is submitted.
     before: HashMap<(u32, u32), BodyFile>,
 }
 
@@ -21,14 +22,14 @@ fn key(place: Place) -> (u32, u32) {
 }
 
 impl Bodies {
-    /// A record at `place` names the file.
+    /// Records that the message at `place` refers to `file`.
     pub(super) fn used(&mut self, place: Place, file: &BodyFile) {
         file.guard.name();
         self.uses.entry(file.name.number).or_insert_with(|| (file.clone(), 0)).1 += 1;
         self.at.insert(key(place), file.name.number);
     }
 
-    /// The record at `place` has died.
+    /// Records that the message at `place` was deleted.
     pub(super) fn released(&mut self, place: Place) {
         let Some(number) = self.at.remove(&key(place)) else { return };
         if let Some((file, _)) = self.uses.get(&number) {
@@ -61,7 +62,7 @@ impl Bodies {
         now.or_else(|| self.before.get(&key(place))).cloned()
     }
 
-    /// A batch is entered: what the one before has taken away nobody asks for any more.
+    /// Drops the references kept for the previous batch's deleted and moved messages.
     pub(super) fn next_batch(&mut self) {
         self.before.clear();
     }
@@ -74,7 +75,7 @@ impl Bodies {
         !self.dead.is_empty()
     }
 
-    /// Those that nobody uses any more, once. One that was named again meanwhile is not among them.
+    /// Takes the list of files that became unused, omitting those that a newer message has reused.
     pub(super) fn take_dead(&mut self) -> Vec<BodyFile> {
         let dead = std::mem::take(&mut self.dead);
         dead.into_iter().filter(|file| !self.uses.contains_key(&file.name.number)).collect()

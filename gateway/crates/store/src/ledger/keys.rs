@@ -1,6 +1,7 @@
-//! Where the value of each key lies. The keys themselves are not kept: 96 bits of two keyed hashes stand for one, so
-//! that a key costs about 30 bytes whatever its length. With a hundred million keys the chance that any two ever share
-//! their bits is below one in 10^12.
+//! Maps each key to the location of its value.
+//!
+//! A key is represented by 96 bits from two keyed hashes, so it costs about 30 bytes regardless of its
+//! length. With a hundred million keys, the probability of any collision is below one in 10^12.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, Hash, Hasher, RandomState};
@@ -22,7 +23,7 @@ impl Hash for KeyHash {
     }
 }
 
-/// Takes what is a hash already.
+/// A pass-through hasher for values that are already hashes.
 #[derive(Debug, Default)]
 struct Taken(u64);
 
@@ -46,7 +47,7 @@ impl Keys {
         KeyHash([(first >> 32) as u32, first as u32, second as u32])
     }
 
-    /// The place from now on; gives the one before.
+    /// Sets the location of a key's value, and returns the previous location.
     pub(super) fn insert(&mut self, key: &[u8], place: Place) -> Option<Place> {
         self.places.insert(self.hash(key), place)
     }

@@ -1,4 +1,4 @@
-//! One segment in the ledger: a dead bit for each record, and how much of it lives.
+//! The ledger's state for one segment: a bitmap of dead records, and counts of the live ones.
 
 use crate::SegmentStat;
 use crate::format::checkpoint::SegmentEntry;
@@ -7,44 +7,44 @@ use crate::index::IndexedSegment;
 #[derive(Debug, Default)]
 pub(crate) struct Segment {
     pub(crate) end: u32,
-    /// Random bits of the start that wrote it.
+    /// The nonce of the start that wrote the segment.
     pub(super) nonce: u64,
     records: u32,
     dead: Vec<u8>,
     live: u32,
-    /// Those of them that are messages.
+    /// The number of live records that are messages.
     live_messages: u32,
-    /// All messages that were written, and their bytes.
+    /// The number of messages written to the segment, including deleted ones.
     messages: u32,
     message_bytes: u64,
 }
 
 impl Segment {
-    /// A segment of the start with these random bits.
+    /// Creates an empty segment for the start with this nonce.
     pub(super) fn new(nonce: u64) -> Self {
         Self { nonce, ..Self::default() }
     }
 
-    /// A record that is no message; it lives.
+    /// Adds a live record.
     pub(super) fn add(&mut self, record: u32) {
         self.grow(record + 1);
         self.live += 1;
     }
 
-    /// A message; it lives.
+    /// Adds a live message.
     pub(super) fn add_message(&mut self, record: u32, bytes: u64) {
         self.add(record);
         self.live_messages += 1;
         self.count_message(bytes);
     }
 
-    /// Counts a message whose bit is set elsewhere.
+    /// Adds a message to the totals without changing the bitmap.
     pub(super) fn count_message(&mut self, bytes: u64) {
         self.messages += 1;
         self.message_bytes += bytes;
     }
 
-    /// Whether it lived.
+    /// Marks a record as dead. Returns whether it was live.
     pub(super) fn kill(&mut self, record: u32) -> bool {
         let bit = 1 << (record % 8);
         match self.dead.get_mut(record as usize / 8) {
@@ -57,7 +57,7 @@ impl Segment {
         }
     }
 
-    /// Whether it lived.
+    /// Marks a message as dead. Returns whether it was live.
     pub(super) fn kill_message(&mut self, record: u32) -> bool {
         let lived = self.kill(record);
         if lived {
@@ -66,7 +66,7 @@ impl Segment {
         lived
     }
 
-    /// So many records, all dead.
+    /// Sets the number of records, and marks all of them as dead.
     pub(super) fn restore(&mut self, records: u32) {
         self.grow(records);
         self.dead[..records as usize / 8].fill(0xFF);
@@ -75,7 +75,7 @@ impl Segment {
         }
     }
 
-    /// Revives all live records that the index covers, as messages. Returns how many those are.
+    /// Restores all live records that the index covers, counting them as messages. Returns their number.
     pub(super) fn restore_indexed(&mut self, entry: &SegmentEntry, indexed: &IndexedSegment) -> u32 {
         let records = indexed.records.min(entry.records);
         let whole = records as usize / 8;
@@ -89,7 +89,7 @@ impl Segment {
         self.live
     }
 
-    /// Takes back [`Self::count_message`].
+    /// Undoes [`Self::count_message`].
     pub(super) fn uncount_message(&mut self, bytes: u64) {
         self.messages = self.messages.saturating_sub(1);
         self.message_bytes = self.message_bytes.saturating_sub(bytes);
@@ -100,14 +100,15 @@ impl Segment {
         IndexedSegment { number, nonce, records, messages, message_bytes }
     }
 
-    /// A record of a restored segment lives; what it is must be said with another call.
+    /// Clears a record's dead bit in a restored segment. The caller must then add the record to update the
+    /// counts.
     pub(super) fn revive(&mut self, record: u32) {
         if let Some(byte) = self.dead.get_mut(record as usize / 8) {
             *byte &= !(1 << (record % 8));
         }
     }
 
-    /// Live records.
+    /// Returns the number of live records.
     pub(crate) fn live(&self) -> u32 {
         self.live
     }
@@ -117,8 +118,9 @@ impl Segment {
             && self.dead.get(record as usize / 8).is_some_and(|byte| byte & (1 << (record % 8)) == 0)
     }
 
-    /// How many of its bytes live. Messages are taken to be of like size among themselves, and so is the rest:
-    /// commit records, which are dead at once, would else make a segment look emptier than it is.
+    /// Estimates the live bytes from the average size of messages and the average size of other records. The
+    /// averages are separate because commit records, which are dead immediately, would otherwise make the
+    /// segment appear emptier than it is.
     pub(crate) fn live_bytes(&self) -> u64 {
         let part = |bytes: u64, live: u32, all: u32| {
             if all == 0 { 0 } else { bytes * u64::from(live.min(all)) / u64::from(all) }

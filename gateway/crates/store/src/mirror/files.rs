@@ -1,4 +1,4 @@
-//! The file layer of the lease's holder: local files whose syncs also wait for the mirror.
+//! The lease holder's file layer: local files whose syncs also wait for the mirror.
 
 use std::io;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ pub(crate) struct MirroredFiles {
 }
 
 impl MirroredFiles {
-    /// The local files must be equal to `entries`, which is the mirror's list.
+    /// Wraps the local files, which must match the mirror's file list `entries`.
     pub(crate) fn new(
         local: Arc<dyn Files>,
         lock: Arc<dyn Lock>,
@@ -140,7 +140,8 @@ impl File for MirroredFile {
         let mut sync_locally = || {
             synced.get_or_insert_with(|| self.lease.on_disk(|| self.local.sync()));
         };
-        // A segment is synced while its step is on its way. The sync of a large body would delay all other steps.
+        // Sync a segment concurrently with its step. Sync other files first, because a large body would delay
+        // all other steps.
         if !self.is_segment {
             sync_locally();
         }
@@ -157,7 +158,7 @@ impl File for MirroredFile {
         self.lease.on_disk(|| self.local.reserve(length))?
     }
 
-    /// Only reserved space can be cut off.
+    /// Truncates the file. Only preallocated space can be removed, because mirrored files are append-only.
     fn set_length(&self, length: u64) -> io::Result<()> {
         if self.lease.note(|pending| pending.length_of(self.id)) != Some(length) {
             return Err(not_an_append());

@@ -1,4 +1,4 @@
-//! Makes a directory equal to a mirror's files. Bootstrap, following and takeover are the same pass.
+//! Synchronizes a directory with a mirror's files. Bootstrap, following and takeover all use the same pass.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::Hasher;
@@ -14,38 +14,38 @@ use crate::files::{File, Files, failed};
 use crate::planted::{Bug, is_planted};
 use crate::{StoreError, bodies};
 
-/// The bytes fetched or hashed at once.
+/// The number of bytes fetched or hashed at a time.
 const CHUNK_BYTES: u64 = 4 << 20;
 /// The directories with mirrored files.
 pub(super) const DIRECTORIES: [&str; 3] = [bodies::DIRECTORY, "journal", ""];
 /// The temporary name under which a top-level file is written.
 const TEMPORARY: &str = "mirror.new";
 
-/// Is told how many bytes remain to be fetched or verified, and can stop the pass.
+/// A progress callback. It receives the number of bytes left to fetch or verify, and can stop the pass.
 pub(super) type Observer<'a> = &'a mut dyn FnMut(u64) -> ControlFlow<()>;
 
-/// Remembers what it has verified of the local files. A new one verifies all of them.
+/// Updates the local files, and remembers how much of each is verified. A new follower verifies all files.
 #[derive(Debug)]
 pub(crate) struct Follower {
     files: Arc<dyn Files>,
     verified: HashMap<String, Verified>,
 }
 
-/// The verified beginning of a local file.
+/// The verified prefix of a local file.
 #[derive(Debug, Default)]
 struct Verified {
     id: u64,
     length: u64,
     checksum: u64,
-    /// Continues the checksum when the file grows.
+    /// The hash state, used to extend the checksum when the file grows.
     hasher: XxHash64,
     modified: Option<SystemTime>,
 }
 
-/// How a pass ended.
+/// The outcome of a pass.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Pass {
-    /// The directory is equal to the list.
+    /// The directory matches the mirror's file list.
     Complete,
     /// This file was removed from the mirror during the pass.
     Missing(String),
@@ -57,7 +57,7 @@ impl Follower {
         Self { files, verified: HashMap::new() }
     }
 
-    /// Runs a pass over a list that cannot change, because the caller holds the lease.
+    /// Runs a complete pass. The file list cannot change meanwhile, because the caller holds the lease.
     pub(crate) fn catch_up(&mut self, mirror: &dyn Mirror, list: &[FileEntry]) -> Result<(), ReplicaError> {
         match self.pass(mirror, list, &mut |_| ControlFlow::Continue(()))? {
             Pass::Missing(path) => Err(ReplicaError::Damaged { path }),
@@ -65,10 +65,11 @@ impl Follower {
         }
     }
 
-    /// Fetches what is missing or differs, and removes what is not listed.
+    /// Fetches missing and changed files, and removes unlisted ones.
     ///
-    /// The checkpoint is replaced only after all that it needs, and files are removed only after that. The directory
-    /// therefore stays a store that an operator can import if the database is lost.
+    /// The checkpoint is replaced only after all files that it needs are fetched, and files are removed only
+    /// after that. The directory therefore remains a valid store, which an operator can import if the
+    /// database is lost.
     pub(super) fn pass(
         &mut self,
         mirror: &dyn Mirror,
@@ -102,7 +103,7 @@ impl Follower {
             lag = lag.saturating_sub(bytes);
             observer(lag)
         };
-        // These are replaced often, so they are fetched before the long part.
+        // Top-level files are replaced often, so fetch them before the slow transfer of segments and bodies.
         let (mut missing, mut replacements) = (None, Vec::new());
         for entry in top {
             match fetch_whole(mirror, entry)? {
@@ -131,7 +132,8 @@ impl Follower {
         Ok(Pass::Complete)
     }
 
-    /// Returns how much of a file is known to be right. It forgets a file that somebody else has changed.
+    /// Returns the length of a file's verified prefix. Forgets the prefix if the file was modified externally
+    /// or replaced in the mirror.
     fn verified_length(&mut self, entry: &FileEntry) -> Result<Option<u64>, StoreError> {
         let Some(known) = self.verified.get(&entry.path) else { return Ok(None) };
         let file = self.files.open(&entry.path).map_err(failed(self.files.as_ref(), "open", &entry.path))?;
@@ -146,7 +148,7 @@ impl Follower {
         Ok(None)
     }
 
-    /// Extends the local file to the listed one. If the result has another checksum, it fetches the whole file.
+    /// Extends the local file to match `entry`. If the checksum then differs, fetches the whole file again.
     fn update(
         &mut self,
         mirror: &dyn Mirror,
@@ -194,7 +196,7 @@ impl Follower {
             file.set_length(0).map_err(failure("shorten"))?;
             (known, local_length) = (Verified { id: entry.id, ..Verified::default() }, 0);
         }
-        // A former holder may have written more than the mirror has.
+        // A former lease holder may have written more locally than the mirror received.
         if file.length().map_err(failure("read"))? > entry.length {
             file.set_length(entry.length).map_err(failure("shorten"))?;
         }

@@ -1,4 +1,5 @@
-//! The right to write to a mirror for one epoch: sends steps one at a time, repeats them, and sends heartbeats.
+//! The lease, which is the right to write to a mirror for one epoch. It sends steps one at a time, retries
+//! them, and sends heartbeats.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
@@ -10,16 +11,17 @@ use super::{Head, Mirror, MirrorError, Receipt, Step};
 use crate::StoreError;
 use crate::planted::{Bug, is_planted};
 
-/// The pause before a failed step is repeated.
+/// The delay before a failed step is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(if cfg!(test) { 0 } else { 50 });
 
 /// The settings of a lease.
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub struct LeaseOptions {
-    /// How long a standby waits for a silent holder. The holder sends a step every tenth of it, and gives up after half.
+    /// How long a standby waits for an unresponsive holder. The holder sends a step every tenth of this time,
+    /// and its lease expires after half of it without a successful step.
     pub time: Duration,
-    /// The total file size above which the store takes no new messages.
+    /// The total file size above which the store refuses new messages.
     pub bytes_max: Option<u64>,
 }
 
@@ -30,7 +32,7 @@ impl LeaseOptions {
     }
 }
 
-/// Why a lease has ended.
+/// The reason why a lease has ended.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum LeaseEnd {
@@ -40,16 +42,16 @@ pub enum LeaseEnd {
     /// No step has succeeded for half the lease time.
     #[error("no write to the database has succeeded for half the lease time: {0}")]
     Expired(String),
-    /// The local disk has failed or hangs.
+    /// The local disk has failed or is unresponsive.
     #[error("the local store has failed: {0}")]
     LocalDisk(String),
-    /// The holder gave it up.
+    /// The holder released the lease.
     #[error("this node has released the lease")]
     Released,
 }
 
-/// The lease on a mirror. Safety rests on the epoch, which the database checks in every step; the clock only decides
-/// when the holder gives up.
+/// The lease on a mirror. Safety depends only on the epoch, which the database checks in every step. The
+/// clock only determines when the holder abandons the lease.
 #[derive(Debug)]
 pub struct Lease {
     mirror: Arc<dyn Mirror>,
@@ -64,15 +66,15 @@ pub struct Lease {
 #[derive(Debug)]
 struct Progress {
     pending: Pending,
-    /// The last step that is durable.
+    /// The sequence number of the last durable step.
     seq: u64,
     is_sending: bool,
     succeeded_at: Instant,
-    /// Why the step under way is being repeated.
+    /// The error for which the current step is being retried.
     error: Option<MirrorError>,
     hand_over: bool,
     end: Option<LeaseEnd>,
-    /// When each operation on the local disk that is under way began, oldest first.
+    /// The start times of the local disk operations in progress, oldest first.
     disk_operations: BTreeMap<u64, Instant>,
 }
 
@@ -93,7 +95,8 @@ impl Lease {
         Self { mirror, epoch, holder, options, marker: None, state: progress.into(), stepped: Condvar::new() }
     }
 
-    /// Starts the heartbeat, which runs until the lease ends or is dropped. Each durable step is noted in `marker`.
+    /// Starts the heartbeat, which runs until the lease ends or is dropped. Each durable step is recorded in
+    /// `marker`.
     pub(super) fn start(self, marker: Option<Marker>) -> Result<Arc<Self>, StoreError> {
         let lease = Arc::new(Self { marker, ..self });
         let (weak, period) = (Arc::downgrade(&lease), lease.options.time / 10);
@@ -116,32 +119,32 @@ impl Lease {
         self.lock().seq
     }
 
-    /// Returns why the current step is being repeated, if it is.
+    /// Returns the error for which the current step is being retried, if any.
     pub fn error(&self) -> Option<MirrorError> {
         self.lock().error.clone()
     }
 
-    /// Whether an operator wants the lease handed to another node.
+    /// Returns whether an operator has requested a handover of the lease to another node.
     pub fn is_wanted_elsewhere(&self) -> bool {
         self.lock().hand_over
     }
 
-    /// Whether the files are larger than [`LeaseOptions::bytes_max`].
+    /// Returns whether the files are larger than [`LeaseOptions::bytes_max`].
     pub fn is_full(&self) -> bool {
         self.options.bytes_max.is_some_and(|max| self.lock().pending.bytes() > max)
     }
 
-    /// Returns why the lease has ended, if it has. An end is final.
+    /// Returns the reason if the lease has ended. An ended lease never becomes valid again.
     pub fn end(&self) -> Option<LeaseEnd> {
         self.check(&mut self.lock()).err()
     }
 
-    /// Returns after a step that began after this call is durable, which proves that the lease was still held. Blocks.
+    /// Blocks until a step that began after this call is durable, which proves that the lease was still held.
     pub fn confirm(&self) -> Result<(), LeaseEnd> {
         self.send(self.lock(), None, &mut || {})
     }
 
-    /// Ends the lease, and frees it in the database so that another node need not wait. Blocks.
+    /// Ends the lease, and releases it in the database so that another node need not wait. This blocks.
     pub fn release(&self) -> Result<(), MirrorError> {
         self.finish(LeaseEnd::Released);
         self.mirror.release(self.holder)
@@ -157,12 +160,12 @@ impl Lease {
         self.stepped.notify_all();
     }
 
-    /// Notes a change for a later step. It never waits for the database.
+    /// Accesses the pending changes, which later steps will send. This never waits for the database.
     pub(super) fn note<T>(&self, note: impl FnOnce(&mut Pending) -> T) -> T {
         note(&mut self.lock().pending)
     }
 
-    /// Runs an operation on the local disk. One that hangs ends the lease, so that a healthy node takes over.
+    /// Runs an operation on the local disk. If it hangs, the lease ends so that a healthy node can take over.
     pub(super) fn on_disk<T>(&self, operation: impl FnOnce() -> T) -> Result<T, LeaseEnd> {
         let number = {
             let mut state = self.lock();
@@ -176,7 +179,7 @@ impl Lease {
         Ok(outcome)
     }
 
-    /// Returns when the mirror has all creations, renames and removals, and the content of `file`.
+    /// Blocks until the mirror has all creations, renames and removals, and the content of `file`.
     pub(super) fn flush(&self, file: Option<u64>, meanwhile: &mut dyn FnMut()) -> Result<(), LeaseEnd> {
         let mut state = self.lock();
         file.into_iter().for_each(|file| state.pending.make_due(file));
@@ -187,8 +190,8 @@ impl Lease {
         self.check(&mut state)
     }
 
-    /// Waits for the next step to begin and succeed, and for further ones while `file` is due. Whoever finds no step
-    /// under way sends the next one for all.
+    /// Waits for the next step to begin and succeed, and for further steps while `file` has unconfirmed data.
+    /// A thread that finds no step in flight sends the next one for all waiting threads.
     fn send<'a>(
         &'a self,
         mut state: MutexGuard<'a, Progress>,
@@ -228,7 +231,7 @@ impl Lease {
         }
     }
 
-    /// Sends a step until its outcome is known or the lease ends. Returns whether a handover is wanted.
+    /// Retries a step until its outcome is known or the lease ends. Returns whether a handover is requested.
     fn repeat(&self, step: &Step, meanwhile: &mut dyn FnMut()) -> Result<bool, LeaseEnd> {
         loop {
             let error = match self.mirror.append(step, meanwhile) {

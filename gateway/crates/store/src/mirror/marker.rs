@@ -1,5 +1,5 @@
-//! The file `mirror`. It marks a data directory as a replica, which must not be served on its own, and records what
-//! the node knows about the database.
+//! The marker file `mirror`. It identifies a data directory as a replica, which must not be served
+//! standalone, and records the last known state of the database.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -11,26 +11,28 @@ use crate::StoreError;
 
 pub(crate) const NAME: &str = "mirror";
 
-/// Whether a data directory is a replica of a mirror.
+/// Returns whether a data directory is a replica of a mirror.
 pub fn is_replica(directory: &Path) -> bool {
     directory.join(NAME).exists()
 }
 
-/// Returns the last step that a data directory has seen of the store of `head`, since that was last restored.
+/// Returns the last step that a data directory has seen, if it belongs to the same store and restore as
+/// `head`.
 #[doc(hidden)]
 pub fn step_seen_in(directory: &Path, head: &Head) -> Result<Option<u64>, StoreError> {
     let is_of_head = |known: &Known| (known.store, known.restored_at) == (head.store, head.restored_at);
     Ok(Known::read(directory)?.filter(is_of_head).map(|known| known.seq))
 }
 
-/// The content of the file: one line of five numbers with 20 digits each.
+/// The content of the marker file: one line of five numbers with 20 digits each.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Known {
-    /// A step that was durable in the database. A database that lacks it has been rolled back.
+    /// A step that is known to have been durable in the database. A database that lacks it has been rolled
+    /// back.
     pub(super) seq: u64,
     pub(super) store: u64,
     pub(super) restored_at: u64,
-    /// The last lease that was held with this directory.
+    /// The epoch of the last lease that was held with this directory.
     pub(super) epoch: u64,
     pub(super) holder: u64,
 }
@@ -73,12 +75,13 @@ impl Known {
     }
 }
 
-/// The open file.
+/// The open marker file.
 #[derive(Debug)]
 pub(super) struct Marker(File);
 
 impl Marker {
-    /// Records a durable step. The write is not synced and may fail, because a lower number is still true.
+    /// Records a durable step. The write is not synced and errors are ignored, because an older number is
+    /// still a valid lower bound.
     pub(super) fn advance(&self, seq: u64) {
         let _ = self.0.write_all_at(format!("{seq:020}").as_bytes(), 0);
     }

@@ -1,4 +1,5 @@
-//! A mirror in memory: a primary and one replica, with lost answers, cancelled waits and failovers from a seed.
+//! An in-memory mirror for tests, with a primary and one replica. It simulates lost responses and cancelled
+//! replication waits from a seed, and failovers.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
@@ -17,7 +18,7 @@ struct Servers {
     replica: Database,
     random: Random,
     has_faults: bool,
-    /// The calls that succeed before the database is unreachable.
+    /// The number of calls left before the database becomes unreachable.
     fuse: Option<u32>,
 }
 
@@ -40,12 +41,13 @@ impl MemMirror {
         self.lock().has_faults = has_faults;
     }
 
-    /// Makes the database unreachable after this many calls. The last one is applied, but its answer is lost.
+    /// Makes the database unreachable after this many calls. The last call is applied, but its response is
+    /// lost.
     pub(crate) fn set_fuse(&self, calls: Option<u32>) {
         self.lock().fuse = calls;
     }
 
-    /// Loses the primary, and with it the commits that were never confirmed.
+    /// Promotes the replica, which loses the commits that were never replicated.
     pub(crate) fn fail_over(&self) {
         let servers = &mut *self.lock();
         servers.primary = servers.replica.clone();

@@ -1,5 +1,5 @@
-//! Moves a store into a mirror, and out again. Each can be repeated after an interruption, and at no point can both
-//! the directory and the database be served.
+//! Imports a store into a mirror, and exports it again. Both can be repeated after an interruption, and at no
+//! point can both the directory and the database be served.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -12,25 +12,28 @@ use crate::files::real::RealFiles;
 use crate::files::{Files, failed};
 use crate::{StoreError, journal};
 
-/// Nobody waits to take over an import, so it may outlast a database failover.
+/// The lease time for an import. No standby waits for it, so it can be long enough to outlast a database
+/// failover.
 const IMPORT_LEASE: Duration = Duration::from_secs(120);
 
-/// What an import or export has copied.
+/// The summary of an import or export.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Copied {
     /// The number of files.
     pub files: usize,
-    /// Their total length.
+    /// The total length of the files in bytes.
     pub bytes: u64,
     /// Whether the store takes a new identity at its next start.
     pub is_restore: bool,
 }
 
-/// Copies a stopped store into a mirror whose state is [`State::Importing`], and makes the directory its replica.
-/// `before_live` stores whatever else the nodes need. Returns `None` if the import was already complete.
+/// Copies a stopped store into a mirror whose state is [`State::Importing`], and makes the directory its
+/// replica. `before_live` stores any other data that the nodes need. Returns `None` if the import was already
+/// complete.
 ///
-/// A directory that is a replica of another mirror is imported as a restore, because that mirror may have gone on.
+/// A directory that is a replica of another mirror is imported as a restore, because that mirror may have
+/// newer data.
 pub fn import(
     directory: &Path,
     mirror: Arc<dyn Mirror>,
@@ -58,7 +61,7 @@ pub fn import(
     }
     lease.flush(None, &mut || {})?;
     before_live()?;
-    // A former replica may have a stale index, which epoch 0 discards.
+    // A former replica may have a stale index. Recording epoch 0 makes the next takeover discard it.
     let epoch = if known.is_some() { 0 } else { head.epoch };
     Known { seq: lease.seq(), epoch, ..Known::of_store(&head) }.write(directory)?;
     lease.release()?;
@@ -66,7 +69,8 @@ pub fn import(
     Ok(Some(copied))
 }
 
-/// Returns what [`import`] would, and changes nothing. `seen` is the head of the mirror, if that exists yet.
+/// Returns the result that [`import`] would have, without changing anything. `seen` is the mirror's head, if
+/// the mirror exists yet.
 #[doc(hidden)]
 pub fn predict_import(directory: &Path, seen: Option<&Head>) -> Result<Option<Copied>, ReplicaError> {
     let files = RealFiles::new(directory);
@@ -94,7 +98,8 @@ enum ImportPlan {
 fn plan_import(known: Option<Known>, seen: &Head) -> Result<ImportPlan, ReplicaError> {
     let is_ours = known.is_some_and(|known| known.store == seen.store);
     match seen.state {
-        // A directory that an interrupted import has marked is still the only copy.
+        // The directory is a replica of another mirror, or is ahead of this one. A directory marked by an
+        // interrupted import is still the only copy, so it does not count as a restore.
         State::Importing if known.is_some_and(|known| !is_ours || known.seq > seen.seq) => {
             Ok(ImportPlan::AsRestore)
         }
@@ -104,8 +109,8 @@ fn plan_import(known: Option<Known>, seen: &Head) -> Result<ImportPlan, ReplicaE
     }
 }
 
-/// Retires a mirror and writes its store to an empty directory. It fences the holder of the lease, if there is one.
-/// `before_usable` writes whatever else the directory needs.
+/// Retires a mirror and writes its store to an empty directory. This fences the lease holder, if there is
+/// one. `before_usable` writes any other files that the directory needs.
 pub fn export(
     directory: &Path,
     mirror: &dyn Mirror,
@@ -128,7 +133,7 @@ pub fn export(
     Ok(exported(&list))
 }
 
-/// Returns what [`export`] would, and changes nothing.
+/// Returns the result that [`export`] would have, without changing anything.
 #[doc(hidden)]
 pub fn predict_export(directory: &Path, mirror: &dyn Mirror) -> Result<Copied, ReplicaError> {
     let (seen, list) = mirror.list()?;
@@ -136,7 +141,7 @@ pub fn predict_export(directory: &Path, mirror: &dyn Mirror) -> Result<Copied, R
     Ok(exported(&list))
 }
 
-/// Refuses an export that cannot be made. Returns the marker of an interrupted one that it continues.
+/// Checks that an export is possible. If it resumes an interrupted export, returns that export's marker.
 fn check_export(directory: &Path, seen: &Head) -> Result<Option<Known>, ReplicaError> {
     let is_empty = |entries: std::fs::ReadDir| {
         entries.flatten().all(|entry| {
@@ -144,7 +149,7 @@ fn check_export(directory: &Path, seen: &Head) -> Result<Option<Known>, ReplicaE
         })
     };
     let known = Known::read(directory)?;
-    // Only an export records a token without an epoch.
+    // Only an export writes a marker that has a lease token but no epoch.
     let resumed = known.filter(|known| known.store == seen.store && known.epoch == 0 && known.holder != 0);
     if resumed.is_none() && !std::fs::read_dir(directory).map_or(true, is_empty) {
         let occupied = ReplicaError::Refused(format!("{} is not empty", directory.display()));

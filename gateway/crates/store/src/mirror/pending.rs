@@ -1,4 +1,4 @@
-//! The changes that the mirror does not have yet, and how they are cut into steps.
+//! Tracks the changes that the mirror does not have yet, and splits them into steps.
 
 use std::collections::{BTreeSet, HashMap};
 use std::hash::Hasher;
@@ -9,7 +9,7 @@ use twox_hash::XxHash64;
 
 use super::{Change, FileEntry, STEP_BYTES_MAX};
 
-/// The files as the lease's holder has them.
+/// The lease holder's view of the mirrored files, with their unsent changes.
 #[derive(Debug, Default)]
 pub(super) struct Pending {
     ids: HashMap<String, u64>,
@@ -17,7 +17,7 @@ pub(super) struct Pending {
     last_id: u64,
     /// Creations, renames and removals. The next step carries all of them.
     changes: Vec<(u64, Change)>,
-    /// The files that somebody is syncing.
+    /// The files that are being synced, whose data the next steps must send.
     due: BTreeSet<u64>,
     bytes: u64,
 }
@@ -26,7 +26,8 @@ pub(super) struct Pending {
 struct Tracked {
     length: u64,
     unsent: BytesMut,
-    /// Covers the bytes that were sent. Files of earlier epochs have none, because nobody appends to them.
+    /// The running checksum of the bytes sent. Files from earlier epochs have none, because they are never
+    /// appended to.
     hasher: Option<XxHash64>,
 }
 
@@ -52,7 +53,7 @@ impl Pending {
         self.files.get(&id).map(|file| file.length)
     }
 
-    /// The total length of the files.
+    /// Returns the total length of the files.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -97,7 +98,7 @@ impl Pending {
         }
     }
 
-    /// Whether the mirror has not confirmed all that was due of a file.
+    /// Returns whether a file that is being synced has data that the mirror has not confirmed.
     pub(super) fn is_due(&self, id: u64) -> bool {
         self.due.contains(&id)
     }
@@ -106,7 +107,8 @@ impl Pending {
         !self.changes.is_empty()
     }
 
-    /// Takes the changes of the next step. Short writes go first, so a large body cannot hold up the journal.
+    /// Takes the changes for the next step. Short writes are sent first, so that a large body cannot delay
+    /// the journal.
     pub(super) fn next_step(&mut self) -> Vec<(u64, Change)> {
         let mut changes = std::mem::take(&mut self.changes);
         let mut due = Vec::from_iter(self.due.iter().copied());

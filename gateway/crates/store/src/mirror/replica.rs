@@ -1,4 +1,5 @@
-//! A node's data directory as a copy of a mirror: it follows, notices a database that has lost data, and takes over.
+//! A node's data directory as a copy of a mirror. It follows the mirror, detects data loss in the database,
+//! and can take over the lease.
 
 use std::io::ErrorKind;
 use std::ops::{ControlFlow, RangeInclusive};
@@ -21,9 +22,9 @@ pub struct Replica {
     lock: Arc<dyn Lock>,
     follower: Follower,
     marker: Option<Marker>,
-    /// The restore time and the last change of the head that the directory equals.
+    /// The `restored_at` and `changed` values of the head that the directory is synchronized with.
     equals: Option<(u64, u64)>,
-    /// The token for the next lease. It stays the same while the outcome of taking that lease is unknown.
+    /// The token for the next lease. It is reused while the outcome of acquiring that lease is unknown.
     holder: u64,
 }
 
@@ -81,21 +82,23 @@ impl Replica {
         })
     }
 
-    /// Whether the directory is still the one that was locked. If not, the replica must be opened again.
+    /// Returns whether the directory is still the one that was locked. If not, the replica must be opened
+    /// again.
     pub fn is_in_place(&self) -> bool {
         self.lock.is_in_place()
     }
 
-    /// Whether this directory's own node took the lease, in an earlier run or in an attempt with an unknown outcome.
-    /// Nobody is using such a lease, so there is no need to wait for it.
+    /// Returns whether this node holds the lease in `head`, from an earlier run or from an attempt with an
+    /// unknown outcome. Such a lease is not in use, so there is no need to wait for it to expire.
     pub fn held(&self, head: &Head) -> bool {
         let earlier = Known::read(&self.directory).ok().flatten().map(|known| known.holder);
         head.holder.is_some_and(|holder| holder == self.holder || Some(holder) == earlier)
     }
 
-    /// Fetches what has changed. Returns the mirror's head, and whether the directory has all files as of that head.
+    /// Fetches the mirror's changes. Returns the mirror's head, and whether the directory has all files as of
+    /// that head.
     ///
-    /// `observer` is told how many bytes remain, and can stop the call.
+    /// `observer` receives the number of bytes remaining, and can stop the call.
     pub fn follow(
         &mut self,
         observer: &mut dyn FnMut(u64) -> ControlFlow<()>,
@@ -117,13 +120,14 @@ impl Replica {
         Ok((head, true))
     }
 
-    /// Takes the lease, unless the head has changed since `seen`, and then brings the directory up to date.
+    /// Acquires the lease, unless the head has changed since `seen`, and then brings the directory up to
+    /// date.
     pub fn take_over(&mut self, seen: &Head, options: LeaseOptions) -> Result<Option<Active>, ReplicaError> {
         let Some(head) = self.mirror.take(seen, self.holder)? else { return Ok(None) };
         self.holder = random_token()?;
         let before = self.check(&head)?;
         let holder = head.holder.unwrap_or_default();
-        // The index is valid only if nobody else has changed the store since this directory served it.
+        // The index is valid only if no other node has changed the store since this one served it.
         if before.epoch + 1 != head.epoch {
             self.remove_index()?;
         }
@@ -132,14 +136,15 @@ impl Replica {
         let lease = Lease::new(Arc::clone(&self.mirror), &head, options).start(Some(marker))?;
         let (_, list) = self.mirror.list()?;
         self.follower.catch_up(self.mirror.as_ref(), &list)?;
-        // The store changes the files from here on, so the next pass verifies them all.
+        // The store modifies the files from now on, so the next pass must verify all of them.
         self.follower = Follower::new(Arc::clone(&self.files));
         let files =
             MirroredFiles::new(Arc::clone(&self.files), Arc::clone(&self.lock), Arc::clone(&lease), list);
         Ok(Some(Active { files: Arc::new(files), lease }))
     }
 
-    /// Checks that `head` continues what this directory knows, and records it. No file is changed before this.
+    /// Checks that `head` is consistent with the marker file, and updates the marker. Call this before
+    /// changing any file.
     fn check(&mut self, head: &Head) -> Result<Known, ReplicaError> {
         let recorded = Known::read(&self.directory)?;
         if recorded.is_some_and(|known| known.store != head.store) {
@@ -156,13 +161,14 @@ impl Replica {
             State::Live => {}
         }
         if head.seq < known.seq || head.restored_at < known.restored_at {
-            // Nodes that have seen less must not serve either.
+            // Record the rollback in the database, so that nodes that have seen fewer steps do not serve
+            // either.
             if let Err(error) = self.mirror.set_state(head, State::RolledBack) {
                 tracing::warn!(%error, "cannot record in the database that it has been rolled back");
             }
             return Err(ReplicaError::RolledBack(steps()));
         }
-        // The last step may be visible before a replica has it, but the one before it was acknowledged.
+        // The last step may be visible before it is replicated, but the previous step was acknowledged.
         let known = Known { seq: known.seq.max(head.seq.saturating_sub(1)), ..known };
         match &self.marker {
             Some(marker) if current.is_some() => marker.advance(known.seq),

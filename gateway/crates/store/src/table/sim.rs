@@ -1,4 +1,4 @@
-//! A folder in memory that can lose unsynced writes, fail, be copied and be damaged.
+//! A simulated `Folder` in memory, which can lose unsynced writes, fail, be copied and be damaged.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -11,7 +11,7 @@ type Change = (Vec<u8>, Option<Vec<u8>>);
 #[derive(Debug, Clone, Default)]
 struct Database {
     values: BTreeMap<Vec<u8>, Vec<u8>>,
-    /// How to undo the changes since the last sync.
+    /// The undo log of the changes since the last sync.
     undo: Vec<Change>,
 }
 
@@ -29,7 +29,7 @@ impl Database {
 pub(crate) struct Content {
     databases: BTreeMap<u32, Database>,
     notes: BTreeMap<String, Vec<u8>>,
-    /// Writes that succeed before all others fail.
+    /// The number of writes that succeed before all further writes fail.
     pub(crate) writes_left: Option<u32>,
 }
 
@@ -41,7 +41,7 @@ impl SimFolder {
         self.0.lock().unwrap()
     }
 
-    /// Loses the newest unsynced changes.
+    /// Simulates a crash, which loses a random number of the newest unsynced changes.
     pub(crate) fn crash(&self, random: &mut Random) {
         for database in self.content().databases.values_mut() {
             let mut undo = std::mem::take(&mut database.undo);
@@ -54,7 +54,7 @@ impl SimFolder {
         self.content().notes.clear();
     }
 
-    /// Removes one value, or flips one of its bits.
+    /// Removes a random value from each database, or flips one of its bits.
     pub(crate) fn damage(&self, random: &mut Random) {
         for Database { values, .. } in self.content().databases.values_mut() {
             let key = values.keys().nth(random.below(values.len() as u32) as usize).cloned();

@@ -1,4 +1,4 @@
-//! `store backup` of a store that nobody uses: everything that the next start would read, as it is.
+//! `store backup` for a stopped store. It copies everything that the next start would read, unchanged.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -12,30 +12,30 @@ use crate::files::real::RealFiles;
 use crate::files::{Files, failed};
 use crate::format::checkpoint::Checkpoint;
 
-/// What a backup has done.
+/// The result of a backup.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BackupReport {
-    /// Where it is.
+    /// The destination directory.
     pub to: String,
-    /// The point of time, in milliseconds since 1970.
+    /// The time of the backup, in milliseconds since the Unix epoch.
     pub time_ms: u64,
-    /// The start of the store.
+    /// The store's start number.
     pub start: u32,
-    /// The checkpoint's position, for people.
+    /// The checkpoint's position, formatted for display.
     pub position: String,
-    /// Files that were copied, and their bytes.
+    /// The number of files copied.
     pub files_copied: u64,
-    /// Bytes that were copied.
+    /// The number of bytes copied.
     pub bytes_copied: u64,
-    /// Files of the earlier backup that still hold, and their bytes.
+    /// The number of files reused from the previous backup.
     pub files_kept: u64,
-    /// Bytes that were not copied again.
+    /// The number of bytes reused from the previous backup.
     pub bytes_kept: u64,
-    /// Files of the earlier backup that nothing needs any more.
+    /// The number of obsolete files removed from the previous backup.
     pub removed: u64,
 }
 
-/// Backs up a store that nobody uses. `time_ms` is now, in milliseconds since 1970.
+/// Backs up a stopped store. `time_ms` is the current time in milliseconds since the Unix epoch.
 pub fn backup(
     directory: &Path,
     to: &Path,
@@ -62,7 +62,8 @@ pub fn backup(
         let Some(file) = file else { continue };
         let end = u64::from(part.end);
         if *number >= checkpoint.position.segment {
-            // What lies behind the groups that count belongs to the question whether they do.
+            // Also copy the data after the valid groups, because recovery uses it to distinguish damage from
+            // a torn tail.
             segments.push(SegmentPart { number: *number, file, end: 0, length: Length::Bytes(part.used) });
         } else {
             segments.push(SegmentPart::listed(*number, end, file));
@@ -80,7 +81,7 @@ pub fn backup(
     snapshot.copy_to(to, incremental)
 }
 
-/// The checkpoint of a store in which nothing that counts is damaged.
+/// Returns the checkpoint, or an error if any data that recovery needs is damaged.
 fn whole<'a>(source: &Source, survey: &'a Survey) -> Result<&'a Checkpoint, StoreError> {
     let damaged =
         |path: &str, offset: u64, what: String| StoreError::Damaged { path: source.show(path), offset, what };

@@ -12,13 +12,14 @@ use crate::index::{IndexedSegment, Saved, Setup, Summary};
 use crate::journal::{SegmentFile, visit_records};
 use crate::{Id, StoreError};
 
-/// The rows that are sorted together get this fraction of the budget. The rest is for a footer, the summaries and sled.
+/// The divisor of the memory budget for the rows that are sorted together. The remainder is for one footer,
+/// the summaries and sled.
 const BUDGET_SHARES: u64 = 8;
-/// Shorter runs would cost more to merge than they save.
+/// The minimum number of rows in a run. Shorter runs would cost more to merge than they save.
 const RUN_ROWS_MIN: u64 = if cfg!(test) { 7 } else { 8_192 };
 
-/// Builds the index of a checkpoint before the journal's tail is replayed, so that a start need not hold every message in
-/// memory. `deleted` has the messages that the tail deletes.
+/// Builds the index for a checkpoint before the journal's tail is replayed, so that startup need not hold
+/// every message in memory. `deleted` lists the messages that the tail deletes.
 pub(crate) fn rebuild_at_start(
     setup: &Setup,
     checkpoint: &Checkpoint,
@@ -70,8 +71,9 @@ fn add_prepared_deletions(
 }
 
 impl Indexer {
-    /// Indexes the live records of all segments, and returns what that covers. An owner gets a summary unless it is open,
-    /// and it becomes open if `opens_owner` accepts one of its rows.
+    /// Indexes the live records of all segments, and returns the covered part of each segment. An owner gets
+    /// a summary unless it is open (held in memory). It becomes open if `opens_owner` returns `true` for one
+    /// of its rows.
     pub(super) fn rebuild(
         &mut self,
         flush: &mut Flush,
