@@ -1,24 +1,24 @@
-//! Who may do what. Decided when somebody connects and when an object is opened, as in MQ: the handle keeps it, and puts
-//! and gets look at no rule.
+//! Authentication and authorization. As in MQ, access is decided at connect and at open. The handle keeps the
+//! result, so puts and gets check no rules.
 //!
 //! ```text
 //! MQCONN ──> connect: address and user against CHLAUTH and CONNAUTH ──> the user that the connection acts as
 //! MQOPEN, MQPUT1 ──> open: options as authorities ──> records: what AUTHREC gives this user and its groups
-//! a command of somebody ──> command: what it needs of which object ──> records
+//! a user's command ──> command: the authorities that it requires ──> records
 //! ```
 //!
-//! | module | what |
+//! | Module | Contents |
 //! |---|---|
-//! | `granted` | authorities as a set, and which there are for which type of object |
-//! | `profile` | names with wildcards: what they are about, and which is more specific |
-//! | `records` | AUTHREC: records, and what they come to for a user |
-//! | `channels` | CHLAUTH: records, and which of them counts for a connection |
-//! | `connect`, `partner`, `open`, `command` | what is asked for, and the answer |
+//! | `granted` | Sets of authorities, and those that apply to each object type |
+//! | `profile` | Matching and ranking names with wildcards |
+//! | `records` | AUTHREC records, and a user's effective authorities |
+//! | `channels` | CHLAUTH records, and which one applies to a connection |
+//! | `connect`, `partner`, `open`, `command` | The check for each kind of request |
 //! | `tls` | SSLCIPH, SSLCAUTH and SSLPEER of a channel |
-//! | `refused` | what an operator is told about a refusal |
+//! | `refused` | The explanation of a refusal for the operator |
 //! | `set`, `show` | SET, DELETE and DISPLAY of both kinds of records |
 //!
-//! Users, their groups and their passwords are the owner's ([`Accounts`]): a password never comes here.
+//! The caller manages users, groups and passwords ([`Accounts`]). Passwords never reach this crate.
 
 mod channels;
 mod command;
@@ -54,36 +54,37 @@ pub use self::tls::{TlsRefusal, TlsSession, check_tls, tls_of_channel};
 use crate::manager::QueueManager;
 use crate::monitoring::events::{Event, Qualifier};
 
-/// Who acts.
+/// The identity that an operation is authorized against.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rights {
-    /// The owner itself, and administrators that it knows: everything.
+    /// The gateway itself, or an administrator that it has identified. Everything is allowed.
     Admin,
-    /// What nobody in particular puts, such as reports: everything but SYSTEM and transmission queues.
+    /// A put without a particular user, such as a report. Everything but SYSTEM and transmission queues is
+    /// allowed.
     Device,
-    /// A device that acts as this user: what that user may put, and of it only what is neither a SYSTEM nor a transmission queue,
-    /// by whatever name.
+    /// A device that acts as this user. It may put where the user may, but never to a SYSTEM or transmission
+    /// queue, under any name.
     DeviceAs(UserId),
-    /// An application that acts as this user: what the authority records say.
+    /// An application that acts as this user. The authority records decide.
     User(UserId),
 }
 
-/// Users as the owner knows them.
+/// The caller's user database.
 pub trait Accounts: fmt::Debug + Send + Sync {
-    /// The groups of a user; none for one that is not defined.
+    /// Returns the user's groups, or none if the user is not defined.
     fn groups(&self, user: &UserId) -> Vec<String>;
 
-    /// Whether the user is defined.
+    /// Returns whether the user is defined.
     fn is_defined(&self, user: &UserId) -> bool;
 
-    /// Whether no user is defined.
+    /// Returns whether no users are defined.
     fn is_empty(&self) -> bool;
 
-    /// Another number whenever something has changed.
+    /// Returns a number that changes whenever the accounts change.
     fn version(&self) -> u64;
 }
 
-/// Nobody is defined.
+/// An empty user database.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NoAccounts;
 
@@ -105,23 +106,24 @@ impl Accounts for NoAccounts {
     }
 }
 
-/// The user that is an administrator without being defined, and the group whose members are.
+/// The name of the built-in administrator user, and of the group whose members are administrators.
 pub(crate) const ADMINISTRATORS: &str = "mqm";
-/// The group that everybody is in (IBM MQ reference, MQZ_CHECK_AUTHORITY).
+/// The group that contains every user (IBM MQ reference, MQZ_CHECK_AUTHORITY).
 pub(crate) const EVERYBODY: &str = "nobody";
 
-/// The rules in force.
+/// The AUTHREC and CHLAUTH records.
 #[derive(Debug, Default)]
 pub(crate) struct Rules {
     pub(crate) authorities: Authorities,
     pub(crate) channels: ChannelRules,
-    /// What was refused in this step and not told yet.
+    /// The refusals of this step that have not been reported yet.
     pub(crate) refused: Vec<Refused>,
 }
 
 impl QueueManager {
-    /// Every refusal comes here: the owner is told with the effects of this step, and administrators who ask for events. Those of
-    /// opens and closes come from `events`, which knows the call.
+    /// Records a refusal, which the caller receives with the effects of this step, and raises an authority
+    /// event if enabled. Every refusal passes through here. The events for opens and closes are raised by
+    /// `events`, which knows the call.
     pub(crate) fn refused(&mut self, refused: Refused) {
         let qualifier = match refused.call {
             RefusedCall::Connect => Some(Qualifier::ConnectNotAuthorized),
@@ -157,10 +159,11 @@ impl QueueManager {
         listed
     }
 
-    /// The records of a new queue manager, or of one that an older version has made.
+    /// Adds the default records that the store lacks. `has` is the version of the default objects that it
+    /// already contains.
     pub(crate) fn add_default_rules(&mut self, now_ms: u64, has: u8, commit: &mut Commit) {
         for command in crate::object::defaults::rules(self.settings.dev_objects, has) {
-            // They are ours: a test runs all of them.
+            // Errors are ignored because these commands are built in, and a test runs all of them.
             if let Ok(command) = mqsc::read_command(command) {
                 let _ = match command {
                     mqsc::Command::SetAuthority(set) => self.set_authority(&set, commit),

@@ -1,19 +1,19 @@
-//! Message channels between queue managers, as far as they are the queue manager's: which of them run, in what
-//! state they are, which batches went through them, and which one is in doubt. Sockets and segments are the owner's.
+//! The queue manager's part of message channels: which instances run, their states, their committed batches,
+//! and the batch in doubt. The caller handles sockets and protocol segments.
 //!
 //! ```text
-//!               START, a trigger, the partner                    Bound
+//!               START, a trigger, the partner                    negotiated
 //!   (inactive) ───────────────────────────────> INITIALIZING ─> STARTING ─> BINDING ──> RUNNING ─> STOPPING
 //!    ^  ^                                            ^                                     │
 //!    │  └── DISCINT, STATUS(INACTIVE), a receiver's ─┼──────────────── ended ──────────────┤
-//!    │      partner is gone                          │ time is over, START                 │ an error, and this end calls
+//!    │      partner disconnects                      │ retry timer, START                  │ an error at the calling end
 //!    │                                               │                                     v
-//!    └─ START ── STOPPED <── no try left, STOP ──────┴────────────────────────────────  RETRYING
+//!    └─ START ── STOPPED <── no retry left, STOP ────┴────────────────────────────────  RETRYING
 //! ```
 //!
-//! What must survive a crash is keyed state, written in one record with the messages that it is about: the last batch that both
-//! ends have, and the messages of the one that only the partner may have. SYSTEM.CHANNEL.SYNCQ is there for scripts; nothing is
-//! ever read from it.
+//! Two things must survive a crash: the last batch that both ends committed, and the messages of the batch in
+//! doubt. They are keyed state, written in the same record as the messages that they describe.
+//! SYSTEM.CHANNEL.SYNCQ exists only for scripts, and is never read.
 
 mod auto_definition;
 mod called;
@@ -58,63 +58,64 @@ pub use undelivered::{ChannelLetter, Disposal, NowhereToGo, UndeliveredCounts};
 pub(crate) use record::{REST, Rest, SYNC, Sync};
 pub(crate) use statistics::ChannelStatistics;
 
-/// The program that an MCA is, for the headers of its dead letters.
+/// The application name that a message channel agent (MCA) writes in dead-letter headers.
 const AGENT: &str = "mqe-gateway";
 
-/// A channel at work: one for each partner of a receiver. Never given again while the queue manager lives.
+/// Identifies a running channel instance. A receiver has one instance for each partner. Ids are never reused
+/// during the queue manager's lifetime.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ChannelRun(pub u64);
 
-/// What the owner is asked to do for a channel.
+/// A channel action that the caller must perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ChannelRequest {
-    /// To call the partner, as the definition says.
+    /// Connect to the partner, as the channel's definition specifies.
     Start {
-        /// The channel at work.
+        /// The channel instance.
         run: ChannelRun,
-        /// Its type.
+        /// The channel type.
         kind: ObjectKind,
-        /// Its name.
+        /// The channel name.
         name: ChannelName,
-        /// Its attributes.
+        /// The channel's attributes.
         attributes: Box<Attributes>,
     },
-    /// To end it.
+    /// Stop a channel instance.
     Stop {
-        /// The channel at work.
+        /// The channel instance.
         run: ChannelRun,
-        /// Whether the batch that is under way is not waited for.
+        /// Whether to stop without waiting for the current batch.
         at_once: bool,
     },
-    /// To close the sockets of clients whose connections were ended.
+    /// Close the sockets of clients whose connections were stopped.
     HangUp {
-        /// Their server-connection channel.
+        /// The clients' server-connection channel.
         channel: ChannelName,
-        /// Where they are.
+        /// The clients' address.
         address: IpAddr,
     },
 }
 
-/// How far a channel is.
+/// The state of a message channel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ChannelState {
-    /// The owner was asked to start it.
+    /// The caller has been asked to start the channel.
     Initializing,
-    /// It looks for its partner.
+    /// The channel is connecting to its partner.
     Starting,
-    /// The two ends agree, and look at what the last batch was.
+    /// The two ends are negotiating, and comparing their last batches.
     Binding,
-    /// Messages go through it, or could.
+    /// The channel is transferring messages, or is ready to.
     Running,
-    /// A receiver waits before it tries a message again.
+    /// A receiver is waiting to retry a put.
     Paused,
-    /// It is to end.
+    /// A stop was requested.
     Stopping,
-    /// A requester waits for the call of its sender.
+    /// A requester is waiting for its sender to call back.
     Requesting,
-    /// The next try has its time.
+    /// The channel is waiting for its next connection attempt.
     Retrying,
-    /// It starts with START CHANNEL only.
+    /// Only START CHANNEL can start the channel.
     Stopped,
 }
 
@@ -134,7 +135,7 @@ impl ChannelState {
     }
 }
 
-/// One end of a channel with one partner: what its durable state belongs to.
+/// One end of a channel with one partner. This is the key of the channel's durable state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct End {
     pub(crate) channel: Name,
@@ -142,79 +143,81 @@ pub(crate) struct End {
     pub(crate) partner: QMgrName,
 }
 
-/// All channels that are not inactive, and what is known of the others.
+/// The state of all active channels, and the saved state of inactive ones.
 #[derive(Debug, Default)]
 pub(crate) struct Channels {
     pub(crate) syncs: BTreeMap<End, Sync>,
-    /// Channels that do not run and are not inactive.
+    /// The channels that are stopped, retrying or requesting.
     pub(crate) rests: BTreeMap<Name, Rest>,
     pub(crate) runs: BTreeMap<ChannelRun, Run>,
-    /// Whether the owner starts channels: not where it only looks into the directory of a stopped queue manager.
+    /// Whether the caller starts channels. False when it only opens the data directory of a stopped queue
+    /// manager.
     pub(crate) served_by_owner: bool,
-    /// Whether startup has reached the point at which the channel initiator starts. Restored channels may run before that.
+    /// Whether startup has reached the point at which the channel initiator starts. Restored channels may run
+    /// before that.
     pub(crate) is_initiator_due: bool,
     last_run: u64,
     last_holder: u64,
-    /// Names of LUWIDs are times, and never given twice.
+    /// The last LUWID issued. LUWIDs are derived from the time, and are never reused.
     last_luwid: u64,
-    /// Queues that channels drain, and who.
+    /// The instance that drains each transmission queue.
     pub(crate) served: BTreeMap<u64, ChannelRun>,
-    /// Of those on which something has come.
+    /// The instances whose transmission queue has received messages.
     pub(crate) ready: BTreeSet<ChannelRun>,
-    /// [`UndeliveredCounts::retries`]
+    /// See [`UndeliveredCounts::retries`].
     retries: u64,
-    /// [`UndeliveredCounts::backed_out`]
+    /// See [`UndeliveredCounts::backed_out`].
     backed_out: u64,
 }
 
-/// A channel at work.
+/// A running channel instance.
 #[derive(Debug)]
 pub(crate) struct Run {
     pub(crate) name: Name,
     pub(crate) kind: ObjectKind,
     pub(crate) attributes: Box<Attributes>,
     pub(crate) sends: bool,
-    /// Whether this end has called, and so calls again.
+    /// Whether this end initiated the connection, and so is the one to reconnect.
     pub(crate) calls: bool,
     pub(crate) state: ChannelState,
-    /// It is to stop; and whether it is STOPPED then, or inactive.
+    /// Set once a stop is requested: `true` if the channel then becomes STOPPED, `false` if it becomes
+    /// inactive.
     pub(crate) stop: Option<bool>,
-    /// As whom it uses queues.
+    /// The connection through which the instance accesses queues.
     pub(crate) conn: ConnId,
-    /// The transmission queue.
+    /// The object number of the transmission queue.
     pub(crate) queue: Option<u64>,
-    /// Tries that are left: of SHORTRTY, of LONGRTY.
+    /// The remaining SHORTRTY and LONGRTY retries.
     pub(crate) tries: (u32, u32),
-    /// Blank until it is known.
+    /// The partner's queue manager, or blank until it is known.
     pub(crate) partner: QMgrName,
     pub(crate) connection: String,
     pub(crate) tls: Option<std::sync::Arc<crate::TlsSession>>,
     pub(crate) bound: Option<ChannelBound>,
-    /// Of the batch under way.
     pub(crate) flight: Flight,
     pub(crate) figures: Figures,
 }
 
-/// A batch under way.
+/// The batch that is being sent or received.
 #[derive(Debug, Default)]
 pub(crate) struct Flight {
     pub(crate) luwid: Luwid,
-    /// The number of its last message.
+    /// The sequence number of the batch's last message.
     pub(crate) sequence: u32,
     pub(crate) messages: u32,
     pub(crate) bytes: u64,
-    /// At the sending end.
+    /// The ids of the batch's messages. Used only at the sending end.
     pub(crate) ids: Vec<Id>,
-    /// The partner was asked whether it has the batch: it is in doubt until there is an answer.
+    /// Whether the partner has been asked to confirm. The batch is then in doubt until the partner responds.
     pub(crate) asked: bool,
-    /// At the receiving end: the record that will make it real.
+    /// The record that will commit the batch. Used only at the receiving end.
     pub(crate) commit: Option<Commit>,
     pub(crate) dead_letters: u32,
-    /// At the receiving end: why it cannot be had as a whole.
+    /// The reason why the whole batch must be refused. Used only at the receiving end.
     pub(crate) refused: Option<Reason>,
 }
 
-/// What DISPLAY CHSTATUS counts.
+/// The counters that DISPLAY CHSTATUS shows.
 #[derive(Debug, Default)]
 pub(crate) struct Figures {
     pub(crate) since_ms: u64,
@@ -225,7 +228,7 @@ pub(crate) struct Figures {
 }
 
 impl Run {
-    /// An event about it (the IBM MQ reference, "Channel Started").
+    /// Creates an event for this instance (IBM MQ reference, "Channel Started").
     fn event(&self, reason: Reason) -> Event {
         let event = Event::of_channel(reason, self.name.channel());
         let event = event.text(ParameterId::CACH_CONNECTION_NAME, &self.connection);
@@ -235,20 +238,21 @@ impl Run {
         }
     }
 
-    /// A batch went through, or there is nothing to send: it has all its tries again. To reach the partner is not enough, or a
-    /// batch that is always refused would never end in STOPPED.
+    /// Resets the retry counts, after a batch has committed or the queue was found empty. Merely reaching the
+    /// partner does not reset them, or a batch that is always refused would never lead to STOPPED.
     fn has_recovered(&mut self) {
         self.tries = run::all_tries(&self.attributes);
     }
 
-    /// The durable state that it goes on with.
+    /// Returns the key of the instance's durable state.
     pub(crate) fn end(&self) -> End {
         End { channel: self.name, sends: self.sends, partner: self.partner }
     }
 }
 
 impl Channels {
-    /// The owner's tasks may outlive the queue manager that they were made for: no other one gives the same numbers.
+    /// Seeds the instance ids from the store's start number. The caller's tasks may outlive this queue
+    /// manager, so its successor must not issue the same ids.
     pub(crate) fn begin(&mut self, start: u32) {
         self.last_run = u64::from(start) << 32;
     }
@@ -258,21 +262,22 @@ impl Channels {
         ChannelRun(self.last_run)
     }
 
-    /// Holders of channels are above those that the owner gives.
+    /// Returns a new lock owner for a channel. These are numbered above the ones that the caller assigns.
     pub(crate) fn new_holder(&mut self) -> Holder {
         const FIRST: u64 = 1 << 32;
         self.last_holder += 1;
         Holder(FIRST + self.last_holder)
     }
 
-    /// Batches in one millisecond count on, as they do when the clock was set back.
+    /// Returns a strictly increasing LUWID, even within one millisecond or after the clock moves back.
     fn new_luwid(&mut self, wall_ms: u64, before: Luwid) -> Luwid {
         let least = self.last_luwid.max(u64::from_be_bytes(before.0)) + 1;
         self.last_luwid = least.max(wall_ms << 16);
         Luwid(self.last_luwid.to_be_bytes())
     }
 
-    /// The state of an end with its partner. What an operator has said before the first one came goes to that one.
+    /// Returns the durable state of a channel end, and creates it if needed. The first partner inherits any
+    /// sequence number that an operator set before it connected.
     pub(crate) fn sync(&mut self, end: End) -> &mut Sync {
         let first = End { partner: QMgrName::BLANK, ..end };
         let known = self.syncs.contains_key(&end);
@@ -281,18 +286,18 @@ impl Channels {
         self.syncs.entry(end).or_insert_with(|| given.unwrap_or_else(|| Sync::new(holder)))
     }
 
-    /// Every partner's state at one end of a channel.
+    /// Returns the durable state for each partner at one end of a channel.
     pub(crate) fn syncs_of(&self, channel: Name, sends: bool) -> impl Iterator<Item = (&End, &Sync)> {
         let first = End { channel, sends, partner: QMgrName::BLANK };
         self.syncs.range(first..).take_while(move |(end, _)| (end.channel, end.sends) == (channel, sends))
     }
 
-    /// Runs of a channel.
+    /// Returns the running instances of a channel.
     pub(crate) fn runs_of(&self, name: Name) -> impl Iterator<Item = (ChannelRun, &Run)> {
         self.runs.iter().filter(move |(_, run)| run.name == name).map(|(id, run)| (*id, run))
     }
 
-    /// When the next try is due; never, as long as nobody is there to call.
+    /// Returns when the next retry is due, or `None` while the caller does not start channels.
     pub(crate) fn next_try(&self) -> Option<Instant> {
         if !self.served_by_owner {
             return None;
@@ -300,7 +305,7 @@ impl Channels {
         self.rests.values().filter_map(Rest::due).min()
     }
 
-    /// Something can be had on a queue.
+    /// Marks the instance that drains `queue` as ready, because a message is available.
     pub(crate) fn arrived(&mut self, queue: u64) {
         if let Some(run) = self.served.get(&queue) {
             self.ready.insert(*run);
@@ -308,12 +313,12 @@ impl Channels {
     }
 }
 
-/// Whether a channel of this kind takes messages off a transmission queue.
+/// Returns whether a channel of this kind takes messages from a transmission queue.
 pub(crate) fn sends(kind: ObjectKind) -> bool {
     matches!(kind, ObjectKind::Sender | ObjectKind::Server)
 }
 
-/// Whether this end may call its partner: a server only if it is said whom.
+/// Returns whether this end may connect to its partner. A server may do so only if it has a CONNAME.
 pub(crate) fn may_call(kind: ObjectKind, attributes: &Attributes) -> bool {
     match kind {
         ObjectKind::Sender | ObjectKind::Requester => true,

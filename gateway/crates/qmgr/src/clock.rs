@@ -1,4 +1,4 @@
-//! Dates as MQ writes them, from milliseconds since 1970. Reads no clock.
+//! Formats milliseconds since 1970 as MQ dates and times. Reads no clock.
 
 use jiff::Timestamp;
 use jiff::civil::DateTime;
@@ -11,7 +11,7 @@ fn civil(wall_ms: u64) -> DateTime {
     Offset::UTC.to_datetime(timestamp.unwrap_or(Timestamp::MAX))
 }
 
-/// PutDate and PutTime: `YYYYMMDD` and `HHMMSSTH`, GMT.
+/// Returns PutDate and PutTime in GMT, as `YYYYMMDD` and `HHMMSSTH`.
 pub fn put_date_time(wall_ms: u64) -> (Chars<8>, Chars<8>) {
     let at = civil(wall_ms);
     (
@@ -26,7 +26,7 @@ fn digits(numbers: [i16; 4]) -> Chars<8> {
     Chars::from_bytes(std::array::from_fn(|at| b'0' + (pairs[at / 2][at % 2] % 10) as u8))
 }
 
-/// Dates of definitions: `YYYY-MM-DD` and `HH.MM.SS`.
+/// Returns the date and time in the format of object definitions, `YYYY-MM-DD` and `HH.MM.SS`.
 pub(crate) fn definition_date_time(wall_ms: u64) -> (String, String) {
     let at = civil(wall_ms);
     (at.date().to_string(), format!("{:02}.{:02}.{:02}", at.hour(), at.minute(), at.second()))

@@ -1,5 +1,5 @@
-//! Transmission queues that the owner drains by generic names, thousands of them perhaps: those on which something has come take
-//! turns, the others cost nothing.
+//! Transmission queues that the caller drains by generic name. There may be thousands, so those with messages
+//! are served round-robin, and the empty ones cost nothing.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Bound;
@@ -12,14 +12,14 @@ use crate::manager::QueueManager;
 use crate::mqi::verb::Now;
 use crate::queue::Object;
 
-/// What is drained.
+/// The set of queues that the caller drains.
 #[derive(Debug, Default)]
 pub(crate) struct Drained {
-    /// This one, whatever its usage.
+    /// The main queue, which is drained regardless of its USAGE.
     queue: QName,
-    /// And all transmission queues with such names.
+    /// The name patterns of further transmission queues to drain.
     names: Vec<Pattern>,
-    /// Queues that may have something, each once.
+    /// The queues that may have messages, in round-robin order and without duplicates.
     turns: VecDeque<u64>,
     waiting: BTreeSet<u64>,
 }
@@ -34,7 +34,7 @@ impl Drained {
         name == self.queue || object.facts.transmission && is_named()
     }
 
-    /// Something can be had on this queue.
+    /// Records that a message is available on this queue.
     pub(crate) fn arrived(&mut self, number: u64) {
         if self.waiting.insert(number) {
             self.turns.push_back(number);
@@ -49,8 +49,9 @@ impl Drained {
 }
 
 impl QueueManager {
-    /// From now on the owner hears with [`crate::Effect::Arrived`] of messages on this queue and on all transmission queues with
-    /// such names, also those that are defined later, and gets them with [`Self::lock_next_of_drained`].
+    /// Selects the queues to drain: `queue`, and all transmission queues that match `names`, including those
+    /// defined later. [`crate::Effect::Arrived`] notifies the caller of their messages, and
+    /// [`Self::lock_next_of_drained`] retrieves them.
     pub fn drain(&mut self, queue: QName, names: &[Pattern]) {
         self.watch(&queue);
         if self.drained.queue == queue && self.drained.names == names {
@@ -65,8 +66,9 @@ impl QueueManager {
         filled.into_iter().for_each(|number| self.drained.arrived(number));
     }
 
-    /// Locks the next messages of all that is drained, up to so many messages and bytes (always one, whatever its length): of
-    /// each queue in order, the queues by turns. None if there are none. An error if the one queue cannot be got from.
+    /// Locks the next messages of the drained queues, round-robin across queues and in order within each.
+    /// Stops at `messages_max` or `bytes_max`, but the first message may exceed `bytes_max`. Returns an empty
+    /// list if there are none. Fails if gets from the main queue are not possible.
     pub fn lock_next_of_drained(
         &mut self,
         now: Now,
@@ -90,7 +92,7 @@ impl QueueManager {
                 break;
             }
             let Some(number) = self.drained.next() else { break };
-            // It may have been altered or deleted since; a queue that can be read again tells so.
+            // The queue may have been altered or deleted. It is scheduled again when it becomes readable.
             let is_readable = |object: &Object| object.facts.get && !object.is_held_exclusively();
             if !self
                 .directory
@@ -104,7 +106,7 @@ impl QueueManager {
             if self.directory.local(number).is_some_and(|local| local.index.len() > 0) {
                 self.drained.arrived(number);
                 if all.len() == before {
-                    // What is next on it is too long for what is left.
+                    // The queue's next message exceeds the remaining byte limit.
                     break;
                 }
             }

@@ -1,12 +1,12 @@
-//! What can go wrong outside of a call. What a caller of MQ may see is a reason code.
+//! Errors that occur outside of MQI calls. The calls themselves fail with reason codes.
 
 use mq_wire::{QMgrName, Reason};
 
-/// Why the queue manager cannot start from what the store holds.
+/// Why the queue manager cannot start from the contents of the store.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// A record of the store cannot be understood.
+    /// A stored record cannot be decoded.
     #[error("cannot start the queue manager: {0}")]
     Record(#[from] RecordError),
     /// The store belongs to another queue manager.
@@ -14,35 +14,35 @@ pub enum StartError {
         "the data directory belongs to the queue manager {found}, not to {wanted}; use that name, or another --data"
     )]
     OtherName {
-        /// Whose it is.
+        /// The queue manager name in the store.
         found: QMgrName,
-        /// Who was to be started.
+        /// The name of the queue manager that was to be started.
         wanted: QMgrName,
     },
 }
 
-/// A record of keyed state that cannot be understood.
+/// Why a record of keyed state cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
-    /// Written by a newer version.
+    /// The record was written by a newer version.
     #[error("the record {key} has version {version}: use a newer program")]
     Version {
-        /// Its key.
+        /// The record's key.
         key: String,
-        /// Its version.
+        /// The record's format version.
         version: u8,
     },
-    /// Not what it should be.
+    /// The record is malformed.
     #[error("the record {key} is damaged: {what}; restore a backup")]
     Damaged {
-        /// Its key.
+        /// The record's key.
         key: String,
-        /// What is wrong.
+        /// A description of the damage.
         what: &'static str,
     },
 }
 
-/// Reason codes that are not in the common list.
+/// Reason codes for which `Reason` has no constant.
 pub(crate) mod reason {
     use super::Reason;
 

@@ -1,11 +1,13 @@
-//! The queue manager as a pure state machine: objects, queues, units of work, name resolution and waiting gets.
+//! The queue manager as a pure state machine: objects, queues, units of work, name resolution and waiting
+//! gets.
 //!
-//! The caller invokes one function per event: an MQI call, a lost socket, a timeout or a command. It gets back the responses
-//! to send, each with the journal position that it depends on. Durable changes are written to the caller's [`store::Batch`].
-//! Time and the position are parameters: the crate reads no clock, opens no file and generates no random numbers. It knows
-//! nothing about sockets, devices or exits.
+//! The caller invokes one function per event: an MQI call, a lost socket, a timeout or a command. It gets
+//! back the responses to send, each with the journal position that it depends on. Durable changes are written
+//! to the caller's [`store::Batch`]. Time and the position are parameters: the crate reads no clock, opens no
+//! file and generates no random numbers. It knows nothing about sockets, devices or exits.
 //!
-//! Message bodies are not kept in memory. An index entry holds the body's location, and the connection's task reads it.
+//! Message bodies are not kept in memory. An index entry holds the body's location, and the connection's task
+//! reads it.
 //!
 //! # Calls and effects
 //!

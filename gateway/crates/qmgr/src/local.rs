@@ -1,5 +1,6 @@
-//! The gateway's direct access to queues, without an MQ connection. It locks messages on a transmission queue, and puts
-//! messages in a store transaction that also holds the caller's own records (exactly-once.md#sources).
+//! The gateway's direct access to queues, without an MQ connection. It locks messages on a transmission
+//! queue, and puts messages in a store transaction that also holds the caller's own records
+//! (exactly-once.md#sources).
 //!
 //! Like a get under syncpoint, a lock hides the message until it is released or deleted.
 
@@ -17,147 +18,149 @@ use crate::queue::held::{Ended, Held};
 use crate::queue::index::Want;
 use crate::queue::{Object, bury};
 
-/// Who holds locks. The owner gives the numbers.
+/// Identifies the owner of message locks. The caller assigns the numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Holder(pub u64);
 
-/// A message that was locked.
+/// A locked message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Locked {
-    /// Its id.
+    /// The message's id in the store.
     pub id: Id,
-    /// Where it lies.
+    /// The message's location in the journal.
     pub place: Place,
-    /// Its order key within queue and priority.
+    /// The message's order key within its queue and priority.
     pub order: u64,
-    /// 0 to 9.
+    /// The priority, from 0 to 9.
     pub priority: u8,
-    /// Whether it is persistent.
+    /// Whether the message is persistent.
     pub persistent: bool,
-    /// Wall clock milliseconds at which it expires; 0 is never.
+    /// The expiry time in wall clock milliseconds, or 0 if the message never expires.
     pub expiry_ms: u64,
-    /// Bytes of its data.
+    /// The length of the message data in bytes.
     pub body_length: u32,
-    /// How often it was given back.
+    /// The number of times that the message was backed out.
     pub backout_count: u16,
 }
 
-/// Who puts with [`crate::QueueManager::put_in_unit`].
+/// The identity and rights for a put with [`crate::QueueManager::put_in_unit`].
 #[derive(Debug, Clone)]
 pub struct Putter {
-    /// UserIdentifier.
+    /// The UserIdentifier for the message context.
     pub user: UserId,
-    /// PutApplName.
+    /// The PutApplName for the message context.
     pub appl_name: ApplName,
-    /// PutApplType.
+    /// The PutApplType for the message context.
     pub appl_type: ApplType,
-    /// What it may do.
+    /// The rights that the put is checked against.
     pub rights: Rights,
-    /// Where the context of the message comes from.
+    /// The source of the message context.
     pub context: PutContext,
 }
 
-/// Where the context of a message comes from.
+/// The source of a message's context fields.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PutContext {
-    /// From the putter and the clock.
+    /// All context is taken from the [`Putter`] and the clock.
     Default,
-    /// Identity as in the descriptor, origin from the putter and the clock.
+    /// The identity context is taken from the descriptor, and the origin context from the [`Putter`] and the
+    /// clock.
     SetIdentity,
-    /// All as in the descriptor: dead letters keep the originator's. As it is with an MCA, the
-    /// rest of the descriptor is not looked at either.
+    /// All context is taken from the descriptor, so dead letters keep their originator's. As for an MCA, the
+    /// rest of the descriptor is not validated.
     SetAll,
 }
 
-/// Where a message went.
+/// The result of a successful put.
 #[derive(Debug, Clone)]
 pub struct PutOutcome {
-    /// The queue that was resolved.
+    /// The resolved queue.
     pub queue: QName,
-    /// Its queue manager.
+    /// The resolved queue manager.
     pub q_mgr: QMgrName,
-    /// The descriptor as the putter gets it back.
+    /// The descriptor as it is returned to the putter.
     pub md: Mqmd,
-    /// None, or a warning (2049).
+    /// `Reason::NONE`, or a warning (2049).
     pub reason: Reason,
-    /// Id in the store, of the first segment if it was cut.
+    /// The message's id in the store, or that of its first segment if it was segmented.
     pub id: Id,
 }
 
-/// What the listener needs to know of a channel.
+/// The channel attributes that the listener needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChannelView {
-    /// Its name.
+    /// The channel name.
     pub name: ChannelName,
-    /// Its type (MQCHT_*: 7 is SVRCONN).
+    /// The channel type (MQCHT_*: 7 is SVRCONN).
     pub chltype: i32,
-    /// Longest message; 0 is that of the queue manager.
+    /// The maximum message length, or 0 for the queue manager's.
     pub maxmsgl: i32,
-    /// Heartbeat interval in seconds.
+    /// The heartbeat interval in seconds.
     pub hbint: i32,
-    /// User that its connections have; empty: their own.
+    /// The user that the channel's connections act as. If empty, they keep their own.
     pub mcauser: String,
-    /// Conversations on a socket.
+    /// The maximum number of conversations on a socket.
     pub sharecnv: i32,
-    /// Connections at a time.
+    /// The maximum number of simultaneous instances.
     pub maxinst: i32,
-    /// Connections at a time of one client.
+    /// The maximum number of simultaneous instances for one client.
     pub maxinstc: i32,
-    /// Seconds without a call after which a connection ends; 0 is never.
+    /// The number of seconds without a call after which a connection is closed, or 0 for no limit.
     pub discint: i32,
-    /// All of its attributes.
+    /// All of the channel's attributes.
     pub attributes: mqsc::Attributes,
 }
 
-/// A queue, for status.
+/// The status of a queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QueueView {
-    /// Its name.
+    /// The queue name.
     pub name: QName,
-    /// Its type (MQQT_*: 1 local, 2 model, 3 alias, 6 remote).
+    /// The queue type (MQQT_*: 1 local, 2 model, 3 alias, 6 remote).
     pub q_type: i32,
     /// Whether it is a transmission queue.
     pub transmission: bool,
-    /// Messages on it, uncommitted puts among them.
+    /// The number of messages, including uncommitted puts.
     pub depth: u64,
-    /// Puts, gets and locks that are not committed.
+    /// The number of uncommitted puts, gets and locks.
     pub uncommitted: u64,
-    /// Handles open for input.
+    /// The number of handles open for input.
     pub open_input: u32,
-    /// Handles open for output.
+    /// The number of handles open for output.
     pub open_output: u32,
-    /// Gets that wait.
+    /// The number of waiting gets.
     pub waiting: u64,
-    /// Messages that expired on it, ever.
+    /// The total number of messages that have expired on the queue.
     pub expired: u64,
 }
 
-/// A message of the owner's for [`QueueManager::put_in_unit`].
+/// A message to put with [`QueueManager::put_in_unit`].
 #[derive(Debug, Clone)]
 pub struct UnitPut {
-    /// Its queue.
+    /// The destination queue.
     pub queue: QName,
-    /// The queue manager of the queue; blank is this one.
+    /// The destination queue manager, or blank for this one.
     pub q_mgr: QMgrName,
-    /// Its descriptor.
+    /// The message descriptor.
     pub md: Mqmd,
-    /// Its data.
+    /// The message data.
     pub body: Bytes,
 }
 
-/// A unit of the owner: what it put, and the locks that it takes for good.
+/// A unit of work of the caller: the messages that it puts, and the locked messages that it deletes.
 #[derive(Debug, Default)]
 pub(crate) struct OwnUnit {
     puts: Vec<Id>,
     taken: Vec<(Holder, Id)>,
 }
 
-/// Headers that may come on top of MAXMSGL of the queue manager, where it is not an application that puts.
+/// The number of header bytes by which a put from the gateway itself may exceed the queue manager's MAXMSGL.
 const HEADERS_MAX: u32 = 4_000;
 
 impl QueueManager {
-    /// Locks the next messages of a queue, in order, up to so many messages and bytes (always one, whatever its
-    /// length). None if there are none. Fails with 2042 while the queue is open for exclusive input.
+    /// Locks the next messages of a queue, in order. Stops at `messages_max` or `bytes_max`, but the first
+    /// message may exceed `bytes_max`. Returns an empty list if there are none. Fails with 2042 while the
+    /// queue is open for exclusive input.
     pub fn lock_next(
         &mut self,
         now: Now,
@@ -172,7 +175,7 @@ impl QueueManager {
         self.lock_next_as_opener(now, queue, holder, messages_max, bytes_max)
     }
 
-    /// The same for a channel, which has opened the queue exclusively itself.
+    /// Like [`Self::lock_next`], for a channel that has itself opened the queue exclusively.
     pub(crate) fn lock_next_as_opener(
         &mut self,
         now: Now,
@@ -195,7 +198,8 @@ impl QueueManager {
         Ok(locked)
     }
 
-    /// Locks the next messages of a queue after those that are locked already, all up to so many messages and bytes.
+    /// Locks the next messages of a queue and appends them to `locked`. The limits apply to the totals in
+    /// `locked` and `bytes`.
     pub(crate) fn lock_more(
         &mut self,
         now: Now,
@@ -238,7 +242,7 @@ impl QueueManager {
         }
     }
 
-    /// Gives locked messages back to their places. Ids that the holder has not locked are passed over.
+    /// Returns locked messages to their positions on the queue. Ignores ids that `holder` has not locked.
     pub fn unlock(&mut self, now: Now, holder: Holder, ids: &[Id], batch: &mut Batch, out: &mut Vec<Effect>) {
         let ids = ids.iter().copied().filter(|id| self.locks.remove(&(holder, *id))).collect();
         let held = self.held.take_all(ids);
@@ -246,21 +250,22 @@ impl QueueManager {
         self.finish(now, batch, out);
     }
 
-    /// Gives all that a holder has locked back.
+    /// Unlocks all messages that `holder` has locked.
     pub fn unlock_all(&mut self, now: Now, holder: Holder, batch: &mut Batch, out: &mut Vec<Effect>) {
         let all = self.locks.range((holder, Id::from_u64(0))..=(holder, Id::from_u64(u64::MAX)));
         let ids: Vec<Id> = all.map(|(_, id)| *id).collect();
         self.unlock(now, holder, &ids, batch, out);
     }
 
-    /// Whether the holder has the message locked: the second look before anything is written for it.
+    /// Returns whether `holder` still has the message locked. Check this before writing anything for the
+    /// message.
     pub fn is_locked(&self, holder: Holder, id: Id) -> bool {
         self.locks.contains(&(holder, id))
     }
 
-    /// Takes locked messages for good, looking again at each lock: adds their deaths to the commit record of the
-    /// owner. Says for each whether it was locked. Final with [`Self::unit_is_real`], or at once if the record is of
-    /// no unit.
+    /// Adds the deletions of locked messages to the caller's commit record, after checking each lock again.
+    /// Returns whether each message was locked. The deletions take effect with [`Self::unit_is_real`], or
+    /// immediately if the record belongs to no unit.
     pub fn take_locked(&mut self, holder: Holder, ids: &[Id], commit: &mut Commit) -> Vec<bool> {
         let mut taken = Vec::with_capacity(ids.len());
         for id in ids {
@@ -282,7 +287,7 @@ impl QueueManager {
         taken
     }
 
-    /// As [`Self::put_in_unit_with_file`], without a file.
+    /// Like [`Self::put_in_unit_with_file`], without a file.
     pub fn put_in_unit(
         &mut self,
         now: Now,
@@ -294,8 +299,9 @@ impl QueueManager {
         self.put_in_unit_with_file(now, who, put, None, commit, batch)
     }
 
-    /// Puts a message in the unit of the owner's commit record. It cannot be had before [`Self::unit_is_real`].
-    /// The file, if there is one, holds the end of the data: the record names it and repeats nothing of it.
+    /// Puts a message in the unit of the caller's commit record. It stays hidden until
+    /// [`Self::unit_is_real`]. If there is a `file`, it holds the rest of the data, and the record refers to
+    /// it instead of copying it.
     pub fn put_in_unit_with_file(
         &mut self,
         now: Now,
@@ -309,7 +315,8 @@ impl QueueManager {
         let od = Mqod { object_name: put.queue.into(), object_q_mgr_name: put.q_mgr, ..Mqod::default() };
         let route = self.route(&od, OpenOptions::OUTPUT, who.rights)?;
         self.check_not_model(&route)?;
-        // A command is done as the user in its descriptor: the right to put one must not be the right to be anybody.
+        // A command runs as the user in its descriptor, so the right to put one must not allow impersonating
+        // any user.
         if let (Rights::User(user), PutContext::SetAll) = (who.rights, who.context)
             && user != put.md.user_identifier
             && route.queue == Self::command_queue()
@@ -341,7 +348,7 @@ impl QueueManager {
         Ok(PutOutcome { queue: route.queue, q_mgr: route.q_mgr, md, reason, id })
     }
 
-    /// What was written in the unit of the owner stays hidden until the unit is real.
+    /// Hides messages that were written in the caller's unit until that unit commits.
     pub(crate) fn hold_for_owner(&mut self, unit: UnitId, held: Vec<Held>, commit: &mut Commit) {
         for held in held {
             self.specials.write(&held.entry, commit);
@@ -350,8 +357,8 @@ impl QueueManager {
         }
     }
 
-    /// The owner has added the commit record of the unit to the batch: what was put can be had, what was taken is
-    /// gone.
+    /// Completes a unit after the caller has added its commit record to the batch. The unit's puts become
+    /// visible, and the messages that it took are deleted.
     pub fn unit_is_real(&mut self, now: Now, unit: UnitId, batch: &mut Batch, out: &mut Vec<Effect>) {
         self.tallies.commit(unit);
         let Some(OwnUnit { puts, taken }) = self.units.remove(&unit) else { return };
@@ -366,14 +373,15 @@ impl QueueManager {
         self.finish(now, batch, out);
     }
 
-    /// The unit shall never be: what was put never was, what was taken is locked as before. Writes the end of what
-    /// was put under it here; what others wrote is theirs.
+    /// Backs out a unit. Its puts are discarded, and the messages that it took are locked again. This writes
+    /// the deletions only for puts made through the queue manager. Other writers in the unit must clean up
+    /// their own records.
     pub fn unit_dropped(&mut self, unit: UnitId, batch: &mut Batch) {
         self.tallies.back_out(unit);
         let Some(OwnUnit { puts, taken }) = self.units.remove(&unit) else { return };
         let puts = self.held.take_all(puts);
         self.forget_puts(&Ended { id: Some(unit), puts, gets: Vec::new() }, batch);
-        // They were held all the time.
+        // The messages never left the held table, so only their locks need restoring.
         self.locks.extend(taken);
     }
 }

@@ -1,4 +1,4 @@
-//! The queue manager as a whole: its state, how it starts, and how events come in.
+//! The [`QueueManager`] type: its state, and the entry points for calls, timeouts and shutdown.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -33,97 +33,97 @@ use crate::queue::{Directory, Expired, Local, needs};
 use crate::settings::Settings;
 use crate::trigger::Triggers;
 
-/// The queue manager. See the crate's text.
+/// The queue manager. See the [crate documentation](crate) for an overview.
 #[derive(Debug)]
 pub struct QueueManager {
     pub(crate) settings: Settings,
-    /// Key of the hashes in the index and in the store.
+    /// The key for the hashes in the index and in the store.
     pub(crate) hash_key: [u64; 2],
     pub(crate) this: Definition,
     pub(crate) this_position: Position,
     pub(crate) directory: Directory,
-    /// Objects that are no queues.
+    /// The definitions of all objects other than queues.
     pub(crate) others: BTreeMap<(Space, Name), Definition>,
     pub(crate) connections: BTreeMap<ConnId, Connection>,
-    /// Those that an operator has ended, until their sockets are gone.
+    /// The connections that an operator has stopped, kept until their sockets close.
     pub(crate) stopped: BTreeSet<ConnId>,
     /// The TLS sessions of client connections.
     pub(crate) tls_sessions: BTreeMap<ConnId, std::sync::Arc<crate::TlsSession>>,
     /// The sockets of client connections.
     pub(crate) client_sockets: BTreeMap<ConnId, std::sync::Arc<crate::ClientSocket>>,
-    /// Units of the owner ([`crate::local`]): what was put, what was taken.
+    /// The caller's open units of work ([`crate::local`]).
     pub(crate) units: BTreeMap<UnitId, OwnUnit>,
-    /// Messages that are off their queues, whoever holds them.
+    /// All messages that are temporarily held off their queues.
     pub(crate) held: Table,
-    /// Messages locked by the owner.
+    /// The messages that are locked through [`crate::local`].
     pub(crate) locks: BTreeSet<(Holder, Id)>,
-    /// Waits that end by themselves.
+    /// The deadlines of waiting gets.
     pub(crate) deadlines: BTreeSet<(Instant, u64, Turn)>,
     pub(crate) next_turn: Turn,
-    /// The next object number, and the one up to which they are reserved durably.
+    /// The next object number. `numbers_reserved` is the limit up to which numbers are durably reserved.
     pub(crate) next_number: u64,
     pub(crate) numbers_reserved: u64,
-    /// Ids made by this start: bytes of the descriptor, see [`QueueManager::unique`].
+    /// The counter for message ids generated since the start. See [`QueueManager::new_msg_id`].
     pub(crate) unique: u64,
-    /// Bases of ids given to clients by this start.
+    /// The counter for MsgId bases given to clients since the start.
     pub(crate) reserved: u32,
     pub(crate) expired: Expired,
     pub(crate) delayed: Delayed,
     pub(crate) scans: Scans,
-    /// Gets that took a message whose record is being read.
+    /// The gets that have taken a message and are waiting for its record to be read.
     pub(crate) reading: BTreeMap<(ConnId, CallId), Reading>,
-    /// When the first co-operative mark on a queue ends.
+    /// The time at which the first co-operative mark expires, for each queue.
     pub(crate) marks_end: BTreeSet<(Instant, u64)>,
-    /// What few messages have beside their entry.
+    /// The rarely used message attributes that are stored apart from the index entries.
     pub(crate) specials: Specials,
-    /// Listeners and services at work.
+    /// The running listeners, services and channel initiators.
     pub(crate) running: Running,
-    /// Trigger messages on their way.
+    /// The pending trigger messages and trigger checks.
     pub(crate) triggers: Triggers,
-    /// Message channels.
     pub(crate) channels: Channels,
-    /// Who may do what.
+    /// The authorization records.
     pub(crate) rules: Rules,
-    /// Names of which the owner wants to hear, whichever queue has them.
+    /// The names of the queues that the caller watches, whether or not they exist.
     pub(crate) watched: BTreeSet<QName>,
-    /// What the owner drains by generic names.
+    /// The queues that the caller drains by generic name.
     pub(crate) drained: Drained,
     /// See [`Self::divert`].
     pub(crate) diverted: Option<QName>,
-    /// Watched queues on which a message can be had since the owner was last told.
+    /// The watched queues on which a message has become available since the last notification.
     pub(crate) arrived: BTreeSet<u64>,
-    /// Queues of which something was taken for good without a batch at hand: with the next one they are as they are.
+    /// The queues from which messages were deleted while no batch was available. The next step records the
+    /// position of that change.
     pub(crate) dirty: BTreeSet<u64>,
-    /// Wall clock milliseconds since 1970 at which it was started.
+    /// The start time, in wall clock milliseconds since 1970.
     pub(crate) started_ms: u64,
     pub(crate) quiescing: bool,
     pub(crate) stopping: bool,
-    /// Whether the store takes new messages.
+    /// Whether the store has enough disk space for new messages.
     pub(crate) room: Room,
     pub(crate) sweep: Sweep,
-    /// What was cleared and is still to be collected, and when.
+    /// The cleared messages that still have to be deleted. `clear_at` is the time of the next step.
     pub(crate) clearing: Clearing,
     pub(crate) clear_at: Option<Instant>,
-    /// The newest message of this start.
+    /// The id of the newest message since the start.
     pub(crate) highest_id: Id,
-    /// Messages in the store that belong to no queue.
+    /// The number of messages in the store that belong to no queue.
     pub(crate) orphans: u64,
-    /// Whether the command server runs.
+    /// Whether the command server is running.
     pub(crate) serves_commands: bool,
     pub(crate) tallies: crate::monitoring::tally::Tallies,
-    /// What was told and is not put yet.
+    /// The event, statistics and accounting messages to put at the end of this step.
     pub(crate) told: Vec<Told>,
     pub(crate) asked: Asked,
     pub(crate) statistics: Statistics,
     pub(crate) ages: Ages,
-    /// Who gives the next command, if it came in a message.
+    /// The user who issued the next command, if it arrived in a message.
     pub(crate) giver: Option<UserId>,
-    /// When the last step was.
+    /// The time of the last step.
     pub(crate) seen: Instant,
 }
 
 impl QueueManager {
-    /// A call of a connection.
+    /// Runs an MQI call of a connection.
     pub fn apply(
         &mut self,
         now: Now,
@@ -136,7 +136,7 @@ impl QueueManager {
         self.apply_with(now, conn, call, verb, CallExtras::default(), batch, out);
     }
 
-    /// Like [`Self::apply`], with the features of JMS.
+    /// Like [`Self::apply`], with the extra options that JMS uses.
     #[expect(clippy::too_many_arguments, reason = "a call, and where its effects go")]
     pub fn apply_with(
         &mut self,
@@ -188,7 +188,8 @@ impl QueueManager {
         self.finish(now, batch, out);
     }
 
-    /// The socket of a connection is gone: its unit of work is backed out, its handles are closed, its waits end.
+    /// Handles a closed socket. Backs out the connection's unit of work, closes its handles and drops its
+    /// waiting gets.
     pub fn closed(&mut self, now: Now, conn: ConnId, batch: &mut Batch, out: &mut Vec<Effect>) {
         self.drop_waits(conn);
         self.drop_reading(now, conn, batch, out);
@@ -202,20 +203,21 @@ impl QueueManager {
         self.finish(now, batch, out);
     }
 
-    /// When [`Self::handle_timeout`] has something to do.
+    /// Returns when [`Self::handle_timeout`] must next be called.
     pub fn poll_timeout(&self) -> Option<Instant> {
         let wait = self.deadlines.first().map(|(deadline, ..)| *deadline);
         let marks = self.marks_end.first().map(|(at, _)| *at);
         let channel = self.channels.next_try();
         let events = (!self.told.is_empty()).then_some(self.seen);
-        // What is left to be looked at is over already.
+        // Pending trigger checks are due immediately, so use a time in the past.
         let triggers = (!self.triggers.is_idle()).then_some(self.triggers.started);
         let Statistics { due, accounts_due, .. } = self.statistics;
         let others = [events, triggers, due, accounts_due, channel];
         [wait, marks, self.sweep.at, self.clear_at, self.delayed.at].into_iter().chain(others).flatten().min()
     }
 
-    /// Ends waits and marks whose time is over, and goes on with the expiry sweep and with what is being cleared.
+    /// Runs everything that is due: wait and mark timeouts, delayed messages, statistics, the expiry sweep,
+    /// queue clearing and channel retries.
     pub fn handle_timeout(&mut self, now: Now, batch: &mut Batch, out: &mut Vec<Effect>) {
         while let Some((_, number, turn)) =
             self.deadlines.first().copied().filter(|(at, ..)| *at <= now.instant)
@@ -240,8 +242,8 @@ impl QueueManager {
         self.finish(now, batch, out);
     }
 
-    /// The queue manager is about to stop, when its applications have ended: nobody connects any more. Calls that ask
-    /// for it with a FAIL_IF_QUIESCING option fail with 2161, gets that wait among them; others go on.
+    /// Begins a controlled shutdown, in which new connections are refused. Calls with a FAIL_IF_QUIESCING
+    /// option fail with 2161, including waiting gets. Other calls continue, so that applications can finish.
     pub fn quiesce(&mut self, out: &mut Vec<Effect>) {
         self.tell_end(Qualifier::QueueManagerQuiescing);
         self.quiescing = true;
@@ -249,7 +251,7 @@ impl QueueManager {
         self.end_waits_of(|waiter, _| asks(waiter), Reason::Q_MGR_QUIESCING, out);
     }
 
-    /// As [`Self::quiesce`], of one connection: 2202.
+    /// Like [`Self::quiesce`], for one connection. Its calls fail with 2202.
     pub fn quiesce_connection(&mut self, conn: ConnId, out: &mut Vec<Effect>) {
         let Some(connection) = self.connections.get_mut(&conn) else { return };
         connection.quiescing = true;
@@ -257,21 +259,23 @@ impl QueueManager {
         self.end_waits_of(|waiter, _| asks(waiter), Reason::CONNECTION_QUIESCING, out);
     }
 
-    /// The queue manager stops now: every get that waits ends with 2162, and so does every call but MQDISC.
+    /// Stops the queue manager immediately. All waiting gets fail with 2162, as does every later call but
+    /// MQDISC.
     pub fn stopping(&mut self, out: &mut Vec<Effect>) {
         self.tell_end(Qualifier::QueueManagerStopping);
         (self.quiescing, self.stopping) = (true, true);
         self.end_waits(|_| true, Reason::Q_MGR_STOPPING, out);
     }
 
-    /// Tells once that it ends.
+    /// Raises the queue manager's stop event, once.
     fn tell_end(&mut self, how: Qualifier) {
         if !self.quiescing {
             self.tell(Event::new(Attribute::STRSTPEV, Reason::Q_MGR_NOT_ACTIVE).qualified(how));
         }
     }
 
-    /// Whether a call that asks to fail while something quiesces has to (2161, 2202).
+    /// Fails with 2161 or 2202 if the call has FAIL_IF_QUIESCING, and the queue manager or connection is
+    /// quiescing.
     pub(crate) fn check_quiescing(&self, conn: ConnId, asks: bool) -> Result<(), Reason> {
         if self.quiescing && asks {
             return Err(Reason::Q_MGR_QUIESCING);
@@ -282,15 +286,16 @@ impl QueueManager {
         }
     }
 
-    /// Says whether the store has room, whenever that changes. While it is short, puts end with 2192, definitions and
-    /// MQSET with 2071 (store.md#a-full-or-failing-disk). All that drains goes on: gets, browses, commits (of puts made before too),
-    /// back-outs, closes, DELETE.
+    /// Sets the store's disk space state. Call this whenever it changes. While space is short, puts fail with
+    /// 2192, and definitions and MQSET with 2071 (store.md#a-full-or-failing-disk). Everything that drains
+    /// queues continues: gets, browses, commits (including those of earlier puts), back-outs, closes and
+    /// DELETE.
     pub fn set_room(&mut self, room: Room) {
         self.room = room;
     }
 
-    /// From now on the owner hears with [`Effect::Arrived`] that a message can be had on the local queue of this
-    /// name, also when it is defined later, or deleted and defined again. Says whether there is one now.
+    /// Notifies the caller with [`Effect::Arrived`] whenever a message becomes available on the local queue
+    /// with this name, even if the queue is defined later or redefined. Returns whether the queue exists now.
     pub fn watch(&mut self, queue: &QName) -> bool {
         self.watched.insert(*queue);
         let Some(number) = self.directory.number(*queue) else { return false };
@@ -301,28 +306,28 @@ impl QueueManager {
         true
     }
 
-    /// The owner does not want to hear of the queue any more.
+    /// Stops the notifications for a queue.
     pub fn unwatch(&mut self, queue: &QName) {
         self.watched.remove(queue);
     }
 
-    /// DEADQ, if it is set and a local queue.
+    /// Returns the DEADQ, if it is set and names a local queue.
     pub fn dead_letter_queue(&self) -> Option<QName> {
         let name = QName::from(self.this.attributes.name(Attribute::DEADQ)?);
         self.directory.by_name(name).filter(|object| object.local.is_some()).map(|_| name)
     }
 
-    /// The name of the queue manager.
+    /// Returns the queue manager's name.
     pub fn name(&self) -> QMgrName {
         self.settings.name
     }
 
-    /// Its character set.
+    /// Returns the queue manager's character set.
     pub fn ccsid(&self) -> Ccsid {
         Ccsid(self.this.attributes.int(Attribute::CCSID).unwrap_or(Ccsid::LATIN_1.0))
     }
 
-    /// A channel, as the listener needs it.
+    /// Returns the attributes of a channel that the listener needs.
     pub fn channel(&self, name: &ChannelName) -> Option<ChannelView> {
         let definition = self.others.get(&(Space::Channel, Name::from(*name)))?;
         let int = |attribute| definition.attributes.int(attribute).unwrap_or_default();
@@ -340,7 +345,7 @@ impl QueueManager {
         })
     }
 
-    /// Every queue, in the order of their names.
+    /// Returns the status of every queue, in name order.
     pub fn queues(&self) -> impl Iterator<Item = QueueView> {
         self.directory.iter().map(|object| {
             let local = object.local.as_deref();
@@ -358,12 +363,13 @@ impl QueueManager {
         })
     }
 
-    /// Connections there are.
+    /// Returns the number of connections.
     pub fn connections(&self) -> usize {
         self.connections.len()
     }
 
-    /// Messages in the store that belong to no queue, found at the start and left alone.
+    /// Returns the number of stored messages that belong to no queue. They are found at startup and left
+    /// untouched.
     pub fn orphans(&self) -> u64 {
         self.orphans
     }
@@ -386,7 +392,7 @@ impl QueueManager {
         }
         let rights = match &connect.entrance {
             Entrance::Owner(rights) => *rights,
-            // A further conversation on a socket from before the stop.
+            // This is a new conversation on a socket that was opened before the channel stopped.
             Entrance::Channel(arrival) if self.is_channel_stopped(&arrival.channel) => {
                 return Err(Reason::CHANNEL_NOT_AVAILABLE);
             }
@@ -400,7 +406,7 @@ impl QueueManager {
         Ok(Answer::now(Reply::Connected(Box::new(connected))))
     }
 
-    /// Says which application was refused.
+    /// Adds the connection's application name to the pending refusals.
     fn name_refused(&mut self, conn: ConnId) {
         let Some(connection) = self.connections.get(&conn) else { return };
         for refused in &mut self.rules.refused {
@@ -418,7 +424,8 @@ impl QueueManager {
         answer
     }
 
-    /// What every step ends with: events are put, deaths of the expired are written, the owner hears of messages.
+    /// Finishes a step. Puts event and trigger messages, writes the deletions of expired messages, and
+    /// notifies the caller of available messages and refusals.
     pub(crate) fn finish(&mut self, now: Now, batch: &mut Batch, out: &mut Vec<Effect>) {
         self.seen = now.instant;
         self.put_told(now, batch, out);
@@ -442,8 +449,8 @@ impl QueueManager {
         out.extend(refused.map(|refused: Refused| Effect::Refused(Box::new(refused))));
     }
 
-    /// The record that took the messages is in this batch, or in the one before if there is nothing in this one yet:
-    /// a batch that stays empty is never durable.
+    /// Updates the change position of the queues in `dirty`. The record that deleted their messages is in
+    /// this batch, or in the previous one if this batch is still empty. An empty batch never becomes durable.
     fn clean(&mut self, batch: &Batch) {
         let mut position = batch.position();
         if batch.is_empty() {
@@ -473,7 +480,7 @@ impl QueueManager {
         Resolver { directory: &self.directory, this: self.settings.name, default_xmitq: default_xmitq.into() }
     }
 
-    /// Whether a definition may be written (2071).
+    /// Checks that there is disk space to write a definition (2071).
     pub(crate) fn may_define(&self) -> Result<(), Reason> {
         match self.room {
             Room::Enough => Ok(()),
@@ -481,18 +488,18 @@ impl QueueManager {
         }
     }
 
-    /// A number of the queue manager's own attributes.
+    /// Returns an integer attribute of the queue manager.
     pub(crate) fn number(&self, attribute: Attribute) -> i32 {
         self.this.attributes.int(attribute).unwrap_or_default()
     }
 
-    /// MAXUMSGS.
+    /// Returns MAXUMSGS.
     pub(crate) fn unit_messages_max(&self) -> usize {
         self.number(Attribute::MAXUMSGS).try_into().unwrap_or_default()
     }
 
-    /// A MsgId that was never given: `AMQ `, the beginning of the queue manager's name, the number of the start (3
-    /// bytes: the store has 2^24 of them) and a counter (5 bytes).
+    /// Returns a unique MsgId: `AMQ `, the start of the queue manager's name, the store's start number (3
+    /// bytes, because the store allows 2^24 starts) and a counter (5 bytes).
     pub(crate) fn new_msg_id(&mut self, start: u32) -> MsgId {
         self.unique += 1;
         let mut id = [b' '; 24];
@@ -503,9 +510,10 @@ impl QueueManager {
         MsgId(id)
     }
 
-    /// A base for MsgIds that a client makes itself: its last two bytes are for counting, the others were never given.
+    /// Reserves a base for MsgIds that a client generates itself. The client counts in the last two bytes,
+    /// and the others are unique.
     fn reserve(&mut self, start: u32) -> Answer {
-        // The counters of `new_msg_id` never reach the top bit.
+        // Setting the top bit avoids collisions, because the counter of `new_msg_id` never reaches it.
         const RESERVED: u32 = 0x80_0000;
         self.reserved = (self.reserved + 1) % RESERVED;
         let mut base = self.new_msg_id(start);
@@ -514,13 +522,14 @@ impl QueueManager {
         Answer::now(Reply::Reserved { base })
     }
 
-    /// The hash of an id.
+    /// Returns the hash of a MsgId or CorrelId.
     pub(crate) fn tag(&self, id: &[u8; 24]) -> u64 {
         hash(self.hash_key, id)
     }
 
-    /// An object number that was never given. Reserved durably some at a time, so that a temporary dynamic queue
-    /// costs no record. The caller adds the commit to the batch whatever happens: the next number may rest on it.
+    /// Returns a unique object number. Numbers are reserved durably in blocks, so that a temporary dynamic
+    /// queue needs no record. The caller must always add `commit` to the batch, because later numbers may
+    /// depend on its reservation.
     pub(crate) fn new_number(&mut self, commit: &mut Commit) -> u64 {
         const RESERVE: u64 = 1_000;
         let number = self.next_number;
@@ -532,20 +541,21 @@ impl QueueManager {
         number
     }
 
-    /// Since when a definition, and the messages if it is a local queue, are as an answer shows them.
+    /// Returns the position that must be durable before a response may show this queue's definition and
+    /// messages.
     pub(crate) fn position_of(&self, number: u64) -> Option<Position> {
         let object = self.directory.get(number)?;
         let changed = object.local.as_ref().map_or(Position::default(), |local| local.changed);
         needs(object.position.max(changed))
     }
 
-    /// A channel's kind is needed where only its name is known.
+    /// Returns the kind of the queue with this name.
     pub(crate) fn kind_of(&self, name: QName) -> Option<ObjectKind> {
         self.directory.by_name(name).map(|object| object.definition.kind)
     }
 }
 
-/// An answer, and what it depends on.
+/// A reply, with the journal position that must be durable before it is sent.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) needs: Option<Position>,
@@ -553,7 +563,7 @@ pub(crate) struct Answer {
 }
 
 impl Answer {
-    /// It depends on nothing.
+    /// Creates a response that can be sent immediately.
     pub(crate) fn now(reply: Reply) -> Self {
         Self { needs: None, reply }
     }
@@ -563,7 +573,7 @@ impl Answer {
     }
 }
 
-/// The position of what was just written; none if nothing was, since an empty batch is never durable.
+/// Returns the position of the batch, or `None` if it is empty, because an empty batch never becomes durable.
 pub(crate) fn written(batch: &Batch) -> Option<Position> {
     (!batch.is_empty()).then(|| batch.position())
 }

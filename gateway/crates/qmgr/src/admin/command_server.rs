@@ -1,5 +1,6 @@
-//! The command server's side of the queue manager: whether it runs, and which commands come next. The owner reads the messages,
-//! has their commands done and puts the answers, since messages are not kept here.
+//! The queue manager's part of the command server: whether it is running, and which commands are next. The
+//! caller reads the messages, runs their commands and puts the responses, because message bodies are not kept
+//! here.
 
 use mq_wire::{Chars, QName, Reason};
 use mqsc::{Attribute, Attributes, Keyword};
@@ -9,19 +10,19 @@ use crate::manager::QueueManager;
 use crate::mqi::inquire::COMMAND_QUEUE;
 use crate::mqi::verb::{Effect, Now};
 
-/// Whether it starts with the queue manager (SCMDSERV).
+/// Returns whether the command server starts with the queue manager (SCMDSERV).
 pub(crate) fn starts(queue_manager: &Attributes) -> bool {
     !queue_manager.is(Attribute::SCMDSERV, Keyword::MANUAL)
 }
 
 impl QueueManager {
-    /// The queue for commands in messages.
+    /// Returns the name of the queue that receives command messages.
     pub fn command_queue() -> QName {
         QName(Chars::cut(COMMAND_QUEUE))
     }
 
-    /// Locks the next commands, as [`Self::lock_next`]; none while the command server is stopped. When more come, or it is started,
-    /// the owner hears it with [`Effect::Arrived`].
+    /// Locks the next command messages, like [`Self::lock_next`]. Returns none while the command server is
+    /// stopped. [`Effect::Arrived`] notifies the caller when more arrive or the server is started.
     pub fn next_commands(
         &mut self,
         now: Now,
@@ -30,7 +31,7 @@ impl QueueManager {
         bytes_max: usize,
     ) -> Result<Vec<Locked>, Reason> {
         let queue = Self::command_queue();
-        // Each time: the queue may have been defined again.
+        // Watch on every call, because the queue may have been redefined.
         self.watch(&queue);
         if !self.serves_commands {
             return Ok(Vec::new());
@@ -38,7 +39,7 @@ impl QueueManager {
         self.lock_next(now, &queue, holder, messages_max, bytes_max)
     }
 
-    /// START and STOP CMDSERV. That it runs already, or does not run, is no mistake.
+    /// Runs START CMDSERV or STOP CMDSERV. It is not an error if the server is already in that state.
     pub(crate) fn run_command_server(&mut self, run: bool, out: &mut Vec<Effect>) {
         self.serves_commands = run;
         out.push(Effect::Arrived { queue: Self::command_queue() });

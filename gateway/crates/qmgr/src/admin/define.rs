@@ -1,4 +1,4 @@
-//! DEFINE, ALTER, DELETE: what becomes of definitions, and of those who use them.
+//! Applies DEFINE and ALTER to stored definitions, and to the handles and gets that use them.
 
 use mq_wire::{QName, Reason};
 use mqsc::{Attributes, Name, ObjectKind, Space};
@@ -15,7 +15,7 @@ use crate::queue::special::Specials;
 use crate::trigger::TriggerEvent;
 
 impl QueueManager {
-    /// Takes in a new definition with all its attributes.
+    /// Adds a new definition. `attributes` must be the complete set.
     pub(crate) fn add_definition(
         &mut self,
         now: Now,
@@ -43,8 +43,8 @@ impl QueueManager {
         }
     }
 
-    /// Changes attributes of a queue. Handles whose way is another now are of no more use (2041); gets that wait end
-    /// when gets are inhibited (2016).
+    /// Changes attributes of a queue. Handles whose route changes become invalid (2041). Waiting gets fail if
+    /// gets are inhibited (2016).
     pub(crate) fn alter_queue(
         &mut self,
         now: Now,
@@ -93,7 +93,7 @@ impl QueueManager {
         }
     }
 
-    /// Changes attributes of an object that is no queue.
+    /// Changes attributes of an object other than a queue.
     pub(crate) fn alter_other(
         &mut self,
         now: Now,
@@ -120,7 +120,7 @@ impl QueueManager {
         batch.commit(commit);
     }
 
-    /// Whether somebody has the queue open, by whatever name, or holds messages of it.
+    /// Returns whether the queue is open under any name, or has uncommitted messages.
     pub(crate) fn is_in_use(&self, number: u64) -> bool {
         let held =
             self.directory.local(number).is_some_and(|local| local.open > 0 || local.uncommitted() > 0);
@@ -132,7 +132,7 @@ impl QueueManager {
         })
     }
 
-    /// Whether the attributes would change where messages go, or who may get them.
+    /// Returns whether `attributes` would change where messages are routed, or who may get them.
     pub(crate) fn changes_way(&self, number: u64, attributes: &Attributes) -> bool {
         let Some(object) = self.directory.get(number) else { return false };
         let mut altered = object.definition.attributes.clone();
@@ -140,14 +140,15 @@ impl QueueManager {
         !Facts::of(&altered).same_route(&object.facts)
     }
 
-    /// The attributes that lend themselves to a DEFINE: of the default object of the kind as it now is.
+    /// Returns the attributes that a DEFINE inherits, which are the current ones of the default object for
+    /// `kind`.
     pub(crate) fn lent(&self, kind: ObjectKind) -> Attributes {
         let name = kind.default_object().and_then(|name| QName::new(name).ok());
         let definition = name.and_then(|name| self.definition(kind, Name::from(name)));
         definition.map_or_else(|| Attributes::defaults(kind), |definition| definition.attributes.clone())
     }
 
-    /// An object of this kind.
+    /// Returns the definition with this kind and name.
     pub(crate) fn definition(&self, kind: ObjectKind, name: Name) -> Option<&Definition> {
         let found = match kind {
             ObjectKind::QueueManager => Some(&self.this),
@@ -159,10 +160,10 @@ impl QueueManager {
 }
 
 impl Object {
-    /// The messages in the order that the definition now says.
+    /// Rebuilds the index in the delivery order that the definition specifies.
     fn reorder(&mut self, specials: &Specials) {
         let Some(mut local) = self.local.take() else { return };
-        // Marks are of places, which are others now.
+        // Browse marks refer to index keys, which are about to change.
         local.marks = Marks::default();
         for selection in local.selections.values_mut() {
             selection.reset();

@@ -1,4 +1,4 @@
-//! DISPLAY: the objects that are asked for, in the order of their names, so many a step.
+//! DISPLAY: lists the requested objects in name order, a limited number in each step.
 
 use std::fmt;
 use std::ops::Bound;
@@ -12,23 +12,24 @@ use crate::mqi::verb::Now;
 use crate::object::Definition;
 use crate::queue::Local;
 
-/// Objects that one step looks at.
+/// The maximum number of objects that one step examines.
 const STEP_OBJECTS_MAX: usize = 1_000;
-/// Objects that one step shows. With all attributes each costs more than a put, and applications wait meanwhile.
+/// The maximum number of objects that one step returns. Showing all attributes of an object costs more than a
+/// put, and applications wait in the meantime.
 const STEP_SHOWN_MAX: usize = 4;
 
-/// Where a DISPLAY goes on.
+/// The position from which a DISPLAY continues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DisplayCursor(Behind);
 
-/// The last object that was looked at. One that was deleted meanwhile does as well.
+/// The last object that was examined. It remains a valid position if the object is deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Behind {
     Queue(QName),
     Other(Space, Name),
 }
 
-/// For whoever asks for the steps from outside.
+/// The text form lets an external client request the next step.
 impl fmt::Display for DisplayCursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
@@ -56,8 +57,9 @@ impl FromStr for DisplayCursor {
 }
 
 impl QueueManager {
-    /// One step of a DISPLAY: from the beginning, or behind what the step before has looked at. Ends with where to go
-    /// on, if there may be more. What is defined or deleted between the steps may be shown or not.
+    /// Runs one step of a DISPLAY, from the start or after the cursor `from`. Returns the objects, and a
+    /// cursor if there may be more. Objects that are defined or deleted between steps may or may not be
+    /// shown.
     pub fn display(
         &self,
         now: Now,
@@ -77,7 +79,7 @@ impl QueueManager {
         }
         let mut behind = from.map(|cursor| cursor.0);
         let named = |name: Name| display.pattern.matches(name);
-        // Those that the pattern matches stand together, and it is the first name that could be among them.
+        // Matching names are contiguous in name order, and `first` is their lower bound.
         let (Pattern::Specific(first) | Pattern::Generic(first)) = display.pattern;
         let of_status = kinds.contains(ObjectKind::QueueStatus);
         if !matches!(behind, Some(Behind::Other(..))) && (of_status || kinds.iter().any(ObjectKind::is_queue))
@@ -143,7 +145,7 @@ impl QueueManager {
         })
     }
 
-    /// All steps.
+    /// Runs all steps of a DISPLAY.
     pub(crate) fn display_all(&self, now: Now, display: &Display) -> Vec<DisplayedObject> {
         let (mut objects, mut next) = self.display(now, display, None);
         while next.is_some() {
@@ -154,7 +156,7 @@ impl QueueManager {
         objects
     }
 
-    /// An object as it is shown, if the filter lets it.
+    /// Returns the object's displayed form, or `None` if the filter excludes it.
     fn displayed(
         &self,
         display: &Display,

@@ -1,4 +1,4 @@
-//! Commands of MQSC, done.
+//! Runs MQSC commands.
 
 use mq_wire::{ObjectName, QName, Reason};
 use mqsc::{
@@ -15,8 +15,8 @@ use crate::mqi::verb::{ConnId, Effect, Now};
 use crate::object::defaults;
 
 impl QueueManager {
-    /// Does a command. What it changed is durable with the position of the batch, and not to be told before. (A batch
-    /// that is empty afterwards has nothing to wait for.)
+    /// Runs a command. Its changes are durable at the batch's position, and the outcome must not be reported
+    /// before then. If the batch is still empty afterwards, there is nothing to wait for.
     pub fn run(&mut self, now: Now, command: &Command, batch: &mut Batch, out: &mut Vec<Effect>) -> Outcome {
         let before = self.before(command);
         let outcome = self.run_one(now, command, batch, out);
@@ -26,7 +26,7 @@ impl QueueManager {
     }
 
     fn run_one(&mut self, now: Now, command: &Command, batch: &mut Batch, out: &mut Vec<Effect>) -> Outcome {
-        // MQSC refuses such a record as it is parsed, but PCF does not.
+        // Refuse a record that can never match. The MQSC parser already does so, but the PCF parser does not.
         if let Command::SetChannelAuth(SetChannelAuth { profile, .. })
         | Command::SetAuthority(SetAuthority { profile, .. }) = command
             && let Some(found) = Unmatchable::in_command(command).filter(|found| found.is_refused)
@@ -74,7 +74,7 @@ impl QueueManager {
         done.map_or_else(Outcome::Failed, |()| Outcome::done(command))
     }
 
-    /// Changes records of authority: in one commit, and only if there is room for it.
+    /// Changes CHLAUTH or AUTHREC records in one commit, provided that there is enough disk space.
     fn run_set(
         &mut self,
         name: Name,
@@ -162,7 +162,7 @@ impl QueueManager {
         self.change(now, kind, name, force, attributes, batch, out)
     }
 
-    /// Changes an object that exists. Where its messages go changes under nobody's hands unless it is forced.
+    /// Changes an existing object. The routing of a queue that is in use changes only with `force`.
     #[expect(clippy::too_many_arguments, reason = "what DEFINE with REPLACE and ALTER have in common")]
     fn change(
         &mut self,
@@ -233,14 +233,15 @@ impl QueueManager {
     }
 
     fn forget_authority(&mut self, delete: &Delete, kind: ObjectKind, commit: &mut Commit) {
-        // What has no type of its own is protected by the records of the queue manager.
+        // Kinds without an object type of their own are protected by the queue manager's records.
         let of = ObjectType::of(kind);
         if !delete.keep_authority && of != ObjectType::QMGR {
             self.forget_owners(of, delete.name, commit);
         }
     }
 
-    /// MOVE QLOCAL is the owner's to do, who can read messages: here it is only said whether it may be.
+    /// Checks whether MOVE QLOCAL is allowed. The caller performs the move, because only it can read
+    /// messages.
     fn may_move(&self, from: Name, to: Name, add: bool) -> Result<(), Refusal> {
         for name in [from, to] {
             let kind = ObjectKind::LocalQueue;
@@ -277,8 +278,8 @@ impl QueueManager {
         }
     }
 
-    /// STOP CONN: its unit of work is backed out and its handles are closed, as if its socket had gone. Whatever it still
-    /// calls fails with 2009.
+    /// Runs STOP CONN. The connection's unit of work is backed out and its handles are closed, as if its
+    /// socket had closed. Its later calls fail with 2009.
     fn stop_connection(
         &mut self,
         now: Now,
@@ -297,7 +298,7 @@ impl QueueManager {
         Ok(())
     }
 
-    /// Ends a connection whose socket is still there.
+    /// Closes a connection whose socket is still open.
     pub(crate) fn break_connection(
         &mut self,
         now: Now,
@@ -331,7 +332,7 @@ impl QueueManager {
     }
 }
 
-/// What an object must have that its default does not give.
+/// Checks the required attributes that have no default value.
 fn is_whole(kind: ObjectKind, name: Name, attributes: &Attributes) -> Result<(), Refusal> {
     let needs: &[Attribute] = match kind {
         ObjectKind::Sender => &[Attribute::CONNAME, Attribute::XMITQ],
@@ -341,7 +342,7 @@ fn is_whole(kind: ObjectKind, name: Name, attributes: &Attributes) -> Result<(),
         }
         _ => &[],
     };
-    // That which lends its attributes has none of its own to give.
+    // A default object is only a template, so it may leave these attributes blank.
     if kind.default_object().is_some_and(|default| name.to_string() == default) {
         return Ok(());
     }

@@ -1,4 +1,5 @@
-//! Listeners, services and channel initiators at work: what the owner is asked to start and stop, and what it says became of that.
+//! Tracks running listeners, services and channel initiators. The caller starts and stops them on request,
+//! and reports the result.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -14,51 +15,52 @@ use crate::manager::QueueManager;
 use crate::monitoring::events::Event;
 use crate::mqi::verb::{Effect, Now};
 
-/// What IBM MQ calls a listener that was started without an object.
+/// IBM MQ's name for a listener that was started without a LISTENER object.
 const OWN_LISTENER: &str = "SYSTEM.LISTENER.TCP.1";
 
-/// How far a listener or a service is.
+/// The state of a listener or service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RunState {
-    /// It was asked to start.
+    /// A start was requested.
     Starting,
-    /// It runs.
+    /// The listener or service is running.
     Running,
-    /// It was asked to stop.
+    /// A stop was requested.
     Stopping,
 }
 
-/// What the owner is asked to start: the object as it is defined now.
+/// A request for the caller to start or stop an object, with the object's current definition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RunRequest {
-    /// A listener or a service; a local queue stands for the channel initiator that reads it.
+    /// The kind of object: a listener, a service, or a local queue to denote the channel initiator that reads
+    /// it.
     pub kind: ObjectKind,
-    /// Its name.
+    /// The object's name.
     pub name: Name,
-    /// Its attributes; none: it is to stop.
+    /// The attributes to start the object with, or `None` to stop it.
     pub start: Option<Box<Attributes>>,
 }
 
-/// What runs.
+/// A running listener, service or channel initiator.
 #[derive(Debug)]
 pub(crate) struct Run {
     state: RunState,
     since_ms: u64,
     process: u32,
-    /// As it was defined when it was started.
+    /// The object's attributes at the time it was started.
     attributes: Attributes,
 }
 
-/// All that run, by name.
+/// The running objects, by name.
 pub(crate) type Running = BTreeMap<(Space, Name), Run>;
 
 impl QueueManager {
-    /// Whether SERVICE objects start their programs.
+    /// Returns whether SERVICE objects start their programs.
     pub fn starts_services(&self) -> bool {
         self.settings.services
     }
 
-    /// Whether other machines can reach the owner's listener, or a LISTENER object that runs.
+    /// Returns whether other hosts can reach the caller's listener or a running LISTENER object.
     pub fn is_reachable(&self) -> bool {
         let is_loopback = |run: &Run| {
             let address = run.attributes.text(Attribute::IPADDR).unwrap_or_default();
@@ -88,7 +90,7 @@ impl QueueManager {
         if kind == ObjectKind::Service && !self.settings.services {
             return Ok(());
         }
-        // Nobody keeps account of programs that do a thing and end.
+        // A command service runs once and exits, so it is not tracked.
         if kind == ObjectKind::Service && !attributes.is(Attribute::SERVTYPE, Keyword::SERVER) {
             let request = RunRequest { kind, name, start: Some(Box::new(attributes)) };
             out.push(Effect::Run(Box::new(request)));
@@ -105,7 +107,7 @@ impl QueueManager {
         Ok(())
     }
 
-    /// Asks the owner to start it.
+    /// Marks an object as starting, and requests the caller to start it.
     pub(crate) fn starts(
         &mut self,
         now: Now,
@@ -146,7 +148,8 @@ impl QueueManager {
         }
     }
 
-    /// The owner says that a listener, a service or a channel initiator runs now, in this process, or that it has ended.
+    /// Records that a listener, service or channel initiator is running with this process id, or that it has
+    /// stopped if `process` is `None`.
     pub fn runs(&mut self, now: Now, kind: ObjectKind, name: Name, process: Option<u32>) {
         let key = (kind.space(), name);
         let Some(process) = process else {
@@ -162,7 +165,7 @@ impl QueueManager {
                 }
                 (run.process, run.since_ms) = (process, since_ms);
             }
-            // It ran before this queue manager was recovered.
+            // The object was already running before this queue manager was recovered.
             Entry::Vacant(free) => {
                 let found = self.others.get(&key).map(|definition| definition.attributes.clone());
                 let attributes = found.unwrap_or_default();
@@ -171,8 +174,8 @@ impl QueueManager {
         }
     }
 
-    /// The queue manager serves from now on, and what starts with it: listeners and services with CONTROL(QMGR) or
-    /// CONTROL(STARTONLY), and the channel initiator.
+    /// Raises the start event and starts everything that starts with the queue manager: the channel
+    /// initiator, and listeners and services with CONTROL(QMGR) or CONTROL(STARTONLY).
     pub fn start_with_queue_manager(&mut self, now: Now, out: &mut Vec<Effect>) {
         self.tell(Event::new(Attribute::STRSTPEV, Reason::Q_MGR_ACTIVE));
         self.start_default_initiator(now, out);
@@ -192,12 +195,12 @@ impl QueueManager {
             })
             .collect();
         for (what, name) in found {
-            // One that cannot be is shown as not running, and the owner has logged why.
+            // An object that cannot start is shown as not running, and the caller logs the reason.
             let _ = self.start_other(now, &Start { what, name, ignore_state: true }, out);
         }
     }
 
-    /// DISPLAY LSSTATUS and SVSTATUS: of those that run.
+    /// Runs DISPLAY LSSTATUS and DISPLAY SVSTATUS, which list only running objects.
     pub(crate) fn display_running(&self, display: &Display) -> Vec<DisplayedObject> {
         let mut objects = Vec::new();
         for (kind, space) in

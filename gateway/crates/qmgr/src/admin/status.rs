@@ -1,5 +1,4 @@
-//! DISPLAY of what is at work: QSTATUS, CONN, QMSTATUS. What is only measured with
-//! MONQ is blank without it, as in MQ.
+//! DISPLAY QSTATUS, CONN and QMSTATUS. As in MQ, values that only MONQ measures are blank while it is off.
 
 use mq_wire::{ApplType, ObjectName, OpenOptions};
 use mqsc::{Attribute, Display, DisplayedObject, Keyword, Name, ObjectKind, Value};
@@ -10,7 +9,7 @@ use crate::mqi::connection::{Connection, Handle, Target};
 use crate::mqi::verb::{ConnId, Now};
 use crate::queue::{Local, Object};
 
-/// Options of MQOPEN by their names, for OPENOPTS.
+/// The names of the MQOPEN options, for OPENOPTS.
 const OPEN_OPTIONS: &[(OpenOptions, &str)] = &[
     (OpenOptions::INPUT_AS_Q_DEF, "MQOO_INPUT_AS_Q_DEF"),
     (OpenOptions::INPUT_SHARED, "MQOO_INPUT_SHARED"),
@@ -22,14 +21,14 @@ const OPEN_OPTIONS: &[(OpenOptions, &str)] = &[
     (OpenOptions::FAIL_IF_QUIESCING, "MQOO_FAIL_IF_QUIESCING"),
 ];
 
-/// Whether the attribute is the size of a queue file or of log extents, none of which exist here.
+/// Returns whether the attribute is the size of a queue file or of log extents, neither of which exists here.
 fn is_file_size(kind: ObjectKind, attribute: Attribute) -> bool {
     let word = mqsc::row(kind, attribute).map(mqsc::Row::word);
     matches!(word, Some("CURFSIZE" | "CURMAXFS" | "ARCHSZ" | "MEDIASZ" | "RECSZ" | "REUSESZ"))
 }
 
 impl QueueManager {
-    /// The statuses that are asked for; those of queues go in steps (`display`).
+    /// Returns the requested status objects, except for queue status, which `display` returns in steps.
     pub(crate) fn display_status(&self, now: Now, display: &Display) -> Vec<DisplayedObject> {
         let mut objects = Vec::new();
         let named = |name: Name| display.pattern.matches(name);
@@ -114,7 +113,7 @@ impl QueueManager {
 
     fn connection_status(&self, connection: &Connection, attribute: Attribute) -> Option<Value> {
         let unit = &connection.unit;
-        // What is only got is nowhere in the journal before it is committed.
+        // A unit that has only got messages writes nothing to the journal before it commits.
         let (since_ms, logged_ms) = (unit.since_ms, unit.id.and(unit.since_ms));
         Some(match attribute {
             Attribute::EXTCONN => Value::Text(self.external_name()),
@@ -128,11 +127,11 @@ impl QueueManager {
             }
             Attribute::UOWSTDA => date(since_ms),
             Attribute::UOWSTTI => time(since_ms),
-            // The journal has it when the first put does.
+            // The unit first appears in the journal with its first put.
             Attribute::UOWLOGDA => date(logged_ms),
             Attribute::UOWLOGTI => time(logged_ms),
             Attribute::URTYPE => Value::Keyword(Keyword::QMGR),
-            // Every client's connection is one that its threads share.
+            // Every client connection is shared between the client's threads.
             Attribute::CONNOPTS => Value::List(vec![Value::Text("MQCNO_SHARED_BINDING".to_owned())]),
             Attribute::PID | Attribute::TID => Value::Int(0),
             _ => blank(),
@@ -219,7 +218,7 @@ impl QueueManager {
         })
     }
 
-    /// ACTIVE while a call on the handle waits.
+    /// Returns HSTATE, which is ACTIVE while a call on the handle is waiting.
     fn handle_state(&self, connection: &Connection, number: i32) -> Value {
         let waits = connection.waits.iter().any(|(queue, turn)| {
             let waiter = self.directory.local(*queue).and_then(|local| local.waiting.get(*turn));
@@ -228,7 +227,7 @@ impl QueueManager {
         Value::Keyword(if waits { Keyword::ACTIVE } else { Keyword::INACTIVE })
     }
 
-    /// The identifier of a connection as programs have it: 24 bytes.
+    /// Returns the 24-byte connection identifier that applications see.
     pub(crate) fn connection_id(&self, id: ConnId) -> [u8; 24] {
         let mut bytes = [b' '; 24];
         bytes[..4].copy_from_slice(b"AMQC");
@@ -237,18 +236,19 @@ impl QueueManager {
         bytes
     }
 
-    /// The part of connections' identifiers that is the queue manager's: AMQC and the beginning of its name.
+    /// Returns EXTCONN, the prefix of all connection identifiers: `AMQC` and the start of the queue manager's
+    /// name.
     fn external_name(&self) -> String {
         hex::encode_upper(&self.connection_id(ConnId(0))[..16])
     }
 }
 
-/// The identifier of a connection as it is shown, and named in STOP CONN.
+/// Returns the connection identifier that DISPLAY CONN shows and STOP CONN accepts.
 pub(crate) fn conn_name(id: ConnId) -> Name {
     Name::from(mq_wire::QName(mq_wire::Chars::cut(&format!("{:016X}", id.0))))
 }
 
-/// The channel or the address of a client; nothing of what is at work in the program itself.
+/// Returns a client's channel or address, or an empty text for an in-process connection.
 fn came_from(connection: &Connection, attribute: Attribute) -> Value {
     let text = connection.from.map(|(channel, address)| match attribute {
         Attribute::CHANNEL => channel.to_string(),

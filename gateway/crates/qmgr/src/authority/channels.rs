@@ -1,13 +1,13 @@
-//! Channel authentication records (CHLAUTH), and which of them counts for a connection.
+//! Channel authentication records (CHLAUTH), and which one applies to a connection.
 //!
-//! Of several that match, one that names the channel goes before one with wildcards; then one for a certificate before one for a
-//! user or a queue manager, and that before one for an address (IBM MQ, "Interaction between channel authentication records");
-//! then the more specific one.
+//! If several records match, one that names the channel takes precedence over one with wildcards. Next, a
+//! record for a certificate precedes one for a user or queue manager, which precedes one for an address (IBM
+//! MQ, "Interaction between channel authentication records"). After that, the more specific record wins.
 //!
 //! # Format
 //!
-//! Key: `q` `H`, number (u64, big-endian). Value: that of a definition (`object`), whose name is the profile and whose
-//! attributes tell the rest.
+//! Key: `q` `H`, number (u64, big-endian). Value: an encoded definition (`object`), whose name is the profile
+//! and whose attributes hold the rest.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -23,37 +23,39 @@ use crate::object::Definition;
 
 pub(crate) const PREFIX: &[u8] = b"qH";
 
-/// Stands for all administrators in USERLIST.
+/// The USERLIST entry that matches all administrators.
 pub(crate) const ALL_ADMINISTRATORS: &str = "*MQADMIN";
 
-/// All records. Change them only with [`ChannelRules::insert`] and [`ChannelRules::remove`].
+/// All CHLAUTH records. Change them only with [`ChannelRules::insert`] and [`ChannelRules::remove`].
 #[derive(Debug, Default)]
 pub(crate) struct ChannelRules {
     pub(crate) by_number: BTreeMap<u64, ChannelRule>,
     by_identity: BTreeMap<Identity, u64>,
 }
 
-/// Profile, type, and what [`identity_of`] returns.
+/// A record's profile, its type, and the result of [`identity_of`].
 type Identity = (Name, ObjectKind, Vec<String>);
 
-/// A record, and what of it is compared.
+/// A CHLAUTH record, with its patterns parsed for matching.
 #[derive(Debug, Clone)]
 pub(crate) struct ChannelRule {
     pub(crate) definition: Definition,
     pub(crate) unmatchable: Option<Box<Unmatchable>>,
-    /// ADDRESS, or each of ADDRLIST; none matches any. A host name is left out, and so matches nothing.
+    /// The ADDRESS, or each item of ADDRLIST. `None` matches any address. Host names are omitted, so they
+    /// match nothing.
     addresses: Vec<Option<AddressPattern>>,
-    /// SSLPEER and SSLCERTI. `None` matches nothing: an earlier release stored these values unchecked.
+    /// The parsed SSLPEER and SSLCERTI. `None` matches nothing, and can occur because an earlier release
+    /// stored these values unchecked.
     certificate: Option<(PeerName, Option<PeerName>)>,
 }
 
-/// What a connection shows of itself.
+/// The properties of a connection that records are matched against.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Shown<'a> {
     pub(crate) channel: ChannelName,
     pub(crate) address: IpAddr,
     pub(crate) user: &'a str,
-    /// Of message channels.
+    /// The partner's queue manager. Set only for message channels.
     pub(crate) q_mgr: Option<&'a str>,
     pub(crate) tls: Option<&'a TlsSession>,
 }
@@ -85,23 +87,24 @@ impl ChannelRule {
         self.definition.attributes.text(attribute).unwrap_or_default()
     }
 
-    /// As whom it lets act; none leaves that to the channel.
+    /// Returns the user that the record maps to, or `None` if the channel decides.
     pub(crate) fn user(&self) -> Option<UserId> {
         let leaves = self.definition.attributes.is(Attribute::USERSRC, Keyword::CHANNEL);
         (!leaves).then(|| UserId::cut(self.text(Attribute::MCAUSER)))
     }
 
-    /// Whether it is for queue managers, or for certain addresses. One for all addresses is usually meant for clients with passwords.
+    /// Returns whether the record names queue managers or specific addresses. A record for all addresses is
+    /// usually meant for clients with passwords.
     pub(crate) fn names_caller(&self) -> bool {
         self.kind() == ObjectKind::QueueManagerMap || self.addresses.iter().any(Option::is_some)
     }
 
-    /// Whether it only says what it would refuse.
+    /// Returns whether the record only warns instead of refusing.
     pub(crate) fn warns(&self) -> bool {
         self.definition.attributes.is(Attribute::WARN, Keyword::YES)
     }
 
-    /// The command that made it, in short: what an operator looks for.
+    /// Returns a short form of the command that created the record, so that an operator can find it.
     pub(crate) fn describe(&self) -> String {
         let (_, kind) = self.kind().type_words().unwrap_or_default();
         let mut text = format!("CHLAUTH({}) TYPE({kind})", self.definition.name);
@@ -125,7 +128,7 @@ impl ChannelRule {
         text
     }
 
-    /// The command that lets a connection through which it refuses.
+    /// Returns a command that would admit a connection that this record refuses.
     pub(crate) fn lifted_for(&self, channel: ChannelName, address: IpAddr) -> String {
         let (_, kind) = self.kind().type_words().unwrap_or_default();
         match self.kind() {
@@ -137,7 +140,7 @@ impl ChannelRule {
                 let item = list.into_iter().zip(&self.addresses).find(matches).map_or("*", |(item, _)| item);
                 format!("SET CHLAUTH('*') TYPE({kind}) ADDRLIST('{item}') ACTION(REMOVE)")
             }
-            // The record of the channel itself counts instead.
+            // A record for the exact channel name overrides this one.
             ObjectKind::BlockUser => {
                 format!("SET CHLAUTH('{channel}') TYPE({kind}) USERLIST('nobody') ACTION(REPLACE)")
             }
@@ -155,7 +158,7 @@ impl ChannelRule {
         }
     }
 
-    /// Whether it is about channels of this name.
+    /// Returns whether the record's profile matches the channel name.
     pub(crate) fn is_about(&self, channel: ChannelName) -> bool {
         profile::matches_text(self.definition.name.object().0.trimmed(), channel.trimmed())
     }
@@ -166,7 +169,7 @@ impl ChannelRule {
         self.addresses.iter().any(matches)
     }
 
-    /// Whether it is a mapping, and for such a connection.
+    /// Returns whether the record is a mapping that matches the connection.
     fn maps(&self, shown: &Shown<'_>) -> bool {
         let who = match self.kind() {
             ObjectKind::AddressMap => true,
@@ -185,7 +188,7 @@ impl ChannelRule {
         who && self.is_about(shown.channel) && self.matches_address(shown.address)
     }
 
-    /// Which of two mappings counts: that one is less.
+    /// Orders two records by precedence. The one that applies compares as less.
     fn before(&self, other: &Self) -> Ordering {
         let profile = |rule: &Self| rule.definition.name.object();
         let is_generic = |rule: &Self| profile::is_generic(profile(rule).0.trimmed());
@@ -214,19 +217,20 @@ impl ChannelRule {
 }
 
 impl ChannelRules {
-    /// The record that blocks the address, whatever the channel.
+    /// Returns the record that blocks the address on all channels.
     pub(crate) fn blocked_address(&self, address: IpAddr) -> Option<&ChannelRule> {
         self.of(ObjectKind::BlockAddress).find(|rule| rule.matches_address(address))
     }
 
-    /// The mappings that match, the one that counts first.
+    /// Returns the matching mappings in order of precedence.
     pub(crate) fn mappings(&self, shown: &Shown<'_>) -> Vec<&ChannelRule> {
         let mut found: Vec<_> = self.by_number.values().filter(|rule| rule.maps(shown)).collect();
         found.sort_by(|one, other| one.before(other));
         found
     }
 
-    /// The record that blocks the user that a connection would act as. The most specific profile says who is blocked.
+    /// Returns the record that blocks the user that a connection would act as. Only the most specific profile
+    /// is consulted.
     pub(crate) fn blocked_user(
         &self,
         channel: ChannelName,
@@ -245,12 +249,12 @@ impl ChannelRules {
         self.by_number.values().filter(move |rule| rule.kind() == kind)
     }
 
-    /// The record with the same identity: what SET CHLAUTH is about.
+    /// Returns the number of the record with the same identity, which is the one that SET CHLAUTH changes.
     pub(crate) fn same(&self, kind: ObjectKind, profile: Name, attributes: &mqsc::Attributes) -> Option<u64> {
         self.by_identity.get(&(profile, kind, identity_of(attributes))).copied()
     }
 
-    /// The numbers of a profile's records, of one type or of all.
+    /// Returns the numbers of a profile's records, of one type or of all types.
     pub(crate) fn of_profile(&self, profile: Name, kind: Option<ObjectKind>) -> Vec<u64> {
         let from = self.by_identity.range((profile, ObjectKind::QueueManager, Vec::new())..);
         let records = from.take_while(|((name, ..), _)| *name == profile);
@@ -265,13 +269,13 @@ impl ChannelRules {
         self.by_number.insert(number, rule);
     }
 
-    /// Returns whether there was such a record.
+    /// Removes a record, and returns whether it existed.
     pub(crate) fn remove(&mut self, number: u64) -> bool {
         self.by_number.remove(&number).and_then(|rule| self.by_identity.remove(&rule.identity())).is_some()
     }
 }
 
-/// What tells records of one type and profile apart.
+/// Returns the values that distinguish records of the same type and profile.
 fn identity_of(attributes: &mqsc::Attributes) -> Vec<String> {
     [Attribute::ADDRESS, Attribute::CLNTUSER, Attribute::QMNAME, Attribute::SSLPEER, Attribute::SSLCERTI]
         .map(|attribute| match attributes.text(attribute).unwrap_or_default() {
@@ -281,7 +285,7 @@ fn identity_of(attributes: &mqsc::Attributes) -> Vec<String> {
         .to_vec()
 }
 
-/// The texts of a list.
+/// Returns the text values of a list.
 pub(crate) fn texts(list: &[Value]) -> Vec<&str> {
     list.iter()
         .filter_map(|value| if let Value::Text(text) = value { Some(text.as_str()) } else { None })

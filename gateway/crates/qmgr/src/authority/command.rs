@@ -1,5 +1,5 @@
-//! Commands of somebody who is no administrator by other means: what each needs of which object (IBM MQ, "Authorizations for MQSC
-//! commands in escape PCFs").
+//! Authorizes the commands of users who are not already known to be administrators, by the authorities that
+//! each command requires (IBM MQ, "Authorizations for MQSC commands in escape PCFs").
 
 use mq_wire::{Reason, UserId};
 use mqsc::{Command, Define, DisplayedObject, Name, ObjectKind, Outcome, Pattern, Refusal, Runs, Stop};
@@ -12,8 +12,8 @@ use crate::manager::QueueManager;
 use crate::mqi::verb::{Effect, Now};
 
 impl QueueManager {
-    /// As [`Self::run`], for somebody whose command came in a message: what the user has no authority for is refused (AMQ8135,
-    /// 2035), and what it may not see is not shown.
+    /// Like [`Self::run`], for a command that `user` sent in a message. A command without the required
+    /// authority is refused (AMQ8135, 2035), and objects that the user may not display are omitted.
     pub fn run_as(
         &mut self,
         user: UserId,
@@ -35,12 +35,12 @@ impl QueueManager {
         }
     }
 
-    /// Whether somebody may give a command. What a DISPLAY finds goes through [`Self::visible`].
+    /// Checks whether the user may run a command. Filter the results of a DISPLAY with [`Self::visible`].
     pub fn may_run(&mut self, user: UserId, command: &Command) -> Result<(), Refusal> {
         self.rules.authorities.learn(user, &*self.settings.accounts);
         let first = needs(command, |kind, name| self.definition(kind, name).is_some());
         let further = match command {
-            // It copies what DISPLAY would show, and passwords.
+            // LIKE copies everything that DISPLAY would show, and passwords too.
             Command::Define(Define { kind, like: Some(like), .. }) => {
                 Some((ObjectType::of(*kind), *like, Granted::DSP))
             }
@@ -50,7 +50,7 @@ impl QueueManager {
         std::iter::once(first).chain(further).try_for_each(|needed| self.command_needs(user, needed))
     }
 
-    /// Whether the giver of the command that is being done may reset the statistics of a queue.
+    /// Returns whether the user of the current command may reset the statistics of a queue.
     pub(crate) fn may_reset(&self, queue: Name) -> bool {
         let granted = |user| self.rules.authorities.granted(user, ObjectType::QUEUE, queue);
         self.giver.is_none_or(|user| granted(user).contains(Granted::DSP | Granted::CHG))
@@ -75,7 +75,7 @@ impl QueueManager {
         Err(Refusal::Reason { name, reason: Reason::NOT_AUTHORIZED })
     }
 
-    /// Of what a DISPLAY has found, what the user may see.
+    /// Filters the results of a DISPLAY down to the objects that the user may display.
     pub fn visible(&mut self, user: UserId, mut objects: Vec<DisplayedObject>) -> Vec<DisplayedObject> {
         self.rules.authorities.learn(user, &*self.settings.accounts);
         let authorities = &self.rules.authorities;
@@ -89,7 +89,7 @@ impl QueueManager {
     }
 }
 
-/// The object that must allow the command, and what.
+/// Returns the object that a command is checked against, and the authorities that it requires.
 fn needs(command: &Command, exists: impl Fn(ObjectKind, Name) -> bool) -> (ObjectType, Name, Granted) {
     let this = |granted| (ObjectType::QMGR, self_name(), granted);
     let object = |kind: ObjectKind, name: Name, granted| match ObjectType::of(kind) {
@@ -124,7 +124,7 @@ fn needs(command: &Command, exists: impl Fn(ObjectKind, Name) -> bool) -> (Objec
         Command::ResetChannel { channel, .. } | Command::ResolveChannel { channel, .. } => {
             object(ObjectKind::Sender, *channel, Granted::CTRLX)
         }
-        // Each object that it finds is looked at.
+        // Each object that the command finds is checked separately.
         Command::Display(_) | Command::ResetQueueStatistics { .. } | Command::End => this(Granted::NONE),
         Command::PingQueueManager => this(Granted::DSP),
         Command::Stop(Stop::Connection { .. })

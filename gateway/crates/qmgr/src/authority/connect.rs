@@ -1,16 +1,17 @@
-//! MQCONN through a channel: who the connection acts as, or why it is refused
-//! (IBM MQ, "Determining which user is used for authorization").
+//! Decides which user an MQCONN through a channel acts as, or why it is refused (IBM MQ, "Determining which
+//! user is used for authorization").
 //!
-//! 1. An address that is blocked is refused.
-//! 2. Credentials that cannot be verified are refused, unless CHCKCLNT(NONE). While no user is defined, they are ignored.
-//! 3. The user is, each overriding the one before: the client's word; MCAUSER of the channel; the user of right credentials, with
-//!    ADOPTCTX(YES); MCAUSER of the mapping that counts.
-//!    Developer queue managers let in whom nobody vouches for: a client of this machine that comes by its own word alone, with a
-//!    name that nothing here knows, acts as `app`.
-//! 4. Where credentials are required, by the queue manager, the mapping, or a listener that other machines can reach, a
-//!    connection without right ones is refused. For the listener's requirement, a certificate that SSLPEER or an SSLPEERMAP
-//!    record names takes their place, provided that MCAUSER gives it a user.
-//! 5. A user that is blocked is refused, and one that may not connect.
+//! 1. A blocked address is refused.
+//! 2. Credentials that cannot be verified are refused, unless CHCKCLNT(NONE). While no user is defined, they
+//!    are ignored.
+//! 3. The user is chosen from these, each overriding the previous one: the name that the client asserts; the
+//!    channel's MCAUSER; the user of valid credentials, with ADOPTCTX(YES); the MCAUSER of the applicable
+//!    mapping. A developer queue manager admits guests: a local client with only an asserted name, which is
+//!    unknown here, acts as `app`.
+//! 4. If the queue manager, the mapping, or a listener that other hosts can reach requires credentials, a
+//!    connection without valid ones is refused. A certificate that SSLPEER or an SSLPEERMAP record names
+//!    satisfies the listener's requirement, provided that MCAUSER gives it a user.
+//! 5. A user that is blocked, or that lacks the authority to connect, is refused.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -26,60 +27,61 @@ use crate::manager::QueueManager;
 use crate::mqi::verb::Connect;
 use crate::object::defaults;
 
-/// What came of user and password.
+/// The result of checking a client's user name and password.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Login {
-    /// There was no password.
+    /// The client sent no password.
     None,
     /// The user is not defined.
     Unknown,
-    /// The password is that of the user.
+    /// The password is correct.
     Right,
-    /// It is not.
+    /// The password is incorrect.
     Wrong,
 }
 
-/// How a client came.
+/// How a client connected, and the result of its authentication.
 #[derive(Debug, Clone, Copy)]
 pub struct Arrival {
-    /// Through which channel.
+    /// The channel that the client connected through.
     pub channel: ChannelName,
-    /// From where.
+    /// The client's address.
     pub address: IpAddr,
-    /// What came of its credentials.
+    /// The result of checking the client's credentials.
     pub login: Login,
-    /// Whether its listener can be reached from other machines: credentials are required there.
+    /// Whether other hosts can reach the listener, in which case credentials are required.
     pub exposed: bool,
-    /// As whom the security exit of the channel wants it to act.
+    /// The user that the channel's security exit assigned, if any.
     pub exit_user: Option<UserId>,
 }
 
-/// What the queue manager wants of clients.
+/// The CONNAUTH settings that apply to clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Wanted {
-    /// CHCKCLNT in force.
+    /// The effective CHCKCLNT.
     pub(crate) check: Keyword,
-    /// ADOPTCTX
+    /// Whether ADOPTCTX is enabled.
     adopts: bool,
     /// FAILDLAY in seconds.
     pub(crate) delay_s: u32,
 }
 
-/// The answer, and how it came about.
+/// The result of a connection check, and the records that led to it.
 #[derive(Debug)]
 pub(crate) struct Decision<'a> {
-    /// As whom it acts, or would.
+    /// The user that the connection acts as, or would act as.
     pub(crate) user: UserId,
-    /// The record that maps it, or blocks it.
+    /// The record that maps or blocks the connection.
     pub(crate) record: Option<&'a ChannelRule>,
-    /// Why it is refused.
+    /// The reason, if the connection is refused.
     pub(crate) refused: Option<Box<Refused>>,
-    /// What would have refused it, but only warns.
+    /// The refusals by records that only warn.
     pub(crate) warned: Vec<Refused>,
 }
 
 impl QueueManager {
-    /// CONNAUTH as it is in force. One that names nothing lets nobody in without credentials, which nobody can have.
+    /// Returns the effective CONNAUTH settings. If CONNAUTH names an object that does not exist, credentials
+    /// are required.
     pub(crate) fn wanted_of_clients(&self, exposed: bool) -> Wanted {
         let name = self.this.attributes.name(Attribute::CONNAUTH).unwrap_or_default();
         let object = self.others.get(&(Space::AuthInfo, Name::from(mq_wire::QName(name.0))));
@@ -99,12 +101,13 @@ impl QueueManager {
         }
     }
 
-    /// What a client waits for the answer to wrong credentials (FAILDLAY).
+    /// Returns how long the response to invalid credentials is delayed (FAILDLAY).
     pub fn fail_delay(&self) -> Duration {
         Duration::from_secs(self.wanted_of_clients(false).delay_s.into())
     }
 
-    /// Whether a name that a client gives itself is nobody's, on a queue manager for developers.
+    /// Returns whether a developer queue manager treats the client as a guest, because it is local and its
+    /// asserted name is unknown.
     fn is_guest(&self, user: UserId, arrival: &Arrival) -> bool {
         self.settings.dev_objects
             && arrival.address.to_canonical().is_loopback()
@@ -114,12 +117,14 @@ impl QueueManager {
             && !self.rules.authorities.names(user)
     }
 
-    /// Whether they are, since others can reach the listener. With `--insecure` they are as soon as anybody can have some.
+    /// Returns whether credentials are required because other hosts can reach the listener. With
+    /// `--insecure`, they are required only once a user is defined.
     pub(crate) fn are_credentials_required(&self, exposed: bool) -> bool {
         exposed && !(self.settings.insecure && self.settings.accounts.is_empty())
     }
 
-    /// Decides, and notes what was refused.
+    /// Returns the rights of a client connection, or `None` if it is refused. Records any refusals and
+    /// warnings.
     pub(crate) fn admit(
         &mut self,
         connect: &Connect,
@@ -146,13 +151,13 @@ impl QueueManager {
         decision
     }
 
-    /// The records of channels, if they are in force.
+    /// Returns the CHLAUTH records if CHLAUTH is enabled.
     pub(super) fn channel_rules(&self) -> Option<&ChannelRules> {
         let in_force = self.this.attributes.is(Attribute::CHLAUTH, Keyword::ENABLED);
         in_force.then_some(&self.rules.channels)
     }
 
-    /// The steps of this module's text, up to the one that refuses.
+    /// Runs the steps in the module documentation, and stops at the first refusal.
     fn judge<'a>(
         &'a self,
         arrival: &Arrival,
@@ -248,18 +253,18 @@ impl Arrival {
     }
 }
 
-/// The name of the queue manager's own records.
+/// Returns the profile name of the queue manager's own authority records.
 pub(crate) fn self_name() -> Name {
     Name::from(mq_wire::QName(mq_wire::Chars::cut(SELF)))
 }
 
 impl<'a> Decision<'a> {
-    /// Nothing is said yet.
+    /// Creates a decision to which no record has been applied yet.
     pub(super) fn of(user: UserId) -> Self {
         Self { user, record: None, refused: None, warned: Vec::new() }
     }
 
-    /// The mapping that counts, if one does.
+    /// Returns the applicable mapping, if there is one, or an error if it denies access.
     pub(super) fn mapping(
         &mut self,
         rules: Option<&'a ChannelRules>,
@@ -271,13 +276,13 @@ impl<'a> Decision<'a> {
                 self.record = Some(rule);
                 return Ok(Some(rule));
             }
-            // One that only warns leaves it to the next.
+            // A record that only warns falls through to the next one.
             self.blocked(rule, arrival)?;
         }
         Ok(None)
     }
 
-    /// A rule says no. Whether that is the end of it: some only warn.
+    /// Applies a blocking record. Returns an error unless the record only warns.
     pub(super) fn blocked(&mut self, rule: &'a ChannelRule, arrival: &Arrival) -> Result<(), Box<Refused>> {
         let remedy = rule.lifted_for(arrival.channel, arrival.address);
         let refused = arrival.refused(self.user, rule.describe(), remedy);

@@ -1,11 +1,11 @@
-//! Authorities as a set of bits, and which there are for which type of object (IBM MQ reference, "setmqaut").
+//! Sets of authorities, and the authorities that apply to each object type (IBM MQ reference, "setmqaut").
 
 use std::fmt;
 use std::ops::BitOr;
 
 use mqsc::{Keyword, ObjectKind, Value};
 
-/// What somebody may do with an object.
+/// A set of authorities for an object.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Granted(u32);
 
@@ -15,7 +15,8 @@ macro_rules! authorities {
             $(pub(crate) const $name: Self = Self(1 << $bit);)+
         }
 
-        /// Each with its word, in the order in which they are shown. The bits stand in records: none is ever another.
+        /// Each authority with its keyword, in display order. The bits are stored in records, so they must
+        /// never change.
         const WORDS: &[(Granted, Keyword)] = &[$((Granted::$name, Keyword::$name)),+];
     };
 }
@@ -67,7 +68,8 @@ impl Granted {
         Self(self.0 & !other.0)
     }
 
-    /// What the words of a list stand for with an object of this type; `ALL` and its like are what there is for the type.
+    /// Parses a list of authority keywords. `ALL`, `ALLMQI` and `ALLADM` expand to the authorities of the
+    /// object type.
     pub(crate) fn read(of: ObjectType, words: &[Value]) -> Self {
         let one = |value: &Value| match value {
             Value::Keyword(Keyword::ALL) => of.calls() | of.administration(),
@@ -81,7 +83,7 @@ impl Granted {
         words.iter().map(one).fold(Self::NONE, Self::bitor)
     }
 
-    /// As AUTHLIST shows it.
+    /// Returns the keywords that AUTHLIST shows.
     pub(crate) fn words(self) -> Value {
         let words = WORDS.iter().filter(|(granted, _)| self.contains(*granted));
         let mut list: Vec<Value> = words.map(|(_, word)| Value::Keyword(*word)).collect();
@@ -117,7 +119,7 @@ impl fmt::Debug for Granted {
     }
 }
 
-/// OBJTYPE of an authority record.
+/// The OBJTYPE of an authority record.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ObjectType(pub(crate) Keyword);
 
@@ -127,7 +129,7 @@ impl ObjectType {
     pub(crate) const PROCESS: Self = Self(Keyword::PROCESS);
     pub(crate) const NAMELIST: Self = Self(Keyword::NAMELIST);
 
-    /// The type that a kind of objects is to the records.
+    /// Returns the object type whose records protect objects of this kind.
     pub(crate) fn of(kind: ObjectKind) -> Self {
         Self(match kind {
             kind if kind.is_queue() => Keyword::QUEUE,
@@ -147,7 +149,7 @@ impl ObjectType {
         })
     }
 
-    /// ALLMQI
+    /// Returns the authorities that ALLMQI grants.
     fn calls(self) -> Granted {
         use Granted as G;
         match self.0 {
@@ -160,7 +162,7 @@ impl ObjectType {
         }
     }
 
-    /// ALLADM
+    /// Returns the authorities that ALLADM grants.
     fn administration(self) -> Granted {
         use Granted as G;
         match self.0 {

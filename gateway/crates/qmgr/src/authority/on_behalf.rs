@@ -1,5 +1,6 @@
-//! What the queue manager or its owner puts where somebody's message says: reports, answers to commands, messages passed on. Without a
-//! look at the sender's rights, whoever may put to one queue could have anything written to all others.
+//! Authorizes puts whose destination is chosen by a user's message: reports, command responses and forwarded
+//! messages. Without a check of the sender's rights, a user who may put to one queue could have anything
+//! written to every other queue.
 
 use mq_wire::{Mqod, OpenOptions, QMgrName, QName, Reason, UserId};
 
@@ -8,9 +9,10 @@ use crate::manager::QueueManager;
 use crate::object::Dynamic;
 
 impl QueueManager {
-    /// Whether something may be put to a queue because a message of this user says so: if the user may put there, or the queue is a
-    /// dynamic one, as queues for answers are. A message without context has the rights of `nobody`. A user of whom nothing is known
-    /// here has come through a channel or a source, which was let in as a whole.
+    /// Checks a put that a message from `user` requests. It is allowed if the user may put to the queue, or
+    /// if the queue is dynamic, as reply queues are. A message without context has the rights of `nobody`. A
+    /// user that is unknown here is allowed, because the message arrived through a channel or source that was
+    /// authorized as a whole.
     pub fn may_put_for(&mut self, user: UserId, queue: QName, q_mgr: QMgrName) -> Result<(), Reason> {
         let user = match user {
             user if user.is_blank() => UserId::cut(EVERYBODY),

@@ -1,5 +1,6 @@
-//! MQOPEN, MQPUT1 and MQCLOSE: options as authorities (IBM MQ, "Authorizations for MQI calls"). Asked for is the object that is
-//! named, not where its name leads; but what a device puts ends on no SYSTEM and no transmission queue, by whatever name.
+//! Authorizes MQOPEN, MQPUT1 and MQCLOSE by mapping their options to authorities (IBM MQ, "Authorizations for
+//! MQI calls"). The check applies to the named object, not to the one that it resolves to. However, a device
+//! can never put to a SYSTEM or transmission queue, under any name.
 
 use mq_wire::{OpenOptions, Reason, UserId};
 use mqsc::Name;
@@ -10,17 +11,17 @@ use super::records::Entity;
 use super::{ADMINISTRATORS, Refused, RefusedCall, Rights, profile};
 use crate::manager::QueueManager;
 
-/// What is to be opened, and for what.
+/// The object and options of an open that needs authorization.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Asked {
     pub(crate) of: ObjectType,
     pub(crate) name: Name,
     pub(crate) options: OpenOptions,
-    /// AlternateUserId of the descriptor.
+    /// The AlternateUserId of the object descriptor.
     pub(crate) alternate: UserId,
 }
 
-/// Options and the authorities that they need: at the object, and at the queue manager too.
+/// Each open option, with the authorities that it requires on the object and on the queue manager.
 const OPTIONS: &[(OpenOptions, Granted, Granted)] = &[
     (OpenOptions::INPUT_AS_Q_DEF, Granted::GET, Granted::NONE),
     (OpenOptions::INPUT_SHARED, Granted::GET, Granted::NONE),
@@ -35,14 +36,14 @@ const OPTIONS: &[(OpenOptions, Granted, Granted)] = &[
     (OpenOptions::SET_ALL_CONTEXT, Granted::SETALL, Granted::SETALL),
 ];
 
-/// What devices and reports never do.
+/// The options that devices and reports may never use.
 const NOT_FOR_DEVICES: OpenOptions = OpenOptions::SET_IDENTITY_CONTEXT
     .union(OpenOptions::SET_ALL_CONTEXT)
     .union(OpenOptions::SET)
     .union(OpenOptions::ALTERNATE_USER_AUTHORITY);
 
 impl QueueManager {
-    /// Whether an object may be opened so (2035).
+    /// Checks whether the object may be opened with these options (2035).
     pub(crate) fn authorise(&mut self, rights: Rights, asked: Asked) -> Result<(), Reason> {
         let (device, user) = match rights {
             Rights::Admin => return Ok(()),
@@ -89,9 +90,10 @@ impl QueueManager {
         Err(Reason::NOT_AUTHORIZED)
     }
 
-    /// Notes that a device may not put there. Whoever it acts as: no record allows that.
+    /// Refuses a device's put to a protected queue. No authority record can allow it, whichever user the
+    /// device acts as.
     pub(crate) fn refuse_device(&mut self, rights: Rights, name: Name) -> Reason {
-        // A report that finds no way is a dead letter, and no event.
+        // An undeliverable report becomes a dead letter, and raises no event.
         if let Rights::DeviceAs(user) = rights {
             let rule = "devices cannot use SYSTEM, initiation or transmission queues".to_owned();
             let asked = format!("put to {name}");
@@ -100,7 +102,8 @@ impl QueueManager {
         Reason::NOT_AUTHORIZED
     }
 
-    /// Whether a dynamic queue may be given this name: those of the queue manager's own objects are for administrators (2035).
+    /// Checks the name of a new dynamic queue. Names that start with `SYSTEM.` are reserved for
+    /// administrators (2035).
     pub(crate) fn authorise_dynamic(&mut self, rights: Rights, name: Name) -> Result<(), Reason> {
         let user = match rights {
             _ if !is_system(name) => return Ok(()),
@@ -115,7 +118,7 @@ impl QueueManager {
         Err(Reason::NOT_AUTHORIZED)
     }
 
-    /// Whether a permanent dynamic queue may be deleted by closing it (2035).
+    /// Checks whether a permanent dynamic queue may be deleted by closing it (2035).
     pub(crate) fn authorise_delete(&mut self, rights: Rights, name: Name, purge: bool) -> Result<(), Reason> {
         let Rights::User(user) = rights else { return Ok(()) };
         let needs = if purge { Granted::DLT | Granted::CLR } else { Granted::DLT };
@@ -129,20 +132,21 @@ impl QueueManager {
         Err(Reason::NOT_AUTHORIZED)
     }
 
-    /// What a user may do with an object.
+    /// Returns the user's effective authorities for an object.
     pub(crate) fn may(&mut self, user: UserId, of: ObjectType, name: Name) -> Granted {
         self.rules.authorities.learn(user, &*self.settings.accounts);
         self.rules.authorities.granted(user, of, name)
     }
 
-    /// Whether a user is one of the administrators.
+    /// Returns whether the user is an administrator.
     pub(crate) fn is_administrator(&self, user: UserId) -> bool {
         let groups = || self.settings.accounts.groups(&user);
         user.trimmed() == ADMINISTRATORS.as_bytes() || groups().iter().any(|group| group == ADMINISTRATORS)
     }
 
-    /// Which record says so, and the command that would change it. That makes a record for just this object, which has to give again
-    /// what a profile with wildcards gave.
+    /// Returns a description of the deciding record, and a command that would grant the access. The command
+    /// creates a record for exactly this object, so it must repeat the authorities that a generic profile
+    /// granted.
     pub(crate) fn why_not(
         &self,
         user: UserId,
@@ -177,7 +181,7 @@ impl QueueManager {
     }
 }
 
-/// Whether the name is one of the queue manager's own.
+/// Returns whether the name starts with `SYSTEM.`.
 pub(crate) fn is_system(name: Name) -> bool {
     name.object().0.trimmed().starts_with(b"SYSTEM.")
 }

@@ -1,12 +1,14 @@
-//! A queue manager that calls through a message channel: the same records as for clients, without passwords.
+//! Authorizes a queue manager that connects through a message channel. It uses the same records as clients,
+//! but no passwords.
 //!
-//! 1. An address that is blocked is refused.
-//! 2. Its messages are put as the user that the security exit names, else as MCAUSER of the mapping that counts, else as that of
-//!    the channel; without any as the queue manager itself, which no record can name.
-//! 3. Where clients need credentials because other machines can reach the listener, a mapping must name the partner or its address,
-//!    its certificate must be named, or the channel must have a security exit.
-//!    Else the name of any receiver would be a way round all passwords.
-//! 4. A user that is blocked is refused.
+//! 1. A blocked address is refused.
+//! 2. Messages are put as the user that the security exit names, else as the MCAUSER of the applicable
+//!    mapping, else as the channel's MCAUSER. Without any of these, they are put as the queue manager itself,
+//!    which no record can name.
+//! 3. If clients need credentials because other hosts can reach the listener, then a mapping must name the
+//!    partner or its address, its certificate must be named, or the channel must have a security exit.
+//!    Otherwise, the name of any receiver channel would bypass all passwords.
+//! 4. A blocked user is refused.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -20,7 +22,8 @@ use crate::channels::{CallRefusal, PartnerCall};
 use crate::manager::QueueManager;
 
 impl QueueManager {
-    /// As whom the messages of a partner are put; blank is the queue manager. `agent` is MCAUSER of the channel.
+    /// Authorizes a partner, and returns the user that its messages are put as. Blank means the queue
+    /// manager. `agent` is the channel's MCAUSER.
     pub(crate) fn admit_partner(
         &mut self,
         call: &PartnerCall,
@@ -40,7 +43,7 @@ impl QueueManager {
         outcome
     }
 
-    /// The same before the security exit has run: only a refusal is told of.
+    /// Checks a partner before the security exit has run. Records a refusal, but no warnings.
     pub(crate) fn preview_partner(
         &mut self,
         call: &PartnerCall,
@@ -56,7 +59,8 @@ impl QueueManager {
         Err(CallRefusal::Blocked)
     }
 
-    /// Whether a client may have a channel defined. It has given no password yet, so its address is all that can speak for it.
+    /// Returns whether a client may cause a channel to be defined automatically. It has sent no password yet,
+    /// so only its address can be checked.
     pub(crate) fn may_have_defined(&self, channel: ChannelName, address: IpAddr, exposed: bool) -> bool {
         let arrival = Arrival { channel, address, login: Login::None, exposed, exit_user: None };
         let (rules, mut decision) = (self.channel_rules(), Decision::of(UserId::BLANK));
@@ -68,7 +72,7 @@ impl QueueManager {
         self.is_expected(&arrival, mapping.unwrap_or_default())
     }
 
-    /// Step 3.
+    /// Returns whether the partner is admitted without a certificate (step 3 in the module documentation).
     fn is_expected(&self, arrival: &Arrival, mapping: Option<&ChannelRule>) -> bool {
         let definition = self.others.get(&(Space::Channel, Name::from(arrival.channel)));
         let exit = definition.and_then(|definition| definition.attributes.text(Attribute::SCYEXIT));

@@ -1,18 +1,20 @@
-//! Names with wildcards. Those of authority records know qualifiers (IBM MQ, "Using OAM generic profiles"): `?` is one
-//! character, `*` any characters of one qualifier, `**` any qualifiers. Those of channels do not: `*` is any characters.
+//! Matches and ranks names with wildcards. In authority records, names consist of qualifiers (IBM MQ, "Using
+//! OAM generic profiles"): `?` matches one character, `*` any characters within a qualifier, and `**` any
+//! number of qualifiers. In channel records, `*` matches any characters.
 
 use std::cmp::Ordering;
 
-/// Whether a name has wildcards in it.
+/// Returns whether a profile contains wildcards.
 pub(crate) fn is_generic(profile: &[u8]) -> bool {
     profile.iter().any(|byte| matches!(byte, b'*' | b'?'))
 }
 
-/// Whether a profile of an authority record is about an object of this name.
+/// Returns whether the profile of an authority record matches an object name.
 pub(crate) fn matches(profile: &[u8], name: &[u8]) -> bool {
     let mut qualifiers = profile.split(|byte| *byte == b'.');
     let mut names = name.split(|byte| *byte == b'.');
-    // `**` stands once in a profile: what is before it matches from the left, what is behind it from the right.
+    // `**` appears at most once in a profile. The part before it matches from the left, and the part after it
+    // from the right.
     loop {
         match (qualifiers.next(), names.clone().next()) {
             (Some(b"**"), _) => break,
@@ -29,25 +31,26 @@ pub(crate) fn matches(profile: &[u8], name: &[u8]) -> bool {
     true
 }
 
-/// Whether `*` for any characters and `?` for one make the text of the pattern. Takes no longer than the product of both
-/// lengths, whatever the pattern.
+/// Returns whether `text` matches `pattern`, in which `*` matches any characters and `?` matches one. The
+/// running time is bounded by the product of the two lengths, for any pattern.
 pub(crate) fn matches_text(pattern: &[u8], text: &[u8]) -> bool {
     let pattern = wildcard::WildcardBuilder::new(pattern).without_escape().build();
     pattern.is_ok_and(|pattern| pattern.is_match(text))
 }
 
-/// Which of two profiles is more specific; that one is less. From the left, where they differ: a character, then `?`, `*`, `**`.
+/// Orders two profiles so that the more specific one is less. The first difference decides, in this order: a
+/// literal character, `?`, `*`, `**`.
 pub(crate) fn by_specificity(one: &[u8], other: &[u8]) -> Ordering {
     let differ = one.iter().zip(other).position(|(a, b)| a != b);
     let at = differ.unwrap_or(one.len().min(other.len()));
     let rank = |profile: &[u8]| match (profile.get(at), profile.get(at + 1)) {
-        // Both began with `*`, and this one goes on.
+        // Both have a `*` just before, and this profile continues it as `**`.
         (Some(b'*'), _) if at > 0 && profile[at - 1] == b'*' => 4,
         (Some(b'*'), Some(b'*')) => 4,
         (Some(b'*'), _) => 3,
         (Some(b'?'), _) => 2,
         (Some(_), _) => 1,
-        // It ends here: what the other one has in addition is asked for as well.
+        // This profile ends here, so extra literal characters make the other one more specific.
         (None, _) => 2,
     };
     rank(one).cmp(&rank(other)).then_with(|| one.cmp(other))
@@ -57,7 +60,7 @@ pub(crate) fn by_specificity(one: &[u8], other: &[u8]) -> Ordering {
 mod tests {
     use super::*;
 
-    /// IBM MQ, "Using OAM generic profiles", and the ends that it does not show.
+    /// The examples of IBM MQ's "Using OAM generic profiles", and edge cases that it omits.
     #[test]
     fn what_profiles_are_about() {
         let check = |profile: &str, yes: &[&str], no: &[&str]| {
@@ -94,12 +97,12 @@ mod tests {
         ] {
             assert_eq!(matches_text(pattern.as_bytes(), text.as_bytes()), expected, "{pattern} {text}");
         }
-        // A pattern that a naive comparison would take years for.
+        // A naive matcher would take years for these patterns.
         assert!(!matches_text("a*".repeat(24).as_bytes(), "b".repeat(48).as_bytes()));
         assert!(!matches_text(format!("{}b", "a*".repeat(20)).as_bytes(), "a".repeat(48).as_bytes()));
     }
 
-    /// IBM MQ, "Profile priorities".
+    /// Follows IBM MQ's "Profile priorities".
     #[test]
     fn the_most_specific_comes_first() {
         for (first, second) in [

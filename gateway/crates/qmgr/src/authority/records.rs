@@ -1,13 +1,14 @@
-//! Authority records (AUTHREC), and what they come to for a user.
+//! Authority records (AUTHREC), and the effective authorities of a user.
 //!
-//! For the user, and for each group that the user is in, the most specific profile counts that says something about it; what
-//! these give is added up (IBM MQ, "Profile priorities", "setmqaut"). That is worked out once for a user, and again when
-//! records or accounts have changed.
+//! For the user and for each of the user's groups, the most specific matching profile applies, and the
+//! results are combined (IBM MQ, "Profile priorities", "setmqaut"). The result is cached for each user until
+//! records or accounts change.
 //!
 //! # Format
 //!
-//! Key: `q` `R`, type of entity (u8: 0 user, 1 group), length of the profile (u8), the profile, length of the type's word (u8),
-//! the type's word, the entity. Value: version (u8, 1), the bits of `granted` (u32, little-endian).
+//! Key: `q` `R`, entity type (u8: 0 user, 1 group), length of the profile (u8), the profile, length of the
+//! object type's keyword (u8), that keyword, the entity. Value: version (u8, 1), the bits of the [`Granted`]
+//! (u32, little-endian).
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -23,15 +24,15 @@ use crate::error::RecordError;
 
 pub(crate) const PREFIX: &[u8] = b"qR";
 const VERSION: u8 = 1;
-/// Users of whom is kept what the records come to.
+/// The maximum number of users whose authorities are cached.
 const KNOWN_MAX: usize = 10_000;
 
 /// The profile of the queue manager's own records, as MQ shows it.
 pub(crate) const SELF: &str = "SELF";
-/// The profile that gives the right to create objects of a type (IBM MQ, "@class").
+/// The profile that grants the right to create objects of a type (IBM MQ, "@class").
 const CLASS: &str = "@class";
 
-/// Who a record is about.
+/// The user or group that a record applies to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Entity {
     Principal(String),
@@ -45,7 +46,7 @@ impl Entity {
         }
     }
 
-    /// ENTTYPE
+    /// Returns the ENTTYPE keyword.
     pub(crate) fn word(&self) -> Keyword {
         match self {
             Self::Principal(_) => Keyword::PRINCIPAL,
@@ -60,7 +61,7 @@ impl fmt::Display for Entity {
     }
 }
 
-/// What identifies a record.
+/// The identity of an authority record.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct RecordKey {
     pub(crate) profile: Name,
@@ -76,7 +77,7 @@ impl RecordKey {
         };
         let (object, word) = (self.profile.object(), self.of.0.word());
         let profile = object.0.trimmed();
-        // Profiles have at most 48 characters, words less.
+        // Both lengths fit in a byte, because profiles have at most 48 characters and keywords are shorter.
         let mut key = [PREFIX, &[kind, profile.len() as u8], profile, &[word.len() as u8]].concat();
         key.extend_from_slice(word.as_bytes());
         key.extend_from_slice(entity.as_bytes());
@@ -98,20 +99,21 @@ impl RecordKey {
     }
 }
 
-/// All records.
+/// All authority records.
 #[derive(Debug, Default)]
 pub(crate) struct Authorities {
     records: BTreeMap<RecordKey, Granted>,
-    /// What they come to, worked out with accounts of this version.
+    /// The cached authorities of each user. `accounts` is the version of the accounts that they were computed
+    /// with.
     known: BTreeMap<UserId, Known>,
     accounts: u64,
 }
 
-/// What the records come to for a user.
+/// The effective authorities of a user.
 #[derive(Debug, Default)]
 struct Known {
     administrator: bool,
-    /// Of the user and of each of its groups that has any.
+    /// The records of the user, and of each of the user's groups that has any.
     of: Vec<OfEntity>,
 }
 
@@ -124,11 +126,11 @@ impl Known {
     }
 }
 
-/// What the records say about one entity.
+/// The records of one user or group.
 #[derive(Debug, Default)]
 struct OfEntity {
     exact: BTreeMap<(ObjectType, Name), Granted>,
-    /// The most specific first.
+    /// The generic profiles, most specific first.
     generic: Vec<(ObjectType, Name, Granted)>,
 }
 
@@ -146,7 +148,7 @@ impl OfEntity {
 }
 
 impl Authorities {
-    /// Works out what the records come to for a user, if that is not known.
+    /// Computes and caches a user's authorities, unless they are already cached.
     pub(crate) fn learn(&mut self, user: UserId, accounts: &dyn Accounts) {
         let version = accounts.version();
         if self.accounts != version || self.known.len() >= KNOWN_MAX {
@@ -167,7 +169,7 @@ impl Authorities {
         Known { administrator, of: self.of(Some(&name), &groups) }
     }
 
-    /// What is said about a user and these groups, by entity.
+    /// Returns the records of a user and of these groups, grouped by entity.
     fn of(&self, user: Option<&str>, groups: &[String]) -> Vec<OfEntity> {
         let mut entities: BTreeMap<&Entity, OfEntity> = BTreeMap::new();
         for (key, granted) in &self.records {
@@ -194,7 +196,7 @@ impl Authorities {
         of
     }
 
-    /// What a user that was learnt may do with an object.
+    /// Returns a user's authorities for an object. The user must have been cached with [`Self::learn`].
     pub(crate) fn granted(&self, user: UserId, of: ObjectType, name: Name) -> Granted {
         match self.known.get(&user) {
             Some(known) => known.granted(of, name),
@@ -202,7 +204,7 @@ impl Authorities {
         }
     }
 
-    /// The same of a user that was not learnt.
+    /// Returns a user's authorities for an object, and computes them if they are not cached.
     pub(crate) fn granted_now(
         &self,
         user: UserId,
@@ -214,24 +216,24 @@ impl Authorities {
         known.map_or_else(|| self.work_out(user, accounts).granted(of, name), |known| known.granted(of, name))
     }
 
-    /// What the records that name the user give, without those of its groups.
+    /// Returns the authorities from records that name the user, ignoring the user's groups.
     pub(crate) fn granted_to_user(&self, user: UserId, of: ObjectType, name: Name) -> Granted {
         Known { administrator: false, of: self.of(Some(&user.to_string()), &[]) }.granted(of, name)
     }
 
-    /// What a group gives its members.
+    /// Returns the authorities that a group gives its members.
     pub(crate) fn granted_to_group(&self, group: &str, of: ObjectType, name: Name) -> Granted {
         let administrator = group == ADMINISTRATORS;
         Known { administrator, of: self.of(None, &[group.to_owned()]) }.granted(of, name)
     }
 
-    /// The same, and what `@class` gives: the right to create.
+    /// Like [`Self::granted`], but includes the right to create objects that `@class` grants.
     pub(crate) fn granted_with_class(&self, user: UserId, of: ObjectType, name: Name) -> Granted {
         let class = Name::from(mq_wire::QName(mq_wire::Chars::cut(CLASS)));
         self.granted(user, of, name) | self.granted(user, of, class)
     }
 
-    /// Whether a record names the user.
+    /// Returns whether any record names the user.
     pub(crate) fn names(&self, user: UserId) -> bool {
         let is_theirs =
             |key: &RecordKey| matches!(&key.entity, Entity::Principal(name) if *name == user.text());
@@ -254,7 +256,7 @@ impl Authorities {
         self.known.clear();
     }
 
-    /// Says whether there was such a record.
+    /// Removes a record, and returns whether it existed.
     pub(crate) fn remove(&mut self, key: &RecordKey, commit: &mut Commit) -> bool {
         let removed = self.records.remove(key).is_some();
         if removed {
@@ -264,7 +266,7 @@ impl Authorities {
         removed
     }
 
-    /// A record of the store.
+    /// Loads a record from the store.
     pub(crate) fn recover(&mut self, key: &[u8], value: &[u8]) -> Result<(), RecordError> {
         let shown = || String::from_utf8_lossy(key).into_owned();
         match value.first() {
@@ -292,7 +294,7 @@ mod tests {
             let key = RecordKey { profile, of: ObjectType::QUEUE, entity };
             let bytes = key.encode();
             assert_eq!(RecordKey::decode(&bytes), Some(key));
-            // What is cut off the entity cannot be seen.
+            // Truncation within the entity name cannot be detected.
             let head = 2 + 1 + 1 + "SYSTEM.**".len() + 1 + "QUEUE".len();
             for length in 0..head {
                 assert_eq!(RecordKey::decode(&bytes[..length]), None, "{length}");

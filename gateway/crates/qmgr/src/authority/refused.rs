@@ -1,40 +1,42 @@
-//! What an operator is told about a refusal: who asked for what, which rule refused it, and the command that would allow it.
+//! Describes a refusal for the operator: the user, the request, the rule that refused it, and the command
+//! that would allow it.
 
 use std::fmt;
 
 use mq_wire::{ApplName, ChannelName, UserId};
 
-/// The call that was refused with 2035. Events tell them apart (MQRQ_CONN_NOT_AUTHORIZED and others).
+/// The kind of call that was refused with 2035. Events distinguish these (MQRQ_CONN_NOT_AUTHORIZED and
+/// others).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RefusedCall {
     /// MQCONN
     Connect,
     /// MQOPEN or MQPUT1
     Open,
-    /// MQCLOSE with an option to delete
+    /// MQCLOSE with a delete option
     Close,
     /// A command
     Command,
 }
 
-/// Something that was refused with 2035, or would have been but for WARN(YES).
+/// A request that was refused with 2035, or that would have been without WARN(YES).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refused {
-    /// Which call.
+    /// The kind of call.
     pub call: RefusedCall,
-    /// Who asked, as far as it was known then.
+    /// The requesting user, as far as it was known at the time.
     pub user: UserId,
-    /// The application.
+    /// The name of the requesting application.
     pub appl_name: ApplName,
-    /// The channel through which it came; blank if through none.
+    /// The channel that the request arrived through, or blank if there was none.
     pub channel: ChannelName,
-    /// What was asked for, such as "open queue A for PUT".
+    /// A description of the request, such as "open queue A for PUT".
     pub asked: String,
-    /// The rule that decided.
+    /// A description of the deciding rule.
     pub rule: String,
-    /// The command that would allow it, or what else to do.
+    /// The command that would allow the request, or another remedy.
     pub remedy: String,
-    /// Whether it was let through all the same: the rule only warns.
+    /// Whether the request was allowed because the rule only warns.
     pub only_warned: bool,
 }
 

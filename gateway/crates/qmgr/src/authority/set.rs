@@ -1,4 +1,5 @@
-//! SET CHLAUTH, SET AUTHREC, DELETE AUTHREC: records are added, changed and removed, durably and each command as a whole.
+//! SET CHLAUTH, SET AUTHREC and DELETE AUTHREC. Each command adds, changes or removes records durably and
+//! atomically.
 
 use mqsc::{
     Amq, Attribute, Attributes, Keyword, Name, ObjectKind, RecordAction, Refusal, SetAuthority,
@@ -111,7 +112,7 @@ impl QueueManager {
             attributes,
         };
         let rule = ChannelRule::new(definition);
-        // Here nothing fails any more: a new number may stand in the commit.
+        // Nothing can fail after this point, so the commit may safely reserve a new number.
         let number = existing.unwrap_or_else(|| self.new_number(commit));
         commit.set(key(number), encode(&rule.definition));
         self.rules.channels.insert(number, rule);
@@ -124,7 +125,7 @@ impl QueueManager {
         }
     }
 
-    /// A user that is no administrator has made a permanent dynamic queue: it may do everything with it.
+    /// Grants all authorities for a permanent dynamic queue to the user who created it.
     pub(crate) fn owns_queue(&mut self, user: mq_wire::UserId, name: Name, commit: &mut Commit) {
         let all = Granted::read(ObjectType::QUEUE, &[Value::Keyword(Keyword::ALL)]);
         let key =
@@ -132,7 +133,8 @@ impl QueueManager {
         self.rules.authorities.set(key, all, commit);
     }
 
-    /// The records about just this object go with it: the next one of its name may be somebody else's.
+    /// Removes the records for exactly this object when it is deleted, because the next object with its name
+    /// may belong to another user.
     pub(crate) fn forget_owners(&mut self, of: ObjectType, name: Name, commit: &mut Commit) {
         let authorities = &mut self.rules.authorities;
         let keys = authorities.iter().filter(|(key, _)| key.of == of && key.profile == name);
@@ -147,14 +149,15 @@ fn key(number: u64) -> Vec<u8> {
     [channels::PREFIX, &number.to_be_bytes()].concat()
 }
 
-/// The profile has wildcards and is no key: it stands among the attributes.
+/// Encodes a CHLAUTH record. The profile may contain wildcards and is not part of the key, so it is stored as
+/// an attribute.
 fn encode(definition: &Definition) -> bytes::Bytes {
     let mut record = definition.clone();
     record.attributes.set(Attribute::CHANNEL, Value::Name(definition.name.object()));
     record.encode()
 }
 
-/// A record of the store: its number and what it says.
+/// Decodes a stored CHLAUTH record, and returns it with its number.
 pub(crate) fn recover(key: &[u8], value: &[u8]) -> Result<(u64, ChannelRule), RecordError> {
     let damaged = |what| RecordError::Damaged { key: String::from_utf8_lossy(key).into_owned(), what };
     let number = crate::object::key::number_of(key).ok_or_else(|| damaged("its key has no number"))?;

@@ -1,4 +1,5 @@
-//! DISPLAY CHLAUTH, AUTHREC and ENTAUTH; and the question "why?": what would become of a connection (MATCH(RUNCHECK)).
+//! DISPLAY CHLAUTH, AUTHREC and ENTAUTH, including MATCH(RUNCHECK), which explains how a connection would be
+//! treated.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -15,7 +16,7 @@ use crate::clock::definition_date_time;
 use crate::manager::QueueManager;
 
 impl QueueManager {
-    /// The records that are asked for.
+    /// Returns the requested CHLAUTH and authority records.
     pub(crate) fn display_rules(&self, display: &Display) -> Vec<DisplayedObject> {
         let kinds = display.kinds;
         let mut objects = Vec::new();
@@ -41,7 +42,8 @@ impl QueueManager {
         objects
     }
 
-    /// What would become of a connection: the record that counts, as whom it acts, or why it is refused.
+    /// Simulates a connection. Returns the applicable record, and the user that the connection would act as
+    /// or the reason for refusing it.
     fn check_connection(&self, display: &Display) -> Vec<DisplayedObject> {
         let Pattern::Specific(name) = display.pattern else { return Vec::new() };
         let text = |wanted| {
@@ -52,7 +54,7 @@ impl QueueManager {
             }
         };
         let exposed = self.settings.exposed;
-        // Credentials are not what is asked about: those that are required are there, and right.
+        // Credentials are not under test, so assume that any required ones are valid.
         let login = match self.wanted_of_clients(exposed).check {
             mqsc::Keyword::REQUIRED => Login::Right,
             _ => Login::None,
@@ -89,7 +91,7 @@ impl QueueManager {
         objects
     }
 
-    /// What somebody may do with an object, all records considered.
+    /// Returns the effective authorities of a user or group for an object.
     fn show_entity(&self, display: &Display) -> Option<DisplayedObject> {
         let selected = |wanted| {
             let found = display.select.iter().find(|(attribute, _)| *attribute == wanted)?;
@@ -108,7 +110,7 @@ impl QueueManager {
             Pattern::Specific(name) | Pattern::Generic(name) => name,
         };
         let (entity, granted) = match (first(Attribute::PRINCIPAL), first(Attribute::GROUP)) {
-            // Cutting a name that is too long would show another user's authority.
+            // Truncating a name that is too long would show another user's authority.
             (Some(user), _) if UserId::cut(&user).text() != user => (Entity::Principal(user), Granted::NONE),
             (Some(user), _) => {
                 let granted = self.may_now(UserId::cut(&user), of, name);
@@ -131,13 +133,13 @@ impl QueueManager {
         whole.object(ObjectKind::EntityAuthority, name, value)
     }
 
-    /// As [`Self::may`], without keeping what was worked out.
+    /// Like [`Self::may`], but does not cache the result.
     pub(crate) fn may_now(&self, user: UserId, of: ObjectType, name: Name) -> Granted {
         self.rules.authorities.granted_now(user, of, name, &*self.settings.accounts)
     }
 }
 
-/// Whether a record with this profile is asked for.
+/// Returns whether the DISPLAY selects a record with this profile.
 fn is_asked_for(display: &Display, name: Name, is_about: fn(&[u8], &[u8]) -> bool) -> bool {
     let (object, pattern) = (name.object(), display.pattern);
     let profile = object.0.trimmed();
@@ -162,7 +164,7 @@ fn show_rule(display: &Display, rule: &ChannelRule) -> Option<DisplayedObject> {
 }
 
 fn show_record(display: &Display, key: &RecordKey, granted: Granted) -> Option<DisplayedObject> {
-    // Who is asked for stands in a list.
+    // The requested principals and groups are given as lists.
     let is_theirs = |attribute: Attribute, value: &Value| match (attribute, value, &key.entity) {
         (Attribute::PRINCIPAL, Value::List(names), Entity::Principal(name))
         | (Attribute::GROUP, Value::List(names), Entity::Group(name)) => {

@@ -1,4 +1,4 @@
-//! What a TLS handshake established, and whether it satisfies a channel's SSLCIPH, SSLCAUTH and SSLPEER.
+//! Checks whether a TLS session satisfies a channel's SSLCIPH, SSLCAUTH and SSLPEER.
 
 use std::str::FromStr;
 use std::sync::Arc;
@@ -41,7 +41,7 @@ pub enum TlsRefusal {
     Cipher {
         /// The channel's cipher spec.
         wanted: CipherSpec,
-        /// The negotiated one.
+        /// The negotiated cipher spec.
         found: String,
     },
     /// SSLCAUTH or SSLPEER needs a certificate.
@@ -128,7 +128,8 @@ pub(super) fn parsed<T: FromStr<Err: ToString>>(
     text.map(|text| text.parse().map_err(|error: T::Err| error.to_string())).transpose()
 }
 
-/// Refuses TLS attributes that could never be satisfied. Client-connection and other channels that never run here keep any value.
+/// Refuses TLS attributes that could never be satisfied. Client-connection and other channels that never run
+/// here keep any value.
 pub(crate) fn check_definition(kind: ObjectKind, name: Name, attributes: &Attributes) -> Result<(), Refusal> {
     use ObjectKind::{Receiver, Requester, Sender, Server, ServerConnection, SslPeerMap};
     if !matches!(kind, Sender | Server | Receiver | Requester | ServerConnection | SslPeerMap) {
@@ -143,19 +144,20 @@ pub(crate) fn check_definition(kind: ObjectKind, name: Name, attributes: &Attrib
 }
 
 impl QueueManager {
-    /// Notes that a connection uses TLS. Call this before its MQCONN.
+    /// Records that a connection uses TLS. Call this before its MQCONN.
     pub fn connection_secured(&mut self, conn: ConnId, session: Arc<TlsSession>) {
         self.tls_sessions.insert(conn, session);
     }
 
-    /// Notes the TLS session of a channel that this end started, or that it has none.
+    /// Records the TLS session, if any, of a channel that this end started.
     pub fn channel_secured(&mut self, run: ChannelRun, session: Option<Arc<TlsSession>>) {
         if let Some(run) = self.channels.runs.get_mut(&run) {
             run.tls = session;
         }
     }
 
-    /// Checks the channel as it is now: it may have changed since the socket was accepted.
+    /// Checks the session against the channel's current definition, which may have changed since the socket
+    /// was accepted.
     pub(super) fn recheck_tls(
         &self,
         user: UserId,
@@ -168,8 +170,8 @@ impl QueueManager {
         })
     }
 
-    /// Whether an SSLPEERMAP record or the channel's SSLPEER names the caller's certificate. Being signed by the client CA is
-    /// not enough, because that CA may also sign a fleet of devices.
+    /// Returns whether an SSLPEERMAP record or the channel's SSLPEER names the peer's certificate. Being
+    /// signed by the client CA is not enough, because that CA may also sign a fleet of devices.
     pub(super) fn is_certified(
         &self,
         channel: ChannelName,

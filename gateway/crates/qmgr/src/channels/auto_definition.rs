@@ -1,5 +1,5 @@
-//! The definition that a caller asks for, and channels that define themselves. The owner asks CHADEXIT in
-//! between.
+//! Automatic definition of channels for clients and partners that request an undefined one. The caller runs
+//! CHADEXIT between the proposal and the definition.
 
 use std::net::IpAddr;
 
@@ -12,23 +12,24 @@ use crate::manager::QueueManager;
 use crate::monitoring::events::Event;
 use crate::mqi::verb::{Effect, Now};
 
-/// A channel that may be defined for a caller.
+/// A proposed automatic channel definition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AutoDefinition {
-    /// Its name.
+    /// The channel name.
     pub channel: ChannelName,
-    /// A receiver, or a server-connection channel.
+    /// The channel type: a receiver or a server-connection channel.
     pub kind: ObjectKind,
-    /// The caller's address.
+    /// The address of the client or partner.
     pub connection: String,
-    /// Those of the model, with what the caller has said.
+    /// The model channel's attributes, adjusted for the client or partner.
     pub attributes: Attributes,
-    /// CHADEXIT, or nothing.
+    /// The name in CHADEXIT, or empty.
     pub exit: String,
 }
 
 impl QueueManager {
-    /// What would be defined for a client that asks for this channel; none if it exists, or the queue manager defines none for it.
+    /// Returns the definition to create for a client that requests this channel. Returns `None` if the
+    /// channel exists, or if automatic definition is not allowed for the client.
     pub fn auto_definition_for_client(
         &self,
         channel: ChannelName,
@@ -54,7 +55,7 @@ impl QueueManager {
         caller: &str,
         connection: &str,
     ) -> Option<AutoDefinition> {
-        // The name comes from outside, and MQSC must be able to say it.
+        // The name comes from the network, so check that MQSC can express it.
         ChannelName::new(&channel.to_string()).ok().filter(|read| *read == channel)?;
         if !self.this.attributes.is(Attribute::CHAD, Keyword::ENABLED) || self.has_channel(channel) {
             return None;
@@ -69,8 +70,8 @@ impl QueueManager {
         Some(AutoDefinition { channel, kind, connection: connection.to_owned(), attributes, exit })
     }
 
-    /// Defines the channel unless the owner's `verdict` is against it, and tells of either in an event. One that has come to be
-    /// meanwhile stays as it is.
+    /// Defines the channel unless `verdict` is an error, and raises an event in either case. A channel that
+    /// has been defined in the meantime is left unchanged.
     pub fn auto_define(
         &mut self,
         now: Now,

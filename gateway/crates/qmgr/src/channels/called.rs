@@ -1,4 +1,4 @@
-//! A partner calls: whether it is let in, and what for.
+//! Handles inbound connections from channel partners: whether they are accepted, and for which channel.
 
 use std::sync::Arc;
 
@@ -12,56 +12,56 @@ use crate::TlsSession;
 use crate::manager::QueueManager;
 use crate::mqi::verb::{Effect, Now};
 
-/// What SEQWRAP may be.
+/// The valid range of SEQWRAP.
 const SEQWRAP: std::ops::RangeInclusive<i32> = 100..=999_999_999;
 
-/// A partner calls.
+/// An inbound connection from a channel partner.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartnerCall {
-    /// The channel that it names.
+    /// The channel that the partner requests.
     pub channel: ChannelName,
-    /// Its queue manager.
+    /// The partner's queue manager.
     pub partner: QMgrName,
-    /// Its address.
+    /// The partner's address.
     pub connection: String,
-    /// Whether other machines can reach the listener.
+    /// Whether other hosts can reach the listener.
     pub exposed: bool,
-    /// It is a requester: this end is to send, or to call back.
+    /// Whether the partner is a requester, in which case this end must send or call back.
     pub requests: bool,
-    /// Its SEQWRAP, for a receiver that is defined for it.
+    /// The partner's SEQWRAP, which an automatically defined receiver adopts.
     pub wrap: u32,
-    /// As whom the security exit wants it to act.
+    /// The user that the security exit assigned, if any.
     pub exit_user: Option<UserId>,
 }
 
-/// The channel that a partner asks for.
+/// The channel that a partner requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CalledChannel {
-    /// It is of this type, and has these attributes.
+    /// The channel exists, with this type and these attributes.
     Defined(ObjectKind, Attributes),
-    /// It may define itself.
+    /// The channel does not exist, but may be defined automatically.
     Automatic(AutoDefinition),
 }
 
-/// What becomes of a call.
+/// The result of an inbound connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CallOutcome {
-    /// The two ends may agree.
+    /// The connection is accepted, and the two ends may negotiate.
     Accepted {
-        /// The channel at work.
+        /// The new channel instance.
         run: ChannelRun,
-        /// Its type here.
+        /// The channel's type at this end.
         kind: ObjectKind,
-        /// Its attributes.
+        /// The channel's attributes.
         attributes: Box<Attributes>,
     },
-    /// The sender of this end calls back itself.
+    /// The sender at this end will call back on a new connection.
     CallsBack,
-    /// It is refused.
+    /// The connection is refused.
     Refused(CallRefusal),
 }
 
-/// Why a call is refused.
+/// Why an inbound connection is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum CallRefusal {
     /// There is no such channel.
@@ -69,31 +69,31 @@ pub enum CallRefusal {
         "AMQ9519: the channel is not defined here: define a receiver of this name, or ALTER QMGR CHAD(ENABLED)"
     )]
     Unknown,
-    /// What the partner calls itself is no name.
+    /// The partner's queue manager name is invalid.
     #[error("AMQ9503: the partner sent an invalid queue manager name")]
     Nameless,
-    /// A record refuses the partner.
+    /// An authorization check refuses the partner.
     #[error("AMQ9777: the channel is blocked: the previous log line names the rule")]
     Blocked,
-    /// The two types do not go together.
+    /// The channel types at the two ends are incompatible.
     #[error("AMQ9547: the channel is a {0} here, which is not compatible with the type at the other end")]
     Type(ObjectKind),
-    /// It is stopped.
+    /// The channel is stopped.
     #[error("AMQ9534: the channel is stopped here: START CHANNEL enables it")]
     Stopped,
-    /// It is at work.
+    /// The channel is already running.
     #[error("AMQ9514: the channel is in use by another connection")]
     InUse,
-    /// The transmission queue cannot be had.
+    /// The transmission queue cannot be opened.
     #[error("AMQ9509: the transmission queue cannot be opened: reason {0}")]
     Queue(Reason),
-    /// There are as many connections as there may be.
+    /// The connection limit has been reached.
     #[error("AMQ9513: the maximum number of connections is reached")]
     Full,
 }
 
 impl CallRefusal {
-    /// What the partner is told.
+    /// Returns the status to send to the partner.
     pub fn status(&self) -> StatusCode {
         match self {
             Self::Unknown => StatusCode::NO_CHANNEL,
@@ -104,8 +104,9 @@ impl CallRefusal {
 }
 
 impl QueueManager {
-    /// The channel that a partner asks for, unless a record refuses the partner. Nothing changes: who has not passed the security
-    /// exit yet must not take the place of a channel that runs.
+    /// Returns the channel that a partner requests, unless a record refuses the partner. No channel state
+    /// changes, because a partner that has not yet passed the security exit must not replace a running
+    /// instance.
     pub fn called_channel(
         &mut self,
         now: Now,
@@ -125,7 +126,8 @@ impl QueueManager {
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) -> Result<CalledChannel, CallRefusal> {
-        // It becomes part of a key, of the log and of commands that the log proposes; a blank one stands for "no partner yet".
+        // The name becomes part of a store key, of log lines and of the commands that they suggest. A blank
+        // name is reserved for "no partner yet".
         if call.partner.is_blank() || QMgrName::new(&call.partner.to_string()).ok() != Some(call.partner) {
             return Err(CallRefusal::Nameless);
         }
@@ -145,7 +147,8 @@ impl QueueManager {
         admitted.map(|()| found)
     }
 
-    /// A partner has passed the security exit. What it is told is for the owner to send.
+    /// Accepts or refuses a partner that has passed the security exit. The caller sends the outcome to the
+    /// partner.
     pub fn channel_called(
         &mut self,
         now: Now,
@@ -168,20 +171,20 @@ impl QueueManager {
         match self.accept_call(now, call, tls, batch, out) {
             Ok(outcome) => outcome,
             Err(refusal) => {
-                // Why is told now.
+                // Report the reason for the refusal in this step.
                 self.finish(now, batch, out);
                 CallOutcome::Refused(refusal)
             }
         }
     }
 
-    /// MCAUSER of a channel.
+    /// Returns the channel's MCAUSER.
     fn agent_of(&self, channel: ChannelName) -> UserId {
         let found = self.others.get(&(Space::Channel, Name::from(channel)));
         UserId::cut(found.and_then(|found| found.attributes.text(Attribute::MCAUSER)).unwrap_or_default())
     }
 
-    /// The definition, if its type goes with the partner's.
+    /// Returns the channel's type and attributes, if the type is compatible with the partner's.
     fn defined_for(&self, call: &PartnerCall) -> Result<(ObjectKind, Attributes), CallRefusal> {
         let found =
             self.others.get(&(Space::Channel, Name::from(call.channel))).ok_or(CallRefusal::Unknown)?;
@@ -192,10 +195,11 @@ impl QueueManager {
         }
     }
 
-    /// Whether a call takes the place of a channel at work.
+    /// Returns whether the inbound connection replaces this running instance.
     fn gives_way(&self, work: &Run, call: &PartnerCall) -> bool {
         if work.calls && work.bound.is_none() {
-            // Both ends call at once. If each gave way, neither call would be left: that of the sending end counts.
+            // Both ends are connecting at the same time. If each yielded, no connection would remain, so the
+            // sending end's connection wins.
             return !work.sends;
         }
         self.settings.adopts_channels && work.partner == call.partner
@@ -225,7 +229,7 @@ impl QueueManager {
             let started = self.start_channel(now, name, StartedBy::Partner, batch, out);
             return started.map(|()| CallOutcome::CallsBack).map_err(|_| CallRefusal::Stopped);
         }
-        // Of a receiver each partner has one; all others have one at all.
+        // A receiver has one instance for each partner. Other types have only one instance.
         let same = |run: &Run| kind != ObjectKind::Receiver || run.partner == call.partner;
         let olds: Vec<ChannelRun> =
             self.channels.runs_of(name).filter(|(_, run)| same(run)).map(|(id, _)| id).collect();
@@ -238,7 +242,8 @@ impl QueueManager {
                 .filter(|work| self.gives_way(work, call))
                 .ok_or(CallRefusal::InUse)?;
             tries = (work.sends && work.calls && work.stop.is_none()).then_some(work.tries);
-            // Its batch is decided when the two ends look at it; the old connection is gone, or will be.
+            // The old connection is closed or about to be. Its batch is resolved when the two ends
+            // resynchronize.
             self.channel_ended(now, old, ChannelEnding::Failed { in_doubt: true }, batch, out);
             out.push(Effect::Channel(Box::new(ChannelRequest::Stop { run: old, at_once: true })));
         }
@@ -251,7 +256,8 @@ impl QueueManager {
         let run = self.new_run(name, (kind, attributes.clone()), (sends, false), connection, now);
         if let Some(run) = self.channels.runs.get_mut(&run) {
             (run.partner, run.tls) = (call.partner, tls);
-            // A server that was started here goes on trying: this call may be one that its requester has given up for ours.
+            // A server that was started locally keeps retrying, because the requester may have abandoned this
+            // connection in favour of ours.
             if let Some(tries) = tries {
                 (run.calls, run.tries) = (true, tries);
             }

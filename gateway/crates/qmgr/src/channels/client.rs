@@ -13,7 +13,8 @@ use crate::manager::QueueManager;
 use crate::mqi::connection::Connection;
 use crate::mqi::verb::ConnId;
 
-/// What the owner knows about a client's socket. The socket's task updates the counters without involving the queue manager.
+/// The details and counters of a client's socket. The socket's task updates the counters without involving
+/// the queue manager.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct ClientSocket {
@@ -25,9 +26,9 @@ pub struct ClientSocket {
     pub product: Chars<12>,
     /// The channel's SHARECNV.
     pub conversations_max: u32,
-    /// MQI calls.
+    /// The number of MQI calls.
     pub calls: AtomicU64,
-    /// When the last call came, in wall clock milliseconds.
+    /// When the last call arrived, in wall clock milliseconds.
     pub last_call_ms: AtomicU64,
     /// Bytes sent.
     pub bytes_sent: AtomicU64,
@@ -39,7 +40,7 @@ pub struct ClientSocket {
     pub segments_received: AtomicU64,
 }
 
-/// A running instance.
+/// A running instance of a server-connection channel.
 pub(super) struct ClientInstance<'a> {
     pub(super) name: Name,
     /// The oldest connection.
@@ -49,7 +50,8 @@ pub(super) struct ClientInstance<'a> {
 }
 
 impl QueueManager {
-    /// Notes the socket that carries a connection. Without it, the connection is shown as an instance of its own.
+    /// Records the socket that carries a connection. Without it, the connection is shown as a separate
+    /// instance.
     pub fn connection_attached(&mut self, conn: ConnId, socket: Arc<ClientSocket>) {
         self.client_sockets.insert(conn, socket);
     }

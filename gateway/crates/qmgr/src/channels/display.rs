@@ -1,4 +1,4 @@
-//! DISPLAY CHSTATUS: channels that are not inactive, or what is saved of each partner.
+//! DISPLAY CHSTATUS: the current status of active channels, or the saved status for each partner.
 
 use std::time::Instant;
 
@@ -11,21 +11,21 @@ use crate::clock::definition_date_time;
 use crate::manager::QueueManager;
 use crate::monitoring::tally::Tally;
 
-/// All channels at a glance.
+/// A summary of all message channels.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ChannelSummary {
-    /// Instances of message channels that are at work.
+    /// The number of running message channel instances.
     pub active: usize,
-    /// Those that are RETRYING, each with the time of its next try.
+    /// The RETRYING channels, each with the time of its next attempt.
     pub retrying: Vec<(Name, Instant)>,
-    /// Those that are STOPPED, each with the messages on its transmission queue.
+    /// The STOPPED channels, each with the depth of its transmission queue.
     pub stopped: Vec<(Name, u64)>,
-    /// What they could not deliver.
+    /// The counts of messages that channels could not deliver.
     pub undelivered: UndeliveredCounts,
 }
 
 impl QueueManager {
-    /// All channels at a glance.
+    /// Returns a summary of all message channels.
     pub fn channel_summary(&self) -> ChannelSummary {
         let Tally { dead_letters, discarded, dropped, .. } = self.tallies.committed;
         let (active, retries, backed_out) =
@@ -46,7 +46,7 @@ impl QueueManager {
         summary
     }
 
-    /// The statuses that are asked for.
+    /// Returns the requested channel status objects.
     pub(crate) fn display_channels(&self, display: &Display) -> Vec<DisplayedObject> {
         let kind = ObjectKind::ChannelStatus;
         if !display.kinds.contains(kind) {
@@ -180,21 +180,21 @@ impl QueueManager {
         })
     }
 
-    /// RESETSEQ of a channel: the number that an operator has set and no message has had yet.
+    /// Returns RESETSEQ, the sequence number that an operator has set and no message has used yet, or 0.
     pub(crate) fn pending_reset(&self, name: Name, kind: ObjectKind) -> u32 {
         self.channels.syncs_of(name, sends(kind)).find_map(|(_, sync)| sync.next).unwrap_or_default()
     }
 }
 
 impl Sync {
-    /// Whether there is something to show: a batch was committed, or is in doubt.
+    /// Returns whether a batch was committed or is in doubt, so that there is a saved status to show.
     fn has_met(&self) -> bool {
         self.last != LastBatch::default() || self.doubt.is_some()
     }
 }
 
 impl Run {
-    /// What it does just now, as far as the queue manager knows.
+    /// Returns SUBSTATE, the instance's current activity as far as the queue manager knows it.
     fn substate(&self) -> Keyword {
         match (self.state, self.sends) {
             (ChannelState::Starting | ChannelState::Initializing, _) => Keyword::NETCONNECT,

@@ -1,16 +1,17 @@
-//! Whether the exits that a definition names fit their attributes. To the queue manager an exit is a name; the owner runs it.
+//! Checks that the exits named in a definition exist and suit their attributes. The queue manager knows exits
+//! only by name, and the caller runs them.
 
 use std::collections::BTreeMap;
 
 use mqsc::{Amq, Attribute, Attributes, Name, Refusal};
 
-/// The exits that the owner has, by the attribute that can name them. Attributes that are not here are not checked.
+/// The caller's exits, by the attribute that can name them. Attributes that are not listed are not checked.
 #[derive(Debug, Clone, Default)]
 pub struct ExitNames(pub BTreeMap<Attribute, Vec<String>>);
 
 impl ExitNames {
-    /// DEFINE and ALTER refuse an exit of another kind. One that is unknown may be in the next build of the program, as in MQ a
-    /// library may be installed later.
+    /// Refuses an exit of the wrong kind in DEFINE and ALTER. An unknown exit is accepted because a later
+    /// build may provide it, just as an MQ exit library can be installed later.
     pub(crate) fn check_definition(&self, name: Name, attributes: &Attributes) -> Result<(), Refusal> {
         for (attribute, exit) in self.misfits(attributes) {
             if let Some((right, _)) = self.0.iter().find(|(_, known)| known.iter().any(|known| known == exit))
@@ -22,7 +23,7 @@ impl ExitNames {
         Ok(())
     }
 
-    /// START wants all of them.
+    /// Checks that every named exit exists, as START requires.
     pub(crate) fn check_start(&self, name: Name, attributes: &Attributes) -> Result<(), Refusal> {
         let Some((attribute, exit)) = self.misfits(attributes).next() else { return Ok(()) };
         let why = format!("there is no exit '{exit}'; {}", self.offer(attribute));

@@ -1,4 +1,4 @@
-//! RESET, RESOLVE and PING CHANNEL, and what is known of a batch in doubt before somebody decides about it.
+//! RESET, RESOLVE and PING CHANNEL, and the details that an operator needs to resolve a batch in doubt.
 
 use mq_wire::{LastBatch, QMgrName};
 use mqsc::{Amq, Attribute, Attributes, Name, ObjectKind, Refusal, Space};
@@ -8,23 +8,23 @@ use super::{End, sends};
 use crate::manager::QueueManager;
 use crate::mqi::verb::{Effect, Now};
 
-/// A batch that is in doubt, for whoever has to decide about it.
+/// Describes a batch in doubt for the operator who has to resolve it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DoubtReport {
-    /// Who may have it.
+    /// The partner that may have committed the batch.
     pub partner: QMgrName,
-    /// Which one it is.
+    /// The batch's LUWID and last sequence number.
     pub batch: LastBatch,
-    /// Its messages.
+    /// The number of messages in the batch.
     pub messages: usize,
 }
 
-/// What PING CHANNEL needs to know.
+/// The channel definition that PING CHANNEL connects with.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PingPlan {
-    /// The type.
+    /// The channel type.
     pub kind: ObjectKind,
-    /// The attributes.
+    /// The channel's attributes.
     pub attributes: Box<Attributes>,
 }
 
@@ -34,7 +34,7 @@ impl QueueManager {
         found.ok_or(Refusal::NotFound { kind: ObjectKind::Sender, name })
     }
 
-    /// A channel that has batches of its own.
+    /// Returns the channel's type, or an error unless it is a sender or a server.
     fn sending_channel(&self, name: Name) -> Result<ObjectKind, Refusal> {
         let kind = self.channel_kind(name)?;
         if sends(kind) {
@@ -52,12 +52,12 @@ impl QueueManager {
         Err(Refusal::State { name, message: Amq::CHANNEL_IN_USE, why })
     }
 
-    /// Whether DELETE has to leave a channel alone: it runs, or a batch of it is in doubt.
+    /// Returns whether the channel is running or has a batch in doubt, either of which prevents DELETE.
     pub(crate) fn uses_channel(&self, name: Name) -> bool {
         self.channels.runs_of(name).next().is_some() || !self.channel_doubts(name).is_empty()
     }
 
-    /// With the definition goes what was known of its partners.
+    /// Removes the durable state of a channel that is being deleted.
     pub(crate) fn forget_channel(&mut self, name: Name, commit: &mut Commit) {
         for sends in [true, false] {
             let ends: Vec<End> = self.channels.syncs_of(name, sends).map(|(end, _)| *end).collect();
@@ -71,7 +71,7 @@ impl QueueManager {
         }
     }
 
-    /// Batches of a channel that are in doubt: one for each partner at most.
+    /// Returns the channel's batches in doubt, at most one for each partner.
     pub fn channel_doubts(&self, name: Name) -> Vec<DoubtReport> {
         let doubts = self.channels.syncs_of(name, true).filter_map(|(end, sync)| {
             let doubt = sync.doubt.as_ref()?;
@@ -80,8 +80,8 @@ impl QueueManager {
         doubts.collect()
     }
 
-    /// RESET CHANNEL: the number of the next message. A sending end tells its partner at the next start; a receiving end only
-    /// expects another number, whatever its partner has.
+    /// Runs RESET CHANNEL, which sets the next sequence number. A sending end passes it to its partner at the
+    /// next start. A receiving end only changes the number that it expects, regardless of the partner's.
     pub(crate) fn reset_channel(
         &mut self,
         name: Name,
@@ -111,7 +111,8 @@ impl QueueManager {
         Ok(())
     }
 
-    /// RESOLVE CHANNEL: the operator has compared LUWIDs, and says what became of the batch in doubt.
+    /// Runs RESOLVE CHANNEL, which commits or backs out the batch in doubt after the operator has compared
+    /// LUWIDs.
     pub(crate) fn resolve_channel(
         &mut self,
         now: Now,
@@ -138,14 +139,16 @@ impl QueueManager {
         Ok(())
     }
 
-    /// How to ask the partner, and about which batch. Not of a channel that runs: the question would take its place there.
+    /// Returns the definition for contacting the partner, and the batch in doubt, if any. Fails if the
+    /// channel is running, because the new connection would replace the running instance at the partner.
     pub fn channel_in_doubt(&self, name: Name) -> Result<(PingPlan, Option<DoubtReport>), Refusal> {
         let plan = self.ping_plan(name).ok_or(Refusal::NotFound { kind: ObjectKind::Sender, name })?;
         self.is_idle(name)?;
         Ok((plan, self.channel_doubts(name).pop()))
     }
 
-    /// RESOLVE CHANNEL for the batch that the partner was asked about. A channel that retries may have another in doubt by now.
+    /// Resolves the specific batch that the partner was asked about. Fails if it is not in doubt any more,
+    /// because a retrying channel may have a different batch in doubt by now.
     pub fn resolve_batch(
         &mut self,
         now: Now,
@@ -169,7 +172,7 @@ impl QueueManager {
         Ok(())
     }
 
-    /// PING CHANNEL: whether it may be done. The owner does it with [`Self::ping_plan`].
+    /// Checks whether PING CHANNEL is possible. The caller performs the ping with [`Self::ping_plan`].
     pub(crate) fn check_ping(&self, name: Name) -> Result<(), Refusal> {
         let kind = self.sending_channel(name)?;
         self.is_idle(name)?;
@@ -184,7 +187,7 @@ impl QueueManager {
         }
     }
 
-    /// The definition of a channel that is to be called for a look at its partner.
+    /// Returns the definition with which to contact a channel's partner for a check.
     pub fn ping_plan(&self, name: Name) -> Option<PingPlan> {
         let definition = self.others.get(&(Space::Channel, name))?;
         Some(PingPlan { kind: definition.kind, attributes: Box::new(definition.attributes.clone()) })

@@ -1,4 +1,4 @@
-//! Whether message channels move their messages.
+//! Detects message channels that have stalled.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,19 +15,20 @@ use crate::queue::Local;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ChannelProgress {
-    /// Its name.
+    /// The channel name.
     pub name: Name,
-    /// Its status, or `INACTIVE`.
+    /// The channel's status, or `INACTIVE`.
     pub state: Keyword,
-    /// Messages on its transmission queue.
+    /// The number of messages on its transmission queue, excluding delayed ones.
     pub waiting: u64,
-    /// Whether it has messages to move and moves none.
+    /// Whether the channel has messages to transfer but is making no progress.
     pub stalled: bool,
 }
 
 impl QueueManager {
-    /// Lists the message channels, without the `SYSTEM.*` defaults. A sending channel is stalled when a message has waited for
-    /// `patience` and nothing was taken from its queue in that time; a receiving one while it waits to retry a message.
+    /// Lists the message channels, without the `SYSTEM.*` defaults. A sending channel is stalled when a
+    /// message has waited for `patience` and nothing was taken from its queue in that time. A receiving
+    /// channel is stalled while it waits to retry a put.
     pub fn channel_progress(&self, now: Now, patience: Duration) -> Vec<ChannelProgress> {
         let runs: BTreeMap<Name, &Run> = self.channels.runs.values().map(|run| (run.name, run)).collect();
         let channels = self.others.iter().filter(|((space, _), definition)| {

@@ -1,6 +1,8 @@
-//! The receiving end: messages are put in one unit of work with the number of their batch.
+//! The receiving end of a channel. A batch's messages are put in one unit of work, together with the batch's
+//! number.
 //!
-//! A message that has nowhere to go (`undelivered`) has its batch refused as a whole, and that comes again.
+//! If a message can be neither put nor disposed of (`undelivered`), the whole batch is refused and the
+//! partner sends it again.
 
 use bytes::Bytes;
 use mq_wire::{ApplType, Chars, LastBatch, Mqmd, Mqxqh, OpenOptions, QName, Reason, UserId};
@@ -14,28 +16,29 @@ use crate::local::{PutContext, Putter, UnitPut};
 use crate::manager::QueueManager;
 use crate::mqi::verb::{Effect, Now, Rights};
 
-/// A message that has come.
+/// A message received from the partner.
 #[derive(Debug, Clone)]
 pub struct ChannelMessage {
-    /// Whether it is in the batch; else it is put at once.
+    /// Whether the message belongs to the batch. Otherwise it is committed immediately.
     pub in_batch: bool,
-    /// Where it goes, and its descriptor.
+    /// The transmission header, with the destination and the message descriptor.
     pub header: Mqxqh,
-    /// Its data.
+    /// The message data.
     pub body: Bytes,
-    /// The file that holds the end of the data, if one does.
+    /// The file that holds the rest of the data, if any.
     pub file: Option<BodyFile>,
 }
 
-/// A batch that is there for good when it is on disk.
+/// A received batch that is committed once its record is durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ConfirmedBatch {
-    /// Messages of it that went to the dead-letter queue.
+    /// The number of the batch's messages that were put to the dead-letter queue.
     pub dead_letters: u32,
 }
 
 impl QueueManager {
-    /// Puts a message that has come. After an error nothing has become of it: the owner tries again, or gives up.
+    /// Puts a received message. An error leaves the message unprocessed, and the caller either retries or
+    /// abandons the put.
     pub fn channel_put(
         &mut self,
         now: Now,
@@ -44,7 +47,7 @@ impl QueueManager {
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) -> Result<(), Reason> {
-        // Whoever goes on with a channel that is over hears so at the end of the batch.
+        // If the instance has already ended, the caller gets the error at the end of the batch.
         let Some(work) = self.channels.runs.get(&run) else { return Ok(()) };
         let ChannelMessage { in_batch, header, body, file } = message.clone();
         let (agent, putter) = (agent(work), putter(work, &header.msg_desc));
@@ -62,7 +65,8 @@ impl QueueManager {
         outcome.unwrap_or(Ok(()))
     }
 
-    /// The user in a message is the partner's word: a channel with MCAUSER needs the authority to put as another (ALTUSR).
+    /// Checks that a channel with MCAUSER may put as another user (ALTUSR), because the user in a message is
+    /// only asserted by the partner.
     fn may_act_as(&mut self, agent: UserId, alternate: UserId, queue: QName) -> Result<(), Reason> {
         if agent.is_blank() || agent == alternate {
             return Ok(());
@@ -74,7 +78,7 @@ impl QueueManager {
         )
     }
 
-    /// The owner waits before it tries a message again: the channel is PAUSED until then.
+    /// Records that the caller is waiting to retry a put. The channel is PAUSED until then.
     pub fn channel_pauses(&mut self, run: ChannelRun) {
         self.channels.retries += 1;
         self.count_for_channel(run, Counted::PutRetry);
@@ -85,7 +89,8 @@ impl QueueManager {
         }
     }
 
-    /// A message that has come is not to be put. After an error its batch will be refused; none if it is already.
+    /// Abandons the put of a received message, and disposes of the message. After an error, the batch will be
+    /// refused. Returns `None` if it is already refused.
     pub fn channel_gives_up(
         &mut self,
         now: Now,
@@ -110,7 +115,8 @@ impl QueueManager {
         Some(outcome)
     }
 
-    /// Stores a message in the unit of the batch, or in one of its own, and counts it. None if the batch is lost anyway.
+    /// Stores and counts a message, in the batch's unit of work or in a separate one. Returns `None` if the
+    /// batch is already refused or the instance has ended.
     fn take_in<T, E>(
         &mut self,
         now: Now,
@@ -148,8 +154,8 @@ impl QueueManager {
         Some(outcome)
     }
 
-    /// The batch is complete: it and its number become real in one record. An error says why it cannot: then nothing of it is
-    /// here.
+    /// Commits a completely received batch and its number in one record. On an error, none of the batch is
+    /// kept.
     pub fn channel_confirms(
         &mut self,
         now: Now,
@@ -179,14 +185,14 @@ impl QueueManager {
         Ok(ConfirmedBatch { dead_letters: flight.dead_letters })
     }
 
-    /// What was put of a batch that did not come to its end.
+    /// Backs out the puts of an unfinished batch.
     pub(super) fn drop_flight(&mut self, commit: Option<Commit>, batch: &mut Batch) {
         if let Some(unit) = commit.and_then(|commit| commit.unit) {
             self.unit_dropped(unit, batch);
         }
     }
 
-    /// The partner's operator has set the number of the next message.
+    /// Records the next sequence number that the partner's operator has set.
     pub fn channel_was_reset(&mut self, run: ChannelRun, sequence: u32, batch: &mut Batch) {
         let Some(work) = self.channels.runs.get(&run) else { return };
         let end = work.end();
@@ -202,9 +208,10 @@ fn agent(run: &Run) -> UserId {
     UserId::cut(run.attributes.text(Attribute::MCAUSER).unwrap_or_default())
 }
 
-/// As whom a message is put: PUTAUT and MCAUSER. Its descriptor stays as it is.
+/// Returns the identity to put a message as, according to PUTAUT and MCAUSER. The message's descriptor is
+/// left unchanged.
 fn putter(run: &Run, md: &Mqmd) -> Putter {
-    // A message that names nobody must not have more rights than its channel.
+    // A message without a user must not have more rights than its channel.
     let of_message = run.attributes.is(Attribute::PUTAUT, Keyword::CTX) && !md.user_identifier.is_blank();
     let user = if of_message { md.user_identifier } else { agent(run) };
     // Without a user the channel has the rights of the queue manager.

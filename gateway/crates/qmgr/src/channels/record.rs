@@ -1,11 +1,11 @@
-//! What of channels survives a restart, and its records.
+//! The channel state that survives a restart, and its record formats.
 //!
-//! | key | value |
+//! | Key | Value |
 //! |---|---|
-//! | `q` `y` `S` or `R`, channel, 0, partner | version (u8, 1), LUWID and last number of the last batch that both ends have, next number if an operator has set it (u32, else 0), LUWID and last number of the batch that is in doubt, count (u32) and ids (u64 each) of its messages |
-//! | `q` `z` channel | version (u8, 1), state (u8: 3 it ran, 5 retrying, 6 stopped), tries left of SHORTRTY and LONGRTY (u32 each), whether the transmission queue triggered (u8) |
+//! | `q` `y` `S` or `R`, channel, 0, partner | version (u8, 1), LUWID and last sequence number of the last batch that both ends committed, next sequence number if an operator has set it (u32, else 0), LUWID and last sequence number of the batch in doubt, count (u32) and ids (u64 each) of its messages |
+//! | `q` `z` channel | version (u8, 1), state (u8: 3 running, 5 retrying, 6 stopped), remaining SHORTRTY and LONGRTY retries (u32 each), whether the transmission queue had triggering on (u8) |
 //!
-//! Integers are little-endian. `S` is the sending end. A partner is blank as long as there was none.
+//! Integers are little-endian. `S` is the sending end. The partner is blank until one has connected.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -23,20 +23,20 @@ pub(crate) const SYNC: &[u8] = b"qy";
 pub(crate) const REST: &[u8] = b"qz";
 const VERSION: u8 = 1;
 
-/// Where one end of a channel stands with one partner.
+/// The synchronization state of one channel end with one partner.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Sync {
-    /// The last batch that both ends have.
+    /// The last batch that both ends committed.
     pub(crate) last: LastBatch,
-    /// The number of the next message, if an operator has set it.
+    /// The next sequence number, if an operator has set it.
     pub(crate) next: Option<u32>,
-    /// The batch that the partner may have.
+    /// The batch in doubt, if any.
     pub(crate) doubt: Option<Doubt>,
-    /// Who holds the locks of its messages.
+    /// The owner of the locks on the batch's messages.
     pub(crate) holder: Holder,
 }
 
-/// A batch that the partner may have.
+/// A batch that the partner may or may not have committed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Doubt {
     pub(crate) batch: LastBatch,
@@ -105,36 +105,36 @@ impl End {
     }
 }
 
-/// A channel that does not run, and is not inactive either.
+/// The state of a channel that is neither running nor inactive.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Rest {
-    /// It starts with START CHANNEL only. The transmission queue did trigger, or did not.
+    /// Only START CHANNEL can start the channel.
     Stopped {
-        /// Whether START is to let it trigger again.
+        /// Whether the transmission queue had triggering on, so that START must turn it on again.
         triggered: bool,
-        /// As DISPLAY shows them.
+        /// The connection name that DISPLAY shows.
         connection: String,
     },
-    /// It tries again by itself.
+    /// The channel will reconnect automatically.
     Retrying {
-        /// When.
+        /// The time of the next attempt.
         at: Instant,
-        /// Tries that are left: of SHORTRTY, of LONGRTY.
+        /// The remaining SHORTRTY and LONGRTY retries.
         tries: (u32, u32),
-        /// As DISPLAY shows them.
+        /// The connection name that DISPLAY shows.
         connection: String,
     },
-    /// A requester: its sender has said that it calls.
+    /// A requester is waiting for its sender to call back.
     Requesting {
-        /// As DISPLAY shows them.
+        /// The connection name that DISPLAY shows.
         connection: String,
     },
 }
 
-/// As it stands in the record.
+/// A channel's state as stored in its record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Remembered {
-    /// It ran, so it runs again when the queue manager comes back.
+    /// The channel was running, so it restarts with the queue manager.
     Ran,
     Retrying,
     Stopped,
@@ -165,7 +165,7 @@ pub(crate) fn encode_rest(state: Remembered, tries: (u32, u32), triggered: bool)
 }
 
 impl Channels {
-    /// Takes in a record. `now` is when the queue manager starts: what is to be tried again is due then.
+    /// Loads a record from the store. `now` is the queue manager's start time, at which retries become due.
     pub(crate) fn recover(&mut self, key: &[u8], value: &[u8], now: Instant) -> Result<(), RecordError> {
         let shown = || String::from_utf8_lossy(key).into_owned();
         match value.first() {
@@ -183,7 +183,7 @@ impl Channels {
         read.ok_or_else(|| RecordError::Damaged { key: shown(), what: "it is truncated" })
     }
 
-    /// Messages that a partner may have, and who holds them.
+    /// Returns the messages that are in doubt, each with its lock owner.
     pub(crate) fn in_doubt(&self) -> BTreeMap<Id, Holder> {
         let doubts = self.syncs.values().filter_map(|sync| Some((sync.holder, sync.doubt.as_ref()?)));
         doubts.flat_map(|(holder, doubt)| doubt.ids.iter().map(move |id| (*id, holder))).collect()

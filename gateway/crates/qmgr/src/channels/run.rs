@@ -1,4 +1,4 @@
-//! How a channel starts by command, by a trigger, or again; and what its two ends have agreed upon.
+//! Starts channels by command, by trigger or on retry, and records what the two ends negotiate.
 
 use mq_wire::{ApplType, Chars, LastBatch, Luwid, Mqod, OpenOptions, QMgrName, QName, Reason, UserId};
 use mqsc::{Amq, Attribute, Attributes, Keyword, Name, ObjectKind, Refusal, Space, Value};
@@ -10,87 +10,89 @@ use crate::manager::QueueManager;
 use crate::mqi::connection::Connection;
 use crate::mqi::verb::{ConnId, Connect, Effect, Entrance, Now, OpenRequest, Rights};
 
-/// Who wants a channel to start.
+/// The source of a request to start a channel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StartedBy {
     /// START CHANNEL.
     Operator,
-    /// The channel initiator, for a trigger message: a channel that is stopped, retrying or at work stays as it is.
+    /// The channel initiator, for a trigger message. A channel that is stopped, retrying or running is left
+    /// unchanged.
     Initiator,
-    /// A requester that wants to be called back.
+    /// A requester that asks to be called back.
     Partner,
 }
 
-/// What the two ends have agreed upon.
+/// The parameters that the two ends of a channel negotiated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChannelBound {
     /// The partner's queue manager.
     pub partner: QMgrName,
-    /// Its product and version.
+    /// The partner's product and version.
     pub product: Chars<12>,
-    /// Messages in a batch.
+    /// The maximum number of messages in a batch.
     pub batch_messages: u16,
     /// The highest sequence number.
     pub wrap: u32,
-    /// Seconds between heartbeats.
+    /// The heartbeat interval in seconds.
     pub heartbeat_s: u32,
-    /// Messages that are not persistent are in no batch.
+    /// Whether non-persistent messages are sent outside of batches.
     pub fast: bool,
 }
 
-/// Where an end stands when the channel opens.
+/// The synchronization state of a channel end when the channel opens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Standing {
-    /// The last batch that both ends have.
+    /// The last batch that both ends committed.
     pub last: LastBatch,
-    /// The number of the next message, if an operator has set it.
+    /// The next sequence number, if an operator has set it.
     pub next: Option<u32>,
-    /// The batch that the partner may have.
+    /// The batch in doubt, if any.
     pub doubt: Option<LastBatch>,
 }
 
-/// Bytes and pieces that went each way.
+/// The bytes and buffers transferred in each direction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Traffic {
-    /// Bytes that were sent.
+    /// The number of bytes sent.
     pub bytes_sent: u64,
-    /// Bytes that came.
+    /// The number of bytes received.
     pub bytes_received: u64,
-    /// Writes.
+    /// The number of socket writes.
     pub buffers_sent: u64,
-    /// Reads.
+    /// The number of socket reads.
     pub buffers_received: u64,
 }
 
 /// How a channel ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ChannelEnding {
-    /// In order: there was nothing to send for long enough, it was told to stop, a sender has said so.
+    /// The channel ended normally: it was idle for long enough, it was stopped, or the sender closed it.
     InOrder,
-    /// A requester's sender calls back.
+    /// The channel is a requester whose sender will call back.
     CallsBack,
-    /// The queue manager ends: what ran runs again when it comes back.
+    /// The queue manager is shutting down. Channels that were running restart with it.
     WithQueueManager {
-        /// Whether the partner may have the batch that was under way.
+        /// Whether the partner may have committed the current batch.
         in_doubt: bool,
     },
-    /// An exit of this end has decided so: a sending end that called is STOPPED.
+    /// An exit at this end closed the channel. A sending end that initiated the connection becomes STOPPED.
     ByExit {
-        /// Whether the partner may have the batch that was under way.
+        /// Whether the partner may have committed the current batch.
         in_doubt: bool,
     },
-    /// Out of order.
+    /// The channel ended with an error.
     Failed {
-        /// Whether the partner may have the batch that was under way.
+        /// Whether the partner may have committed the current batch.
         in_doubt: bool,
     },
 }
 
-/// Connections of channels are above those of applications.
+/// The first connection id for channels, which is above those of applications.
 const FIRST_CONNECTION: u64 = 1 << 63;
 
 impl QueueManager {
-    /// Starts a channel, or lets it be started: a receiver, a server-connection channel, a server that knows no address.
+    /// Starts a channel. A channel that cannot connect is only enabled: a receiver, a server-connection
+    /// channel, or a server without a CONNAME.
     pub fn start_channel(
         &mut self,
         now: Now,
@@ -131,12 +133,13 @@ impl QueueManager {
         Ok(())
     }
 
-    /// The owner starts channels from now on: those first that ran when the queue manager ended, and those whose next try is due.
+    /// Declares that the caller starts channels from now on. The first ones are those that were running when
+    /// the queue manager ended, and those whose retry is due.
     pub fn serve_channels(&mut self) {
         self.channels.served_by_owner = true;
     }
 
-    /// Takes back what STOP did: the channel may start, and its transmission queue gives messages again.
+    /// Undoes STOP CHANNEL, so that the channel may start and its transmission queue allows gets again.
     pub(super) fn enable(
         &mut self,
         now: Now,
@@ -161,12 +164,12 @@ impl QueueManager {
         }
     }
 
-    /// XMITQ, if there is such a queue.
+    /// Returns the object number of the XMITQ, if that queue exists.
     pub(super) fn transmission_queue(&self, attributes: &Attributes) -> Option<u64> {
         self.directory.number(QName::from(attributes.name(Attribute::XMITQ)?))
     }
 
-    /// Asks the owner to call.
+    /// Creates an instance, and requests the caller to connect it to the partner.
     fn call_partner(
         &mut self,
         name: Name,
@@ -220,7 +223,8 @@ impl QueueManager {
         id
     }
 
-    /// The owner begins to look for the partner: a sending end opens its transmission queue, for itself alone.
+    /// Prepares an instance when the caller starts to connect. A sending end opens its transmission queue for
+    /// exclusive input.
     pub fn open_channel(&mut self, now: Now, run: ChannelRun, batch: &mut Batch) -> Result<(), Reason> {
         let Some(work) = self.channels.runs.get_mut(&run) else { return Err(Reason::HCONN_ERROR) };
         if work.state == ChannelState::Initializing {
@@ -257,7 +261,7 @@ impl QueueManager {
         Ok(())
     }
 
-    /// The partner was reached, at this address.
+    /// Records that the partner was reached at this address.
     pub fn channel_binds(&mut self, run: ChannelRun, connection: String) {
         if let Some(run) = self.channels.runs.get_mut(&run) {
             run.connection = connection;
@@ -267,9 +271,12 @@ impl QueueManager {
         }
     }
 
-    /// The two ends have agreed. Says where this one stands once the batch is on disk; an error names the queue manager that a batch
-    /// is in doubt with, since no other one can say what became of it. None if the channel is over, or is to stop: the owner
-    /// may have heard that before the channel had a task to be told.
+    /// Records the negotiated parameters. Returns this end's synchronization state, which is valid once
+    /// `batch` is durable.
+    ///
+    /// If a batch is in doubt with a different queue manager, the error names it, because only that one can
+    /// resolve the batch. Returns `None` if the instance has ended or is stopping, because the caller may
+    /// have received the stop request before the channel had a task to pass it to.
     pub fn channel_bound(
         &mut self,
         run: ChannelRun,
@@ -281,7 +288,7 @@ impl QueueManager {
         let end = End { channel: work.name, sends: work.sends, partner };
         (work.bound, work.partner) = (Some(bound), partner);
         work.state = ChannelState::Running;
-        // Of a server too: RESOLVE has one answer, so there must be one batch.
+        // This applies to servers too. RESOLVE CHANNEL gives one outcome, so only one batch may be in doubt.
         if end.sends {
             let others = self.channels.syncs_of(end.channel, true);
             let mut in_doubt =
@@ -302,8 +309,8 @@ impl QueueManager {
             next: sync.next,
             doubt: sync.doubt.as_ref().map(|doubt| doubt.batch),
         };
-        // Also where it has not changed: the connection before this one may have left a batch that is not on disk yet, and the
-        // position of this record is behind it.
+        // Write the state even if it is unchanged. The previous connection may have left a batch that is not
+        // durable yet, and waiting for this record's position covers it.
         let mut commit = Commit::default();
         commit.set(end.key(), sync.encode());
         if given {
@@ -313,14 +320,15 @@ impl QueueManager {
         Some(Ok(standing))
     }
 
-    /// What went over the connection since it began.
+    /// Records the traffic totals since the connection opened.
     pub fn channel_traffic(&mut self, run: ChannelRun, traffic: Traffic) {
         if let Some(run) = self.channels.runs.get_mut(&run) {
             run.figures.traffic = traffic;
         }
     }
 
-    /// Channels whose next try is due. After a restart of the queue manager those that ran are among them.
+    /// Starts the channels whose retry is due. After a restart of the queue manager, these include the
+    /// channels that were running.
     pub(crate) fn try_channels(&mut self, now: Now, batch: &mut Batch, out: &mut Vec<Effect>) {
         let due = |rest: &Rest| rest.due().is_some_and(|at| at <= now.instant);
         let names: Vec<Name> =
@@ -342,12 +350,13 @@ impl QueueManager {
         batch.commit(commit);
     }
 
-    /// Begins a batch. Not while another one is in doubt: its messages are all that says what the partner may have.
+    /// Begins a batch. Fails while another batch is in doubt, because its message list is the only record of
+    /// what the partner may have.
     pub(super) fn begin_flight(&mut self, now: Now, run: ChannelRun) -> Option<()> {
         let work = self.channels.runs.get(&run)?;
         let (end, wrap) = (work.end(), work.bound.as_ref()?.wrap);
         let sync = self.channels.syncs.get(&end).filter(|sync| sync.doubt.is_none())?;
-        // An operator's number is that of the next message: it follows the one before.
+        // The operator sets the number of the next message, so start from the number before it.
         let sequence = match sync.next {
             Some(1) => wrap,
             Some(next) => next - 1,
@@ -361,7 +370,7 @@ impl QueueManager {
     }
 }
 
-/// SHORTRTY and LONGRTY.
+/// Returns the configured SHORTRTY and LONGRTY.
 pub(super) fn all_tries(attributes: &Attributes) -> (u32, u32) {
     let count =
         |attribute| attributes.int(attribute).and_then(|count| u32::try_from(count).ok()).unwrap_or_default();

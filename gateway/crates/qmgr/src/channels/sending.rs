@@ -1,7 +1,9 @@
-//! The sending end: messages are taken off the transmission queue in batches, and die when the partner has them.
+//! The sending end of a channel. Messages are taken from the transmission queue in batches, and deleted when
+//! the partner confirms them.
 //!
-//! The messages of a batch are noted before the partner is asked whether it has them: after a crash they are still held, until
-//! the two ends have looked at what became of the batch. So nobody else gets them, and they neither go twice nor are lost.
+//! A batch's message ids are stored before the partner is asked to confirm. After a crash, the messages stay
+//! locked until the two ends have resolved the batch. Thus no other reader gets them, and they are neither
+//! duplicated nor lost.
 
 use mq_wire::{LastBatch, Luwid, Reason};
 use mqsc::Attribute;
@@ -14,30 +16,33 @@ use crate::local::Locked;
 use crate::manager::QueueManager;
 use crate::mqi::verb::{Effect, Now};
 
-/// Bytes that are taken at once: more come with the next step of the same batch.
+/// The maximum number of bytes locked in one step. Further steps add to the same batch.
 const STEP_BYTES_MAX: usize = 1024 * 1024;
 /// The unit of BATCHLIM.
 const KILOBYTE: u64 = 1024;
 
-/// The next messages of a channel.
+/// The next messages for a channel to send.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChannelBatch {
-    /// The unit of work.
+    /// The id of the batch's unit of work.
     pub luwid: Luwid,
-    /// The number before that of the first message that is in the batch.
+    /// The sequence number just before the first of these messages that belongs to the batch.
     pub before: u32,
-    /// The messages. Where the channel is fast, those that are not persistent are in no batch, and gone already.
+    /// The messages. On a fast channel, non-persistent ones are outside the batch and have already been
+    /// deleted.
     pub messages: Vec<Locked>,
-    /// There is nothing to add to the batch now: it is full, or the queue is empty.
+    /// Whether nothing more can be added now, because the batch is full or the queue is empty.
     pub last: bool,
-    /// It is full.
+    /// Whether the batch is full.
     pub full: bool,
 }
 
 impl QueueManager {
-    /// The next messages: of the batch under way, or of a new one. None if there are none now: the run is among
-    /// [`Self::ready_channels`] when there are. They may be sent at once; the partner is to be asked for the batch when this
-    /// is on disk.
+    /// Returns the next messages of the current batch, or of a new one. They may be sent immediately, but the
+    /// partner must not be asked to confirm until `batch` is durable.
+    ///
+    /// Returns `None` if no messages are available. [`Self::ready_channels`] lists the instance when some
+    /// arrive.
     pub fn channel_next(
         &mut self,
         now: Now,
@@ -96,7 +101,7 @@ impl QueueManager {
         Ok(Some(next))
     }
 
-    /// Writes what the partner may have of the batch under way.
+    /// Stores the current batch as in doubt.
     fn note_flight(&mut self, run: ChannelRun, batch: &mut Batch) {
         let Some(work) = self.channels.runs.get(&run) else { return };
         let (end, flight) = (work.end(), &work.flight);
@@ -109,8 +114,8 @@ impl QueueManager {
         batch.commit(commit);
     }
 
-    /// A message that the channel was given cannot be sent, and leaves the transmission queue. After an error it stays, and the
-    /// channel cannot go on. None if the channel is over.
+    /// Disposes of a locked message that cannot be sent, and removes it from the transmission queue. After an
+    /// error, the message stays and the channel cannot continue. Returns `None` if the instance has ended.
     pub fn channel_sets_aside(
         &mut self,
         now: Now,
@@ -137,8 +142,8 @@ impl QueueManager {
         Some(outcome)
     }
 
-    /// A message is no part of the batch under way. If it is still on its queue, because it cannot be read, it stays locked until
-    /// the queue manager starts again.
+    /// Removes a message from the current batch. If it is still on its queue because it is unreadable, it
+    /// stays locked until the queue manager restarts.
     pub fn channel_skips(&mut self, run: ChannelRun, id: Id, batch: &mut Batch) {
         let Some(work) = self.channels.runs.get_mut(&run) else { return };
         let (wrap, flight) = (work.bound.as_ref().map_or(u32::MAX, |bound| bound.wrap), &mut work.flight);
@@ -149,14 +154,14 @@ impl QueueManager {
         self.note_flight(run, batch);
     }
 
-    /// The partner is asked whether it has the batch.
+    /// Records that the partner is being asked to confirm the current batch.
     pub fn channel_asks(&mut self, run: ChannelRun) {
         if let Some(run) = self.channels.runs.get_mut(&run) {
             run.flight.asked = true;
         }
     }
 
-    /// The partner has the batch under way: its messages are gone.
+    /// Deletes the messages of the current batch, which the partner has confirmed.
     pub fn channel_committed(&mut self, run: ChannelRun, batch: &mut Batch) {
         let Some(work) = self.channels.runs.get_mut(&run) else { return };
         let flight = std::mem::take(&mut work.flight);
@@ -168,7 +173,7 @@ impl QueueManager {
         self.end_doubt(end, Some(LastBatch { luwid, sequence }), ids, batch);
     }
 
-    /// What became of the batch that was in doubt when the channel opened.
+    /// Resolves the batch that was in doubt when the channel opened.
     pub fn channel_resolved(
         &mut self,
         now: Now,
@@ -182,7 +187,8 @@ impl QueueManager {
         }
     }
 
-    /// Ends the doubt about a batch: its messages are gone, or back on their queue. Says how many there were.
+    /// Resolves a batch in doubt by deleting its messages or returning them to their queue. Returns the
+    /// number of messages.
     pub(super) fn resolve_doubt(
         &mut self,
         now: Now,
@@ -203,7 +209,8 @@ impl QueueManager {
         Some(count)
     }
 
-    /// One record: the messages die, and the batch is the last one that both ends have.
+    /// Clears the batch in doubt. One record deletes the messages `ids` and stores `last`, if given, as the
+    /// last committed batch.
     fn end_doubt(&mut self, end: super::End, last: Option<LastBatch>, ids: Vec<Id>, batch: &mut Batch) {
         let mut commit = Commit::default();
         let holder = self.channels.sync(end).holder;
@@ -217,7 +224,7 @@ impl QueueManager {
         batch.commit(commit);
     }
 
-    /// The partner has nothing of the batch under way: its messages go back to their queue.
+    /// Returns the messages of the current batch to their queue, because the partner did not commit it.
     pub fn channel_backed_out(
         &mut self,
         now: Now,
@@ -231,7 +238,7 @@ impl QueueManager {
         self.resolve_doubt(now, end, false, batch, out);
     }
 
-    /// Channels that wait for messages, and can have some now. Each is said once.
+    /// Returns the sending instances that have messages available. Each is returned once.
     pub fn ready_channels(&mut self) -> Vec<ChannelRun> {
         std::mem::take(&mut self.channels.ready).into_iter().collect()
     }

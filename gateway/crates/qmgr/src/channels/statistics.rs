@@ -1,5 +1,5 @@
-//! What STATCHL has counted of a channel with one partner, over all its connections of an interval. When that is told is said in
-//! `crate::monitoring::statistics`.
+//! Channel statistics (STATCHL) for each channel and partner, summed over all connections in an interval.
+//! `crate::monitoring::statistics` describes when they are published.
 
 use mq_wire::pcf::{Parameter, ParameterId, ParameterValue};
 use mqsc::Attribute;
@@ -8,7 +8,7 @@ use super::{ChannelRun, End};
 use crate::manager::QueueManager;
 use crate::monitoring::asked::own;
 
-/// See the module's text.
+/// The statistics of one channel and partner for the current interval.
 #[derive(Debug, Default)]
 pub(crate) struct ChannelStatistics {
     channel_type: i32,
@@ -21,10 +21,10 @@ pub(crate) struct ChannelStatistics {
     put_retries: u64,
 }
 
-/// What counts.
+/// An occurrence that channel statistics count.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Counted {
-    /// Bytes include transmission headers.
+    /// Transferred messages. The byte count includes transmission headers.
     Messages {
         count: u64,
         bytes: u64,
@@ -64,7 +64,7 @@ impl QueueManager {
 }
 
 impl ChannelStatistics {
-    /// Its group in a statistics message.
+    /// Returns the PCF group for this channel in a statistics message.
     pub(crate) fn group(&self, end: &End) -> Parameter {
         let count = |id, count: u64| Parameter::int(id, i32::try_from(count).unwrap_or(i32::MAX));
         let members = [

@@ -1,4 +1,4 @@
-//! How a channel ends, and what it is then.
+//! Stops channels, and decides their state after they end.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -16,11 +16,11 @@ use crate::manager::QueueManager;
 use crate::monitoring::events::Qualifier;
 use crate::mqi::verb::{Effect, Now};
 
-/// With SHORTTMR(0) or LONGTMR(0) the next try comes as soon as this: a partner that is away costs next to nothing.
+/// The retry delay for SHORTTMR(0) or LONGTMR(0), so that an unreachable partner costs almost nothing.
 const RETRY_AFTER_MIN: Duration = Duration::from_millis(50);
 
 impl QueueManager {
-    /// STOP CHANNEL.
+    /// Runs STOP CHANNEL.
     pub(crate) fn stop_channel(
         &mut self,
         now: Now,
@@ -47,18 +47,18 @@ impl QueueManager {
             let at_once = stop.mode != StopMode::Quiesce;
             out.push(Effect::Channel(Box::new(ChannelRequest::Stop { run: *run, at_once })));
             if stop.mode == StopMode::Terminate {
-                // Whatever its connection does: it counts no more.
+                // End the instance immediately, and ignore any later activity on its connection.
                 self.channel_ended(now, *run, ChannelEnding::Failed { in_doubt: true }, batch, out);
             }
         }
         let had_clients = self.stop_clients(now, stop, batch, out);
         let rests = self.channels.rests.contains_key(&name);
         if stop.stays_stopped {
-            // Also of one that does not run: it does not start then.
+            // A channel that is not running is disabled too, so that it cannot start.
             if !runs.iter().any(|run| self.channels.runs.contains_key(run)) {
                 self.disable(now, name, &attributes, String::new(), batch, out);
             } else if !rests && self.channels.runs_of(name).count() == runs.len() {
-                // A crash while it is STOPPING must not start it again.
+                // Store the state now, so that a crash during STOPPING does not restart the channel.
                 let mut commit = Commit::default();
                 commit.set(rest_key(name), encode_rest(Remembered::Stopped, (0, 0), false));
                 batch.commit(commit);
@@ -74,7 +74,8 @@ impl QueueManager {
         Ok(())
     }
 
-    /// Clients of a server-connection channel are asked to end (2202), or cut off. Says whether there were any.
+    /// Quiesces (2202) or disconnects the clients of a server-connection channel. Returns whether there were
+    /// any.
     fn stop_clients(
         &mut self,
         now: Now,
@@ -98,7 +99,8 @@ impl QueueManager {
             if stop.mode == StopMode::Quiesce {
                 self.quiesce_connection(conn, out);
             } else {
-                // Of all before any is backed out, or what one gives back would go to the get of the next, and be lost with it.
+                // Fail the waiting gets of all clients before backing out any of them. Otherwise a backed-out
+                // message could be delivered to the next client's get, and be lost with that client.
                 self.end_waits_of(|waiter, _| waiter.conn == conn, Reason::CONNECTION_BROKEN, out);
                 cut.insert(address);
             }
@@ -113,12 +115,13 @@ impl QueueManager {
         !clients.is_empty()
     }
 
-    /// Whether an operator has stopped the channel, or no try was left.
+    /// Returns whether the channel was stopped by an operator or has run out of retries.
     pub fn is_channel_stopped(&self, channel: &ChannelName) -> bool {
         matches!(self.channels.rests.get(&Name::from(*channel)), Some(Rest::Stopped { .. }))
     }
 
-    /// STOPPED: neither a trigger nor the partner starts it, and its transmission queue gives nothing.
+    /// Puts the channel in the STOPPED state. Neither a trigger nor the partner can start it, and gets from
+    /// its transmission queue are inhibited.
     fn disable(
         &mut self,
         now: Now,
@@ -149,7 +152,8 @@ impl QueueManager {
         batch.commit(commit);
     }
 
-    /// A channel has ended: its batch is dropped or in doubt, its queue is closed; it is inactive, tries again, or is stopped.
+    /// Cleans up after a channel instance has ended. Its batch is backed out or left in doubt, and its queue
+    /// is closed. The channel then becomes inactive, retrying or stopped.
     pub fn channel_ended(
         &mut self,
         now: Now,
@@ -181,7 +185,7 @@ impl QueueManager {
             self.channels.served.remove(&queue);
         }
         self.closed(now, work.conn, batch, out);
-        // Of a receiver with several partners another one may be at work: then it is not over.
+        // A receiver stays active while it has an instance for another partner.
         if self.channels.runs_of(work.name).next().is_some() {
             return;
         }
@@ -212,10 +216,11 @@ impl QueueManager {
         }
     }
 
-    /// An error: the next try, as SHORTRTY and LONGRTY say; without any left the channel is stopped.
+    /// Schedules the next attempt after an error, according to SHORTRTY and LONGRTY. Stops the channel if no
+    /// retries remain.
     fn try_again(&mut self, now: Now, work: Run, batch: &mut Batch, out: &mut Vec<Effect>) {
         let Run { name, attributes, connection, tries, .. } = work;
-        // Tries are the channel initiator's.
+        // Retries require a running channel initiator.
         if self.channels.is_initiator_due && !self.has_initiator() {
             return self.forget_rest(name, batch);
         }
@@ -234,7 +239,7 @@ impl QueueManager {
     }
 }
 
-/// Whether CONNAME of a command means this connection. It may leave out the port.
+/// Returns whether a command's CONNAME, which may omit the port, matches this connection.
 fn is_at(connection: &str, wanted: &str) -> bool {
     connection.strip_prefix(wanted).is_some_and(|rest| rest.is_empty() || rest.starts_with(['(', ',']))
 }

@@ -1,5 +1,5 @@
-//! What either end of a channel does with a message that cannot go on: the report that it asks for, then
-//! discard or dead letter. Whether a put is tried again before that, the owner decides.
+//! Disposes of messages that either end of a channel cannot deliver. The requested report is put first, and
+//! then the message is discarded or dead-lettered. The caller decides whether to retry the put before that.
 
 use std::fmt;
 
@@ -13,29 +13,29 @@ use crate::manager::QueueManager;
 use crate::message::report::ReportKind;
 use crate::mqi::verb::Now;
 
-/// A message that cannot be sent, or put.
+/// A message that a channel cannot send or put.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChannelLetter {
-    /// Why.
+    /// The reason for the failure.
     pub reason: Reason,
-    /// The queue that it was for.
+    /// The destination queue.
     pub queue: QName,
-    /// And its queue manager.
+    /// The destination queue manager.
     pub q_mgr: QMgrName,
-    /// Its descriptor.
+    /// The message descriptor.
     pub md: Mqmd,
-    /// Its data.
+    /// The message data.
     pub body: Bytes,
 }
 
-/// What became of it. The channel goes on.
+/// How an undeliverable message was disposed of. The channel can continue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Disposal {
-    /// It is on the dead-letter queue.
+    /// The message was put to the dead-letter queue.
     DeadLetter,
-    /// It is gone, as it asked (MQRO_DISCARD_MSG).
+    /// The message was discarded, as it requested (MQRO_DISCARD_MSG).
     Discarded,
-    /// It is gone: it had nowhere to go, and was in no batch that could go back.
+    /// The message was dropped, because disposal failed and it was in no batch that could be backed out.
     Dropped(NowhereToGo),
 }
 
@@ -53,42 +53,43 @@ impl fmt::Display for Disposal {
     }
 }
 
-/// Why a message cannot be disposed of, with what to do.
+/// Why a message cannot be disposed of. The error text includes a remedy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum NowhereToGo {
-    /// Without its report it must not go.
+    /// The requested report cannot be put, so the message must be kept.
     #[error(
         "neither its reply-to queue nor the dead-letter queue accepts the report that it requests; free space on one of them"
     )]
     Report,
-    /// USEDLQ(NO).
+    /// The channel has USEDLQ(NO).
     #[error("the channel has USEDLQ(NO); fix the cause, or ALTER CHANNEL with USEDLQ(YES)")]
     NotUsed,
-    /// There is no dead-letter queue, or it refuses.
+    /// There is no dead-letter queue, or it refused the message.
     #[error(
         "the dead-letter queue does not accept it ({0}); free space on that queue, or set one with ALTER QMGR DEADQ()"
     )]
     DeadLetterQueue(Reason),
 }
 
-/// What channels did about undelivered messages since the start. Disposals count when their batch is committed;
-/// retries and back-outs count each time.
+/// Counts of undeliverable channel messages since the start. Disposals are counted when their batch commits.
+/// Retries and back-outs are counted as they occur.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct UndeliveredCounts {
-    /// Waits before another try.
+    /// The number of pauses before retrying a put.
     pub retries: u64,
-    /// [`Disposal::DeadLetter`]
+    /// The number of [`Disposal::DeadLetter`] outcomes.
     pub dead_letters: u64,
-    /// [`Disposal::Discarded`]
+    /// The number of [`Disposal::Discarded`] outcomes.
     pub discarded: u64,
-    /// [`Disposal::Dropped`]
+    /// The number of [`Disposal::Dropped`] outcomes.
     pub dropped: u64,
-    /// Messages with [`NowhereToGo`], for which a batch went back.
+    /// The number of messages that failed with [`NowhereToGo`] and caused a batch to be backed out.
     pub backed_out: u64,
 }
 
 impl QueueManager {
-    /// Disposes of a message in the unit of the commit. After an error that unit is to be dropped: it may hold a report.
+    /// Disposes of a message in the commit's unit of work. After an error, that unit must be dropped because
+    /// it may contain a report.
     pub(super) fn dispose(
         &mut self,
         now: Now,

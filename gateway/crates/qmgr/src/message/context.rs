@@ -1,4 +1,4 @@
-//! The context of a message: who put it, when, on whose behalf.
+//! Sets a message's context fields, which record the user and application that put it, and when.
 
 use mq_wire::{ApplName, ApplType, Mqmd, OpenOptions, PutOptions, Reason, UserId};
 
@@ -6,7 +6,7 @@ use crate::clock::put_date_time;
 use crate::mqi::connection::Handle;
 use crate::mqi::verb::{Context, Now};
 
-/// Who puts, and where the context of the message comes from.
+/// The identity of the putting application, and the source of the message context.
 #[derive(Debug)]
 pub(crate) struct Sender<'a> {
     pub(crate) user: UserId,
@@ -15,7 +15,7 @@ pub(crate) struct Sender<'a> {
     pub(crate) context: Chosen<'a>,
 }
 
-/// Where the context of a message comes from.
+/// The source of a message's context fields.
 #[derive(Debug)]
 pub(crate) enum Chosen<'a> {
     Default,
@@ -26,8 +26,9 @@ pub(crate) enum Chosen<'a> {
     PassAll(&'a Context),
 }
 
-/// Whether the handle was opened for the context that is wanted (2093 to 2096). MQOO_SET_ALL_CONTEXT implies the other
-/// three, MQOO_SET_IDENTITY_CONTEXT and MQOO_PASS_ALL_CONTEXT imply MQOO_PASS_IDENTITY_CONTEXT.
+/// Checks that the handle was opened for the requested context option (2093 to 2096). MQOO_SET_ALL_CONTEXT
+/// implies the other three. MQOO_SET_IDENTITY_CONTEXT and MQOO_PASS_ALL_CONTEXT imply
+/// MQOO_PASS_IDENTITY_CONTEXT.
 pub(crate) fn check_context(handle: &Handle, options: PutOptions) -> Result<(), Reason> {
     let set_identity = OpenOptions::SET_IDENTITY_CONTEXT | OpenOptions::SET_ALL_CONTEXT;
     let pass_all = OpenOptions::PASS_ALL_CONTEXT | OpenOptions::SET_ALL_CONTEXT;
@@ -46,7 +47,7 @@ pub(crate) fn check_context(handle: &Handle, options: PutOptions) -> Result<(), 
     Ok(())
 }
 
-/// Where the context comes from (2097, 2098).
+/// Selects the source of the context from the put options (2097, 2098).
 pub(crate) fn choose<'a>(
     from: Option<&Handle>,
     options: PutOptions,
@@ -68,8 +69,8 @@ pub(crate) fn choose<'a>(
     })
 }
 
-/// Writes the context into the descriptor. What the queue manager makes itself has neither an accounting token, for
-/// there is no account that it knows of a user, nor data of the application.
+/// Writes the context into the descriptor. The default context has no accounting token, because the queue
+/// manager knows no accounts for users, and no application data.
 pub(crate) fn set_context(now: Now, sender: &Sender<'_>, md: &mut Mqmd) {
     let (put_date, put_time) = put_date_time(now.wall_ms);
     let own = Context {
@@ -109,8 +110,8 @@ fn write_context(md: &mut Mqmd, context: &Context) {
     md.appl_origin_data = context.appl_origin_data;
 }
 
-/// The descriptor as the application gets it back: its own, with the ids and the context that the message has, and its
-/// place in group and logical message.
+/// Returns the descriptor to give back to the application: its own, updated with the stored message's ids,
+/// context, and position in its group and logical message.
 pub(crate) fn given_back(asked: Mqmd, stored: &Mqmd) -> Mqmd {
     let mut md = Mqmd { msg_id: stored.msg_id, correl_id: stored.correl_id, ..asked };
     if md.version >= 2 {

@@ -1,4 +1,4 @@
-//! Descriptors as they are stored, and the transmission queue header.
+//! The stored form of message descriptors, and the transmission queue header.
 
 use bytes::{Bytes, BytesMut};
 use mq_wire::{
@@ -9,17 +9,18 @@ use mq_wire::{
 use crate::clock::put_date_time;
 use crate::mqi::verb::Now;
 
-/// MQRO_ACCEPT_UNSUP_IF_XMIT_MASK: reports on arrival and delivery, which a transmission queue shall not make.
+/// MQRO_ACCEPT_UNSUP_IF_XMIT_MASK: the arrival and delivery reports, which a transmission queue must not
+/// generate.
 const ACCEPT_UNSUP_IF_XMIT: u32 = 0x0003_FF00;
 
-/// The descriptor as the store keeps it: version 2, native coding.
+/// Encodes a descriptor for the store, as version 2 in the native coding.
 pub(crate) fn envelope(md: &Mqmd) -> Bytes {
     let mut out = BytesMut::with_capacity(Mqmd::length(2));
     md.encode(&mut Writer::new(&mut out, Coding::NATIVE));
     out.freeze()
 }
 
-/// A descriptor in version 2: what version 1 does not have is as it is by default.
+/// Converts a descriptor to version 2. Fields that version 1 lacks get their defaults.
 pub(crate) fn version_2(md: Mqmd) -> Mqmd {
     if md.version >= 2 {
         return Mqmd { version: 2, ..md };
@@ -27,7 +28,7 @@ pub(crate) fn version_2(md: Mqmd) -> Mqmd {
     without_extension(md)
 }
 
-/// A descriptor of version 2 that says no more than one of version 1.
+/// Returns a version 2 descriptor with all fields that version 1 lacks reset to their defaults.
 pub(crate) fn without_extension(md: Mqmd) -> Mqmd {
     Mqmd {
         version: 2,
@@ -40,9 +41,11 @@ pub(crate) fn without_extension(md: Mqmd) -> Mqmd {
     }
 }
 
-/// The descriptor and the data of a message whose data begins with an MQMDE, and whose descriptor says nothing of what
-/// that does: one of version 2, and what follows. None if there is none that counts: it must be in the encoding and the character
-/// set of the queue manager, else it is data. What is there and is none is an error (2248).
+/// Merges a leading MQMDE into the descriptor, and returns the version 2 descriptor and the remaining data.
+///
+/// Returns `None` if there is no MQMDE, or if the descriptor already sets version 2 fields. An MQMDE that is
+/// not in the queue manager's encoding and character set is treated as data. A malformed one is an error
+/// (2248).
 pub(crate) fn take_extension(md: &Mqmd, body: &Bytes, ccsid: Ccsid) -> Result<Option<(Mqmd, Bytes)>, Reason> {
     let own = md.encoding == Encoding::NATIVE && (md.ccsid == Ccsid::Q_MGR || md.ccsid == ccsid);
     let said = md.version >= 2 && is_extended(md);
@@ -70,7 +73,7 @@ pub(crate) fn take_extension(md: &Mqmd, body: &Bytes, ccsid: Ccsid) -> Result<Op
     Ok(Some((md, body.slice(Mqmde::length(2)..))))
 }
 
-/// A message as it goes onto a transmission queue: its descriptor there, and header and data.
+/// Wraps a message for a transmission queue. Returns the outer descriptor, and the data with its MQXQH.
 pub(crate) fn wrap(
     now: Now,
     this: QMgrName,
@@ -115,7 +118,7 @@ pub(crate) fn wrap(
     (outer, out.freeze())
 }
 
-/// Whether there is something in version 2 that version 1 cannot say.
+/// Returns whether the descriptor has values that version 1 cannot express.
 pub(crate) fn is_extended(md: &Mqmd) -> bool {
     let default = Mqmd::default();
     (md.group_id, md.msg_seq_number, md.offset, md.msg_flags, md.original_length)
@@ -171,7 +174,7 @@ mod tests {
         wrap(now, this, Ccsid::LATIN_1, to, msg_id, md, &Bytes::from_static(b"data"))
     }
 
-    /// The descriptor on the transmission queue.
+    /// Checks the MQXQH and the descriptor inside it.
     #[test]
     fn golden_header() {
         let (_, data) = wrapped(&md());
@@ -205,7 +208,7 @@ mod tests {
         assert_eq!(data, expected);
     }
 
-    /// The descriptor inside the MQXQH.
+    /// Checks the outer descriptor on the transmission queue.
     #[test]
     fn golden_descriptor() {
         let (outer, _) = wrapped(&md());

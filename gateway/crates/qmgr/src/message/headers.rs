@@ -1,29 +1,31 @@
-//! The MQ headers that data begins with: how long they are together, and what follows them. Reports carry them whole,
-//! and a cut between segments never goes through one. What an application puts with a descriptor of version 2 is looked
-//! at: whether each is what its format says. What is in them is of no interest here.
+//! Finds the chain of MQ headers at the start of message data: its total length, and the format of the data
+//! after it. Reports include the headers in full, and segmentation never splits one.
+//!
+//! When an application puts with a version 2 descriptor, each header is checked against its format name. The
+//! headers' contents are not interpreted.
 
 use mq_wire::{ByteOrder, Ccsid, Coding, Encoding, Field, FormatName, Mqdlh, Mqmd, Mqxqh, Reader, Reason};
 
-/// What follows the headers.
+/// The length of a header chain, and a description of the data after it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Headers {
-    /// Bytes that they take.
+    /// The total length of the headers in bytes.
     pub(crate) length: usize,
-    /// Format of the data behind them.
+    /// The format of the data after the headers.
     pub(crate) format: FormatName,
-    /// Its encoding.
+    /// The encoding of the data after the headers.
     pub(crate) encoding: Encoding,
-    /// Its character set.
+    /// The character set of the data after the headers.
     pub(crate) ccsid: Ccsid,
 }
 
-/// The most headers that are followed: more are data.
+/// The maximum number of headers in a chain. Any further ones are treated as data.
 const HEADERS_MAX: usize = 32;
-/// Least length of a header that says its length itself (MQRFH is the shortest).
+/// The minimum length of a header that has a length field (MQRFH is the shortest).
 const VARIABLE_MIN: usize = 28;
 
 impl Headers {
-    /// Of a message. What is no valid header counts as data.
+    /// Finds the headers of a message. Anything that is not a valid header is treated as data.
     pub(crate) fn of(md: &Mqmd, data: &[u8]) -> Self {
         let mut found = Self { length: 0, format: md.format, encoding: md.encoding, ccsid: md.ccsid };
         for _ in 0..HEADERS_MAX {
@@ -42,7 +44,7 @@ impl Headers {
         let rest = data.get(self.length..)?;
         let coding = Coding::of_header(self.encoding, self.ccsid, rest);
         let order = coding.order;
-        // Where encoding, character set and format of what follows stand.
+        // The header's length, and the offsets of the fields that describe the data after it.
         let (length, [encoding, ccsid, format]) = if self.format == FormatName::DEAD_LETTER_HEADER {
             (Mqdlh::length(1), [108, 112, 116])
         } else if self.format == FormatName::XMIT_Q_HEADER {
@@ -56,7 +58,7 @@ impl Headers {
             return None;
         }
         let ccsid = match number(rest, ccsid, order)? {
-            // Not said, or as before.
+            // The character set is unspecified or inherited.
             0 | -2 => self.ccsid,
             number => Ccsid(number),
         };
@@ -69,18 +71,18 @@ impl Headers {
     }
 }
 
-/// How a header must begin.
+/// The required start of a header.
 struct Rule {
     format: FormatName,
     id: &'static [u8; 4],
     version: i32,
-    /// Least length of the whole; those that say their length say at least this.
+    /// The minimum total length. A header with a length field must declare at least this.
     length: usize,
-    /// What is said if it is not so.
+    /// The reason code for a header that violates the rule.
     reason: Reason,
 }
 
-/// Headers that are looked at (IBM MQ reference, MQPUT usage notes).
+/// The headers that are validated (IBM MQ reference, MQPUT usage notes).
 const RULES: &[Rule] = &[
     Rule {
         format: FormatName::DEAD_LETTER_HEADER,
@@ -105,7 +107,7 @@ const RULES: &[Rule] = &[
 /// Formats of data that consists of PCF structures.
 const PCF: &[FormatName] = &[FormatName::ADMIN, FormatName::EVENT, FormatName::PCF];
 
-/// Whether the headers that data begins with, and PCF structures, are what the formats say.
+/// Checks that the leading headers and any PCF structures match their format names.
 pub(crate) fn check(md: &Mqmd, data: &[u8]) -> Result<(), Reason> {
     let mut at = Headers { length: 0, format: md.format, encoding: md.encoding, ccsid: md.ccsid };
     for _ in 0..HEADERS_MAX {
@@ -116,7 +118,7 @@ pub(crate) fn check(md: &Mqmd, data: &[u8]) -> Result<(), Reason> {
         }
         let next = at.next(data);
         if let Some(rule) = RULES.iter().find(|rule| rule.format == at.format) {
-            // A character set that is not known here may be an EBCDIC page.
+            // An unknown character set may be an EBCDIC code page.
             let may_be_ebcdic = at.ccsid.is_ebcdic() || !at.ccsid.is_known();
             let reader = Reader::new(rest, Coding::of_header(at.encoding, at.ccsid, rest));
             let named = rest.starts_with(rule.id) || (may_be_ebcdic && reader.at_struc_id(*rule.id));
@@ -133,9 +135,9 @@ pub(crate) fn check(md: &Mqmd, data: &[u8]) -> Result<(), Reason> {
     Ok(())
 }
 
-/// PCF structures one behind the other, each with its length at 4, take all of the data (2149).
+/// Checks that consecutive PCF structures, each with its length at offset 4, exactly cover the data (2149).
 fn check_pcf(data: &[u8], order: ByteOrder) -> Result<(), Reason> {
-    /// Type and length.
+    /// The size of the type and length fields.
     const LEAST: usize = 8;
     let mut rest = data;
     while !rest.is_empty() {
@@ -146,12 +148,14 @@ fn check_pcf(data: &[u8], order: ByteOrder) -> Result<(), Reason> {
     Ok(())
 }
 
-/// Whether headers of this format have their length at 8 and what follows at 12, 16 and 20, as all `MQH*` have.
+/// Returns whether headers of this format have the layout of all `MQH*` headers: the length at offset 8, and
+/// the next encoding, character set and format at 12, 16 and 20.
 fn is_variable(format: FormatName) -> bool {
     format.as_bytes().starts_with(b"MQH") || format == FormatName::IMS || format == FormatName::CICS
 }
 
-/// Whether data of the format may be cut anywhere: text, what says nothing of itself, and what is an application's.
+/// Returns whether data of this format can be split anywhere, which is true of text, unformatted data and
+/// application formats.
 pub(crate) fn may_be_cut(format: FormatName) -> bool {
     format == FormatName::STRING || !format.as_bytes().starts_with(b"MQ")
 }
@@ -183,7 +187,7 @@ mod tests {
         [&out[..], data].concat()
     }
 
-    /// An MQRFH2 without folders, big-endian.
+    /// Builds a big-endian MQRFH2 without folders, followed by `data`.
     fn properties(format: &[u8; 8], data: &[u8]) -> Vec<u8> {
         let mut out = Vec::from(*b"RFH \0\0\0\x02\0\0\0\x24");
         out.extend([0, 0, 1, 0x11, 0xFF, 0xFF, 0xFF, 0xFE]);
@@ -211,7 +215,7 @@ mod tests {
         assert_eq!((found.encoding, found.ccsid), (Encoding::BIG, Ccsid::UTF_8), "inherited");
     }
 
-    /// The reason, or 0.
+    /// Returns the reason code of the header check, or 0 if it passes.
     fn checked(format: FormatName, data: &[u8]) -> i32 {
         let md = Mqmd { format, encoding: Encoding::BIG, ..Mqmd::default() };
         super::check(&md, data).map_or_else(|reason| reason.0, |()| 0)

@@ -1,26 +1,26 @@
-//! Groups and segments at a put: what GroupId, MsgSeqNumber and Offset a message gets, and what the handle keeps of
-//! the group or logical message that is not complete yet
-//! (IBM MQ reference, "MQPMO options" and the reasons 2185, 2241, 2242, 2245). Cutting a message into segments is in `segment`.
+//! Assigns GroupId, MsgSeqNumber and Offset when a message is put, and tracks each handle's incomplete group
+//! or logical message (IBM MQ reference, "MQPMO options" and the reasons 2185, 2241, 2242, 2245). `segment`
+//! splits messages into segments.
 
 use mq_wire::{GroupId, MessageFlags, Mqmd, MsgType, Reason};
 
-/// The highest sequence number, and the highest offset.
+/// The maximum sequence number and the maximum offset.
 pub(crate) const PLACE_MAX: i32 = 999_999_999;
 
 const GROUP: MessageFlags = MessageFlags::MSG_IN_GROUP.union(MessageFlags::LAST_MSG_IN_GROUP);
 const SEGMENT: MessageFlags = MessageFlags::SEGMENT.union(MessageFlags::LAST_SEGMENT);
-/// What no message can have: flags of a later version that must not be passed over.
+/// Flags of later MQ versions that must be rejected if they are not supported.
 const REJECTED: u32 = 0x0000_0FFF;
-/// Flags of a later version that do no harm where the message only passes through.
+/// Flags of later MQ versions that are accepted if the message is only passing through.
 const ACCEPTED_IF_XMIT: u32 = 0x000F_F000;
 
-/// What a handle keeps of the last put: the group or the logical message that is not complete.
+/// A handle's state after a put that left a group or logical message incomplete.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct PutOrder {
     group_id: GroupId,
-    /// Of the logical message that was put last.
+    /// The sequence number of the logical message that was put last.
     seq_number: i32,
-    /// Where the next segment begins; none if the logical message is complete.
+    /// The offset of the next segment, or `None` if the logical message is complete.
     next_offset: Option<i32>,
     flags: MessageFlags,
     persistent: bool,
@@ -30,29 +30,30 @@ pub(crate) struct PutOrder {
 }
 
 impl PutOrder {
-    /// What is not complete: 2242 or 2241.
+    /// Returns 2242 for an incomplete logical message, or 2241 for an incomplete group.
     pub(crate) fn incomplete(&self) -> Reason {
         if self.next_offset.is_some() { Reason::INCOMPLETE_MSG } else { Reason::INCOMPLETE_GROUP }
     }
 
-    /// As [`Self::incomplete`], if the application left the order to the queue manager: what a close warns of.
+    /// Returns [`Self::incomplete`] if the last put was in logical order. A close reports it as a warning.
     pub(crate) fn left_incomplete(&self) -> Option<Reason> {
         self.logical.then(|| self.incomplete())
     }
 }
 
-/// How a message is put.
+/// The properties of a put that affect groups and segments.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Manner {
-    /// MQPMO_LOGICAL_ORDER.
+    /// Whether MQPMO_LOGICAL_ORDER is set.
     pub(crate) logical: bool,
     pub(crate) persistent: bool,
     pub(crate) in_unit: bool,
-    /// Bytes of the data.
+    /// The length of the data in bytes.
     pub(crate) length: usize,
 }
 
-/// Whether the flags are known, or may be passed over (2249). Says them with those that others imply.
+/// Checks that all message flags are known or may be ignored (2249). Returns them with the implied flags
+/// added.
 pub(crate) fn check_flags(flags: MessageFlags, remote: bool) -> Result<MessageFlags, Reason> {
     let refused = if remote { REJECTED } else { REJECTED | ACCEPTED_IF_XMIT };
     if flags.unknown() & refused != 0 {
@@ -64,7 +65,7 @@ pub(crate) fn check_flags(flags: MessageFlags, remote: bool) -> Result<MessageFl
     Ok(flags)
 }
 
-/// Whether the application's numbers are such (2250, 2251), where they count.
+/// Checks the application's sequence number and offset (2250, 2251), unless the put is in logical order.
 pub(crate) fn check_numbers(md: &Mqmd, logical: bool) -> Result<(), Reason> {
     if logical {
         return Ok(());
@@ -78,8 +79,9 @@ pub(crate) fn check_numbers(md: &Mqmd, logical: bool) -> Result<(), Reason> {
     Ok(())
 }
 
-/// Writes the place of a message in its group and logical message into its descriptor, which is of version 2 and has
-/// been checked. Says the warning, and what the handle has to keep. `new_id` makes an id that was never given.
+/// Writes a message's position in its group and logical message into `md`, which must be a validated version
+/// 2 descriptor. Returns a warning, and the state for the handle to keep. `new_id` generates a unique group
+/// id.
 pub(crate) fn arrange(
     kept: Option<&PutOrder>,
     md: &mut Mqmd,
@@ -90,7 +92,7 @@ pub(crate) fn arrange(
     let segment = flags.contains(MessageFlags::SEGMENT);
     let last = flags.contains(MessageFlags::LAST_SEGMENT);
     let grouped = flags.contains(MessageFlags::MSG_IN_GROUP);
-    // A report on a segment says its length, whatever data it has.
+    // A report on a segment may have no data, because it carries the segment's length in OriginalLength.
     if segment && !last && how.length == 0 && md.msg_type != MsgType::REPORT {
         return Err(Reason::SEGMENT_LENGTH_ZERO);
     }
@@ -116,7 +118,7 @@ pub(crate) fn arrange(
         md.group_id = new_id();
     }
     set_original_length(md, how.length)?;
-    // A report on a segment stands for all of it, however much of its data it has.
+    // A report on a segment represents the whole segment, however much of its data it contains.
     let length = if segment { Some(md.original_length) } else { i32::try_from(how.length).ok() };
     let end = length.and_then(|length| md.offset.checked_add(length));
     let end = end.filter(|end| *end <= PLACE_MAX).ok_or(Reason::OFFSET_ERROR)?;
@@ -134,7 +136,7 @@ pub(crate) fn arrange(
     Ok((warning, next))
 }
 
-/// The next message of what is not complete, in logical order.
+/// Continues an incomplete group or logical message in logical order.
 fn goes_on(kept: &PutOrder, md: &mut Mqmd, how: Manner) -> Result<(), Reason> {
     let same = |flag| kept.flags.contains(flag) == md.msg_flags.contains(flag);
     match kept.next_offset {
@@ -167,7 +169,8 @@ fn goes_on(kept: &PutOrder, md: &mut Mqmd, how: Manner) -> Result<(), Reason> {
     Ok(())
 }
 
-/// OriginalLength: the application's in a report on a segment (2252), the length of the data in any other segment.
+/// Sets OriginalLength. A report on a segment keeps the application's value after validation (2252). Any
+/// other segment gets the length of its data.
 fn set_original_length(md: &mut Mqmd, length: usize) -> Result<(), Reason> {
     if !md.msg_flags.contains(MessageFlags::SEGMENT) {
         md.original_length = -1;
@@ -190,7 +193,8 @@ mod tests {
     const FREE: Manner = Manner { logical: false, persistent: true, in_unit: false, length: 10 };
     const ORDERED: Manner = Manner { logical: true, ..FREE };
 
-    /// Puts one behind the other; what became of each as `group seq offset reason`, or the reason of a refusal.
+    /// Runs the puts in order. Each expected result is `group seq offset reason`, or only the reason if the
+    /// put is refused.
     fn check(puts: &[(u32, Manner)], expected: &[&str]) {
         let (mut kept, mut ids, mut found) = (None, 0, Vec::new());
         for (flags, how) in puts {

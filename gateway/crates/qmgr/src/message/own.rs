@@ -1,5 +1,5 @@
-//! Messages that the queue manager itself puts: reports, trigger messages, event messages, and dead letters of them.
-//! They go by name resolution like anybody's, and keep the descriptor that they are given.
+//! Puts the messages that the queue manager generates: reports, trigger messages, event messages, and their
+//! dead letters. They use normal name resolution, and keep the descriptor that they are given.
 
 use bytes::{Bytes, BytesMut};
 use mq_wire::{
@@ -16,13 +16,13 @@ use crate::mqi::put::Message;
 use crate::mqi::verb::{Now, Properties, Rights};
 use crate::queue::held::Held;
 
-/// Headers that may come on top of MAXMSGL of the queue manager.
+/// The number of header bytes by which a generated message may exceed the queue manager's MAXMSGL.
 const HEADERS_MAX: u32 = 4_000;
 
 impl QueueManager {
-    /// Puts a message of the queue manager's own, with its descriptor as it is, by name resolution. It is written in the
-    /// unit if there is one, and added to `held`: nobody sees it before whoever calls makes it visible or holds it for
-    /// a unit.
+    /// Puts a generated message with its descriptor unchanged, using normal name resolution. The message is
+    /// written in `unit`, if given, and added to `held`. It stays hidden until the caller makes it visible or
+    /// holds it for a unit.
     #[expect(clippy::too_many_arguments, reason = "a message, where it goes, and where it is written")]
     pub(crate) fn put_own(
         &mut self,
@@ -59,7 +59,7 @@ impl QueueManager {
         Ok(())
     }
 
-    /// Puts what cannot go where it should onto the dead-letter queue, behind an MQDLH.
+    /// Puts an undeliverable message to the dead-letter queue, prefixed with an MQDLH.
     #[expect(
         clippy::too_many_arguments,
         reason = "a message, where it should have gone, and where it is written"
@@ -78,7 +78,7 @@ impl QueueManager {
         self.dead_letter_by(now, by, (queue, q_mgr), reason, (md, body), unit, batch, held)
     }
 
-    /// The same, by an agent of the queue manager's.
+    /// Like [`Self::dead_letter`], but names another application, such as a channel agent, in the MQDLH.
     #[expect(clippy::too_many_arguments, reason = "the same, and who does it")]
     pub(crate) fn dead_letter_by(
         &mut self,

@@ -1,10 +1,10 @@
-//! Report messages that the queue manager makes (IBM MQ reference, "Report"): on arrival, on
-//! delivery, on expiry, and for whoever cannot deliver a message. Each goes to the reply-to queue of its message by name
-//! resolution, in the same unit of work as what it tells of; if it cannot be put there, to the dead-letter queue, and
-//! if not there either, nowhere, which is counted. Nobody is ever refused anything because of a report.
+//! Generates arrival, delivery, expiry and exception reports (IBM MQ reference, "Report"). Each is put to its
+//! message's reply-to queue by name resolution, in the same unit of work as the action that it reports. If
+//! that fails, it is put to the dead-letter queue, and if that fails too, it is dropped and counted. An
+//! application's call never fails because a report cannot be put.
 //!
-//! A report never asks for reports. It goes only where a device and the user of its message may put
-//! (`authority/on_behalf`).
+//! A report never requests further reports. It is put only where both a device and the user of its message
+//! may put (`authority/on_behalf`).
 
 use std::fmt;
 
@@ -22,36 +22,37 @@ use crate::message::headers::Headers;
 use crate::mqi::verb::{ConnId, Effect, Now, Rights};
 use crate::queue::held::Held;
 
-/// Bytes of the application's data in a report with data.
+/// The number of bytes of application data in a report with data.
 const DATA_LENGTH: usize = 100;
 
-/// What is passed on of an expiry that is over, in tenths of a second: a minute, else the report would expire at once.
+/// The expiry that an expired message passes on to its report, in tenths of a second. It is one minute, so
+/// that the report does not expire immediately.
 const EXPIRED: i32 = 600;
 
-/// What a report tells of.
+/// The kind of a report message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReportKind {
     /// The message has arrived (COA).
     Arrival,
-    /// It was delivered (COD).
+    /// The message was delivered (COD).
     Delivery,
-    /// It has expired.
+    /// The message has expired.
     Expiration,
-    /// With the reason why the message could not be delivered.
+    /// The message could not be delivered, for the given reason.
     Exception(Feedback),
 }
 
-/// What is to become of a message that cannot be delivered, as it asks itself (MQRO_DEAD_LETTER_Q, MQRO_DISCARD_MSG).
+/// The action that an undeliverable message requests (MQRO_DEAD_LETTER_Q, MQRO_DISCARD_MSG).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Undelivered {
-    /// It goes to the dead-letter queue.
+    /// Put the message to the dead-letter queue.
     DeadLetter,
-    /// It is thrown away.
+    /// Discard the message.
     Discard,
 }
 
 impl ReportKind {
-    /// Options that ask for the report: plain, with data, with full data.
+    /// Returns the options that request this report: without data, with data, and with full data.
     fn options(self) -> [ReportOptions; 3] {
         match self {
             Self::Arrival => {
@@ -73,8 +74,8 @@ impl ReportKind {
         }
     }
 
-    /// Whether the message asks for it. Neither arrival nor delivery is what happens on a transmission queue or a
-    /// dead-letter queue: the formats of their messages say so.
+    /// Returns whether the message requests this report. Messages on transmission and dead-letter queues,
+    /// which are recognized by their format, get no arrival or delivery reports.
     pub fn is_wanted(self, md: &Mqmd) -> bool {
         let confirms = matches!(self, Self::Arrival | Self::Delivery);
         let elsewhere = md.format == FormatName::XMIT_Q_HEADER || md.format == FormatName::DEAD_LETTER_HEADER;
@@ -90,7 +91,7 @@ impl ReportKind {
         }
     }
 
-    /// The data of the report: none, the headers and a hundred bytes, or all.
+    /// Returns the data of the report: nothing, the headers and the first 100 bytes, or everything.
     fn data(self, md: &Mqmd, data: &Bytes) -> Bytes {
         let [_, some, all] = self.options();
         if md.report.contains(all) {
@@ -107,13 +108,14 @@ impl ReportKind {
 /// A report for another queue manager to put.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReportMessage {
-    /// The queue that it is for.
+    /// The destination queue.
     pub queue: QName,
-    /// And its queue manager.
+    /// The destination queue manager.
     pub q_mgr: QMgrName,
-    /// Its descriptor; without a message id, so that it gets a new one, if the message does not want its own passed on.
+    /// The report's descriptor. Unless the message passes on its own MsgId, the id is empty so that the put
+    /// assigns one.
     pub md: Mqmd,
-    /// Its data.
+    /// The report's data.
     pub body: Bytes,
 }
 
@@ -136,7 +138,8 @@ impl DroppedReport {
 }
 
 impl fmt::Display for DroppedReport {
-    /// The report's CorrelId is the MsgId of its message, or its CorrelId with MQRO_PASS_CORREL_ID.
+    /// Identifies the message by the report's CorrelId, which is the message's MsgId, or its CorrelId with
+    /// MQRO_PASS_CORREL_ID.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { feedback, correl_id, reply_to: (queue, q_mgr), reason } = self;
         let kind = match *feedback {
@@ -151,8 +154,8 @@ impl fmt::Display for DroppedReport {
     }
 }
 
-/// The report that a message asks for, made by `this`; `expiry` is what is left of the message's, in tenths of a second.
-/// None if it asks for none.
+/// Builds the report that a message requests, or returns `None` if it does not request this kind. `this` is
+/// the reporting queue manager, and `expiry` is the message's remaining lifetime in tenths of a second.
 pub fn report_message(
     now: Now,
     this: QMgrName,
@@ -170,8 +173,9 @@ pub fn report_message(
 }
 
 impl QueueManager {
-    /// Reports, in the unit of work of the owner's commit record, on a message that is not of a queue of this queue
-    /// manager any more, if it asks for that. `expiry` is what is left of its time, in tenths of a second.
+    /// Puts the requested report, if any, for a message that has left this queue manager's queues. The report
+    /// joins the unit of work of the caller's commit record. `expiry` is the message's remaining lifetime in
+    /// tenths of a second.
     #[expect(clippy::too_many_arguments, reason = "the message, the report on it, and where it is written")]
     pub fn report_in_unit(
         &mut self,
@@ -186,8 +190,9 @@ impl QueueManager {
         self.try_report_in_unit(now, kind, (md, body), expiry, commit, batch);
     }
 
-    /// Works like [`Self::report_in_unit`]. If neither the reply-to queue nor the dead-letter queue accepts the report, returns the
-    /// reason, a temporary one if either queue gave one, so that the caller can drop the unit and try again later.
+    /// Like [`Self::report_in_unit`], but returns the reason if neither the reply-to queue nor the
+    /// dead-letter queue accepts the report. A temporary reason from either queue takes precedence, so that
+    /// the caller can drop the unit and try again later.
     pub fn try_report_in_unit(
         &mut self,
         now: Now,
@@ -204,8 +209,9 @@ impl QueueManager {
         refused
     }
 
-    /// Reports, in the unit of work of the owner's commit record, that a message could not be delivered, if it asks for
-    /// that. The feedback is the reason, or an MQFB_* code. Says what is to become of the message itself.
+    /// Puts the exception report of an undeliverable message, if requested, in the unit of work of the
+    /// caller's commit record. `feedback` is a reason code or an MQFB_* code. Returns what to do with the
+    /// message itself.
     pub fn exception_report(
         &mut self,
         now: Now,
@@ -226,8 +232,8 @@ impl QueueManager {
         Ok(if discard { Undelivered::Discard } else { Undelivered::DeadLetter })
     }
 
-    /// Puts the exception report, if requested, of a message that the same unit of work is to discard. If no queue accepts the
-    /// report, this writes nothing and returns the reason, and the message must be kept.
+    /// Puts the exception report, if requested, of a message that the same unit of work is to discard. If no
+    /// queue accepts the report, this writes nothing and returns the reason, and the message must be kept.
     #[doc(hidden)]
     pub fn report_before_discarding(
         &mut self,
@@ -250,7 +256,7 @@ impl QueueManager {
         Ok(())
     }
 
-    /// Reports that ended nowhere: neither their queue nor the dead-letter queue took them.
+    /// Returns the number of reports that neither their reply-to queue nor the dead-letter queue accepted.
     pub fn reports_dropped(&self) -> u64 {
         self.tallies.committed.reports_dropped
     }
@@ -261,9 +267,9 @@ impl QueueManager {
         self.tallies.take_dropped_reports()
     }
 
-    /// Reports that a message was delivered, in the unit of work of the connection that got it; or at once, with what
-    /// the commit record says of its end. `expiry` is what is left of the message's, in tenths of a second. Says whether
-    /// something was written that is to survive a restart.
+    /// Puts a delivery report, either in the unit of work of the connection that got the message, or
+    /// immediately together with the deletion in `end`. `expiry` is the message's remaining lifetime in
+    /// tenths of a second. Returns whether a persistent report was committed.
     #[expect(
         clippy::too_many_arguments,
         reason = "the message, how it was got, and where things are written"
@@ -295,7 +301,7 @@ impl QueueManager {
         false
     }
 
-    /// Reports that a message expired, with what the commit record says of its end.
+    /// Puts an expiry report together with the message's deletion in `end`.
     pub(crate) fn report_expiration(
         &mut self,
         now: Now,
@@ -307,7 +313,8 @@ impl QueueManager {
         self.end_with_report(now, ReportKind::Expiration, record, EXPIRED, end, batch, out);
     }
 
-    /// Writes the end of a message and the report on it, both or neither.
+    /// Writes a message's deletion and its report atomically. Returns whether a persistent report was
+    /// written.
     #[expect(clippy::too_many_arguments, reason = "the message, the report on it, and where it is written")]
     fn end_with_report(
         &mut self,
@@ -336,8 +343,8 @@ impl QueueManager {
         persistent
     }
 
-    /// Makes a report and writes it, in the unit if there is one. What was written is added to `held`.
-    /// If no queue accepts the report, counts it as dropped, and returns the reason unless the report allows being discarded.
+    /// Generates a report, writes it in `unit` if given, and adds it to `held`. If no queue accepts the
+    /// report, counts it as dropped, and returns the reason unless the report allows being discarded.
     #[expect(clippy::too_many_arguments, reason = "the message, the report on it, and where it is written")]
     pub(crate) fn report(
         &mut self,
@@ -372,7 +379,8 @@ impl QueueManager {
         let msg_id = self.new_msg_id(batch.start());
         let report = describe(now, self.settings.name, kind, md, data.len(), expiry, msg_id);
         let to = (md.reply_to_q, md.reply_to_q_mgr);
-        // Without context and without data there is nobody to ask about, and nothing of theirs in it.
+        // Without context there is no user to authorize, and without data the report contains nothing from
+        // the sender.
         let is_bare = md.user_identifier.is_blank() && report_data.is_empty();
         let allowed = if is_bare { Ok(()) } else { self.may_put_for(md.user_identifier, to.0, to.1) };
         let put = allowed.and_then(|()| {
@@ -393,19 +401,20 @@ impl QueueManager {
     }
 }
 
-/// Whether the reports on a message inherit its MQRO_DISCARD_MSG.
+/// Returns whether a message's reports inherit its MQRO_DISCARD_MSG.
 fn is_dispensable(md: &Mqmd) -> bool {
     md.report.contains(ReportOptions::PASS_DISCARD_AND_EXPIRY | ReportOptions::DISCARD_MSG)
 }
 
-/// The descriptor and the data of a message that asks for the report.
+/// Decodes the descriptor and data of a stored message, if it requests this report.
 fn asking(kind: ReportKind, record: Option<(&Bytes, &Bytes)>) -> Option<(Mqmd, Bytes)> {
     let (envelope, body) = record?;
     let md = Mqmd::decode(&mut Reader::new(envelope, Coding::NATIVE)).ok()?;
     if !kind.is_wanted(&md) {
         return None;
     }
-    // What expires on a transmission queue is known to its sender by the descriptor and the data behind the header.
+    // For a message that expires on a transmission queue, report the embedded descriptor and data, which are
+    // what its sender knows.
     let header = Mqxqh::decode(&mut Reader::new(body, Coding::of_header(md.encoding, md.ccsid, body)));
     let Some(header) = header.ok().filter(|_| md.format == FormatName::XMIT_Q_HEADER) else {
         return Some((md, body.clone()));
@@ -414,8 +423,9 @@ fn asking(kind: ReportKind, record: Option<(&Bytes, &Bytes)>) -> Option<(Mqmd, B
     Some(take_extension(&inner, &data, md.ccsid).ok().flatten().unwrap_or((inner, data)))
 }
 
-/// The descriptor of a report, field by field. `length` is that of the message's data, `expiry` what is left of its time.
-/// Only where segments are put together does a length count (IBM MQ reference, OriginalLength).
+/// Builds a report's descriptor. `length` is the length of the message's data, and `expiry` its remaining
+/// lifetime. The length is set only for segments, where reassembly needs it (IBM MQ reference,
+/// OriginalLength).
 fn describe(
     now: Now,
     this: QMgrName,
@@ -440,7 +450,7 @@ fn describe(
         feedback: kind.feedback(),
         encoding: md.encoding,
         ccsid: md.ccsid,
-        // A format that promises a header would make the empty report unreadable for JMS.
+        // A format that indicates a header would make the empty report unreadable for JMS.
         format: if has_data || !Headers::is_announced_by(md.format) { md.format } else { FormatName::NONE },
         priority: md.priority,
         persistence: md.persistence,

@@ -1,19 +1,19 @@
-//! Cutting a message that is longer than its queue takes into segments (MQMF_SEGMENTATION_ALLOWED; IBM MQ reference,
-//! MsgFlags and the reasons 2030, 2031). All of them are put at once, or none.
+//! Splits a message that is too long for its queue into segments (MQMF_SEGMENTATION_ALLOWED; IBM MQ
+//! reference, MsgFlags and the reasons 2030, 2031). The segments are put atomically.
 //!
-//! Each piece is as long as fits, a multiple of 16. MQ headers stay whole and together in the first. The first keeps
-//! the MsgId; the others get ids of their own, since each is a physical message.
+//! Each segment holds the largest multiple of 16 bytes that fits. All MQ headers stay intact in the first
+//! segment. The first segment keeps the MsgId, and the others get new ids because each is a physical message.
 
 use bytes::Bytes;
 use mq_wire::{MessageFlags, Mqmd, MsgId, MsgType};
 
 use crate::message::headers::{Headers, may_be_cut};
 
-/// What the length of a segment is a multiple of, the last apart.
+/// Every segment but the last has a multiple of this many data bytes.
 const UNIT: usize = 16;
 
-/// The segments of a message, each of at most `max` bytes; none if it cannot be cut so. The descriptor has its place
-/// in group and logical message already. `new_id` makes an id that was never given.
+/// Splits a message into segments of at most `max` bytes, or returns `None` if that is impossible. `md` must
+/// already hold the message's position in its group and logical message. `new_id` generates a unique MsgId.
 pub(crate) fn cut(
     md: &Mqmd,
     data: &Bytes,
@@ -56,7 +56,7 @@ mod tests {
 
     use super::*;
 
-    /// Each segment as `offset length last`.
+    /// Splits a message, and compares each segment with `(offset, length, is_last)`.
     fn check(md: Mqmd, length: usize, max: usize, expected: Option<&[(i32, usize, bool)]>) -> Vec<Mqmd> {
         let data: Bytes = (0..length).map(|byte| byte as u8).collect();
         let mut ids = 0;

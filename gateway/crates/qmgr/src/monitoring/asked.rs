@@ -1,8 +1,8 @@
-//! What the attributes of the queue manager ask to be collected, read once: calls look at it all the time.
+//! The queue manager's monitoring attributes, cached because every call checks them.
 
 use mqsc::{Attribute, Attributes, Keyword};
 
-/// See the module's text.
+/// The kinds of monitoring data that the queue manager's attributes enable.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Asked {
     /// PERFMEV
@@ -13,7 +13,7 @@ pub(crate) struct Asked {
     pub(crate) call_statistics: bool,
     /// STATQ
     pub(crate) queue_statistics: OfQueues,
-    /// STATCHL, which is to channels what STATQ is to queues.
+    /// STATCHL, which channels inherit in the same way as queues inherit STATQ.
     pub(crate) channel_statistics: OfQueues,
     /// ACCTMQI
     pub(crate) call_accounting: bool,
@@ -39,7 +39,8 @@ impl Asked {
         }
     }
 
-    /// Whether calls are counted at all. A queue may ask by itself, as long as the queue manager does not forbid it.
+    /// Returns whether calls need to be counted at all. A queue can enable counting for itself, unless the
+    /// queue manager forbids it.
     pub(crate) fn calls(&self) -> bool {
         self.call_statistics
             || self.call_accounting
@@ -48,25 +49,26 @@ impl Asked {
     }
 }
 
-/// What the queue manager says for its queues.
+/// A queue manager setting that its queues or channels inherit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OfQueues {
-    /// NONE: of no queue, whatever it says itself.
+    /// NONE: off for every object, regardless of the object's own setting.
     Never,
-    /// Of those that say so themselves.
+    /// Off unless an object turns it on.
     Off,
-    /// Of all that do not say otherwise.
+    /// On unless an object turns it off.
     On,
 }
 
 impl OfQueues {
-    /// What is in force for a queue that says this itself; none: as the queue manager.
+    /// Returns the effective setting of an object. `own` is the object's own setting, or `None` if it
+    /// inherits.
     pub(crate) fn is_on(self, own: Option<bool>) -> bool {
         self != Self::Never && own.unwrap_or(self == Self::On)
     }
 }
 
-/// What a queue says itself.
+/// Returns an object's own setting, or `None` if it inherits the queue manager's.
 pub(crate) fn own(attributes: &Attributes, attribute: Attribute) -> Option<bool> {
     match attributes.keyword(attribute) {
         None | Some(Keyword::QMGR) => None,

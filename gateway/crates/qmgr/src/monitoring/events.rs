@@ -1,8 +1,7 @@
-//! Events: what administrators ask to hear of, as messages in PCF on the queues SYSTEM.ADMIN.*.EVENT
-//! (the IBM MQ reference, "Event message descriptions").
+//! Event messages in PCF on the SYSTEM.ADMIN.*.EVENT queues (IBM MQ reference, "Event message descriptions").
 //!
-//! Whoever knows of something says so with [`QueueManager::tell`]. It is kept until the step ends, and put in the same
-//! batch as all else that the step writes. An event that its queue does not take is lost, as in MQ.
+//! Events are raised with [`QueueManager::tell`]. They are buffered until the step ends, and put in the same
+//! batch as the step's other writes. As in MQ, an event is lost if its queue refuses it.
 
 mod calls;
 mod commands;
@@ -17,26 +16,26 @@ use crate::clock::put_date_time;
 use crate::manager::QueueManager;
 use crate::mqi::verb::{Effect, Now, Rights};
 
-/// A message that is to be put when the step ends.
+/// An event, statistics or accounting message to put when the step ends.
 #[derive(Debug)]
 pub(crate) struct Told {
-    /// Its queue.
+    /// The name of the destination queue.
     pub(crate) queue: &'static str,
     pub(crate) format: FormatName,
     pub(crate) message: Message,
 }
 
-/// Something that happened.
+/// An event to report to administrators.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
-    /// The attribute of the queue manager that asks for it.
+    /// The queue manager attribute that enables the event.
     switch: Attribute,
     reason: Reason,
-    /// What follows the name of the queue manager.
+    /// The PCF parameters that follow the queue manager's name.
     parameters: Vec<Parameter>,
 }
 
-/// What an event's reason means where it does not say enough (MQRQ).
+/// A reason qualifier (MQRQ), which refines an event's reason code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the names say it")]
 pub enum Qualifier {
@@ -53,12 +52,13 @@ pub enum Qualifier {
 }
 
 impl Event {
-    /// One that this attribute of the queue manager asks for.
+    /// Creates an event that the queue manager attribute `switch` enables.
     pub(crate) fn new(switch: Attribute, reason: Reason) -> Self {
         Self { switch, reason, parameters: Vec::new() }
     }
 
-    /// About a channel: [`Reason::CHANNEL_STARTED`] and others that CHLEV asks for, or the two of CHADEV.
+    /// Creates a channel event. CHADEV enables the two auto-definition events. CHLEV enables all others, such
+    /// as [`Reason::CHANNEL_STARTED`].
     pub fn of_channel(reason: Reason, channel: ChannelName) -> Self {
         let switch = match reason {
             Reason::CHANNEL_AUTO_DEF_OK | Reason::CHANNEL_AUTO_DEF_ERROR => Attribute::CHADEV,
@@ -67,41 +67,42 @@ impl Event {
         Self::new(switch, reason).chars(ParameterId::CACH_CHANNEL_NAME, channel.0)
     }
 
-    /// Says what the reason means.
+    /// Adds a reason qualifier.
     #[must_use]
     pub fn qualified(mut self, qualifier: Qualifier) -> Self {
         self.parameters.insert(0, Parameter::int(ParameterId::IACF_REASON_QUALIFIER, qualifier as i32));
         self
     }
 
-    /// With a number.
+    /// Adds an integer parameter.
     #[must_use]
     pub fn int(mut self, id: ParameterId, value: i32) -> Self {
         self.parameters.push(Parameter::int(id, value));
         self
     }
 
-    /// With text.
+    /// Adds a text parameter.
     #[must_use]
     pub fn text(mut self, id: ParameterId, text: &str) -> Self {
         self.parameters.push(Parameter::text(id, text));
         self
     }
 
-    /// With all of these.
+    /// Adds several parameters.
     #[must_use]
     pub(crate) fn all(mut self, parameters: Vec<Parameter>) -> Self {
         self.parameters.extend(parameters);
         self
     }
 
-    /// With a name or another field of fixed length, with the blanks at its end: monitors read them so from MQ.
+    /// Adds a name or another fixed-length field. It keeps its trailing blanks, because monitoring tools
+    /// receive them from MQ too.
     #[must_use]
     pub fn chars<const N: usize>(self, id: ParameterId, value: Chars<N>) -> Self {
         self.text(id, &format!("{value:N$}"))
     }
 
-    /// Of what CHLEV can ask for, that which is no everyday matter: CHLEV(EXCEPTION).
+    /// Returns whether CHLEV(EXCEPTION) includes this event, which excludes routine starts and stops.
     fn is_exception(&self) -> bool {
         let ended_well =
             Parameter::int(ParameterId::IACF_REASON_QUALIFIER, Qualifier::ChannelStoppedOk as i32);
@@ -112,7 +113,7 @@ impl Event {
         }
     }
 
-    /// The queue it goes to, and what is reported.
+    /// Returns the event's queue and PCF command id.
     fn class(&self) -> (&'static str, CommandId) {
         match self.switch {
             Attribute::PERFMEV => ("SYSTEM.ADMIN.PERFM.EVENT", CommandId::PERFM_EVENT),
@@ -125,7 +126,7 @@ impl Event {
 }
 
 impl QueueManager {
-    /// Tells of something that happened, if an attribute of the queue manager asks for it.
+    /// Raises an event, if the queue manager's attributes enable it.
     pub fn tell(&mut self, event: Event) {
         let wanted = match self.this.attributes.keyword(event.switch) {
             None | Some(Keyword::DISABLED) => false,
@@ -142,13 +143,13 @@ impl QueueManager {
         }
     }
 
-    /// Whether anybody hears of such events: asked before one is made that costs something.
+    /// Returns whether `switch` enables any events. Check this before building an expensive one.
     pub(crate) fn hears(&self, switch: Attribute) -> bool {
         !matches!(self.this.attributes.keyword(switch), None | Some(Keyword::DISABLED))
     }
 
-    /// Puts what was told. The messages may cause further events, such as the depth of an event queue: each is told once
-    /// until the opposite happens, so this ends.
+    /// Puts the pending monitoring messages. These puts may raise further events, such as a depth event for
+    /// an event queue. The loop terminates because each such event fires only once until its opposite occurs.
     pub(crate) fn put_told(&mut self, now: Now, batch: &mut Batch, out: &mut Vec<Effect>) {
         while !self.told.is_empty() {
             for told in std::mem::take(&mut self.told) {

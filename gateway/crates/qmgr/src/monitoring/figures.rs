@@ -1,8 +1,9 @@
-//! What is counted of a local queue, for RESET QSTATS, DISPLAY QSTATUS and performance events
-//! (IBM MQ, "Queue depth events" and "Queue service interval events").
+//! The counters of a local queue, for RESET QSTATS, DISPLAY QSTATUS and performance events (IBM MQ, "Queue
+//! depth events" and "Queue service interval events").
 //!
-//! Each performance event is told once: it arms the opposite one, whatever the attributes of the queue say, and that arms it
-//! again. So somebody who asks to hear of a queue that fills up hears as well when it is empty again.
+//! Each performance event fires once and arms its opposite, regardless of the queue's attributes. The
+//! opposite event then re-arms it. Enabling the queue-high event thus also yields a queue-low event when the
+//! queue drains.
 
 use std::ops::Bound;
 use std::time::{Duration, Instant};
@@ -17,32 +18,33 @@ use crate::monitoring::events::Event;
 use crate::mqi::verb::Now;
 use crate::queue::Object;
 
-/// What is counted of a local queue.
+/// The counters of a local queue.
 #[derive(Debug, Default)]
 pub(crate) struct Figures {
-    /// Messages put, got, and the most there were, since the reset.
+    /// The number of messages put since the reset. `got` and `highest` are the number got and the peak depth
+    /// in the same period.
     pub(crate) put: u32,
     pub(crate) got: u32,
     pub(crate) highest: u64,
     reset_ms: u64,
-    /// Wall clock milliseconds.
+    /// The time of the last put, in wall clock milliseconds.
     pub(crate) last_put_ms: Option<u64>,
     pub(crate) last_get_ms: Option<u64>,
-    /// Microseconds that messages stayed: the average of the last few, and of many.
+    /// The short-term and long-term averages of the time that messages spent on the queue, in microseconds.
     pub(crate) stay: Option<(u64, u64)>,
-    /// None: as the attributes say.
+    /// The armed events, or `None` to derive them from the queue's attributes.
     armed: Option<Armed>,
-    /// Since when the queue waits to be served: it has had a message since, and nobody got one.
+    /// The start of the service interval. Since then, the queue has had messages and no get has occurred.
     waits_since: Option<Instant>,
 }
 
-/// Of what the queue tells next.
+/// The performance events that a queue can raise next.
 #[derive(Debug, Clone, Copy)]
 struct Armed {
     high: bool,
     low: bool,
     full: bool,
-    /// Of the service interval: HIGH, OK or NONE.
+    /// The armed service interval event: HIGH, OK or NONE.
     service: Keyword,
 }
 
@@ -58,7 +60,7 @@ impl Armed {
     }
 }
 
-/// What decides of which events a queue tells: an ALTER of one of them begins anew.
+/// The attributes that control performance events. Altering any of them resets the armed events.
 const ARMING: &[Attribute] = &[
     Attribute::QDEPTHHI,
     Attribute::QDEPTHLO,
@@ -69,7 +71,7 @@ const ARMING: &[Attribute] = &[
     Attribute::QSVCINT,
 ];
 
-/// What has happened to a queue.
+/// A queue operation that can raise a performance event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Change {
     Put,
@@ -78,7 +80,7 @@ enum Change {
 }
 
 impl Figures {
-    /// The queue was altered.
+    /// Resets the armed events if `attributes` includes one that controls them.
     pub(crate) fn altered(&mut self, attributes: &Attributes) {
         if ARMING.iter().any(|attribute| attributes.contains(*attribute)) {
             self.armed = None;
@@ -89,7 +91,7 @@ impl Figures {
         (self.put, self.got, self.highest, self.reset_ms) = (0, 0, depth, now.wall_ms);
     }
 
-    /// A message came.
+    /// Counts a put.
     pub(crate) fn came(&mut self, now: Now, depth: u64) {
         self.put = self.put.saturating_add(1);
         self.highest = self.highest.max(depth);
@@ -97,20 +99,21 @@ impl Figures {
     }
 }
 
-/// The averages after a message that stayed so long.
+/// Returns the moving averages, updated for a message that was on the queue for `us` microseconds.
 fn stayed(before: Option<(u64, u64)>, us: u64) -> (u64, u64) {
     let near = |average: u64, weight: u64| (average * (weight - 1) + us) / weight;
     before.map_or((us, us), |(short, long)| (near(short, 8), near(long, 256)))
 }
 
 impl QueueManager {
-    /// A message was put on a queue, perhaps in a unit of work. [`Figures::came`] has counted it.
+    /// Updates message ages and performance events after a put, which may be uncommitted. [`Figures::came`]
+    /// has already counted it.
     pub(crate) fn came(&mut self, now: Now, number: u64, id: Id) {
         self.ages.came(now, id);
         self.watch_depth(now, number, Change::Put);
     }
 
-    /// Messages were got from a queue, perhaps in a unit of work.
+    /// Updates the counters and performance events after gets, which may be uncommitted.
     pub(crate) fn went(&mut self, now: Now, number: u64, ids: impl Iterator<Item = Id>) {
         let Some(object) = self.directory.get_mut(number) else { return };
         let is_monitored = self.asked.monitoring.is_on(object.facts.monitoring);
@@ -129,12 +132,12 @@ impl QueueManager {
         self.watch_depth(now, number, Change::Got);
     }
 
-    /// A message found no room on a queue.
+    /// Raises the queue-full event, if armed, after a put found the queue full.
     pub(crate) fn found_full(&mut self, now: Now, number: u64) {
         self.watch_depth(now, number, Change::Full);
     }
 
-    /// The level of MONQ in force.
+    /// Returns the queue's effective MONQ level.
     pub(crate) fn monitoring(&self, object: &Object) -> Keyword {
         let of_all = self.this.attributes.keyword(Attribute::MONQ).unwrap_or(Keyword::OFF);
         match object.definition.attributes.keyword(Attribute::MONQ) {
@@ -144,7 +147,7 @@ impl QueueManager {
         }
     }
 
-    /// Tells what has to be told of a queue after a change.
+    /// Raises the depth and service interval events that a change to the queue triggers.
     fn watch_depth(&mut self, now: Now, number: u64, change: Change) {
         if !self.asked.performance {
             return;
@@ -208,7 +211,7 @@ impl QueueManager {
         }
     }
 
-    /// RESET QSTATS: what was counted of local queues, which begins anew.
+    /// Runs RESET QSTATS, which returns the counters of the matching local queues and resets them.
     pub(crate) fn reset_figures(&mut self, now: Now, pattern: &Pattern) -> Vec<DisplayedObject> {
         let (Pattern::Specific(first) | Pattern::Generic(first)) = pattern;
         let named = self.directory.from(Bound::Included(first.queue()));
@@ -233,7 +236,7 @@ impl QueueManager {
 }
 
 impl Figures {
-    /// As events say it.
+    /// Returns the counters as PCF parameter ids and values.
     fn counted(&self, now: Now, since_ms: u64) -> [(ParameterId, i32); 4] {
         let seconds = now.wall_ms.saturating_sub(self.reset_ms.max(since_ms)) / 1_000;
         let number = |value: u64| i32::try_from(value).unwrap_or(i32::MAX);

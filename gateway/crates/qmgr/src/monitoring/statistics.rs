@@ -1,11 +1,10 @@
-//! Statistics and accounting: what is counted while calls are done, and the messages that say it, on
-//! SYSTEM.ADMIN.STATISTICS.QUEUE and SYSTEM.ADMIN.ACCOUNTING.QUEUE (the IBM MQ reference, "Accounting and statistics message
-//! reference").
+//! Counts calls for statistics and accounting, and publishes the counts on SYSTEM.ADMIN.STATISTICS.QUEUE and
+//! SYSTEM.ADMIN.ACCOUNTING.QUEUE (IBM MQ reference, "Accounting and statistics message reference").
 //!
-//! | attributes | what | when |
+//! | Attributes | Scope | Published |
 //! |---|---|---|
-//! | STATMQI, STATQ, STATCHL | calls of all; each queue; each message channel | every STATINT seconds, and at RESET QMGR TYPE(STATISTICS) |
-//! | ACCTMQI, ACCTQ | calls of a connection; and of each queue that it used | when it ends, and every ACCTINT seconds |
+//! | STATMQI, STATQ, STATCHL | All calls; each queue; each message channel | Every STATINT seconds, and at RESET QMGR TYPE(STATISTICS) |
+//! | ACCTMQI, ACCTQ | The calls of a connection; each queue that it used | When the connection closes, and every ACCTINT seconds |
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -24,10 +23,10 @@ use crate::mqi::verb::{ConnId, Now, Reply, Verb};
 use crate::object::Dynamic;
 use crate::queue::Object;
 
-/// Queues or channels that one message tells of.
+/// The maximum number of queues or channels in one message.
 const OBJECTS_MAX: usize = 100;
 
-/// What is counted of all.
+/// The queue manager's statistics for the current interval.
 #[derive(Debug, Default)]
 pub(crate) struct Statistics {
     calls: Traffic,
@@ -36,27 +35,28 @@ pub(crate) struct Statistics {
     connects_failed: i32,
     connections_max: usize,
     disconnects: [i32; 2],
-    /// Wall clock milliseconds; 0: since the start.
+    /// The start of the interval in wall clock milliseconds, or 0 for the queue manager's start.
     since_ms: u64,
-    /// When they are told.
+    /// The time at which the statistics are next published.
     pub(crate) due: Option<Instant>,
-    /// When the accounts of those that stay connected are told.
+    /// The time at which the accounting data of open connections is next published.
     pub(crate) accounts_due: Option<Instant>,
 }
 
-/// What is counted of a queue.
+/// A queue's statistics for the current interval.
 #[derive(Debug, Default)]
 pub(crate) struct QueueStatistics {
     traffic: Traffic,
     expired_before: u64,
 }
 
-/// What is counted of a connection.
+/// The accounting data of a connection.
 #[derive(Debug, Default)]
 pub(crate) struct Account {
     calls: Traffic,
     queues: BTreeMap<u64, Traffic>,
-    /// Wall clock milliseconds of the connect, and of the last message.
+    /// The time of the connect, in wall clock milliseconds. `since_ms` is the time of the last accounting
+    /// message.
     connected_ms: u64,
     since_ms: u64,
     messages: i32,
@@ -68,7 +68,7 @@ impl Account {
     }
 }
 
-/// A call, as far as it counts by its object.
+/// The kind of a call for statistics, with the MQOT type of its object where that is counted.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Counted {
     No,
@@ -85,14 +85,14 @@ pub(crate) enum Counted {
 }
 
 impl QueueManager {
-    /// What kind of call it is, before it is done.
+    /// Classifies a call for statistics, before it runs.
     pub(crate) fn counted(&self, conn: ConnId, verb: &Verb) -> Counted {
         if !self.asked.calls() {
             return Counted::No;
         }
         let of = |handle: &i32| {
             let handle = self.connections.get(&conn).and_then(|connection| connection.handles.get(handle));
-            // MQOT
+            // Map the handle to its MQOT value.
             handle.map_or(0, |handle| match &handle.target {
                 Target::Queue(_) => 1,
                 Target::Other(mqsc::Space::Process, _) => 3,
@@ -115,7 +115,8 @@ impl QueueManager {
         }
     }
 
-    /// A call was done, or failed. Puts and gets that were done are counted where more is known of them.
+    /// Counts a completed or failed call. Successful puts and gets are counted elsewhere, where the message
+    /// is known.
     pub(crate) fn count_call(&mut self, conn: ConnId, call: Counted, reply: Result<&Reply, Reason>) {
         let done = !matches!(reply, Err(_) | Ok(Reply::NotGot(_)));
         let queue = match reply {
@@ -154,7 +155,7 @@ impl QueueManager {
         }
     }
 
-    /// Counts something wherever it is to be counted.
+    /// Applies `add` to all enabled statistics and accounting counters for this connection and queue.
     pub(crate) fn count(&mut self, conn: ConnId, queue: Option<u64>, add: impl Fn(&mut Traffic)) {
         let asked = self.asked;
         if asked.call_statistics {
@@ -193,12 +194,12 @@ impl QueueManager {
     pub(crate) fn statistics_due(&mut self) {
         if self.statistics.due.is_none() {
             let seconds = self.number(Attribute::STATINT).try_into().unwrap_or_default();
-            // 0: only when they are asked for.
+            // With STATINT(0), statistics are published only on request.
             self.statistics.due = (seconds > 0).then(|| self.seen + Duration::from_secs(seconds));
         }
     }
 
-    /// Tells what is due.
+    /// Publishes the statistics and accounting messages that are due.
     pub(crate) fn tell_counted(&mut self, now: Now) {
         let is_due = |due: Option<Instant>| due.is_some_and(|due| due <= now.instant);
         if is_due(self.statistics.due) {
@@ -212,7 +213,7 @@ impl QueueManager {
         }
     }
 
-    /// Tells the statistics, which begin anew.
+    /// Publishes the statistics, and starts a new interval.
     pub(crate) fn tell_statistics(&mut self, now: Now) {
         self.seen = now.instant;
         let counted = std::mem::take(&mut self.statistics);
@@ -221,7 +222,7 @@ impl QueueManager {
         let since_ms = counted.since_ms.max(self.started_ms);
         let number = |count: usize| i32::try_from(count).unwrap_or(i32::MAX);
         if self.asked.call_statistics {
-            // A queue manager at rest says so as well.
+            // An idle queue manager publishes statistics too.
             self.statistics_due();
             let mut parameters = self.interval(since_ms, now);
             parameters.extend([
@@ -231,7 +232,7 @@ impl QueueManager {
                     ParameterId::IAMO_CONNS_MAX,
                     number(counted.connections_max.max(self.connections.len())),
                 ),
-                // Those that asked for it, those that did not, and those that the queue manager ended.
+                // The explicit disconnects, the implicit ones, and those forced by the queue manager.
                 Parameter::ints(ParameterId::IAMO_DISCS, [counted.disconnects[0], counted.disconnects[1], 0]),
             ]);
             parameters.extend(counted.calls.of_calls());
@@ -255,7 +256,8 @@ impl QueueManager {
         self.tell_objects(CommandId::STATISTICS_CHANNEL, self.interval(since_ms, now), channels);
     }
 
-    /// Tells the account of a connection, if anything was counted; with how it ended, if it has.
+    /// Publishes a connection's accounting data, if any was collected. `ended` is set if the connection has
+    /// closed.
     pub(crate) fn tell_account(&mut self, now: Now, conn: ConnId, ended: Option<Ending>) {
         if let Some(ending) = ended.filter(|_| self.asked.call_statistics) {
             let count = &mut self.statistics.disconnects[ending as usize];
@@ -311,7 +313,7 @@ impl QueueManager {
         self.told.push(Told { queue, format: FormatName::ADMIN, message: Message { header, parameters } });
     }
 
-    /// What each of these messages begins with.
+    /// Returns the parameters that start every statistics and accounting message.
     fn interval(&self, since_ms: u64, now: Now) -> Vec<Parameter> {
         let ((start_date, start_time), (end_date, end_time)) =
             (definition_date_time(since_ms), definition_date_time(now.wall_ms));
@@ -329,9 +331,9 @@ impl QueueManager {
 /// How a connection ended (MQDISCONNECT).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Ending {
-    /// By MQDISC.
+    /// The application called MQDISC.
     Normal = 0,
-    /// Its program or its socket went.
+    /// The application exited or its socket closed.
     Implicit = 1,
 }
 
@@ -339,10 +341,10 @@ fn has_statistics(object: &Object) -> bool {
     object.local.as_ref().is_some_and(|local| local.statistics.is_some())
 }
 
-/// Which queue it is.
+/// Returns the parameters that identify a queue.
 fn identity(object: &Object) -> Vec<Parameter> {
     let (date, time) = definition_date_time(object.definition.created_ms);
-    // MQQDT
+    // The MQQDT value.
     let definition = match object.definition.dynamic {
         Dynamic::Predefined => 1,
         Dynamic::Permanent => 2,
@@ -357,11 +359,11 @@ fn identity(object: &Object) -> Vec<Parameter> {
     ]
 }
 
-/// MQCA_CREATION_DATE and _TIME
+/// MQCA_CREATION_DATE and MQCA_CREATION_TIME.
 const CREATION_DATE: ParameterId = ParameterId(2004);
 const CREATION_TIME: ParameterId = ParameterId(2005);
 
-/// Which application it is.
+/// Returns the parameters that identify a connection's application.
 fn who(connection: &Connection, now: Now, ended: Option<Ending>) -> Vec<Parameter> {
     let (date, time) = definition_date_time(connection.account.connected_ms);
     let mut parameters = vec![

@@ -1,4 +1,5 @@
-//! Counts that belong to a unit of work: they reach the totals when it commits, and are forgotten when it is backed out.
+//! Counts that belong to a unit of work. They are added to the totals when it commits, and discarded when it
+//! is backed out.
 
 use std::collections::BTreeMap;
 
@@ -6,19 +7,19 @@ use store::UnitId;
 
 use crate::DroppedReport;
 
-/// The dropped reports that are kept until the owner takes them. Further ones are only counted.
+/// The maximum number of dropped reports that are kept for the caller to take. Further ones are only counted.
 const LISTED_MAX: usize = 1_000;
 
-/// What became of messages that could not be delivered.
+/// The outcomes of messages that could not be delivered.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Tally {
-    /// Dead letters that channels made.
+    /// Messages that channels put to the dead-letter queue.
     pub(crate) dead_letters: u64,
     /// Messages that channels discarded as their report options asked.
     pub(crate) discarded: u64,
     /// Non-persistent messages that fast channels dropped.
     pub(crate) dropped: u64,
-    /// Reports that no queue took.
+    /// Reports that no queue accepted.
     pub(crate) reports_dropped: u64,
 }
 
@@ -27,12 +28,12 @@ pub(crate) struct Tally {
 pub(crate) struct Tallies {
     pub(crate) committed: Tally,
     open: BTreeMap<UnitId, Tally>,
-    /// The reports dropped by open units, and under `None` those that are final.
+    /// The reports dropped by each open unit. The committed ones are under `None`.
     dropped_reports: BTreeMap<Option<UnitId>, Vec<DroppedReport>>,
 }
 
 impl Tallies {
-    /// The counts of an open unit.
+    /// Returns the counts of an open unit.
     pub(crate) fn of(&mut self, unit: UnitId) -> &mut Tally {
         self.open.entry(unit).or_default()
     }

@@ -1,12 +1,13 @@
-//! Calls and the messages that they moved, counted for statistics and accounting, and as these messages say it (the IBM MQ
-//! reference, "Queue statistics message data" and those beside it).
+//! Counters of calls and messages for statistics and accounting, and their PCF form (IBM MQ reference, "Queue
+//! statistics message data" and the adjacent topics).
 
 use mq_wire::pcf::{Parameter, ParameterId, ParameterValue};
 
-/// Types of objects (MQOT) up to topics: lists by type have a place for each.
+/// The length of the lists that are indexed by object type (MQOT), up to and including topics.
 const TYPES: usize = 9;
 
-/// Calls and what they moved: of all, of a connection, of a queue, or of a connection on a queue.
+/// The call and message counters for one scope: the queue manager, a connection, a queue, or a connection's
+/// use of a queue.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Traffic {
     pub(crate) opens: Objects,
@@ -21,7 +22,7 @@ pub(crate) struct Traffic {
     pub(crate) back_outs: i32,
 }
 
-/// Calls by the type of their object.
+/// Call counts by object type.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Objects {
     done: [i32; TYPES],
@@ -41,7 +42,7 @@ impl Objects {
     }
 }
 
-/// Messages: those that are not persistent, and those that are.
+/// Message counters. Index 0 is for non-persistent messages, and index 1 for persistent ones.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Messages {
     done: [i32; 2],
@@ -74,7 +75,7 @@ fn sum(one: [i64; 2], other: [i64; 2]) -> [i64; 2] {
 }
 
 impl Traffic {
-    /// As statistics and accounting of calls say it.
+    /// Returns the parameters for MQI statistics and MQI accounting messages.
     pub(crate) fn of_calls(&self) -> Vec<Parameter> {
         use ParameterId as P;
         let by_type = |id, counts: &[i32; TYPES]| Parameter::ints(id, &counts[..]);
@@ -104,7 +105,7 @@ impl Traffic {
         ]
     }
 
-    /// As statistics of a queue, and accounting of a connection on it, say it.
+    /// Returns the parameters for queue statistics and queue accounting messages.
     pub(crate) fn of_queue(&self) -> Vec<Parameter> {
         use ParameterId as P;
         vec![

@@ -1,8 +1,9 @@
-//! Locks of browsing, and marks of browsing that end by themselves (IBM MQ reference, "MQGMO options": MQGMO_LOCK,
-//! MQGMO_UNLOCK; MARKINT).
+//! Browse locks, and the expiry of browse marks (IBM MQ reference, "MQGMO options": MQGMO_LOCK, MQGMO_UNLOCK;
+//! MARKINT).
 //!
-//! A locked message is off the index, so that nobody else meets it, but counts as on the queue. Its own handle sees it:
-//! for the time of a call it is back at its place. If it has expired meanwhile, that call ends it: no other would.
+//! A locked message is removed from the index so that other handles cannot find it, but it still counts as on
+//! the queue. It is put back for the duration of each call on the handle that locked it. If it has expired in
+//! the meantime, that call deletes it, because no other call would.
 
 use std::time::{Duration, Instant};
 
@@ -24,7 +25,7 @@ impl QueueManager {
         let Some(local) = self.directory.local_mut(queue) else { return };
         let mut locked = Vec::with_capacity(messages.len());
         for (key, _) in messages {
-            // It keeps its marks: it is still on the queue.
+            // The message keeps its marks, because it is still on the queue.
             let Some(entry) = local.index.remove(key) else { continue };
             local.locked.add(entry.priority);
             locked.push(self.held.add(Held { queue, key, entry }));
@@ -34,7 +35,7 @@ impl QueueManager {
         }
     }
 
-    /// Puts what the handle has locked back to its place, for the time of its call. Says what that is.
+    /// Puts the handle's locked messages back in the index for the duration of its call, and returns them.
     pub(crate) fn show_locked(&mut self, now: Now, conn: ConnId, plan: &Plan) -> Vec<(Key, Id)> {
         let handle = self.connections.get_mut(&conn).and_then(|c| c.handles.get_mut(&plan.handle));
         let ids = handle.map(|handle| std::mem::take(&mut handle.locked)).unwrap_or_default();
@@ -44,7 +45,7 @@ impl QueueManager {
     fn show(&mut self, now: Now, id: Id) -> Option<(Key, Id)> {
         let held = self.held.take(id)?;
         let object = self.directory.get_mut(held.queue)?;
-        // The order of the queue may have been altered meanwhile.
+        // The queue's delivery order may have been altered in the meantime.
         let key = object.key(held.entry.priority, held.key.order);
         let local = object.local.as_deref_mut()?;
         local.locked.take(held.entry.priority);
@@ -53,12 +54,12 @@ impl QueueManager {
             self.expired.take(held.queue, local, &[key]);
             return None;
         }
-        // It may stay there.
+        // The message may stay in the index after the call, so track its expiry.
         self.note_expiry(now, held.queue, held.entry.expiry_ms);
         Some((key, id))
     }
 
-    /// After the call: the messages are locked again, or everybody can have them.
+    /// Locks the messages from [`Self::show_locked`] again after the call, or releases them to other gets.
     #[expect(clippy::too_many_arguments, reason = "a call and its outcome, and where its effects go")]
     pub(crate) fn settle_lock(
         &mut self,
@@ -95,7 +96,7 @@ impl QueueManager {
         }
     }
 
-    /// Gives up what a handle has locked. Says whether there was anything.
+    /// Releases the handle's browse locks. Returns whether it had any.
     pub(crate) fn unlock_browsed(
         &mut self,
         now: Now,
@@ -110,13 +111,13 @@ impl QueueManager {
         locked
     }
 
-    /// Messages that were locked can be had again.
+    /// Makes messages that were locked by a browse available again.
     pub(crate) fn give_up_locks(&mut self, now: Now, ids: Vec<Id>, batch: &mut Batch, out: &mut Vec<Effect>) {
         self.place_again(now, ids, |local, priority| local.locked.take(priority), batch, out);
     }
 
-    /// Messages that were held can be had again, as if nobody had had them; those whose queue was deleted end. `uncount`
-    /// takes one of a priority away from where their queue counts them.
+    /// Makes held messages available again, without counting a back-out. Deletes those whose queue has been
+    /// deleted. `uncount` decrements the queue's counter for one held message of the given priority.
     pub(crate) fn place_again(
         &mut self,
         now: Now,
@@ -142,13 +143,13 @@ impl QueueManager {
         self.offer(now, placed, batch, out);
     }
 
-    /// When a co-operative mark that is made now ends: MARKINT.
+    /// Returns when a co-operative mark that is set now expires, according to MARKINT.
     pub(crate) fn mark_ends(&self, now: Now) -> Option<Instant> {
         let ms = u64::try_from(self.number(Attribute::MARKINT)).ok()?;
         now.instant.checked_add(Duration::from_millis(ms))
     }
 
-    /// Notes when the first mark on a queue ends.
+    /// Updates the timer for the first mark that expires on a queue.
     pub(crate) fn note_marks(&mut self, queue: u64) {
         let Some(local) = self.directory.local_mut(queue) else { return };
         let first = local.marks.first_end();
@@ -164,7 +165,7 @@ impl QueueManager {
         }
     }
 
-    /// Ends the marks whose time is over.
+    /// Removes the expired marks of all queues.
     pub(crate) fn end_marks(&mut self, now: Now, batch: &mut Batch, out: &mut Vec<Effect>) {
         while let Some((_, queue)) = self.marks_end.first().copied().filter(|(at, _)| *at <= now.instant) {
             self.marks_end.pop_first();
@@ -176,7 +177,7 @@ impl QueueManager {
         }
     }
 
-    /// As [`Self::end_marks`], of one queue.
+    /// Removes the expired marks of one queue.
     pub(crate) fn end_marks_of(&mut self, now: Now, queue: u64, batch: &mut Batch, out: &mut Vec<Effect>) {
         let Some(local) = self.directory.local_mut(queue).filter(|local| !local.marks.is_empty()) else {
             return;
@@ -185,7 +186,7 @@ impl QueueManager {
         self.unmarked(now, queue, ended, batch, out);
     }
 
-    /// Messages are not marked any more: somebody may wait for that.
+    /// Offers messages that have lost their marks to waiting gets.
     pub(crate) fn unmarked(
         &mut self,
         now: Now,
@@ -205,7 +206,7 @@ impl QueueManager {
         self.offer(now, placed, batch, out);
     }
 
-    /// A handle is closed, or its connection is gone: its locks and its marks go.
+    /// Releases the locks and marks of a handle that is closed or has lost its connection.
     pub(crate) fn end_browsing(
         &mut self,
         now: Now,

@@ -1,4 +1,4 @@
-//! A connection of an application: its user, its open handles, its unit of work.
+//! An application's connection: its user, its open handles and its unit of work.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,45 +19,45 @@ use crate::mqi::waiting::Turn;
 use crate::queue::Directory;
 use crate::queue::index::Key;
 
-/// A connection of an application.
+/// An application's connection to the queue manager.
 #[derive(Debug)]
 pub(crate) struct Connection {
     pub(crate) user: UserId,
     pub(crate) appl_name: ApplName,
     pub(crate) appl_type: ApplType,
     pub(crate) rights: Rights,
-    /// The channel and the address that it came from, if it is a client's.
+    /// The channel and address of a client connection.
     pub(crate) from: Option<(ChannelName, IpAddr)>,
     pub(crate) handles: BTreeMap<i32, Handle>,
     next_handle: i32,
     pub(crate) unit: Unit,
-    /// Its gets that wait, by queue and turn.
+    /// The connection's waiting gets, by queue and `Turn`.
     pub(crate) waits: BTreeSet<(u64, Turn)>,
-    /// The first round in which its listeners may still be served.
+    /// The earliest round in which the connection's message listeners may still be served.
     pub(crate) listener_round: u64,
-    /// It is to end soon: calls that ask to fail then do (2202).
+    /// Whether the connection is quiescing, so that calls with FAIL_IF_QUIESCING fail (2202).
     pub(crate) quiescing: bool,
     pub(crate) account: Account,
 }
 
-/// A unit of work. What it holds is in the table of what is held.
+/// A unit of work. Its messages are in the queue manager's table of held messages.
 #[derive(Debug, Default)]
 pub(crate) struct Unit {
-    /// Under which its puts are written ahead; given with the first put.
+    /// The store transaction in which the puts are written ahead. It is assigned at the first put.
     pub(crate) id: Option<UnitId>,
     pub(crate) puts: Vec<Id>,
     pub(crate) gets: Vec<Id>,
     /// A message that the unit has put and retrieved again is in both lists.
     pub(crate) own: OwnPuts,
-    /// Trigger messages that its puts made.
+    /// The number of trigger messages that the unit's puts caused.
     pub(crate) triggers: usize,
-    /// Where handles were in their groups when the unit began, of those that went on in it.
+    /// The group state from before the unit, for each handle that advanced within it.
     pub(crate) orders: Vec<Orders>,
-    /// When it began, in wall clock milliseconds.
+    /// The start time of the unit, in wall clock milliseconds.
     pub(crate) since_ms: Option<u64>,
 }
 
-/// Where a handle was in its groups.
+/// A snapshot of a handle's position in its groups, for gets and for puts.
 #[derive(Debug)]
 pub(crate) struct Orders {
     handle: i32,
@@ -66,12 +66,12 @@ pub(crate) struct Orders {
 }
 
 impl Unit {
-    /// Something is put or got in it.
+    /// Records the start time at the unit's first put or get.
     pub(crate) fn begin(&mut self, now: Now) {
         self.since_ms.get_or_insert(now.wall_ms);
     }
 
-    /// Messages in it, as MAXUMSGS counts them.
+    /// Returns the number of messages in the unit, as MAXUMSGS counts them.
     pub(crate) fn messages(&self) -> usize {
         self.puts.len() + self.gets.len() + self.triggers
     }
@@ -82,20 +82,21 @@ impl Unit {
 pub(crate) struct Handle {
     pub(crate) options: OpenOptions,
     pub(crate) target: Target,
-    /// The message last browsed.
+    /// The browse cursor, which is the key of the message last browsed.
     pub(crate) cursor: Option<Key>,
-    /// Whether it was browsed in logical order.
+    /// Whether the last browse was in logical order.
     pub(crate) browsed_logically: Option<bool>,
-    /// The group or logical message of which something was taken, and browsed.
+    /// The position of destructive gets in their group or logical message. `browsed` is the position of
+    /// browses.
     pub(crate) took: Option<Box<Progress>>,
     pub(crate) browsed: Option<Box<Progress>>,
-    /// Messages that were browsed and locked.
+    /// The messages that were browsed with a lock.
     pub(crate) locked: Vec<Id>,
-    /// Whether it counts among the handles open for input, and excludes others.
+    /// Set if the handle is open for input: `true` if exclusive, `false` if shared.
     pub(crate) input: Option<bool>,
-    /// Whether it made the temporary dynamic queue, which goes when it is closed.
+    /// Whether the handle created its temporary dynamic queue, which is deleted when the handle closes.
     pub(crate) made: bool,
-    /// The group or logical message that puts have not completed.
+    /// The group or logical message that puts have left incomplete.
     pub(crate) put_order: Option<Box<PutOrder>>,
 }
 
@@ -115,7 +116,7 @@ impl Handle {
         }
     }
 
-    /// Where it is in a group, when it takes messages or browses.
+    /// Returns the handle's position in a group, for browses or for destructive gets.
     pub(crate) fn progress(&self, browses: bool) -> Option<&Progress> {
         if browses { self.browsed.as_deref() } else { self.took.as_deref() }
     }
@@ -124,41 +125,42 @@ impl Handle {
         if browses { &mut self.browsed } else { &mut self.took }
     }
 
-    /// What a close warns of: a group or a logical message was left incomplete (2241, 2242).
+    /// Returns the warning for a close that leaves a group or logical message incomplete (2241, 2242).
     pub(crate) fn left_incomplete(&self) -> Option<Reason> {
         let put = self.put_order.as_ref().and_then(|order| order.left_incomplete());
         put.or_else(|| self.took.as_ref().and_then(|took| took.left_incomplete()))
     }
 }
 
-/// What a handle stands for.
+/// The object that a handle refers to.
 #[derive(Debug, Clone)]
 pub(crate) enum Target {
     QueueManager,
-    /// A process or a namelist, which can only be asked about.
+    /// A process or a namelist, which supports only MQINQ.
     Other(Space, Name),
     Queue(Arc<Route>),
 }
 
-/// A queue as it was resolved when it was opened.
+/// The result of resolving a queue name at open.
 #[derive(Debug, Clone)]
 pub(crate) struct Route {
-    /// The queue at its destination.
+    /// The name of the destination queue.
     pub(crate) queue: QName,
-    /// The queue manager of the destination.
+    /// The name of the destination queue manager.
     pub(crate) q_mgr: QMgrName,
     /// Whether a transmission queue header is needed.
     pub(crate) remote: bool,
-    /// The local queue that is used.
+    /// The object number of the local queue that holds the messages.
     pub(crate) used: u64,
-    /// Every definition on the way, with its version.
+    /// The object number and version of every definition that the resolution used.
     pub(crate) path: Vec<(u64, u32)>,
-    /// What the definition named first is, for MQINQ and MQSET and the defaults of messages.
+    /// The object number of the definition that the application named. It is used for MQINQ, MQSET and
+    /// message defaults.
     pub(crate) first: u64,
 }
 
 impl Route {
-    /// Whether everything on the way is as it was.
+    /// Checks that no definition on the route has been changed or deleted.
     pub(crate) fn check(&self, directory: &Directory) -> Result<(), Reason> {
         for (number, version) in &self.path {
             match directory.get(*number) {
@@ -196,7 +198,8 @@ impl Connection {
         }
     }
 
-    /// Takes a handle in and gives its number: never one that is in use, one used before only after all others.
+    /// Adds a handle and returns its number. Numbers that are in use are skipped, and others are reused only
+    /// after the counter wraps.
     pub(crate) fn add(&mut self, handle: Handle) -> i32 {
         loop {
             let number = self.next_handle;
@@ -208,7 +211,7 @@ impl Connection {
         }
     }
 
-    /// Keeps where a handle is in its groups, if the unit of work has not done so: a back-out goes back there.
+    /// Saves a handle's group state, once for each unit of work, so that a back-out can restore it.
     pub(crate) fn keep_orders(&mut self, number: i32) {
         if self.unit.orders.iter().any(|orders| orders.handle == number) {
             return;
@@ -219,7 +222,7 @@ impl Connection {
         }
     }
 
-    /// The unit of work is backed out: its handles are where they were.
+    /// Restores the saved group state of handles after a back-out.
     pub(crate) fn restore_orders(&mut self, orders: Vec<Orders>) {
         for Orders { handle, took, put_order } in orders {
             if let Some(handle) = self.handles.get_mut(&handle) {

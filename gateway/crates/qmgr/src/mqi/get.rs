@@ -1,4 +1,4 @@
-//! MQGET: what is checked, and which message is meant. How it is handed out is in `hand_out`, waiting in `offer`.
+//! MQGET: validates the call and finds the message. `hand_out` delivers it, and `offer` serves waiting gets.
 
 mod logical;
 mod options;
@@ -21,12 +21,12 @@ use crate::mqi::waiting::Waiter;
 use crate::queue::index::{Key, Want};
 use crate::queue::needs;
 
-/// What a get wants, checked.
+/// A validated get request.
 #[derive(Debug, Clone)]
 pub(crate) struct Plan {
     pub(crate) handle: i32,
     pub(crate) queue: u64,
-    /// The definition that was named when it was opened.
+    /// The object number of the definition that was named at open.
     pub(crate) named: u64,
     pub(crate) want: Want,
     pub(crate) which: Which,
@@ -35,20 +35,21 @@ pub(crate) struct Plan {
     pub(crate) md_version: i32,
     pub(crate) gmo: Mqgmo,
     pub(crate) check: Option<IdCheck>,
-    /// Hashes that the next message in logical order has to have (2247).
+    /// The MsgId and CorrelId hashes that the next message in logical order must have (2247).
     pub(crate) must: [Option<u64>; 2],
-    /// Only what stands behind this place.
+    /// Only messages after this key match.
     pub(crate) after: Option<Key>,
-    /// Only what is not marked for these.
+    /// Only messages that are not marked for these mark owners match.
     pub(crate) unmarked_for: Vec<Owner>,
-    /// Set if the handle's selector applies: the newest message that has to be examined before the get can finish.
+    /// The newest message that must be examined before the get can finish. Set only if the handle's selector
+    /// applies.
     pub(crate) horizon: Option<Id>,
     /// See [`CallExtras`].
     pub(crate) listener_round: Option<u64>,
     pub(crate) read_ahead: bool,
 }
 
-/// Which message, and whether it stays.
+/// Which message a get addresses, and whether it browses or removes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Which {
     Take,
@@ -56,7 +57,7 @@ pub(crate) enum Which {
     BrowseFirst,
     BrowseNext,
     BrowseUnderCursor,
-    /// None: the lock is given up.
+    /// Releases the handle's lock without returning a message.
     Unlock,
 }
 
@@ -97,29 +98,30 @@ impl Plan {
         self.gmo.options.contains(option)
     }
 
-    /// Whether nobody else is to have the message at the same time.
+    /// Returns whether the get needs the message exclusively, because it removes or locks it.
     pub(crate) fn takes(&self) -> bool {
         !self.browses() || self.has(GetOptions::LOCK)
     }
 
-    /// Whether the message that it can have need not be the one that comes.
+    /// Returns whether the get must search the queue when a message arrives, because its match may be a
+    /// different message.
     pub(crate) fn looks_around(&self) -> bool {
         !self.want.select().1 || !self.unmarked_for.is_empty() || self.horizon.is_some()
     }
 
-    /// Whether it waits if there is no message.
+    /// Returns whether the get waits if no message is available.
     pub(crate) fn waits(&self) -> bool {
         self.has(GetOptions::WAIT) && self.gmo.wait_interval != 0 && !self.which.under_cursor()
     }
 }
 
-/// What became of an attempt to get.
+/// The result of one attempt to get a message.
 pub(crate) enum Outcome {
     Got {
         got: Box<Got>,
         needs: Option<Position>,
     },
-    /// Its record has to be read first.
+    /// The message's record must be read before the get can complete.
     Read {
         first: Box<ReadFirst>,
         needs: Option<Position>,
@@ -131,7 +133,7 @@ pub(crate) enum Outcome {
 }
 
 impl QueueManager {
-    /// Gets a message, or waits: then there is no answer yet.
+    /// Gets a message. Returns `None` if the get has to wait.
     #[expect(clippy::too_many_arguments, reason = "a call, and where its effects go")]
     pub(crate) fn get(
         &mut self,
@@ -154,7 +156,7 @@ impl QueueManager {
         self.serve(now, conn, call, plan, batch, out)
     }
 
-    /// Does what is planned, or waits: then there is no answer yet.
+    /// Runs a validated get. Returns `None` if it has to wait.
     pub(crate) fn serve(
         &mut self,
         now: Now,
@@ -276,7 +278,7 @@ impl QueueManager {
             buffer_length: request.buffer_length,
             md_version: request.md_version,
             gmo: gmo.clone(),
-            // Under the cursor stands what stands there.
+            // Ids are not matched for the message under the cursor.
             check: check.filter(|_| !which.under_cursor()),
             must,
             after,
@@ -287,14 +289,14 @@ impl QueueManager {
         })
     }
 
-    /// GET(DISABLED) of an alias or of the queue (2016).
+    /// Fails with 2016 if the queue or an alias of it has GET(DISABLED).
     fn check_get(&self, route: &Route) -> Result<(), Reason> {
         let inhibited =
             |(number, _): &(u64, u32)| self.directory.get(*number).is_some_and(|object| !object.facts.get);
         if route.path.iter().any(inhibited) { Err(Reason::GET_INHIBITED) } else { Ok(()) }
     }
 
-    /// Which messages match; an id of zeros matches all.
+    /// Builds the match criteria of a get. An id of all zeros matches any message.
     fn want(&self, queue: u64, request: &GetRequest, matching: MatchOptions) -> (Want, Option<IdCheck>) {
         let on = |option| matching.contains(option);
         let msg_id = Some(request.msg_id).filter(|id| on(MatchOptions::MSG_ID) && !id.is_none());
@@ -315,7 +317,7 @@ impl QueueManager {
         (want, Some(check).filter(|check| check.msg_id.is_some() || check.correl_id.is_some()))
     }
 
-    /// The message that is wanted, if it is there, handed out.
+    /// Finds the requested message, and delivers it if there is one.
     pub(crate) fn attempt(
         &mut self,
         now: Now,
@@ -361,10 +363,10 @@ impl QueueManager {
     }
 }
 
-/// No message is here.
+/// A key that matches no message.
 const NOWHERE: Key = Key { class: u8::MAX, order: u64::MAX };
 
-/// The token of a message: its queue and its place, which no other message ever has.
+/// Returns a message's token, which encodes its queue and key. No other message ever has the same token.
 pub(crate) fn token(queue: u64, key: Key) -> MsgToken {
     let mut token = [0; 16];
     token[..8].copy_from_slice(&key.order.to_be_bytes());
@@ -373,7 +375,7 @@ pub(crate) fn token(queue: u64, key: Key) -> MsgToken {
     MsgToken(token)
 }
 
-/// The queue and the place that a token says.
+/// Decodes the queue and key from a message token.
 pub(crate) fn place_of(token: MsgToken) -> (u64, Key) {
     let (mut order, mut queue) = ([0; 8], [0; 8]);
     order.copy_from_slice(&token.0[..8]);

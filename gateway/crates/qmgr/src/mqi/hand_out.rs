@@ -1,5 +1,5 @@
-//! MQGET: the message that was found is handed out: whether it fits, what of it is delivered, whether it leaves the
-//! queue, and what the handle keeps of it.
+//! Delivers the message that an MQGET found. Decides whether it fits the buffer, which bytes are returned,
+//! whether it leaves the queue, and how the handle's state changes.
 
 use mq_wire::{CompCode, GetOptions, MessageFlags, Mqgmo, OpenOptions, PropertyControl, Reason};
 use mqsc::{Attribute, row};
@@ -15,20 +15,20 @@ use crate::queue::index::{Entry, Flags, Key};
 use crate::queue::special::Special;
 use crate::queue::{Object, bury};
 
-/// Bytes of an MQMDE.
+/// The length of an MQMDE in bytes.
 const EXTENSION_LENGTH: u32 = 72;
 
-/// A message as it is handed out: one physical message, or the segments of a logical one.
+/// The message to deliver: one physical message, or the segments of a logical one.
 #[derive(Debug)]
 struct Found {
     key: Key,
     entry: Entry,
     special: Option<Special>,
-    /// The segments behind it.
+    /// The segments after the first.
     rest: Vec<(Key, Entry)>,
-    /// Whether it is a logical message that was put together, or is one segment.
+    /// Whether this is a complete logical message that is reassembled from one or more segments.
     whole: bool,
-    /// Why not all segments of it are here (2243, 2244).
+    /// The reason why reassembly stopped early (2243, 2244), or `Reason::NONE`.
     uneven: Reason,
 }
 
@@ -42,7 +42,7 @@ impl Found {
     }
 }
 
-/// What of the data goes to the application.
+/// The lengths that determine which bytes the application receives.
 #[derive(Debug, Clone, Copy)]
 struct Delivery {
     skip: u32,
@@ -51,7 +51,7 @@ struct Delivery {
 }
 
 impl QueueManager {
-    /// Hands out the message at this place.
+    /// Delivers the message at `key`.
     pub(crate) fn hand_out(
         &mut self,
         now: Now,
@@ -125,7 +125,7 @@ impl QueueManager {
         Outcome::Got { got, needs }
     }
 
-    /// The message at this place, with the rest of its logical message if that is wanted.
+    /// Returns the message at `key`, with the other segments of its logical message if the get requests them.
     fn found(&self, plan: &Plan, key: Key) -> Result<Option<Found>, Reason> {
         let Some(local) = self.directory.local(plan.queue) else { return Ok(None) };
         let Some(entry) = local.index.get(key).copied() else { return Ok(None) };
@@ -160,7 +160,8 @@ impl QueueManager {
         Ok(Some(found))
     }
 
-    /// What speaks against handing it out. `taken` says whether it would be in the unit of work, if it leaves.
+    /// Checks whether the message may be delivered. `taken` is `None` if it stays on the queue, and otherwise
+    /// whether the get is in the unit of work.
     fn check_found(
         &self,
         conn: ConnId,
@@ -190,7 +191,7 @@ impl QueueManager {
         if !found.rest.is_empty() && found.entry.persistent() && !in_unit && messages > 0 {
             return Err(Reason::UOW_NOT_AVAILABLE);
         }
-        // The report on the delivery is in the unit as well.
+        // The delivery report counts towards the unit's limit too.
         let report = usize::from(found.entry.flags.contains(Flags::COD));
         if in_unit && messages + found.entries().count() + report > self.unit_messages_max() {
             return Err(Reason::SYNCPOINT_LIMIT_REACHED);
@@ -198,7 +199,7 @@ impl QueueManager {
         Ok(())
     }
 
-    /// Bytes that are delivered, properties apart that are not.
+    /// Computes the delivered length, excluding any properties that are stripped.
     fn delivery(&self, plan: &Plan, found: &Found) -> Delivery {
         let mut delivery = Delivery { skip: 0, extension_length: 0, length: 0 };
         if let Some(special) = &found.special {
@@ -206,7 +207,7 @@ impl QueueManager {
                 let control =
                     self.directory.get(plan.named).map_or(PropertyControl::Compatibility, property_control);
                 let has_handle = plan.gmo.version >= 4 && plan.gmo.msg_handle != 0;
-                // What is refused was refused when the call came.
+                // Invalid options were already refused when the call was validated.
                 let left_out = match control.for_get(plan.gmo.options, has_handle).unwrap_or(control) {
                     PropertyControl::None => true,
                     PropertyControl::Compatibility => !special.properties.compatible,
@@ -284,10 +285,11 @@ impl QueueManager {
         }
     }
 
-    /// Keeps where the handle is in its group, and says what it left incomplete by going on in another way.
+    /// Updates the handle's position in its group. Returns a warning if the get leaves logical order with an
+    /// incomplete group or message.
     fn keep_progress(&mut self, conn: ConnId, plan: &Plan, found: &Found, in_unit: bool) -> Option<Reason> {
         if plan.which == Which::BrowseUnderCursor {
-            // It is where it was.
+            // Browsing under the cursor does not change the position.
             return None;
         }
         let logical = plan.has(GetOptions::LOGICAL_ORDER);
@@ -299,7 +301,7 @@ impl QueueManager {
         let before = handle.progress(plan.browses()).copied();
         let index = &self.directory.local(plan.queue)?.index;
         if before.is_none() && !logical && !found.entry.flags.contains(Flags::GROUPED) {
-            // Most handles see no groups at all.
+            // Fast path for handles that have not encountered a group, which is the usual case.
             return None;
         }
         let last = index.member(found.rest.last().map_or(found.key, |(key, _)| *key));
@@ -313,8 +315,8 @@ impl QueueManager {
         if logical { None } else { before.and_then(|before| before.left_incomplete()) }
     }
 
-    /// The cursor stands before the first message: a browse of the first one that ends in 2080 (IBM MQ reference,
-    /// 2080).
+    /// Moves the cursor before the first message, as a browse-first that fails with 2080 requires (IBM MQ
+    /// reference, 2080).
     fn rewind(&mut self, conn: ConnId, plan: &Plan) {
         let handle = self.connections.get_mut(&conn).and_then(|c| c.handles.get_mut(&plan.handle));
         if let Some(handle) = handle {
@@ -322,7 +324,7 @@ impl QueueManager {
         }
     }
 
-    /// What a browse leaves behind: the cursor, marks, a lock.
+    /// Updates the cursor, marks and lock after a browse.
     fn browsed(&mut self, now: Now, conn: ConnId, plan: &Plan, found: &Found) {
         let who = (conn, plan.handle);
         if plan.has(GetOptions::LOCK) {
@@ -333,7 +335,8 @@ impl QueueManager {
         else {
             return;
         };
-        // A browse that ends in 2080 leaves the cursor where it was: the client simply asks again.
+        // A browse that fails with 2080 does not reach this point, so the cursor stays and the client can
+        // simply retry.
         handle.cursor = Some(found.key);
         let co_op = handle.options.contains(OpenOptions::CO_OP);
         let Some(local) = self.directory.local_mut(plan.queue) else { return };
@@ -352,7 +355,7 @@ impl QueueManager {
         self.note_marks(plan.queue);
     }
 
-    /// Takes messages off their queue, to be held by somebody.
+    /// Moves messages from their queue to the held table, and returns their ids.
     fn hold(&mut self, now: Now, queue: u64, found: &Found) -> Vec<Id> {
         let Some(local) = self.directory.local_mut(queue) else { return Vec::new() };
         let mut ids = Vec::with_capacity(1 + found.rest.len());
@@ -365,7 +368,8 @@ impl QueueManager {
         ids
     }
 
-    /// Takes messages for good. Says on what that depends, if anything of it is to survive a restart.
+    /// Deletes messages from their queue. Returns the position that must be durable first, if any of them
+    /// would survive a restart.
     fn take(&mut self, now: Now, queue: u64, found: &Found, batch: &mut Batch) -> Option<Position> {
         let local = self.directory.local_mut(queue)?;
         let mut commit = Commit::default();
@@ -384,7 +388,7 @@ impl QueueManager {
     }
 }
 
-/// PROPCTL.
+/// Returns the queue's PROPCTL.
 fn property_control(object: &Object) -> PropertyControl {
     let definition = &object.definition;
     let value = definition.attributes.get(Attribute::PROPCTL);
@@ -393,7 +397,8 @@ fn property_control(object: &Object) -> PropertyControl {
     number.and_then(PropertyControl::of).unwrap_or(PropertyControl::Compatibility)
 }
 
-/// Tenths of a second that are left; at least one, for a message that is given has not expired.
+/// Returns the remaining lifetime in tenths of a second, or -1 if it is unlimited. It is at least 1, because
+/// a delivered message has not expired.
 pub(crate) fn expiry_left(now: Now, entry: &Entry) -> i32 {
     if entry.expiry_ms == 0 {
         return -1;

@@ -1,4 +1,5 @@
-//! MQINQ, and the values that an attribute has: as it was defined, or as the queue manager supplies it. MQSET is in `set`.
+//! MQINQ, and the values of attributes, whether defined or supplied by the queue manager. `set` implements
+//! MQSET.
 
 use bytes::{BufMut, BytesMut};
 use mq_wire::{CompCode, ObjectName, OpenOptions, QName, Reason, Selector};
@@ -11,13 +12,13 @@ use crate::mqi::verb::{ConnId, Inquired, Reply};
 use crate::object::{Definition, Dynamic};
 use crate::queue::{Local, needs};
 
-/// Selectors of characters begin here (MQCA_FIRST), those of integers below.
+/// The first selector for character attributes (MQCA_FIRST). Integer selectors are lower.
 pub(crate) const FIRST_CHARACTERS: i32 = 2001;
-/// The most selectors in a call (2066).
+/// The maximum number of selectors in a call (2066).
 pub(crate) const SELECTORS_MAX: usize = 256;
-/// What stands for an integer that the type of queue does not have (MQIAV_NOT_APPLICABLE).
+/// The value of an integer attribute that does not apply to the queue's type (MQIAV_NOT_APPLICABLE).
 const NOT_APPLICABLE: i32 = -1;
-/// Platform: UNIX.
+/// The MQPL_UNIX platform code.
 const PLATFORM_UNIX: i32 = 3;
 
 impl QueueManager {
@@ -45,13 +46,13 @@ impl QueueManager {
             }
             Target::Queue(route) => {
                 route.check(&self.directory)?;
-                // An alias is asked about itself, not about what it leads to.
+                // An inquiry on an alias returns the alias's attributes, not its target's.
                 let object = self.directory.get(route.first).ok_or(Reason::OBJECT_CHANGED)?;
                 ((&object.definition, object.local.as_deref()), self.position_of(route.first))
             }
         };
         let (mut integers, mut characters) = (Vec::new(), BytesMut::new());
-        // Of several warnings the first of these is given.
+        // If several warnings apply, the first in this order is returned.
         let (mut for_other_type, mut too_few, mut too_short) = (false, false, false);
         for selector in selectors {
             let value = match self.selected(definition, local, *selector)? {
@@ -66,7 +67,8 @@ impl QueueManager {
             };
             match value {
                 Selected::Integer(value) if integers.len() < int_count as usize => integers.push(value),
-                // What there is no room for is left out; of characters that is a whole attribute, and all behind it.
+                // Values that do not fit are omitted. A character attribute is omitted whole, along with all
+                // later ones.
                 Selected::Characters(value)
                     if !too_short && characters.len() + value.len() <= char_length as usize =>
                 {
@@ -98,7 +100,7 @@ impl QueueManager {
             (Selector::CA_Q_MGR_NAME, ObjectKind::QueueManager) => {
                 return Ok(Selected::Characters(self.settings.name.0.as_bytes().to_vec()));
             }
-            // Not licensed.
+            // MQ Advanced is not licensed.
             (Selector::IA_ADVANCED_CAPABILITY, ObjectKind::QueueManager) => return Ok(Selected::Integer(0)),
             (Selector::CA_Q_NAME, kind) if kind.is_queue() => return Ok(name()),
             (Selector::CA_PROCESS_NAME, ObjectKind::Process)
@@ -110,7 +112,7 @@ impl QueueManager {
         }
         if let Some(row) = row_by_selector(kind, selector) {
             let value = self.value(definition, local, row.attribute()).ok_or(Reason::SELECTOR_ERROR)?;
-            // All names, each with 48 characters; NAMCOUNT says how many there are.
+            // Concatenate all names, 48 characters each. NAMCOUNT gives their number.
             if let Value::List(names) = &value {
                 let names = names.iter().filter_map(|name| {
                     if let Value::Name(name) = name { Some(name.0.as_bytes()) } else { None }
@@ -128,7 +130,7 @@ impl QueueManager {
             }
             return row.number(&value).map(Selected::Integer).ok_or(Reason::SELECTOR_ERROR);
         }
-        // Some other type of queue may have it: then it is a warning (2068).
+        // If another type of queue has the attribute, the result is only a warning (2068).
         let others = ObjectKind::ALL.iter().filter(|other| kind.is_queue() && other.is_queue());
         let row =
             others.filter_map(|other| row_by_selector(*other, selector).map(|row| (*other, row))).next();
@@ -143,14 +145,14 @@ impl QueueManager {
         Ok(Selected::NotForType(Some(length)))
     }
 
-    /// The value of an attribute, for MQINQ and DISPLAY.
+    /// Returns the value of an attribute, for MQINQ and DISPLAY.
     pub(crate) fn value(
         &self,
         definition: &Definition,
         local: Option<&Local>,
         attribute: Attribute,
     ) -> Option<Value> {
-        // As it is in force.
+        // Show the effective CHCKCLNT instead of the defined one.
         if attribute == Attribute::CHCKCLNT && self.are_credentials_required(self.settings.exposed) {
             return definition.attributes.get(attribute).map(|_| Value::Keyword(Keyword::REQUIRED));
         }
@@ -191,12 +193,12 @@ impl QueueManager {
     }
 }
 
-/// The command queue, which the queue manager names.
+/// The name of the command queue, which the COMMANDQ attribute reports.
 pub(crate) const COMMAND_QUEUE: &str = "SYSTEM.ADMIN.COMMAND.QUEUE";
 
 enum Selected {
     Integer(i32),
     Characters(Vec<u8>),
-    /// With the length, if it is characters.
+    /// The attribute does not apply to this type of queue. Holds the length if it is a character attribute.
     NotForType(Option<usize>),
 }

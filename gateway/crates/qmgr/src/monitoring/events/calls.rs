@@ -1,5 +1,5 @@
-//! Events of calls that failed: what is inhibited (INHIBTEV) or not allowed (AUTHOREV), and names that lead nowhere (LOCALEV,
-//! REMOTEEV).
+//! Events for failed calls: inhibited (INHIBTEV) or unauthorized (AUTHOREV) operations, and names that cannot
+//! be resolved (LOCALEV, REMOTEEV).
 
 use mq_wire::pcf::ParameterId;
 use mq_wire::{ObjectName, ObjectType, OpenOptions, QMgrName, QName, Reason};
@@ -10,12 +10,12 @@ use crate::manager::QueueManager;
 use crate::mqi::connection::Target;
 use crate::mqi::verb::{ConnId, Verb};
 
-/// What a call is about, kept while the call is done.
+/// The object of a call, saved so that an event can name it if the call fails.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Subject {
     Nothing,
     Handle(i32),
-    /// A handle that is to be closed.
+    /// A handle that is being closed.
     Closing(i32),
     Object {
         of: ObjectType,
@@ -39,7 +39,7 @@ impl Subject {
     }
 }
 
-/// The switch that asks for calls that fail for this reason.
+/// Returns the queue manager attribute that enables events for this failure reason.
 fn switch(reason: Reason) -> Option<Attribute> {
     Some(match reason {
         Reason::NOT_AUTHORIZED => Attribute::AUTHOREV,
@@ -61,7 +61,7 @@ fn switch(reason: Reason) -> Option<Attribute> {
 }
 
 impl QueueManager {
-    /// Tells that a call has failed, if that is an event.
+    /// Raises the event for a failed call, if there is one and it is enabled.
     pub(crate) fn tell_failed(&mut self, conn: ConnId, subject: Subject, reason: Reason) {
         let Some(switch) = switch(reason).filter(|switch| self.hears(*switch)) else { return };
         let Some(connection) = self.connections.get(&conn) else { return };
@@ -108,7 +108,8 @@ impl QueueManager {
         self.tell(event);
     }
 
-    /// The name at fault, where it is not the one that was asked for: the target of an alias, a transmission queue.
+    /// Returns the name that caused the failure, if it is not the requested one but an alias target or a
+    /// transmission queue.
     fn behind(&self, name: QName, reason: Reason) -> Option<(ParameterId, QName)> {
         let object = self.directory.by_name(name);
         match reason {

@@ -1,5 +1,5 @@
-//! Events of commands that were done (CMDEV), and of definitions that they made, changed or deleted (CONFIGEV): who it was, what was
-//! said, and how the object was before and is now.
+//! Command events (CMDEV) and configuration events (CONFIGEV). They report the user, the command, and the
+//! object's attributes before and after the change.
 
 use mq_wire::pcf::{Parameter, ParameterId};
 use mq_wire::{Reason, UserId};
@@ -8,7 +8,7 @@ use mqsc::{Attribute, Command, Display, DisplayedObject, Keyword, Name, ObjectKi
 use super::Event;
 use crate::manager::QueueManager;
 
-/// The object that a command is about, and how it was before.
+/// The object that a command targets, and its state before the command.
 #[derive(Debug)]
 pub(crate) struct Before {
     kind: ObjectKind,
@@ -16,12 +16,12 @@ pub(crate) struct Before {
     object: Option<DisplayedObject>,
 }
 
-/// Where a command came from (MQEVO).
+/// The origin of a command (MQEVO).
 const CONSOLE: i32 = 1;
 const MESSAGE: i32 = 3;
 
 impl QueueManager {
-    /// How the object is that a command may change, if somebody hears of it.
+    /// Captures the object that a command may change, if configuration events are enabled.
     pub(crate) fn before(&self, command: &Command) -> Option<Before> {
         let (kind, name) = match command {
             Command::Define(define) => (define.kind, define.name),
@@ -36,7 +36,7 @@ impl QueueManager {
         self.hears(Attribute::CONFIGEV).then(|| Before { kind, name, object: self.object(kind, name) })
     }
 
-    /// Tells of a command that was done.
+    /// Raises the configuration and command events for a successful command.
     pub(crate) fn tell_command(&mut self, command: &Command, before: Option<Before>, outcome: &Outcome) {
         let user = self.giver.take();
         if matches!(outcome, Outcome::Failed(_)) {
@@ -68,7 +68,8 @@ impl QueueManager {
         }
     }
 
-    /// Tells of a DISPLAY that its owner answers in steps, and who gave it if it came in a message.
+    /// Raises the command event for a DISPLAY that the caller runs in steps. `user` is set if the command
+    /// arrived in a message.
     pub fn tell_displayed(&mut self, user: Option<UserId>, display: &Display) {
         if self.hears(Attribute::CMDEV) {
             self.giver = user;
@@ -77,7 +78,8 @@ impl QueueManager {
         }
     }
 
-    /// Who gave it. Without a name it was somebody at the machine itself.
+    /// Returns the parameters that identify the issuer of a command. Without a user, the origin is the local
+    /// console.
     fn context(&self, user: Option<UserId>) -> Vec<Parameter> {
         let origin = if user.is_some() { MESSAGE } else { CONSOLE };
         vec![
@@ -87,7 +89,7 @@ impl QueueManager {
         ]
     }
 
-    /// An object with all that it was given.
+    /// Returns an object with all its stored attributes, with secrets masked.
     fn object(&self, kind: ObjectKind, name: Name) -> Option<DisplayedObject> {
         let definition = self.definition(kind, name)?;
         let masked = definition.attributes.masked();
@@ -96,7 +98,7 @@ impl QueueManager {
     }
 }
 
-/// MQOT
+/// Returns the MQOT value for a kind of object.
 fn object_type(kind: ObjectKind) -> i32 {
     match kind.space() {
         Space::Queue => 1,

@@ -1,6 +1,6 @@
-//! Logical order: what a handle keeps of the group and the logical message of which it got something, one for gets that
-//! take and one for those that browse, and what the next get in logical order wants (IBM MQ reference, "MQGMO
-//! options", MQGMO_LOGICAL_ORDER).
+//! Gets in logical order (IBM MQ reference, "MQGMO options", MQGMO_LOGICAL_ORDER). A handle tracks its
+//! position in the current group and logical message, separately for destructive gets and for browses. That
+//! position determines which message the next get in logical order requires.
 
 use mq_wire::{GetOptions, MatchOptions, Reason};
 
@@ -9,22 +9,22 @@ use crate::mqi::get::Which;
 use crate::mqi::verb::GetRequest;
 use crate::queue::index::{Key, Member, Ready, Spot, Want};
 
-/// What a handle keeps of what it got last.
+/// A handle's position in a group or logical message after its last get.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Progress {
-    /// What comes next; none if group and logical message are complete.
+    /// The position of the next message, or `None` if the group and logical message are complete.
     next: Option<Spot>,
-    /// Whether it was got within the unit of work.
+    /// Whether the last get was within the unit of work.
     in_unit: bool,
-    /// Whether it was got in logical order.
+    /// Whether the last get was in logical order.
     logical: bool,
-    /// Where the group, or the logical message, begins on the queue.
+    /// The queue key at which the group or logical message begins.
     start: Key,
 }
 
 impl Progress {
-    /// After a message was got. The last segment that was got with it is `member`, at `spot`; none if it is in no
-    /// group. `next_offset` is where another one of its logical message would be.
+    /// Returns the position after a get. `last` describes the last segment that the get returned, or is
+    /// `None` if the message is in no group. `next_offset` is the offset of the segment that would follow it.
     pub(crate) fn after(
         before: Option<&Self>,
         key: Key,
@@ -46,29 +46,30 @@ impl Progress {
         Self { next, in_unit, logical, start: begun.map_or(key, |before| before.start) }
     }
 
-    /// What the handle has left incomplete (2242, 2241), if it went on in logical order so far.
+    /// Returns the warning for an incomplete logical message or group (2242, 2241), if the last get was in
+    /// logical order.
     pub(crate) fn left_incomplete(&self) -> Option<Reason> {
         let next = self.next.filter(|_| self.logical)?;
         Some(if next.offset > 0 { Reason::INCOMPLETE_MSG } else { Reason::INCOMPLETE_GROUP })
     }
 
-    /// Whether a get that goes on is consistent with what was got of the group (2245).
+    /// Checks that a get which continues a group uses syncpoint in the same way as the earlier ones (2245).
     pub(crate) fn check_unit(&self, in_unit: bool) -> Result<(), Reason> {
         if self.next.is_none() || self.in_unit == in_unit { Ok(()) } else { Err(Reason::INCONSISTENT_UOW) }
     }
 }
 
-/// What a get in logical order wants.
+/// The match criteria of a get in logical order.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Logical {
     pub(super) want: Want,
-    /// Hashes that the message has to have, whichever it is (2247).
+    /// The MsgId and CorrelId hashes that the next message must have (2247).
     pub(super) must: [Option<u64>; 2],
-    /// Behind which place it is.
+    /// The key after which the search starts.
     pub(super) after: Option<Key>,
 }
 
-/// Applies logical order to what is wanted otherwise.
+/// Restricts a get's match criteria to the next message in logical order.
 pub(super) fn order(
     handle: &Handle,
     which: Which,
@@ -80,7 +81,7 @@ pub(super) fn order(
     let spot = kept.and_then(|kept| kept.next);
     let first = Spot { group_id: request.group_id, seq_number: 1, offset: 0 };
     let next = spot.unwrap_or(first);
-    // Whatever the application asks for, only this can come.
+    // Only `next` can be returned, so match options that request anything else are an error.
     let differs = |option, differs: bool| matching.contains(option) && differs;
     let wrong = differs(MatchOptions::MSG_SEQ_NUMBER, request.msg_seq_number != next.seq_number)
         || differs(MatchOptions::OFFSET, request.offset != next.offset)
@@ -107,7 +108,8 @@ pub(super) fn order(
         };
         return Ok(Logical { want, must: [None; 2], after });
     };
-    // Of a group that was begun the rest is not waited for as a whole, but each logical message is.
+    // Once a group has been started, wait for each logical message to be complete, but not for the rest of
+    // the group.
     let ready = match (spot.offset == 0, complete, whole || all) {
         (_, true, _) => Some(Ready::Head),
         (true, _, true) => Some(Ready::Message),
@@ -117,7 +119,7 @@ pub(super) fn order(
     Ok(Logical { want: Want { ready, at: want.at, ..Want::spot(spot) }, must, after: None })
 }
 
-/// What must be there beside the message, if it is not got in logical order.
+/// Returns the completeness requirement of a get that is not in logical order.
 pub(super) fn ready(options: GetOptions) -> Option<Ready> {
     let has = |option| options.contains(option);
     let all = has(GetOptions::ALL_MSGS_AVAILABLE);

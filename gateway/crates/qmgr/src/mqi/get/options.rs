@@ -1,5 +1,5 @@
-//! Options of MQGET that go together, and those that do not (IBM MQ reference, "Rules for validating MQI options" and
-//! "MQGMO options").
+//! Validates combinations of MQGET options (IBM MQ reference, "Rules for validating MQI options" and "MQGMO
+//! options").
 
 use mq_wire::{GetOptions, MatchOptions, Mqgmo, Reason};
 
@@ -9,12 +9,12 @@ pub(super) const BROWSE: GetOptions =
     GetOptions::BROWSE_FIRST.union(GetOptions::BROWSE_NEXT).union(GetOptions::BROWSE_MSG_UNDER_CURSOR);
 const UNDER_CURSOR: GetOptions = GetOptions::MSG_UNDER_CURSOR.union(GetOptions::BROWSE_MSG_UNDER_CURSOR);
 const SYNCPOINT: GetOptions = GetOptions::SYNCPOINT.union(GetOptions::SYNCPOINT_IF_PERSISTENT);
-/// Only on z/OS; here as if they were not defined.
+/// Options that exist only on z/OS, and are treated as undefined here.
 const NOT_HERE: GetOptions = GetOptions::SET_SIGNAL.union(GetOptions::MARK_SKIP_BACKOUT);
 const MARK: GetOptions = GetOptions::MARK_BROWSE_HANDLE.union(GetOptions::MARK_BROWSE_CO_OP);
 pub(super) const UNMARK: GetOptions = GetOptions::UNMARK_BROWSE_HANDLE.union(GetOptions::UNMARK_BROWSE_CO_OP);
 pub(super) const CO_OP: GetOptions = GetOptions::MARK_BROWSE_CO_OP.union(GetOptions::UNMARK_BROWSE_CO_OP);
-/// Groups and segments; they need version 2 of MQGMO.
+/// The options for groups and segments, which require MQGMO version 2.
 const GROUPS: GetOptions = GetOptions::LOGICAL_ORDER
     .union(GetOptions::COMPLETE_MSG)
     .union(GetOptions::ALL_MSGS_AVAILABLE)
@@ -24,7 +24,7 @@ const PROPERTIES: GetOptions = GetOptions::PROPERTIES_FORCE_MQRFH2
     .union(GetOptions::PROPERTIES_IN_HANDLE)
     .union(GetOptions::PROPERTIES_COMPATIBILITY);
 
-/// Checks the options (2046, 2256, 2460), and says which message they mean.
+/// Validates the options (2046, 2256, 2460), and returns the action that they request.
 pub(super) fn which(gmo: &Mqgmo) -> Result<Which, Reason> {
     let options = gmo.options;
     if !go_together(options) {
@@ -33,7 +33,7 @@ pub(super) fn which(gmo: &Mqgmo) -> Result<Which, Reason> {
     if gmo.version < 2 && options.intersects(GROUPS) {
         return Err(Reason::WRONG_GMO_VERSION);
     }
-    // Without a property option, a supplied handle is to receive the properties.
+    // Without a property option, the properties are returned in the supplied message handle.
     let uses_handle = gmo.version >= 4 && gmo.msg_handle != 0 && !options.intersects(PROPERTIES);
     if uses_handle || options.contains(GetOptions::PROPERTIES_IN_HANDLE) {
         // The queue manager creates no message handles, so none is valid.
@@ -64,7 +64,7 @@ fn go_together(options: GetOptions) -> bool {
     let lock = !has(GetOptions::LOCK) || browses;
     let unlock = !has(GetOptions::UNLOCK)
         || (GetOptions::UNLOCK | GetOptions::NO_SYNCPOINT | GetOptions::FAIL_IF_QUIESCING).contains(options);
-    // Marks are of single messages that are browsed and stay with nobody.
+    // Marks apply only to single messages that are browsed without a lock.
     let marking = MARK | GetOptions::UNMARKED_BROWSE_MSG;
     let marks = !has(marking | UNMARK) || !has(GROUPS | GetOptions::LOCK | GetOptions::UNLOCK);
     let browsed = !has(marking) || browses;
@@ -72,7 +72,7 @@ fn go_together(options: GetOptions) -> bool {
     known && alone && in_unit && persistent && lock && unlock && marks && browsed && unmarked
 }
 
-/// Checks the match options (2247, 2256, 2257, 2331).
+/// Validates and returns the match options (2247, 2256, 2257, 2331).
 pub(super) fn matching(gmo: &Mqgmo, md_version: i32) -> Result<MatchOptions, Reason> {
     if gmo.version < 2 {
         return Ok(MatchOptions::MSG_ID | MatchOptions::CORREL_ID);
