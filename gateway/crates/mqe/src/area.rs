@@ -1,12 +1,13 @@
 //! The device message store: a durable queue per device, and the gateway's side of exactly-once delivery
 //! (exactly-once.md#general-rules).
 //!
-//! This is a pure state machine. It adds changes to the current [`Batch`], and returns responses and actions as
-//! [`AreaEffect`]s, each with the position that must be durable first. It holds no message bodies, only a 24-byte index entry
-//! per message. The caller reads bodies, runs exits, checks permissions and calls the queue manager.
+//! This is a pure state machine. It adds changes to the current [`Batch`], and returns responses and actions
+//! as [`AreaEffect`]s, each with the position that must be durable first. It holds no message bodies, only a
+//! 24-byte index entry per message. The caller reads bodies, runs exits, checks permissions and calls the
+//! queue manager.
 //!
-//! A method that takes a [`Commit`] changes memory immediately, so the caller must add that commit to the batch before it
-//! calls any other method.
+//! A method that takes a [`Commit`] changes memory immediately, so the caller must add that commit to the
+//! batch before it calls any other method.
 
 mod classes;
 mod clear;
@@ -83,47 +84,49 @@ pub use view::{DeviceView, MessageState, MessageView};
 
 use devices::Devices;
 
-/// What an area is told at its start.
+/// The configuration of an [`Area`].
 #[derive(Debug, Clone)]
 pub struct AreaSettings {
     /// The gateway's name.
     pub gateway: QMgrName,
-    /// The identity of the store; another one after a restore (exactly-once.md#general-rules).
+    /// The identity of the store. A restored store gets a new one (exactly-once.md#general-rules).
     pub identity: StoreIdentity,
-    /// Who may enrol itself.
+    /// The rules for automatic enrolment of devices.
     pub onboarding: Onboarding,
-    /// What WELCOME says.
+    /// The protocol limits that are announced in WELCOME.
     pub limits: Limits,
-    /// Who is let in.
+    /// The authentication settings.
     pub logins: LoginSettings,
-    /// Limits and policies of devices.
+    /// The device classes, with their limits and policies.
     pub classes: Classes,
-    /// Most messages of all devices.
+    /// The maximum number of messages across all devices.
     pub total_messages_max: u64,
-    /// Most bytes of all devices.
+    /// The maximum total size of the messages of all devices, in bytes.
     pub total_bytes_max: u64,
-    /// Longest payload of a message for a device; with its envelope it must fit into a frame.
+    /// The maximum payload size of a message for a device. The payload and envelope together must also fit
+    /// into a frame.
     pub message_bytes_max: u32,
-    /// Most messages in doubt of one device; a GET gives nothing beyond.
+    /// The maximum number of in-doubt messages per device. At this limit a GET returns no further messages.
     pub in_doubt_max: u32,
-    /// Without a confirm for so long a message is sent again (exactly-once.md#gateway-to-device).
+    /// The time after which an unconfirmed message is sent again (exactly-once.md#gateway-to-device).
     pub resend_after: Duration,
-    /// Time between two sweeps for expired messages.
+    /// The interval between sweeps for expired messages.
     pub sweep_every: Duration,
-    /// Most bytes that the entries of waiting messages take in memory; above it those of idle devices leave it.
+    /// The memory budget for the index entries of waiting messages, in bytes. Above it, the entries of idle
+    /// devices are offloaded.
     pub index_bytes_max: u64,
-    /// What becomes of non-persistent messages at a start (`np_class`).
+    /// Whether non-persistent messages survive a restart (`np_class`).
     pub non_persistent: NonPersistent,
-    /// Events of messages that are remembered for [`Area::trace`].
+    /// The maximum number of message events kept in memory for [`Area::trace`].
     pub history_events_max: usize,
-    /// What the park area holds.
+    /// The limits of the park area.
     pub park: ParkLimits,
     /// The gateways to which devices can be moved, each with the `host:port` at which devices reach it.
     pub peers: BTreeMap<QMgrName, String>,
 }
 
 impl AreaSettings {
-    /// The defaults, without anybody who may enrol itself.
+    /// Returns the default settings, with automatic enrolment disabled.
     pub fn new(gateway: QMgrName, identity: StoreIdentity) -> Self {
         Self {
             gateway,
@@ -147,103 +150,108 @@ impl AreaSettings {
     }
 }
 
-/// Devices that are created by their first message or first HELLO.
+/// The rules for creating a device automatically on its first message or first HELLO.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Onboarding {
-    /// Names that may; `*` stands for any characters. None: listed devices only.
+    /// Patterns for the names that may enrol, in which `*` matches any characters. If empty, only listed
+    /// devices are accepted.
     pub patterns: Vec<String>,
-    /// The most devices there may be by that.
+    /// The maximum number of automatically enrolled devices.
     pub devices_max: u32,
 }
 
-/// What becomes of non-persistent messages at a start.
+/// The handling of non-persistent messages at a restart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NonPersistent {
-    /// They survive.
+    /// Non-persistent messages survive a restart.
     LikePersistent,
-    /// They are lost, and counted; those in doubt leave a tombstone.
+    /// Non-persistent messages are discarded and counted. Those in doubt leave a tombstone.
     Lost,
 }
 
-/// What must be said or done, in this order for each connection.
+/// An action that the caller must perform. The effects for one connection must be performed in order.
 #[derive(Debug, Clone, PartialEq)]
 pub enum AreaEffect {
-    /// A frame for a connection.
+    /// Send a frame on a connection.
     Frame {
-        /// For whom.
+        /// The connection to send on.
         conn: ConnId,
-        /// What must be durable before it leaves.
+        /// The journal position that must be durable before the frame is sent.
         needs: Option<Position>,
-        /// Which request it answers.
+        /// The request that the frame responds to.
         request: RequestId,
-        /// The frame.
+        /// The frame to send.
         frame: Frame,
     },
-    /// A MESSAGE frame whose envelope and payload are read outside of the core. Frames behind it wait for it.
+    /// Send a MESSAGE frame, whose envelope and payload are read outside the core. Later frames wait until it
+    /// is sent.
     Message {
-        /// For whom.
+        /// The connection to send on.
         conn: ConnId,
-        /// What must be durable before it leaves.
+        /// The journal position that must be durable before the frame is sent.
         needs: Position,
-        /// Which GET it answers; 0 when it is sent again.
+        /// The GET that the frame responds to, or 0 for a resend.
         request: RequestId,
-        /// What stands before the envelope.
+        /// The frame's fields that precede the envelope.
         head: MessageHead,
-        /// Where envelope and payload lie.
+        /// The id of the record that holds the envelope and payload.
         id: Id,
-        /// Where envelope and payload lie.
+        /// The location of the record in the journal.
         place: Place,
-        /// Bytes of both.
+        /// The combined size of the envelope and payload.
         bytes: u32,
     },
-    /// The connection ends, behind the frames before it.
+    /// Close the connection after sending the preceding frames.
     Close {
-        /// Which.
+        /// The connection to close.
         conn: ConnId,
-        /// Why, for the log.
+        /// The reason, for the log.
         why: ErrorCode,
     },
-    /// A message has ended, and something is owed for that: read it, do it, and call [`Area::paid`] in that unit; or
-    /// [`Area::unpaid`], if it cannot be done now.
+    /// A completed message still needs a report, a dead letter or another follow-up action. Read the message,
+    /// perform the action, and call [`Area::paid`] in the same unit. Call [`Area::unpaid`] if the action
+    /// cannot be performed yet.
     Owes {
-        /// The message.
+        /// The id of the message.
         id: Id,
-        /// Where it lies.
+        /// The location of the message in the journal.
         place: Place,
-        /// Whose it was.
+        /// The device that the message was for.
         device: DeviceName,
-        /// What is owed.
+        /// The action to perform.
         owed: Owed,
     },
-    /// A device refused a message for good: read it, put it to the dead-letter queue with `reason`, and call
-    /// [`Area::finish_reject`] in the unit of that put. Where that does not come about nothing need be said: it comes
-    /// again after [`AreaSettings::resend_after`], and when the device repeats its refusal.
+    /// A device has permanently rejected a message. Read it, put it to the dead-letter queue with `reason`,
+    /// and call [`Area::finish_reject`] in the unit of that put.
+    ///
+    /// A failure need not be reported. The effect is emitted again after [`AreaSettings::resend_after`], and
+    /// whenever the device repeats its rejection.
     DeadLetter {
-        /// Who refused it.
+        /// The device that rejected the message.
         device: DeviceName,
-        /// Its name.
+        /// The uid of the message.
         uid: Uid,
-        /// Where it lies.
+        /// The location of the message in the journal.
         place: Place,
-        /// Why.
+        /// The reason code for the dead-letter header.
         reason: Reason,
     },
 }
 
-/// The area. See the module's text.
+/// The device message store. See the module documentation.
 #[derive(Debug)]
 pub struct Area {
     settings: AreaSettings,
-    /// Identities with the first start of each.
+    /// Every identity that the store has had, with the number of the first start that used it.
     identities: Vec<(u32, StoreIdentity)>,
     devices: Devices,
     next_number: u32,
-    /// Devices that enrolled themselves.
+    /// The number of automatically enrolled devices.
     enrolled: u32,
     period: login::Period,
-    /// Tokens that stay valid until their devices have used the new ones.
+    /// Previous tokens, each valid until its device first uses the new one.
     former_tokens: BTreeMap<u32, TokenDigest>,
-    /// The ids that differ from their devices' names.
+    /// The device ids that differ from their device's name, by device number.
     ids: BTreeMap<u32, DeviceId>,
     hosted: hosted::Hosted,
     retiring: retire::Retiring,
@@ -256,49 +264,51 @@ pub struct Area {
     units: BTreeMap<UnitId, intake::OpenUnit>,
     timers: BTreeSet<(Instant, u32)>,
     sessions_given: u64,
-    /// While it is short nothing new is taken.
+    /// The state of the disk. While space is short, nothing new is accepted.
     room: Room,
     bytes: u64,
-    /// The newest position at which something of any device changed.
+    /// The journal position of the most recent change to any device.
     newest: Position,
-    /// A position at or after the last change of any device's standing; none if that is not worked out yet.
+    /// A position at or after the last change to any device's access state, or `None` if it has not been
+    /// determined yet.
     standings_changed: Option<Position>,
     index: index::Index,
     history: history::History,
     arrivals: times::Arrivals,
     seen: times::Seen,
-    /// The latest time that anybody said.
+    /// The most recent monotonic time passed in by the caller.
     latest: Instant,
     sweep: expire::Sweep,
-    /// Devices whose mark may be removed.
+    /// Devices whose delivery mark can be removed.
     resting: BTreeSet<u32>,
-    /// Devices with a purge that has not come to its end.
+    /// Devices with a purge in progress.
     clearing: BTreeSet<u32>,
     cold: cold::Cold,
-    /// None until [`Area::start_offloading`].
+    /// The offloading state, or `None` until [`Area::start_offloading`] is called.
     offload: Option<offload::Offload>,
     delays: defer::Delays,
     moves: moving::Moves,
     debts: owed::Debts,
-    /// Puts that are answered when these entries of the outbox end.
+    /// Puts whose response waits for an outbox entry to complete, by the id of that entry.
     put_waits: BTreeMap<Id, puts::PutWait>,
     parked: park::Parked,
-    /// Devices that are not known, and for which messages are parked.
+    /// The numbers of the placeholder records for unknown devices with parked messages.
     parked_numbers: BTreeSet<u32>,
     forgotten: counters::Forgotten,
-    /// Where refusals go while their counting is deferred.
+    /// The refusals collected while their counting is deferred.
     deferred_refusals: Option<DeferredRefusals>,
 }
 
 impl Area {
-    /// Says whether the store has room. While it is short, messages, puts and new devices are told to come later; what
-    /// drains the store goes on (store.md#a-full-or-failing-disk).
+    /// Sets the state of the disk. While space is short, new messages, puts and devices are refused
+    /// temporarily, but operations that drain the store continue (store.md#a-full-or-failing-disk).
     pub fn set_room(&mut self, room: Room) {
         self.room = room;
     }
 
-    /// How often counters have moved from a device to [`Self::unknown_counters`] or back. Sums over all devices that are made in
-    /// steps are right if this has not changed meanwhile.
+    /// Returns how often counters have been transferred between a device and [`Self::unknown_counters`]. A
+    /// sum over all devices that is computed in several steps is valid only if this value has not changed in
+    /// between.
     pub fn counter_moves(&self) -> u64 {
         self.forgotten.moves
     }

@@ -1,9 +1,10 @@
-//! Message properties between MQ and devices: in MQ they are MQRFH2 in front of the data, for a device they are
-//! fields of its message, with their types, and the data is the application's alone.
+//! Converts message properties between MQ and devices. In MQ they are MQRFH2 headers before the data. For a
+//! device they are typed fields of the message, and the payload holds only application data.
 //!
-//! What MQ has sent is given back byte for byte: the headers travel in the envelope beside the fields, and a message that goes
-//! back to MQ as it is (a dead letter, a report with data) has them in front again. Properties that a device has made become
-//! an MQRFH2. What cannot be read as properties is data, and stays.
+//! A message from MQ round-trips byte for byte. The original headers are kept in the envelope alongside the
+//! fields, and are restored when the message returns to MQ unchanged, as a dead letter or a report with data.
+//! Properties set by a device become an MQRFH2. Anything that cannot be parsed as properties stays in the
+//! payload.
 
 use std::collections::BTreeSet;
 
@@ -16,22 +17,23 @@ use mq_wire::{
 use crate::DeviceMessage;
 use crate::fields::{Fields, Value};
 
-/// The headers that are taken apart: longer ones stay in front of the data, so that an envelope stays small.
+/// The maximum size of the headers that are parsed. Longer ones stay in the payload, so that the envelope
+/// stays small.
 const HEADERS_BYTES_MAX: usize = 32 * 1024;
 
-/// Headers of properties as they came, and how they were described.
+/// The original property headers of a message, with their encoding.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RawHeaders {
-    /// Encoding and character set of the first one.
+    /// The numeric encoding of the first header.
     pub encoding: Encoding,
-    /// The same.
+    /// The character set of the first header.
     pub ccsid: Ccsid,
-    /// Their bytes.
+    /// The raw bytes of the headers.
     pub bytes: Bytes,
 }
 
 impl DeviceMessage {
-    /// The message of an application for a device: properties as fields, and data without their headers.
+    /// Converts the property headers of an MQ message to fields, and removes them from the payload.
     #[must_use]
     pub fn with_properties_apart(mut self) -> Self {
         let described = Described::by(&self.descriptor);
@@ -42,7 +44,8 @@ impl DeviceMessage {
         for property in found.iter() {
             let name = property.full_name();
             if properties.get(&name).is_some() || properties.set(&name, value_of(&property.value)).is_err() {
-                // A repeated name, or one that no field can have: the device gets it all as it is.
+                // The name is a duplicate or not a valid field name, so pass the message to the device
+                // unchanged.
                 return self;
             }
         }
@@ -58,8 +61,8 @@ impl DeviceMessage {
         self
     }
 
-    /// The message for MQ: descriptor and data with the headers in front of it, as they came, or made of the fields. None if
-    /// it has expired.
+    /// Returns the descriptor and data for MQ, or `None` if the message has expired. The data starts with the
+    /// original property headers, or with headers built from the fields.
     pub fn to_mq_with_properties(&self, wall_ms: u64) -> Option<(Mqmd, Bytes)> {
         let md = self.to_mq(wall_ms)?;
         Some(self.joined(md))
@@ -70,7 +73,7 @@ impl DeviceMessage {
         let (mut names, properties) = (BTreeSet::new(), flattened(&self.properties));
         let fits = match &self.headers {
             _ if properties.is_empty() => true,
-            // The headers are passed on instead of the fields, so they must say the same.
+            // The headers are passed on instead of the fields, so the two must agree.
             Some(RawHeaders { encoding, ccsid, bytes }) => {
                 let format = mq_wire::FormatName::RF_HEADER_2;
                 let found = properties_of(Described { format, encoding: *encoding, ccsid: *ccsid }, bytes);
@@ -84,7 +87,7 @@ impl DeviceMessage {
         if fits { Ok(()) } else { Err(Reason::PROPERTY_NAME_ERROR) }
     }
 
-    /// The same with another descriptor of the message.
+    /// Like [`Self::to_mq_with_properties`], but with the given descriptor and no expiry check.
     pub fn joined(&self, md: Mqmd) -> (Mqmd, Bytes) {
         if let Some(RawHeaders { encoding, ccsid, bytes }) = &self.headers {
             let mut whole = BytesMut::with_capacity(bytes.len() + self.payload.len());
@@ -96,7 +99,7 @@ impl DeviceMessage {
         let mut properties = Properties::default();
         for (name, value) in flattened(&self.properties) {
             let name = in_mq(name);
-            // Only a dead letter or report of a message between devices gets here with such a name.
+            // An invalid name occurs only in a dead letter or report for a device-to-device message.
             if check_property_name(&name).is_ok() && properties.get(&name).is_none() {
                 let _ = properties.set(&name, value);
             } else {
@@ -108,13 +111,14 @@ impl DeviceMessage {
     }
 }
 
-/// What follows the headers of properties; none if there are none, or more than are taken apart.
+/// Returns the format of the data after the property headers, or `None` if there are no headers or they are
+/// too long to parse.
 fn described_behind(described: Described, payload: &Bytes, length: usize) -> Option<Described> {
     if length == 0 || length > HEADERS_BYTES_MAX {
         return None;
     }
     let (after, rest) = mq_wire::without_properties(described, payload);
-    // Others between them would be folders that are none of ours: then all stays as it is.
+    // Leave the message unchanged if the headers also hold folders that are not properties.
     (rest.len() == payload.len() - length).then_some(after)
 }
 
@@ -133,7 +137,8 @@ fn value_of(value: &PropertyValue) -> Value {
     }
 }
 
-/// Returns the properties with nested fields as `outer.inner`, and the elements of an array as `name_0`, `name_1` and so on.
+/// Returns the properties with nested fields as `outer.inner`, and the elements of an array as `name_0`,
+/// `name_1` and so on.
 fn flattened(fields: &Fields) -> Vec<(String, PropertyValue)> {
     fn add(name: String, value: &Value, all: &mut Vec<(String, PropertyValue)>) {
         match (property_of(value), value) {
@@ -152,7 +157,8 @@ fn flattened(fields: &Fields) -> Vec<(String, PropertyValue)> {
     all
 }
 
-/// Folders that start with `mq` are the queue manager's, so a name such as `mqtt.topic` goes into `usr`.
+/// Returns a property's name in MQ. Folders that start with `mq` are reserved for the queue manager, so a
+/// name such as `mqtt.topic` is placed in `usr`.
 fn in_mq(name: String) -> String {
     if name.get(..2).is_some_and(|start| start.eq_ignore_ascii_case("mq")) {
         format!("usr.{name}")
@@ -168,7 +174,7 @@ fn escaped(name: &str) -> String {
         .collect()
 }
 
-/// Returns `None` for a value that contains others.
+/// Converts a field value to a property value. Returns `None` for a non-empty array or nested fields.
 fn property_of(value: &Value) -> Option<PropertyValue> {
     Some(match value {
         Value::Array(values) if values.is_empty() => PropertyValue::Null,
@@ -211,7 +217,7 @@ mod tests {
     }
 
     proptest! {
-        /// MQ to a device and back: the same bytes, whatever the code page of the data.
+        /// A message sent from MQ to a device and back has the same bytes, for any code page of the data.
         #[test]
         fn what_mq_has_sent_comes_back_byte_for_byte(
             values in prop::collection::btree_map("p_[a-z]{1,8}", values(), 0..6),
@@ -231,7 +237,7 @@ mod tests {
             prop_assert_eq!(&device.payload[..], &data[..]);
             prop_assert_eq!((device.descriptor.format, device.descriptor.ccsid), (of.format, of.ccsid));
             prop_assert_eq!(device.properties.len(), values.len());
-            // Over the wire and the disk.
+            // Round-trip through the encoding used on the wire and on disk.
             let again = DeviceMessage::from_envelope(&device.envelope(), device.payload.clone()).unwrap();
             let (back, whole) = again.to_mq_with_properties(1_000).unwrap();
             prop_assert_eq!(whole, body);

@@ -1,14 +1,16 @@
-//! The device's end of the protocol (exactly-once.md#gateway-to-device), as a state machine without I/O or a clock.
+//! The device's side of the protocol (exactly-once.md#gateway-to-device), as a state machine without I/O or a
+//! clock.
 //!
 //! ```text
 //!  Off ──connected──> Settling ──HELLO──> Greeting ──WELCOME──> Persisting ──persisted, RESUME──> Resuming ──RESUMED──> Ready
 //!   ^                     (all decided)                                                                                  │
-//!   └──────────────────────────────── disconnected, ERROR that ends, silence ───────────────────────────────────────────┘
+//!   └──────────────────────────────── disconnected, fatal ERROR, timeout ────────────────────────────────────────────────┘
 //! ```
 //!
-//! The caller provides a socket and a durable store. It performs the [`Action`]s in order and reports when a write is durable.
-//! It also decides about each message with [`Device::stored`], [`Device::reject`] or [`Device::release`], and may call
-//! `stored` only when both the message and its [`DeviceRecord::Noted`] are on disk.
+//! The caller provides a socket and a durable store. It performs the [`Action`]s in order and reports when a
+//! write is durable. It also settles each message with [`Device::stored`], [`Device::reject`] or
+//! [`Device::release`], and may call `stored` only when both the message and its [`DeviceRecord::Noted`] are
+//! on disk.
 
 mod puts;
 mod record;
@@ -30,32 +32,35 @@ use crate::{DeviceId, DeviceMessage, DeviceName, RequestId, Sequence, Uid};
 pub use record::{DeviceRecord, Records};
 pub use state::{DeviceState, OutboxPut};
 
-/// How a device behaves.
+/// The configuration of a [`Device`].
 #[derive(Clone)]
 pub struct DeviceSettings {
-    /// Its name.
+    /// The device's name.
     pub name: DeviceName,
-    /// What proves who it is.
+    /// The token with which the device authenticates.
     pub token: Bytes,
-    /// What it is, for people.
+    /// A human-readable product description.
     pub product: String,
-    /// Whether it asks for messages by itself when it is ready.
+    /// Whether the device requests messages automatically once it is ready.
     pub receive: bool,
-    /// Messages of a window.
+    /// The maximum number of messages requested by one GET.
     pub window_messages: u32,
-    /// Bytes of a window.
+    /// The maximum total size of the messages requested by one GET.
     pub window_bytes: u32,
-    /// How long a GET waits at the gateway; 0 asks once, then only when [`Device::ask`] says so.
+    /// How long a GET waits at the gateway. With 0, the device stops polling once the queue is empty, until
+    /// [`Device::ask`] is called or the gateway sends WAKE.
     pub wait_ms: u32,
-    /// Messages after which it confirms although more of the window is to be stored.
+    /// The number of stored messages after which a CONFIRM is sent without waiting for the rest of the
+    /// window.
     pub confirm_batch: usize,
-    /// For so long it waits for an answer to HELLO and RESUME.
+    /// The timeout for the responses to HELLO and RESUME.
     pub handshake_timeout: Duration,
-    /// Longer payloads travel in parts of this length, which go on after a cut; 0: all travel whole.
+    /// The size of the parts into which longer payloads are split, so that a transfer resumes after a
+    /// disconnect. 0 disables splitting.
     pub part_bytes: u32,
 }
 
-/// Leaves out the token.
+/// Omits the token.
 impl std::fmt::Debug for DeviceSettings {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("DeviceSettings")
@@ -67,7 +72,7 @@ impl std::fmt::Debug for DeviceSettings {
 }
 
 impl DeviceSettings {
-    /// Reasonable ones.
+    /// Returns the default settings for a device with this name.
     pub fn new(name: DeviceName) -> Self {
         Self {
             name,
@@ -84,43 +89,43 @@ impl DeviceSettings {
     }
 }
 
-/// Names a [`Action::Persist`].
+/// Identifies an [`Action::Persist`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PersistToken(u64);
 
-/// What the owner must do, in this order.
+/// An action that the caller must perform. Actions must be performed in order.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Action {
     /// Append these records to the device's store, make them durable, and call [`Device::persisted`].
     Persist {
-        /// To say it with.
+        /// The token to pass to [`Device::persisted`].
         token: PersistToken,
-        /// In this order.
+        /// The records, in the order in which they must be appended.
         records: Vec<DeviceRecord>,
     },
-    /// A message came that the device does not have: decide it.
+    /// A new message has arrived. Store, reject or release it.
     Deliver {
-        /// Its name, deliveries, and what is left of its life.
+        /// The message's uid, delivery count and remaining lifetime.
         head: MessageHead,
-        /// The message, all but the payload ([`DeviceMessage::from_envelope`]).
+        /// The encoded message without its payload (see [`DeviceMessage::from_envelope`]).
         envelope: Bytes,
         /// The payload.
         payload: Bytes,
     },
-    /// A put was decided. May be said again after a crash of the device.
+    /// A put has a final outcome. This may be reported again after the device crashes.
     PutDecided {
-        /// Which.
+        /// The put's sequence number.
         sequence: Sequence,
-        /// How; never `Busy`.
+        /// The outcome, which is never `Busy`.
         outcome: PutOutcome,
     },
-    /// A GET brought nothing.
+    /// A GET returned no messages.
     Empty,
-    /// The connection is over: close the socket. `retry_after` says when to come again, if the gateway did.
+    /// The connection has ended. Close the socket.
     Ended {
-        /// Why.
+        /// The reason why the connection ended.
         why: EndWhy,
-        /// When to come again.
+        /// The delay before reconnecting, if the gateway specified one.
         retry_after: Option<Duration>,
     },
 }
@@ -128,18 +133,18 @@ pub enum Action {
 /// Why a connection ended on the device's side.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EndWhy {
-    /// The gateway said so.
+    /// The gateway sent a fatal error.
     #[error("error from the gateway: {code}: {text}")]
     Gateway {
-        /// What.
+        /// The error code.
         code: ErrorCode,
-        /// For people.
+        /// A human-readable description.
         text: String,
     },
-    /// The gateway sent what cannot be read or may not come.
+    /// The gateway sent a malformed or unexpected frame.
     #[error("the gateway sent invalid data: {0}")]
     Protocol(String),
-    /// Nothing came for too long.
+    /// Nothing was received within the timeout.
     #[error("timed out waiting for the gateway")]
     Silent,
 }
@@ -147,16 +152,17 @@ pub enum EndWhy {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
     Off,
-    /// Connected; what was read from the older connection is not decided yet, so RESUME could not name it.
+    /// Connected, but waiting for the caller to settle the messages from the previous connection, so that
+    /// RESUME can list them.
     Settling,
     Greeting,
-    /// Incarnation and session become durable.
+    /// Waiting for the incarnation and session to become durable.
     Persisting(PersistToken),
     Resuming,
     Ready,
 }
 
-/// What a token's records were for.
+/// The purpose of an outstanding [`Action::Persist`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Pending {
     Resume,
@@ -166,7 +172,7 @@ enum Pending {
     Note,
 }
 
-/// The device. See the module's text.
+/// The device's protocol state machine. See the module documentation.
 #[derive(Debug)]
 pub struct Device {
     settings: DeviceSettings,
@@ -177,32 +183,33 @@ pub struct Device {
     output: VecDeque<Bytes>,
     actions: VecDeque<Action>,
     limits: Limits,
-    /// What WELCOME said.
+    /// The protocol version from WELCOME.
     version: u16,
     cutter: Cutter<Sequence>,
-    /// Outlives the connection.
+    /// Reassembles messages from their parts. It outlives the connection, so that a transfer can resume.
     joiner: Joiner<Uid>,
     heard: Instant,
     said: Instant,
     next_request: u32,
     next_token: u64,
     pending: BTreeMap<PersistToken, Pending>,
-    /// Came, and the owner has not decided. False: not even told yet.
+    /// Received messages that await the caller's decision. The value is `false` until the caller has been
+    /// notified.
     undecided: BTreeMap<Uid, bool>,
     to_confirm: BTreeSet<Uid>,
     confirming: Option<(RequestId, Vec<Uid>)>,
-    /// What RESUME named.
+    /// The stored and released uids listed in the outstanding RESUME.
     resuming: Vec<Uid>,
-    /// Refusals that this session has said.
+    /// The refusals that were sent in this session.
     refusals_said: BTreeSet<Uid>,
     getting: Option<RequestId>,
     want: bool,
     gets_early: bool,
-    /// Puts that are not durable here yet.
+    /// Puts that are not yet durable in the device's store.
     unwritten: BTreeSet<Sequence>,
-    /// Decided puts whose record is not durable here yet: they hold the credit.
+    /// Puts whose outcome is not yet durable in the device's store. They still count against the credit.
     settling: BTreeSet<Sequence>,
-    /// The highest sequence that this session has sent.
+    /// The highest sequence number sent in this session.
     sent: Sequence,
     busy_until: Option<Instant>,
 }
@@ -214,7 +221,7 @@ impl Device {
         Self { id, ..self }
     }
 
-    /// A device with what its store holds.
+    /// Creates a device from the state in its store.
     pub fn new(now: Instant, settings: DeviceSettings, state: DeviceState) -> Self {
         Self {
             want: settings.receive,
@@ -248,14 +255,15 @@ impl Device {
         }
     }
 
-    /// Sends the first GET of a connection directly behind RESUME. They then share one round trip, and one sync of the
-    /// gateway's journal.
+    /// Sends the first GET of a connection immediately after RESUME. The two then share one round trip, and
+    /// one sync of the gateway's journal.
     #[must_use]
     pub fn with_early_get(self) -> Self {
         Self { gets_early: true, ..self }
     }
 
-    /// A new connection; an older one is given up, and nothing more is taken from it, read or unread (exactly-once.md#gateway-to-device).
+    /// Starts a new connection. Any previous connection is abandoned, and its unprocessed input is discarded
+    /// (exactly-once.md#gateway-to-device).
     pub fn connected(&mut self, now: Instant) {
         self.disconnected();
         self.phase = Phase::Settling;
@@ -263,12 +271,12 @@ impl Device {
         self.pump(now);
     }
 
-    /// The connection is gone.
+    /// Handles the loss of the connection.
     pub fn disconnected(&mut self) {
         self.phase = Phase::Off;
         self.splitter = Splitter::new(FRAME_BYTES_MAX);
         self.output.clear();
-        // What the owner was not told of never came.
+        // Discard the messages that the caller has not seen yet, as if they had never arrived.
         self.actions.retain(|action| !matches!(action, Action::Deliver { .. }));
         self.undecided.retain(|_, told| *told);
         self.to_confirm.clear();
@@ -280,7 +288,7 @@ impl Device {
         self.busy_until = None;
     }
 
-    /// Bytes came from the gateway.
+    /// Handles bytes received from the gateway.
     pub fn handle_bytes(&mut self, now: Instant, bytes: &[u8]) {
         if self.phase == Phase::Off {
             return;
@@ -294,7 +302,7 @@ impl Device {
                 Ok(Some(bytes)) => match Frame::decode(&bytes) {
                     Err(error) => self.end(EndWhy::Protocol(error.to_string()), None),
                     Ok((request, Decoded::Frame(frame))) => self.handle_frame(now, request, frame),
-                    // A newer gateway may say what an older device does not know.
+                    // Ignore unknown frames, which a newer gateway may send.
                     Ok((_, Decoded::Unknown(_))) => {}
                 },
             }
@@ -302,7 +310,7 @@ impl Device {
         self.pump(now);
     }
 
-    /// The records of an [`Action::Persist`] are durable.
+    /// Reports that the records of an [`Action::Persist`] are durable.
     pub fn persisted(&mut self, now: Instant, token: PersistToken) {
         match self.pending.remove(&token) {
             Some(Pending::Resume) if self.phase == Phase::Persisting(token) => self.send_resume(now),
@@ -318,7 +326,7 @@ impl Device {
         self.pump(now);
     }
 
-    /// A delivered message and its [`DeviceRecord::Noted`] are durable.
+    /// Reports that a delivered message and its [`DeviceRecord::Noted`] are durable.
     pub fn stored(&mut self, now: Instant, uid: Uid) {
         if self.undecided.remove(&uid).is_some() {
             self.state.noted.insert(uid);
@@ -329,23 +337,25 @@ impl Device {
         self.pump(now);
     }
 
-    /// The device can never take a delivered message: it goes to the dead-letter queue.
+    /// Rejects a delivered message permanently. The gateway moves it to the dead-letter queue.
     pub fn reject(&mut self, now: Instant, uid: Uid, reason: Reason) {
         self.refuse(now, uid, Refusal::Rejected(reason));
     }
 
-    /// The device does not take a delivered message now: it waits again.
+    /// Releases a delivered message. The gateway requeues it.
     pub fn release(&mut self, now: Instant, uid: Uid) {
         self.refuse(now, uid, Refusal::Released);
     }
 
-    /// The same, and the gateway passes it over for so long. One that speaks version 1 only does not.
+    /// Like [`Device::release`], but the gateway skips the message for `delay`. With protocol version 1, the
+    /// delay is ignored.
     pub fn defer(&mut self, now: Instant, uid: Uid, delay: Duration) {
         let delay_ms = u32::try_from(delay.as_millis()).unwrap_or(u32::MAX);
         self.refuse(now, uid, Refusal::Deferred(delay_ms.max(1)));
     }
 
-    /// Keeps where the device is served ([`DeviceState::address`]); none is where its owner was told to connect.
+    /// Stores the address of the gateway that serves the device ([`DeviceState::address`]). `None` selects
+    /// the configured address.
     pub fn set_address(&mut self, address: Option<String>) {
         if self.state.address != address {
             let record = DeviceRecord::Address(address);
@@ -354,7 +364,7 @@ impl Device {
         }
     }
 
-    /// Puts a message into the outbox; it goes when it is durable there and the gateway gives credit.
+    /// Adds a message to the device's outbox. It is sent once it is durable and the credit allows.
     pub fn put(
         &mut self,
         now: Instant,
@@ -377,13 +387,13 @@ impl Device {
         sequence
     }
 
-    /// Asks for messages, where the settings do not do it by themselves.
+    /// Requests messages, for a device that is not configured to request them automatically.
     pub fn ask(&mut self, now: Instant) {
         self.want = true;
         self.pump(now);
     }
 
-    /// Time has come.
+    /// Handles the timers for the handshake, heartbeats and BUSY retries.
     pub fn handle_timeout(&mut self, now: Instant) {
         if self.busy_until.is_some_and(|until| until <= now) {
             self.busy_until = None;
@@ -402,7 +412,7 @@ impl Device {
         self.pump(now);
     }
 
-    /// When [`Device::handle_timeout`] wants to be called.
+    /// Returns when [`Device::handle_timeout`] should be called next.
     pub fn poll_timeout(&self) -> Option<Instant> {
         match self.phase {
             Phase::Off | Phase::Settling | Phase::Persisting(_) => None,
@@ -414,7 +424,7 @@ impl Device {
         }
     }
 
-    /// What must be done.
+    /// Returns the next action for the caller to perform.
     pub fn poll_action(&mut self) -> Option<Action> {
         let action = self.actions.pop_front()?;
         if let Action::Deliver { head, .. } = &action
@@ -425,22 +435,23 @@ impl Device {
         Some(action)
     }
 
-    /// What must be written to the socket.
+    /// Returns the next bytes to write to the socket.
     pub fn poll_output(&mut self) -> Option<Bytes> {
         self.output.pop_front()
     }
 
-    /// Whether RESUME was answered.
+    /// Returns whether the handshake is complete, which means that RESUMED was received.
     pub fn is_ready(&self) -> bool {
         self.phase == Phase::Ready
     }
 
-    /// Whether there is no connection.
+    /// Returns whether the device is disconnected.
     pub fn is_off(&self) -> bool {
         self.phase == Phase::Off
     }
 
-    /// Whether nothing of its own waits for an answer: all confirmed, all refusals answered, the outbox empty.
+    /// Returns whether no work is outstanding: all messages are confirmed, all refusals are acknowledged, the
+    /// outbox is empty and all records are durable.
     pub fn is_settled(&self) -> bool {
         self.undecided.is_empty()
             && self.state.noted.is_empty()
@@ -449,7 +460,7 @@ impl Device {
             && self.pending.is_empty()
     }
 
-    /// What its store holds when all records so far are durable.
+    /// Returns the state that the device's store will hold once all records so far are durable.
     pub fn state(&self) -> &DeviceState {
         &self.state
     }
@@ -479,7 +490,7 @@ impl Device {
             (Phase::Ready, Frame::End { given, waiting, .. }) => {
                 if self.getting == Some(request) {
                     self.getting = None;
-                    // The gateway may stop at many expired ones before it comes to those that are not.
+                    // The gateway may stop early after many expired messages, so check `waiting` too.
                     let empty = given == 0 && waiting == 0;
                     self.want = self.settings.receive && (!empty || self.settings.wait_ms > 0);
                     if empty {
@@ -512,7 +523,8 @@ impl Device {
         let part_bytes = self.settings.part_bytes.min(welcome.part_bytes);
         self.cutter = Cutter { part_bytes, partial: welcome.partial };
         self.splitter.set_frame_bytes_max(welcome.limits.frame_bytes_max as usize);
-        // Durable before the first RESUME that carries them (exactly-once.md#gateway-to-device).
+        // The incarnation and session must be durable before the first RESUME that uses them
+        // (exactly-once.md#gateway-to-device).
         let (incarnation, session) = (welcome.incarnation, welcome.session);
         let mut records = vec![DeviceRecord::Resuming { incarnation, session }];
         records
@@ -529,7 +541,8 @@ impl Device {
         self.resuming = stored.iter().copied().chain(released.map(|(uid, _)| *uid)).collect();
         self.refusals_said = refused.iter().map(|(uid, _)| *uid).collect();
         self.phase = Phase::Resuming;
-        // If a released message were sent again and RESUMED were lost, the next RESUME would count its release twice.
+        // If a released message were sent again and RESUMED were lost, the next RESUME would count its
+        // release twice.
         let gets_early = self.gets_early && self.state.refusals.is_empty();
         self.send(now, &Frame::Resume { stored, refused });
         if gets_early {
@@ -551,14 +564,16 @@ impl Device {
     fn handle_message(&mut self, head: MessageHead, envelope: Bytes, payload: Bytes) {
         let uid = head.uid;
         if self.state.noted.contains(&uid) {
-            // A repeat of what is stored: said again, unless that is under way.
+            // This is a duplicate of a stored message. Confirm it again, unless a confirm is already in
+            // flight.
             let confirming = self.confirming.as_ref().is_some_and(|(_, uids)| uids.contains(&uid));
             if !confirming {
                 self.to_confirm.insert(uid);
             }
             return;
         }
-        // Between a refusal and its answer a repeat is ignored, as is one that is being decided.
+        // Ignore a duplicate of a message that awaits the caller's decision, or whose refusal is not
+        // acknowledged yet.
         if self.state.refusals.contains_key(&uid) || self.undecided.contains_key(&uid) {
             return;
         }
@@ -575,7 +590,7 @@ impl Device {
         self.pump(now);
     }
 
-    /// Says a refusal whose record is durable, unless this session's RESUME has said it.
+    /// Sends a refusal whose record is durable, unless this session's RESUME already included it.
     fn say_refusal(&mut self, now: Instant, uid: Uid) {
         let Some(refusal) = self.state.refusals.get(&uid).copied() else { return };
         if self.phase != Phase::Ready || !self.refusals_said.insert(uid) {
@@ -599,7 +614,7 @@ impl Device {
         }
     }
 
-    /// The gateway has answered for these: they cannot come again.
+    /// Forgets messages whose confirms the gateway has acknowledged, because they cannot be sent again.
     fn forget(&mut self, uids: &[Uid]) {
         let known: Vec<Uid> = uids.iter().copied().filter(|uid| self.state.noted.contains(uid)).collect();
         if !known.is_empty() {
@@ -621,7 +636,7 @@ impl Device {
         }
     }
 
-    /// Sends what may be sent now.
+    /// Sends every frame that the current state allows.
     fn pump(&mut self, now: Instant) {
         if self.phase == Phase::Settling && self.undecided.is_empty() {
             self.phase = Phase::Greeting;
@@ -659,7 +674,7 @@ impl Device {
     }
 
     fn send(&mut self, now: Instant, frame: &Frame) -> RequestId {
-        // 0 is for frames that nobody asked for.
+        // Request id 0 is reserved for unsolicited frames.
         self.next_request = self.next_request.checked_add(1).unwrap_or(1);
         let request = RequestId(self.next_request);
         self.said = now;

@@ -10,10 +10,11 @@
 //! | `area` | The device message store: a durable queue per device, delivered exactly once (exactly-once.md#general-rules) |
 //! | `outbox` | Messages that wait to be put to a remote queue manager |
 //!
-//! `area` and `outbox` require the default feature `gateway`. Without it, the crate does not depend on the store.
+//! `area` and `outbox` require the default feature `gateway`. Without it, the crate does not depend on the
+//! store.
 //!
-//! The crate does no I/O, reads no clock and generates no random numbers. Time, connection numbers and store batches are
-//! parameters; frames and effects are return values.
+//! The crate does no I/O, reads no clock and generates no random numbers. Time, connection numbers and store
+//! batches are parameters; frames and effects are return values.
 
 #![cfg_attr(
     not(feature = "gateway"),
@@ -44,12 +45,13 @@ pub use ids::{
 pub use message::DeviceMessage;
 pub use wire::{DecodeError, DecodeErrorKind};
 
-/// The time, as the owner of a machine says it: wall time for expiry and put dates, the monotonic clock for the rest.
+/// The current time, supplied by the caller. Wall-clock time is used for expiry and put dates, and the
+/// monotonic clock for everything else.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Now {
-    /// Wall clock, milliseconds since 1970.
+    /// The wall-clock time, in milliseconds since the Unix epoch.
     pub wall_ms: u64,
-    /// Monotonic clock.
+    /// The monotonic time.
     pub instant: Instant,
 }
 

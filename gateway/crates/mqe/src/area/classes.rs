@@ -1,46 +1,47 @@
-//! Classes of devices: which names belong to one, and the limits and policies that hold for them.
+//! Device classes: the names that belong to each, and the limits and policies that apply to them.
 //!
-//! Membership follows from the name and is not stored, so a changed configuration needs no migration.
+//! Membership is derived from the name and is not stored, so a configuration change needs no migration.
 
 use std::time::Duration;
 
 use super::TokenDigest;
 use crate::DeviceName;
 
-/// What happens to a message for a device that is full.
+/// The handling of a new message when the device's queue is full.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WhenFull {
-    /// Expired messages make room; if there are none it is refused.
+    /// Delete expired messages to free space, and refuse the new message if there are none.
     ExpiredFirst,
-    /// It is refused.
+    /// Refuse the new message.
     Reject,
-    /// Expired messages make room, then the oldest of the lowest priority.
+    /// Delete expired messages first, then the oldest messages of the lowest priority.
     DropOldest,
 }
 
-/// What holds for each device of a class.
+/// The limits and policies that apply to each device of a class.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Policy {
-    /// Most messages, those in doubt included.
+    /// The maximum number of messages, including those in doubt.
     pub messages_max: u32,
-    /// Most bytes.
+    /// The maximum total size of the messages, in bytes.
     pub bytes_max: u64,
-    /// What happens beyond these two.
+    /// The behaviour when `messages_max` or `bytes_max` is reached.
     pub when_full: WhenFull,
-    /// A message expires at the latest so long after it was taken in.
+    /// The maximum age of a message, measured from when it was accepted. An older message expires.
     pub age_max: Option<Duration>,
-    /// A message that is in doubt for so long is ended by force (exactly-once.md#gateway-to-device).
+    /// The maximum time that a message may stay in doubt before it is forcibly removed
+    /// (exactly-once.md#gateway-to-device).
     pub in_doubt_age_max: Option<Duration>,
-    /// The poison limit: a message that is released so often is a dead letter.
+    /// The poison limit: the number of releases after which a message becomes a dead letter.
     pub releases_max: u8,
-    /// Messages are handed out as they came, whatever their priority.
+    /// Whether messages are delivered in arrival order, regardless of priority.
     pub fifo: bool,
-    /// The key with which a device may give itself a token.
+    /// The digest of the key that lets a device set its own token.
     pub enrolment_key: Option<TokenDigest>,
 }
 
 impl Default for Policy {
-    /// The defaults of the `[devices]` section.
+    /// Returns the defaults of the `[devices]` section.
     fn default() -> Self {
         Self {
             messages_max: 100_000,
@@ -55,59 +56,60 @@ impl Default for Policy {
     }
 }
 
-/// Devices whose names fit a pattern.
+/// A group of devices whose names match a pattern.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Class {
-    /// Its name.
+    /// The name of the class.
     pub name: String,
-    /// Its members; `*` stands for any characters.
+    /// The pattern for member names, in which `*` matches any characters.
     pub pattern: String,
-    /// What holds for each of them.
+    /// The policy that applies to each member.
     pub policy: Policy,
-    /// Most messages of all of them together.
+    /// The maximum number of messages across all members.
     pub total_messages_max: u64,
-    /// Most bytes of all of them together.
+    /// The maximum total size of the messages of all members, in bytes.
     pub total_bytes_max: u64,
 }
 
-/// All classes. A device belongs to the first that fits.
+/// The configured classes. A device belongs to the first class whose pattern matches.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Classes {
-    /// In the order in which they are tried.
+    /// The classes, in matching order.
     pub named: Vec<Class>,
-    /// For devices of no class.
+    /// The policy for devices that belong to no class.
     pub default: Policy,
 }
 
 impl Classes {
-    /// Where the class of a device stands in [`Self::named`].
+    /// Returns the index of a device's class in [`Self::named`].
     pub fn index_of(&self, device: &DeviceName) -> Option<usize> {
         let fits = |class: &Class| !device.is_class() && matches(class.pattern.as_bytes(), device.trimmed());
         self.named.iter().position(fits)
     }
 
-    /// The class of a device.
+    /// Returns the class of a device.
     pub fn of(&self, device: &DeviceName) -> Option<&Class> {
         self.named.get(self.index_of(device)?)
     }
 
-    /// What holds for a device.
+    /// Returns the policy that applies to a device.
     pub fn policy(&self, device: &DeviceName) -> Policy {
         if device.is_class() {
-            // The policy of the members is for their copies: the original must neither age nor be displaced.
+            // The members' policy applies only to their copies. The original must not age out or be
+            // displaced.
             return Policy { fifo: true, ..Policy::default() };
         }
         self.of(device).map_or(self.default, |class| class.policy)
     }
 
-    /// Where the class with this address stands in [`Self::named`].
+    /// Returns the index in [`Self::named`] of the class with this address.
     pub fn addressed(&self, address: &DeviceName) -> Option<usize> {
         let name = address.trimmed().strip_prefix(b"/")?;
         self.named.iter().position(|class| class.name.as_bytes() == name)
     }
 }
 
-/// Whether the name fits a pattern in which `*` stands for any characters.
+/// Returns whether `name` matches `pattern`, in which `*` matches any characters.
 pub fn matches(pattern: &[u8], name: &[u8]) -> bool {
     let pattern = wildcard::WildcardBuilder::new(pattern).without_escape().without_one_metasymbol().build();
     pattern.is_ok_and(|pattern| pattern.is_match(name))

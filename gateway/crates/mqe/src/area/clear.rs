@@ -1,7 +1,9 @@
-//! The purge of a device's messages: a long command as keyed state (store.md#checkpoints-and-compaction).
+//! Purges a device's messages, as a long-running command whose progress is keyed state
+//! (store.md#checkpoints-and-compaction).
 //!
-//! Its begin says up to which id it goes, and which messages it leaves alone: what is in doubt and what open units hold
-//! at that moment. From then on the others are invisible; the steps only collect, and a restart goes on with them.
+//! A purge starts by recording the highest id that it covers and the messages that it skips: those in doubt
+//! or in open units at that moment. All other messages become invisible immediately. They are then deleted in
+//! bounded steps, which resume after a restart.
 
 use std::collections::BTreeSet;
 
@@ -15,38 +17,38 @@ use super::{Area, OnboardError, keys};
 use crate::DeviceName;
 use crate::wire::{Cursor, DecodeError};
 
-/// Most messages that one step ends.
+/// The maximum number of messages deleted in one step.
 const STEP_MAX: usize = 1_000;
 
-/// What a purge begins with.
+/// The scope of a purge, determined when it starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Cleared {
-    /// Messages that will end. They are invisible already.
+    /// The number of messages that will be deleted. They are already invisible.
     pub messages: usize,
-    /// Their bytes.
+    /// The total size of the messages that will be deleted.
     pub bytes: u64,
-    /// Messages that stay: the device may have them, or they are not visible yet.
+    /// The number of messages that are kept because they are in doubt or not yet committed.
     pub kept: usize,
 }
 
-/// A purge that has not come to its end.
+/// A purge in progress.
 #[derive(Debug, Default)]
 pub(super) struct Clearing {
-    /// The highest id that it ends.
+    /// The highest id that the purge covers.
     upto: Option<Id>,
     except: BTreeSet<Id>,
-    /// What must still end; each command adds one.
+    /// The messages that remain to be deleted. Each purge command adds one queue.
     rest: Vec<SubQueue>,
     bytes: u64,
 }
 
 impl Clearing {
-    /// Whether a message that was found at a start belongs to it.
+    /// Returns whether the purge covers a recovered message.
     pub(super) fn covers(&self, id: Id) -> bool {
         self.upto.is_some_and(|upto| id <= upto) && !self.except.contains(&id)
     }
 
-    /// A message that was found at a start.
+    /// Adds a recovered message to the purge.
     pub(super) fn insert(&mut self, entry: Entry) {
         self.bytes += u64::from(entry.length());
         if self.rest.is_empty() {
@@ -67,13 +69,13 @@ impl Clearing {
         &mut self.rest
     }
 
-    /// A message that is in memory again; its bytes are counted already.
+    /// Adds a reloaded message whose size is already included in `bytes`.
     pub(super) fn insert_counted(&mut self, entry: Entry) {
         self.insert(entry);
         self.bytes -= u64::from(entry.length());
     }
 
-    /// Takes out a message that ends otherwise.
+    /// Removes a message that is being completed for another reason.
     pub(super) fn remove(&mut self, id: Id) -> Option<Entry> {
         let entry = self.rest.iter_mut().find_map(|rest| rest.remove(id))?;
         self.bytes -= u64::from(entry.length());
@@ -91,7 +93,7 @@ impl Clearing {
         None
     }
 
-    /// Up to which id, then the exceptions.
+    /// Encodes the highest covered id, followed by the ids of the exceptions.
     fn to_bytes(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(8 * (1 + self.except.len()));
         for id in self.upto.iter().chain(&self.except) {
@@ -112,8 +114,8 @@ impl Clearing {
 }
 
 impl Area {
-    /// Ends all messages that wait for a device, in steps that [`Area::handle_timeout`] takes. What the device may have,
-    /// and what is not visible yet, stays.
+    /// Starts a purge of a device's waiting messages, which [`Area::handle_timeout`] carries out in steps.
+    /// Messages that are in doubt or not yet committed are kept.
     pub fn clear(&mut self, device: &DeviceName, batch: &mut Batch) -> Result<Cleared, OnboardError> {
         let (cleared, number) = (self.may_clear(device)?, self.settled_number(device)?);
         let except = self.kept_by_purge(number).map(|entry| entry.id).collect();
@@ -124,7 +126,7 @@ impl Area {
         found.bytes -= cleared.bytes;
         self.index.left(found, before);
         let clearing = found.live().clearing.get_or_insert_default();
-        // What an earlier command has left is older, and none of the exceptions.
+        // Messages left by an earlier purge are older and not among the exceptions, so they stay covered.
         (clearing.upto, clearing.except) = (clearing.upto.max(Some(last)), except);
         clearing.rest.push(queue);
         clearing.bytes += cleared.bytes;
@@ -132,7 +134,7 @@ impl Area {
         commit.set(keys::clearing(number), clearing.to_bytes());
         found.commit(commit, batch, &mut self.newest);
         self.clearing.insert(number);
-        // What is not in memory comes, and ends then.
+        // Offloaded entries are loaded first, and purged afterwards.
         self.cold.clear(number);
         self.set_timer(number);
         Ok(cleared)
@@ -157,7 +159,7 @@ impl Area {
         written.chain(live.into_iter().flat_map(|live| live.doubt.values()).map(|doubt| &doubt.entry))
     }
 
-    /// Ends one message that waits and is in memory, as purged. Whether there was such a one.
+    /// Purges one waiting message whose entry is in memory. Returns whether it was found.
     pub fn clear_one(
         &mut self,
         device: &DeviceName,
@@ -175,7 +177,7 @@ impl Area {
         Ok(true)
     }
 
-    /// Ends the next messages of purges.
+    /// Performs the next step of the purges in progress.
     pub(super) fn clear_some(&mut self, batch: &mut Batch) {
         let mut left = STEP_MAX;
         while let Some(number) = self.clearing.first().copied()
@@ -204,7 +206,7 @@ impl Area {
                 device.count(Counter::Purged, ended as u64);
             }
             if over && self.cold.is_away(number) {
-                // It goes on when the rest is in memory.
+                // The purge continues once the offloaded entries are loaded.
                 self.clearing.remove(&number);
             } else if over {
                 commit.remove(keys::clearing(number));

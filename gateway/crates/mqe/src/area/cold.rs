@@ -1,11 +1,13 @@
-//! The entries of offline devices that are not in memory, and their way back (store.md#the-queue-index).
+//! Evicts the index entries of offline devices from memory, and loads them again (store.md#the-queue-index).
 //!
-//! Only a device at rest loses its entries: nothing in doubt, no mark, no connection, no open unit. Its counts stay in memory,
-//! so a new message just waits behind them. Its HELLO, expiry and purge wait until the entries are loaded.
+//! Only an idle device is evicted: one with no messages in doubt, no delivery mark, no connection and no open
+//! unit. Its counts stay in memory, so a new message is simply queued after the evicted ones. A HELLO, expiry
+//! or purge waits until the entries are loaded.
 //!
-//! `offload` leaves entries to the store's index. Without that, they are evicted to the caller when they exceed their budget.
-//! The caller gets work from [`Area::poll_cold`], and answers [`ColdWork::Evict`] with [`Area::evicted`] or
-//! [`Area::not_evicted`], and [`ColdWork::Load`] with [`Area::loaded`] or [`Area::lost`].
+//! With `offload` enabled, the store's index holds the entries. Otherwise they are passed to the caller when
+//! they exceed the memory budget. The caller gets work from [`Area::poll_cold`]. It responds to
+//! [`ColdWork::Evict`] with [`Area::evicted`] or [`Area::not_evicted`], and to [`ColdWork::Load`] with
+//! [`Area::loaded`] or [`Area::lost`].
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
@@ -21,57 +23,60 @@ use super::{Area, AreaEffect, OnboardError};
 use crate::frame::Hello;
 use crate::{ConnId, DeviceName, Now, RequestId};
 
-/// Most devices that one step looks at.
+/// The maximum number of devices examined in one step.
 const STEP_MAX: usize = 1_000;
-/// Most evictions that the owner has not answered.
+/// The maximum number of evictions awaiting the caller's response.
 const LEAVING_MAX: usize = 1_000;
-/// And the bytes of these.
+/// The maximum total size of the evictions awaiting the caller's response.
 const LEAVING_BYTES_MAX: u64 = 64 << 20;
-/// When nobody could be evicted it is tried again after this.
+/// The retry delay after a pass that found no device to evict.
 const AGAIN: Duration = Duration::from_secs(1);
-/// And when the owner could not keep what it was asked to, after this.
+/// The retry delay after the caller failed to store evicted entries.
 const REFUSED: Duration = Duration::from_secs(30);
 
-/// Loads for the expiry sweep start only while fewer are outstanding, so that they do not delay logins.
+/// The expiry sweep starts a load only while fewer than this many are outstanding, so that it does not delay
+/// logins.
 const SWEEP_LOADS_MAX: usize = 16;
 
-/// What the owner is asked to do with entries.
+/// A request to the caller to store or load index entries.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ColdWork {
-    /// Keep these bytes under this number and part, then call [`Area::evicted`]; if that cannot be,
-    /// [`Area::not_evicted`].
+    /// Store `entries` under this device number and part, then call [`Area::evicted`], or
+    /// [`Area::not_evicted`] on failure.
     Evict {
         /// The device's number.
         number: u32,
-        /// Counts from 0; an earlier one of the same number is replaced.
+        /// The part number, starting at 0. An existing part with the same number is replaced.
         part: u32,
-        /// What to keep.
+        /// The encoded entries.
         entries: Bytes,
     },
-    /// Bring them by [`Area::loaded`]: all parts in their order, one after the other. They are not needed any more then.
-    /// If they are not kept any more, [`cold_entries`] makes the same of what the store has; if that has lost them too,
-    /// call [`Area::lost`].
+    /// Concatenate all parts in order and pass them to [`Area::loaded`], after which they can be discarded.
+    ///
+    /// If the parts are missing, rebuild the entries from the store with [`cold_entries`]. If the store has
+    /// lost them too, call [`Area::lost`].
     Load {
         /// The device's number.
         number: u32,
-        /// Parts from 0 on, this one excluded.
+        /// The number of parts.
         parts: u32,
-        /// The highest id among them: no other message of the device has an id up to it, but those that have ended.
+        /// The highest id among the entries. Every message of the device up to this id is either one of them
+        /// or listed in `ended`.
         last: Id,
-        /// Messages of it that have ended and are in the store still.
+        /// The device's completed messages whose records are still in the store.
         ended: Vec<Id>,
     },
 }
 
-/// What [`Area::loaded`] takes, out of all messages of a device that are in the store; `last` is that of the
-/// [`ColdWork::Load`].
+/// Builds the input for [`Area::loaded`] from all of a device's messages in the store. `last` and `ended` are
+/// those of the [`ColdWork::Load`].
 pub fn cold_entries(messages: &[RecoveredMessage], last: Id, ended: &[Id]) -> Vec<u8> {
     let wanted = messages.iter().filter(|message| message.id <= last && !ended.contains(&message.id));
     let entries: Vec<Entry> = wanted.map(entry_of).collect();
     entry_bytes(entries.len(), entries.into_iter())
 }
 
-/// What was brought is not what was to be kept.
+/// The loaded index entries do not match the evicted ones.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the index entries of device number {number} do not match what was stored; the derived index must be rebuilt"
@@ -81,50 +86,50 @@ pub struct ColdError {
     pub number: u32,
 }
 
-/// What is away, on its way there, or waiting for it.
+/// The offloaded queues, the evictions and loads in progress, and the logins that wait for them.
 #[derive(Debug)]
 pub(super) struct Cold {
     away: BTreeMap<u32, Away>,
-    /// What the owner was asked to keep and has not answered. One at a time for each device.
+    /// Evictions awaiting the caller's response, at most one per device.
     leaving: BTreeMap<u32, Leaving>,
     leaving_bytes: u64,
     work: VecDeque<ColdWork>,
-    /// Devices that came and wait for their entries.
+    /// HELLOs that wait for their device's entries to be loaded, by device number.
     hellos: BTreeMap<u32, Vec<(ConnId, RequestId, Hello)>>,
-    /// The device of each of those connections.
+    /// The device number of each connection in `hellos`.
     greeted: BTreeMap<ConnId, u32>,
-    /// Loads that were asked for and not answered.
+    /// The number of outstanding loads.
     loading: usize,
-    /// Devices that the sweep needs, because something of what is away has expired.
+    /// Devices that the expiry sweep must load, because an offloaded message has expired.
     expired: BTreeSet<u32>,
-    /// How often the entries that are away were delivered, where that is not 0. The store does not know.
+    /// The nonzero delivery counts of offloaded entries, which the store does not record.
     deliveries: BTreeMap<(u32, Id), u8>,
-    /// Which device is looked at next.
+    /// The number of the next device to examine.
     cursor: u32,
-    /// How many were looked at since one was evicted.
+    /// The number of devices examined since the last eviction.
     fruitless: usize,
-    /// Not before.
+    /// The earliest time for the next eviction step.
     next: Instant,
 }
 
-/// Entries that are on their way out, and in memory.
+/// An eviction in progress. Its entries are still in memory.
 #[derive(Debug)]
 struct Leaving {
     bytes: usize,
-    /// None: they are not wanted out any more.
+    /// The checksum of the entries, or `None` if the eviction was cancelled.
     checksum: Option<u32>,
 }
 
-/// Entries of a device that are not in memory.
+/// A summary of a device's entries that are not in memory.
 #[derive(Debug)]
 struct Away {
     parts: u32,
     count: usize,
     first: Id,
     last: Id,
-    /// When the first one expires.
+    /// The earliest expiry time among the entries.
     next_ms: Option<u64>,
-    /// A purge takes them.
+    /// Whether the entries are being purged.
     clearing: bool,
     loading: bool,
 }
@@ -147,42 +152,43 @@ impl Cold {
         }
     }
 
-    /// Whether entries of a device are not in memory.
+    /// Returns whether a device has offloaded entries.
     pub(super) fn is_away(&self, number: u32) -> bool {
         self.away.contains_key(&number)
     }
 
-    /// Whether they were asked for.
+    /// Returns whether a load of the device's entries is outstanding.
     pub(super) fn is_coming(&self, number: u32) -> bool {
         self.away.get(&number).is_some_and(|away| away.loading)
     }
 
-    /// How many there are.
+    /// Returns the number of a device's offloaded messages.
     pub(super) fn count(&self, number: u32) -> usize {
         self.away.get(&number).map_or(0, |away| away.count)
     }
 
-    /// How many of them are in nobody's way.
+    /// Returns the number of offloaded messages, or 0 if they are being purged.
     pub(super) fn waiting(&self, number: u32) -> usize {
         self.away.get(&number).filter(|away| !away.clearing).map_or(0, |away| away.count)
     }
 
-    /// How many of them a purge takes.
+    /// Returns the number of offloaded messages that are being purged.
     pub(super) fn clearing(&self, number: u32) -> usize {
         self.count(number) - self.waiting(number)
     }
 
-    /// The lowest id of those that no purge takes yet.
+    /// Returns the lowest offloaded id, unless the messages are being purged.
     pub(super) fn first_id(&self, number: u32) -> Option<Id> {
         self.away.get(&number).filter(|away| !away.clearing).map(|away| away.first)
     }
 
-    /// The highest id of those that no purge takes yet.
+    /// Returns the highest offloaded id, unless the messages are being purged.
     pub(super) fn last_id(&self, number: u32) -> Option<Id> {
         self.away.get(&number).filter(|away| !away.clearing).map(|away| away.last)
     }
 
-    /// When the first one expires; if that is over they are asked for instead.
+    /// Returns the earliest expiry time of the offloaded messages. If it has passed, queues the device for
+    /// loading and returns `None`.
     pub(super) fn next_ms(&mut self, number: u32, wall_ms: u64) -> Option<u64> {
         let next_ms = self.away.get(&number).filter(|away| !away.loading)?.next_ms?;
         if next_ms > wall_ms {
@@ -192,14 +198,14 @@ impl Cold {
         None
     }
 
-    /// Asks at once for entries that only the sweep has needed so far.
+    /// Requests a load immediately if it was only queued for the expiry sweep.
     pub(super) fn hurry(&mut self, number: u32) {
         if self.expired.contains(&number) {
             self.ask_for(number);
         }
     }
 
-    /// Takes over a summary that a start has found.
+    /// Registers an offloaded queue from a summary found during recovery.
     pub(super) fn adopt(&mut self, number: u32, summary: &Summary) {
         let Summary { messages, first, last, next_expiry_ms, .. } = *summary;
         let (count, next_ms) = (messages as usize, (next_expiry_ms != 0).then_some(next_expiry_ms));
@@ -207,7 +213,7 @@ impl Cold {
             .insert(number, Away { parts: 0, count, first, last, next_ms, clearing: false, loading: false });
     }
 
-    /// Sums up what is away, which has this many bytes.
+    /// Returns a summary of a device's offloaded messages, whose total size is `bytes`.
     pub(super) fn summary(&self, number: u32, bytes: u64) -> Summary {
         self.away.get(&number).map_or(Summary::EMPTY, |away| Summary {
             messages: away.count as u64,
@@ -226,7 +232,7 @@ impl Cold {
         hellos
     }
 
-    /// A purge takes what is away.
+    /// Marks a device's offloaded messages as being purged, and requests their entries.
     pub(super) fn clear(&mut self, number: u32) {
         if let Some(away) = self.away.get_mut(&number) {
             away.clearing = true;
@@ -234,12 +240,12 @@ impl Cold {
         }
     }
 
-    /// Whether a HELLO of this connection waits for entries.
+    /// Returns whether this connection's HELLO is waiting for entries to be loaded.
     pub(super) fn awaits(&self, conn: ConnId) -> bool {
         self.greeted.contains_key(&conn)
     }
 
-    /// The connections whose HELLO waits for the entries of a device.
+    /// Returns the connections whose HELLO is waiting for this device's entries.
     pub(super) fn greeting(&self, number: u32) -> Vec<ConnId> {
         self.hellos.get(&number).into_iter().flatten().map(|(conn, ..)| *conn).collect()
     }
@@ -250,13 +256,13 @@ impl Cold {
         }
     }
 
-    /// Asks for what is away, once.
+    /// Requests a load of the device's offloaded entries, unless one is outstanding.
     pub(super) fn ask_for(&mut self, number: u32) {
         if let Some(away) = self.away.get_mut(&number).filter(|away| !away.loading) {
             away.loading = true;
             self.loading += 1;
             self.expired.remove(&number);
-            // What has ended is filled in when it is polled.
+            // `poll_cold` fills in the completed messages.
             let ended = Vec::new();
             self.work.push_back(ColdWork::Load { number, parts: away.parts, last: away.last, ended });
         }
@@ -264,7 +270,7 @@ impl Cold {
 }
 
 impl Area {
-    /// What the owner must do with entries, in this order.
+    /// Returns the next eviction or load. The caller must perform them in order.
     pub fn poll_cold(&mut self) -> Option<ColdWork> {
         if self.cold.work.is_empty()
             && self.cold.loading < SWEEP_LOADS_MAX
@@ -282,8 +288,10 @@ impl Area {
         work
     }
 
-    /// The owner keeps what it was asked to. If the entries have changed meanwhile they stay, and what was kept is void;
-    /// the next [`ColdWork::Evict`] replaces it. Whether they left memory.
+    /// Reports that the caller has stored the evicted entries. Returns whether they were dropped from memory.
+    ///
+    /// Entries that changed in the meantime stay in memory. The stored part is then stale, and the next
+    /// [`ColdWork::Evict`] replaces it.
     pub fn evicted(&mut self, number: u32) -> bool {
         let Some(Leaving { bytes, checksum }) = self.cold.leaving.remove(&number) else { return false };
         self.cold.leaving_bytes -= bytes as u64;
@@ -298,14 +306,15 @@ impl Area {
         self.drop_entries(number)
     }
 
-    /// Drops a device's waiting entries and keeps their counts. Whether it had any.
+    /// Drops a device's waiting entries from memory and keeps their counts. Returns whether it had any.
     pub(super) fn drop_entries(&mut self, number: u32) -> bool {
         let Some(device) = self.devices.get_mut(number) else { return false };
         let Some((first, last)) = device.queue.first_id().zip(device.queue.last_id()) else { return false };
         let queue = std::mem::take(&mut device.queue);
         let delivered = queue.iter().filter(|entry| entry.deliveries() > 0);
         self.cold.deliveries.extend(delivered.map(|entry| ((number, entry.id), entry.deliveries())));
-        // The sweep goes on to look at it when its first message expires.
+        // The device keeps its expiry index entry, so the sweep still visits it when its first message
+        // expires.
         self.index.resized(queue.bytes(), &device.queue);
         let name = device.name;
         self.devices.sums.evicted(&name, queue.len());
@@ -318,7 +327,8 @@ impl Area {
         true
     }
 
-    /// The owner cannot keep what it was asked to: it stays in memory, and for a while nothing else leaves it.
+    /// Reports that the caller could not store the evicted entries. They stay in memory, and eviction pauses
+    /// for a while.
     pub fn not_evicted(&mut self, number: u32) {
         if let Some(Leaving { bytes, .. }) = self.cold.leaving.remove(&number) {
             self.cold.leaving_bytes -= bytes as u64;
@@ -326,7 +336,8 @@ impl Area {
         }
     }
 
-    /// Entries that were asked for. What waited for them goes on. After an error they are still waited for.
+    /// Supplies the requested entries, and resumes the operations that were waiting for them. After an error,
+    /// the load remains outstanding.
     pub fn loaded(
         &mut self,
         number: u32,
@@ -345,7 +356,7 @@ impl Area {
             self.hurry_sweep();
         }
         if let Some(leaving) = self.cold.leaving.get_mut(&number) {
-            // Its part would stand behind those that are here again.
+            // Cancel the pending eviction, because its part would follow the parts that were just loaded.
             leaving.checksum = None;
         }
         if let Some(device) = self.devices.get_mut(number) {
@@ -373,8 +384,8 @@ impl Area {
         Ok(())
     }
 
-    /// Entries that were asked for can be had from nowhere. The device is told to come later, and its messages stay
-    /// where they are; whoever needs them next asks again.
+    /// Reports that the requested entries cannot be read. Waiting logins are asked to retry later. The
+    /// messages stay offloaded, and are requested again when next needed.
     pub fn lost(&mut self, number: u32, out: &mut Vec<AreaEffect>) {
         let Some(away) = self.cold.away.get_mut(&number).filter(|away| away.loading) else { return };
         away.loading = false;
@@ -384,7 +395,7 @@ impl Area {
         }
     }
 
-    /// Whether all entries of a device are in memory; if not they are asked for.
+    /// Returns whether all of a device's entries are in memory, and requests a load if they are not.
     pub fn warm(&mut self, device: &DeviceName) -> Result<bool, OnboardError> {
         let number = self.number(device)?;
         self.cold.ask_for(number);
@@ -398,22 +409,23 @@ impl Area {
         Some(!self.cold.is_away(number))
     }
 
-    /// About how many bytes the entries take that are in memory.
+    /// Returns the approximate size of the index entries in memory, in bytes.
     pub fn index_bytes(&self) -> u64 {
         self.index.bytes()
     }
 
-    /// Above how many of these bytes idle devices leave memory.
+    /// Returns the size of the index entries above which idle devices are offloaded.
     pub fn index_bytes_max(&self) -> u64 {
         self.settings.index_bytes_max
     }
 
-    /// How many devices have entries that are not in memory.
+    /// Returns the number of devices with offloaded entries.
     pub fn evicted_devices(&self) -> usize {
         self.cold.away.len()
     }
 
-    /// Whether the device's HELLO has to wait.
+    /// Queues the HELLO and requests a load if the device has offloaded entries. Returns whether the HELLO
+    /// must wait.
     pub(super) fn wait_for_entries(
         &mut self,
         number: u32,
@@ -430,12 +442,13 @@ impl Area {
         waits
     }
 
-    /// When the eviction goes on.
+    /// Returns when the next eviction step is due.
     pub(super) fn next_eviction(&self) -> Option<Instant> {
         self.may_evict().then_some(self.cold.next)
     }
 
-    /// Evicts idle devices. It goes round: who was there since it came by is spared once.
+    /// Evicts idle devices in round-robin order. A device that was active since the previous pass is skipped
+    /// once.
     pub(super) fn evict_some(&mut self, now: Now) {
         if self.cold.next > now.instant {
             return;
@@ -480,7 +493,8 @@ impl Area {
         cold.work.push_back(ColdWork::Evict { number, part, entries: entries.into() });
     }
 
-    /// Whether too much is in memory that is not on its way out, and the owner can do with more work.
+    /// Returns whether memory exceeds the budget even after the pending evictions, and the caller can accept
+    /// another one.
     fn may_evict(&self) -> bool {
         let Cold { leaving, leaving_bytes, .. } = &self.cold;
         self.offload.is_none()
@@ -490,12 +504,12 @@ impl Area {
     }
 }
 
-/// Whether a device's entries may leave memory.
+/// Returns whether a device's entries may be offloaded.
 pub(super) fn can_leave(device: &Device) -> bool {
     device.is_known() && !device.access.is_retiring() && is_at_rest(device)
 }
 
-/// Nobody but new messages, expiry and purges can come to its entries.
+/// Returns whether only new messages, expiry and purges can affect the device's entries.
 fn is_at_rest(device: &Device) -> bool {
     device.live.is_none() && device.unreal == 0 && !device.flags.is(Flags::HELD)
 }

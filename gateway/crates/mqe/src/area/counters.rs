@@ -1,7 +1,8 @@
-//! What became of a device's messages: keyed state, changed in the unit of the cause (exactly-once.md#general-rules).
+//! Per-device message counters, stored as keyed state and updated in the same unit as the event they count
+//! (exactly-once.md#general-rules).
 //!
-//! How many were taken in is not kept: it is how many there are and how many have ended, so that a message for a device
-//! changes no counter, and a device that was only given messages has none stored.
+//! The accepted count is not stored, but derived as the live messages plus the completed ones. Accepting a
+//! message therefore changes no counter, and a device that has only had messages queued stores no counters.
 
 use store::Commit;
 
@@ -10,7 +11,7 @@ use crate::wire::Cursor;
 
 macro_rules! counters {
     ($($(#[$meta:meta])* $name:ident, $text:literal;)+) => {
-        /// What is counted for each device.
+        /// A per-device counter.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Counter {
             $($(#[$meta])* $name,)+
@@ -20,7 +21,7 @@ macro_rules! counters {
             /// Every counter, in the order in which they are stored.
             pub const ALL: &'static [Self] = &[$(Self::$name),+];
 
-            /// Its name in status and reports.
+            /// Returns the name used in status output and reports.
             pub fn name(self) -> &'static str {
                 match self {
                     $(Self::$name => $text,)+
@@ -31,55 +32,56 @@ macro_rules! counters {
 }
 
 counters! {
-    /// Taken in for the device.
+    /// Messages accepted for the device.
     Accepted, "accepted";
-    /// Ended by a confirm or RESUME.
+    /// Messages confirmed by CONFIRM or RESUME.
     Delivered, "delivered";
-    /// Ended by expiry.
+    /// Messages that expired.
     Expired, "expired";
-    /// Ended on the dead-letter queue because the device refused it.
+    /// Messages that the device rejected, and that were put to the dead-letter queue.
     Rejected, "rejected";
-    /// Ended by an operator's purge.
+    /// Messages purged by an operator.
     Purged, "purged";
-    /// Ended by an operator's force, or by the age limit, while in doubt.
+    /// In-doubt messages removed by an operator or by the age limit.
     Forced, "forced";
-    /// Non-persistent and lost at a start.
+    /// Non-persistent messages discarded at a restart.
     LostNonPersistent, "lost_nonpersistent";
-    /// Tombstones that the device's word settled.
+    /// Tombstones that the device settled later.
     Late, "late";
-    /// Uids above the mark or of another store: they ended nothing.
+    /// Reported uids that were ignored because they are above the delivery mark or belong to another store.
     Strange, "strange";
-    /// Puts of the device that were taken.
+    /// Puts from the device that were accepted.
     PutTaken, "put_taken";
-    /// Puts of the device that were refused for good.
+    /// Puts from the device that were permanently refused.
     PutRefused, "put_refused";
-    /// Ended on the dead-letter queue, because nobody came for it in time, it was poison, or it was a copy that was refused.
+    /// Messages dead-lettered because they were parked for too long, were poison messages, or were refused
+    /// copies of a class message.
     DeadLettered, "dead_lettered";
-    /// Ended by being given back to MQ, by an operator's word.
+    /// Messages returned to MQ by an operator's command.
     Returned, "returned";
-    /// Ended to make room for a newer one.
+    /// Messages dropped to free space for a newer one.
     Displaced, "displaced";
-    /// Times that a message was refused because the device or its class was full.
+    /// Refusals of a message because the device or its class was full.
     RefusedFull, "refused_full";
-    /// Times that a message was refused because the device was disabled or being removed.
+    /// Refusals of a message because the device was disabled or being removed.
     RefusedDisabled, "refused_disabled";
     /// Logins whose credentials were not valid.
     LoginRefused, "login_refused";
-    /// Of the puts that were refused, those for which the device has no right.
+    /// Refused puts for which the device was not authorized. They also count as `PutRefused`.
     PutNotAuthorized, "put_not_authorized";
-    /// Times that a new device had to wait, because too many came in one minute.
+    /// Enrolments delayed by the per-minute limit.
     EnrolmentDelayed, "enrolment_delayed";
-    /// Connections that took over from an older one. Many of them mean that two devices have this name.
+    /// Connections that replaced an older one. A high count suggests that two devices share this name.
     Takeover, "takeovers";
-    /// Messages that were in doubt with one store of the device, and went to its next one.
+    /// Messages that were in doubt with one incarnation of the device, and were queued again for the next.
     PossiblyBoth, "possibly_delivered_to_both";
-    /// Ended here by going to the gateway to which the device was moved.
+    /// Messages transferred to the gateway that the device was moved to.
     Moved, "moved";
 }
 
 const COUNT: usize = Counter::ALL.len();
 
-/// How a message can end: each does so once.
+/// The counters for a message's final outcome. Each message is counted in exactly one of them.
 const ENDS: &[Counter] = &[
     Counter::Displaced,
     Counter::Delivered,
@@ -98,12 +100,12 @@ const ENDS: &[Counter] = &[
 pub struct Counters([u64; COUNT]);
 
 impl Counters {
-    /// One of them.
+    /// Returns the value of one counter.
     pub fn get(&self, counter: Counter) -> u64 {
         self.0[counter as usize]
     }
 
-    /// With how many were taken in, when so many of them are there.
+    /// Derives the accepted count from the number of live messages and the final outcomes.
     pub(super) fn with_live(mut self, live: u64) -> Self {
         let ended: u64 = ENDS.iter().map(|counter| self.get(*counter)).sum();
         self.0[Counter::Accepted as usize] = live + ended;
@@ -116,12 +118,12 @@ impl Counters {
 #[non_exhaustive]
 pub struct DeferredRefusals(pub(super) Vec<(Option<u32>, Counter)>);
 
-/// The counters in memory: few of them are ever used.
+/// The compact in-memory form of the counters, most of which stay zero.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Counts {
     delivered: u32,
     put_taken: u32,
-    /// The others that are not 0, and what is too much for these two.
+    /// The other nonzero counters, and any overflow of `delivered` and `put_taken`.
     rare: Option<Box<Rare>>,
 }
 
@@ -158,7 +160,7 @@ impl Counts {
         }
     }
 
-    /// All of the other's too.
+    /// Adds all of the counts in `other`.
     pub(super) fn add_all(&mut self, other: &Self) {
         let other = other.get();
         for counter in Counter::ALL.iter().filter(|counter| other.get(**counter) > 0) {
@@ -166,7 +168,7 @@ impl Counts {
         }
     }
 
-    /// Each in seven bits a byte, lowest first: most are small.
+    /// Encodes each counter as an LEB128 varint, because most values are small.
     pub(super) fn to_bytes(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(COUNT + 8);
         for mut value in self.get().0 {
@@ -179,7 +181,7 @@ impl Counts {
         out
     }
 
-    /// Counters that a newer or older version wrote have more or fewer numbers.
+    /// Decodes the counters. Data written by another version may have more or fewer of them.
     pub(super) fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let mut counts = Self::default();
         let mut cursor = Cursor::new(bytes);
@@ -195,7 +197,7 @@ impl Counts {
                     break;
                 }
             }
-            // An older version stored how many were taken in; it follows from the rest.
+            // Older versions stored the accepted count. Ignore it, because it is derived from the others.
             if value > 0 && *counter != Counter::Accepted {
                 counts.add(*counter, value);
             }
@@ -204,16 +206,17 @@ impl Counts {
     }
 }
 
-/// What became of messages of devices that are forgotten: each end is counted for ever.
+/// The accumulated counters of devices whose records were deleted, so that every outcome stays counted.
 #[derive(Debug, Default)]
 pub(super) struct Forgotten {
     pub(super) counts: Counts,
-    /// How often the counts of a device have come here, or those of one that was not known have become its own.
+    /// The number of times that counts were transferred here from a device, or from an unknown name to its
+    /// newly enrolled device.
     pub(super) moves: u64,
 }
 
 impl Forgotten {
-    /// A device goes in the unit of this commit.
+    /// Takes over the counts of a device that `commit` deletes.
     pub(super) fn add(&mut self, counts: &Counts, commit: &mut Commit) {
         self.counts.add_all(counts);
         commit.set(keys::FORGOTTEN, self.counts.to_bytes());

@@ -1,6 +1,6 @@
-//! Release with a delay: the message waits in its place, and is passed over until its time has come.
+//! Delayed release: the message keeps its position in the queue, but is skipped until its delay has passed.
 //!
-//! A delay is a wish about when, so it is not stored: it outlives the connection, and not a restart.
+//! Delays are only a hint, so they are not stored. They survive a reconnect, but not a restart.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -11,14 +11,15 @@ use super::device::Device;
 use super::{Area, AreaEffect};
 use crate::{ConnId, Now, RequestId, Uid};
 
-/// Most delays of one device, since each GET steps over them. What is released beyond has none.
+/// The maximum number of delayed messages per device, because each GET has to skip them. Further releases get
+/// no delay.
 const DELAYS_MAX: usize = 1_024;
-/// The longest delay.
+/// The maximum length of a delay.
 const DELAY_MAX: Duration = Duration::from_secs(24 * 60 * 60);
-/// Most delays that one step ends.
+/// The maximum number of delays that expire in one step.
 const STEP_MAX: usize = 1_000;
 
-/// Messages that are passed over, by the numbers of their devices. Some may have ended meanwhile.
+/// The delayed messages, by device number and id. Some of them may already have been deleted.
 #[derive(Debug, Default)]
 pub(super) struct Delays {
     all: BTreeSet<(u32, Id)>,
@@ -30,7 +31,7 @@ impl Delays {
         self.all.contains(&(number, id))
     }
 
-    /// How many messages of the device a GET could have now.
+    /// Returns the number of the device's messages that a GET can retrieve now.
     pub(super) fn ready(&self, device: &Device) -> usize {
         let delayed = self.of(device.number).filter(|id| device.queue.find(*id).is_some()).count();
         device.offered().saturating_sub(delayed)
@@ -46,7 +47,7 @@ impl Delays {
 }
 
 impl Area {
-    /// [`Area::release`], and the message is not handed out for so many milliseconds.
+    /// Like [`Area::release`], but the message is not delivered again for `delay_ms` milliseconds.
     pub fn defer(
         &mut self,
         now: Now,
@@ -62,12 +63,13 @@ impl Area {
         self.release(now, conn, request, uid, batch, out);
     }
 
-    /// Says the time before a request that does not bring it: delays in a RESUME count from then.
+    /// Sets the current time before a call that does not take it. Delays in a RESUME are measured from this
+    /// time.
     pub fn set_time(&mut self, now: Now) {
         self.latest = now.instant;
     }
 
-    /// Begins the delay of a message that is about to wait again.
+    /// Starts the delay of an in-doubt message that is about to be requeued.
     pub(super) fn delay(&mut self, number: u32, uid: Uid, delay_ms: u32) {
         let live = self.devices.get(number).and_then(|device| device.live.as_deref());
         let is_in_doubt =

@@ -1,4 +1,5 @@
-//! What the area knows of one device. The resting part is small; what only a live or unsettled device has is apart.
+//! The in-memory state of one device. The part that every device has is small. State that only a connected or
+//! unsettled device needs is allocated separately.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -18,80 +19,82 @@ use super::queue::{Entry, SubQueue};
 use super::standing::{Access, Credential, Standing};
 use crate::{ConnId, DeviceName, Incarnation, RequestId, Sequence, SessionId};
 
-/// The bit of owners that are devices; queues have it clear.
+/// The bit that is set in the owner id of a device, and clear in that of a queue.
 const DEVICE_BIT: u64 = 1 << 63;
 
-/// The owner of the messages in the store of the device with this number.
+/// Returns the store's owner id for the messages of the device with this number.
 pub fn owner(number: u32) -> OwnerId {
     OwnerId(DEVICE_BIT | u64::from(number))
 }
 
-/// The device's number, if the owner is a device.
+/// Returns the device number in an owner id, or `None` if the id is not a device's.
 pub fn number_of(owner: OwnerId) -> Option<u32> {
     if owner.0 & DEVICE_BIT == 0 { None } else { u32::try_from(owner.0 & !DEVICE_BIT).ok() }
 }
 
-/// The resting part: 152 bytes. A device that put something has 32 more in `puts`.
+/// The state that every device has, 152 bytes in size. A device that has put messages uses 32 more in `puts`.
 #[derive(Debug)]
 pub(super) struct Device {
     pub(super) name: DeviceName,
     pub(super) number: u32,
-    /// The highest incarnation ever given.
+    /// The highest incarnation ever issued.
     pub(super) given: Incarnation,
-    /// The one in force.
+    /// The incarnation that is currently active.
     pub(super) in_force: Incarnation,
-    /// Messages of open units.
+    /// The number of messages in open units.
     pub(super) unreal: u32,
     /// The session of the last RESUME.
     pub(super) last_session: SessionId,
-    /// Bytes of everything it owns.
+    /// The total size of the device's messages.
     pub(super) bytes: u64,
     pub(super) counts: Counts,
     credential: Credential,
     pub(super) access: Access,
     pub(super) queue: SubQueue,
-    /// Marks of the last incarnations, the oldest first.
+    /// The put histories of the most recent incarnations, oldest first.
     pub(super) puts: Box<[(Incarnation, PutMark)]>,
     pub(super) live: Option<Box<Live>>,
-    /// The second in which the sweep looks at it ([`Index`]).
+    /// The time at which the expiry sweep next visits the device, in seconds since the Unix epoch (see
+    /// [`Index`]).
     pub(super) due: u32,
     pub(super) flags: Flags,
 }
 
-/// What is so or not: in one byte, because all that a device has just fits.
+/// The device's flags, packed into one byte because [`Device`] has no space for more.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Flags(u8);
 
 impl Flags {
-    /// Listed by an operator, not enrolled by itself.
+    /// The device was added by an operator, not enrolled automatically.
     pub(super) const LISTED: Self = Self(1);
-    /// An operator lets the next HELLO in, whatever its number.
+    /// An operator has allowed the next HELLO, regardless of its incarnation.
     pub(super) const RESET: Self = Self(2);
-    /// The counters are not stored as they are.
+    /// The counters have changed since they were last stored.
     pub(super) const COUNTED: Self = Self(4);
-    /// It was there, or its entries were needed, since the eviction came by.
+    /// The device was connected, or its entries were loaded, since the last eviction pass.
     pub(super) const RECENT: Self = Self(8);
-    /// It is not known: its messages are parked.
+    /// The record is a placeholder that holds the parked messages of an unknown device.
     pub(super) const PARKED: Self = Self(16);
-    /// Its messages are not handed out. Stored with its standing.
+    /// Delivery is paused. This flag is stored as part of the access state.
     const PAUSED: Self = Self(32);
-    /// It is in one of the lists of devices to offload.
+    /// The device is in one of the lists of candidates for offloading.
     pub(super) const RESIDENT: Self = Self(64);
-    /// It is being moved, or was: nothing of it is handed out or ended here. Follows from its role, and is not stored.
+    /// The device is being moved or has moved, so this gateway neither delivers nor deletes its messages.
+    /// Derived from its role, and not stored.
     pub(super) const HELD: Self = Self(128);
 
     pub(super) fn is(self, flag: Self) -> bool {
         self.0 & flag.0 != 0
     }
 
-    /// Sets one, and says what it was.
+    /// Sets or clears a flag, and returns its previous value.
     pub(super) fn set(&mut self, flag: Self, on: bool) -> bool {
         let was = self.is(flag);
         self.0 = if on { self.0 | flag.0 } else { self.0 & !flag.0 };
         was
     }
 
-    /// Those that are in the device's record.
+    /// Returns the flags that are stored in the device's record.
     pub(super) fn to_byte(self) -> u8 {
         self.0 & (Self::LISTED.0 | Self::RESET.0 | Self::PARKED.0)
     }
@@ -101,7 +104,7 @@ impl Flags {
     }
 }
 
-/// What an idle, settled device has not.
+/// The state that only a connected or unsettled device needs.
 #[derive(Debug, Default)]
 pub(super) struct Live {
     pub(super) doubt: BTreeMap<Id, InDoubt>,
@@ -134,7 +137,7 @@ impl Live {
         Some(removed)
     }
 
-    /// Makes the connection that matches the one that messages are delivered to.
+    /// Makes the matching connection the one that messages are delivered to.
     pub(super) fn prefer(&mut self, matches: impl Fn(&Link) -> bool) {
         if let Some((link, second)) = self.link.as_mut().zip(self.second_link.as_deref_mut())
             && matches(second)
@@ -144,24 +147,26 @@ impl Live {
     }
 }
 
-/// A message that was handed out and not decided.
+/// A message that was sent to the device and is not settled yet.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct InDoubt {
     pub(super) entry: Entry,
-    /// When it was last sent; none since the start.
+    /// When the message was last sent, or `None` if no resend timer is running, as after a restart.
     pub(super) sent: Option<Instant>,
-    /// When it is ended by force.
+    /// When the message reaches the in-doubt age limit and is forcibly removed.
     pub(super) overdue: Option<Instant>,
-    /// The device refused it, and the dead-letter queue has not got it yet.
+    /// The reason, if the device has rejected the message and it is not on the dead-letter queue yet.
     pub(super) rejected: Option<Reason>,
 }
 
-/// Per priority the highest order key handed out since the last RESUME, and when (exactly-once.md#gateway-to-device).
+/// The delivery mark: for each priority, the highest order key sent since the last RESUME, plus the time of
+/// the last delivery (exactly-once.md#gateway-to-device).
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Mark {
     pub(super) when_ms: u64,
     pub(super) orders: Vec<(u8, u64)>,
-    /// Of units that became real when something newer was handed out already: they were not.
+    /// Messages below the mark that were never sent, because their unit committed after a newer message was
+    /// sent.
     pub(super) except: BTreeSet<Id>,
 }
 
@@ -171,7 +176,7 @@ impl Mark {
         below && !self.except.contains(&id)
     }
 
-    /// Whether that changed it.
+    /// Raises the mark to cover a message. Returns whether the mark changed.
     pub(super) fn raise(&mut self, priority: u8, id: Id) -> bool {
         let order = id.as_u64();
         let excepted = self.except.remove(&id);
@@ -196,18 +201,20 @@ pub(super) struct Link {
     pub(super) session: SessionId,
     pub(super) incarnation: Incarnation,
     pub(super) resumed: bool,
-    /// `None` is the native protocol. The state of the others is in a hosted session.
+    /// The hosted protocol, whose state is kept in a hosted session, or `None` for the native protocol.
     pub(super) protocol: Option<Protocol>,
-    /// A message that was sent repeatedly and never settled. Nothing follows it while it is in doubt.
+    /// A message that was sent repeatedly and never settled. No further message is sent while it is in doubt.
     pub(super) suspect: Option<Id>,
     pub(super) get: Option<WaitingGet>,
-    /// The put that was answered BUSY and not repeated.
+    /// The put that got a BUSY response and has not been repeated yet.
     pub(super) busy: Option<Sequence>,
-    /// Puts that were let through and not answered.
+    /// The number of admitted puts that have no response yet.
     pub(super) puts_in_flight: u32,
-    /// Of these, those that wait for the end of their entries in the outbox, and until when.
+    /// The in-flight puts that wait for their outbox entry to complete, each with its request id and
+    /// deadline.
     pub(super) put_waits: BTreeMap<Sequence, (RequestId, Instant)>,
-    /// The newest position at which something of the device changed: "already gone" and "none" depend on it (exactly-once.md#general-rules).
+    /// The journal position of the most recent change to the device. Responses such as "already gone" and
+    /// "none" wait until it is durable (exactly-once.md#general-rules).
     pub(super) newest: Position,
 }
 
@@ -247,7 +254,7 @@ impl Device {
         }
     }
 
-    /// The live part, made when it is not there.
+    /// Returns the active state, allocating it if necessary.
     pub(super) fn live(&mut self) -> &mut Live {
         self.live.get_or_insert_default()
     }
@@ -276,7 +283,7 @@ impl Device {
         self.links_mut().find(|link| link.conn == conn)
     }
 
-    /// Returns whether the device has a message that it has neither confirmed nor refused.
+    /// Returns whether a message was sent to the device and is neither confirmed nor rejected.
     pub(super) fn is_unsettled(&self, id: Id) -> bool {
         self.live.as_ref().and_then(|live| live.doubt.get(&id)).is_some_and(|doubt| doubt.rejected.is_none())
     }
@@ -294,35 +301,36 @@ impl Device {
         self.flags.set(Flags::PAUSED, standing.paused);
     }
 
-    /// Whether it is a device, and not only the record of what is parked or of a class.
+    /// Returns whether this is an actual device, not a placeholder for parked messages or for a class.
     pub(super) fn is_known(&self) -> bool {
         !self.flags.is(Flags::PARKED) && !self.name.is_class()
     }
 
-    /// How many messages it is told of. None while it is paused: it would ask for them without end.
+    /// Returns the number of waiting messages to announce to the device. This is 0 while it is paused,
+    /// because it would otherwise request them endlessly.
     pub(super) fn offered(&self) -> usize {
         if self.standing().paused { 0 } else { self.queue.len() }
     }
 
-    /// Waiting, in doubt, and in open units.
+    /// Returns the number of messages that are waiting, in doubt or in open units.
     pub(super) fn messages(&self) -> usize {
         self.queue.len() + self.in_doubt() + self.unreal as usize
     }
 
-    /// Messages that a purge has not come to yet; nobody sees them.
+    /// Returns the number of invisible messages that a purge has yet to delete.
     pub(super) fn clearing(&self) -> usize {
         let clearing = self.live.as_deref().and_then(|live| live.clearing.as_deref());
         clearing.map_or(0, Clearing::len)
     }
 
-    /// Looks for a message that waits, or that a purge has not come to yet.
+    /// Finds a message that is waiting, or that a purge has yet to delete.
     pub(super) fn find(&self, id: Id) -> Option<Entry> {
         let clearing =
             || self.live.as_deref()?.clearing.as_deref()?.rest().iter().find_map(|rest| rest.find(id));
         self.queue.find(id).or_else(clearing)
     }
 
-    /// Takes it out: it ends by the device's word.
+    /// Removes a message from the queue or from a purge in progress, so that the caller can settle it.
     pub(super) fn take(&mut self, id: Id, index: &mut Index) -> Option<Entry> {
         let before = self.queue.bytes();
         if let Some(entry) = self.queue.remove(id) {
@@ -334,7 +342,7 @@ impl Device {
         Some(entry)
     }
 
-    /// What became of its messages, of which so many are not in memory.
+    /// Returns the device's counters, given that `away` of its messages are offloaded.
     pub(super) fn counters(&self, away: usize) -> Counters {
         self.counts.get().with_live((self.queue.len() + self.in_doubt() + self.clearing() + away) as u64)
     }
@@ -344,12 +352,12 @@ impl Device {
         self.flags.set(Flags::COUNTED, true);
     }
 
-    /// What answers to its newest session depend on.
+    /// Returns the position that must be durable before a response is sent to the device.
     pub(super) fn newest(&self) -> Position {
         self.links().map(|link| link.newest).max().unwrap_or_default()
     }
 
-    /// Something of it changes at this position.
+    /// Records that the device's state changes at `position`.
     pub(super) fn changed(&mut self, position: Position, newest: &mut Position) {
         *newest = position.max(*newest);
         for link in self.links_mut() {
@@ -357,7 +365,8 @@ impl Device {
         }
     }
 
-    /// Lets the live part go when nothing is in it. Whether it has a mark that says nothing any more.
+    /// Frees the active state if it is empty. Returns whether the device has a delivery mark that can be
+    /// removed.
     pub(super) fn rest(&mut self) -> bool {
         let settled = self.live.as_ref().is_some_and(|live| {
             live.doubt.is_empty()
@@ -372,13 +381,14 @@ impl Device {
         self.has_idle_mark()
     }
 
-    /// Whether its mark is needed no more: nothing is in doubt, and nobody is there to whom more will be handed out.
+    /// Returns whether the device has a delivery mark that is obsolete, because it is disconnected and has
+    /// nothing in doubt.
     pub(super) fn has_idle_mark(&self) -> bool {
         let idle = |live: &Live| live.doubt.is_empty() && live.link.is_none() && !live.mark.orders.is_empty();
         self.live.as_deref().is_some_and(idle)
     }
 
-    /// A waiting message, at its place.
+    /// Inserts a message into the queue, in priority and id order.
     pub(super) fn wait(&mut self, entry: Entry, index: &mut Index) {
         let before = self.queue.bytes();
         index.entered(self, entry.expiry_ms);
@@ -386,13 +396,15 @@ impl Device {
         index.resized(before, &self.queue);
     }
 
-    /// The end of a message: its death, and the count. The caller adds the counters to the commit once.
+    /// Deletes a message and counts its outcome. The caller must add the counters to the commit, once for all
+    /// messages.
     pub(super) fn end(&mut self, entry: &Entry, how: Counter, commit: &mut Commit) -> Ended {
         commit.kill(entry.id, entry.place);
         self.ended(entry, how, None)
     }
 
-    /// The same, by delivery or expiry: if the sender wants to hear of that, the record lives on.
+    /// Like [`Self::end`], but keeps the record for a pending report if the sender requested one for the
+    /// delivery or expiry.
     pub(super) fn end_reported(
         &mut self,
         entry: &Entry,
@@ -412,7 +424,7 @@ impl Device {
         }
     }
 
-    /// The end of a message for which something is owed.
+    /// Counts a message's outcome, and keeps its record for a pending report or other follow-up action.
     pub(super) fn end_owing(
         &mut self,
         entry: &Entry,
@@ -432,7 +444,8 @@ impl Device {
         Ended { number: self.number, id: entry.id, how, reason }
     }
 
-    /// Adds the commit to the batch, with the counters if they changed; from now on answers depend on it.
+    /// Adds the commit to the batch, together with any changed counters. Later responses wait until it is
+    /// durable.
     pub(super) fn commit(&mut self, mut commit: Commit, batch: &mut Batch, newest: &mut Position) {
         self.commit_counters(&mut commit);
         if !commit.is_empty() {
@@ -441,14 +454,14 @@ impl Device {
         }
     }
 
-    /// Adds the counters, if they changed, to a commit that is added to the batch at once.
+    /// Adds any changed counters to `commit`, which the caller must add to the batch immediately.
     pub(super) fn commit_counters(&mut self, commit: &mut Commit) {
         if self.flags.set(Flags::COUNTED, false) {
             commit.set(keys::counters(self.number), self.counts.to_bytes());
         }
     }
 
-    /// The record that says who it is.
+    /// Writes the device's record to `commit`.
     pub(super) fn set_record(&self, commit: &mut Commit) {
         commit.set(keys::device(&self.name), keys::device_value(self));
     }
@@ -458,7 +471,7 @@ impl Device {
 mod tests {
     use super::*;
 
-    /// A known idle device costs at most 300 bytes of the whole process, its keys in the store included.
+    /// An idle device may cost at most 300 bytes across the whole process, including its keys in the store.
     #[test]
     fn an_idle_device_is_small() {
         assert_eq!(size_of::<Option<Device>>(), 152);

@@ -1,5 +1,7 @@
-//! All devices that are known, by number and in the order of their names. There may be a million, most of them idle: a
-//! device stands in a chunk without a block of its own, and its name only there.
+//! The table of all devices, indexed by number and by name.
+//!
+//! There may be a million devices, most of them idle. They are therefore stored in chunks instead of
+//! individual allocations, and the name index holds only their numbers.
 
 use std::collections::BTreeMap;
 
@@ -8,29 +10,29 @@ use super::device::Device;
 use super::usage::{Sums, Usage};
 use crate::DeviceName;
 
-/// Devices in a chunk.
+/// The number of devices per chunk.
 const CHUNK: u32 = 32;
-/// Most numbers in one piece of the order of names.
+/// The maximum number of devices in one page of the name index.
 const PIECE_MAX: usize = 256;
 
 #[derive(Debug, Default)]
 pub(super) struct Devices {
-    /// By the number's upper part; numbers are given one after the other, so chunks are nearly full.
+    /// The devices, keyed by `number / CHUNK`. Numbers are assigned sequentially, so chunks are nearly full.
     chunks: BTreeMap<u32, Box<[Option<Device>]>>,
     names: Vec<Piece>,
     count: usize,
-    /// What all of them hold, but for the one that is lent.
+    /// The usage totals of all devices except `lent`.
     pub(super) sums: Sums,
-    /// The last one that may have been changed.
+    /// The device that was last borrowed mutably, and so may have changed.
     lent: Option<u32>,
 }
 
-/// A piece of the order of names.
+/// A page of the name index.
 #[derive(Debug)]
 struct Piece {
-    /// No name in it is before this one.
+    /// A lower bound for the names in this page.
     from: DeviceName,
-    /// In the order of their names; never empty.
+    /// Device numbers, sorted by name. Never empty.
     numbers: Vec<u32>,
 }
 
@@ -39,7 +41,8 @@ impl Devices {
         Self { sums: Sums::new(classes), ..Self::default() }
     }
 
-    /// Makes the sums anew for other classes; `evicted` says how many entries of a device are not in memory.
+    /// Recomputes the usage totals for a new set of classes. `evicted` returns the number of a device's
+    /// offloaded entries.
     pub(super) fn regroup(&mut self, classes: &Classes, evicted: impl Fn(u32) -> usize) {
         let mut sums = Sums::new(classes);
         for device in self.starting_at(0) {
@@ -49,7 +52,7 @@ impl Devices {
         (self.sums, self.lent) = (sums, None);
     }
 
-    /// What the members of a class hold, or all.
+    /// Returns the usage of one class, or of all devices if `class` is `None`.
     pub(super) fn usage(&self, class: Option<usize>) -> Usage {
         self.sums.get(class, self.lent.and_then(|number| self.get(number)))
     }
@@ -76,7 +79,7 @@ impl Devices {
         Some(device)
     }
 
-    /// The number of a device.
+    /// Returns the number of the device with this name.
     pub(super) fn number(&self, name: &DeviceName) -> Option<u32> {
         let (piece, at) = self.find(name).ok()?;
         Some(self.names[piece].numbers[at])
@@ -97,7 +100,7 @@ impl Devices {
     }
 
     pub(super) fn remove(&mut self, number: u32) -> Option<Device> {
-        // Taken out of the sums, and never added again.
+        // `get_mut` subtracts the device from the totals, and clearing `lent` keeps it from being added back.
         let name = self.get_mut(number)?.name;
         self.lent = None;
         if let Ok((piece, at)) = self.find(&name) {
@@ -115,7 +118,7 @@ impl Devices {
         Some(device)
     }
 
-    /// Those whose names are behind this one, in the order of the names.
+    /// Iterates in name order over the devices whose names sort after `name`.
     pub(super) fn after(&self, name: Option<&DeviceName>) -> impl Iterator<Item = &Device> + use<'_> {
         let (piece, at) = match name.map(|name| self.find(name)) {
             None => (0, 0),
@@ -128,23 +131,24 @@ impl Devices {
         first.iter().chain(rest).filter_map(|number| self.get(*number))
     }
 
-    /// Those with this number and higher ones, in the order of their numbers.
+    /// Iterates in numeric order over the devices from `number` upwards.
     pub(super) fn starting_at(&self, number: u32) -> impl Iterator<Item = &Device> {
         let chunks = self.chunks.range(number / CHUNK..).flat_map(|(_, chunk)| chunk.iter().flatten());
         chunks.filter(move |device| device.number >= number)
     }
 
-    /// All of them, in the order of their numbers. Not for changes to what they hold: the sums would miss these.
+    /// Iterates over all devices in numeric order. Do not use this to change their usage, because the totals
+    /// would not be updated.
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Device> {
         self.chunks.values_mut().flat_map(|chunk| chunk.iter_mut().flatten())
     }
 
-    /// Piece and place of a name, or those at which it would stand.
+    /// Returns the page and index of a name, or as the error, where it would be inserted.
     fn find(&self, name: &DeviceName) -> Result<(usize, usize), (usize, usize)> {
         let piece = self.names.partition_point(|piece| piece.from <= *name).saturating_sub(1);
         let numbers = self.names.get(piece).map_or(&[][..], |piece| &piece.numbers);
         let found = numbers.binary_search_by(|number| {
-            // Every number in the order has its device.
+            // Every number in the name index refers to an existing device.
             self.get(*number).map_or(std::cmp::Ordering::Less, |device| device.name.cmp(name))
         });
         found.map(|at| (piece, at)).map_err(|at| (piece, at))
@@ -154,7 +158,8 @@ impl Devices {
         let last = piece + 1 >= self.names.len();
         let full = self.names.get(piece).is_none_or(|found| found.numbers.len() >= PIECE_MAX);
         if full && last && self.names.get(piece).is_none_or(|found| at == found.numbers.len()) {
-            // Names that come in their order fill the pieces.
+            // Start a new page instead of splitting, so that names inserted in order fill their pages
+            // completely.
             self.names.push(Piece { from: name, numbers: vec![number] });
             return;
         }
@@ -200,7 +205,7 @@ mod tests {
     #[test]
     fn names_and_numbers_are_found() {
         let (mut devices, mut expected) = (Devices::default(), BTreeMap::new());
-        // Names in one order, in the other, and mixed; then every third one goes.
+        // Insert names in ascending, descending and mixed order, then remove every third one.
         let mixed = (0..3_000).map(|number| number * 7_919 % 3_000);
         for (number, name) in (5_000..6_000).chain((3_000..5_000).rev()).chain(mixed).map(name).enumerate() {
             devices.insert(Device::new(name, number as u32));
@@ -227,7 +232,7 @@ mod tests {
         assert!(devices.chunks.is_empty() && devices.names.is_empty());
     }
 
-    /// What an idle device costs here, with what malloc takes.
+    /// Checks the memory cost per idle device, including allocator overhead.
     #[test]
     fn an_idle_device_is_small() {
         let mut devices = Devices::default();
@@ -235,7 +240,7 @@ mod tests {
         (0..count).for_each(|number| devices.insert(Device::new(name(number), number)));
         let block = |bytes: usize| (bytes + 8).next_multiple_of(16);
         let chunk = block(CHUNK as usize * size_of::<Option<Device>>());
-        // A node of the map has eleven places for key and pointer, and may be half full.
+        // A B-tree node has eleven key and pointer slots, and may be only half full.
         let chunks = devices.chunks.len() * (chunk + 2 * (4 + 16 + 2));
         let names: usize = devices.names.iter().map(|piece| block(piece.numbers.capacity() * 4)).sum();
         let bytes = chunks + names + devices.names.capacity() * size_of::<Piece>();

@@ -1,4 +1,4 @@
-//! What time does: long polls end, messages are sent again, expired ones go (exactly-once.md#gateway-to-device).
+//! Timer handling: long-poll timeouts, resends and message expiry (exactly-once.md#gateway-to-device).
 
 use std::time::{Duration, Instant};
 
@@ -10,26 +10,27 @@ use super::queue::Expired;
 use super::{Area, AreaEffect};
 use crate::Now;
 
-/// Most messages that one step ends, and most devices that it looks at, before it continues later.
+/// The maximum number of messages deleted, and of devices examined, in one step.
 const STEP_MAX: usize = 1_000;
-/// Most messages of these devices that it looks at.
+/// The maximum number of messages examined in one step.
 const LOOKS_MAX: usize = 100_000;
-/// Wall time may run away from the monotonic clock by so much before expiry stops.
+/// The largest jump of the wall clock, relative to the monotonic clock, that does not pause expiry.
 const JUMP_MS: u64 = 60_000;
-/// For so long it stops.
+/// How long expiry is paused after a clock jump.
 const JUMP_PAUSE: Duration = Duration::from_secs(600);
-/// While something can expire the clocks are compared at least so often: a jump is seen when it happens.
+/// The maximum interval between comparisons of the two clocks while any message can expire, so that a jump is
+/// detected promptly.
 const WATCH_EVERY: Duration = Duration::from_secs(60);
 
-/// When the sweep for expired messages goes on, and what the clock did.
+/// The schedule of the expiry sweep, and the state for detecting clock jumps.
 #[derive(Debug)]
 pub(super) struct Sweep {
-    /// Not before.
+    /// The earliest time for the next sweep.
     next: Instant,
-    /// When the clocks were compared.
+    /// The time at which the clocks were last compared.
     last: Now,
     paused_until: Option<Instant>,
-    /// Devices that were looked at.
+    /// The number of devices examined.
     #[cfg(test)]
     pub(super) looked: usize,
 }
@@ -47,12 +48,12 @@ impl Sweep {
 }
 
 impl Area {
-    /// When [`Area::handle_timeout`] wants to be called.
+    /// Returns when [`Area::handle_timeout`] should be called next.
     pub fn poll_timeout(&self) -> Option<Instant> {
         let timer = self.timers.first().map(|(at, _)| *at);
         let sweep = self.index.first_ms().map(|at_ms| self.next_sweep(at_ms));
         let chores = self.has_chores().then_some(self.latest);
-        // While the sweep stands still, so does the time of what is parked.
+        // While the sweep is paused, parked messages do not time out either.
         let paused_until = self.sweep.paused_until;
         let parked = (!self.parked_numbers.is_empty()).then(|| self.parked.next_look());
         let parked = parked.map(|at| paused_until.map_or(at, |until| at.max(until)));
@@ -64,7 +65,7 @@ impl Area {
             .min()
     }
 
-    /// Time has come.
+    /// Runs the timers that are due, and one step of each background task.
     pub fn handle_timeout(&mut self, now: Now, batch: &mut Batch, out: &mut Vec<AreaEffect>) {
         self.latest = now.instant;
         let mut forced = 0;
@@ -78,7 +79,8 @@ impl Area {
                 live.timer = None;
             }
             forced += self.force_overdue(number, now, batch);
-            // Room in doubt may have come free where the batch could not be added to (the end of a refused message).
+            // A rejected message may have freed in-doubt capacity in `finish_reject`, which cannot add to the
+            // batch.
             self.serve_waiting(number, now, batch, out);
             let Some(device) = self.devices.get(number) else { continue };
             let over = device.link().and_then(|link| link.get).is_some_and(|get| get.until <= now.instant);
@@ -105,7 +107,7 @@ impl Area {
         self.call_in(now.instant, out);
     }
 
-    /// Whether the sweep stands still because the clock jumped, and until when.
+    /// Returns when the sweep resumes, if a clock jump has paused it.
     pub fn sweep_paused_until(&self) -> Option<Instant> {
         self.sweep.paused_until
     }
@@ -115,12 +117,12 @@ impl Area {
         self.sweep.next = self.sweep.next.min(self.latest);
     }
 
-    /// An operator says that the clock is right.
+    /// Resumes a paused sweep, after an operator has confirmed that the clock is correct.
     pub fn resume_sweep(&mut self) {
         self.sweep.paused_until = None;
     }
 
-    /// Ends messages of a device that have expired, at most so many; how many these were.
+    /// Completes up to `max` of a device's expired messages, and returns how many there were.
     pub(super) fn expire_some(&mut self, number: u32, max: usize, now: Now, batch: &mut Batch) -> usize {
         let Some(device) = self.devices.get_mut(number) else { return 0 };
         if device.flags.is(Flags::HELD) {
@@ -146,7 +148,8 @@ impl Area {
         entries.len()
     }
 
-    /// A device costs a look at what it has that can expire, and only when something of it may have expired.
+    /// Runs one step of the expiry sweep. It visits only devices that may have an expired message, and
+    /// examines only messages that can expire.
     fn sweep(&mut self, now: Now, batch: &mut Batch) {
         self.watch_clock(now);
         if self.sweep.next > now.instant || self.sweep.paused_until.is_some() {
@@ -156,7 +159,7 @@ impl Area {
         let (mut ended, mut devices, mut looks) = (0, 0, 0);
         while let Some(number) = self.index.first(now.wall_ms) {
             if ended >= STEP_MAX || devices >= STEP_MAX || looks >= LOOKS_MAX {
-                // There is more.
+                // More work remains, so continue in the next step.
                 self.sweep.next = now.instant;
                 return;
             }
@@ -170,11 +173,12 @@ impl Area {
         }
     }
 
-    /// When the sweep goes on if the first message expires at this time of the wall clock.
+    /// Returns when the sweep should run next, given that the first message expires at wall-clock time
+    /// `at_ms`.
     fn next_sweep(&self, at_ms: u64) -> Instant {
         let Sweep { next, last, paused_until, .. } = &self.sweep;
         let watch = last.instant + WATCH_EVERY;
-        // Far away is never, and is looked at with the clocks.
+        // An expiry too distant for an `Instant` is checked again at the next clock comparison.
         let first = last.instant.checked_add(Duration::from_millis(at_ms.saturating_sub(last.wall_ms)));
         let first = first.map_or(watch, |first| first.max(*next));
         paused_until.map_or(first, |until| until.max(first)).min(watch.max(*next))
@@ -192,13 +196,14 @@ impl Area {
         }
     }
 
-    /// Sets the device's timer to what comes first: the end of its wait, or the time to send again; or now, if its
-    /// wait could be served.
+    /// Sets the device's timer to its earliest deadline, or to the current time if its waiting GET can be
+    /// served.
     pub(super) fn set_timer(&mut self, number: u32) {
         self.set_timer_after(number, None);
     }
 
-    /// The same; what is due at `handled` was done, what is left of it (a window at once) comes a little later.
+    /// Like [`Self::set_timer`], after the deadlines up to `handled` were processed. Work that is still due,
+    /// such as a further window of resends, is scheduled slightly later.
     fn set_timer_after(&mut self, number: u32, handled: Option<Instant>) {
         let (resend_after, has_room) = (self.settings.resend_after, self.room_in_doubt(number) > 0);
         let Some(device) = self.devices.get_mut(number) else { return };
@@ -208,7 +213,7 @@ impl Area {
         let wait = live.link.as_ref().and_then(|link| link.get).map(|get| get.until);
         let wait = wait.map(|until| if servable { until.min(self.latest) } else { until });
         let resumed = live.link.as_ref().is_some_and(|link| link.resumed);
-        // A letter to the dead-letter queue is tried again whether the device is there or not.
+        // A dead letter is retried whether or not the device is connected.
         let again = live.doubt.values().filter(|doubt| resumed || doubt.rejected.is_some());
         let again = again.filter_map(|doubt| doubt.sent).min().map(|sent| sent + resend_after);
         let links = live.link.iter().chain(live.second_link.as_deref());

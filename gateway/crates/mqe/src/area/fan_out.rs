@@ -1,9 +1,11 @@
-//! A message to a whole class: one copy for each member, made in bounded steps.
+//! Copies a message that is addressed to a class to each member, in bounded steps.
 //!
-//! The original is taken in like any other message, into the sub-queue of a hidden record under the class's address. So every
-//! source hands it over as one message, however large the class is. The oldest original of a class then becomes a debt
-//! ([`Owed::Copies`]): the owner reads it and calls [`Area::fan_out`], as often as it takes. A step's copies and the name of
-//! the last member that it served are one unit, so that after a crash nobody is left out and nobody gets two.
+//! The original is accepted like any other message, into the queue of a hidden record under the class's
+//! address. A source therefore transfers one message, however large the class is.
+//!
+//! The oldest original of each class then becomes a pending action ([`Owed::Copies`]). The caller reads it
+//! and calls [`Area::fan_out`] until all copies are made. Each step commits its copies in one unit with the
+//! name of the last member served, so that a crash neither skips a member nor gives it two copies.
 
 use std::collections::BTreeMap;
 
@@ -18,18 +20,18 @@ use super::{Area, AreaEffect, Owed, Undelivered, Usage, keys};
 use crate::wire::Cursor;
 use crate::{DeviceMessage, DeviceName, Now};
 
-/// Most devices that one step looks at.
+/// The maximum number of devices examined in one step.
 const STEP_DEVICES_MAX: usize = 500;
-/// Bytes of copies after which a step ends.
+/// The total size of the copies at which a step stops.
 const STEP_BYTES_MAX: usize = 1 << 20;
 
-/// By the number of each class's hidden record: how far the original is that is being copied.
+/// The progress of the message that is being copied, by the number of each class's hidden record.
 pub(super) type FanOuts = BTreeMap<u32, Option<Progress>>;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Progress {
     id: Id,
-    /// Devices from this number on came after the copying had begun.
+    /// The first device number assigned after the copying began. Devices from this number on get no copy.
     newer: u32,
     copies: u32,
     last: Option<DeviceName>,
@@ -59,7 +61,8 @@ impl Progress {
 }
 
 impl Area {
-    /// Makes the next copies of a message for which [`Owed::Copies`] came. It comes again if there are more to make.
+    /// Makes the next copies of a message in response to [`Owed::Copies`]. The effect is emitted again if
+    /// copies remain.
     pub fn fan_out(
         &mut self,
         now: Now,
@@ -109,7 +112,7 @@ impl Area {
         } else if progress.copies > 0 && class.is_some() {
             self.paid(id, &mut commit);
         } else if let Some(record) = self.devices.get_mut(number) {
-            // The class has no member, or is not configured any more.
+            // The class has no members, or has been removed from the configuration.
             self.debts.renew(id, Owed::DeadLetter(Reason::UNKNOWN_OBJECT_Q_MGR), now.instant, &mut commit);
             record.count(Counter::DeadLettered, 1);
             record.commit_counters(&mut commit);
@@ -119,14 +122,15 @@ impl Area {
         self.unit_is_real(now, unit, batch, out);
     }
 
-    /// Messages to a class that not all of its members have got yet.
+    /// Returns the number of messages to a class that have not been copied to all members yet.
     pub fn fanning_out(&self, class: &str) -> usize {
         let number = DeviceName::of_class(class).ok().and_then(|address| self.devices.number(&address));
         let Some(record) = number.and_then(|number| self.devices.get(number)) else { return 0 };
         record.queue.len() + usize::from(self.is_copying(record.number))
     }
 
-    /// Returns the address of each class whose copying waits for space, with the number of copies made so far.
+    /// Returns the address of each class whose copying waits for space, with the number of copies made so
+    /// far.
     #[doc(hidden)]
     pub fn blocked_fan_outs(&self) -> impl Iterator<Item = (DeviceName, u32)> {
         self.fan_outs.iter().filter_map(|(number, progress)| {
@@ -135,7 +139,7 @@ impl Area {
         })
     }
 
-    /// The number of a class's hidden record, which is made with its first message.
+    /// Returns the number of a class's hidden record, creating the record for the first message.
     pub(super) fn class_record(
         &mut self,
         address: DeviceName,
@@ -148,7 +152,8 @@ impl Area {
         Ok(number)
     }
 
-    /// A class with an original that is next. They go one at a time, so that each member gets them in their order.
+    /// Returns a class record whose next message is ready to be copied. Messages are copied one at a time, so
+    /// that each member gets them in order.
     pub(super) fn next_fan_out(&self) -> Option<u32> {
         let waits = |number: u32| self.devices.get(number).is_some_and(|record| !record.queue.is_empty());
         self.fan_outs.keys().copied().find(|number| waits(*number) && !self.is_copying(*number))
@@ -160,7 +165,7 @@ impl Area {
             let (before, mut commit) = (record.queue.bytes(), Commit::default());
             let Some(entry) = record.queue.pop_first() else { return };
             self.index.left(record, before);
-            // It has no end of its own to count: each copy has one.
+            // No outcome is counted for the original, because each copy has its own.
             record.bytes -= u64::from(entry.length());
             self.bytes -= u64::from(entry.length());
             self.debts.add((entry.id, entry.place), record.name, Owed::Copies, now.instant, &mut commit);
@@ -171,12 +176,14 @@ impl Area {
         }
     }
 
-    /// By the debt, since a salvaged store may have lost the original.
+    /// Returns whether a message is being copied. This checks for the pending action, because a salvaged
+    /// store may have lost the original.
     fn is_copying(&self, number: u32) -> bool {
         self.fan_outs.get(&number).copied().flatten().is_some_and(|progress| self.debts.has(progress.id))
     }
 
-    /// The next names that begin as the class's pattern does, with the numbers of those that get a copy.
+    /// Returns the next names that start with the literal prefix of the class's pattern, each with its device
+    /// number if it gets a copy.
     fn next_members(&self, class: usize, progress: &Progress) -> Vec<(DeviceName, Option<u32>)> {
         let prefix = self.classes().named[class].pattern.split('*').next().unwrap_or_default();
         let first = DeviceName::new(prefix).ok().filter(|first| Some(*first) > progress.last);
@@ -196,8 +203,10 @@ impl Area {
             .collect()
     }
 
-    /// Writes a copy and gives its length; none if that has to wait. One that the member does not take ends in the same unit,
-    /// with a dead letter owed: neither a full device nor a full dead-letter queue holds up the rest of the class.
+    /// Writes a copy for one member and returns its length, or `None` if it must be retried later.
+    ///
+    /// A copy that the member refuses is completed in the same unit, with a pending dead letter. Thus neither
+    /// a full device nor a full dead-letter queue blocks the rest of the class.
     fn give_copy(
         &mut self,
         now: Now,
@@ -207,7 +216,8 @@ impl Area {
         commit: &mut Commit,
         batch: &mut Batch,
     ) -> Option<usize> {
-        // Originals that wait must not take the room without which they can never leave.
+        // Exclude queued originals from the limits, or they could use up the capacity that their own copies
+        // need.
         let mut originals = Usage::default();
         for record in self.fan_outs.keys().filter_map(|number| self.devices.get(*number)) {
             originals.messages += record.messages() as u64;
@@ -220,7 +230,8 @@ impl Area {
             .and_then(|_| self.total_room(length as u64, originals))
             .and_then(|()| self.make_room(number, now, length as u64, *name, batch));
         match room {
-            // One that has expired meanwhile ends as any other that waits, with its report.
+            // A copy that has already expired is queued anyway, so that it expires normally and gets its
+            // report.
             Ok(()) => drop(self.enter(now, (number, name), copy, envelope, unit, batch)),
             Err(refusal) if refusal.is_temporary() => return None,
             Err(refusal) => {
@@ -246,7 +257,8 @@ impl Area {
     }
 }
 
-/// A copy is addressed to its device: sent again from the dead-letter queue, it must not reach the whole class.
+/// Returns a copy that is addressed to one device, so that re-driving it from the dead-letter queue does not
+/// reach the whole class.
 fn copy_for(message: &DeviceMessage, address: &DeviceName, device: &DeviceName) -> DeviceMessage {
     let via = message.via_queue.to_string().replace('@', "/");
     let own =

@@ -1,5 +1,6 @@
-//! Messages that a device never settles: those that it releases repeatedly, those that it receives and never acknowledges,
-//! and those that stay in doubt (exactly-once.md#messages-that-are-never-settled). A bad link never counts as a failure.
+//! Poison message handling, for messages that a device releases repeatedly, receives without ever
+//! acknowledging, or leaves in doubt (exactly-once.md#messages-that-are-never-settled). A bad network link
+//! never counts as a failure.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -14,9 +15,10 @@ use super::queue::{DELIVERIES_MAX, Entry};
 use super::{Area, NoticeKind, Owed, keys};
 use crate::{DeviceName, Now, Uid};
 
-/// After this many unanswered deliveries in a hosted session, a message is a suspect.
+/// The number of unacknowledged deliveries in a hosted session after which a message is suspected of being
+/// poison.
 const UNANSWERED_MAX: u8 = 2;
-/// The number of failures of a message that has reached the delivery limit.
+/// The failure count that marks a message as having reached the delivery limit.
 const EXHAUSTED: u8 = u8::MAX;
 
 /// The unsuccessful deliveries of one message.
@@ -29,7 +31,8 @@ pub(super) struct Attempts {
     failures: u8,
     /// Whether a native device keeps closing its connection while this message is in flight. Not stored.
     is_suspected: bool,
-    /// A suspect's remaining time in doubt, kept so that a new connection does not restart it. Not stored.
+    /// The remaining in-doubt time of a suspected poison message, kept so that a new connection does not
+    /// restart it. Not stored.
     pub(super) time_left: Option<Duration>,
 }
 
@@ -48,7 +51,8 @@ impl Attempts {
     }
 }
 
-/// Returns whether the latest delivery of a message, which `entry` already counts, must be the last one in flight.
+/// Returns whether a message is suspected of being poison, so that nothing may be sent after it. `entry` must
+/// already count the latest delivery.
 pub(super) fn is_suspect(
     all: &BTreeMap<(u32, Id), Attempts>,
     number: u32,
@@ -64,8 +68,8 @@ pub(super) fn is_suspect(
 }
 
 impl Area {
-    /// Counts a delivery that the device received whole, with no other in flight, and did not settle. After `limit` of them,
-    /// the message becomes a dead letter instead of being delivered again.
+    /// Counts a delivery that the device received whole, with no other in flight, and did not settle. After
+    /// `limit` of them, the message becomes a dead letter instead of being delivered again.
     #[doc(hidden)]
     pub fn count_failed_delivery(&mut self, device: &DeviceName, uid: Uid, limit: u8, batch: &mut Batch) {
         let Ok(number) = self.own_number(device) else { return };
@@ -82,7 +86,8 @@ impl Area {
         self.commit(commit, batch);
     }
 
-    /// Makes suspects of messages that were in flight together, so that each is delivered alone.
+    /// Marks messages that were in flight together as suspected poison messages, so that each is delivered
+    /// alone.
     #[doc(hidden)]
     pub fn suspect(&mut self, device: &DeviceName, uids: &[Uid]) {
         let Ok(number) = self.own_number(device) else { return };
@@ -91,7 +96,7 @@ impl Area {
         }
     }
 
-    /// Keeps the remaining time in doubt of the suspects among messages that return to the queue.
+    /// Saves the remaining in-doubt time of each suspected message that is being requeued.
     pub(super) fn keep_time_in_doubt(&mut self, number: u32, undecided: &[(Id, InDoubt)], is_hosted: bool) {
         for (id, doubt) in undecided {
             if is_suspect(&self.attempts, number, &doubt.entry, is_hosted) {
@@ -101,7 +106,8 @@ impl Area {
         }
     }
 
-    /// Dead-letters the messages that have reached the delivery limit. The device has had its chance to settle them.
+    /// Dead-letters the messages that have reached the delivery limit. Call it only after the device has been
+    /// able to settle them.
     pub(super) fn end_exhausted(&mut self, number: u32, commit: &mut Commit) {
         let exhausted =
             self.attempts.range(of_device(number)).filter(|(_, attempts)| attempts.failures == EXHAUSTED);
@@ -110,7 +116,8 @@ impl Area {
         }
     }
 
-    /// The device releases a message. That counts if it is in doubt; at the limit it ends, and a dead letter is owed.
+    /// Counts the release of an in-doubt message. At the poison limit, the message is completed with a
+    /// pending dead letter.
     pub(super) fn count_release(&mut self, number: u32, id: Id, is_online: bool, commit: &mut Commit) {
         if !is_online && self.attempts.get(&(number, id)).is_some_and(|attempts| attempts.was_released_online)
         {
@@ -120,7 +127,7 @@ impl Area {
         let count =
             self.attempts.get(&(number, id)).map_or(1, |attempts| attempts.releases.saturating_add(1));
         if count < self.settings.classes.policy(&device.name).releases_max {
-            // A device that releases a message has survived it.
+            // The device evidently did not crash on this message, so reset its failures.
             self.change_attempts(number, id, commit, |attempts| {
                 *attempts =
                     Attempts { releases: count, was_released_online: is_online, ..Attempts::default() };
@@ -128,7 +135,7 @@ impl Area {
         } else {
             self.end_poison(number, id, &format!("was released {count} times"), commit);
         }
-        // More than one for each that comes, so that a connection that never ends gathers none.
+        // Prune more than one entry per release, so that they do not accumulate on a long-lived connection.
         self.forget_releases(number, 2, commit);
     }
 
@@ -164,7 +171,8 @@ impl Area {
         }
     }
 
-    /// Of a device's oldest counts, forgets those whose messages have ended. Its entries must be in memory.
+    /// Examines up to `oldest` of a device's oldest attempt counts, and removes those whose message is gone.
+    /// The device's entries must be in memory.
     pub(super) fn forget_releases(&mut self, number: u32, oldest: usize, commit: &mut Commit) {
         let Some(device) = self.devices.get(number) else { return };
         let in_doubt = |id: &Id| device.live.as_ref().is_some_and(|live| live.doubt.contains_key(id));
@@ -175,7 +183,8 @@ impl Area {
         }
     }
 
-    /// Ends what has been in doubt for too long. The device may never have got it, so it is kept as a dead letter.
+    /// Removes the messages that have been in doubt for too long, and returns their number. They become dead
+    /// letters, because the device may never have received them.
     pub(super) fn force_overdue(&mut self, number: u32, now: Now, batch: &mut Batch) -> usize {
         let Some(device) = self.devices.get(number) else { return 0 };
         let doubts = device.live.iter().flat_map(|live| live.doubt.values());
@@ -191,7 +200,8 @@ impl Area {
         self.force_ends(number, &ids, true, now, batch)
     }
 
-    /// Ends those of these messages that are in doubt, each with a tombstone; how many they were.
+    /// Forcibly removes the in-doubt messages among `ids`, leaving a tombstone for each. Returns how many
+    /// were removed.
     pub(super) fn force_ends(
         &mut self,
         number: u32,
@@ -208,7 +218,8 @@ impl Area {
             commit.set(keys::tombstone(number, *id), now.wall_ms.to_be_bytes().to_vec());
             self.bytes -= u64::from(doubt.entry.length());
             if dead_letter {
-                // A reason of its own: whoever sends it again must know that the device may have it.
+                // A distinct reason code warns the operator who re-drives the message that the device may
+                // already have it.
                 let owed = Owed::DeadLetter(doubt.rejected.unwrap_or(Reason::OUTCOME_PENDING));
                 let end = device.end_owing(
                     &doubt.entry,

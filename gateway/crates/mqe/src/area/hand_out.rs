@@ -1,4 +1,5 @@
-//! GET: a window of messages goes in doubt, under a durable mark, before any of its frames leaves (exactly-once.md#gateway-to-device).
+//! GET handling. A window of messages is placed in doubt, under a durable delivery mark, before any of its
+//! frames is sent (exactly-once.md#gateway-to-device).
 
 use std::time::Duration;
 
@@ -14,10 +15,10 @@ use super::{Area, AreaEffect, keys};
 use crate::frame::{Frame, MessageHead};
 use crate::{ConnId, Now, RequestId, Uid};
 
-/// Most expired messages that one GET ends on its way to those that are not.
+/// The maximum number of expired messages that one GET removes while searching for deliverable ones.
 const EXPIRED_MAX: usize = 1_000;
 
-/// What a GET asks for, within the limits.
+/// The number and total size of the messages that a GET requests.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Window {
     pub(super) request: RequestId,
@@ -25,16 +26,17 @@ pub(super) struct Window {
     pub(super) bytes: u32,
 }
 
-/// What a GET brought.
+/// The result of serving a GET.
 #[derive(Debug, Clone, Copy, Default)]
 struct Given {
     given: u32,
-    /// It stopped at so many expired ones that there may be others behind: the device asks again.
+    /// Whether the search stopped at [`EXPIRED_MAX`], so that deliverable messages may remain and the device
+    /// should ask again.
     more: bool,
 }
 
 impl Area {
-    /// A device asks for messages; without any it waits up to `wait_ms`.
+    /// Handles a GET. If no message is available, the request waits for up to `wait_ms`.
     #[expect(clippy::too_many_arguments, reason = "the body of GET, and where it goes")]
     pub fn get(
         &mut self,
@@ -62,7 +64,7 @@ impl Area {
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
     ) {
-        // One GET waits at a time: a new one ends the older.
+        // Only one GET waits at a time, so complete the previous one.
         self.end_wait(number, out);
         let limits = &self.settings.limits;
         let messages = messages.clamp(1, limits.window_messages_max);
@@ -77,7 +79,8 @@ impl Area {
         self.set_timer(number);
     }
 
-    /// Gives a waiting GET what there is now. Whether one waited and got something.
+    /// Delivers the available messages to a waiting GET. Returns whether a GET was waiting and has been
+    /// completed.
     pub(super) fn serve_waiting(
         &mut self,
         number: u32,
@@ -103,7 +106,7 @@ impl Area {
         true
     }
 
-    /// Ends a GET that waits, with nothing.
+    /// Completes a waiting GET with no messages.
     pub(super) fn end_wait(&mut self, number: u32, out: &mut Vec<AreaEffect>) {
         let link = self.devices.get_mut(number).and_then(|device| device.link_mut());
         if let Some(get) = link.and_then(|link| link.get.take()) {
@@ -155,7 +158,8 @@ impl Area {
             self.history.note(number, entry.id, Happened::HandedOut);
             let live = device.live();
             raised |= live.mark.raise(entry.priority, entry.id);
-            // Also for one that it covers already: after a restart the age in doubt counts from its time.
+            // Update the time even if the mark already covers the message, because after a restart the
+            // in-doubt age is measured from it.
             raised |= live.mark.when_ms != now.wall_ms;
             // MQTT allows a repeat only on a new connection.
             let sent = (!is_hosted).then_some(now.instant);
@@ -193,7 +197,7 @@ impl Area {
         Given { given: repeated + given.len() as u32, more: expired == EXPIRED_MAX }
     }
 
-    /// How many more messages the device's connection may have in doubt.
+    /// Returns how many more messages the device's connection may have in doubt.
     pub(super) fn room_in_doubt(&self, number: u32) -> u32 {
         let Some(device) = self.devices.get(number) else { return 0 };
         let room = self.settings.in_doubt_max.saturating_sub(device.in_doubt() as u32);
@@ -204,8 +208,9 @@ impl Area {
         }
     }
 
-    /// Sends again what was not confirmed in time, at most one window at once; it stays in doubt (exactly-once.md#gateway-to-device). What the
-    /// device refused is said again to the owner.
+    /// Resends messages that were not confirmed in time, at most one window per call. They stay in doubt
+    /// (exactly-once.md#gateway-to-device). For rejected messages, emits [`AreaEffect::DeadLetter`] again
+    /// instead.
     pub(super) fn resend(&mut self, number: u32, now: Now, out: &mut Vec<AreaEffect>) {
         let Some(device) = self.devices.get_mut(number) else { return };
         let (name, needs) = (device.name, device.newest());
@@ -240,10 +245,11 @@ impl Area {
         }
         let Some(conn) = conn else { return };
         if let Some(link) = device.link_mut().filter(|_| !again.is_empty()) {
-            // The connection has survived its suspect, so the messages behind it need not wait any longer.
+            // The connection stayed open despite the suspected message, so stop withholding the messages
+            // after it.
             link.suspect = None;
         }
-        // As they were handed out first.
+        // Resend in the original delivery order.
         again.sort_by_key(|entry| (std::cmp::Reverse(entry.priority), entry.id));
         for entry in &again {
             let head = message_head(self.uid(entry.id), entry, now);

@@ -1,4 +1,5 @@
-//! What happened to messages, for `trace`. Events go to a ring in memory, from which the caller may take them to keep.
+//! The message event history for `trace`. Events are recorded in an in-memory ring buffer, which the caller
+//! may drain in order to store them.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::num::NonZeroU16;
@@ -10,60 +11,61 @@ use store::history::Event as StoredEvent;
 use super::{Area, Counter};
 use crate::{DeviceName, Uid, digest};
 
-/// Of one trace, the newest: a message to a class has events for each member.
+/// The maximum number of events in one trace, of which the newest are kept. A message to a class has events
+/// for every member.
 const TRACED_MAX: usize = 1_000;
 
-/// What can happen to a message.
+/// An event in the life of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Happened {
-    /// It was written for its device.
+    /// The message was stored for its device.
     Stored,
-    /// It was written for a name that is no device.
+    /// The message was parked for an unknown device.
     Parked,
-    /// The unit in which it was written did not become real.
+    /// The unit that wrote the message was rolled back.
     Withdrawn,
-    /// It was sent to the device.
+    /// The message was sent to the device.
     HandedOut,
-    /// The device released it, or came back without it.
+    /// The message was requeued, because the device released it or reconnected without it.
     WaitsAgain,
-    /// It ended so; with the reason, if that is known here.
+    /// The message reached this final outcome, with a reason code if one is known.
     Ended(Counter, Option<NonZeroU16>),
-    /// No device took it, and it was thrown away for this reason.
+    /// No device accepted the message, and it was discarded with this reason code.
     Discarded(Option<NonZeroU16>),
 }
 
 impl Happened {
-    /// A reason as events keep it: those of MQ fit.
+    /// Converts a reason code to the 16-bit form used in events, which fits all of MQ's codes.
     pub fn reason(reason: Reason) -> Option<NonZeroU16> {
         u16::try_from(reason.0).ok().and_then(NonZeroU16::new)
     }
 }
 
-/// What a message is looked for by.
+/// The key by which a message is traced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Sought {
-    /// Its id in the store.
+    /// The message's id in the store.
     Id(Id),
-    /// Its name on the wire.
+    /// The message's uid, as the device sees it.
     Uid(Uid),
-    /// The MsgId of its descriptor.
+    /// The MsgId in the message's descriptor.
     MsgId(MsgId),
 }
 
-/// An event of a trace.
+/// One event in the result of a trace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Traced {
-    /// When: wall clock milliseconds.
+    /// The wall-clock time of the event, in milliseconds.
     pub at_ms: u64,
-    /// None if it was never stored for a device.
+    /// The id of the message, or `None` if it was never stored for a device.
     pub id: Option<Id>,
-    /// None also if the device is forgotten.
+    /// The device, or `None` if there was none or it has been removed.
     pub device: Option<DeviceName>,
-    /// What.
+    /// The kind of event.
     pub happened: Happened,
 }
 
-/// The end of a message.
+/// The final outcome of a message, to be recorded in the history.
 #[must_use = "give it to `History::ended`, or `trace` will not know of it"]
 pub(super) struct Ended {
     pub(super) number: u32,
@@ -76,7 +78,7 @@ pub(super) struct Ended {
 struct Event {
     at_ms: u64,
     id: Id,
-    /// Digest of the MsgId in a message's first event; else 0.
+    /// The digest of the MsgId in a message's first event, and 0 in all others.
     tag: u64,
     number: u32,
     happened: Happened,
@@ -85,7 +87,7 @@ struct Event {
 const NO_ID: Id = Id::from_u64(0);
 
 impl Event {
-    /// The numbers of kinds and counters are part of the stored history.
+    /// Encodes the event. The numeric values of kinds and counters are part of the stored format.
     fn stored(self) -> StoredEvent {
         let (kind, how, reason) = match self.happened {
             Happened::Stored => (0, 0, None),
@@ -117,7 +119,7 @@ impl Event {
     }
 }
 
-/// Collects the newest events of one message or one device. Offer it all events, oldest first.
+/// Collects the newest events of one message or one device. Pass it every event, oldest first.
 #[derive(Debug, Clone, Default)]
 pub struct HistorySearch {
     ids: BTreeSet<Id>,
@@ -136,7 +138,7 @@ impl HistorySearch {
         }
     }
 
-    /// Looks at an event from [`Area::take_history`].
+    /// Adds an event from [`Area::take_history`] to the results if it matches.
     pub fn offer(&mut self, event: &StoredEvent) {
         Event::of_stored(event).into_iter().for_each(|event| self.consider(event));
     }
@@ -166,9 +168,9 @@ impl HistorySearch {
 pub(super) struct History {
     events: VecDeque<Event>,
     events_max: usize,
-    /// The wall clock of the owner's turn.
+    /// The wall-clock time of the caller's current turn.
     pub(super) now_ms: u64,
-    /// Nothing is missing since then.
+    /// The time since which the history is complete.
     since_ms: u64,
 }
 
@@ -205,24 +207,24 @@ impl History {
 }
 
 impl Area {
-    /// The wall clock, for what is noted until it is said again.
+    /// Sets the wall-clock time for the events recorded from now on.
     pub fn set_wall_clock(&mut self, wall_ms: u64) {
         self.history.now_ms = wall_ms;
     }
 
-    /// Notes the end of a message that was never stored for a device.
+    /// Records the outcome of a message that was never stored for a device.
     pub fn note_undelivered(&mut self, msg_id: &MsgId, happened: Happened) {
         self.history.first(0, NO_ID, msg_id, happened);
     }
 
-    /// Notes that a device's put was accepted, or refused for a reason.
+    /// Records that a device's put was accepted, or refused with a reason code.
     pub fn note_put(&mut self, device: &DeviceName, msg_id: &MsgId, refused: Option<Reason>) {
         let how = if refused.is_some() { Counter::PutRefused } else { Counter::PutTaken };
         let number = self.devices.number(device).unwrap_or(0);
         self.history.first(number, NO_ID, msg_id, Happened::Ended(how, refused.and_then(Happened::reason)));
     }
 
-    /// What the ring has of a message, the oldest first.
+    /// Returns the events of a message that are in the ring buffer, oldest first.
     pub fn trace(&self, sought: Sought) -> Vec<Traced> {
         self.finish_search(self.search_message(sought))
     }
@@ -238,12 +240,13 @@ impl Area {
         Some(HistorySearch { device: Some(self.devices.number(device)?), ..HistorySearch::default() })
     }
 
-    /// Offers a search the events in the ring, and returns what it has found, the oldest first.
+    /// Adds the events in the ring buffer to a search, and returns its results, oldest first.
     pub fn finish_search(&self, search: HistorySearch) -> Vec<Traced> {
         self.finish_search_with_totals(search).0
     }
 
-    /// Like [`Area::finish_search`], and also counts all events of each kind, including those too old to be returned.
+    /// Like [`Area::finish_search`], and also counts all events of each kind, including those too old to be
+    /// returned.
     #[doc(hidden)]
     pub fn finish_search_with_totals(&self, search: HistorySearch) -> (Vec<Traced>, Vec<(Happened, u64)>) {
         let traced = |Event { at_ms, id, number, happened, .. }| Traced {
@@ -256,7 +259,7 @@ impl Area {
         (found.into_iter().map(traced).collect(), totals)
     }
 
-    /// Empties the ring if it has at least `count` events, or is half full.
+    /// Drains the ring buffer if it has at least `count` events or is half full.
     pub fn take_history(&mut self, count: usize) -> Vec<StoredEvent> {
         if self.history.events.len() < count.min(self.history.events_max / 2) {
             return Vec::new();
@@ -264,7 +267,7 @@ impl Area {
         self.history.events.drain(..).map(Event::stored).collect()
     }
 
-    /// The id that is meant; none for a MsgId, and for a uid that another store has given.
+    /// Returns the store id for a trace key, or `None` for a MsgId or for a uid from another store.
     pub fn id_sought(&self, sought: Sought) -> Option<Id> {
         match sought {
             Sought::Id(id) => Some(id),
@@ -273,7 +276,7 @@ impl Area {
         }
     }
 
-    /// Since when all events are remembered, and how many are at most.
+    /// Returns the time since which the history is complete, and the capacity of the ring buffer.
     pub fn history_reach(&self) -> (u64, usize) {
         (self.history.since_ms, self.history.events_max)
     }

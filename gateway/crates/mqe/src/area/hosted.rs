@@ -1,13 +1,16 @@
-//! Hosted sessions: the protocol state that the gateway keeps for MQTT and HTTP devices (exactly-once.md#mqtt-and-http).
+//! Hosted sessions: the protocol state that the gateway keeps for MQTT and HTTP devices
+//! (exactly-once.md#mqtt-and-http).
 //!
-//! A native device says in RESUME what it has stored. These devices cannot, so each message that is handed out gets a durable
-//! [`Slot`] with a packet id. It stays in doubt across connections and restarts, and is repeated under the same id.
+//! A native device reports in RESUME which messages it has stored. MQTT and HTTP devices cannot, so each
+//! message sent to them gets a durable [`Slot`] with a packet id. The message stays in doubt across
+//! connections and restarts, and is resent with the same packet id.
 //!
-//! MQTT and HTTP keep their states apart, and a device can have one connection of each. `receiver` decides which of them
-//! gets the messages.
+//! MQTT and HTTP have separate state, and a device can have one connection of each. `receiver` decides which
+//! of them gets the messages.
 //!
-//! The caller's path: [`Area::login`], [`Area::introduce`], [`Area::hello`]; on WELCOME, [`Area::take_joined`]; then
-//! [`Area::steps`]. Puts take the native path, with sequence numbers that the caller assigns.
+//! The caller calls [`Area::login`], [`Area::introduce`] and [`Area::hello`], then [`Area::take_joined`] on
+//! WELCOME, and [`Area::steps`] from then on. Puts take the native path, with sequence numbers that the
+//! caller assigns.
 
 mod receiver;
 mod session;
@@ -32,10 +35,10 @@ pub use wills::WillId;
 
 /// The incarnation of HTTP puts that the device does not number. It is never issued.
 pub(super) const UNNUMBERED: Incarnation = Incarnation(0);
-/// The most sessions that one step saves.
+/// The maximum number of sessions saved in one step.
 const STEP_MAX: usize = 1_000;
 
-/// What a device asks for when it opens a hosted session.
+/// The parameters with which a device opens a hosted session.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Join {
@@ -45,13 +48,13 @@ pub struct Join {
     pub clean: bool,
     /// Seconds for which the session outlives the connection; `u32::MAX` is for ever.
     pub expiry_s: u32,
-    /// The most messages that the device accepts before it acknowledges one.
+    /// The maximum number of unacknowledged messages that the device accepts.
     pub window: u32,
     /// A put to make if the connection is lost, and its delay in seconds.
     pub will: Option<(Put, u32)>,
 }
 
-/// A hosted session as a new connection finds it.
+/// The state of a hosted session at the start of a connection.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Joined {
@@ -77,7 +80,7 @@ pub struct Joined {
 pub(super) struct Hosted {
     pub(super) sessions: BTreeMap<u32, Session>,
     pub(super) wills: wills::Wills,
-    /// What was introduced for a HELLO that has not been answered.
+    /// The arguments of [`Area::introduce`], for each connection whose HELLO has no response yet.
     pub(super) introduced: BTreeMap<ConnId, (DeviceId, Option<Box<Join>>)>,
     pub(super) joined: BTreeMap<ConnId, Joined>,
     /// Sessions whose stored state lacks the time at which their connection ended.
@@ -97,7 +100,8 @@ impl Hosted {
 }
 
 impl Area {
-    /// Gives the id, and for a hosted session the terms, of the HELLO that follows on this connection.
+    /// Supplies the device id and, for a hosted session, the session parameters for the next HELLO on this
+    /// connection.
     pub fn introduce(&mut self, conn: ConnId, id: DeviceId, join: Option<Box<Join>>) {
         if join.is_some() || id != id.name().into() {
             self.hosted.introduced.insert(conn, (id, join));
@@ -136,7 +140,7 @@ impl Area {
                 self.notices.tell(device.name, NoticeKind::PossiblyBoth, text);
             }
         } else if device.given == UNNUMBERED {
-            // A move checks this to find out whether the device has connected here.
+            // A move treats a nonzero incarnation as evidence that the device has connected here.
             device.given = Incarnation(1);
             device.set_record(&mut commit);
         }
@@ -186,7 +190,7 @@ impl Area {
 
     /// Returns whether there is no MQTT session to resume. The device must have no other MQTT connection.
     fn session_has_expired(&self, number: u32, session: &Session) -> bool {
-        // A move brings only the last-seen time, which is rounded down to seconds.
+        // After a move only the last-seen time is available, which is rounded down to seconds.
         let ended_ms = session.ended_ms.or_else(|| self.seen.of(number)).unwrap_or(self.history.now_ms);
         let absent_s = self.history.now_ms.saturating_sub(ended_ms) / 1_000;
         session.expiry_s == 0 || absent_s > session.expiry_s.into()
@@ -211,19 +215,19 @@ impl Area {
         session.slots.retain_mut(|slot| {
             slot.id = local.get(&self.uid(slot.id)).map_or(slot.id, |uid| uid.id);
             if slot.qos == 0 {
-                // It may have been sent, and is never sent twice.
+                // A QoS 0 message may already have been sent, and must never be sent twice.
                 self.end_unconfirmed(number, slot.id, commit);
                 return false;
             }
             let has_ended = !self.is_in_doubt(number, slot.id);
-            // The device may hold the packet id of a message that was ended by force. Only PUBREL frees it.
+            // The device may still hold the packet id of a forcibly removed message. Only PUBREL frees it.
             slot.received |= has_ended;
             slot.sent = slot.received;
             slot.qos == 2 || !has_ended
         });
     }
 
-    /// Lets what is in doubt without a slot wait again.
+    /// Requeues the in-doubt messages that have no slot.
     fn return_unslotted(&mut self, number: u32, session: &Session, is_new: bool, commit: &mut Commit) {
         let Some(device) = self.devices.get_mut(number) else { return };
         let has_slot = |id: &Id| session.slots.iter().any(|slot| slot.id == *id);
@@ -237,7 +241,8 @@ impl Area {
         self.wait_again(number, undecided, is_new);
     }
 
-    /// Ends a message that was sent at QoS 0. It counts as delivered, but nobody has confirmed that, so there is no report.
+    /// Deletes a message that was sent at QoS 0. It counts as delivered, but gets no report because the
+    /// delivery is unconfirmed.
     fn end_unconfirmed(&mut self, number: u32, id: Id, commit: &mut Commit) {
         let Some(device) = self.devices.get_mut(number) else { return };
         let Some(doubt) = device.live().doubt.remove(&id) else { return };
@@ -263,7 +268,7 @@ impl Area {
         }
     }
 
-    /// Starts the session's expiry and the will's delay, if it is an MQTT connection that has ended.
+    /// Starts the session's expiry and the will's delay, if the closed connection was an MQTT one.
     pub(super) fn link_lost(&mut self, number: u32, link: &Link) {
         let session = self.hosted.sessions.get_mut(&number);
         let Some(session) = session.filter(|_| link.protocol == Some(Protocol::Mqtt)) else { return };

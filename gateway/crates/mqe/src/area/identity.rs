@@ -1,6 +1,8 @@
-//! Binds each device to one id, so that `SHOP-1` and `SHOP:1`, which are both `SHOP_1` in MQ, never share a queue.
+//! Binds each device to one id, so that `SHOP-1` and `SHOP:1`, which are both `SHOP_1` in MQ, never share a
+//! queue.
 //!
-//! Only an id that differs from the name is stored. A device that has connected without one is bound to its name.
+//! Only an id that differs from the name is stored. A device that has connected without one is bound to its
+//! name.
 
 use store::{Batch, Commit};
 

@@ -1,4 +1,5 @@
-//! Messages come in: written ahead in the unit of a hand-over, visible when the unit is real.
+//! Accepts new messages for devices. A message is written ahead in the unit of its transfer, and becomes
+//! visible when that unit commits.
 
 use std::collections::BTreeSet;
 
@@ -16,80 +17,80 @@ use crate::frame::{Frame, HEAD_BYTES};
 use crate::message::ENVELOPE_BYTES_MAX;
 use crate::{DeviceMessage, DeviceName, Now, RequestId, Uid, digest};
 
-/// Bytes of a MESSAGE frame that are neither envelope nor payload.
+/// The size of a MESSAGE frame without its envelope and payload.
 const MESSAGE_HEAD_BYTES: usize = HEAD_BYTES + Uid::LENGTH + 1 + 1 + 8 + 4;
 
-/// What became of a message that was offered.
+/// The result of accepting a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Accepted {
-    /// Written; visible when its unit is real.
+    /// The message was written, and becomes visible when its unit commits.
     Stored(Uid),
-    /// It had expired; its unit counts it as taken and expired.
+    /// The message had already expired. Its unit counts it as accepted and expired.
     Expired,
 }
 
-/// Why the area does not take a message; the undelivered rule decides.
+/// The reason why a message was refused. The undelivered rule decides what happens to the message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Undelivered {
-    /// The device is not known and may not enrol itself.
+    /// The device is unknown and may not enrol automatically.
     #[error("device {device} is not known and matches no onboarding pattern")]
     UnknownDevice {
         /// The device.
         device: DeviceName,
     },
-    /// The name of the queue cannot be one.
+    /// The queue name is invalid.
     #[error("the queue name {name:?} for device {device} is not valid")]
     BadQueueName {
         /// The device.
         device: DeviceName,
-        /// The name.
+        /// The invalid queue name.
         name: String,
     },
-    /// The device has as many messages or bytes as it may.
+    /// The device has reached its message or byte limit.
     #[error("device {device} holds {messages} messages and {bytes} bytes, which is its limit")]
     Full {
         /// The device.
         device: DeviceName,
-        /// Its messages.
+        /// The number of messages that the device holds.
         messages: usize,
-        /// Its bytes.
+        /// The total size of the device's messages.
         bytes: u64,
     },
-    /// The members of the device's class have as many messages or bytes as they may.
+    /// The device's class has reached its message or byte limit.
     #[error("class {class} holds {messages} messages and {bytes} bytes, which is its limit")]
     ClassFull {
         /// The class.
         class: String,
-        /// Its messages.
+        /// The number of messages that the class holds.
         messages: u64,
-        /// Their bytes.
+        /// The total size of the class's messages.
         bytes: u64,
     },
-    /// It is for a class that is not configured.
+    /// The message is addressed to a class that is not configured.
     #[error("{address} is not the address of a class")]
     UnknownClass {
         /// The address.
         address: DeviceName,
     },
-    /// An operator has closed the device for new messages.
+    /// An operator has disabled the device or is removing it.
     #[error("device {device} does not accept messages: it is disabled or being removed")]
     Disabled {
         /// The device.
         device: DeviceName,
     },
-    /// All devices together have as many messages as they may.
+    /// The gateway-wide message limit is reached.
     #[error(
         "all devices together hold {messages} messages, which is their limit ([devices] total_messages_max)"
     )]
     TooMany {
-        /// Messages of all devices.
+        /// The number of messages across all devices.
         messages: u64,
     },
-    /// All devices together have as many bytes as they may.
+    /// The gateway-wide byte limit is reached.
     #[error("all devices together hold {bytes} bytes, which is their limit ([devices] total_bytes_max)")]
     AllFull {
-        /// Bytes of all devices.
+        /// The total size of the messages of all devices.
         bytes: u64,
     },
     /// The disk is full.
@@ -100,34 +101,35 @@ pub enum Undelivered {
         /// The device.
         device: DeviceName,
     },
-    /// It has as many as it may, but some have expired: they end when its entries are in memory.
+    /// The device is at its limit, but its entries are still being loaded. Expired messages among them may
+    /// free capacity.
     #[error("the index entries of device {device} are not loaded yet")]
     NotInMemory {
         /// The device.
         device: DeviceName,
     },
-    /// The park area holds as much as it may.
+    /// The park area is full.
     #[error("the park area holds {messages} messages and {bytes} bytes, which is its limit")]
     ParkFull {
-        /// Messages in it.
+        /// The number of parked messages.
         messages: u64,
-        /// Their bytes.
+        /// The total size of the parked messages.
         bytes: u64,
     },
-    /// It does not fit into a frame, or is longer than a device's message may be.
+    /// The message exceeds the frame size or the maximum size of a device message.
     #[error("a message of {bytes} bytes for device {device} is longer than {max}")]
     TooBig {
         /// The device.
         device: DeviceName,
-        /// Payload and envelope.
+        /// The combined size of the payload and envelope.
         bytes: usize,
-        /// The most.
+        /// The size limit that was exceeded.
         max: usize,
     },
 }
 
 impl Undelivered {
-    /// The reason for the dead-letter header.
+    /// Returns the reason code for the dead-letter header.
     pub fn reason(&self) -> Reason {
         match self {
             Self::UnknownDevice { .. } => Reason::UNKNOWN_REMOTE_Q_MGR,
@@ -144,7 +146,7 @@ impl Undelivered {
         }
     }
 
-    /// Whether it may go later without anybody doing anything: the whole intake waits
+    /// Returns whether the condition can clear without intervention. In that case all intake waits
     /// (store.md#a-full-or-failing-disk).
     pub fn is_temporary(&self) -> bool {
         matches!(
@@ -154,16 +156,16 @@ impl Undelivered {
     }
 }
 
-/// What was written in a unit that is not real yet.
+/// The messages written in a unit that has not committed yet.
 #[derive(Debug, Default)]
 pub(super) struct OpenUnit {
-    /// In the order of their ids.
+    /// The stored messages, in id order.
     pub(super) stored: Vec<Written>,
-    /// Devices whose message had expired, one for each: these are only counted.
+    /// The device number of each message that had already expired. Such messages are counted but not stored.
     expired: Vec<u32>,
 }
 
-/// A message of an open unit.
+/// A message in an open unit.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Written {
     pub(super) number: u32,
@@ -171,8 +173,8 @@ pub(super) struct Written {
 }
 
 impl Area {
-    /// Takes a message for a device in a unit: its record is written ahead, nobody sees it until
-    /// [`Area::unit_is_real`]. A device that may enrol itself is created.
+    /// Accepts a message for a device as part of `unit`. The record is written ahead, and stays invisible
+    /// until [`Area::unit_is_real`]. An unknown device is created if it may enrol automatically.
     pub fn accept(
         &mut self,
         now: Now,
@@ -195,11 +197,11 @@ impl Area {
         self.write_ahead(now, (number, &device), message, envelope, unit, batch)
     }
 
-    /// The envelope of a message, if it can be one for a device.
+    /// Checks the disk space and the message's queue name and size, and returns its encoded envelope.
     pub(super) fn fits(&self, device: &DeviceName, message: &DeviceMessage) -> Result<Bytes, Undelivered> {
         let device = *device;
         if self.is_short() {
-            // Before anything is decided: what is refused for good needs room in the dead-letter queue.
+            // Check this first, because a permanent refusal needs disk space for its dead letter.
             return Err(Undelivered::NoRoom { device });
         }
         if message.queue.is_blank() || !message.queue.is_valid() {
@@ -219,7 +221,7 @@ impl Area {
         Ok(envelope)
     }
 
-    /// Writes a message ahead for a device that has a number.
+    /// Checks the limits and writes a message ahead, for a device that already has a record.
     pub(super) fn write_ahead(
         &mut self,
         now: Now,
@@ -241,7 +243,7 @@ impl Area {
         Ok(Accepted::Stored(self.enter(now, (number, device), message, envelope, unit, batch)))
     }
 
-    /// Adds a message for which there is room to an open unit.
+    /// Adds a message that has passed the limit checks to an open unit.
     pub(super) fn enter(
         &mut self,
         now: Now,
@@ -262,7 +264,7 @@ impl Area {
         self.uid(entry.id)
     }
 
-    /// Writes the record of a message as the device's policy wants it.
+    /// Writes the record of a message, applying the device's policy.
     pub(super) fn write_record(
         &mut self,
         now: Now,
@@ -274,7 +276,7 @@ impl Area {
     ) -> Entry {
         let policy = self.classes().policy(device);
         let (bytes, reports) = (envelope.len() + message.payload.len(), wants_reports(message));
-        // The age limit is a cap on the expiry, as MQ's CAPEXPRY is: it needs no sweep of its own.
+        // The age limit caps the expiry, like MQ's CAPEXPRY, so it needs no separate sweep.
         let aged_ms = policy.age_max.map(|age| now.wall_ms.saturating_add(age.as_millis() as u64));
         let expiry_ms =
             [message.expiry_ms.filter(|at| *at != 0), aged_ms].into_iter().flatten().min().unwrap_or(0);
@@ -301,18 +303,19 @@ impl Area {
             .with_reports(reports)
     }
 
-    /// Devices for which messages of a unit had expired: for the note of one that is prepared.
+    /// Returns the device number of each message in a unit that had already expired, for storing with the
+    /// unit when it is prepared.
     pub fn unit_expired(&self, unit: UnitId) -> Vec<u32> {
         self.units.get(&unit).map(|unit| unit.expired.clone()).unwrap_or_default()
     }
 
-    /// What the note of a prepared unit said.
+    /// Restores the list from [`Area::unit_expired`] that was stored with a prepared unit.
     pub fn adopt_expired(&mut self, unit: UnitId, expired: Vec<u32>) {
         self.units.entry(unit).or_default().expired = expired;
     }
 
-    /// Adds the counts of the unit to its commit, of messages that had expired, and since when messages are parked. Called
-    /// once, in the turn and just before the commit is added to the batch.
+    /// Adds the unit's bookkeeping to its commit: the counts of expired messages, and the times at which
+    /// messages were parked. Call it once, in the same turn, just before the commit is added to the batch.
     pub fn seal_unit(&mut self, now: Now, unit: UnitId, commit: &mut Commit) {
         let Some(OpenUnit { stored, expired }) = self.units.get(&unit) else { return };
         self.arrivals.save(commit);
@@ -320,7 +323,8 @@ impl Area {
         for Written { number, entry } in stored {
             let live = self.devices.get_mut(*number).and_then(|device| device.live.as_deref_mut());
             if let Some(live) = live.filter(|live| live.mark.covers(entry.priority, entry.id)) {
-                // The unit was open for long: after a restart it must not look handed out (exactly-once.md#gateway-to-device).
+                // A newer message was sent while the unit was open. Exclude this one from the mark, so that
+                // it does not appear sent after a restart (exactly-once.md#gateway-to-device).
                 live.mark.except.insert(entry.id);
                 marks.insert(*number);
             }
@@ -346,7 +350,8 @@ impl Area {
         }
     }
 
-    /// The unit's commit was added to the batch: its messages are visible, and go out to those who wait.
+    /// Makes a unit's messages visible, and delivers them to waiting devices. Call it after the unit's commit
+    /// was added to the batch.
     pub fn unit_is_real(&mut self, now: Now, unit: UnitId, batch: &mut Batch, out: &mut Vec<AreaEffect>) {
         let Some(OpenUnit { stored, expired }) = self.units.remove(&unit) else { return };
         for number in expired {
@@ -354,7 +359,7 @@ impl Area {
                 device.changed(batch.position(), &mut self.newest);
             }
         }
-        // In the order in which the devices first appear.
+        // The affected devices, in order of first appearance.
         let mut touched: Vec<(u32, bool)> = Vec::new();
         let mut seen = BTreeSet::new();
         for Written { number, entry } in stored {
@@ -375,7 +380,8 @@ impl Area {
         }
     }
 
-    /// The unit will never be real. Gives what it had written, for the end of the unit in the store.
+    /// Rolls back a unit. Returns the deletions of its messages, which the caller needs to abort the unit in
+    /// the store.
     pub fn unit_dropped(&mut self, unit: UnitId) -> Vec<Kill> {
         let mut kills = Vec::new();
         for Written { number, entry } in self.units.remove(&unit).unwrap_or_default().stored {
@@ -406,18 +412,18 @@ impl Area {
     }
 }
 
-/// What the store keeps beside the message: hashes of its ids, and in the lowest bit of the second whether its sender wants
-/// to hear of its end.
+/// Returns the tags that the store keeps with a message: digests of its MsgId and CorrelId. The lowest bit of
+/// the second tag is set if the sender requested a delivery or expiry report.
 fn tags(message: &DeviceMessage, reports: bool) -> [u64; 2] {
     let md = &message.descriptor;
     let reports = u64::from(reports);
     [digest(&md.msg_id.0), (digest(&md.correl_id.0) & !REPORTS_TAG) | reports]
 }
 
-/// The bit of the second tag.
+/// The bit in the second tag that marks a report request.
 pub(super) const REPORTS_TAG: u64 = 1;
 
-/// Whether the message requests a report on its delivery or expiry.
+/// Returns whether the message requests a report on its delivery or expiry.
 fn wants_reports(message: &DeviceMessage) -> bool {
     message.descriptor.report.intersects(ReportOptions::COD | ReportOptions::EXPIRATION)
 }

@@ -1,31 +1,32 @@
-//! The keyed state of the area in the store: keys that begin with `d`, and their values. Big-endian.
+//! The layout of the area's keyed state in the store. All keys start with `d`, and all integers are
+//! big-endian.
 //!
 //! | key | value |
 //! |---|---|
-//! | `dD` name | version, number, incarnations given and in force, session of the last RESUME, flags; its standing, unless that is the default |
-//! | `dA` number | digest of the former token, while a rotation is open |
-//! | `dB` number | of a class: id of the message that is being copied, first number that is too new, copies made, last name served |
-//! | `dH` number id | how often the message was released; optionally how often it was received and not settled, and 1 if the last release was made online |
-//! | `dM` number | mark: when, then priority and order key of each; 255 and the id of those below it that were not handed out |
-//! | `dS` id | when the messages from this id on began to come |
-//! | `dL` chunk | when 64 devices were last there, in seconds |
-//! | `dC` number | counters; there from the first one on that is not 0. The first is not used: what was taken in follows from the others |
-//! | `dP` number incarnation | put mark: highest sequence, gaps below it, refusals, and puts that wait for an entry of the outbox |
-//! | `dT` number id | tombstone: when |
-//! | `dX` number | purge: up to which id, then the ids that stay |
-//! | `dO` id | owed for a message that has ended: what (1), reason (4), the device's name |
-//! | `dK` number id | parked message: when |
-//! | `dV` number | of a device that has moved or is moving: role, other gateway, move, receipts (`moving/stay.rs`) |
-//! | `dW` number id | the uid under which the device may have a message that came in doubt |
-//! | `dG` name | of a device that was removed: the moves that had brought it, for a month |
-//! | `dU` number | the device's id, if that differs from its name |
-//! | `dQ` number | hosted session: protocols, expiry, last packet id, incarnation of numbered puts, subscriptions, slots; when the MQTT connection ended, if it has |
+//! | `dD` name | device record: version, number, highest and active incarnation, session of the last RESUME, flags, and the access state unless it is the default |
+//! | `dA` number | digest of the previous token, during a rotation |
+//! | `dB` number | class fan-out: id of the message being copied, first device number that gets no copy, copies made, last name served |
+//! | `dH` number id | release count of the message; optionally its count of received but unsettled deliveries, and 1 if the last release was made online |
+//! | `dM` number | delivery mark: time, then pairs of priority and order key; priority 255 marks an id below the mark that was never sent |
+//! | `dS` id | arrival time of the messages from this id on |
+//! | `dL` chunk | last-seen times of 64 devices, in seconds |
+//! | `dC` number | counters, present once any is nonzero. The first (accepted) is unused, because it is derived from the others |
+//! | `dP` number incarnation | put history: highest sequence, gaps below it, refusals, and puts that wait for an outbox entry |
+//! | `dT` number id | tombstone: creation time |
+//! | `dX` number | purge: highest covered id, then the ids that are kept |
+//! | `dO` id | pending report for a completed message: kind (1 byte), reason (4 bytes), device name |
+//! | `dK` number id | time at which the message was parked |
+//! | `dV` number | move state: role, peer gateway, move id, receipts (see `Stay`) |
+//! | `dW` number id | the uid by which the device may know a message that was in doubt when it moved here |
+//! | `dG` name | the moves that brought a since removed device here, kept for a month |
+//! | `dU` number | the device's id, if it differs from its name |
+//! | `dQ` number | hosted session: protocols, expiry, last packet id, incarnation of numbered puts, subscriptions, slots, and the time at which the MQTT connection closed, if it has |
 //! | `dR` number packet | the put that holds a QoS 2 packet id of the device: sequence, digest |
-//! | `dZ` number serial | correlation data of a request of the device |
-//! | `dY` number session | a will: a PUT frame without its length, whose request id is the delay |
-//! | `dE` | counters of devices that are forgotten: removed, or never known |
-//! | `dI` | identities of the store, each with its first start |
-//! | `dN` | the number of the next device |
+//! | `dZ` number serial | correlation data of one of the device's requests |
+//! | `dY` number session | will: a PUT frame without its length prefix, with the delay as its request id |
+//! | `dE` | accumulated counters of removed and unknown devices |
+//! | `dI` | identities of the store, each with the first start that used it |
+//! | `dN` | the next device number |
 
 use bytes::{Buf, BufMut};
 use store::Id;
@@ -143,7 +144,8 @@ pub(super) fn will(number: u32, session: u64) -> Vec<u8> {
     [WILL, &number.to_be_bytes(), &session.to_be_bytes()].concat()
 }
 
-/// Number and what follows it, of a key behind its two letters.
+/// Parses the part of a key after its two-letter prefix into the device number and the suffix, which is 0 if
+/// absent.
 pub(super) fn numbered(key: &[u8]) -> Option<(u32, u64)> {
     let mut rest = key.get(2..)?;
     let number = rest.try_get_u32().ok()?;
@@ -189,7 +191,7 @@ pub(super) fn device_from(name: DeviceName, value: &[u8]) -> Result<Device, Deco
     Ok(device)
 }
 
-/// In a mark, in the place of a priority: this message was not handed out.
+/// The priority value that marks an exception in a stored delivery mark: a message that was never sent.
 const EXCEPT: u8 = 0xFF;
 
 pub(super) fn mark_value(mark: &Mark) -> Vec<u8> {

@@ -1,7 +1,7 @@
-//! Limits of a device, of its class and of all, and what happens at them.
+//! Enforces the per-device, per-class and gateway-wide limits.
 //!
-//! Old messages are displaced when the unit of the new ones is real, not when they are offered: a batch that is backed out
-//! has cost nothing.
+//! Old messages are displaced when the unit with the new ones commits, not when they are offered. A batch
+//! that is backed out therefore loses no messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,42 +11,46 @@ use super::counters::Counter;
 use super::{Area, Class, Classes, NoticeKind, Owed, Policy, Role, Undelivered, Usage, WhenFull};
 use crate::{DeviceName, Now};
 
-/// Most messages that one step ends to make room.
+/// The maximum number of messages removed in one step to free capacity.
 const STEP_MAX: usize = 1_000;
-/// The high- and the low-water mark, in percent of a limit: MQ's defaults of QDEPTHHI and QDEPTHLO.
+/// The high and low water marks, as a percentage of a limit. They match MQ's defaults for QDEPTHHI and
+/// QDEPTHLO.
 const HIGH_PERCENT: u64 = 80;
 const LOW_PERCENT: u64 = 20;
 
-/// Devices that are near their limits, or beyond.
+/// Tracks the devices that are near or over their limits.
 #[derive(Debug, Default)]
 pub(super) struct Crowded {
-    /// What was last told of each, so that a change of state is one notice.
+    /// The last notice issued for each device, so that each change of state produces only one.
     pub(super) told: BTreeMap<u32, NoticeKind>,
-    /// Those of which more must be displaced.
+    /// Devices that still have messages to displace.
     pub(super) over: BTreeSet<u32>,
-    /// An upper bound of the bytes that the devices' messages take in the store, if some may share a body file.
+    /// An upper bound on the disk space that the devices' messages use, or `None` if no messages can share a
+    /// body file.
     pub(super) stored_bytes: Option<u64>,
 }
 
 impl Area {
-    /// The classes and their policies.
+    /// Returns the classes and their policies.
     pub fn classes(&self) -> &Classes {
         &self.settings.classes
     }
 
-    /// Each class with what its members hold.
+    /// Returns each class with the total usage of its members.
     pub fn class_usage(&self) -> impl Iterator<Item = (&Class, Usage)> {
         self.classes().named.iter().enumerate().map(|(at, class)| (class, self.devices.usage(Some(at))))
     }
 
-    /// Sets the bytes that the whole store holds, or `None` if it has no body files. The gateway-wide limit counts no more than
-    /// that, so a body that many copies share counts once. Call it between batches.
+    /// Sets the total size of the store, or `None` if it has no body files. The usage for the gateway-wide
+    /// limit is capped at this size, so that a body shared by many copies counts once. Call it between
+    /// batches.
     #[doc(hidden)]
     pub fn set_stored_bytes(&mut self, bytes: Option<u64>) {
         self.crowded.stored_bytes = bytes;
     }
 
-    /// Whether a device takes a message of this length. A refusal that is the device's own is counted.
+    /// Checks that a device can accept a message of `bytes` bytes, removing expired messages if the policy
+    /// allows. Counts the refusal if the device is disabled or full.
     pub(super) fn make_room(
         &mut self,
         number: u32,
@@ -63,7 +67,7 @@ impl Area {
         }
         let role = self.moves.role(number);
         if role.is_held() && role != Role::Away {
-            // Limits are off while it is being moved (exactly-once.md#moving-a-device).
+            // Limits do not apply while the device is being moved (exactly-once.md#moving-a-device).
             return Ok(());
         }
         let policy = self.classes().policy(&name);
@@ -83,7 +87,7 @@ impl Area {
         }
         match full {
             None => {}
-            // What has expired may be among what is not in memory.
+            // The entries that are being loaded may include expired messages, which would free capacity.
             Some(_) if self.cold.is_coming(number) => return Err(Undelivered::NotInMemory { device: name }),
             Some(refusal) => {
                 self.count_refusal(Some(number), Counter::RefusedFull, batch);
@@ -93,7 +97,7 @@ impl Area {
         Ok(())
     }
 
-    /// Whether all devices together have room for a message of this length, with some of what they hold left out of account.
+    /// Checks the gateway-wide limits for a message of `bytes` bytes, not counting the usage in `spared`.
     pub(super) fn total_room(&self, bytes: u64, spared: Usage) -> Result<(), Undelivered> {
         let held = self.bytes.min(self.crowded.stored_bytes.unwrap_or(u64::MAX));
         if held.saturating_sub(spared.bytes).saturating_add(bytes) > self.settings.total_bytes_max {
@@ -106,7 +110,8 @@ impl Area {
         Ok(())
     }
 
-    /// Brings a device whose policy is to drop the oldest back within its limits. What it has been handed before stays.
+    /// Displaces messages until a device with the drop-oldest policy is within its limits. Messages that were
+    /// sent before are kept.
     pub(super) fn displace(&mut self, number: u32, batch: &mut Batch) {
         let Some(device) = self.devices.get_mut(number) else { return };
         let policy = self.settings.classes.policy(&device.name);
@@ -124,7 +129,7 @@ impl Area {
             || device.bytes - unreal > policy.bytes_max
         {
             if self.cold.is_away(number) {
-                // It goes on when they are loaded.
+                // Displacement continues once the entries are loaded.
                 return self.cold.ask_for(number);
             }
             if ended == STEP_MAX {
@@ -133,7 +138,8 @@ impl Area {
             }
             let Some(entry) = device.queue.pop_least() else { break };
             self.bytes -= u64::from(entry.length());
-            // The entry does not show whether its message requests an exception report.
+            // Always record a pending report, because the entry does not show whether the message requests an
+            // exception report.
             let (how, debts) = (Counter::Displaced, &mut self.debts);
             let end = device.end_owing(&entry, how, Owed::Displaced, self.latest, debts, &mut commit);
             self.history.ended(end);
@@ -145,14 +151,15 @@ impl Area {
         }
     }
 
-    /// Goes on where one step was not enough.
+    /// Continues a displacement that did not finish in one step.
     pub(super) fn displace_some(&mut self, batch: &mut Batch) {
         if let Some(number) = self.crowded.over.pop_first() {
             self.displace(number, batch);
         }
     }
 
-    /// Whether anything of a device may have expired. Without this each message for a full one would look at all that it has.
+    /// Returns whether any of a device's messages may have expired. Without this check, every message for a
+    /// full device would scan its whole queue.
     fn has_expired(&self, number: u32, now: Now) -> bool {
         self.devices.get(number).is_some_and(|device| u64::from(device.due) <= now.wall_ms.div_ceil(1_000))
     }

@@ -1,8 +1,9 @@
-//! Who is let in: tokens, certificates, enrolment with a key, and the limit on failed logins. All of it comes before the
-//! session, so a HELLO that is refused fences nobody and learns nothing of any queue.
+//! Device authentication: tokens, certificates, enrolment with a key, and the limit on failed logins. It runs
+//! before a session is created, so a refused HELLO fences no connection and learns nothing about any queue.
 //!
-//! A device that enrols itself sends `KEY:TOKEN`, with a token that it has made and stored itself. No secret travels back, so an
-//! answer that is lost locks nobody out: the same HELLO is then an ordinary login.
+//! A device enrols by sending `KEY:TOKEN`, with a token that it has generated and stored itself. No secret is
+//! sent back, so a lost response cannot lock the device out. Repeating the same HELLO is then an ordinary
+//! login.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -20,22 +21,22 @@ use super::{Area, AreaEffect, NoticeKind, keys};
 use crate::frame::{ErrorCode, Frame, Hello};
 use crate::{ConnId, DeviceName, Now, RequestId};
 
-/// Failed logins and new devices are counted for so long.
+/// The length of the window in which failed logins and enrolments are counted.
 const PERIOD: Duration = Duration::from_secs(60);
-/// Most origins of failed logins that are remembered in a period.
+/// The maximum number of origins of failed logins tracked per period.
 const ORIGINS_MAX: usize = 65_536;
 
-/// Who is let in.
+/// The settings for device authentication.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LoginSettings {
-    /// Whether a device that has no token is refused. One that has a token always needs it.
+    /// Whether a device without a token is refused. A device that has a token must always present it.
     pub require_token: bool,
-    /// Names that become devices with an enrolment key.
+    /// Patterns for the names that may enrol with an enrolment key.
     pub registering: Vec<String>,
-    /// After this many failures from one address in a minute, its invalid logins are told to wait until the minute is over.
-    /// Valid credentials are always accepted.
+    /// The number of failures per address and minute after which further invalid logins are asked to retry
+    /// once the minute has passed. Valid credentials are always accepted.
     pub failures_per_minute_max: u32,
-    /// Devices that may become known by themselves in a minute.
+    /// The maximum number of automatic enrolments per minute.
     pub enrolments_per_minute_max: u32,
 }
 
@@ -50,25 +51,26 @@ impl Default for LoginSettings {
     }
 }
 
-/// What the transport knows of the other end.
+/// The transport's information about the connecting client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Caller {
-    /// Where it comes from.
+    /// The client's IP address.
     pub address: Option<IpAddr>,
-    /// The name in a certificate that the transport has verified. It takes the place of a token, for that name alone.
+    /// The name in a certificate that the transport has verified. It replaces the token, for that name only.
     pub certified: Option<DeviceName>,
 }
 
-/// An address, and the device if it has a token. Failures are recorded up to the limit for each, so that one misconfigured
-/// device does not hide the failures of its neighbours behind a NAT.
+/// The source of a failed login: an address, plus the device number if the device has a token. The recording
+/// limit applies per origin, so that one misconfigured device does not hide the failures of others that share
+/// its NAT address.
 type Origin = (Option<IpAddr>, Option<u32>);
 
-/// What was counted in the period that runs.
+/// The login and enrolment counts for the current period.
 #[derive(Debug)]
 pub(super) struct Period {
     until: Instant,
     recorded: BTreeMap<Origin, u32>,
-    /// By address alone, because the response must not reveal which names have tokens.
+    /// Failures by address only, because the response must not reveal which names have tokens.
     failures: BTreeMap<Option<IpAddr>, u32>,
     pub(super) enrolments: u32,
 }
@@ -85,19 +87,20 @@ impl Period {
     }
 }
 
-/// Why a HELLO is believed.
+/// How a HELLO was authenticated.
 #[derive(Debug, Clone, Copy)]
 enum Proof {
-    /// Nothing changes by it.
+    /// The credentials are valid, and no state changes.
     Valid,
-    /// By the device's newest token: a former one is valid no more.
+    /// The device used its newest token, which invalidates the previous one.
     Newest,
-    /// By the enrolment key: this is its token from now on.
+    /// The device used the enrolment key, and this becomes its token.
     Enrols(TokenDigest),
 }
 
 impl Area {
-    /// Whether a HELLO may go on to [`Area::hello`]. If not it was answered, and the connection ends.
+    /// Authenticates a HELLO, and returns whether it may proceed to [`Area::hello`]. If not, the error
+    /// response and the close have been added to `out`.
     pub fn login(
         &mut self,
         now: Now,
@@ -139,7 +142,7 @@ impl Area {
                     let left_ms = self.period.until.duration_since(now.instant).as_millis() as u32;
                     return refuse(ErrorCode::LATER, left_ms + spread_ms(conn), "too many failed logins");
                 }
-                // The reason is for the operator: it would tell a stranger which names exist.
+                // Only the operator sees the actual reason, because it would reveal which names exist.
                 return refuse(ErrorCode::NOT_AUTHENTICATED, 0, "the credentials are not valid");
             }
         };
@@ -240,12 +243,13 @@ impl Area {
         }
     }
 
-    /// Stops counting refusals until [`Area::take_refusals`], for a caller whose unit of work may be backed out and repeated.
+    /// Stops counting refusals until [`Area::take_refusals`], for a caller whose unit of work may be backed
+    /// out and repeated.
     pub fn defer_refusals(&mut self) {
         self.deferred_refusals = Some(DeferredRefusals::default());
     }
 
-    /// The refusals since [`Area::defer_refusals`]. Later ones are counted at once again.
+    /// Returns the refusals since [`Area::defer_refusals`], and resumes counting them immediately.
     pub fn take_refusals(&mut self) -> DeferredRefusals {
         self.deferred_refusals.take().unwrap_or_default()
     }
@@ -257,7 +261,7 @@ impl Area {
         }
     }
 
-    /// Counts something that changes nothing else, for a device or among those that are not known.
+    /// Increments a refusal counter of a device, or that of the unknown devices if there is no such device.
     pub(super) fn count_refusal(&mut self, number: Option<u32>, counter: Counter, batch: &mut Batch) {
         if let Some(deferred) = &mut self.deferred_refusals {
             deferred.0.push((number, counter));
@@ -271,7 +275,7 @@ impl Area {
             self.forgotten.counts.add(counter, 1);
             commit.set(keys::FORGOTTEN, self.forgotten.counts.to_bytes());
         }
-        // The reserve of a full disk is for what drains it; the next change of the counters stores this one too.
+        // The reserve of a full disk is only for draining it. The next counter update stores this count too.
         if !self.is_short() {
             batch.commit(commit);
         }
@@ -289,7 +293,7 @@ fn count_within<K: Ord>(counts: &mut BTreeMap<K, u32>, key: K, limit: u32) -> bo
     is_within
 }
 
-/// Whoever has one IPv6 address has all of its /64.
+/// Maps an IPv6 address to its /64 network, because one client typically controls all of it.
 fn network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => IpAddr::V6((address.to_bits() & (u128::MAX << 64)).into()),

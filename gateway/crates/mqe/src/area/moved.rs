@@ -1,4 +1,5 @@
-//! Messages that compaction wrote again at another place: a later kill or read names the new one (store.md#checkpoints-and-compaction).
+//! Updates the index when compaction relocates a message, so that later reads and deletions use the new
+//! location (store.md#checkpoints-and-compaction).
 
 use store::Moved;
 
@@ -6,9 +7,11 @@ use super::Area;
 use super::device::number_of;
 
 impl Area {
-    /// A live message lies elsewhere now. True if the area keeps the old place nowhere after
-    /// that, also not in what was evicted. In the turn, and not
-    /// between a method that took a `Commit` and the moment when that commit is added to the batch.
+    /// Records the new location of a live message. Returns `true` if the area has no remaining reference to
+    /// the old location, even in offloaded entries.
+    ///
+    /// Call it during a turn, and never between a method that takes a `Commit` and adding that commit to the
+    /// batch.
     pub fn moved(&mut self, moved: &Moved) -> bool {
         if self.debts.set_place(moved.id, moved.to) {
             return true;
@@ -29,7 +32,7 @@ impl Area {
             return true;
         }
         if device.unreal > 0 {
-            // Units that are open at the same time are few.
+            // A linear search is fine, because few units are open at once.
             for unit in self.units.values_mut() {
                 if let Ok(at) = unit.stored.binary_search_by_key(&moved.id, |written| written.entry.id) {
                     unit.stored[at].entry.place = moved.to;
@@ -37,7 +40,7 @@ impl Area {
                 }
             }
         }
-        // What is not in memory goes on to have the old place.
+        // Offloaded entries still refer to the old location.
         !number.is_some_and(|number| self.cold.is_away(number))
     }
 }

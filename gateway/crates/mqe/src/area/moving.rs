@@ -1,4 +1,4 @@
-//! A device moves to another gateway with all that is known of it (exactly-once.md#moving-a-device).
+//! Moves a device and all of its state to another gateway (exactly-once.md#moving-a-device).
 //!
 //! ```text
 //!  old:  Home ──move──> Leaving ──linked, outbox clear──> Frozen ──END answered──> Away (forwards, redirects)
@@ -7,9 +7,10 @@
 //!                      └─ABANDON─> Returning ──END answered──> Away
 //! ```
 //!
-//! An abandoned move is a move back, by the same rules. Here is what operators and devices see of it; `send` is the side that
-//! gives up, `receive` the side that takes, `stay` what both keep. `flush` keeps the order of messages when a device
-//! returns by way of a third gateway, and `lost` deals with gateways that stay away.
+//! An abandoned move is a move back, under the same rules. This module has the parts that operators and
+//! devices see. `send` is the old gateway's side, `receive` the new gateway's, and `stay` the state that both
+//! keep. `flush` preserves message order when a device returns by way of a third gateway, and `lost` handles
+//! unreachable peers.
 
 mod flush;
 mod lost;
@@ -36,52 +37,54 @@ pub use lost::AdoptError;
 pub use stay::Role;
 use stay::{Progress, Stay};
 
-/// When a device that is being moved comes again.
+/// The retry delay for a device that connects while it is being moved.
 const RETRY_MS: u32 = 500;
 
-/// A device that is not simply at home.
+/// The status of a device that is being moved or has moved.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MoveView {
-    /// How far it is.
+    /// This gateway's role in the move.
     pub role: Role,
     /// The other gateway.
     pub peer: QMgrName,
-    /// Why it does not go on, if it does not.
+    /// The reason why the move is stalled, if it is.
     pub trouble: Option<String>,
 }
 
-/// Why an operator's word on a move is not followed.
+/// The reason why a move command was refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MoveError {
-    /// There is no such device, or it is under way.
+    /// The device does not exist, or is already being moved or has moved.
     #[error(transparent)]
     Device(#[from] OnboardError),
-    /// There is no such gateway.
+    /// The gateway is not a configured peer.
     #[error("gateway {0} is not known: both gateways need a [[peer]] for the other in their configuration")]
     UnknownPeer(QMgrName),
-    /// It would be gone before it could move.
+    /// The device is being removed.
     #[error("device {0} is being removed; `devices enable` cancels the removal")]
     Retiring(DeviceName),
-    /// There is nothing to abandon.
+    /// There is no move to abandon.
     #[error(
         "device {0} is not being moved from here; a move can be abandoned only at the gateway that started it, before it completes"
     )]
     NotLeaving(DeviceName),
 }
 
-/// All that is kept because devices have moved.
+/// The state of all current and past device moves.
 #[derive(Debug, Default)]
 pub(super) struct Moves {
     stays: BTreeMap<u32, Box<Stay>>,
-    /// The names under which devices may have messages that came in doubt; until their next RESUME.
+    /// The uids by which devices may know the messages that were in doubt when they moved here. Kept until
+    /// the device's next RESUME.
     aliases: BTreeMap<u32, BTreeMap<Id, Uid>>,
-    /// For each other gateway, the devices about which there is something to say, and from when on.
+    /// For each peer, the devices that have a request to send, ordered by due time.
     due: BTreeMap<QMgrName, BTreeSet<(Instant, u32)>>,
-    /// Devices whose entries a move has asked for: they stay in memory until it tries again.
+    /// Devices whose entries a move has requested. They stay in memory until the move is retried.
     pub(super) wanted: BTreeSet<u32>,
-    /// Moves that brought devices which were removed since. Their senders may not have heard of their ends.
+    /// Completed moves of devices that have since been removed. The sending gateways may not have learned of
+    /// the completion.
     ended: BTreeMap<DeviceName, Vec<MoveId>>,
-    /// The newest link from each other gateway.
+    /// The newest connection from each peer.
     links: BTreeMap<QMgrName, ConnId>,
     watch: lost::Watch,
 }
@@ -91,12 +94,13 @@ impl Moves {
         self.stays.get(&number).map_or(Role::Home, |stay| stay.role)
     }
 
-    /// Ids of messages that came with the device. They go first: those that waited here for it came to MQ later.
+    /// Returns the ids of the messages that moved with the device. They are delivered first, because those
+    /// that waited here reached MQ later.
     pub(super) fn ahead(&self, number: u32) -> &[RangeInclusive<Id>] {
         self.stays.get(&number).map_or(&[], |stay| &stay.ahead)
     }
 
-    /// Whether the device was served from this store before it came here.
+    /// Returns whether the device was served from `store` before it moved here.
     pub(super) fn came_from(&self, number: u32, store: StoreIdentity) -> bool {
         self.stays.get(&number).is_some_and(|stay| stay.givers.contains(&store))
     }
@@ -109,7 +113,7 @@ impl Moves {
         self.stays.get(&number).map_or(0, |stay| stay.tombstones.len())
     }
 
-    /// The name under which the device knows a message of this store.
+    /// Returns the uid by which the device knows a message of this store.
     pub(super) fn known_as(&self, number: u32, uid: Uid) -> Uid {
         self.aliases.get(&number).and_then(|aliases| aliases.get(&uid.id)).copied().unwrap_or(uid)
     }
@@ -134,7 +138,7 @@ impl Moves {
         Ok(())
     }
 
-    /// The device is removed in the unit of this commit.
+    /// Removes the move state of a device that `commit` deletes, keeping only the ids of its completed moves.
     pub(super) fn forget(&mut self, (number, device): (u32, &DeviceName), commit: &mut Commit) {
         self.schedule(number, None);
         self.keep_aliases(number, |_| false, commit);
@@ -148,7 +152,7 @@ impl Moves {
         }
     }
 
-    /// Messages have come for a device: if it is away they follow it.
+    /// Schedules forwarding after new messages were queued for a device that has moved away.
     pub(super) fn arrived(&mut self, number: u32, now: Instant) {
         if self.stays.get(&number).is_some_and(|stay| stay.role == Role::Away && stay.progress.due.is_none())
         {
@@ -175,7 +179,7 @@ impl Moves {
         }
     }
 
-    /// The device's stay, with a move that begins.
+    /// Initializes the device's move state for a new move.
     fn open(&mut self, number: u32, peer: QMgrName, id: MoveId) {
         self.schedule(number, None);
         let stay = self.stays.entry(number).or_insert_with(|| Box::new(Stay::new(peer)));
@@ -184,7 +188,8 @@ impl Moves {
 }
 
 impl Area {
-    /// Orders a move. It goes on by [`Area::next_requests`], also after a restart. The same order again changes nothing.
+    /// Starts a move, which [`Area::next_requests`] then drives, even after a restart. Repeating the call has
+    /// no effect.
     pub fn move_device(
         &mut self,
         now: Now,
@@ -202,7 +207,8 @@ impl Area {
         Ok(())
     }
 
-    /// Checks [`Area::move_device`], and returns false if that move has already been ordered.
+    /// Checks [`Area::move_device`] without changing anything, and returns `false` if that move has already
+    /// been started.
     #[doc(hidden)]
     pub fn may_move(&self, device: &DeviceName, to: QMgrName) -> Result<bool, MoveError> {
         let number = self.number(device)?;
@@ -219,7 +225,8 @@ impl Area {
         }
     }
 
-    /// Calls a move off. Once the device is frozen that needs the other gateway, whose answer may be that it is too late.
+    /// Cancels a move. Once the device is frozen this needs the agreement of the peer, which may respond that
+    /// it is too late.
     pub fn abandon_move(
         &mut self,
         now: Now,
@@ -237,13 +244,13 @@ impl Area {
         match self.moves.role(self.number(device)?) {
             Role::Leaving => Ok(Role::Home),
             Role::Frozen => Ok(Role::Abandoning),
-            // The other gateway is asked again.
+            // Keep the role, so that the request to the peer is repeated.
             role @ (Role::Abandoning | Role::Regaining) => Ok(role),
             _ => Err(MoveError::NotLeaving(*device)),
         }
     }
 
-    /// Devices whose move, or whose forwarding, does not go on.
+    /// Returns the devices whose move or forwarding is stalled.
     pub fn troubled_moves(&self) -> impl Iterator<Item = (DeviceName, MoveView)> {
         let sending = self.moves.due.values().flatten().map(|(_, number)| *number);
         let numbers = sending.chain(self.moves.unscheduled_arrivals());
@@ -251,7 +258,7 @@ impl Area {
         views.filter(|(_, view)| view.trouble.is_some())
     }
 
-    /// The number of a device about which this gateway decides.
+    /// Returns the number of a device that this gateway serves. Fails if it has moved or is held by a move.
     pub(super) fn own_number(&self, device: &DeviceName) -> Result<u32, OnboardError> {
         let number = self.number(device)?;
         match self.moves.stays.get(&number).filter(|stay| stay.role.is_held()) {
@@ -260,7 +267,8 @@ impl Area {
         }
     }
 
-    /// The same, or of one that is away and none of whose messages here may be there too: these can be ended.
+    /// Like [`Self::own_number`], but also accepts a device that has moved away if no forwarded batch is
+    /// unacknowledged. Its local messages can then be deleted safely.
     pub(super) fn settled_number(&self, device: &DeviceName) -> Result<u32, OnboardError> {
         let number = self.number(device)?;
         match self.moves.stays.get(&number).filter(|stay| stay.role == Role::Away) {
@@ -272,7 +280,7 @@ impl Area {
         }
     }
 
-    /// Answers the HELLO of a device that is not served here now; whether it is such a one.
+    /// Refuses or redirects the HELLO of a device that is being moved or has moved. Returns whether it did.
     pub(super) fn turn_away(
         &self,
         number: u32,
@@ -300,13 +308,15 @@ impl Area {
         true
     }
 
-    /// What the names in a device's RESUME are here, where they are others.
+    /// Returns a map from the uids that a device knows from another gateway to the local uids of the same
+    /// messages.
     pub(super) fn local_names(&self, number: u32) -> BTreeMap<Uid, Uid> {
         let aliases = self.moves.aliases.get(&number).into_iter().flatten();
         aliases.map(|(id, known)| (*known, self.uid(*id))).collect()
     }
 
-    /// The end of a RESUME's unit: the device has spoken of all that it had from other gateways.
+    /// Cleans up the move state at the end of a RESUME, in which the device has reported on all of its
+    /// messages from other gateways.
     pub(super) fn resumed_after_move(&mut self, number: u32, commit: &mut Commit) {
         let Some((stay, device)) = self.moves.stays.get_mut(&number).zip(self.devices.get_mut(number)) else {
             return;
@@ -319,12 +329,12 @@ impl Area {
         if late > 0 || stay.ahead.len() < ranges {
             commit.set(keys::stay(number), stay.to_bytes());
         }
-        // What it has rejected is still to be answered, by the name that it knows.
+        // Keep the aliases of rejected messages, because the response must use the uid that the device knows.
         let doubt = &device.live().doubt;
         self.moves.keep_aliases(number, |id| doubt.contains_key(id), commit);
     }
 
-    /// After a start: any message that is here may be in a batch whose answer was lost.
+    /// Resumes the moves after a restart. Any local message may be part of a batch whose response was lost.
     pub(super) fn resume_moves(&mut self, now: Now) {
         for number in self.moves.stays.keys().copied().collect::<Vec<_>>() {
             if self.reschedule(now, number)
@@ -337,7 +347,7 @@ impl Area {
         }
     }
 
-    /// Whether there is something to say about the device.
+    /// Updates the device's schedule, and returns whether it has a request to send.
     fn reschedule(&mut self, now: Now, number: u32) -> bool {
         let forwards = self
             .devices
@@ -352,7 +362,7 @@ impl Area {
         has_work
     }
 
-    /// Stores the stay with a new role, in one unit with the commit.
+    /// Sets a new role, and stores the move state in the same unit as `commit`.
     fn set_role(&mut self, now: Now, number: u32, role: Role, mut commit: Commit, batch: &mut Batch) {
         let Some((stay, device)) = self.moves.stays.get_mut(&number).zip(self.devices.get_mut(number)) else {
             return;
@@ -360,7 +370,7 @@ impl Area {
         (stay.role, stay.progress.trouble) = (role, None);
         commit.set(keys::stay(number), stay.to_bytes());
         if device.flags.set(Flags::HELD, role.is_held()) && !role.is_held() {
-            // The sweep has passed it over meanwhile.
+            // The expiry sweep skipped the device while it was held, so schedule it again.
             self.index.looked(device, device.queue.next_ms());
         }
         device.commit(commit, batch, &mut self.newest);
@@ -387,7 +397,8 @@ fn moving(device: &DeviceName, role: Role, peer: QMgrName) -> OnboardError {
     }
 }
 
-/// Whether a stored stay holds its device's messages back. One that cannot be read fails the start elsewhere.
+/// Returns whether an encoded move state holds back its device's messages. An unreadable state returns
+/// `false`, and makes recovery fail elsewhere.
 pub(super) fn is_held(stored: &[u8]) -> bool {
     Stay::from_bytes(stored).is_ok_and(|stay| stay.role.is_held())
 }

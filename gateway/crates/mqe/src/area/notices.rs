@@ -1,53 +1,55 @@
-//! What the area decided by itself and an operator should hear of: for the owner's log and audit trail.
+//! Notices of the area's automatic decisions, which the caller writes to its log and audit trail for
+//! operators.
 
 use std::collections::VecDeque;
 
 use super::Area;
 use crate::DeviceName;
 
-/// Notices that wait for the owner, who takes them in every turn. The counters are exact also beyond that.
+/// The maximum number of queued notices. The caller drains them in every turn. Further notices are dropped,
+/// but the counters stay exact.
 const WAITING_MAX: usize = 16_384;
 
-/// Something that happened to a device.
+/// An event that concerns a device.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Notice {
-    /// The device, or the name that somebody claimed.
+    /// The name of the device, or the name that a client claimed.
     pub device: DeviceName,
-    /// What happened.
+    /// The kind of event.
     pub kind: NoticeKind,
-    /// The same for people.
+    /// A human-readable description.
     pub text: String,
 }
 
-/// What a [`Notice`] tells of.
+/// The kind of a [`Notice`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NoticeKind {
-    /// It became known, or gave itself a token.
+    /// The device was enrolled, or set its own token.
     Enrolled,
-    /// It is gone.
+    /// The device was removed.
     Removed,
-    /// It has come from another gateway, or gone to one.
+    /// The device moved to or from another gateway.
     Moved,
     /// A HELLO was refused.
     LoginRefused,
-    /// A put was refused with 2035.
+    /// A put was refused with reason code 2035 (MQRC_NOT_AUTHORIZED).
     NotAuthorized,
-    /// Its queue has reached the high-water mark.
+    /// The device's queue has reached the high-water mark.
     QueueHigh,
-    /// Its queue is full.
+    /// The device's queue is full.
     QueueFull,
-    /// Its queue has room again.
+    /// The device's queue has dropped to the low-water mark.
     QueueLow,
     /// A message reached the poison limit.
     Poison,
     /// Messages were in doubt for too long.
     Forced,
-    /// Messages that its former store may have go to its new one.
+    /// Messages that the device's previous store may have are being delivered to its new one.
     PossiblyBoth,
 }
 
 impl NoticeKind {
-    /// Its name in logs.
+    /// Returns the name used in logs.
     pub fn name(self) -> &'static str {
         match self {
             Self::Enrolled => "device-enrolled",
@@ -64,7 +66,7 @@ impl NoticeKind {
         }
     }
 
-    /// Whether somebody should look into it.
+    /// Returns whether the notice needs an operator's attention.
     pub fn is_warning(self) -> bool {
         !matches!(self, Self::Enrolled | Self::Removed | Self::Moved | Self::QueueLow)
     }
@@ -82,7 +84,7 @@ impl Notices {
 }
 
 impl Area {
-    /// What has happened since the last call, the oldest first.
+    /// Returns the notices since the last call, oldest first.
     pub fn take_notices(&mut self) -> impl Iterator<Item = Notice> + use<> {
         std::mem::take(&mut self.notices.0).into_iter()
     }

@@ -1,7 +1,7 @@
-//! Leaves the queues of offline devices to the store's index (store.md#the-queue-index).
+//! Offloads the queues of offline devices to the store's index (store.md#the-queue-index).
 //!
-//! The store already has every entry, so offloading only drops them from memory and gives the store a [`Summary`].
-//! `cold` keeps the counts, and loads the entries again.
+//! The store already has every entry, so offloading only drops them from memory and gives the store a
+//! [`Summary`]. `cold` keeps the counts, and loads the entries again.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -13,17 +13,19 @@ use super::device::{Flags, number_of, owner};
 use super::{Area, RecoverError, keys, moving};
 use crate::{DeviceName, Now};
 
-/// A device is examined in the second round after it got a message, and spared once more if it was connected meanwhile.
+/// The interval between rounds. A device is examined in the second round after it got a message, and is
+/// skipped once more if it was connected in the meantime.
 const ROUND: Duration = Duration::from_secs(1);
 /// The time between rounds while the entries in memory exceed their budget.
 const SHORT_ROUND: Duration = Duration::from_millis(20);
-/// Devices that one step examines.
+/// The maximum number of devices examined in one step.
 const STEP_MAX: usize = 1_000;
 
-/// The owners of all devices' messages.
+/// The range of owner ids that belong to devices.
 pub const OWNERS: RangeInclusive<u64> = 1 << 63..=(1 << 63) + u32::MAX as u64;
 
-/// The devices that may have entries in memory, by age. The youngest are in [`super::index::Index`].
+/// The devices that may have entries in memory, grouped by age. The most recent group is in
+/// [`super::index::Index`].
 #[derive(Debug)]
 pub(super) struct Offload {
     next_round: Instant,
@@ -31,8 +33,9 @@ pub(super) struct Offload {
     due: Vec<u32>,
 }
 
-/// Returns the owners whose messages [`Area::new`] must be given, even if the store has a summary of them: those with
-/// messages in doubt, a purge, a move or a report to send, and those that are never offloaded.
+/// Returns the owner ids whose messages must be passed to [`Area::new`] even if the store has a summary of
+/// them. These are the devices with messages in doubt, a purge, a move or a pending report, and those that
+/// are never offloaded.
 pub fn unsettled_owners(recovered: &Recovered) -> BTreeSet<OwnerId> {
     let (mut numbers, mut debtors) = (BTreeSet::new(), BTreeSet::new());
     for (key, value) in &recovered.keyed {
@@ -54,10 +57,13 @@ pub fn unsettled_owners(recovered: &Recovered) -> BTreeSet<OwnerId> {
 }
 
 impl Area {
-    /// Turns offloading on, right after [`Area::new`]. `summaries` describe the messages that the store left out at the start,
-    /// which must not be those of [`unsettled_owners`]; they are kept even with [`super::NonPersistent::Lost`].
+    /// Enables offloading. Call it right after [`Area::new`].
     ///
-    /// From now on the area asks only for [`super::ColdWork::Load`], and the caller calls [`Area::offload`].
+    /// `summaries` describe the messages that the store omitted during recovery, and must not include any of
+    /// [`unsettled_owners`]. These messages are kept even with [`super::NonPersistent::Lost`].
+    ///
+    /// From then on the area emits only [`super::ColdWork::Load`], and the caller must call
+    /// [`Area::offload`].
     pub fn start_offloading(&mut self, summaries: Vec<(OwnerId, Summary)>) -> Result<(), RecoverError> {
         self.offload = Some(Offload { next_round: self.latest + ROUND, older: Vec::new(), due: Vec::new() });
         for (owner, summary) in summaries {
@@ -74,7 +80,7 @@ impl Area {
         Ok(())
     }
 
-    /// When [`Area::offload`] has work.
+    /// Returns when [`Area::offload`] should be called next.
     pub fn next_offload(&self) -> Option<Instant> {
         let offload = self.offload.as_ref()?;
         match (offload.due.is_empty(), offload.older.is_empty() && self.index.residents.is_empty()) {
@@ -85,8 +91,9 @@ impl Area {
         }
     }
 
-    /// Drops the entries of devices that have been offline for a few seconds, or of any offline device while memory is over
-    /// its budget. Call it only when all of the area's changes have been submitted. Returns how many devices had entries.
+    /// Drops the entries of devices that have been offline for a few seconds, or of any offline device while
+    /// memory exceeds its budget. Call it only when all of the area's changes have been submitted. Returns
+    /// how many devices had entries.
     pub fn offload(&mut self, now: Now, mut offloaded: impl FnMut(OwnerId, Summary)) -> u64 {
         let is_urgent = self.is_over_budget();
         if self.next_offload().is_none_or(|at| at > now.instant) {
@@ -101,7 +108,7 @@ impl Area {
         step.into_iter().map(|number| self.offload_device(number, now, is_urgent, &mut offloaded)).sum()
     }
 
-    /// Offloads every device that can be, before a clean stop.
+    /// Offloads every eligible device, in preparation for a clean shutdown.
     pub fn offload_all(&mut self, now: Now, mut offloaded: impl FnMut(OwnerId, Summary)) {
         let Some(Offload { older, due, .. }) = &mut self.offload else { return };
         for number in [due, older, &mut self.index.residents].map(std::mem::take).concat() {
@@ -109,7 +116,7 @@ impl Area {
         }
     }
 
-    /// Whether the entries of this owner have been asked for and have not come yet.
+    /// Returns whether a load of the entries with this owner id is outstanding.
     pub fn is_loading(&self, owner: OwnerId) -> bool {
         number_of(owner).is_some_and(|number| self.cold.is_coming(number))
     }
@@ -134,7 +141,7 @@ impl Area {
         let is_sweeping = self.sweep_paused_until().is_none();
         let Some(device) = self.devices.get_mut(number) else { return 0 };
         let holds_nothing = device.messages() + device.clearing() == 0 && !self.cold.is_away(number);
-        // What has expired would only be loaded again for the sweep.
+        // Keep expired messages in memory, because the sweep would only load them again.
         let has_expired = || is_sweeping && device.queue.next_ms().is_some_and(|at_ms| at_ms <= now.wall_ms);
         let can_leave = super::cold::can_leave(device)
             && !self.cold.is_coming(number)

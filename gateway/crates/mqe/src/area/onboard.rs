@@ -1,4 +1,4 @@
-//! Which devices there are: enrolment by pattern, listing, removal, reset.
+//! Adds and removes devices: enrolment by pattern, listing by an operator, removal and reset.
 
 use mq_wire::QMgrName;
 use store::{Batch, Commit};
@@ -11,13 +11,13 @@ use crate::{DeviceName, RequestId};
 /// Why a device could not be added, removed or reset.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OnboardError {
-    /// There is no such device.
+    /// The device does not exist.
     #[error("device {device} is not known")]
     Unknown {
         /// The device.
         device: DeviceName,
     },
-    /// It exists already.
+    /// The device already exists.
     #[error("device {device} exists already")]
     Exists {
         /// The device.
@@ -29,23 +29,23 @@ pub enum OnboardError {
         /// The device.
         device: DeviceName,
     },
-    /// It may have messages that would be returned or purged.
+    /// The device has in-doubt messages that would be returned or purged.
     #[error(
         "device {device} may have {messages} messages that it has not confirmed; wait until it connects, or force the operation"
     )]
     InDoubt {
         /// The device.
         device: DeviceName,
-        /// Messages in doubt.
+        /// The number of messages in doubt.
         messages: usize,
     },
-    /// It would never fetch its messages.
+    /// The device is paused or disabled, so it would never fetch its messages.
     #[error("device {device} is paused or disabled and cannot fetch its messages: resume or enable it first")]
     CannotDrain {
         /// The device.
         device: DeviceName,
     },
-    /// It is between two gateways.
+    /// The device is being moved between two gateways.
     #[error(
         "device {device} is being moved between this gateway and {peer}; wait for the move to finish, or abandon it"
     )]
@@ -55,7 +55,7 @@ pub enum OnboardError {
         /// The other gateway.
         peer: QMgrName,
     },
-    /// Another gateway decides about it.
+    /// The device has moved to another gateway.
     #[error("device {device} was moved to gateway {peer}; run the command there")]
     Moved {
         /// The device.
@@ -63,7 +63,7 @@ pub enum OnboardError {
         /// The other gateway.
         peer: QMgrName,
     },
-    /// Its messages are on their way to another gateway.
+    /// The device's messages are being forwarded to another gateway.
     #[error(
         "messages of device {device} are being forwarded, and gateway {peer} may have them; try again after it has responded"
     )]
@@ -73,29 +73,29 @@ pub enum OnboardError {
         /// The other gateway.
         peer: QMgrName,
     },
-    /// It still has messages.
+    /// The device still has messages.
     #[error("device {device} still has {messages} messages: remove it in mode drain, return or purge")]
     HasMessages {
         /// The device.
         device: DeviceName,
-        /// Messages waiting, in doubt, or being taken in.
+        /// The number of messages that are waiting, in doubt or not yet committed.
         messages: usize,
     },
 }
 
-/// Why a device that came is not let in.
+/// The reason why a device cannot be enrolled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum NoDevice {
-    /// It is not known, and may not enrol itself.
+    /// The device is unknown and may not enrol automatically.
     Unknown,
-    /// It may, when the disk has room again.
+    /// The disk is short of space.
     NoRoom,
-    /// It may, in another minute.
+    /// The limit on enrolments per minute is reached.
     TooFast,
 }
 
 impl Area {
-    /// Adds a device that an operator lists.
+    /// Adds a device at an operator's request.
     pub fn add_device(&mut self, device: DeviceName, batch: &mut Batch) -> Result<(), OnboardError> {
         match self.devices.number(&device) {
             Some(number) if self.is_parked(number) => {
@@ -112,7 +112,7 @@ impl Area {
         Ok(())
     }
 
-    /// Removes a device that has no messages (refuse otherwise). A connection of it ends.
+    /// Removes a device and closes its connections. Fails if it still has messages.
     pub fn remove_device(
         &mut self,
         device: &DeviceName,
@@ -139,7 +139,8 @@ impl Area {
         for id in found.live.iter().flat_map(|live| &live.tombs) {
             commit.remove(keys::tombstone(number, *id));
         }
-        // So that the number is not given again: what an old journal says of it is of this device.
+        // Store the next number so that this one is never reused, because old journal records still refer to
+        // it.
         commit.set(keys::NEXT_NUMBER, self.next_number.to_be_bytes().to_vec());
         for link in found.links() {
             let (conn, needs) = (link.conn, Some(batch.position()));
@@ -172,7 +173,8 @@ impl Area {
         Ok(())
     }
 
-    /// Lets the next HELLO of the device in, whatever its incarnation, under a new one (exactly-once.md#gateway-to-device).
+    /// Accepts the device's next HELLO regardless of its incarnation, and assigns it a new one
+    /// (exactly-once.md#gateway-to-device).
     pub fn reset_device(&mut self, device: &DeviceName, batch: &mut Batch) -> Result<(), OnboardError> {
         let number = self.own_number(device)?;
         if let Some(found) = self.devices.get_mut(number) {
@@ -189,7 +191,7 @@ impl Area {
         known.ok_or(OnboardError::Unknown { device: *device })
     }
 
-    /// Returns a device's number. Numbers are given in ascending order and never reused.
+    /// Returns a device's number. Numbers are assigned in ascending order and never reused.
     #[doc(hidden)]
     pub fn device_number(&self, device: &DeviceName) -> Option<u32> {
         self.devices.number(device)
@@ -201,7 +203,7 @@ impl Area {
         self.next_number
     }
 
-    /// Whether a name that is not known would be let in.
+    /// Returns whether an unknown device with this name may enrol automatically.
     pub fn may_enrol(&self, device: &DeviceName) -> bool {
         let onboarding = &self.settings.onboarding;
         let name = device.trimmed();
@@ -209,13 +211,14 @@ impl Area {
         may && self.has_place_for(device)
     }
 
-    /// Never under the gateway's own name: what is for no device is parked there.
+    /// Returns whether the enrolment limit allows another device. The gateway's own name is never allowed,
+    /// because messages for no device are parked under it.
     pub(super) fn has_place_for(&self, device: &DeviceName) -> bool {
         self.enrolled < self.settings.onboarding.devices_max
             && device.queue_manager() != self.settings.gateway
     }
 
-    /// The device's number; it is created if it may enrol itself.
+    /// Returns the device's number, enrolling the device first if it is unknown and may enrol automatically.
     pub(super) fn find_or_enrol(&mut self, device: &DeviceName, batch: &mut Batch) -> Result<u32, NoDevice> {
         if let Ok(number) = self.number(device) {
             return Ok(number);
@@ -228,7 +231,7 @@ impl Area {
         Ok(number)
     }
 
-    /// A device that may enrol itself becomes known, if that can be now.
+    /// Enrols a device that is allowed to enrol, unless the disk space or the rate limit prevents it for now.
     pub(super) fn enrol(&mut self, device: &DeviceName, batch: &mut Batch) -> Result<u32, NoDevice> {
         if self.is_short() {
             return Err(NoDevice::NoRoom);
@@ -245,15 +248,16 @@ impl Area {
         Ok(self.create(*device, false, batch))
     }
 
-    /// The record of one that is not known.
+    /// Creates the placeholder record for an unknown device.
     pub(super) fn create_parked(&mut self, name: DeviceName, batch: &mut Batch) -> u32 {
-        // Not counted as one that enrolled itself.
+        // A placeholder does not count towards the enrolment limit.
         let number = self.create_with(name, Flags::PARKED, batch);
         self.parked_numbers.insert(number);
         number
     }
 
-    /// The record of a new device is real by itself: it may stay when the unit of its first message is dropped.
+    /// Creates a device. The record is committed separately, so it remains even if the unit of its first
+    /// message is rolled back.
     fn create(&mut self, name: DeviceName, listed: bool, batch: &mut Batch) -> u32 {
         if !listed {
             self.enrolled += 1;

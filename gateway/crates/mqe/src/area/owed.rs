@@ -1,8 +1,11 @@
-//! What is still owed when a message has ended: a report to its sender, a dead letter, or another try. The message ends, and is counted,
-//! in one unit with the note of what is owed; its record lives on until the owner has done it
-//! (exactly-once.md#device-to-mq).
+//! Pending reports: the follow-up actions for a completed message, such as a report to its sender, a dead
+//! letter or a retry.
 //!
-//! The owner reads the record, and calls [`Area::paid`] in the unit of what it did, or [`Area::unpaid`].
+//! The message is completed and counted in the same unit that records the pending action. Its record is kept
+//! until the caller has performed that action (exactly-once.md#device-to-mq).
+//!
+//! The caller reads the record, and calls [`Area::paid`] in the unit of the action, or [`Area::unpaid`] if
+//! the action failed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -15,26 +18,27 @@ use super::{Area, AreaEffect, keys};
 use crate::wire::{Cursor, DecodeError};
 use crate::{DecodeErrorKind, DeviceName};
 
-/// Debts that the owner has and has not answered.
+/// The maximum number of pending reports that the caller is processing at once.
 const GIVEN_MAX: usize = 64;
-/// After so long one that could not be paid is tried again; doubled each time up to the longest.
+/// The initial retry delay for a failed report. It doubles with each failure, up to `LONGEST_WAIT`.
 const FIRST_WAIT: Duration = Duration::from_secs(5);
 const LONGEST_WAIT: Duration = Duration::from_secs(300);
 
-/// What is owed.
+/// The follow-up action that is pending for a completed message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Owed {
-    /// The device has it: a report on delivery, if the message asks for one.
+    /// The message was delivered. Send a COD report if it requests one.
     Delivered,
-    /// It expired: a report of that, if the message asks for one.
+    /// The message expired. Send an expiry report if it requests one.
     Expired,
-    /// A dead letter with this reason.
+    /// Put the message to the dead-letter queue with this reason code.
     DeadLetter(Reason),
-    /// It is put again where it was first put.
+    /// Put the message again to its original destination.
     Again,
-    /// It made room for a newer one: an exception report, if the message asks for one.
+    /// The message was displaced by a newer one. Send an exception report if it requests one.
     Displaced,
-    /// It is for a class: the owner gives it to [`Area::fan_out`], which also sees to the debt.
+    /// The message is addressed to a class. Pass it to [`Area::fan_out`], which also completes or renews the
+    /// pending action.
     Copies,
 }
 
@@ -67,24 +71,24 @@ impl Owed {
 struct Debt {
     device: DeviceName,
     owed: Owed,
-    /// None until the start has found the message.
+    /// The location of the message, or `None` until recovery has found it.
     place: Option<Place>,
-    /// None while the owner has it.
+    /// When the next attempt is due, or `None` while the caller is processing the report.
     due: Option<Instant>,
     tries: u32,
 }
 
-/// All that is owed.
+/// The set of all pending reports.
 #[derive(Debug, Default)]
 pub(super) struct Debts {
     all: BTreeMap<Id, Debt>,
-    /// When each is due that the owner has not got.
+    /// The due times of the reports that the caller is not currently processing.
     due: BTreeSet<(Instant, Id)>,
     by_device: BTreeSet<(DeviceName, Id)>,
 }
 
 impl Debts {
-    /// A message ends in the unit of this commit, and this is owed for it.
+    /// Records a pending report for a message that is completed in `commit`.
     pub(super) fn add(
         &mut self,
         (id, place): (Id, Place),
@@ -104,14 +108,14 @@ impl Debts {
         self.by_device.insert((device, id));
     }
 
-    /// From now on this is owed for a message, and it is due at once.
+    /// Replaces the pending action for a message, and makes it due immediately.
     pub(super) fn renew(&mut self, id: Id, owed: Owed, now: Instant, commit: &mut Commit) {
         if let Some(Debt { device, place: Some(place), .. }) = self.remove(id) {
             self.add((id, place), device, owed, now, commit);
         }
     }
 
-    /// From a key that a start has found.
+    /// Restores a pending report from its stored value.
     pub(super) fn recover(&mut self, id: Id, value: &[u8], now: Instant) -> Result<(), DecodeError> {
         const WHAT: &str = "pending report";
         let mut cursor = Cursor::new(value);
@@ -126,13 +130,13 @@ impl Debts {
         Ok(())
     }
 
-    /// Whether a message that a start has found has ended.
+    /// Sets the location of a message if it has a pending report, and returns whether it has.
     pub(super) fn found(&mut self, id: Id, place: Place) -> bool {
         let debt = self.all.get_mut(&id);
         debt.map(|debt| debt.place = Some(place)).is_some()
     }
 
-    /// Those whose messages a start has not found: there is nothing to do for them.
+    /// Discards the pending reports whose messages were not found during recovery.
     pub(super) fn forget_lost(&mut self, commit: &mut Commit) {
         let lost: Vec<Id> =
             self.all.iter().filter(|(_, debt)| debt.place.is_none()).map(|(id, _)| *id).collect();
@@ -151,7 +155,7 @@ impl Debts {
         Some(debt)
     }
 
-    /// The messages of a device.
+    /// Returns the ids of a device's messages that have a pending report.
     pub(super) fn of(&self, device: &DeviceName) -> Vec<Id> {
         self.ids_of(device).collect()
     }
@@ -169,7 +173,7 @@ impl Debts {
         self.all.contains_key(&id)
     }
 
-    /// Whether an attempt has failed, so that the entry waits for another.
+    /// Returns whether an attempt has failed, so that the report is waiting for a retry.
     pub(super) fn is_delayed(&self, id: Id) -> bool {
         self.all.get(&id).is_some_and(|debt| debt.tries > 0)
     }
@@ -189,12 +193,13 @@ impl Debts {
 }
 
 impl Area {
-    /// How many messages have ended for which something is owed.
+    /// Returns the number of pending reports.
     pub fn owed(&self) -> usize {
         self.debts.all.len()
     }
 
-    /// What is owed for a message was done in the unit of this commit. False if nothing is owed: then nothing may be done.
+    /// Completes a pending report, and deletes its message in `commit`. Returns `false` if none is pending,
+    /// in which case the caller must not perform the action.
     pub fn paid(&mut self, id: Id, commit: &mut Commit) -> bool {
         let Some(Debt { place: Some(place), .. }) = self.debts.remove(id) else { return false };
         commit.kill(id, place);
@@ -202,7 +207,7 @@ impl Area {
         true
     }
 
-    /// It could not be done now.
+    /// Schedules a retry for a pending report that could not be sent.
     pub fn unpaid(&mut self, id: Id, now: Instant) {
         if let Some(debt) = self.debts.all.get_mut(&id).filter(|debt| debt.due.is_none()) {
             let wait = FIRST_WAIT.saturating_mul(1 << debt.tries.min(10)).min(LONGEST_WAIT);
@@ -212,7 +217,7 @@ impl Area {
         }
     }
 
-    /// Gives the owner what is due.
+    /// Emits an effect for each pending report that is due.
     pub(super) fn call_in(&mut self, now: Instant, out: &mut Vec<AreaEffect>) {
         while self.debts.next_due().is_some_and(|at| at <= now) {
             let Some((_, id)) = self.debts.due.pop_first() else { return };

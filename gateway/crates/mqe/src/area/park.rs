@@ -1,8 +1,9 @@
-//! The park area: messages for devices that are not known, until they are.
+//! The park area, which holds messages for unknown devices until they are enrolled.
 //!
-//! A device that is not known gets a record all the same, with a flag, and its messages lie in its sub-queue: when it
-//! becomes known the flag goes, and they are there, in order. Until then nobody but this file knows of it. How long a
-//! message may stay is counted from when it was parked; then it ends and a dead letter is owed for it.
+//! An unknown device gets a placeholder record with a flag, and its messages are stored in that record's
+//! queue. Enrolment clears the flag, which leaves the messages in place and in order. Until then the record
+//! is not visible as a device. A message that exceeds the time limit, measured from when it was parked,
+//! becomes a dead letter.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -16,50 +17,51 @@ use super::owed::Owed;
 use super::{Accepted, Area, OnboardError, Undelivered, keys};
 use crate::{DeviceMessage, DeviceName, Now};
 
-/// Most messages that one step ends.
+/// The maximum number of messages removed in one step.
 const STEP_MAX: usize = 1_000;
-/// How often it is looked for those whose time is over.
+/// The interval between checks for messages that have been parked for too long.
 const LOOK_EVERY: Duration = Duration::from_secs(30);
 
-/// What the park area holds, and for how long.
+/// The size and time limits of the park area.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ParkLimits {
-    /// Most messages.
+    /// The maximum number of parked messages.
     pub messages_max: u32,
-    /// Most bytes.
+    /// The maximum total size of the parked messages, in bytes.
     pub bytes_max: u64,
-    /// After so long a message is a dead letter.
+    /// The time after which a parked message becomes a dead letter.
     pub time_max: Duration,
 }
 
 impl Default for ParkLimits {
-    /// The defaults of the `[park]` section.
+    /// Returns the defaults of the `[park]` section.
     fn default() -> Self {
         Self { messages_max: 10_000, bytes_max: 256 << 20, time_max: Duration::from_secs(24 * 60 * 60) }
     }
 }
 
-/// The parked messages of a device.
+/// A summary of the messages parked for one device.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ParkedView {
-    /// The device that is not known.
+    /// The name of the unknown device.
     pub device: DeviceName,
-    /// Messages.
+    /// The number of parked messages.
     pub messages: usize,
-    /// Their bytes.
+    /// The total size of the parked messages.
     pub bytes: u64,
-    /// When the oldest was parked: wall clock milliseconds.
+    /// The wall-clock time at which the oldest message was parked, in milliseconds.
     pub oldest_ms: u64,
 }
 
-/// What is parked.
+/// The index of the parked messages.
 #[derive(Debug)]
 pub(super) struct Parked {
-    /// By the device's number: when each was parked.
+    /// The time at which each message was parked, by device number and id.
     devices: BTreeMap<u32, BTreeMap<Id, u64>>,
-    /// The order in which their time is over.
+    /// The parked messages, in the order in which they time out.
     order: BTreeSet<(u64, u32, Id)>,
-    /// Messages and bytes, kept from one message that is parked to the next; none when anything has left since.
+    /// The cached number and size of the parked messages, or `None` if any message was removed since they
+    /// were computed.
     totals: Option<(u64, u64)>,
     next_look: Instant,
 }
@@ -74,7 +76,7 @@ impl Parked {
         self.order.insert((since_ms, number, id));
     }
 
-    /// A message is parked no more. Whether it was.
+    /// Removes a message from the index, and returns whether it was parked.
     pub(super) fn remove(&mut self, number: u32, id: Id) -> bool {
         self.totals = None;
         let Some(messages) = self.devices.get_mut(&number) else { return false };
@@ -88,7 +90,7 @@ impl Parked {
         since_ms.is_some()
     }
 
-    /// The keys of a device's messages go.
+    /// Removes all of a device's messages from the index and deletes their keys. Returns their number.
     fn take(&mut self, number: u32, commit: &mut Commit) -> usize {
         self.totals = None;
         let messages = self.devices.remove(&number).unwrap_or_default();
@@ -99,7 +101,7 @@ impl Parked {
         messages.len()
     }
 
-    /// Something left that was not real yet.
+    /// Invalidates the cached totals after uncommitted messages were rolled back.
     pub(super) fn recount(&mut self) {
         self.totals = None;
     }
@@ -110,7 +112,8 @@ impl Parked {
 }
 
 impl Area {
-    /// Holds a message for a device that is not known, in a unit. One that is known gets it.
+    /// Parks a message for an unknown device as part of `unit`. If the device is known, the message is
+    /// accepted for it instead.
     pub fn park(
         &mut self,
         now: Now,
@@ -141,7 +144,7 @@ impl Area {
         Ok(accepted)
     }
 
-    /// Messages and bytes that are parked, or being taken in.
+    /// Returns the number and total size of the parked messages, including uncommitted ones.
     pub fn parked_totals(&self) -> (u64, u64) {
         let devices = self.parked_numbers.iter().filter_map(|number| self.devices.get(*number));
         devices.fold((0, 0), |(messages, bytes), device| {
@@ -149,8 +152,8 @@ impl Area {
         })
     }
 
-    /// What became of messages of devices that are not known: never were, or were removed. Those of one that becomes known
-    /// are among its own then.
+    /// Returns the combined counters of unknown and removed devices. When an unknown device is enrolled, its
+    /// counts move to its own counters.
     pub fn unknown_counters(&self) -> Counters {
         let mut all = self.forgotten.counts.clone();
         for record in self.fan_outs.keys().filter_map(|number| self.devices.get(*number)) {
@@ -166,7 +169,7 @@ impl Area {
         all.get().with_live(waiting as u64)
     }
 
-    /// What is parked, in the order of the devices' numbers.
+    /// Returns a summary for each device with parked messages, in order of device number.
     pub fn parked(&self) -> impl Iterator<Item = ParkedView> {
         self.parked_numbers.iter().filter_map(|number| {
             let device = self.devices.get(*number)?;
@@ -180,24 +183,27 @@ impl Area {
         })
     }
 
-    /// An operator lets a device in for which messages are parked: they wait for it now. How many these are.
+    /// Enrols a device at an operator's request, and releases its parked messages for delivery. Returns their
+    /// number.
     pub fn park_release(&mut self, device: &DeviceName, batch: &mut Batch) -> Result<u64, OnboardError> {
         let unknown = OnboardError::Unknown { device: *device };
         let number = self.devices.number(device).filter(|number| self.is_parked(*number));
         let messages =
             number.and_then(|number| self.devices.get(number)).map_or(0, |found| found.queue.len() as u64);
-        // The record of a purged name stays until the next sweep.
+        // The record of a purged name remains until the next sweep, so treat an empty one as unknown.
         let number = number.filter(|_| messages > 0).ok_or(unknown)?;
         self.unpark(number, true, batch);
         Ok(messages)
     }
 
-    /// An operator ends what is parked for a device, at most so many; how many these were. The caller asks again.
+    /// Purges a bounded number of a device's parked messages, and returns how many. Call it repeatedly to
+    /// purge them all.
     pub fn park_purge(&mut self, device: &DeviceName, batch: &mut Batch) -> Result<u64, OnboardError> {
         self.end_parked(device, None, batch)
     }
 
-    /// The same, but what ended is put again where it came from: for what is parked under a name that no device can have.
+    /// Like [`Area::park_purge`], but each message is put again to its original destination. This is for
+    /// messages parked under a name that no device can have.
     pub fn park_again(
         &mut self,
         now: Now,
@@ -238,12 +244,12 @@ impl Area {
         Ok(ended)
     }
 
-    /// Whether it is only known as one for which messages are parked.
+    /// Returns whether the record is only a placeholder for parked messages.
     pub(super) fn is_parked(&self, number: u32) -> bool {
         self.parked_numbers.contains(&number)
     }
 
-    /// The device becomes known.
+    /// Turns a placeholder record into a known device.
     pub(super) fn unpark(&mut self, number: u32, listed: bool, batch: &mut Batch) {
         let mut commit = Commit::default();
         self.parked.take(number, &mut commit);
@@ -259,7 +265,7 @@ impl Area {
         device.commit(commit, batch, &mut self.newest);
     }
 
-    /// A message of it has ended by itself: its expiry, or its time here.
+    /// Removes an expired message from the park index, if it was parked.
     pub(super) fn left_park(&mut self, number: u32, id: Id, commit: &mut Commit) {
         if self.parked_numbers.contains(&number) {
             commit.remove(keys::parked(number, id));
@@ -267,7 +273,7 @@ impl Area {
         }
     }
 
-    /// Ends those whose time is over, and forgets devices for which nothing is parked any more.
+    /// Dead-letters the messages that have been parked for too long, and deletes empty placeholder records.
     pub(super) fn look_at_parked(&mut self, now: Now, batch: &mut Batch) {
         if self.parked_numbers.is_empty() || self.parked.next_look > now.instant {
             return;

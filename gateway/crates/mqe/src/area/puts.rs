@@ -1,12 +1,16 @@
-//! Puts of devices: seen before, credit, BUSY, and the mark in the unit of the put (exactly-once.md#device-to-mq).
+//! Puts from devices: duplicate detection, credit, BUSY responses, and the put history, which is updated in
+//! the unit of the put (exactly-once.md#device-to-mq).
 //!
-//! The owner's path of a put: [`Area::put_arrived`]; if [`PutCheck::New`], rights and exits; then either, in one unit,
-//! [`Area::put_in_unit`] with the put itself, and [`Area::put_answer`]; or [`Area::put_refused`]; or
-//! [`Area::put_busy`].
+//! The caller first calls [`Area::put_arrived`]. For [`PutCheck::New`] it runs the exits and checks
+//! permissions. It then calls one of:
 //!
-//! Where a put shall be answered when it is in another queue manager, its unit has [`Area::put_in_unit_with_entry`] instead:
-//! the mark keeps which entry of the outbox the put waits for, so that a repeat waits too (exactly-once.md#device-to-mq), until
-//! [`Area::entries_ended`].
+//! - [`Area::put_in_unit`] in the unit of the put, followed by [`Area::put_answer`]
+//! - [`Area::put_refused`]
+//! - [`Area::put_busy`]
+//!
+//! If the response must wait until a remote queue manager has the message, the caller uses
+//! [`Area::put_in_unit_with_entry`] instead. The put history then records the outbox entry, so that a
+//! repeated put also waits for [`Area::entries_ended`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -23,45 +27,46 @@ use crate::frame::{ErrorCode, Frame, PutOutcome};
 use crate::wire::Cursor;
 use crate::{ConnId, DecodeError, DeviceName, Incarnation, Now, RequestId, Sequence};
 
-/// How far below the highest sequence outcomes are kept; the credit is at most that.
+/// The number of most recent sequence numbers whose outcomes are kept. This is also the upper bound for the
+/// credit.
 pub(crate) const CREDIT_MAX: u64 = 256;
-/// Incarnations whose marks are kept (exactly-once.md#gateway-to-device).
+/// The number of incarnations whose put histories are kept (exactly-once.md#gateway-to-device).
 const INCARNATIONS_MAX: usize = 8;
-/// What a put behind a BUSY one is told to wait.
+/// The base retry delay in a BUSY response.
 const BUSY_RETRY_MS: u32 = 1_000;
 
-/// What to do with a put that arrived.
+/// The caller's next step for a put that has arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PutCheck {
-    /// It was not seen: go on, as this device.
+    /// The put is new. Process it on behalf of this device.
     New(DeviceName),
-    /// It was seen, and its entry in the outbox has not ended: call [`Area::put_waits`].
+    /// The put is a repeat whose outbox entry has not completed. Call [`Area::put_waits`].
     Waits,
-    /// It was answered, or the connection ended: nothing more to do.
+    /// A response was sent or the connection was closed. There is nothing more to do.
     Done,
 }
 
-/// Why a put may not be made in the unit after all.
+/// The reason why a put must not be added to its unit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum PutGone {
-    /// The session is not the newest any more; the device will repeat the put.
+    /// A newer session has replaced this one. The device will repeat the put.
     #[error("the put's session has ended")]
     Fenced,
-    /// It was decided in the meantime: answer with this.
+    /// The put got an outcome in the meantime. Respond with this outcome.
     #[error("the put already has an outcome")]
     Seen(PutOutcome),
 }
 
-/// How a put is decided.
+/// The outcome to record for a put.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Decision {
     Taken,
     Refused(Reason),
-    /// When this entry of the outbox ends.
+    /// The outcome is determined when this outbox entry completes.
     WithEntry(Id),
 }
 
-/// A put whose answer waits until its entry of the outbox has ended.
+/// A put whose response waits until its outbox entry has completed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct PutWait {
     pub(super) device: u32,
@@ -69,16 +74,17 @@ pub(super) struct PutWait {
     pub(super) sequence: u64,
 }
 
-/// What was seen of an incarnation's puts: the highest sequence, and what is not a plain "taken" below it.
+/// The put history of one incarnation: the highest sequence number, and the numbers up to it that were not
+/// simply accepted.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct PutMark {
     high: u64,
-    /// None, nearly always.
+    /// The exceptions, of which there are almost always none.
     odd: Option<Box<Odd>>,
 }
 
-/// The gaps below the highest sequence, which were refused for good, and which wait for entries of the outbox. They matter
-/// within the credit only: below it the device has seen an answer.
+/// The sequence numbers that are missing, were permanently refused, or wait for an outbox entry. Only those
+/// within the credit window matter, because the device has received a response for all earlier ones.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 struct Odd {
     gaps: BTreeSet<u64>,
@@ -86,14 +92,14 @@ struct Odd {
     waits: BTreeMap<u64, Id>,
 }
 
-/// In a stored mark, in the place of a reason: an entry's id follows, and the put waits for its end.
+/// The reason value that marks a waiting put in a stored history. The id of its outbox entry follows.
 const WAITS: i32 = i32::MIN;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Look {
     New,
     Seen(PutOutcome),
-    /// It is in the outbox, and answered when it has left it.
+    /// The put is in the outbox, and gets its response when the entry completes.
     Waits,
     TooOld,
 }
@@ -151,7 +157,8 @@ impl PutMark {
         self.tidy();
     }
 
-    /// The entry that a put waited for has ended. False if it does not wait, or for another one.
+    /// Records the outcome of a put whose outbox entry has completed. Returns `false` if the put was not
+    /// waiting for that entry.
     fn entry_ended(&mut self, sequence: u64, id: Id, refused_for: Option<Reason>) -> bool {
         let Some(odd) = self.odd.as_deref_mut() else { return false };
         if odd.waits.get(&sequence) != Some(&id) {
@@ -165,7 +172,7 @@ impl PutMark {
         true
     }
 
-    /// The puts that wait, and the entries that they wait for.
+    /// Returns the sequence number and outbox entry of each waiting put.
     pub(super) fn waits(&self) -> impl Iterator<Item = (u64, Id)> {
         self.odd.iter().flat_map(|odd| odd.waits.iter()).map(|(sequence, id)| (*sequence, *id))
     }
@@ -218,7 +225,7 @@ impl PutMark {
 }
 
 impl Area {
-    /// A put came: is it new? If not it was answered here, with the outcome that it had.
+    /// Checks whether an incoming put is new. A repeated put gets its original outcome as the response.
     pub fn put_arrived(
         &mut self,
         conn: ConnId,
@@ -232,7 +239,7 @@ impl Area {
         let (name, newest) = (device.name, device.newest());
         let Some(link) = device.link_of(conn) else { return PutCheck::Done };
         let (busy, in_flight, incarnation) = (link.busy, link.puts_in_flight, link.incarnation);
-        // Also waits for its answer on this very connection: it counts once.
+        // A put that is already waiting on this connection counts only once against the credit.
         let repeated = link.put_waits.contains_key(&sequence);
         if busy.is_some_and(|busy| sequence > busy) {
             let frame = Frame::PutAnswer(sequence, PutOutcome::Busy(BUSY_RETRY_MS));
@@ -251,7 +258,8 @@ impl Area {
                 return PutCheck::Done;
             }
             Look::New if self.room == Room::Short || self.moves.role(number) == Role::Leaving => {
-                // As if the owner had found no room: nothing is decided, and those behind it wait.
+                // Respond as `put_busy` would: record no outcome, and block later puts until this one is
+                // repeated.
                 let retry_ms = BUSY_RETRY_MS + spread_ms(conn);
                 let frame = Frame::PutAnswer(sequence, PutOutcome::Busy(retry_ms));
                 out.push(AreaEffect::Frame { conn, needs: None, request, frame });
@@ -280,8 +288,8 @@ impl Area {
         check
     }
 
-    /// The second look, in the unit of the put: if it is fine the mark is in the commit. Called once, in the turn and
-    /// just before the commit is added to the batch.
+    /// Checks the put again, and if it is still new, adds the updated put history to `commit`. Call it once,
+    /// in the same turn, just before the commit is added to the batch.
     pub fn put_in_unit(
         &mut self,
         conn: ConnId,
@@ -291,8 +299,8 @@ impl Area {
         self.decide(conn, sequence, Decision::Taken, commit)
     }
 
-    /// The same for a put whose answer waits for the end of this entry of the outbox, which is made in the same unit. Call
-    /// [`Area::put_waits`] when the commit is in the batch.
+    /// Like [`Area::put_in_unit`], for a put whose response waits for an outbox entry that is created in the
+    /// same unit. Call [`Area::put_waits`] once the commit is in the batch.
     pub fn put_in_unit_with_entry(
         &mut self,
         conn: ConnId,
@@ -303,8 +311,8 @@ impl Area {
         self.decide(conn, sequence, Decision::WithEntry(entry), commit)
     }
 
-    /// A put that is seen waits for the end of its entry. As long as any request of a device may wait; then it is told
-    /// BUSY, which decides nothing, and comes again.
+    /// Defers the response to a recorded put until its outbox entry completes. After the maximum wait for a
+    /// request, the device gets BUSY, which is not an outcome, and repeats the put.
     pub fn put_waits(&mut self, now: Now, conn: ConnId, request: RequestId, sequence: Sequence) {
         let until = now.instant + Duration::from_millis(self.settings.limits.wait_ms_max.into());
         let Some(number) = self.links.get(&conn).copied() else { return };
@@ -315,8 +323,9 @@ impl Area {
         self.set_timer(number);
     }
 
-    /// Entries of the outbox end in the unit of this commit, which is then added to the batch: puts that waited for them are
-    /// decided and answered. What can never be put is `refused`.
+    /// Records the outcomes of the puts that waited for these outbox entries, and responds to them. `commit`
+    /// must complete the entries and then be added to the batch. `refused` is the reason if the entries can
+    /// never be put.
     pub fn entries_ended(
         &mut self,
         entries: &[Id],
@@ -360,28 +369,29 @@ impl Area {
         }
     }
 
-    /// Whether a put waits for this entry of the outbox.
+    /// Returns whether a put is waiting for this outbox entry.
     pub fn is_awaited(&self, entry: Id) -> bool {
         self.put_waits.contains_key(&entry)
     }
 
-    /// The device that waits for this entry of the outbox.
+    /// Returns the device whose put is waiting for this outbox entry.
     pub fn awaiting(&self, entry: Id) -> Option<DeviceName> {
         let wait = self.put_waits.get(&entry)?;
         Some(self.devices.get(wait.device)?.name)
     }
 
-    /// How many puts wait for entries of the outbox.
+    /// Returns the number of puts that are waiting for outbox entries.
     pub fn puts_waiting(&self) -> usize {
         self.put_waits.len()
     }
 
-    /// The entries of the outbox that puts wait for.
+    /// Returns the outbox entries that puts are waiting for.
     pub fn awaited_entries(&self) -> impl Iterator<Item = Id> {
         self.put_waits.keys().copied()
     }
 
-    /// Puts that have waited as long as they may: with one told BUSY all behind it come again.
+    /// Responds BUSY to all waiting puts of a connection once one of them has timed out, because the device
+    /// then repeats all later puts too.
     pub(super) fn end_put_waits(&mut self, number: u32, now: Instant, out: &mut Vec<AreaEffect>) {
         let links = self.devices.get_mut(number).into_iter().flat_map(Device::links_mut);
         for link in links.filter(|link| link.put_waits.values().any(|(_, until)| *until <= now)) {
@@ -397,7 +407,8 @@ impl Area {
         }
     }
 
-    /// The answer to a put whose unit was added to the batch, or that [`PutGone::Seen`] speaks of.
+    /// Sends the response to a put whose unit was added to the batch, or whose outcome came from
+    /// [`PutGone::Seen`].
     pub fn put_answer(
         &mut self,
         conn: ConnId,
@@ -407,7 +418,7 @@ impl Area {
         batch: &Batch,
         out: &mut Vec<AreaEffect>,
     ) {
-        // Another connection than the newest: nobody listens, the device will ask again.
+        // A fenced connection gets no response. The device will repeat the put.
         let Some(device) = self.links.get(&conn).and_then(|number| self.devices.get_mut(*number)) else {
             return;
         };
@@ -421,7 +432,7 @@ impl Area {
         out.push(AreaEffect::Frame { conn, needs, request, frame: Frame::PutAnswer(sequence, outcome) });
     }
 
-    /// Refused for good: an outcome like any other, in the mark.
+    /// Refuses a put permanently. The refusal is recorded in the put history like any other outcome.
     pub fn put_refused(
         &mut self,
         conn: ConnId,
@@ -441,7 +452,8 @@ impl Area {
         self.put_answer(conn, request, sequence, outcome, batch, out);
     }
 
-    /// Nothing was decided. Later puts of the session are refused until this one is repeated.
+    /// Responds BUSY without recording an outcome. Later puts of the session are refused until this one is
+    /// repeated.
     pub fn put_busy(
         &mut self,
         conn: ConnId,
@@ -458,18 +470,19 @@ impl Area {
         let Some(link) = device.link_of_mut(conn) else { return };
         link.puts_in_flight = link.puts_in_flight.saturating_sub(1);
         if let Look::Seen(outcome) = seen {
-            // Decided on another way: holding the others for it would hold them for ever.
+            // The put already has an outcome. Blocking later puts until it is repeated would block them for
+            // ever.
             let frame = Frame::PutAnswer(sequence, outcome);
             return out.push(AreaEffect::Frame { conn, needs: Some(newest), request, frame });
         }
-        // The lowest holds all behind it.
+        // The lowest BUSY put blocks all later ones.
         link.busy = Some(link.busy.map_or(sequence, |busy| busy.min(sequence)));
         let frame = Frame::PutAnswer(sequence, PutOutcome::Busy(retry_after_ms));
         out.push(AreaEffect::Frame { conn, needs: None, request, frame });
     }
 
-    /// Withdraws a put that was answered BUSY and will not be repeated, so that later puts can proceed. Returns whether it is
-    /// still undecided, or `None` if the connection has lost its session.
+    /// Withdraws a put that got a BUSY response and will not be repeated, so that later puts can proceed.
+    /// Returns whether it still has no outcome, or `None` if the connection has lost its session.
     #[doc(hidden)]
     pub fn withdraw_put(&mut self, conn: ConnId, sequence: Sequence) -> Option<bool> {
         let device = self.devices.get_mut(*self.links.get(&conn)?)?;
@@ -486,7 +499,7 @@ impl Area {
             return;
         };
         device.count(counter, count);
-        // The reserve of a full disk is for draining it. The next change of the counters stores this one too.
+        // The reserve of a full disk is only for draining it. The next counter update stores this count too.
         if self.room != Room::Short {
             let key = keys::counters(device.number);
             commit.changes.retain(|change| change.key != key);
@@ -505,7 +518,8 @@ impl Area {
             return Err(PutGone::Fenced);
         };
         let Some(link) = device.link_of(conn) else { return Err(PutGone::Fenced) };
-        // A put that went through the exits while one before it was told BUSY: order says that it waits.
+        // An earlier put got BUSY while this one was in the exits, so this one must wait to preserve the
+        // order.
         if link.busy.is_some_and(|busy| sequence > busy) {
             return Err(PutGone::Seen(PutOutcome::Busy(BUSY_RETRY_MS)));
         }
@@ -513,7 +527,7 @@ impl Area {
         match look(&device.puts, incarnation, sequence) {
             Look::New => {}
             Look::Seen(outcome) => return Err(PutGone::Seen(outcome)),
-            // Told BUSY it comes again, and finds that it waits.
+            // Respond BUSY. When the device repeats the put, `put_arrived` finds that it is waiting.
             Look::Waits => {
                 if let Some(link) = device.link_of_mut(conn) {
                     link.busy = Some(sequence);
@@ -532,7 +546,7 @@ impl Area {
             let mut puts = std::mem::take(&mut device.puts).into_vec();
             puts.push((incarnation, PutMark::default()));
             puts.sort_by_key(|(of, _)| *of);
-            // The oldest go, but never one that is in use: HTTP has two of its own.
+            // Drop the oldest histories, but never one that is in use. HTTP uses two of its own.
             let numbered =
                 self.hosted.sessions.get(&device.number).map_or(UNNUMBERED, |session| session.sequenced);
             let in_use = [incarnation, device.in_force, numbered, UNNUMBERED];
@@ -555,7 +569,7 @@ impl Area {
         match decision {
             Decision::Taken => device.count(Counter::PutTaken, 1),
             Decision::Refused(_) => device.count(Counter::PutRefused, 1),
-            // Counted when it is decided.
+            // The put is counted when its outbox entry completes.
             Decision::WithEntry(id) => {
                 let wait = PutWait { device: device.number, incarnation, sequence: sequence.0 };
                 self.put_waits.insert(id, wait);

@@ -1,5 +1,5 @@
-//! The index of a device's waiting messages: priority descending, order ascending; 24 bytes a message, 16 more for one
-//! that can expire, nothing for a device without messages.
+//! The index of a device's waiting messages, ordered by descending priority and then by id. It uses 24 bytes
+//! per message, 16 more for one that can expire, and no heap memory for an empty queue.
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
@@ -7,25 +7,26 @@ use std::ops::RangeInclusive;
 use bytes::{Buf, BufMut};
 use store::{Id, Place};
 
-/// The longest message that an entry can hold: 27 bits.
+/// The maximum message length that an entry can represent in its 27 bits.
 pub(super) const LENGTH_MAX: u32 = (1 << 27) - 1;
 const PERSISTENT: u32 = 1 << 27;
-/// Its sender wants to hear of its end.
+/// Set if the sender requested a delivery or expiry report.
 const REPORTS: u32 = 1 << 28;
 const DELIVERIES_SHIFT: u32 = 29;
-/// The most deliveries that are told apart.
+/// The value at which the delivery count saturates.
 pub(super) const DELIVERIES_MAX: u8 = 7;
-/// As many taken out of a lane one by one cost less than a walk over it.
+/// The number of entries up to which removing them individually is cheaper than a pass over the lane.
 const FEW: usize = 8;
 
-/// A stored message. Its order key is its id.
+/// The index entry of a stored message. Its id is also its order key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Entry {
     pub(super) id: Id,
-    /// 0 is never.
+    /// The expiry time, or 0 if the message never expires.
     pub(super) expiry_ms: u64,
     pub(super) place: Place,
-    /// Length in the low 27 bits, persistence, whether a report of its end is wanted, and deliveries (stop at 7) above.
+    /// From the lowest bit: the length (27 bits), the persistence flag, the report flag, and the delivery
+    /// count (3 bits).
     packed: u32,
     pub(super) priority: u8,
 }
@@ -43,7 +44,7 @@ impl Entry {
         Self { id, expiry_ms, place, packed: length.min(LENGTH_MAX) | persistent, priority }
     }
 
-    /// The same; its sender wants to hear of its end, or not.
+    /// Sets whether the sender requested a delivery or expiry report.
     pub(super) fn with_reports(mut self, wanted: bool) -> Self {
         self.packed = if wanted { self.packed | REPORTS } else { self.packed & !REPORTS };
         self
@@ -82,7 +83,7 @@ impl Entry {
     }
 }
 
-/// An entry where it waits: the priority is that of its lane, the expiry stands apart.
+/// The compact form of a queued entry. The priority is that of its lane, and the expiry is stored separately.
 #[derive(Debug, Clone, Copy)]
 struct Slot {
     id: Id,
@@ -107,29 +108,30 @@ impl Lane {
     }
 }
 
-/// What a device with waiting messages has: nearly always one lane, and nothing that expires.
+/// The contents of a non-empty queue, with one lane per priority. There is almost always a single lane and no
+/// expiry.
 #[derive(Debug)]
 #[expect(
     clippy::box_collection,
     reason = "what few devices have takes a pointer of all the others, not a list's head"
 )]
 struct Waiting {
-    /// The lane of the highest priority; never empty.
+    /// The lane with the highest priority. Never empty.
     first: Lane,
-    /// Lanes of lower priorities, descending; none is empty.
+    /// The other lanes, in descending order of priority. None is empty.
     more: Option<Box<Vec<Lane>>>,
-    /// When each expires that can, in the order of the ids.
+    /// The expiry times of the messages that have one, in id order.
     expiries: Option<Box<VecDeque<(Id, u64)>>>,
 }
 
-/// Waiting messages.
+/// A device's queue of waiting messages.
 #[derive(Debug, Default)]
 pub(super) struct SubQueue(Option<Box<Waiting>>);
 
-/// Bytes of an entry in the derived index.
+/// The size of an encoded entry in the derived index.
 const ENTRY_BYTES: usize = 8 + 8 + 12 + 4 + 1;
 
-/// So many entries, one after the other.
+/// Encodes `count` entries consecutively.
 pub(super) fn entry_bytes(count: usize, entries: impl Iterator<Item = Entry>) -> Vec<u8> {
     let mut out = Vec::with_capacity(count * ENTRY_BYTES);
     for Entry { id, expiry_ms, place, packed, priority } in entries {
@@ -144,7 +146,8 @@ pub(super) fn entry_bytes(count: usize, entries: impl Iterator<Item = Entry>) ->
     out
 }
 
-/// The entries of [`SubQueue::to_bytes`], of one or several after the other. None if it is not that.
+/// Decodes the output of [`SubQueue::to_bytes`], or several such outputs concatenated. Returns `None` if the
+/// length is invalid.
 pub(super) fn entries_from(mut bytes: &[u8]) -> Option<Vec<Entry>> {
     let count = bytes.len() / ENTRY_BYTES;
     if !bytes.len().is_multiple_of(ENTRY_BYTES) {
@@ -158,11 +161,12 @@ pub(super) fn entries_from(mut bytes: &[u8]) -> Option<Vec<Entry>> {
     Some((0..count).map(|_| entry()).collect())
 }
 
-/// What was found expired.
+/// The result of [`SubQueue::take_expired`].
 #[derive(Debug, Default)]
 pub(super) struct Expired {
     pub(super) entries: Vec<Entry>,
-    /// When the next one expires of those that are left; not later than the time asked for if not all fitted in.
+    /// The earliest expiry among the remaining messages. It has already passed if the limit left expired
+    /// messages in the queue.
     pub(super) next_ms: Option<u64>,
 }
 
@@ -175,43 +179,43 @@ impl SubQueue {
         self.0.is_none()
     }
 
-    /// About how many bytes it takes, what malloc takes included.
+    /// Returns the approximate memory use, including allocator overhead.
     pub(super) fn bytes(&self) -> u64 {
         let fixed = if self.is_empty() { 0 } else { 96 };
         (fixed + self.len() * size_of::<Slot>() + self.expiring() * size_of::<(Id, u64)>()) as u64
     }
 
-    /// When the first one expires of those that can.
+    /// Returns the earliest expiry time in the queue.
     pub(super) fn next_ms(&self) -> Option<u64> {
         self.expiries()?.iter().map(|(_, expiry_ms)| *expiry_ms).min()
     }
 
-    /// All entries, one after the other, for the derived index.
+    /// Encodes all entries for the derived index.
     pub(super) fn to_bytes(&self) -> Vec<u8> {
         entry_bytes(self.len(), self.iter())
     }
 
-    /// How many can expire.
+    /// Returns the number of messages that have an expiry time.
     pub(super) fn expiring(&self) -> usize {
         self.expiries().map_or(0, VecDeque::len)
     }
 
-    /// The lowest id.
+    /// Returns the lowest id in the queue.
     pub(super) fn first_id(&self) -> Option<Id> {
         self.lanes().filter_map(|lane| lane.slots.front()).map(|slot| slot.id).min()
     }
 
-    /// The highest id.
+    /// Returns the highest id in the queue.
     pub(super) fn last_id(&self) -> Option<Id> {
         self.lanes().filter_map(|lane| lane.slots.back()).map(|slot| slot.id).max()
     }
 
-    /// Puts an entry at its place; at the end, nearly always.
+    /// Inserts an entry in order, which is almost always at the end of its lane.
     pub(super) fn insert(&mut self, entry: Entry) {
         self.insert_expecting(entry, 1);
     }
 
-    /// The same, when so many are known to come, this one included.
+    /// Like [`Self::insert`], but reserves space for `count` entries, including this one.
     pub(super) fn insert_expecting(&mut self, entry: Entry, count: usize) {
         let Entry { id, expiry_ms, place, packed, priority } = entry;
         let lane = Lane { slots: VecDeque::new(), priority };
@@ -224,13 +228,14 @@ impl SubQueue {
         }
     }
 
-    /// The message that is next.
+    /// Returns the message at the head of the queue.
     pub(super) fn first(&self) -> Option<Entry> {
         let Waiting { first, .. } = self.0.as_deref()?;
         first.slots.front().map(|slot| self.entry(first.priority, slot))
     }
 
-    /// The same, where those with the ids of `ahead` go first within their priority, and some are passed over.
+    /// Returns the next message to deliver. Within each priority, ids in `ahead` come first. Messages for
+    /// which `is_held` is true are skipped.
     pub(super) fn next(&self, ahead: &[RangeInclusive<Id>], is_held: impl Fn(Id) -> bool) -> Option<Entry> {
         self.lanes().find_map(|lane| {
             let mut slots = ahead.iter().flat_map(|ids| lane.within(ids)).chain(&lane.slots);
@@ -238,7 +243,7 @@ impl SubQueue {
         })
     }
 
-    /// Of each priority the first so many with these ids.
+    /// Returns the first `max` entries within `ids` for each priority.
     pub(super) fn firsts_within(&self, ids: &RangeInclusive<Id>, max: usize) -> impl Iterator<Item = Entry> {
         self.lanes()
             .flat_map(move |lane| lane.within(ids).take(max).map(|slot| self.entry(lane.priority, slot)))
@@ -252,7 +257,7 @@ impl SubQueue {
         Some(entry)
     }
 
-    /// Takes out the oldest of the lowest priority, of those that were never handed out.
+    /// Removes the oldest message of the lowest priority, among those that were never sent.
     pub(super) fn pop_least(&mut self) -> Option<Entry> {
         let fresh = |lane: &Lane| {
             lane.slots.iter().find(|slot| slot.packed >> DELIVERIES_SHIFT == 0).map(|slot| slot.id)
@@ -261,12 +266,12 @@ impl SubQueue {
         self.remove(id)
     }
 
-    /// Looks for a message.
+    /// Finds a message by id.
     pub(super) fn find(&self, id: Id) -> Option<Entry> {
         self.lanes().find_map(|lane| lane.at(id).map(|at| self.entry(lane.priority, &lane.slots[at])))
     }
 
-    /// A message lies elsewhere now. Whether it was found.
+    /// Updates the location of a message, and returns whether it was found.
     pub(super) fn set_place(&mut self, priority: u8, id: Id, place: Place) -> bool {
         let lane = self.lanes_mut().find(|lane| lane.priority == priority);
         let Some((lane, at)) = lane.and_then(|lane| lane.at(id).map(|at| (lane, at))) else { return false };
@@ -285,7 +290,7 @@ impl SubQueue {
         Some(entry)
     }
 
-    /// Takes out what has expired, at most `max`, in the order of the ids within each priority.
+    /// Removes up to `max` expired messages, in id order within each priority.
     pub(super) fn take_expired(&mut self, wall_ms: u64, max: usize) -> Expired {
         let Some(waiting) = self.0.as_deref_mut() else { return Expired::default() };
         let Some(expiries) = waiting.expiries.as_deref_mut() else { return Expired::default() };
@@ -328,12 +333,12 @@ impl SubQueue {
         Expired { entries, next_ms }
     }
 
-    /// All of them in the order in which they are handed out.
+    /// Iterates over the entries in delivery order.
     pub(super) fn iter(&self) -> impl Iterator<Item = Entry> {
         self.lanes().flat_map(|lane| lane.slots.iter().map(|slot| self.entry(lane.priority, slot)))
     }
 
-    /// Gives back what was reserved and is not needed.
+    /// Frees unused capacity.
     pub(super) fn shrink(&mut self) {
         self.lanes_mut().for_each(|lane| lane.slots.shrink_to_fit());
         if let Some(expiries) = self.0.as_deref_mut().and_then(|waiting| waiting.expiries.as_deref_mut()) {
@@ -367,7 +372,7 @@ impl SubQueue {
         Entry { id, expiry_ms: expiry_ms.unwrap_or(0), place, packed, priority }
     }
 
-    /// Lanes without entries go; what was much longer gives memory back.
+    /// Removes empty lanes, and shrinks buffers that are mostly unused.
     fn tidy(&mut self) {
         let Some(waiting) = self.0.as_deref_mut() else { return };
         if let Some(more) = &mut waiting.more {
@@ -399,7 +404,7 @@ impl SubQueue {
 }
 
 impl Waiting {
-    /// The lane of a priority, made when it is not there.
+    /// Returns the lane for a priority, creating it if necessary.
     fn lane(&mut self, priority: u8) -> &mut Lane {
         if priority == self.first.priority {
             return &mut self.first;
@@ -422,7 +427,8 @@ impl Waiting {
         &mut more[at]
     }
 
-    /// A slot that left its lane, with its expiry.
+    /// Converts a slot that was removed from its lane into an entry, and removes its expiry time from the
+    /// list.
     fn leave(&mut self, priority: u8, slot: Slot) -> Entry {
         let Slot { id, place, packed } = slot;
         let expiry_ms = self.expiries.as_deref_mut().and_then(|expiries| {
@@ -433,7 +439,7 @@ impl Waiting {
     }
 }
 
-/// Where the expiry of a message stands: in front, nearly always.
+/// Returns the index of a message's expiry time, which is almost always the first.
 fn place_of_expiry(expiries: &VecDeque<(Id, u64)>, id: Id) -> Option<usize> {
     if expiries.front().is_some_and(|(first, _)| *first == id) {
         return Some(0);
@@ -443,7 +449,7 @@ fn place_of_expiry(expiries: &VecDeque<(Id, u64)>, id: Id) -> Option<usize> {
 
 fn insert_in_order<T>(all: &mut VecDeque<T>, one: T, count: usize, id: impl Fn(&T) -> Id) {
     if all.len() == all.capacity() {
-        // An eighth at a time: doubling would cost up to as much again as the entries themselves.
+        // Grow by an eighth, because doubling could waste as much memory as the entries use.
         all.reserve_exact(count.max(1 + all.len() / 8));
     }
     let behind = all.partition_point(|other| id(other) < id(&one));

@@ -1,5 +1,5 @@
-//! The area out of what the store recovered: just the unconfirmed up to the mark of their priority are in doubt
-//! (exactly-once.md#gateway-to-device).
+//! Rebuilds the area from the store's recovered state. Exactly the unconfirmed messages up to the delivery
+//! mark of their priority are in doubt (exactly-once.md#gateway-to-device).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -29,37 +29,37 @@ use super::standing::TokenDigest;
 use super::{Area, AreaSettings, NonPersistent, keys};
 use crate::{DecodeError, DeviceName, Incarnation, Now};
 
-/// Why the area cannot begin: the store holds what the area did not write.
+/// A recovery failure, caused by data in the store that the area cannot have written.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RecoverError {
-    /// A value that cannot be read.
+    /// A stored value cannot be decoded.
     #[error("the record under key {key:02x?} is not readable: {error}")]
     Value {
         /// The key.
         key: Vec<u8>,
-        /// What is wrong with the value.
+        /// The decoding error.
         error: DecodeError,
     },
-    /// A key that is none of ours, or speaks of a device that does not exist.
+    /// A key is unknown, or refers to a device that does not exist.
     #[error("the key {key:02x?} does not belong to the device message store, or its device does not exist")]
     Key {
         /// The key.
         key: Vec<u8>,
     },
-    /// A message of a device that does not exist.
+    /// A message belongs to a device that does not exist.
     #[error("message {id} is for device number {number}, which does not exist")]
     Orphan {
-        /// The message.
+        /// The id of the message.
         id: Id,
-        /// The device.
+        /// The number of the missing device.
         number: u32,
     },
 }
 
-/// Most lost messages in one commit.
+/// The maximum number of non-persistent messages discarded in one commit.
 const LOST_MAX: usize = 1_000;
 
-/// Non-persistent messages that a start ends.
+/// A batch of non-persistent messages that recovery discards.
 #[derive(Debug, Default)]
 struct Lost {
     commit: Commit,
@@ -67,14 +67,15 @@ struct Lost {
 }
 
 impl Area {
-    /// The area with what the store holds: keys that begin with `d`, messages whose owner has the top bit set.
+    /// Recovers the area from the store. It uses the keys that start with `d`, and the messages whose owner
+    /// id has the top bit set.
     pub fn new(
         mut settings: AreaSettings,
         recovered: &Recovered,
         now: Now,
         batch: &mut Batch,
     ) -> Result<Self, RecoverError> {
-        // More than that is not remembered of a device's puts.
+        // The put history covers at most `CREDIT_MAX` puts.
         settings.limits.put_credit = settings.limits.put_credit.clamp(1, CREDIT_MAX as u32);
         let sweep_every = settings.sweep_every;
         let mut area = Self {
@@ -144,7 +145,8 @@ impl Area {
         batch: &mut Batch,
     ) -> Result<(), RecoverError> {
         let lose = self.settings.non_persistent == NonPersistent::Lost;
-        // First how many there are, so that each queue is made in one piece. No unit is open yet.
+        // First count each device's messages, so that its queue is allocated once. No unit is open yet, so
+        // `unreal` can hold the count.
         for message in messages {
             let Some(number) = number_of(message.owner) else { continue };
             self.note_resident(number);
@@ -189,7 +191,7 @@ impl Area {
             self.bytes += u64::from(entry.length());
             let clearing = device.live.as_deref_mut().and_then(|live| live.clearing.as_deref_mut());
             if let Some(clearing) = clearing.filter(|clearing| clearing.covers(message.id)) {
-                // Whatever the mark says: it waited when the purge began.
+                // Ignore the delivery mark, because the message was waiting when the purge began.
                 clearing.insert(entry);
                 continue;
             }
@@ -197,9 +199,11 @@ impl Area {
             let live = live.filter(|live| live.mark.covers(message.priority, message.id));
             device.bytes += u64::from(entry.length());
             if let Some(live) = live {
-                // How often is not known, but that it was: the next time it is sent again.
+                // The exact delivery count is unknown, but one is enough to flag the next delivery as a
+                // resend.
                 entry.delivered();
-                // The mark knows the last hand-out only: the limit may come late, but never early.
+                // The mark records only the time of the last delivery, so the age limit may apply late, but
+                // never early.
                 let age = Duration::from_millis(now.wall_ms.saturating_sub(live.mark.when_ms));
                 let limit = self.settings.classes.policy(&device.name).in_doubt_age_max;
                 let overdue = limit.map(|limit| now.instant + limit.saturating_sub(age));
@@ -224,7 +228,7 @@ impl Area {
         Ok(())
     }
 
-    /// Units that were prepared and are not decided: invisible as before.
+    /// Restores the prepared units that have no outcome yet. Their messages stay invisible.
     fn adopt_prepared(&mut self, prepared: &[PreparedUnit]) {
         for PreparedUnit { unit, messages, .. } in prepared {
             for message in messages {
@@ -322,7 +326,7 @@ impl Area {
                     mark.waits()
                         .map(|(sequence, id)| (id, PutWait { device: number, incarnation, sequence })),
                 );
-                // The keys come in the order of the incarnations.
+                // The keys are sorted by incarnation, so appending preserves the order.
                 let mut puts = std::mem::take(&mut device.puts).into_vec();
                 puts.push((incarnation, mark));
                 device.puts = puts.into_boxed_slice();
@@ -352,7 +356,8 @@ impl Area {
         Ok(())
     }
 
-    /// Non-persistent messages that the restart lost: counted, and a tombstone where the device may have them.
+    /// Commits the deletions, counters and tombstones for the non-persistent messages that recovery
+    /// discarded.
     fn lose(&mut self, lost: Lost, batch: &mut Batch) {
         let Lost { mut commit, devices } = lost;
         for number in devices {
@@ -363,7 +368,8 @@ impl Area {
         self.commit(commit, batch);
     }
 
-    /// A restored or copied store goes on under a new identity; what it took in before keeps the old one.
+    /// Records the store's identity if it has changed. A restored or copied store gets a new one, but its
+    /// existing messages keep the old one.
     fn note_identity(&mut self, batch: &mut Batch) {
         let identity = self.settings.identity;
         if self.identities.last().is_none_or(|(_, last)| *last != identity) {
@@ -376,7 +382,7 @@ impl Area {
     }
 }
 
-/// The entry of a message as the store knows it.
+/// Builds the index entry for a recovered message.
 pub(super) fn entry_of(message: &RecoveredMessage) -> Entry {
     let length = message.envelope_length.saturating_add(message.body_length);
     let RecoveredMessage { id, place, priority, expiry_ms, persistent, .. } = *message;

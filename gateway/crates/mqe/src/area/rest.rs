@@ -1,19 +1,20 @@
-//! What a device leaves behind that comes to rest: nothing but its record, its counters and its put marks.
+//! Frees the state of an idle device, leaving only its record, counters and put histories.
 //!
-//! The mark says what may be in doubt after a restart (exactly-once.md#gateway-to-device). When nothing is in doubt and the device is gone it
-//! says nothing: whatever was handed out has ended, or waits again by the device's own word. It is removed then, and
-//! not at the next RESUME, which may never come: a device at rest shall cost little.
+//! The delivery mark determines which messages may be in doubt after a restart
+//! (exactly-once.md#gateway-to-device). It is obsolete once the device is disconnected and has nothing in
+//! doubt, because the device has then settled or released every message that was sent. To keep idle devices
+//! small, the mark is removed at that point, and not at the next RESUME, which may never arrive.
 
 use store::{Batch, Commit};
 
 use super::device::Device;
 use super::{Area, keys};
 
-/// Most marks that one step removes.
+/// The maximum number of delivery marks removed in one step.
 const STEP_MAX: usize = 1_000;
 
 impl Area {
-    /// Whether there is something to do that waits for no time.
+    /// Returns whether there is background work that can run immediately.
     pub(super) fn has_chores(&self) -> bool {
         !self.resting.is_empty()
             || !self.hosted.unsaved.is_empty()
@@ -22,14 +23,14 @@ impl Area {
             || self.next_fan_out().is_some()
     }
 
-    /// Lets a device come to rest, if there is nothing that keeps it from it.
+    /// Frees a device's active state if it is idle, and schedules the removal of an obsolete delivery mark.
     pub(super) fn rest(&mut self, number: u32) {
         if self.devices.get_mut(number).is_some_and(Device::rest) {
             self.resting.insert(number);
         }
     }
 
-    /// Adds a commit that is not of one device.
+    /// Adds a commit that is not specific to one device to the batch.
     pub(super) fn commit(&mut self, commit: Commit, batch: &mut Batch) {
         if !commit.is_empty() {
             self.newest = batch.position();
@@ -37,11 +38,11 @@ impl Area {
         }
     }
 
-    /// Removes marks that say nothing any more.
+    /// Removes obsolete delivery marks.
     pub(super) fn tidy_marks(&mut self, batch: &mut Batch) {
         let mut commit = Commit::default();
         while let Some(number) = self.resting.pop_first() {
-            // It may have come back.
+            // The device may have reconnected in the meantime.
             if let Some(device) = self.devices.get_mut(number).filter(|device| device.has_idle_mark()) {
                 device.live().mark = Default::default();
                 device.rest();

@@ -1,5 +1,5 @@
-//! The removal of a device that has messages. Its record says that it is being removed, and how; the rest
-//! follows in bounded steps, and goes on after a restart.
+//! Removes a device that still has messages. The removal and its mode are stored in the device's record. The
+//! work then proceeds in bounded steps, and resumes after a restart.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -12,21 +12,21 @@ use super::device::Device;
 use super::{Access, Area, AreaEffect, OnboardError, Owed, Role, Standing};
 use crate::{DeviceName, Now};
 
-/// Most messages and devices that one step ends or looks at.
+/// The maximum combined number of messages removed and devices examined in one step.
 const STEP_MAX: usize = 1_000;
-/// How often those are looked at that wait for something: the device, an open unit, entries that are not in memory.
+/// The interval between checks of removals that wait for the device, an open unit or offloaded entries.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// What becomes of the messages of a device that is removed.
+/// The handling of a device's messages when it is removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Removal {
-    /// If it has any it is not removed.
+    /// Refuse the removal if the device has messages.
     Refuse,
-    /// It fetches them first.
+    /// Wait until the device has fetched its messages.
     Drain,
-    /// They go to the dead-letter queue.
+    /// Move the messages to the dead-letter queue.
     Return,
-    /// They are thrown away.
+    /// Discard the messages.
     Purge,
 }
 
@@ -57,8 +57,8 @@ impl Retiring {
 }
 
 impl Area {
-    /// Removes a device, or begins to; whether it is gone. Messages in doubt are returned or purged only with `force`: the
-    /// device may have them.
+    /// Starts the removal of a device, and returns whether it is already complete. In-doubt messages are
+    /// returned or purged only with `force`, because the device may have them.
     pub fn retire(
         &mut self,
         now: Now,
@@ -73,7 +73,7 @@ impl Area {
         };
         let number = self.settled_number(device)?;
         if self.moves.role(number) == Role::Away {
-            // What the other gateway has not taken ends here.
+            // The messages that were not forwarded to the other gateway are removed here.
             let standing = self.devices.get(number).map(Device::standing).unwrap_or_default();
             self.store_standing(number, Standing { access, ..standing }, None, batch);
         } else {
@@ -83,7 +83,8 @@ impl Area {
         Ok(self.devices.get(number).is_none())
     }
 
-    /// Why [`Area::retire`] would refuse; else the state that the device would be in, or none if it would be gone at once.
+    /// Checks [`Area::retire`] without changing anything. Returns the access state that the device would get,
+    /// or `None` if it would be removed immediately.
     pub fn may_retire(
         &self,
         device: &DeviceName,
@@ -108,7 +109,7 @@ impl Area {
         }
     }
 
-    /// Goes on with removals.
+    /// Performs the next step of the removals in progress.
     pub(super) fn retire_some(&mut self, now: Now, batch: &mut Batch, out: &mut Vec<AreaEffect>) {
         if self.retiring.next_look().is_none_or(|at| at > now.instant) {
             return;
@@ -124,7 +125,8 @@ impl Area {
         (self.retiring.cursor, self.retiring.next) = (0, now.instant + LOOK_EVERY);
     }
 
-    /// Ends at most so many messages, and removes the device if that was all. How many ended.
+    /// Removes up to `max` messages, and the device itself if none remain. Returns the number of messages
+    /// removed.
     fn retire_step(
         &mut self,
         number: u32,
@@ -137,7 +139,8 @@ impl Area {
         let (name, access, mut ended) = (device.name, device.access, 0);
         if access != Access::Draining {
             if self.cold.is_away(number) {
-                // They are the oldest, and dead letters keep their order.
+                // Load the offloaded messages first, because they are the oldest and dead letters must keep
+                // their order.
                 self.cold.ask_for(number);
                 return 0;
             }
@@ -170,7 +173,7 @@ impl Area {
             self.index.left(device, before);
             device.commit(commit, batch, &mut self.newest);
         }
-        // Refused as long as it has messages: the next look tries again.
+        // This fails while the device has messages. The next check tries again.
         let _ = self.remove_device(&name, batch, out);
         ended
     }

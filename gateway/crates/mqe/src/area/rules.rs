@@ -2,7 +2,8 @@
 
 use super::{Area, AreaSettings, Classes, LoginSettings, Onboarding, ParkLimits};
 
-/// Who is let in, and how much is kept. Each field is that of [`AreaSettings`].
+/// The reloadable authentication settings and limits. Each field corresponds to the same field of
+/// [`AreaSettings`].
 #[derive(Debug, Clone)]
 #[expect(missing_docs, reason = "explained once, in the settings")]
 pub struct FleetRules {
@@ -15,7 +16,7 @@ pub struct FleetRules {
 }
 
 impl AreaSettings {
-    /// The same with these rules.
+    /// Returns these settings with the rules replaced.
     pub fn with_rules(self, rules: FleetRules) -> Self {
         let FleetRules { onboarding, logins, classes, total_messages_max, total_bytes_max, park } = rules;
         Self { onboarding, logins, classes, total_messages_max, total_bytes_max, park, ..self }
@@ -23,7 +24,8 @@ impl AreaSettings {
 }
 
 impl Area {
-    /// From now on these hold. No message and no session ends here. Other patterns of classes cost a look at every device.
+    /// Applies new rules, without deleting any message or closing any session. A change to the class patterns
+    /// costs a scan of all devices.
     pub fn set_rules(&mut self, rules: FleetRules) {
         let [old, new] =
             [self.classes(), &rules.classes].map(|classes| classes.named.iter().map(|class| &class.pattern));

@@ -1,4 +1,5 @@
-//! HELLO, RESUME and the end of a connection: sessions, incarnations, fencing (exactly-once.md#gateway-to-device).
+//! Handles HELLO, RESUME and closed connections, with the sessions, incarnations and fencing that they
+//! involve (exactly-once.md#gateway-to-device).
 
 use std::collections::BTreeMap;
 
@@ -12,20 +13,20 @@ use super::{Area, AreaEffect, Credential, NoticeKind, keys};
 use crate::frame::{ErrorCode, Frame, Hello, Refusal, RejectOutcome, VERSION, VERSION_MIN, Welcome};
 use crate::{ConnId, Incarnation, RequestId, SessionId, Uid};
 
-/// Bits of the counter in a session number; above it stands the number of the store's start, so that sessions grow
-/// over restarts without being stored.
+/// The width of the counter in a session number. The higher bits hold the store's start number, so that
+/// session numbers increase across restarts without being stored.
 const SESSION_BITS: u32 = 40;
 
-/// After what time a device comes again that found no room.
+/// The retry delay for a login that was refused temporarily.
 const LATER_MS: u32 = 10_000;
 
-/// Up to a second more, so that not all come at once.
+/// Returns up to a second of jitter, so that devices do not all retry at once.
 pub(super) fn spread_ms(conn: ConnId) -> u32 {
     (conn.0 % 1_000) as u32
 }
 
 impl Area {
-    /// A device says who it is. [`Area::login`] has let it in.
+    /// Handles a HELLO that [`Area::login`] has authenticated.
     pub fn hello(
         &mut self,
         conn: ConnId,
@@ -77,8 +78,9 @@ impl Area {
         let is_ours = hello.giver.is_none_or(|giver| {
             self.identities.iter().any(|(_, own)| *own == giver) || self.moves.came_from(number, giver)
         });
-        // The device was removed and enrolled again, or the store was restored from before its first contact. No store of it
-        // is in force, so there is none that it could be an older copy of. Its token is the operator's consent.
+        // The device was removed and enrolled again, or the store was restored from before its first contact.
+        // It has no active incarnation, so its store cannot be a stale copy. Its token shows that the
+        // operator consents.
         let is_forgotten = is_ours
             && device.in_force.0 == 0
             && hello.incarnation > device.given
@@ -108,7 +110,8 @@ impl Area {
         let incarnation = if known || join.is_some() {
             hello.incarnation
         } else {
-            // Reserved: durable before WELCOME leaves; the first RESUME puts it in force.
+            // Reserve a new incarnation. It is durable before WELCOME is sent, and the first RESUME activates
+            // it.
             device.given = Incarnation(device.given.0 + 1);
             device.flags.set(Flags::RESET, false);
             let mut commit = Commit::default();
@@ -117,9 +120,11 @@ impl Area {
             device.given
         };
 
-        // Whatever became of the device, also before a restart or in a session of before.
+        // Use the latest change to any device, which also covers this device's changes in earlier sessions or
+        // before a restart.
         let newest = self.newest;
-        // For a returning device, WELCOME promises nothing new but its login, so it need not wait for other devices' writes.
+        // For a returning device, WELCOME depends only on its access state, so it need not wait for other
+        // devices' writes.
         let is_routine = known && self.moves.view(number).is_none();
         let mut needs = Some(if is_routine { *self.standings_changed.get_or_insert(newest) } else { newest });
         let protocol = join.as_ref().map(|join| join.protocol);
@@ -159,7 +164,7 @@ impl Area {
             limits: self.settings.limits,
             waiting,
             giver: self.identities.first().map(|(_, identity)| *identity),
-            // Parts are for the owner to offer.
+            // The caller sets these fields if it supports transfers in parts.
             part_bytes: 0,
             partial: None,
         });
@@ -168,7 +173,8 @@ impl Area {
         self.set_timer(number);
     }
 
-    /// What the device has stored and refused, in one unit (exactly-once.md#gateway-to-device).
+    /// Handles RESUME, applying in one unit the messages that the device has stored or refused
+    /// (exactly-once.md#gateway-to-device).
     pub fn resume(
         &mut self,
         conn: ConnId,
@@ -182,7 +188,8 @@ impl Area {
         let Some(device) = self.devices.get_mut(number) else { return };
         let Some(link) = device.link_of(conn) else { return };
         if link.resumed {
-            // What was handed out since may be on its way: it cannot be taken back on this connection.
+            // Messages sent since the first RESUME may still be in transit, so they cannot be requeued on
+            // this connection.
             let text = "a second RESUME on one connection";
             return self.end(conn, request, ErrorCode::PROTOCOL, text, out);
         }
@@ -205,7 +212,8 @@ impl Area {
             ended += u32::from(self.settle(number, local.get(uid).unwrap_or(uid), &mut commit));
         }
         self.forget_releases(number, usize::MAX, &mut commit);
-        // Before the mark is cleared: it says which refusals are of what was handed out.
+        // Process refusals before the mark is cleared, because the mark shows which of the messages were
+        // sent.
         let mut letters = Vec::new();
         for (named, refusal) in refused {
             let uid = local.get(named).unwrap_or(named);
@@ -235,7 +243,7 @@ impl Area {
         live.doubt = rejected.into_iter().collect();
         let had_mark = !std::mem::take(&mut live.mark.orders).is_empty();
         live.mark.except.clear();
-        // What is on its way to the dead-letter queue stays in doubt, also after a crash.
+        // Rejected messages stay in doubt until they are dead-lettered, even after a crash.
         let still: Vec<_> = live.doubt.iter().map(|(id, doubt)| (doubt.entry.priority, *id)).collect();
         for (priority, id) in still {
             live.mark.raise(priority, id);
@@ -262,7 +270,7 @@ impl Area {
         self.set_timer(number);
     }
 
-    /// Lets messages that were taken out of doubt wait again, and reports them if a previous store may have them.
+    /// Requeues messages that were in doubt, and reports them if the device's previous store may have them.
     pub(super) fn wait_again(&mut self, number: u32, undecided: Vec<(Id, InDoubt)>, is_new_store: bool) {
         let Some(device) = self.devices.get_mut(number) else { return };
         if is_new_store && !undecided.is_empty() {
@@ -280,7 +288,7 @@ impl Area {
         }
     }
 
-    /// The connection is gone. What was handed out on it stays in doubt.
+    /// Handles a closed connection. The messages sent on it stay in doubt.
     pub fn closed(&mut self, conn: ConnId) {
         self.cold.closed(conn);
         self.hosted.introduced.remove(&conn);
@@ -296,12 +304,14 @@ impl Area {
         self.rest(number);
     }
 
-    /// No session that this store has given is higher, but for what moves have added.
+    /// Returns an upper bound for the session numbers that this store has issued, not counting the offsets
+    /// from moves.
     pub(super) fn highest_session(&self, batch: &Batch) -> u64 {
         (u64::from(batch.start()) << SESSION_BITS) | self.sessions_given
     }
 
-    /// The device whose newest session this connection has; every other is told that it is fenced.
+    /// Returns the device number if this connection holds a current session. Otherwise responds that it is
+    /// fenced.
     pub(super) fn newest_session(
         &self,
         conn: ConnId,
@@ -315,7 +325,8 @@ impl Area {
         number
     }
 
-    /// The same, when its RESUME was applied: GET, PUT and the rest come behind it.
+    /// Like [`Self::newest_session`], but also requires that RESUME was applied, as GET, PUT and the other
+    /// requests do.
     pub(super) fn resumed_session(
         &self,
         conn: ConnId,
@@ -331,7 +342,7 @@ impl Area {
         resumed.then_some(number)
     }
 
-    /// Ends a connection with an error, and its session.
+    /// Closes a connection with an error, and ends its session.
     pub(super) fn end(
         &mut self,
         conn: ConnId,
@@ -359,7 +370,7 @@ fn refuse(
     refuse_when(None, conn, request, code, text, out);
 }
 
-/// Not now, though nothing is wrong with who asks.
+/// Refuses a valid login temporarily, with a retry delay, and closes the connection.
 pub(super) fn come_later(
     conn: ConnId,
     request: RequestId,
@@ -371,7 +382,7 @@ pub(super) fn come_later(
     out.push(AreaEffect::Close { conn, why: ErrorCode::LATER });
 }
 
-/// A refusal that rests on what must be durable first.
+/// Sends an error once `needs` is durable, and closes the connection.
 fn refuse_when(
     needs: Option<Position>,
     conn: ConnId,

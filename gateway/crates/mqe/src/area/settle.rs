@@ -1,4 +1,5 @@
-//! The device's word on a message: confirm, reject, release; and an operator's force (exactly-once.md#gateway-to-device).
+//! Settles messages: confirm, reject and release by the device, and forced removal by an operator
+//! (exactly-once.md#gateway-to-device).
 
 use mq_wire::Reason;
 use store::{Batch, Commit, Id};
@@ -12,7 +13,8 @@ use crate::frame::{Frame, RejectOutcome};
 use crate::{ConnId, DeviceName, Now, RequestId, StoreIdentity, Uid};
 
 impl Area {
-    /// The device has these durably: they end as delivered. What is gone already is no error.
+    /// Handles CONFIRM: the device has stored these messages durably, so they are completed as delivered. A
+    /// message that no longer exists is not an error.
     pub fn confirm(
         &mut self,
         now: Now,
@@ -30,12 +32,13 @@ impl Area {
         device.commit(commit, batch, &mut self.newest);
         let needs = Some(device.newest());
         out.push(AreaEffect::Frame { conn, needs, request, frame: Frame::Confirmed { ended } });
-        // There may be room for a window now.
+        // The confirms may have freed capacity for a waiting GET.
         self.serve_waiting(number, now, batch, out);
         self.set_timer(number);
     }
 
-    /// The device can never take it. It stays in doubt until [`Area::finish_reject`].
+    /// Handles REJECT: the device can never accept the message. It stays in doubt until
+    /// [`Area::finish_reject`].
     pub fn reject(
         &mut self,
         conn: ConnId,
@@ -59,8 +62,9 @@ impl Area {
         self.set_timer(number);
     }
 
-    /// The dead-letter queue gets the message in the unit of `commit`: it ends there. False if it ended otherwise in
-    /// the meantime: then nothing was added, and nothing may be put.
+    /// Deletes a rejected message in `commit`, the unit that puts it to the dead-letter queue. Returns
+    /// `false` if it was completed in another way in the meantime. In that case nothing is added to the
+    /// commit, and the caller must not put the dead letter.
     pub fn finish_reject(
         &mut self,
         device: &DeviceName,
@@ -86,13 +90,14 @@ impl Area {
             let frame = Frame::Rejected(self.moves.known_as(number, uid), RejectOutcome::DeadLettered);
             out.push(AreaEffect::Frame { conn, needs, request: RequestId(0), frame });
         }
-        // A GET that waits for the room is served by it, when the commit is in the batch.
+        // The timer serves a GET that waits for the freed capacity, once the commit is in the batch.
         self.set_timer(number);
         self.rest(number);
         true
     }
 
-    /// Not now: it waits again, in its old place.
+    /// Handles RELEASE: the device does not accept the message yet, so it is requeued at its original
+    /// position.
     pub fn release(
         &mut self,
         now: Now,
@@ -112,7 +117,7 @@ impl Area {
         self.serve_waiting(number, now, batch, out);
     }
 
-    /// Lets a message that the device has released wait again, unless it has reached the poison limit.
+    /// Requeues a message that the device has released, unless it has reached the poison limit.
     pub(super) fn take_back(&mut self, number: u32, uid: Uid, commit: &mut Commit) {
         if self.is_old_word(number, &uid, commit) {
             return;
@@ -127,7 +132,8 @@ impl Area {
         }
     }
 
-    /// An operator ends a message that is in doubt. A tombstone waits for the device's word on it.
+    /// Forcibly deletes an in-doubt message at an operator's request. A tombstone remains until the device
+    /// reports on the message.
     pub fn force(
         &mut self,
         now: Now,
@@ -139,7 +145,7 @@ impl Area {
         Ok(self.force_ends(number, &[uid.id], false, now, batch) > 0)
     }
 
-    /// A uid that the device has durably; whether a message ended by it.
+    /// Completes a message that the device has stored durably. Returns whether there was such a message.
     pub(super) fn settle(&mut self, number: u32, uid: &Uid, commit: &mut Commit) -> bool {
         if self.is_old_word(number, uid, commit) {
             return false;
@@ -150,7 +156,8 @@ impl Area {
         } else {
             let Some(Entry { priority, .. }) = device.find(uid.id) else { return false };
             if !device.live().mark.covers(priority, uid.id) {
-                // Never handed out to this store: another store's word on a message of the same number.
+                // The message was never sent, so the uid must refer to another store's message with the same
+                // id.
                 device.count(Counter::Strange, 1);
                 return false;
             }
@@ -164,7 +171,7 @@ impl Area {
         true
     }
 
-    /// Marks a message as on its way to the dead-letter queue. False if it is gone, or never was handed out.
+    /// Marks a message for the dead-letter queue. Returns `false` if it no longer exists or was never sent.
     pub(super) fn begin_reject(
         &mut self,
         number: u32,
@@ -188,7 +195,8 @@ impl Area {
         }
         let name = device.name;
         if let Some(doubt) = device.live().doubt.get_mut(&uid.id) {
-            // Also when it was refused before: the letter may have come to nothing, and a second one finds it gone.
+            // Do this even for a repeated rejection, because the first dead letter may have failed. If it
+            // succeeded, the second finds the message gone.
             doubt.rejected = Some(reason);
             doubt.sent = Some(self.latest);
             let place = doubt.entry.place;
@@ -197,18 +205,19 @@ impl Area {
         true
     }
 
-    /// The name of a message on the wire.
+    /// Returns the uid of a message.
     pub(super) fn uid(&self, id: Id) -> Uid {
         uid_of(&self.identities, id)
     }
 
-    /// Whether the device speaks of a message of another store, or of one whose end was forced: that is counted, and
-    /// ends nothing (exactly-once.md#general-rules).
+    /// Returns whether a uid refers to another store's message or to a forcibly removed one. Such a uid is
+    /// counted, but deletes nothing (exactly-once.md#general-rules).
     fn is_old_word(&mut self, number: u32, uid: &Uid, commit: &mut Commit) -> bool {
         let is_ours = *uid == self.uid(uid.id);
         let Some(device) = self.devices.get_mut(number) else { return true };
         if !is_ours {
-            // What has ended at the gateway before this one is merely absent.
+            // A message that was completed at the device's previous gateway is expected to be absent, so it
+            // is not counted.
             if !self.moves.came_from(number, uid.store) {
                 device.count(Counter::Strange, 1);
             }
@@ -223,8 +232,8 @@ impl Area {
     }
 }
 
-/// The name of a message: the identity under which it was taken in, and its id. The first identity begins with the
-/// first start, so that there is one for every id.
+/// Returns the uid of a message: the store identity under which it was accepted, and its id. The first
+/// identity applies from the first start, so every id has one.
 pub(super) fn uid_of(identities: &[(u32, StoreIdentity)], id: Id) -> Uid {
     let at = identities.partition_point(|(start, _)| *start <= id.start());
     let found = at.checked_sub(1).and_then(|at| identities.get(at));
@@ -241,7 +250,7 @@ mod tests {
     use super::*;
     use crate::area::AreaSettings;
 
-    /// An idle device is small, and stays so when somebody asks for what it does not have.
+    /// Finishing a rejection that does not exist must not allocate the active state of an idle device.
     #[test]
     fn a_refusal_that_is_not_there_costs_an_idle_device_nothing() {
         let settings = AreaSettings::new(QMgrName::new("GATE1").unwrap(), StoreIdentity::default());

@@ -1,5 +1,5 @@
-//! What an operator has decided about a device: its credential, and whether it is enabled, paused or being removed.
-//! It is part of the device's record. Who is let in by it is decided in `login`.
+//! A device's access state: its credential, and whether it is enabled, paused or being removed. Operators set
+//! it, and it is stored in the device's record. `login` uses it to authenticate the device.
 
 use std::fmt;
 
@@ -12,31 +12,31 @@ use crate::frame::{ErrorCode, Frame};
 use crate::wire::Cursor;
 use crate::{DecodeError, DecodeErrorKind, DeviceName, Now, RequestId};
 
-/// The shortest token and enrolment key.
+/// The minimum length of a token or enrolment key.
 pub const TOKEN_BYTES_MIN: usize = 16;
 
-/// What is kept of a token: the first 128 bits of its SHA-256.
+/// The stored form of a token: the first 128 bits of its SHA-256 hash.
 ///
-/// Tokens are long and random, so a slow hash would add nothing but a cost to each of ten thousand logins. The time that a
-/// comparison of digests takes says nothing about a token.
+/// Tokens are long and random, so a slow hash would add no security, only cost to each of ten thousand
+/// logins. The timing of a digest comparison reveals nothing about the token.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct TokenDigest(pub(super) [u8; 16]);
 
 impl TokenDigest {
-    /// The digest of a token.
+    /// Computes the digest of a token.
     pub fn of(token: &[u8]) -> Self {
         let hash = Sha256::digest(token);
         Self(std::array::from_fn(|at| hash[at]))
     }
 
-    /// From a SHA-256 in hexadecimal, or its first half.
+    /// Parses a hexadecimal SHA-256 hash, or its first half.
     pub fn from_hex(text: &str) -> Option<Self> {
         let is_hex = matches!(text.len(), 32 | 64) && text.bytes().all(|byte| byte.is_ascii_hexdigit());
         let bits = u128::from_str_radix(text.get(..32).filter(|_| is_hex)?, 16).ok()?;
         Some(Self(bits.to_be_bytes()))
     }
 
-    /// What [`Self::from_hex`] reads.
+    /// Formats the digest as hexadecimal, as accepted by [`Self::from_hex`].
     pub fn to_hex(self) -> String {
         format!("{:032x}", u128::from_be_bytes(self.0))
     }
@@ -48,33 +48,33 @@ impl fmt::Debug for TokenDigest {
     }
 }
 
-/// How a device proves who it is.
+/// The credential with which a device authenticates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Credential {
-    /// It has no token yet.
+    /// The device has no token yet.
     #[default]
     None,
-    /// By this token.
+    /// The device authenticates with this token.
     Token(TokenDigest),
-    /// Not at all, until an operator gives it a new token.
+    /// The device cannot authenticate until an operator sets a new token.
     Revoked,
 }
 
-/// Whether a device may connect, and whether messages are taken for it. The numbers are stored.
+/// Whether a device may connect, and whether new messages are accepted for it. The numeric values are stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Access {
-    /// Both.
+    /// The device may connect, and new messages are accepted.
     #[default]
     Enabled = 0,
-    /// It may not connect; new messages are kept for it.
+    /// The device may not connect, but new messages are still accepted.
     DisabledKeeping = 1,
-    /// Neither.
+    /// The device may not connect, and new messages are refused.
     DisabledRefusing = 2,
-    /// It may fetch what it has, and is removed then.
+    /// The device may fetch its remaining messages, and is then removed.
     Draining = 3,
-    /// Its messages go to the dead-letter queue, and it is removed then.
+    /// The device's messages are moved to the dead-letter queue, and it is then removed.
     Returning = 4,
-    /// Its messages are purged, and it is removed then.
+    /// The device's messages are purged, and it is then removed.
     Purging = 5,
 }
 
@@ -88,7 +88,7 @@ impl Access {
         Self::Purging,
     ];
 
-    /// Its name in reports.
+    /// Returns the name used in reports.
     pub fn name(self) -> &'static str {
         match self {
             Self::Enabled => "enabled",
@@ -99,37 +99,37 @@ impl Access {
         }
     }
 
-    /// Whether the device is let in.
+    /// Returns whether the device may connect.
     pub fn may_connect(self) -> bool {
         matches!(self, Self::Enabled | Self::Draining)
     }
 
-    /// Whether new messages are taken for it.
+    /// Returns whether new messages are accepted for the device.
     pub fn takes_messages(self) -> bool {
         matches!(self, Self::Enabled | Self::DisabledKeeping)
     }
 
-    /// Whether it is being removed.
+    /// Returns whether the device is being removed.
     pub fn is_retiring(self) -> bool {
         matches!(self, Self::Draining | Self::Returning | Self::Purging)
     }
 }
 
-/// What an operator has decided about a device.
+/// The access state of a device, as set by an operator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Standing {
-    /// How it proves who it is.
+    /// The credential with which the device authenticates.
     pub credential: Credential,
-    /// Whether it may connect, and messages are taken for it.
+    /// Whether the device may connect, and whether new messages are accepted for it.
     pub access: Access,
-    /// Its messages are kept and not handed out.
+    /// Whether delivery is paused. The device's messages stay queued.
     pub paused: bool,
 }
 
 const WHAT: &str = "status of a device";
 
 impl Standing {
-    /// Access, paused, kind of credential, and the digest of a token.
+    /// Encodes the access, the paused flag, the kind of credential, and the token digest if there is one.
     pub(super) fn write(&self, out: &mut Vec<u8>) {
         out.extend([self.access as u8, u8::from(self.paused)]);
         match self.credential {
@@ -155,8 +155,10 @@ impl Standing {
 }
 
 impl Area {
-    /// Gives a device its token. With `overlap` the one that it has used last stays valid until it first uses the new one,
-    /// since it may be offline for weeks; without, a connection under another token ends.
+    /// Sets a device's token.
+    ///
+    /// With `overlap`, the token that the device last used stays valid until it first uses the new one,
+    /// because it may be offline for weeks. Without it, connections that use another token are closed.
     pub fn set_token(
         &mut self,
         device: &DeviceName,
@@ -178,7 +180,7 @@ impl Area {
         Ok(())
     }
 
-    /// No credential of the device is valid any more, and its connection ends. Its messages stay.
+    /// Revokes all of a device's credentials and closes its connections. Its messages are kept.
     pub fn revoke(
         &mut self,
         device: &DeviceName,
@@ -191,7 +193,7 @@ impl Area {
         Ok(())
     }
 
-    /// Enables or disables a device. Either calls off a removal that has not come to its end.
+    /// Enables or disables a device. Either cancels a removal in progress.
     pub fn set_access(
         &mut self,
         device: &DeviceName,
@@ -208,7 +210,7 @@ impl Area {
         Ok(())
     }
 
-    /// Holds a device's messages back, or lets them go again. It may connect, confirm and put meanwhile.
+    /// Pauses or resumes delivery to a device. A paused device may still connect, confirm and put.
     pub fn set_paused(
         &mut self,
         now: Now,
@@ -226,7 +228,7 @@ impl Area {
         Ok(())
     }
 
-    /// All that was decided about a device, for the gateway to which it moves.
+    /// Encodes a device's access state and previous token for a move.
     pub fn export_standing(&self, number: u32) -> Vec<u8> {
         let mut out = Vec::new();
         self.devices.get(number).map(Device::standing).unwrap_or_default().write(&mut out);
@@ -234,7 +236,7 @@ impl Area {
         out
     }
 
-    /// Takes over what [`Area::export_standing`] gave, in the unit of this commit.
+    /// Imports the output of [`Area::export_standing`] as part of `commit`.
     pub fn import_standing(
         &mut self,
         number: u32,
@@ -248,14 +250,15 @@ impl Area {
         if standing.credential == Credential::None
             && let Some(device) = self.devices.get(number)
         {
-            // A name that was given a token here, or revoked, is not open to all again because of a move.
+            // Keep a local token or revocation, so that a move does not open the name to unauthenticated
+            // logins.
             standing.credential = device.standing().credential;
         }
         self.change_standing(number, standing, former, commit);
         Ok(())
     }
 
-    /// Number and standing of a device about which an operator may decide.
+    /// Returns the number and access state of a device that this gateway serves.
     pub fn standing(&self, device: &DeviceName) -> Result<(u32, Standing), OnboardError> {
         let number = self.own_number(device)?;
         let found = self.devices.get(number).ok_or(OnboardError::Unknown { device: *device })?;
@@ -296,7 +299,7 @@ impl Area {
         }
     }
 
-    /// Ends the device's connections, and those that were let in and still wait for their WELCOME.
+    /// Closes the device's connections, including authenticated ones that are still waiting for WELCOME.
     pub(super) fn disconnect(&mut self, number: u32, why: ErrorCode, text: &str, out: &mut Vec<AreaEffect>) {
         let mut conns = self.cold.greeting(number);
         conns.extend(self.devices.get(number).into_iter().flat_map(Device::links).map(|link| link.conn));

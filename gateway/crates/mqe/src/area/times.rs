@@ -1,5 +1,5 @@
-//! When messages came and when devices were last there, for operators. No rule depends on either, so both are kept roughly and cost
-//! a message nothing and a device four bytes.
+//! Message arrival times and device last-seen times, for operators. No delivery rule depends on them, so they
+//! are approximate, and cost nothing per message and four bytes per device.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,23 +7,24 @@ use store::{Batch, Commit, Id};
 
 use super::{Area, keys};
 
-/// A mark stands for the messages of so long at first.
+/// The time span that one sample initially covers.
 const MARK_MS: u64 = 1_000;
-/// At so many marks the old ones are thinned out, to at most about half as many.
+/// The number of samples at which the old ones are thinned out, to about half as many or fewer.
 const MARKS_MAX: usize = 2_048;
-/// An age is too high by at most this part of it.
+/// The precision of ages, which are overestimated by at most `1 / AGE_PARTS`.
 const AGE_PARTS: u64 = 32;
-/// Devices under one key.
+/// The number of devices stored under one key.
 const CHUNK: u32 = 64;
-/// Keys that one step writes.
+/// The maximum number of keys written in one step.
 const CHUNKS_MAX: usize = 1_000;
-/// So often those who stay connected are noted again: a kill closes no connection.
+/// The interval at which connected devices are recorded again, because a crash does not record any
+/// disconnects.
 const CONNECTED_EVERY_MS: u64 = 60_000;
 
-/// Ids grow with time, so a few marks say when any message came.
+/// Approximate arrival times. Ids increase with time, so a few samples give the arrival time of any message.
 #[derive(Debug, Default)]
 pub(super) struct Arrivals {
-    /// The first id of a span of time, and when that began.
+    /// The first id of each time span, and the time at which the span began.
     marks: BTreeMap<Id, u64>,
     unsaved: Vec<Id>,
 }
@@ -39,7 +40,7 @@ impl Arrivals {
         }
     }
 
-    /// None for a message that a version without marks has stored.
+    /// Returns the approximate arrival time, or `None` for a message stored by a version that recorded none.
     pub(super) fn of(&self, id: Id) -> Option<u64> {
         self.marks.range(..=id).next_back().map(|(_, at_ms)| *at_ms)
     }
@@ -74,7 +75,7 @@ impl Arrivals {
     }
 }
 
-/// Seconds since 1970 by the devices' numbers; 0 is never.
+/// The last-seen times by device number, in seconds since the Unix epoch. 0 means never.
 #[derive(Debug, Default)]
 pub(super) struct Seen {
     chunks: BTreeMap<u32, Box<[u32; CHUNK as usize]>>,
@@ -108,7 +109,8 @@ impl Seen {
 }
 
 impl Area {
-    /// Writes when devices were last there. For the owner to call now and then, and before it stops: nobody waits for it.
+    /// Stores the devices' last-seen times. Call it periodically and before shutdown. No response waits for
+    /// this write.
     pub fn save_last_seen(&mut self, batch: &mut Batch) {
         if self.is_short() {
             return;
@@ -139,7 +141,7 @@ mod tests {
     #[test]
     fn ages_stay_near_with_few_marks_and_survive_a_start() {
         let (mut arrivals, mut keyed) = (Arrivals::default(), BTreeMap::new());
-        // Bursts, with an hour between them.
+        // Messages arrive in bursts, an hour apart.
         let time = |number: u64| number * 700 + number / 5_000 * 3_600_000;
         for number in 1..=30_000 {
             arrivals.note(Id::new(1, number), time(number));

@@ -1,20 +1,21 @@
-//! How many messages and bytes each class holds.
+//! Tracks the number and total size of the messages in each class.
 //!
-//! Messages come and go in many places, but each of these borrows its device from `Devices`. So the sums are kept there, and
-//! nowhere else: a device is taken out of them when it is lent for a change, and added again when the next one is.
+//! Many code paths add and remove messages, but each borrows its device from `Devices`, so the totals are
+//! maintained only there. A device is subtracted from the totals when it is borrowed mutably, and added back
+//! when the next device is borrowed.
 
 use super::Classes;
 use super::device::{Device, Flags};
 use crate::DeviceName;
 
-/// What some devices hold.
+/// The combined usage of a set of devices.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Usage {
-    /// How many they are, without those that are moved or under way.
+    /// The number of devices, excluding those that have moved or are being moved.
     pub devices: u64,
-    /// Their messages, in whatever state.
+    /// The number of messages, in any state.
     pub messages: u64,
-    /// The bytes of these.
+    /// The total size of the messages.
     pub bytes: u64,
 }
 
@@ -61,26 +62,27 @@ impl Sums {
         self.change(self.class_of(device), Usage::of(device), u64::saturating_sub);
     }
 
-    /// Entries of a device have left memory, and count although the device does not show them.
+    /// Adds a device's offloaded messages, which still count although they are not in its queue.
     pub(super) fn evicted(&mut self, device: &DeviceName, messages: usize) {
         let usage = Usage { messages: messages as u64, ..Usage::default() };
         self.change(self.classes.index_of(device), usage, u64::saturating_add);
     }
 
-    /// They are with the device again.
+    /// Subtracts offloaded messages that were loaded back into the device's queue.
     pub(super) fn loaded(&mut self, device: &DeviceName, messages: usize) {
         let usage = Usage { messages: messages as u64, ..Usage::default() };
         self.change(self.classes.index_of(device), usage, u64::saturating_sub);
     }
 
-    /// Of a class, or of all, with the device that is lent.
+    /// Returns the usage of one class, or of all devices, including the currently borrowed device.
     pub(super) fn get(&self, class: Option<usize>, lent: Option<&Device>) -> Usage {
         let sum = class.map_or(self.total, |class| self.by_class[class]);
         let lent = lent.filter(|device| class.is_none() || class == self.class_of(device));
         sum.with(lent.map(Usage::of).unwrap_or_default(), u64::saturating_add)
     }
 
-    /// What is parked for names that only look like members takes no room from a class.
+    /// Returns the index of a device's class. Parked messages do not count against a class, even if the name
+    /// matches.
     fn class_of(&self, device: &Device) -> Option<usize> {
         self.classes.index_of(&device.name).filter(|_| device.is_known())
     }

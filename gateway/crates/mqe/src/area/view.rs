@@ -1,4 +1,5 @@
-//! What a person may see of the area: devices and their messages. Iterators, so that long lists go in pieces.
+//! Read-only views of the devices and their messages, for operators. Lists are iterators, so that long ones
+//! can be paginated.
 
 use store::{Id, Place};
 
@@ -7,127 +8,128 @@ use super::device::{Device, Flags};
 use super::{Area, MoveView, OnboardError, Standing};
 use crate::{ConnId, DeviceName, Incarnation, SessionId, Uid};
 
-/// A device as it is now.
+/// A snapshot of a device.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeviceView {
-    /// Its name.
+    /// The device's name.
     pub name: DeviceName,
-    /// Whether an operator listed it; else it enrolled itself.
+    /// Whether an operator added the device. Otherwise it was enrolled automatically.
     pub listed: bool,
-    /// Its class.
+    /// The name of the device's class, if it has one.
     pub class: Option<String>,
-    /// What an operator has decided about it.
+    /// The device's access state.
     pub standing: Standing,
-    /// Whether it has a new token that it has not used yet, and the former one is still valid.
+    /// Whether the device has a new token that it has not used yet, so that the previous one is still valid.
     pub rotating: bool,
-    /// Where it goes, has gone or comes from.
+    /// The status of the move, if the device is being moved or has moved.
     pub moving: Option<MoveView>,
-    /// Messages that wait.
+    /// The number of waiting messages.
     pub waiting: usize,
-    /// Of these and of those being purged, how many are not in memory ([`Area::warm`]).
+    /// The number of waiting or purged messages whose entries are offloaded (see [`Area::warm`]).
     pub away: usize,
-    /// Messages that were handed out and not decided.
+    /// The number of messages that were sent and are not settled yet.
     pub in_doubt: usize,
-    /// Messages of units that are not real yet.
+    /// The number of messages in uncommitted units.
     pub arriving: usize,
-    /// Messages that a purge has not come to yet; they are not among those that wait.
+    /// The number of messages that a purge has yet to delete. They are not included in `waiting`.
     pub clearing: usize,
-    /// Forced ends that the device has not answered.
+    /// The number of forcibly removed messages that the device has not reported on.
     pub tombstones: usize,
-    /// Bytes of all its messages.
+    /// The total size of the device's messages.
     pub bytes: u64,
-    /// The oldest message that waits, of the highest priority; none when it is not in memory.
+    /// The oldest waiting message of the highest priority, or `None` if there is none or entries are
+    /// offloaded.
     pub first: Option<Uid>,
-    /// About when its oldest message came: wall clock milliseconds.
+    /// The approximate arrival time of the oldest message, in wall-clock milliseconds.
     pub oldest_ms: Option<u64>,
-    /// When it was last connected.
+    /// When the device was last connected, in wall-clock milliseconds.
     pub last_seen_ms: Option<u64>,
-    /// Whether a GET of it waits.
+    /// Whether the device has a waiting GET.
     pub asking: bool,
-    /// Whether so many are in doubt that no more are handed out.
+    /// Whether the in-doubt limit is reached, so that no more messages are delivered.
     pub in_doubt_full: bool,
-    /// Connection and session, if it is connected.
+    /// The connection and session, if the device is connected.
     pub session: Option<(ConnId, SessionId)>,
     /// Whether the session's RESUME was applied.
     pub resumed: bool,
-    /// The incarnation in force.
+    /// The active incarnation.
     pub incarnation: Incarnation,
-    /// What became of its messages.
+    /// The device's counters.
     pub counters: Counters,
 }
 
-/// What state a message is in.
+/// The delivery state of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum MessageState {
-    /// It waits.
+    /// The message is waiting for delivery.
     Waiting,
-    /// The device has released it with a delay that is not over.
+    /// The device released the message with a delay that has not passed yet.
     Deferred,
-    /// It was handed out, and is not decided.
+    /// The message was sent and is not settled yet.
     InDoubt,
-    /// The device refused it; it is on its way to the dead-letter queue.
+    /// The device rejected the message, which is being moved to the dead-letter queue.
     Rejected,
 }
 
-/// A message of a device.
+/// A snapshot of one of a device's messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MessageView {
-    /// Its name.
+    /// The message's uid, as the device sees it.
     pub uid: Uid,
-    /// Its id in the store.
+    /// The message's id in the store.
     pub id: Id,
-    /// Where it lies.
+    /// The location of the message in the journal.
     pub place: Place,
-    /// 0 to 9.
+    /// The priority, from 0 to 9.
     pub priority: u8,
-    /// Whether it is stored as persistent.
+    /// Whether the message is stored as persistent.
     pub persistent: bool,
-    /// Bytes of envelope and payload.
+    /// The combined size of the envelope and payload.
     pub bytes: u32,
-    /// When it expires, wall clock milliseconds; none is never.
+    /// The expiry time in wall-clock milliseconds, or `None` if the message never expires.
     pub expiry_ms: Option<u64>,
-    /// How often it was sent; stops at 7.
+    /// The number of times that the message was sent, saturating at 7.
     pub deliveries: u8,
-    /// Its state.
+    /// The delivery state.
     pub state: MessageState,
 }
 
 impl Area {
-    /// How many devices there are.
+    /// Returns the number of known devices.
     pub fn device_count(&self) -> usize {
         self.devices.len() - self.parked_numbers.len() - self.fan_outs.len()
     }
 
-    /// Bytes of all messages.
+    /// Returns the total size of all messages.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// The devices in the order of their names, behind `after`.
+    /// Iterates in name order over the devices whose names sort after `after`.
     pub fn devices<'a>(&'a self, after: Option<&DeviceName>) -> impl Iterator<Item = DeviceView> + use<'a> {
         let known = self.devices.after(after).filter(|device| device.is_known());
         known.map(|device| self.view(device))
     }
 
-    /// One device.
+    /// Returns a snapshot of one device.
     pub fn device(&self, name: &DeviceName) -> Option<DeviceView> {
         let number = self.number(name).ok()?;
         self.devices.get(number).map(|device| self.view(device))
     }
 
-    /// The name of the device with this number.
+    /// Returns the name of the device with this number.
     pub fn name_of(&self, number: u32) -> Option<DeviceName> {
         self.devices.get(number).map(|device| device.name)
     }
 
-    /// The device whose newest session a connection has.
+    /// Returns the device for which this connection holds a current session.
     pub fn device_of(&self, conn: ConnId) -> Option<DeviceName> {
         let number = self.links.get(&conn)?;
         self.devices.get(*number).map(|device| device.name)
     }
 
-    /// The messages of a device: first those in doubt, by id, then those that wait, in the order in which they go.
-    /// Those that are not in memory are not among them: see [`Area::warm`].
+    /// Iterates over a device's messages: first those in doubt, by id, then the waiting ones in delivery
+    /// order. Offloaded messages are omitted (see [`Area::warm`]).
     pub fn messages<'a>(
         &'a self,
         name: &DeviceName,
@@ -171,12 +173,14 @@ impl Area {
         }))
     }
 
-    /// About when a message came: to a second, or a few per cent of its age.
+    /// Returns the approximate arrival time of a message, accurate to a second or to a few per cent of its
+    /// age.
     pub fn arrived_ms(&self, id: Id) -> Option<u64> {
         self.arrivals.of(id)
     }
 
-    /// The names behind `after`, those for which something is parked too, each with whether it has this message in memory.
+    /// Iterates over the names that sort after `after`, including those with parked messages. Each is paired
+    /// with whether it has message `id` in memory.
     pub fn holders<'a>(
         &'a self,
         id: Id,

@@ -1,4 +1,5 @@
-//! The device's puts: in order, within the credit, the long ones in parts (exactly-once.md#device-to-mq).
+//! Sends the device's puts in order and within the credit, splitting long ones into parts
+//! (exactly-once.md#device-to-mq).
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +8,8 @@ use crate::Sequence;
 use crate::frame::{Frame, Put, PutOutcome};
 
 impl Device {
-    /// Puts go in order, below the lowest unanswered sequence + credit, counted by what is durable here (exactly-once.md#device-to-mq).
+    /// Sends puts in order, up to the credit above the lowest sequence number whose outcome is not yet
+    /// durable on the device (exactly-once.md#device-to-mq).
     pub(super) fn send_puts(&mut self, now: Instant) {
         if self.busy_until.is_some() {
             return;

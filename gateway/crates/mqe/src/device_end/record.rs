@@ -1,5 +1,7 @@
-//! The records of a device's store and their bytes, for a file that only grows: length u32 of what follows the
-//! checksum, CRC-32 of it, type u8, body. Big-endian. A torn end is where reading stops.
+//! The records of a device's store, and their encoding in an append-only file.
+//!
+//! Each record has a u32 length and a CRC-32, both of which cover the u8 type and the body that follow.
+//! Integers are big-endian. Reading stops at a torn record.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use mq_wire::{QMgrName, QName};
@@ -10,21 +12,21 @@ use crate::message::ENVELOPE_BYTES_MAX;
 use crate::wire::{Cursor, DecodeErrorKind};
 use crate::{DecodeError, Incarnation, Sequence, SessionId, StoreIdentity, Uid};
 
-/// Bytes of length and checksum.
+/// The size of the length and checksum.
 const HEAD_BYTES: usize = 8;
 
 /// A change of the device's durable state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DeviceRecord {
-    /// 1: RESUME will be sent with this incarnation and session.
+    /// Type 1: RESUME will be sent with this incarnation and session.
     Resuming {
-        /// The incarnation that WELCOME gave.
+        /// The incarnation from WELCOME.
         incarnation: Incarnation,
-        /// The session that WELCOME gave.
+        /// The session from WELCOME.
         session: SessionId,
     },
-    /// 2: a message is stored, and its confirm is not acknowledged yet. The envelope and payload are empty if stored
-    /// elsewhere.
+    /// Type 2: a message is stored, and its confirm is not acknowledged yet. The envelope and payload are
+    /// empty if stored elsewhere.
     Noted {
         /// The message's unique id.
         uid: Uid,
@@ -33,37 +35,37 @@ pub enum DeviceRecord {
         /// The payload.
         payload: Bytes,
     },
-    /// 3: the confirms of these messages were acknowledged.
+    /// Type 3: the confirms of these messages were acknowledged.
     Forgotten(Vec<Uid>),
-    /// 4: a message is refused, and the refusal is not acknowledged yet.
+    /// Type 4: a message is refused, and the refusal is not acknowledged yet.
     Refused {
         /// The message's unique id.
         uid: Uid,
         /// The kind of refusal.
         refusal: Refusal,
     },
-    /// 5: a refusal was acknowledged.
+    /// Type 5: a refusal was acknowledged.
     RefusalAnswered {
         /// The message's unique id.
         uid: Uid,
     },
-    /// 6: a put is added to the outbox.
+    /// Type 6: a put is added to the outbox.
     Put {
         /// The put's sequence number.
         sequence: Sequence,
         /// The message and its destination.
         put: OutboxPut,
     },
-    /// 7: a put has an outcome.
+    /// Type 7: a put has an outcome.
     PutDecided {
         /// The put's sequence number.
         sequence: Sequence,
     },
-    /// 8: later puts have at least this number.
+    /// Type 8: later puts have at least this sequence number.
     NextSequence(Sequence),
-    /// 9: the store that assigned the incarnation.
+    /// Type 9: the identity of the gateway store that assigned the incarnation.
     Giver(StoreIdentity),
-    /// 10: the address from a REDIRECT, or `None` if it no longer applies.
+    /// Type 10: the address from a REDIRECT, or `None` if it no longer applies.
     Address(Option<String>),
 }
 
@@ -208,7 +210,7 @@ impl Iterator for Records<'_> {
         let mut cursor = Cursor::new(&self.bytes[self.valid..]);
         let length = cursor.u32("record").ok()? as usize;
         let checksum = cursor.u32("record").ok()?;
-        // Longer than any that is written: not a record.
+        // No record is ever this long, so the data is corrupt.
         if length > FRAME_BYTES_MAX + 1024 {
             return None;
         }

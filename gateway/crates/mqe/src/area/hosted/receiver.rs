@@ -1,7 +1,9 @@
-//! Decides which protocol receives a device's messages when it uses several (exactly-once.md#several-protocols).
+//! Decides which protocol receives a device's messages when it uses several
+//! (exactly-once.md#several-protocols).
 //!
-//! The native protocol comes first, then a subscribed MQTT connection, then HTTP. Messages in flight stay with the protocol that
-//! they were sent on, unless the new receiver accepts duplicates or an operator has reset the device.
+//! The native protocol comes first, then a subscribed MQTT connection, then HTTP. Messages in flight stay
+//! with the protocol that they were sent on, unless the new receiver accepts duplicates or an operator has
+//! reset the device.
 
 use store::{Batch, Commit};
 
@@ -17,7 +19,8 @@ const UNACKNOWLEDGED: &str = "messages that were sent over MQTT or the native pr
                               connect with that protocol, or have the operator run `devices reset`";
 
 impl Area {
-    /// Gives the device's messages to the connection that has precedence. A waiting HTTP request that loses it is refused.
+    /// Makes the connection with the highest precedence the receiver. If that displaces a waiting HTTP
+    /// request, the request is refused.
     pub(in crate::area) fn select_receiver(
         &mut self,
         number: u32,
@@ -73,7 +76,8 @@ impl Area {
         if let Some((session, device)) =
             self.hosted.sessions.get_mut(&number).zip(self.devices.get_mut(number))
         {
-            // Each request stands alone: its response may be the first that reaches the device.
+            // Treat each request as a new connection, because earlier responses may not have reached the
+            // device.
             session.slots.retain(|slot| device.live().doubt.contains_key(&slot.id));
             session.slots.iter_mut().for_each(|slot| slot.sent = false);
             device.live().prefer(Link::is_http);
@@ -83,14 +87,15 @@ impl Area {
         Ok(())
     }
 
-    /// Returns whether a subscribed MQTT connection gets nothing because a message sent over HTTP is unsettled.
+    /// Returns whether a subscribed MQTT connection gets nothing because a message sent over HTTP is
+    /// unsettled.
     #[doc(hidden)]
     pub fn waits_for_http(&self, device: &DeviceName) -> bool {
         let session = self.number(device).ok().and_then(|number| self.hosted.sessions.get(&number));
         session.is_some_and(|session| session.qos.is_some() && session.receiver == Some(Protocol::Http))
     }
 
-    /// Returns how many new messages a connection of this protocol takes.
+    /// Returns how many new messages a connection of this protocol can accept.
     pub(in crate::area) fn hosted_room(&self, device: &Device, protocol: Protocol) -> u32 {
         let Some(session) = self.hosted.sessions.get(&device.number) else { return 0 };
         match protocol {
@@ -101,8 +106,8 @@ impl Area {
         }
     }
 
-    /// Discards the MQTT session and the HTTP delivery of a device that has resumed with the native protocol. Its HTTP puts
-    /// keep their numbering. Returns whether messages were in flight.
+    /// Discards the MQTT session and the HTTP delivery of a device that has resumed with the native protocol.
+    /// Its HTTP puts keep their numbering. Returns whether messages were in flight.
     pub(in crate::area) fn yield_to_native(&mut self, number: u32, commit: &mut Commit) -> bool {
         let session = self.hosted.sessions.get_mut(&number).filter(|session| session.receiver.is_some());
         let Some((session, device)) = session.zip(self.devices.get_mut(number)) else { return false };

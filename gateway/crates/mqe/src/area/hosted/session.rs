@@ -12,7 +12,7 @@ use crate::{DecodeError, DecodeErrorKind, DeviceId, Incarnation, RequestId, Sequ
 
 const WHAT: &str = "hosted session";
 
-/// Requests of one device whose correlation data is kept.
+/// The maximum number of requests per device whose correlation data is kept.
 pub const CORRELATIONS_MAX: usize = 64;
 
 /// A protocol whose state is kept in a hosted session.
@@ -34,18 +34,18 @@ pub type Filters = [Option<u8>; 3];
 pub struct Slot {
     /// The packet id, which is never 0.
     pub packet: u16,
-    /// 0, 1 or 2.
+    /// The QoS level: 0, 1 or 2.
     pub qos: u8,
     /// Whether the device has sent PUBREC.
     pub received: bool,
     pub(super) id: Id,
-    /// Whether it counts against the window of the current connection. Not stored.
+    /// Whether the slot counts against the window of the current connection. Not stored.
     pub(super) sent: bool,
 }
 
 impl Slot {
-    /// Returns the slot of an [`AreaEffect::Message`](crate::area::AreaEffect::Message) for a hosted session, which carries it
-    /// in place of a request id.
+    /// Returns the slot of an [`AreaEffect::Message`](crate::area::AreaEffect::Message) for a hosted session,
+    /// which carries it in place of a request id.
     pub fn of_message(request: RequestId, uid: Uid) -> Self {
         Self {
             packet: request.0 as u16,
@@ -67,7 +67,8 @@ impl Slot {
 pub struct Claim {
     /// The put's sequence number.
     pub sequence: Sequence,
-    /// A digest of its content, which tells a repeat from a new message of a client that has lost its session.
+    /// A digest of the put's content, which distinguishes a repeat from a new message of a client that has
+    /// lost its session.
     pub digest: u64,
 }
 
@@ -86,20 +87,23 @@ impl Claim {
     }
 }
 
-/// Claims and correlation data have keys of their own, so that a put does not rewrite the rest.
+/// The state of a hosted session. Claims and correlation data are stored under separate keys, so that a put
+/// does not rewrite the rest.
 #[derive(Debug, Default)]
 pub(in crate::area) struct Session {
-    /// The protocol that the slots belong to; `None` is the native one, which has none.
+    /// The protocol that the slots belong to, or `None` for the native protocol, which has no slots.
     pub(super) receiver: Option<Protocol>,
     /// Whether the device has connected with MQTT since it last used the native protocol.
     pub(super) has_mqtt: bool,
-    /// The MQTT session's expiry.
+    /// The MQTT session expiry interval, in seconds.
     pub(super) expiry_s: u32,
-    /// When the MQTT connection ended. A session that was connected when the gateway stopped counts from the next start.
+    /// When the MQTT connection ended. A session that was connected when the gateway stopped counts from the
+    /// next start.
     pub(super) ended_ms: Option<u64>,
     /// Whether the gateway is closing the MQTT connection in order to stop. Not stored.
     pub(super) is_stopping: bool,
-    /// Outlives the session, so that a late acknowledgement does not match a new message.
+    /// The last packet id assigned. It outlives the session, so that a late acknowledgement does not match a
+    /// new message.
     last_packet: u16,
     /// The newest incarnation under which an HTTP device has numbered its own puts.
     pub(in crate::area) sequenced: Incarnation,
@@ -109,23 +113,24 @@ pub(in crate::area) struct Session {
     pub(super) correlations: BTreeMap<u64, Bytes>,
     /// The window of the current MQTT connection. Not stored.
     pub(super) window: u32,
-    /// The QoS at which the current MQTT connection wants new messages. Not stored.
+    /// The QoS at which the current MQTT connection receives new messages. Not stored.
     pub(super) qos: Option<u8>,
 }
 
 impl Session {
-    /// Returns how many more messages the receiver's window takes.
+    /// Returns the number of free slots in the receiver's window.
     pub(super) fn free(&self) -> u32 {
         let window = if self.receiver == Some(Protocol::Http) { 1 } else { self.window };
         window.saturating_sub(self.slots.iter().filter(|slot| slot.sent).count() as u32)
     }
 
-    /// Returns whether the time at which the MQTT connection ended matters.
+    /// Returns whether the MQTT session has a finite, nonzero expiry interval, so that its disconnect time
+    /// matters.
     pub(super) fn can_expire(&self) -> bool {
         (1..u32::MAX).contains(&self.expiry_s)
     }
 
-    /// Gives a message a slot, and returns what its effect carries.
+    /// Assigns a slot to a message, and returns the slot encoded as the request id for its effect.
     pub(in crate::area) fn add_slot(&mut self, id: Id) -> RequestId {
         loop {
             self.last_packet = self.last_packet.checked_add(1).unwrap_or(1);
@@ -165,7 +170,7 @@ impl Session {
         }
     }
 
-    /// Restores one of the session's keys; `more` is what follows the device's number in it.
+    /// Restores one of the session's keys. `more` is the part of the key after the device number.
     pub(in crate::area) fn recover(
         &mut self,
         key: &[u8],
@@ -253,7 +258,7 @@ impl Area {
         out
     }
 
-    /// Decodes what [`Area::export_hosted`] gave, once the device's messages are here.
+    /// Decodes the output of [`Area::export_hosted`]. The device's messages must already have arrived.
     pub(in crate::area) fn read_hosted(&self, number: u32, bytes: &[u8]) -> Result<Imported, DecodeError> {
         if bytes.is_empty() {
             return Ok(Imported(None, None));

@@ -1,4 +1,5 @@
-//! What a device does in a hosted session: acknowledgements, subscriptions, requests for messages, and QoS 2 puts.
+//! The actions of a device in a hosted session: acknowledgements, subscriptions, requests for messages, and
+//! QoS 2 puts.
 
 use std::time::Duration;
 
@@ -18,13 +19,13 @@ use crate::{ConnId, Incarnation, Now, RequestId, Uid};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Step {
-    /// Ends a message's flight and frees its slot. A rejection is also answered with REJECTED.
+    /// Settles a message and frees its slot. A rejection also gets a REJECTED response.
     Settle {
-        /// The message.
+        /// The uid of the message.
         uid: Uid,
-        /// Its packet id, if the device names one. A release with another id is out of date, and does nothing.
+        /// The packet id, if the device supplies one. A release with a different id is stale, and is ignored.
         packet: Option<u16>,
-        /// `None` confirms it.
+        /// The refusal, or `None` to confirm the message.
         refusal: Option<Refusal>,
     },
     /// PUBREC for the slot with this packet id.
@@ -35,12 +36,13 @@ pub enum Step {
     Subscribe(Filters),
     /// An orderly end of the connection.
     Disconnect {
-        /// Whether the will is published all the same.
+        /// Whether the will is still published.
         keep_will: bool,
         /// A new session expiry, in seconds.
         expiry_s: Option<u32>,
     },
-    /// Asks for messages after the other steps, as GET does. Slots that this connection has not been sent come first.
+    /// Requests messages after the other steps, as GET does. Slots not yet sent on this connection are
+    /// delivered first.
     Get {
         /// The id that END will carry.
         request: RequestId,
@@ -51,13 +53,15 @@ pub enum Step {
         /// How long to wait for a message.
         wait: Duration,
     },
-    /// The gateway is about to close the connection in order to stop, which does not start the session's expiry.
+    /// The gateway is about to close the connection in order to stop, which does not start the session's
+    /// expiry.
     #[doc(hidden)]
     Stopping,
 }
 
 impl Area {
-    /// Applies steps in one unit. Unless `request` is 0, CONFIRMED answers when they and all earlier changes are durable.
+    /// Applies steps in one unit. Unless `request` is 0, responds with CONFIRMED once they and all earlier
+    /// changes are durable.
     pub fn steps(
         &mut self,
         now: Now,
@@ -71,7 +75,7 @@ impl Area {
         let Some(link) = self.devices.get(number).and_then(|device| device.link_of(conn)) else { return };
         let (protocol, is_http, will) = (link.protocol, link.is_http(), WillId(number, link.session.0));
         let Some(mut session) = self.hosted.sessions.remove(&number) else { return };
-        // The slots of the other protocol are out of this connection's reach.
+        // Set aside the slots of the other protocol, which this connection must not change.
         let foreign_slots = (session.receiver != protocol).then(|| std::mem::take(&mut session.slots));
         let (mut commit, mut changed, mut gone) = (Commit::default(), false, Vec::new());
         let mut get = None;
@@ -139,7 +143,7 @@ impl Area {
         self.set_timer(number);
     }
 
-    /// Returns false for the rejection of a message that is gone.
+    /// Settles one message. Returns `false` for the rejection of a message that no longer exists.
     fn settle_slot(
         &mut self,
         number: u32,
@@ -173,7 +177,8 @@ impl Area {
         true
     }
 
-    /// Repeats the slots that the device's connection has not been sent, as far as its window allows. Returns how many.
+    /// Resends the slots not yet sent on the current connection, as far as its window allows. Returns how
+    /// many were sent.
     pub(in crate::area) fn repeat_slots(&mut self, number: u32, now: Now, out: &mut Vec<AreaEffect>) -> u32 {
         let Some((session, device)) = self.hosted.sessions.get_mut(&number).zip(self.devices.get_mut(number))
         else {
@@ -208,7 +213,8 @@ impl Area {
         repeats.len() as u32
     }
 
-    /// Records in the unit of an accepted put that it holds a QoS 2 packet id, and the correlation data for its reply.
+    /// Records in the unit of an accepted put that it holds a QoS 2 packet id, and the correlation data for
+    /// its reply.
     pub fn remember_put(
         &mut self,
         conn: ConnId,
@@ -237,8 +243,9 @@ impl Area {
         Some(device.given)
     }
 
-    /// Selects the numbering of the next put, when no other is under way: a reserved incarnation, or the caller's own. The first
-    /// use of a reserved one retires those before it. Returns whether it is valid.
+    /// Selects the incarnation for the next put: a reserved one, or with `None` the caller's own numbering.
+    /// No other put may be in flight. The first use of a reserved incarnation invalidates the earlier ones.
+    /// Returns whether the selection is valid.
     pub fn number_puts(
         &mut self,
         conn: ConnId,

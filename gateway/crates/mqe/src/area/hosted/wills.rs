@@ -1,6 +1,6 @@
-//! Wills: puts that a device leaves with the gateway, to be made if its connection is lost.
+//! MQTT wills: puts that a device registers with the gateway, to be made if its connection is lost.
 //!
-//! The caller takes those that are due through the exits, and calls [`Area::end_will`] in the unit of the put.
+//! The caller runs each due will through the exits, and calls [`Area::end_will`] in the unit of the put.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,13 +11,15 @@ use crate::area::{Area, keys};
 use crate::frame::{Decoded, Frame, LENGTH_BYTES, Put};
 use crate::{DeviceName, RequestId};
 
-/// How long a device has to return after a restart of the gateway, which says nothing about the device's health.
+/// The time that a device has to reconnect after a gateway restart, since a restart does not mean that the
+/// device failed.
 const RESTART_GRACE_MS: u64 = 60_000;
-/// When a will that was handed to the caller and has not ended is due again.
+/// The delay before a will that the caller has taken but not completed is due again.
 const RETRY_MS: u64 = 5_000;
-/// Wills of one device that are kept. Each connection ends the earlier ones, so more remain only if all of these broke first.
+/// The maximum number of wills kept per device. Each connection completes the earlier wills, so several
+/// remain only if connections break before that.
 const PER_DEVICE_MAX: usize = 8;
-/// Wills that one call hands out.
+/// The maximum number of wills returned by one call.
 const STEP_MAX: usize = 256;
 
 /// Identifies a will by its device and connection.
@@ -34,13 +36,13 @@ struct Will {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
-    /// Its connection is open.
+    /// The will's connection is still open.
     Armed,
-    /// Cancelled if the session is resumed before it is due.
+    /// The will is cancelled if the session is resumed before it is due.
     Delayed,
-    /// Found at a start, and cancelled by any login before it is due.
+    /// The will was recovered at startup, and is cancelled by any login before it is due.
     Recovered,
-    /// Nothing cancels it.
+    /// The will must be put, and cannot be cancelled.
     Owed,
 }
 
@@ -55,7 +57,7 @@ impl Wills {
         for (oldest, ..) in self.of(id.0).into_iter().rev().skip(PER_DEVICE_MAX - 1) {
             self.remove(oldest, commit);
         }
-        // A PUT frame without its length, whose request id is the delay.
+        // The stored value is a PUT frame without its length prefix, with the delay as its request id.
         let value = Frame::Put(put.clone()).to_bytes(RequestId(delay_s)).slice(LENGTH_BYTES..);
         commit.set(keys::will(id.0, id.1), value);
         self.all.insert(id, Will { put, delay_s, state: State::Armed, due_ms: 0 });
@@ -86,7 +88,8 @@ impl Wills {
         wills.len()
     }
 
-    /// A will is due after its delay or at the end of the session, whichever comes first.
+    /// Schedules the will of a lost connection. It is due after its delay or when the session expires,
+    /// whichever is earlier.
     pub(super) fn connection_lost(&mut self, number: u32, expiry_s: u32, now_ms: u64) {
         for (id, ..) in self.of(number).into_iter().filter(|(_, state, _)| *state == State::Armed) {
             let delay_s = self.all.get(&id).map_or(0, |will| will.delay_s.min(expiry_s));
@@ -126,7 +129,8 @@ impl Wills {
 }
 
 impl Area {
-    /// Returns some of the wills that are due. Those that do not end are returned again after a few seconds.
+    /// Returns some of the wills that are due. Any that the caller does not complete are returned again after
+    /// a few seconds.
     pub fn take_due_wills(&mut self, now_ms: u64) -> Vec<(WillId, DeviceName, Put)> {
         let due = self.hosted.wills.due.iter().take_while(|(due_ms, _)| *due_ms <= now_ms);
         let due: Vec<WillId> = due.take(STEP_MAX).map(|(_, id)| *id).collect();
@@ -137,7 +141,8 @@ impl Area {
         due.into_iter().filter_map(take).collect()
     }
 
-    /// Returns the wills of a device's earlier connections, oldest first. They must end before its next publication.
+    /// Returns the wills of a device's earlier connections, oldest first. They must be completed before its
+    /// next publication.
     #[doc(hidden)]
     pub fn owed_wills(&self, device: &DeviceName) -> Vec<(WillId, DeviceName, Put)> {
         let wills = self.number(device).map(|number| self.hosted.wills.of(number)).unwrap_or_default();

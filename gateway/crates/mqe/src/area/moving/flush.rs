@@ -1,9 +1,11 @@
-//! Keeps the order of a device's messages when it returns to a gateway that forwards them by way of others.
+//! Preserves the order of a device's messages when it returns to a gateway that forwards them by way of other
+//! gateways.
 //!
-//! After moves from A to B and from B to C, A's messages travel through B. If C then moves the device to A, those that wait at A
-//! would overtake those still at B. So A stops forwarding, and refuses BEGIN until a flush has passed along the route: each
-//! gateway forwards what it had when it was asked, asks the next one, and only then says that it is done. The route ends at
-//! the gateway that began the move, which includes everything in the move.
+//! After moves from A to B and from B to C, A's messages travel through B. If C then moves the device to A,
+//! the messages waiting at A would overtake those still at B. So A stops forwarding, and refuses BEGIN until
+//! a flush has passed along the route. Each gateway forwards the messages that it had when the flush arrived,
+//! flushes the next gateway, and only then reports completion. The route ends at the gateway that began the
+//! move, which includes all of its messages in the move.
 //!
 //! Nothing is stored. Each request is repeated until it succeeds, so a restart only begins the flush again.
 
@@ -19,20 +21,22 @@ use crate::area::Area;
 use crate::peer::{Answer, MoveId, Request};
 use crate::{DeviceName, Now};
 
-/// Marks the number of an empty batch as a flush. Release 0.1 takes that for a repeated batch, and changes nothing.
+/// The bit in the number of an empty batch that marks it as a flush. Release 0.1 treats such a batch as a
+/// repeat, and changes nothing.
 const FLUSH: u64 = 1 << 63;
 
-/// A flush at a gateway that forwards.
+/// The state of a flush at a forwarding gateway.
 #[derive(Debug)]
 pub(super) struct Flush {
     move_number: u32,
-    /// The gateway before this one and the last batch taken from it; none at the destination of the move.
+    /// The previous gateway on the route and the last batch accepted from it, or `None` at the destination of
+    /// the move.
     pub(super) asker: Option<(QMgrName, u64)>,
-    /// The last message to forward before the next gateway is asked.
+    /// The last message to forward before the flush is sent to the next gateway.
     pub(super) last: Id,
-    /// Forwarding resumes if the request is not repeated by then.
+    /// The deadline for the request to be repeated, after which normal forwarding resumes.
     until: Instant,
-    /// The request under way to the next gateway is this flush.
+    /// Whether the outstanding request to the next gateway is this flush.
     pub(super) is_asked: bool,
     pub(super) is_done: bool,
 }
@@ -59,7 +63,8 @@ pub(super) fn move_number(request: &Request) -> Option<u32> {
 }
 
 impl Area {
-    /// Refuses the BEGIN of a move while messages that were forwarded from here may not have reached its sender.
+    /// Refuses the BEGIN of a move while messages that were forwarded from here may not have reached its
+    /// sender.
     pub(super) fn flush_for_move(
         &mut self,
         now: Now,
@@ -82,7 +87,7 @@ impl Area {
         Err(format!("it is waiting for {next} to pass on the messages that were forwarded there{trouble}"))
     }
 
-    /// Answers the flush of the gateway before this one.
+    /// Handles a flush request from the previous gateway on the route.
     pub(super) fn flush_for_peer(
         &mut self,
         now: Now,
@@ -98,26 +103,27 @@ impl Area {
                 let asker = (from, stay.receipt(from).batch);
                 self.flush(now, number, move_number, Some(asker))
             }
-            // It has not heard yet that its own move has ended, and will forward then.
+            // This gateway has not yet learned that its own move is complete, and will start forwarding when
+            // it does.
             Role::Frozen | Role::Abandoning | Role::Returning => false,
             Role::Home | Role::Leaving | Role::Arriving | Role::Regaining => true,
         };
         if is_done { Answer::Ended } else { Answer::Returning }
     }
 
-    /// Begins or prolongs a flush, and returns whether it is done.
+    /// Starts or extends a flush, and returns whether it is done.
     fn flush(&mut self, now: Now, number: u32, move_number: u32, asker: Option<(QMgrName, u64)>) -> bool {
         let Some((stay, device)) = self.moves.stays.get_mut(&number).zip(self.devices.get(number)) else {
             return true;
         };
         if !self.settings.peers.contains_key(&stay.peer) {
-            // The next gateway is out of service for good.
+            // The next gateway has been permanently removed from the peers.
             return true;
         }
         let (progress, until) = (&mut stay.progress, now.instant + 2 * RETRY_MAX);
         progress.flush.take_if(|flush| (flush.move_number, flush.asker) != (move_number, asker));
         let is_new = progress.flush.is_none();
-        // The destination keeps what it has not forwarded yet.
+        // The destination keeps the messages that it has not forwarded yet.
         let last = if asker.is_some() { newest(device) } else { Id::from_u64(0) };
         let flush = progress.flush.get_or_insert_with(|| {
             Box::new(Flush { move_number, asker, last, until, is_asked: false, is_done: false })

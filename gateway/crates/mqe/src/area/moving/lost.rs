@@ -1,5 +1,5 @@
-//! Moves whose other gateway stays away: reports a silent sender, lets an operator end the move alone, and forgets the moves of
-//! removed devices.
+//! Handles moves whose peer is unreachable: reports a silent sender, lets an operator complete a move without
+//! the peer, and prunes the completed moves of removed devices.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -15,23 +15,23 @@ use crate::peer::MoveId;
 use crate::{DeviceName, Now};
 
 const LOOK_EVERY: Duration = Duration::from_secs(60);
-/// Most removed devices that one look examines.
+/// The maximum number of removed devices examined in one check.
 const STEP_MAX: usize = 4_096;
 const DAY_MS: u64 = 86_400_000;
-/// An older move cannot begin, so its end need not be remembered.
+/// The maximum age of a move in days. An older move cannot begin, so its completion need not be remembered.
 const MOVE_DAYS_MAX: u64 = 30;
 
 /// Why a device cannot be adopted.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum AdoptError {
-    /// There is no such device.
+    /// The device does not exist.
     #[error(transparent)]
     Device(#[from] OnboardError),
-    /// It is served here or elsewhere.
+    /// The device is not held by an unfinished move.
     #[error("device {0} is not held by an unfinished move")]
     NotMoving(DeviceName),
-    /// Both gateways could end up serving it.
+    /// The other gateway is still a peer, so both gateways could end up serving the device.
     #[error(
         "gateway {peer} may already serve device {device}; if that gateway is lost for good, remove its [[peer]] section, restart, and try again"
     )]
@@ -43,10 +43,10 @@ pub enum AdoptError {
     },
 }
 
-/// The state of the periodic look at moves.
+/// The state of the periodic check of moves.
 #[derive(Debug, Default)]
 pub(super) struct Watch {
-    /// Devices that wait for a sender, and whether it has spoken since the last look.
+    /// The devices that are being received, and whether the sender has made a request since the last check.
     awaited: BTreeMap<u32, bool>,
     /// The last removed device that was examined.
     cursor: Option<DeviceName>,
@@ -64,7 +64,7 @@ impl Watch {
 }
 
 impl Moves {
-    /// Devices that wait for a sender and have nothing to send themselves.
+    /// Returns the devices that are being received and have no request of their own scheduled.
     pub(super) fn unscheduled_arrivals(&self) -> impl Iterator<Item = u32> {
         let numbers = self.watch.awaited.keys().copied();
         numbers.filter(|number| self.stays.get(number).is_some_and(|stay| stay.progress.due.is_none()))
@@ -86,7 +86,7 @@ impl Moves {
         let mut emptied = Vec::new();
         for (count, (device, ended)) in (1..=STEP_MAX).zip(self.ended.range_mut((after, Bound::Unbounded))) {
             let before = ended.len();
-            // A day longer, in case the clock is set back.
+            // Keep each move one day longer, in case the clock is set back.
             ended.retain(|id| age_days(*id, now) <= MOVE_DAYS_MAX);
             if ended.len() < before {
                 store_ended(device, ended, commit);
@@ -101,27 +101,29 @@ impl Moves {
 }
 
 impl Area {
-    /// Ends an unfinished move here without the other gateway, and keeps the messages that are here.
+    /// Completes an unfinished move without the other gateway, and keeps the messages that are stored here.
     ///
-    /// Returns whether this gateway has the device's token and put history. If not, the device is disabled, and gets a new
-    /// incarnation at its next login.
+    /// Returns whether this gateway has the device's token and put history. If not, the device is disabled,
+    /// and gets a new incarnation at its next login.
     ///
-    /// An arriving device can always be adopted: to a sender that comes back, the move has ended. In any other role the other
-    /// gateway may serve the device already, so it must have been removed from the peers.
+    /// An arriving device can always be adopted, because a sender that reconnects sees the move as complete.
+    /// In any other role the other gateway may already serve the device, so it must have been removed from
+    /// the peers.
     pub fn adopt(&mut self, now: Now, device: &DeviceName, batch: &mut Batch) -> Result<bool, AdoptError> {
         let (is_known, number) = (self.may_adopt(device)?, self.number(device)?);
         let stay = self.moves.stays.get_mut(&number);
         let (stay, found) = stay.zip(self.devices.get_mut(number)).ok_or(AdoptError::NotMoving(*device))?;
         let peer = stay.peer;
         if stay.role == Role::Arriving {
-            // The receipt keeps its uids, since the sender may not have heard of the last batch.
+            // The receipt keeps its uids, because the sender may not have received the response to the last
+            // batch.
             stay.end_arrival();
         } else {
             stay.ahead.splice(0..0, std::mem::take(&mut stay.incoming));
         }
         let mut commit = Commit::default();
         if !is_known {
-            // It may have been revoked there, or have had a token.
+            // Disable the device, because it may have been revoked or had a token at the other gateway.
             found.set_standing(Standing { access: Access::DisabledKeeping, ..found.standing() });
             found.flags.set(Flags::RESET, true);
             found.set_record(&mut commit);
@@ -132,7 +134,7 @@ impl Area {
         Ok(is_known)
     }
 
-    /// Returns what [`Area::adopt`] would.
+    /// Returns the result that [`Area::adopt`] would have, without changing anything.
     #[doc(hidden)]
     pub fn may_adopt(&self, device: &DeviceName) -> Result<bool, AdoptError> {
         let stay = self.moves.stays.get(&self.number(device)?);
@@ -149,7 +151,7 @@ impl Area {
         (!watch.awaited.is_empty() || !ended.is_empty()).then(|| watch.next.unwrap_or(self.latest))
     }
 
-    /// Forgets nothing while the wall clock is not trusted.
+    /// Runs the periodic check of moves if it is due. Old moves are pruned only if the wall clock is trusted.
     pub(in crate::area) fn look_at_moves(&mut self, now: Now, trusts_clock: bool, batch: &mut Batch) {
         if self.next_look_at_moves().is_none_or(|at| at > now.instant) {
             return;
@@ -164,7 +166,7 @@ impl Area {
     }
 }
 
-/// Refuses a move so old that it may have ended here and been forgotten.
+/// Refuses a move so old that it may already have completed here and been pruned.
 pub(super) fn may_begin(id: MoveId, now: Now) -> Result<(), String> {
     if age_days(id, now) < MOVE_DAYS_MAX {
         return Ok(());

@@ -1,4 +1,4 @@
-//! The side that takes a device, and what is forwarded for it.
+//! The receiving side of a move, which also accepts the messages that are forwarded later.
 
 use std::time::Duration;
 
@@ -15,8 +15,8 @@ use crate::peer::{Answer, Handover, MoveId, Passage, Request};
 use crate::{ConnId, DecodeError, DeviceMessage, DeviceName, Now, Uid};
 
 impl Area {
-    /// A round of requests that came on a link of another gateway, which has proved who it is. The answers leave when the
-    /// batch and all before it are durable. None: a newer link has fenced this one.
+    /// Handles a round of requests from an authenticated peer. Send the responses only once this batch and
+    /// all earlier ones are durable. Returns `None` if a newer connection has fenced this one.
     pub fn peer_requests(
         &mut self,
         now: Now,
@@ -72,7 +72,7 @@ impl Area {
                 ),
             };
         };
-        // What this gateway is to the device in a move with just that one.
+        // The role applies only if the move is with this peer.
         let (role, open) = (if stay.peer == from { stay.role } else { Role::Home }, stay.id);
         if role.receives() {
             stay.progress.trouble = None;
@@ -80,7 +80,7 @@ impl Area {
         }
         let receipt = stay.receipt(from);
         match request {
-            // END went through, and its answer did not.
+            // END was applied, but its response was lost.
             Request::Begin(id) | Request::End(id, _) | Request::Abandon(id) if id == receipt.ended => {
                 Ok(Answer::Ended)
             }
@@ -142,7 +142,8 @@ impl Area {
                 ));
             }
             Some(stay) if stay.progress.is_unanswered => {
-                // Else steady forwarding might never leave a moment for it.
+                // Pause forwarding, because a steady flow might otherwise always leave a batch
+                // unacknowledged.
                 stay.progress.yields_until = Some(now.instant + 2 * RETRY_MAX);
                 return Err(format!("the messages it forwarded to {} are not acknowledged yet", stay.peer));
             }
@@ -155,7 +156,8 @@ impl Area {
         Ok(Answer::Begun)
     }
 
-    /// A batch is taken whole or not at all, so it may go beyond a limit. What is refused waits at the sender.
+    /// Checks that there is capacity for a batch. A batch is accepted whole or not at all, so it may exceed a
+    /// limit. A refused batch stays at the sender.
     fn has_room(
         &mut self,
         now: Now,
@@ -167,18 +169,20 @@ impl Area {
         let (_, first) = messages.first().ok_or("the batch is empty")?;
         let bytes = first.payload.len() as u64;
         self.fits(&device, first)
-            // What fills this gateway may be the rest of the device's own messages, which cannot leave before these are back.
+            // Skip the total limit when regaining a device. Its own remaining messages may fill this gateway,
+            // and cannot drain until these are back.
             .and_then(
                 |_| if role == Role::Regaining { Ok(()) } else { self.total_room(bytes, Usage::default()) },
             )
             .and_then(|()| {
-                // These are not new. If a disabled device refused them its move would never end, and nobody could enable it.
+                // Skip the device's limits for messages that are part of a move. If a disabled device refused
+                // them, the move could never finish and the device could not be enabled.
                 if role.receives() { Ok(()) } else { self.make_room(number, now, bytes, device, batch) }
             })
             .map_err(|refusal| refusal.to_string())
     }
 
-    /// The messages, the mark over those in doubt, and the receipt: one unit.
+    /// Stores a batch's messages, the delivery mark for those in doubt, and the receipt in one unit.
     fn take_batch(
         &mut self,
         now: Now,
@@ -196,9 +200,9 @@ impl Area {
         let (mut uids, mut ids, mut doubts) = (Vec::new(), Vec::new(), Vec::new());
         for (passage, mut message) in messages {
             let envelope = message.envelope();
-            // With what an age limit has made of it there.
+            // Use the sender's expiry, which includes any age limit applied there.
             message.expiry_ms = Some(passage.expiry_ms);
-            // What the device may have comes before END.
+            // Messages are in doubt only as part of a move, which means before END.
             let id = match passage.doubt.filter(|_| is_of_move) {
                 None => self.enter(now, (number, &name), &message, envelope, unit, batch).id,
                 Some((known, since_ms)) => {
@@ -217,7 +221,8 @@ impl Area {
         }
         if let Some((stay, device)) = self.moves.stays.get_mut(&number).zip(self.devices.get(number)) {
             if let Some((first, last)) = ids.first().zip(ids.last()).filter(|_| is_of_move) {
-                // One range for all batches, as long as nothing else has come for the device in between.
+                // Merge consecutive batches into one range, unless another message for the device arrived in
+                // between.
                 let is_alone = |end: &Id| !has_open_unit && oldest(device, &(*end..=*first), 2).len() == 1;
                 let before = stay.incoming.pop_if(|before| is_alone(before.end()));
                 stay.incoming.push(before.map_or(*first, |before| *before.start())..=*last);
@@ -233,7 +238,8 @@ impl Area {
         Answer::Last(batch_number, uids)
     }
 
-    /// Each with the name under which the device may have it, and since when.
+    /// Registers transferred messages as in doubt. Each comes with the uid by which the device may know it,
+    /// and the time since which it has been in doubt.
     fn take_doubts(&mut self, now: Now, number: u32, doubts: Vec<(Entry, Uid, u64)>, commit: &mut Commit) {
         let Some(device) = self.devices.get_mut(number).filter(|_| !doubts.is_empty()) else { return };
         let limit = self.settings.classes.policy(&device.name).in_doubt_age_max;
@@ -259,7 +265,7 @@ impl Area {
         commit.set(keys::mark(number), keys::mark_value(&live.mark));
     }
 
-    /// END: from this unit on the device is served here.
+    /// Handles END. This gateway serves the device from this unit on.
     fn arrive(
         &mut self,
         now: Now,
@@ -272,14 +278,15 @@ impl Area {
             self.take_over(number, *handover, &mut commit, batch)?;
         }
         if let Some(stay) = self.moves.stays.get_mut(&number) {
-            // END was sent when the end of the last batch was durable there: nobody will ask for its uids.
+            // The sender made the last batch's deletions durable before it sent END, so it will not ask for
+            // the uids again.
             stay.end_arrival().uids = Vec::new();
         }
         self.set_role(now, number, Role::Home, commit, batch);
         Ok(())
     }
 
-    /// Changes nothing if something of it cannot be read.
+    /// Imports the device's state from END. Changes nothing if any part of it cannot be decoded.
     fn take_over(
         &mut self,
         number: u32,
@@ -312,7 +319,7 @@ impl Area {
         (device.given, device.in_force, device.last_session) =
             (handover.given, handover.in_force, handover.last_session);
         device.flags.set(Flags::RESET, handover.is_reset);
-        // In the place of the record that the standing has brought.
+        // Replace the device record that `import_standing` added to the commit.
         commit.changes.retain(|change| change.key != keys::device(&device.name));
         device.set_record(commit);
         self.notices.tell(

@@ -1,7 +1,9 @@
-//! The side that gives a device up, and forwards what comes for it later.
+//! The sending side of a move, which also forwards the messages that arrive for the device later.
 //!
-//! The owner has one link to each other gateway, and goes round: [`Area::next_requests`]; waits until the batch of that turn
-//! and all before it are durable; sends; [`Area::peer_answered`] for each. Or, at any point, [`Area::link_ended`].
+//! The caller keeps one connection to each peer, and works in rounds. It calls [`Area::next_requests`], waits
+//! until that turn's batch and all earlier ones are durable, sends the requests, and calls
+//! [`Area::peer_answered`] for each response. If the connection is lost at any point, it calls
+//! [`Area::link_ended`].
 
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
@@ -17,27 +19,29 @@ use crate::frame::ErrorCode;
 use crate::peer::{Answer, Handover, Passage, Request};
 use crate::{DeviceName, Now, SessionId, Uid};
 
-/// Most devices of one round.
+/// The maximum number of devices in one round.
 const DEVICES_MAX: usize = 64;
-/// Most messages of one round, and bytes after which no further one is added.
+/// The maximum number of messages in one round. No further message is added once their size reaches
+/// `BYTES_MAX`.
 const MESSAGES_MAX: usize = 256;
 const BYTES_MAX: usize = 1024 * 1024;
-/// The longest wait before what could not be done is tried again; the first is a thirty-second of it.
+/// The maximum retry delay. The back-off starts at 1/32 of it.
 pub(super) const RETRY_MAX: Duration = Duration::from_secs(8);
 
-/// What a round has room for.
+/// The remaining capacity of a round.
 struct Room {
     messages: usize,
     bytes: usize,
 }
 
 impl Area {
-    /// From when on there is something to say to another gateway.
+    /// Returns when the next request to a peer is due.
     pub fn peer_due(&self, peer: QMgrName) -> Option<Instant> {
         self.moves.due.get(&peer)?.first().map(|(at, _)| *at)
     }
 
-    /// The next round for another gateway. `in_outbox` says whether the outbox holds something of a device.
+    /// Returns the next round of requests for a peer. `in_outbox` returns whether the outbox holds a message
+    /// from a device.
     pub fn next_requests(
         &mut self,
         now: Now,
@@ -53,7 +57,8 @@ impl Area {
             let Some((stay, name)) = self.moves.stays.get(&number).zip(self.name_of(number)) else {
                 continue;
             };
-            // Not before the other side has answered: a wrong address or secret shall not take a device out of service.
+            // Freeze only after the peer has responded, so that a wrong address or secret does not take the
+            // device out of service.
             if stay.role == Role::Leaving
                 && stay.progress.last.is_some()
                 && let Err(why) = self.freeze(now, number, in_outbox(&name), batch, out)
@@ -70,7 +75,7 @@ impl Area {
         requests
     }
 
-    /// The answer to a request of the last round.
+    /// Handles the response to one request of the last round.
     pub fn peer_answered(
         &mut self,
         now: Now,
@@ -91,7 +96,7 @@ impl Area {
         let progress = &mut stay.progress;
         progress.is_unanswered = false;
         if let Some(flush) = progress.flush.as_deref_mut().filter(|flush| flush.is_asked) {
-            // Every other answer ends the wait, because a release that knows no flush gives one.
+            // Any response except `Returning` ends the wait, because older versions do not support flush.
             (flush.is_asked, flush.is_done) = (false, answer != Answer::Returning);
             if !flush.is_done {
                 return self.retry_later(now, number, "it is still forwarding earlier messages".to_owned());
@@ -115,9 +120,9 @@ impl Area {
             (Answer::Ended, Role::Frozen | Role::Abandoning | Role::Returning) => {
                 self.leave(now, number, batch);
             }
-            // It has the word now.
+            // The peer is now returning the device, so there is nothing more to send.
             (Answer::Returning, Role::Regaining) => return,
-            // While it was giving the device back, only a gateway that has lost its store says so.
+            // While regaining, this response can only come from a peer that has lost its store.
             (Answer::NeverBegun, Role::Abandoning | Role::Regaining) => {
                 stay.ahead.splice(0..0, std::mem::take(&mut stay.incoming));
                 self.set_role(now, number, Role::Home, Commit::default(), batch);
@@ -131,7 +136,8 @@ impl Area {
         self.reschedule(now, number);
     }
 
-    /// The link to another gateway is gone, or could not be made: the next one begins by asking.
+    /// Handles a lost or failed connection to a peer. The next connection starts by querying the peer's
+    /// state.
     pub fn link_ended(&mut self, now: Now, peer: QMgrName, trouble: Option<&str>) {
         let stays = self.moves.stays.iter().filter(|(_, stay)| stay.peer == peer && stay.role.sends());
         for number in stays.map(|(number, _)| *number).collect::<Vec<_>>() {
@@ -157,11 +163,13 @@ impl Area {
         self.may_be_held(number)?;
         let live = self.devices.get_mut(number).and_then(|device| device.live.as_deref_mut());
         for doubt in live.into_iter().flat_map(|live| live.doubt.values_mut()) {
-            // A dead letter that is under way comes to nothing: the device says its refusal again, wherever it resumes.
+            // Cancel any dead letter in progress. The device repeats its rejection at whichever gateway it
+            // resumes.
             (doubt.rejected, doubt.sent) = (None, None);
         }
         if let Some(stay) = self.moves.stays.get_mut(&number) {
-            // The receiver refuses an old move, and this one may have waited long for a link.
+            // Refresh the timestamp, because the receiver refuses an old move and this one may have waited
+            // long for a connection.
             stay.id.ordered_ms = now.wall_ms;
         }
         self.set_role(now, number, Role::Frozen, Commit::default(), batch);
@@ -169,7 +177,8 @@ impl Area {
         Ok(())
     }
 
-    /// A move needs all entries in memory, and nobody else at work on them.
+    /// Checks that a move can hold the device: all of its entries must be in memory, and no purge or removal
+    /// may be in progress. Requests a load if needed.
     pub(super) fn may_be_held(&mut self, number: u32) -> Result<(), &'static str> {
         if self.cold.is_away(number) {
             self.cold.ask_for(number);
@@ -193,7 +202,7 @@ impl Area {
     ) -> Option<Request<(Id, Place)>> {
         let (stay, device) = self.moves.stays.get(&number).zip(self.devices.get(number))?;
         if stay.role == Role::Away && device.access.is_retiring() {
-            // Its messages end here: none of them may be there too.
+            // The device's messages are being deleted here, so none of them may also reach the peer.
             return None;
         }
         let Some(last) = stay.progress.last else { return Some(Request::Ask) };
@@ -239,7 +248,7 @@ impl Area {
         }
         let progress = &mut self.moves.stays.get_mut(&number)?.progress;
         progress.is_unanswered = true;
-        // This gateway's own flush does not cover the batch.
+        // This gateway's own flush does not cover the new batch, so discard the flush.
         progress.flush.take_if(|flush| flush.asker.is_none());
         Some(Request::Batch(last.wrapping_add(1), messages))
     }
@@ -274,7 +283,8 @@ impl Area {
         }
     }
 
-    /// The other side has these. Ids are never used again, also not for what comes back, so a repeat ends nothing.
+    /// Deletes the messages that the peer has acknowledged. Ids are never reused, even for messages that
+    /// return, so a repeated acknowledgement deletes nothing.
     fn end_moved(&mut self, number: u32, uids: &[Uid], batch: &mut Batch) {
         let mut commit = Commit::default();
         let mut ids: Vec<Id> =
@@ -296,7 +306,8 @@ impl Area {
         self.rest(number);
     }
 
-    /// The other gateway serves the device. Its token stays here, so that only the device itself is redirected.
+    /// Completes a move once the peer serves the device. The token is kept, so that only the device itself is
+    /// redirected.
     fn leave(&mut self, now: Now, number: u32, batch: &mut Batch) {
         let Some((stay, device)) = self.moves.stays.get_mut(&number).zip(self.devices.get_mut(number)) else {
             return;
@@ -307,7 +318,7 @@ impl Area {
         for id in std::mem::take(&mut device.live().tombs) {
             commit.remove(keys::tombstone(number, id));
         }
-        // Whether it is disabled or paused is decided there from now on.
+        // From now on the peer decides whether the device is disabled or paused.
         device.set_standing(Standing { credential: device.standing().credential, ..Standing::default() });
         device.set_record(&mut commit);
         self.notices.tell(device.name, NoticeKind::Moved, format!("gateway {} serves it now", stay.peer));
@@ -324,13 +335,13 @@ impl Area {
     }
 }
 
-/// The id of the device's newest message, waiting or in doubt; 0 if it has none.
+/// Returns the id of the device's newest waiting or in-doubt message, or 0 if it has none.
 pub(super) fn newest(device: &Device) -> Id {
     let in_doubt = device.live.as_ref().and_then(|live| live.doubt.keys().next_back().copied());
     device.queue.last_id().max(in_doubt).unwrap_or(Id::from_u64(0))
 }
 
-/// The oldest messages of a device with these ids, waiting or in doubt, in the order of the ids.
+/// Returns up to `max` of the device's oldest waiting or in-doubt messages within `ids`, in id order.
 pub(super) fn oldest(device: &Device, ids: &RangeInclusive<Id>, max: usize) -> Vec<Entry> {
     let doubts = device.live.iter().flat_map(|live| live.doubt.range(ids.start()..));
     let doubts = doubts.take_while(|(id, _)| ids.contains(id)).take(max).map(|(_, doubt)| doubt.entry);

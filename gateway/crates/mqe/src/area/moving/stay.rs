@@ -1,4 +1,5 @@
-//! What a gateway keeps of a device that has moved, or is moving, from it or to it. Other devices have none of it.
+//! The state that a gateway keeps for a device that is moving, or has moved, to or from it. Other devices
+//! have no such state.
 
 use std::ops::RangeInclusive;
 use std::time::Instant;
@@ -12,24 +13,25 @@ use crate::peer::{MoveId, list, put_list, put_uids};
 use crate::wire::Cursor;
 use crate::{DecodeError, DecodeErrorKind, StoreIdentity, Uid};
 
-/// What a gateway is to a device. The numbers are stored.
+/// A gateway's role for a device. The numeric values are stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// It serves it.
+    /// This gateway serves the device.
     Home = 0,
-    /// It still does, but takes no new put: the other gateway has not answered yet, or the outbox holds something of it.
+    /// This gateway still serves the device, but accepts no new puts. It is waiting for the peer's first
+    /// response, or for the device's messages to leave the outbox.
     Leaving = 1,
-    /// It sends its messages to the other gateway.
+    /// This gateway is sending the device's messages to the peer.
     Frozen = 2,
-    /// It forwards what comes for it, and redirects it.
+    /// The device has moved. This gateway forwards its messages and redirects its logins.
     Away = 3,
-    /// It gets its messages from the other gateway.
+    /// This gateway is receiving the device's messages from the peer.
     Arriving = 4,
-    /// It asks the other gateway to give the move up.
+    /// This gateway is asking the peer to abandon the move.
     Abandoning = 5,
-    /// It gives back what it got in a move that was abandoned.
+    /// This gateway is sending back the messages that it received in an abandoned move.
     Returning = 6,
-    /// It gets that back.
+    /// This gateway is receiving back the messages of an abandoned move.
     Regaining = 7,
 }
 
@@ -45,7 +47,7 @@ impl Role {
         Self::Regaining,
     ];
 
-    /// Its name in reports.
+    /// Returns the name used in reports.
     pub fn name(self) -> &'static str {
         match self {
             Self::Home => "home",
@@ -58,12 +60,12 @@ impl Role {
         }
     }
 
-    /// Whether nothing of the device is handed out or ended here.
+    /// Returns whether this gateway must neither deliver nor delete the device's messages on its own.
     pub(crate) fn is_held(self) -> bool {
         !matches!(self, Self::Home | Self::Leaving)
     }
 
-    /// Whether the device counts as another gateway's.
+    /// Returns whether the device belongs to another gateway.
     pub(crate) fn is_elsewhere(self) -> bool {
         matches!(self, Self::Away | Self::Arriving | Self::Returning)
     }
@@ -80,25 +82,26 @@ impl Role {
 #[derive(Debug)]
 pub(super) struct Stay {
     pub(super) role: Role,
-    /// The other gateway of the last move.
+    /// The other gateway of the most recent move.
     pub(super) peer: QMgrName,
-    /// The last move.
+    /// The id of the most recent move.
     pub(super) id: MoveId,
-    /// Added to the numbers of its sessions, so that they go on growing where another gateway has left off.
+    /// An offset added to the device's session numbers, so that they continue from those of the previous
+    /// gateway.
     pub(super) session_offset: u64,
-    /// The stores from which it was served before.
+    /// The stores that served the device previously.
     pub(super) givers: Vec<StoreIdentity>,
-    /// Forced ends at other gateways, until its next RESUME.
+    /// Messages that were forcibly removed at other gateways. Kept until the device's next RESUME.
     pub(super) tombstones: Vec<Uid>,
-    /// Ids of the messages that the open move has brought.
+    /// The ids of the messages received in the current move.
     pub(super) incoming: Vec<RangeInclusive<Id>>,
-    /// Ids of messages that go before all others, in this order.
+    /// The ids of transferred messages, which are delivered before all others, in this order.
     pub(super) ahead: Vec<RangeInclusive<Id>>,
     pub(super) receipts: Vec<Receipt>,
     pub(super) progress: Progress,
 }
 
-/// What was last taken from another gateway.
+/// The last batch accepted from a peer, and the last move completed with it.
 #[derive(Debug)]
 pub(super) struct Receipt {
     pub(super) from: QMgrName,
@@ -107,16 +110,17 @@ pub(super) struct Receipt {
     pub(super) ended: MoveId,
 }
 
-/// How far the sending side is. Not stored: a new link asks.
+/// The progress of the sending side. It is not stored, because each new connection queries the peer.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
-    /// The last batch that the other side has, as it has said on this link.
+    /// The last batch that the peer has acknowledged on this connection.
     pub(super) last: Option<u64>,
-    /// BEGIN was answered on this link, when this was the newest message. Later ones do not hold up END.
+    /// The id of the newest message when BEGIN was acknowledged on this connection. Later messages do not
+    /// delay END.
     pub(super) begun: Option<Id>,
-    /// A batch may be there without that being known here.
+    /// Whether the peer may have accepted a batch that it has not acknowledged.
     pub(super) is_unanswered: bool,
-    /// Nothing is forwarded before: a move back waits for its moment.
+    /// The time until which forwarding is paused, so that a move back can begin.
     pub(super) yields_until: Option<Instant>,
     pub(super) flush: Option<Box<Flush>>,
     pub(super) due: Option<Instant>,
@@ -149,7 +153,7 @@ impl Stay {
         &mut self.receipts[at]
     }
 
-    /// Ends the open move at its receiver, and returns the receipt that says so.
+    /// Completes the current move at the receiver, and returns the receipt that records the completion.
     pub(super) fn end_arrival(&mut self) -> &mut Receipt {
         let id = self.id;
         self.ahead.splice(0..0, std::mem::take(&mut self.incoming));
