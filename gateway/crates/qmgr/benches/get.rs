@@ -1,5 +1,6 @@
-//! What a get costs inside the core on a short and on a long queue: the first message, one by its MsgId, one by its
-//! CorrelId. Each is put back at once. Prints the time of the call alone, the least of several rounds.
+//! Measures a get inside the core on a short and a long queue: for the first message, by MsgId and by
+//! CorrelId. Each message is put back immediately. Prints the time of the call alone, as the minimum of
+//! several rounds.
 //!
 //! `cargo bench -p qmgr --bench get [messages ...]`
 
@@ -37,7 +38,7 @@ struct Bench {
 }
 
 impl Bench {
-    /// A call, and how long it took.
+    /// Makes a call, and returns its reply and duration.
     fn call(&mut self, verb: Verb) -> (Reply, Duration) {
         self.calls += 1;
         let (mut batch, mut out) = (self.store.begin(), Vec::new());
@@ -66,13 +67,13 @@ fn id(kind: u8, number: u64) -> [u8; 24] {
     id
 }
 
-/// Nanoseconds a get takes.
+/// Returns the time per get in nanoseconds.
 fn measure(bench: &mut Bench, handle: i32, messages: u64, by: By) -> u128 {
     let (mut least, mut number, mut next) = (Duration::MAX, 1_u64, (0..messages).cycle());
     for _ in 0..ROUNDS {
         let mut sum = Duration::ZERO;
         for _ in 0..GETS {
-            // All over the queue, and the same each time.
+            // Pick messages from the whole queue, in a repeatable sequence.
             number = match by {
                 By::Place => next.next().unwrap(),
                 _ => number.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407),

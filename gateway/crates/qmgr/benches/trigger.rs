@@ -1,8 +1,8 @@
-//! What triggering adds to a put inside the core: on a queue that a program serves, for each message (EVERY, whose trigger
-//! message is a second put), and with ten thousand queues that trigger instead of ten. Variants take turns; each figure is
-//! the median of nine rounds. It asserts nothing.
+//! Measures the cost that triggering adds to a put inside the core: on a queue that has a consumer, with
+//! TRIGTYPE(EVERY), whose trigger message is a second put, and with ten thousand triggered queues instead of
+//! ten. The variants are interleaved, and each result is the median of nine rounds. No timings are asserted.
 //!
-//! `cargo bench -p qmgr --bench trigger [-- --short]`: `--short` has a tenth of the puts.
+//! `cargo bench -p qmgr --bench trigger [-- --short]`, where `--short` runs a tenth of the puts.
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::print_stdout, reason = "a measurement")]
 
@@ -32,7 +32,7 @@ struct Bench {
 }
 
 impl Bench {
-    /// With a trigger monitor's handle on INIT.
+    /// Creates a queue manager with INIT open for input, as a trigger monitor would have it.
     fn new() -> Self {
         let name = QMgrName(Chars::cut("QM1"));
         let settings = Settings {
@@ -67,7 +67,7 @@ impl Bench {
         self.store.submit(batch);
     }
 
-    /// A call, and how long it took.
+    /// Makes a call, and returns its reply and duration.
     fn call(&mut self, verb: Verb) -> (Reply, Duration) {
         self.calls += 1;
         let (mut batch, mut out) = (self.store.begin(), Vec::new());
@@ -89,7 +89,7 @@ impl Bench {
         }
     }
 
-    /// Queues that are open for both, with these attributes.
+    /// Defines `count` queues with these attributes, and opens them for input and output.
     fn queues(&mut self, prefix: &str, count: usize, attributes: &str) -> Vec<i32> {
         let mut handles = Vec::with_capacity(count);
         for number in 0..count {
@@ -102,7 +102,7 @@ impl Bench {
         handles
     }
 
-    /// Nanoseconds of a put, the queues in turn. Afterwards they are empty.
+    /// Puts to the queues in rotation, then empties them. Returns the time per put in nanoseconds.
     fn round(&mut self, queues: &[i32], puts: usize) -> u128 {
         let mut sum = Duration::ZERO;
         for handle in queues.iter().cycle().take(puts) {
@@ -130,7 +130,7 @@ impl Bench {
     }
 }
 
-/// Lets the variants take turns, and prints the median of each beside that of the first one.
+/// Runs the variants interleaved, and prints each median and its ratio to the first.
 fn compare(bench: &mut Bench, variants: &[(&str, &[i32])], puts: usize) {
     let mut times = vec![Vec::new(); variants.len()];
     for _ in 0..ROUNDS {

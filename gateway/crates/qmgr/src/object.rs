@@ -1,32 +1,37 @@
-//! Definitions of objects, what the machine needs to know of them, and their record in the store.
+//! Object definitions, their cached attributes, and their format in the store.
 //!
 //! # Format
 //!
-//! Keyed state, every key begins with `q`:
+//! The data is stored as keyed state. Every key starts with `q`:
 //!
 //! | key | value |
 //! |---|---|
-//! | `q` `Q` name | a queue of any type (they share one name space) |
+//! | `q` `Q` name | a queue of any type (all types share one namespace) |
 //! | `q` and `C` `V` `P` `N` `L` `S` `A` `T` `U` or `I`, name | a channel, client-connection channel, process, namelist, listener, service, authentication information, topic, subscription, communication information |
 //! | `q` `M` name | the queue manager |
-//! | `q` `k` | the key of the hashes: two u64 |
-//! | `q` `d` | the version of the default objects that it has been given: u8 |
-//! | `q` `n` | object numbers below this may have been given: u64 |
-//! | `q` `b` id (u64, big-endian) | backout count of a persistent message, if it was ever backed out: u16 |
-//! | `q` `c` object number (u64, big-endian) | the queue is being cleared up to this id: version (u8, 1), u64 |
+//! | `q` `k` | the key for hashing ids: two u64 |
+//! | `q` `d` | the version of the installed default objects: u8 |
+//! | `q` `n` | object numbers below this value may have been assigned: u64 |
+//! | `q` `b` id (u64, big-endian) | the backout count of a persistent message, if it was ever backed out: u16 |
+//! | `q` `c` object number (u64, big-endian) | the id up to which the queue is being cleared: version (u8, 1), u64 |
 //! | `q` `H` number (u64, big-endian) | a channel authentication record, see `authority::channels` |
 //! | `q` `R` | an authority record, see `authority::records` |
-//! | `q` `s` id (u64, big-endian) | what is special about a message, see `special` |
-//! | `q` `t` | when messages came, see `ages` |
-//! | `q` and `y` or `z`, a channel | what of a message channel survives, see `channels` |
-//! | `q` `x` object number (u64, big-endian) | messages of the queue that expired, ever: u64 |
+//! | `q` `s` id (u64, big-endian) | the special attributes of a message, see `special` |
+//! | `q` `t` | the arrival times of messages, see `ages` |
+//! | `q` and `y` or `z`, a channel | the persistent state of a message channel, see `channels` |
+//! | `q` `x` object number (u64, big-endian) | the total number of messages that have expired on the queue: u64 |
 //!
-//! A definition is: version (u8, 1), kind (u8), number (u64), created and altered (u64 each, milliseconds since
-//! 1970), dynamic (u8: 0 predefined, 1 permanent), count of attributes (u16); each attribute: its word (u8 length,
-//! characters) and its value: tag (u8), then 0 an i32, 1 text (u16 length, UTF-8), 2 a keyword (u8 length,
-//! characters), 3 a flag (u8), 4 a name (u8 length, characters), 5 a list (u8 count, values), 6 a list (u16 count). Integers are
-//! little-endian. Bytes behind the last attribute are left for later versions, which may append without a new number.
-//! A temporary dynamic queue has no record. The object number is the owner of the queue's messages in the store.
+//! A definition consists of: version (u8, 1), kind (u8), object number (u64), creation and alteration time
+//! (u64 each, milliseconds since 1970), dynamic (u8: 0 predefined, 1 permanent), attribute count (u16), and
+//! the attributes.
+//!
+//! An attribute consists of its keyword (u8 length, characters), a type tag (u8) and a value. The tags are: 0
+//! an i32, 1 text (u16 length, UTF-8), 2 a keyword (u8 length, characters), 3 a flag (u8), 4 a name (u8
+//! length, characters), 5 a list (u8 count, values), 6 a list (u16 count, values).
+//!
+//! Integers are little-endian. Bytes after the last attribute are ignored, so later releases can append
+//! fields without changing the version. A temporary dynamic queue has no record. The store uses a queue's
+//! object number as the owner id of its messages.
 
 pub(super) mod defaults;
 pub(super) mod resolve;
@@ -42,23 +47,23 @@ use crate::error::RecordError;
 use crate::monitoring::asked::own;
 use crate::trigger::TriggerFacts;
 
-/// How a queue came to be.
+/// How a queue was created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Dynamic {
-    /// By DEFINE.
+    /// Created by DEFINE.
     Predefined,
-    /// From a model queue, until it is deleted.
+    /// Created from a model queue, and kept until it is deleted.
     Permanent,
-    /// From a model queue, until the handle that made it is closed.
+    /// Created from a model queue, and deleted when the creating handle is closed.
     Temporary,
 }
 
-/// An object as it was defined.
+/// The definition of an MQ object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Definition {
     pub(crate) kind: ObjectKind,
     pub(crate) name: Name,
-    /// Never given to another object.
+    /// The object number, which is never reused.
     pub(crate) number: u64,
     pub(crate) created_ms: u64,
     pub(crate) altered_ms: u64,
@@ -66,7 +71,7 @@ pub(crate) struct Definition {
     pub(crate) attributes: Attributes,
 }
 
-/// What the machine looks at all the time, taken from the attributes once.
+/// Frequently used attributes, extracted once from a definition.
 #[derive(Debug, Clone)]
 pub(crate) struct Facts {
     pub(crate) put: bool,
@@ -80,13 +85,13 @@ pub(crate) struct Facts {
     pub(crate) fifo: bool,
     pub(crate) transmission: bool,
     pub(crate) harden: bool,
-    /// NPMCLASS(HIGH): what is not persistent stays if the store has it.
+    /// NPMCLASS(HIGH): non-persistent messages survive a restart if they reached the store.
     pub(crate) class_high: bool,
     pub(crate) target: QName,
     pub(crate) rname: QName,
     pub(crate) rqmname: QName,
     pub(crate) xmitq: QName,
-    /// MONQ, STATQ and ACCTQ; none: as the queue manager.
+    /// MONQ, followed by STATQ and ACCTQ. `None` means that the queue manager's setting applies.
     pub(crate) monitoring: Option<bool>,
     pub(crate) statistics: Option<bool>,
     pub(crate) accounting: Option<bool>,
@@ -122,18 +127,18 @@ impl Facts {
         }
     }
 
-    /// Whether what decides where messages go, or who may get them, is the same: else open handles are of no more
-    /// use.
+    /// Returns `true` if the attributes that determine where messages go, or who may get them, are equal.
+    /// Otherwise open handles become invalid.
     pub(crate) fn same_route(&self, other: &Self) -> bool {
         (self.target, self.rname, self.rqmname, self.xmitq, self.transmission)
             == (other.target, other.rname, other.rqmname, other.xmitq, other.transmission)
     }
 }
 
-/// The version of a definition's record.
+/// The format version of a definition record.
 const VERSION: u8 = 1;
 
-/// Kinds as they stand in the record.
+/// The stored code of each object kind.
 const KINDS: &[(u8, ObjectKind)] = &[
     (0, ObjectKind::QueueManager),
     (1, ObjectKind::LocalQueue),
@@ -169,7 +174,7 @@ const KINDS: &[(u8, ObjectKind)] = &[
     (33, ObjectKind::QueueManagerMap),
 ];
 
-/// The beginning of the keys of definitions in a space, where there are any.
+/// The key prefix for the definitions of each namespace that has stored definitions.
 const PREFIXES: &[(Space, &[u8])] = &[
     (Space::QueueManager, b"qM"),
     (Space::Queue, b"qQ"),
@@ -185,13 +190,13 @@ const PREFIXES: &[(Space, &[u8])] = &[
     (Space::CommInfo, b"qI"),
 ];
 
-/// Whether the key is that of an object that is no queue and not the queue manager.
+/// Returns `true` if `key` belongs to an object other than a queue or the queue manager.
 pub(crate) fn is_other(key: &[u8]) -> bool {
     let space = PREFIXES.iter().find(|(_, prefix)| key.get(..2) == Some(prefix)).map(|(space, _)| *space);
     space.is_some_and(|space| !matches!(space, Space::QueueManager | Space::Queue))
 }
 
-/// Keys of the state that is not a definition.
+/// The store keys for state other than definitions.
 pub(crate) mod key {
     pub(crate) const HASH: &[u8] = b"qk";
     pub(crate) const NUMBER: &[u8] = b"qn";
@@ -218,7 +223,7 @@ pub(crate) mod key {
         [CLEARING, &number.to_be_bytes()].concat()
     }
 
-    /// The number behind the prefix of a key of one of the kinds above.
+    /// Returns the number that follows the prefix in a key built by this module.
     pub(crate) fn number_of(key: &[u8]) -> Option<u64> {
         Some(u64::from_be_bytes(key.get(2..)?.try_into().ok()?))
     }
@@ -229,7 +234,7 @@ impl Definition {
         self.name.queue()
     }
 
-    /// The key of its record.
+    /// Returns the definition's key in the store.
     pub(crate) fn key(&self) -> Vec<u8> {
         let space = self.kind.space();
         let prefix =
@@ -237,7 +242,7 @@ impl Definition {
         [prefix, self.name.object().0.trimmed()].concat()
     }
 
-    /// Its record.
+    /// Encodes the definition as a record.
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(1024);
         out.put_u8(VERSION);
@@ -254,12 +259,13 @@ impl Definition {
         out.freeze()
     }
 
-    /// The definition of a record.
+    /// Decodes a definition from a record.
     pub(crate) fn decode(key: &[u8], record: &[u8]) -> Result<Self, RecordError> {
         Self::decode_next(key, record, &mut LastDecoded::default())
     }
 
-    /// The same for one of many: attributes whose bytes are as in the record before are not read again, and share their values.
+    /// Like `decode`, for a sequence of records. An attribute whose bytes equal those in the previous record
+    /// is not parsed again, and shares its value.
     pub(crate) fn decode_next<'a>(
         key: &'a [u8],
         record: &'a [u8],
@@ -338,7 +344,7 @@ fn put_value(out: &mut BytesMut, value: &Value) {
     }
 }
 
-/// The attribute that was last read at each place of a record.
+/// The most recently decoded attribute at each index of a record.
 #[derive(Default)]
 pub(crate) struct LastDecoded<'a>(Vec<Decoded<'a>>);
 
@@ -348,7 +354,7 @@ struct Decoded<'a> {
     value: Arc<Value>,
 }
 
-/// A record being read.
+/// A cursor over a record that is being decoded.
 struct Record<'a> {
     key: &'a [u8],
     rest: &'a [u8],

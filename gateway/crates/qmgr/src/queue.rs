@@ -1,4 +1,4 @@
-//! The queues of all types by name and number, and what a local queue has beside its definition.
+//! The directory of all queues, and the runtime state of a local queue.
 
 pub(super) mod ages;
 pub(super) mod clearing;
@@ -35,16 +35,17 @@ use crate::trigger::Past;
 pub(crate) struct Object {
     pub(crate) definition: Definition,
     pub(crate) facts: Facts,
-    /// Goes up when where its messages go changes: handles opened before are of no more use (2041).
+    /// Incremented when the queue's routing changes, which invalidates handles that were opened earlier
+    /// (2041).
     pub(crate) version: u32,
-    /// Since when the definition is as it is.
+    /// The journal position of the last change to the definition.
     pub(crate) position: Position,
-    /// What a local queue has.
+    /// The runtime state, if this is a local queue.
     pub(crate) local: Option<Box<Local>>,
 }
 
 impl Object {
-    /// Whether an application or a channel has the queue open for exclusive input.
+    /// Returns `true` if an application or a channel has the queue open for exclusive input.
     pub(crate) fn is_held_exclusively(&self) -> bool {
         self.local.as_ref().is_some_and(|local| local.exclusive)
     }
@@ -59,51 +60,54 @@ impl Object {
         self.definition.number
     }
 
-    /// Where a message of this priority stands.
+    /// Returns the index key for a message with this priority and order key.
     pub(crate) fn key(&self, priority: u8, order: u64) -> Key {
         Key { class: if self.facts.fifo { 0 } else { 9 - priority.min(9) }, order }
     }
 }
 
-/// A local queue: its messages and who uses it.
+/// The runtime state of a local queue: its messages, handles and waiting gets.
 #[derive(Debug, Default)]
 pub(crate) struct Local {
-    /// What can be had.
+    /// The messages that are available to gets.
     pub(crate) index: Index,
     pub(crate) waiting: Waiting,
-    /// Puts that are not committed.
+    /// The number of uncommitted puts, by priority.
     pub(crate) uncommitted_puts: Counts,
-    /// Gets and locks that are not committed.
+    /// The number of uncommitted gets and locks.
     pub(crate) uncommitted_gets: u64,
-    /// Messages that handles have browsed and locked: off the index, but on the queue.
+    /// The number of messages locked by a browse, by priority. They count towards the depth but are not in
+    /// the index.
     pub(crate) locked: Counts,
-    /// Messages whose delivery delay is not over: off the index, but on the queue.
+    /// The number of messages whose delivery delay has not passed. They count towards the depth but are not
+    /// in the index.
     pub(crate) delayed: u64,
-    /// The handles that have a selector.
+    /// The selector state of each handle that has a selector.
     pub(crate) selections: BTreeMap<Who, Selection>,
-    /// Marks of browsing.
+    /// The browse marks.
     pub(crate) marks: Marks,
-    /// When the first of them ends, as the queue manager knows it.
+    /// The earliest expiry time of a browse mark, as registered with the queue manager's timers.
     pub(crate) marks_end: Option<Instant>,
     pub(crate) open_input: u32,
     pub(crate) open_output: u32,
-    /// Handles that are open, whatever for.
+    /// The number of open handles of any kind.
     pub(crate) open: u32,
-    /// Whether the handle open for input excludes others.
+    /// Whether the queue is open for exclusive input.
     pub(crate) exclusive: bool,
-    /// The newest batch that changed what is durably here: "none" depends on it.
+    /// The position of the last batch that changed the queue's durable contents. A "no message" reply must
+    /// wait until it is durable.
     pub(crate) changed: Position,
-    /// Messages that expired, ever.
+    /// The total number of messages that have expired on this queue.
     pub(crate) expired: u64,
-    /// When something on it expires first, as the expiry sweep knows it.
+    /// The earliest expiry time of a message, as registered with the expiry sweep.
     pub(crate) due: Option<u64>,
     pub(crate) figures: Figures,
     pub(crate) statistics: Option<Box<QueueStatistics>>,
-    /// How it triggered.
+    /// The queue's trigger history.
     pub(crate) past: Past,
 }
 
-/// How many messages of each priority.
+/// Message counts by priority.
 #[derive(Debug, Default)]
 pub(crate) struct Counts([u32; 10]);
 
@@ -120,7 +124,7 @@ impl Counts {
         }
     }
 
-    /// Those of this priority and higher ones.
+    /// Returns the number of messages with at least this priority.
     pub(crate) fn from(&self, priority: u8) -> u64 {
         self.0.iter().skip(usize::from(priority)).map(|count| u64::from(*count)).sum()
     }
@@ -131,18 +135,19 @@ impl Counts {
 }
 
 impl Local {
-    /// CURDEPTH: a get in a unit of work counts at once, a put too.
+    /// Returns CURDEPTH, which reflects gets and puts before they are committed.
     pub(crate) fn depth(&self) -> u64 {
         self.index.len() as u64 + self.uncommitted_puts.all() + self.locked.all() + self.delayed
     }
 
-    /// As [`Self::depth`], of messages with this priority and higher ones, on a queue in the order of priority.
+    /// Like [`Self::depth`], but counts only messages with at least this priority, and no delayed ones. The
+    /// queue must be in priority order.
     pub(crate) fn depth_from(&self, priority: u8) -> u64 {
         let class = 9 - priority.min(9);
         self.index.len_up_to(class) as u64 + self.uncommitted_puts.from(priority) + self.locked.from(priority)
     }
 
-    /// A message is at this place.
+    /// Inserts a message into the index, and updates the selections and browse marks.
     pub(crate) fn insert(&mut self, key: Key, entry: Entry, specials: &Specials) {
         self.index.insert(key, entry, specials.of(&entry));
         self.selections.values_mut().for_each(|selection| selection.inserted(key));
@@ -151,7 +156,7 @@ impl Local {
         }
     }
 
-    /// A message leaves its place, with the marks that it has.
+    /// Removes a message from the index, along with its browse marks and selector results.
     pub(crate) fn remove(&mut self, key: Key) -> Option<Entry> {
         if !self.marks.is_empty() {
             self.marks.goes(key);
@@ -160,8 +165,9 @@ impl Local {
         self.index.remove(key)
     }
 
-    /// The first message behind `after` that is wanted, is not marked for any of these, and has not expired. Those
-    /// found expired are put into `expired` and are to be removed.
+    /// Returns the first unexpired message after `after` that matches `want` and is not marked for any of
+    /// `marked_for`. Expired messages found on the way are added to `expired`, and the caller must remove
+    /// them.
     pub(crate) fn find(
         &mut self,
         want: &Want,
@@ -187,7 +193,7 @@ impl Local {
         self.uncommitted_puts.all() + self.uncommitted_gets
     }
 
-    /// The position on which an answer that shows the message depends.
+    /// Returns the journal position that must be durable before a reply may reveal the message.
     pub(crate) fn needs(&self, entry: &Entry, start: u32) -> Option<Position> {
         match entry.batch {
             0 => None,
@@ -197,12 +203,12 @@ impl Local {
     }
 }
 
-/// No position at all needs no waiting.
+/// Returns the position to wait for, or `None` for the default position, which needs no wait.
 pub(crate) fn needs(position: Position) -> Option<Position> {
     (position != Position::default()).then_some(position)
 }
 
-/// Adds the death of a message, and of what is kept about it.
+/// Adds the deletion of a message and of its keyed state to `commit`.
 pub(crate) fn bury(entry: &Entry, commit: &mut Commit) {
     commit.kill(entry.id, entry.place);
     if entry.persistent() && entry.backouts > 0 {
@@ -213,13 +219,14 @@ pub(crate) fn bury(entry: &Entry, commit: &mut Commit) {
     }
 }
 
-/// Every queue, by name and by number.
+/// All queues, indexed by name and by object number.
 #[derive(Debug, Default)]
 pub(crate) struct Directory {
     names: BTreeMap<QName, u64>,
-    /// Boxed: numbers come in their order, which leaves the nodes of a tree half empty.
+    /// The objects are boxed because numbers are inserted in ascending order, which leaves B-tree nodes half
+    /// empty.
     objects: BTreeMap<u64, Box<Object>>,
-    /// Initiation queues with the queues that name them.
+    /// Pairs of an initiation queue and a queue that names it in INITQ.
     initiated: BTreeSet<(QName, u64)>,
 }
 
@@ -237,7 +244,7 @@ impl Directory {
         Some(*object)
     }
 
-    /// INITQ of a queue was that, and is this.
+    /// Records that a queue's INITQ changed from `was` to `is`.
     pub(crate) fn note_initiation(&mut self, number: u64, was: QName, is: QName) {
         if was != is {
             self.initiated.remove(&(was, number));
@@ -247,7 +254,7 @@ impl Directory {
         }
     }
 
-    /// The queues that name this one as their initiation queue.
+    /// Returns the queues that name `init_q` as their initiation queue.
     pub(crate) fn initiated_by(&self, init_q: QName) -> Vec<u64> {
         self.initiated.range((init_q, 0)..=(init_q, u64::MAX)).map(|(_, number)| *number).collect()
     }
@@ -276,38 +283,38 @@ impl Directory {
         self.objects.get_mut(&number)?.local.as_deref_mut()
     }
 
-    /// Those from a name on, in the order of their names.
+    /// Iterates over the queues in name order, beginning at `start`.
     pub(crate) fn from(&self, start: Bound<QName>) -> impl Iterator<Item = &Object> {
         let numbers = self.names.range((start, Bound::Unbounded)).map(|(_, number)| number);
         numbers.filter_map(|number| self.get(*number))
     }
 
-    /// All, in the order of their names.
+    /// Iterates over all queues in name order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Object> {
         self.names.values().filter_map(|number| self.get(*number))
     }
 }
 
-/// Deaths of the expired that are written with one event.
+/// The maximum number of expired messages to delete per event.
 const DEATHS_MAX: usize = 1_000;
 
-/// Messages that were found expired: off their queues, their deaths still to be written.
+/// Expired messages that have been removed from their queues but not yet deleted from the store.
 #[derive(Debug, Default)]
 pub(crate) struct Expired {
     dying: BTreeMap<Id, (u64, Entry)>,
-    /// On whose end a report is wanted: their records have to be read first.
+    /// Messages that request an expiry report, so their records must be read before deletion.
     unread: BTreeMap<Id, (u64, Entry)>,
-    /// Those of them of which the owner has to hear.
+    /// The messages in `unread` that the caller has not yet been asked to read.
     untold: BTreeSet<Id>,
 }
 
 impl Expired {
-    /// Whether there are deaths to be written.
+    /// Returns `true` if no deletions are ready to be written.
     pub(crate) fn is_empty(&self) -> bool {
         self.dying.is_empty()
     }
 
-    /// Takes the messages with these keys off the queue.
+    /// Removes the expired messages at `keys` from the queue, and schedules their deletion.
     pub(crate) fn take(&mut self, number: u64, local: &mut Local, keys: &[Key]) {
         for key in keys {
             let Some(entry) = local.remove(*key) else { continue };
@@ -320,7 +327,7 @@ impl Expired {
         }
     }
 
-    /// The message lies elsewhere now. Says whether it is here.
+    /// Updates a message's location after compaction. Returns `true` if the message was found.
     pub(crate) fn set_place(&mut self, id: Id, place: Place) -> bool {
         let entry = self.dying.get_mut(&id).or_else(|| self.unread.get_mut(&id));
         let Some((_, entry)) = entry else { return false };
@@ -328,18 +335,18 @@ impl Expired {
         true
     }
 
-    /// A message that has to be read, and was not yet.
+    /// Returns the entry of a message whose record has yet to be read.
     pub(crate) fn unread(&self, id: Id) -> Option<&Entry> {
         self.unread.get(&id).map(|(_, entry)| entry)
     }
 
-    /// Messages that the owner has to read, each said once.
+    /// Returns the messages that the caller must read. Each is returned once.
     pub(crate) fn tell(&mut self) -> Vec<(Id, Place)> {
         let untold = std::mem::take(&mut self.untold);
         untold.into_iter().filter_map(|id| Some((id, self.unread.get(&id)?.1.place))).collect()
     }
 
-    /// The death of a message that was read.
+    /// Returns the commit that deletes a message whose record has been read.
     pub(crate) fn end(
         &mut self,
         id: Id,
@@ -353,8 +360,8 @@ impl Expired {
         Some(commit)
     }
 
-    /// Writes the deaths, up to a thousand, and the counters with them. The others come with the next batches: a message
-    /// that has expired once does so after a restart too.
+    /// Writes up to `DEATHS_MAX` deletions and the updated expiry counters. The rest can wait for later
+    /// batches, because an expired message is still expired after a restart.
     pub(crate) fn write(&mut self, directory: &mut Directory, specials: &mut Specials, batch: &mut Batch) {
         if self.dying.is_empty() {
             return;
@@ -367,7 +374,7 @@ impl Expired {
     }
 }
 
-/// Adds the deaths of expired messages, and the counters of their queues.
+/// Adds the deletions of expired messages, and the updated expiry counters of their queues, to `commit`.
 fn bury_expired(
     dead: impl IntoIterator<Item = (u64, Entry)>,
     directory: &mut Directory,
@@ -392,12 +399,13 @@ fn bury_expired(
     }
 }
 
-/// The owner number in the store of a queue's messages. The top bit is for others.
+/// Returns the store's owner id for a queue's messages. Ids with the top bit set belong to other components.
 pub(crate) fn owner(number: u64) -> OwnerId {
     OwnerId(number)
 }
 
-/// Milliseconds at which something with this Expiry (tenths of a second) ends; 0 is never, as is all that is no time.
+/// Converts an Expiry in tenths of a second to a wall clock time in milliseconds. Returns 0, meaning never,
+/// if `expiry` is not positive.
 pub(crate) fn expiry_ms(now: Now, expiry: i32) -> u64 {
     let tenths = u64::try_from(expiry).ok().filter(|tenths| *tenths > 0);
     tenths.map_or(0, |tenths| now.wall_ms.saturating_add(tenths * 100))

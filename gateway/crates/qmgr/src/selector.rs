@@ -8,7 +8,8 @@
 //! | `like` | LIKE patterns |
 //! | `fields` | what identifiers mean for an MQ message |
 //!
-//! `queue::selection` remembers the results for each handle, and `mqi::scan` has messages read and evaluated outside the core.
+//! `queue::selection` remembers the results for each handle, and `mqi::scan` has messages read and evaluated
+//! outside the core.
 
 mod evaluate;
 mod fields;
@@ -25,9 +26,9 @@ use self::fields::Field;
 pub(crate) use self::fields::Fields;
 use self::parse::{Comparison, Expr};
 
-/// The longest selector, in bytes.
+/// The maximum length of a selector, in bytes.
 const BYTES_MAX: usize = 64 * 1024;
-/// The deepest nesting of parentheses and operators, which bounds the recursion.
+/// The maximum nesting depth of parentheses and operators, which bounds the recursion.
 const DEPTH_MAX: usize = 100;
 
 /// A parsed message selector.
@@ -36,7 +37,7 @@ pub struct MessageSelector {
     condition: Expr,
 }
 
-/// Why a selector is invalid. Applications get reason 2459.
+/// The reason why a selector is invalid. Applications get reason code 2459.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SelectorError {
@@ -49,9 +50,9 @@ pub enum SelectorError {
     /// The text breaks the grammar or its type rules.
     #[error("expected {expected} at byte {offset} of the selector")]
     Syntax {
-        /// Where, counted from 0.
+        /// The zero-based byte offset of the error.
         offset: usize,
-        /// What belongs there.
+        /// A description of what was expected at `offset`.
         expected: &'static str,
     },
 }
@@ -75,12 +76,12 @@ impl MessageSelector {
         matches!(self.condition, Expr::Literal(Value::Bool(true)))
     }
 
-    /// The MsgId that every matching message has, if the selector requires one.
+    /// Returns the MsgId that every matching message has, if the selector requires one.
     pub(crate) fn required_msg_id(&self) -> Option<MsgId> {
         required(&self.condition, &Field::MessageId).map(|text| MsgId(fields::id_bytes(text)))
     }
 
-    /// The CorrelId that every matching message has, if the selector requires one.
+    /// Returns the CorrelId that every matching message has, if the selector requires one.
     pub(crate) fn required_correl_id(&self) -> Option<CorrelId> {
         required(&self.condition, &Field::CorrelationId).map(|text| CorrelId(fields::id_bytes(text)))
     }

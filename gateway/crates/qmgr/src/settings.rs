@@ -1,4 +1,4 @@
-//! What the owner decides when it starts the queue manager.
+//! The configuration that the caller supplies when it starts the queue manager.
 
 use std::sync::Arc;
 
@@ -7,42 +7,45 @@ use mq_wire::{Chars, QMgrName};
 use crate::authority::{Accounts, NoAccounts};
 use crate::channels::ExitNames;
 
-/// What the owner decides when it starts the queue manager.
+/// The startup configuration of a queue manager.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// Name of the queue manager.
+    /// The name of the queue manager.
     pub name: QMgrName,
-    /// QMID: `name_YYYY-MM-DD_HH.MM.SS`, made at the first start and kept by the owner.
+    /// The QMID, `name_YYYY-MM-DD_HH.MM.SS`. The caller generates it at the first start and stores it.
     pub id: Chars<48>,
-    /// Name of the gateway: the default transmission queue that is made for it.
+    /// The name of the gateway, which is also the name of the transmission queue created for it.
     pub gateway: QMgrName,
-    /// Whether the developer defaults are made at the first start.
+    /// Whether to create the developer objects at the first start.
     pub dev_objects: bool,
-    /// Whether SERVICE objects start their programs; if not, they are kept and shown.
+    /// Whether SERVICE objects start their programs. If not, they can still be defined and displayed.
     pub services: bool,
-    /// Key of the 64-bit hashes of MsgId and CorrelId. Random at the first start; after that the one that is in the
-    /// store counts, since the hashes are there too.
+    /// The key for the 64-bit hashes of MsgId and CorrelId. It must be random at the first start. Later
+    /// starts use the stored key instead, because the hashes are stored too.
     pub hash_key: [u64; 2],
-    /// Whether a partner that calls again takes the place of its own channel that still looks alive.
+    /// Whether a reconnecting channel partner replaces its own earlier instance that still appears to be
+    /// running.
     pub adopts_channels: bool,
-    /// The exits that channels can name.
+    /// The exits that channel definitions can refer to.
     pub exits: ExitNames,
-    /// Command level to announce (9xx).
+    /// The command level to announce (9xx).
     pub command_level: i32,
-    /// Users and their groups.
+    /// The users and their groups.
     pub accounts: Arc<dyn Accounts>,
-    /// The listener that the owner has without a LISTENER object, for DISPLAY LSSTATUS.
+    /// The address of the gateway's built-in listener, which has no LISTENER object. Used by DISPLAY
+    /// LSSTATUS.
     pub listener: Option<std::net::SocketAddr>,
-    /// Whether the MQ listener can be reached from other machines: credentials are required then.
+    /// Whether the MQ listener is reachable from other hosts, in which case credentials are required.
     pub exposed: bool,
-    /// Whether they are not as long as no user is defined (`--insecure`).
+    /// Whether an exposed listener accepts clients without credentials while no user is defined
+    /// (`--insecure`).
     pub insecure: bool,
-    /// Bounds.
+    /// The limits on work per step and on connections.
     pub limits: Limits,
 }
 
 impl Settings {
-    /// The defaults for a queue manager of this name.
+    /// Returns the default settings for a queue manager with this name.
     pub fn new(name: QMgrName, id: Chars<48>, gateway: QMgrName) -> Self {
         Self {
             name,
@@ -63,16 +66,16 @@ impl Settings {
     }
 }
 
-/// Bounds of what is done in one step.
+/// Limits on the work done in one step, and on the number of connections.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
-    /// Messages that go with one step of the expiry sweep.
+    /// The maximum number of messages that one step of the expiry sweep removes.
     pub sweep_messages_max: usize,
-    /// Milliseconds after which the expiry sweep comes by again.
+    /// The interval between expiry sweeps, in milliseconds.
     pub sweep_interval_ms: u64,
-    /// Messages that one step of a CLEAR or a DELETE PURGE kills.
+    /// The maximum number of messages that one step of CLEAR or DELETE PURGE deletes.
     pub clear_messages_max: usize,
-    /// Connections at a time (2025).
+    /// The maximum number of concurrent connections. Further connections fail with 2025.
     pub connections_max: usize,
 }
 

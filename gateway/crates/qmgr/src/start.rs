@@ -1,4 +1,4 @@
-//! How the queue manager starts: from what the store recovered, or new with its default objects.
+//! Starts the queue manager, either from the recovered store or as a new one with default objects.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,8 +34,9 @@ use crate::settings::Settings;
 use crate::trigger::Triggers;
 
 impl QueueManager {
-    /// The queue manager with what the store recovered: keys that begin with `q`, messages whose owner has the top
-    /// bit clear. Makes the default objects on the first start. Non-persistent messages die.
+    /// Builds the queue manager from the recovered keys that start with `q`, and the recovered messages whose
+    /// owner id has the top bit clear. Creates the default objects on the first start. Deletes non-persistent
+    /// messages, unless their queue has NPMCLASS(HIGH).
     pub fn new(
         settings: Settings,
         recovered: &Recovered,
@@ -77,7 +78,8 @@ impl QueueManager {
             locks: BTreeSet::new(),
             deadlines: BTreeSet::new(),
             next_turn: 0,
-            // What was given counts, whatever is reserved: a number given twice would join two queues' messages.
+            // Start above every number in use, even if the reservation is lower. Reusing a number would merge
+            // the messages of two queues.
             next_number: read.numbers_reserved.max(read.highest_number.saturating_add(1)),
             numbers_reserved: read.numbers_reserved,
             unique: 0,
@@ -134,7 +136,8 @@ impl QueueManager {
         manager.sweep.at = Some(now.instant);
         manager.clear_at = (!manager.clearing.is_empty()).then_some(now.instant);
         let (mut missing, mut new_rules) = (Vec::new(), None);
-        // Of an older version's queue manager some are missing; what an administrator has deleted stays deleted.
+        // Add only the default objects that are newer than the stored version, so that objects deleted by an
+        // administrator stay deleted.
         if read.defaults < defaults::VERSION {
             commit.set(key::DEFAULTS, vec![defaults::VERSION]);
             missing = defaults::objects(&manager.settings, read.defaults.max(u8::from(!first)));
@@ -144,7 +147,8 @@ impl QueueManager {
             });
             new_rules = Some(read.defaults);
         }
-        // Nobody was asked for credentials before: with developer objects that stays so.
+        // Stores older than version 3 of the defaults required no credentials. With developer objects, keep
+        // them optional.
         let default = Attributes::defaults(ObjectKind::QueueManager);
         let untouched = |of: &Attributes| of.get(Attribute::CONNAUTH) == default.get(Attribute::CONNAUTH);
         if !first && read.defaults < 3 && manager.settings.dev_objects && untouched(&manager.this.attributes)
@@ -152,7 +156,7 @@ impl QueueManager {
             manager.this.attributes.set(Attribute::CONNAUTH, defaults::dev_conn_auth());
             commit.set(manager.this.key(), manager.this.encode());
         }
-        // The gateway cannot be without it.
+        // The gateway needs its transmission queue, so recreate it if it was deleted.
         let gateway = defaults::gateway(&manager.settings);
         if manager.directory.number(gateway.1.queue()).is_none() {
             missing.push(gateway);
@@ -179,7 +183,7 @@ impl QueueManager {
         commit: &mut Commit,
     ) {
         for message in recovered.messages.iter().filter(|message| message.owner.0 >> 63 == 0) {
-            // NPMCLASS says whether the others survive, as far as they reached the disk.
+            // Non-persistent messages that reached the disk survive only with NPMCLASS(HIGH).
             let kept = |object: &Object| object.facts.class_high && object.local.is_some();
             if !message.persistent && !self.directory.get(message.owner.0).is_some_and(kept) {
                 commit.kill(message.id, message.place);
@@ -208,7 +212,8 @@ impl QueueManager {
                 continue;
             };
             if let Some(holder) = in_doubt.get(&message.id) {
-                // A partner may have it: nobody gets it before that is known.
+                // The channel partner may have received the message, so lock it until the in-doubt batch is
+                // resolved.
                 local.uncommitted_gets += 1;
                 let id = self.held.add(Held { queue: number, key, entry });
                 self.locks.insert((*holder, id));
@@ -223,11 +228,12 @@ impl QueueManager {
                 self.sweep.note(number, local, entry.expiry_ms);
             }
         }
-        // Of messages that are no more.
+        // Remove the special attributes of messages that no longer exist.
         for id in specials.keys().map(|id| Id::from_u64(*id)).filter(|id| self.specials.get(*id).is_none()) {
             commit.remove(key::special(id));
         }
-        // What was left did not survive the restart: it was not persistent.
+        // Remove clearing records whose remaining messages were non-persistent and did not survive the
+        // restart.
         for number in clearing.keys().filter(|number| !self.clearing.contains(**number)) {
             commit.remove(key::clearing(*number));
         }
@@ -264,7 +270,7 @@ fn first_definition(settings: &Settings, now: Now) -> Definition {
     }
 }
 
-/// The keyed state that is ours, understood.
+/// The queue manager's keyed state, decoded from the store.
 #[derive(Default)]
 struct Read {
     this: Option<Definition>,
@@ -272,18 +278,18 @@ struct Read {
     others: Vec<Definition>,
     hash_key: Option<[u64; 2]>,
     numbers_reserved: u64,
-    /// Of all definitions.
+    /// The highest object number in use.
     highest_number: u64,
-    /// The version of the default objects that it has been given.
+    /// The version of the installed default objects.
     defaults: u8,
-    /// When messages came.
+    /// The encoded arrival time samples.
     ages: Option<Bytes>,
     rules: Rules,
-    /// By message id.
+    /// The backout counts, by message id.
     backouts: BTreeMap<u64, u16>,
-    /// By message id.
+    /// The special attributes, by message id.
     specials: BTreeMap<u64, Special>,
-    /// By object number: up to which message it was cleared.
+    /// For each queue number, the message id up to which the queue was cleared.
     clearing: BTreeMap<u64, Id>,
     channels: Channels,
 }
@@ -349,7 +355,7 @@ impl Read {
                     expired.insert(queue, number().map_err(|_| damaged("expected a number"))?);
                 }
                 Some(channels::SYNC | channels::REST) => read.channels.recover(key, value, now.instant)?,
-                // Of others, or of a later version that an older one may pass over.
+                // The key belongs to another component, or comes from a later release and may be ignored.
                 _ => {}
             }
         }

@@ -1,4 +1,5 @@
-//! Tests of the whole machine: events in, effects out, over a store in memory that restarts.
+//! Tests of the whole queue manager state machine. They feed in events and check the effects, using an
+//! in-memory store that can be restarted.
 
 mod any_put;
 mod attributes;

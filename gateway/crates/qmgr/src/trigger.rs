@@ -1,14 +1,15 @@
-//! Triggering: messages on initiation queues that say which queue has work.
+//! Triggering: puts messages on initiation queues to announce that a queue has work.
 //!
-//! Whether a queue triggers is decided by the conditions (`condition`) at the moment of an event: a put (in `put/store`), or
-//! one of those that are noted with `look_at` and looked at when the event ends. What is to be put waits as [`Trigger`],
-//! for the end of the unit of work of the message that made it, then for the end of the event (`trigger`, called by
-//! `finish`).
+//! The conditions in `condition` are evaluated for each trigger event. A put is evaluated when it is written
+//! (in `put/store`). Other events are recorded with `look_at` and evaluated at the end of the call. A
+//! resulting [`Trigger`] waits for the unit of work of the message that caused it, and then for the end of
+//! the call (`trigger`, called by `finish`).
 //!
-//! Trigger messages are not persistent, and nothing of this survives a restart but TRIGGER itself: whoever opens an
-//! initiation queue first is told of all queues that have work then.
+//! Trigger messages are not persistent, and only the TRIGGER attribute survives a restart. The first open of
+//! an initiation queue then triggers all of its queues that have work.
 //!
-//! A trigger message does not make its initiation queue trigger, and a dead letter of one does so once: there is no loop.
+//! Loops are impossible: a trigger message does not trigger its initiation queue, and its dead letter can
+//! cause only one further trigger message.
 
 mod condition;
 mod explain;
@@ -36,45 +37,46 @@ use crate::object::Dynamic;
 use crate::queue::Object;
 use crate::queue::held::Held;
 
-/// Queues that are looked at with one event: an initiation queue may be that of very many.
+/// The maximum number of queues to evaluate per call, because very many queues can share an initiation queue.
 const LOOKS_MAX: usize = 1_000;
 
-/// A trigger message that is to be put.
+/// A trigger message that has yet to be put.
 #[derive(Debug)]
 pub(crate) struct Trigger {
-    /// The queue that triggered.
+    /// The object number of the queue that triggered.
     queue: u64,
     cause: TriggerCause,
     init_q: QName,
-    /// Its MQTM.
+    /// The encoded MQTM.
     body: Bytes,
-    /// Whether it is put although the unit of work that made it is backed out: others may count on it.
+    /// Whether to put the trigger message even if the causing unit of work is backed out, because other puts
+    /// may rely on it.
     lasting: bool,
-    /// Whether the dead letter of a trigger message made it.
+    /// Whether the cause was the dead letter of another trigger message.
     second: bool,
 }
 
-/// What is being put while a trigger message is.
+/// The kind of message that `put_trigger` is currently putting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Putting {
     TriggerMessage,
     DeadLetter,
 }
 
-/// What is on its way to initiation queues.
+/// Pending trigger messages and trigger events.
 #[derive(Debug)]
 pub(crate) struct Triggers {
-    /// When the queue manager was started: TRIGINT counts from then.
+    /// The start time of the queue manager, from which TRIGINT is first measured.
     pub(crate) started: Instant,
-    /// Made by messages that nobody can see yet, by their ids.
+    /// Triggers caused by uncommitted messages, by message id.
     waiting: BTreeMap<Id, Trigger>,
     ready: VecDeque<Trigger>,
-    /// Queues to which something has happened that is no put.
+    /// Events other than puts that await evaluation, by queue.
     looks: BTreeMap<u64, TriggerEvent>,
     putting: Option<Putting>,
-    /// What an administrator should know.
+    /// Warnings to log for the administrator.
     warnings: Vec<String>,
-    /// Trigger messages that neither their initiation queue nor the dead-letter queue took.
+    /// The number of trigger messages that neither their initiation queue nor the dead-letter queue accepted.
     dropped: u64,
 }
 
@@ -84,12 +86,13 @@ impl Triggers {
         Self { started, waiting, ready, looks, putting: None, warnings: Vec::new(), dropped: 0 }
     }
 
-    /// Whether there is nothing to do.
+    /// Returns `true` if there is nothing to do.
     pub(crate) fn is_idle(&self) -> bool {
         self.ready.is_empty() && self.looks.is_empty() && self.warnings.is_empty()
     }
 
-    /// The message can be had, or never was: what it made is put now, or is given back if it is not to be.
+    /// Resolves the trigger caused by message `id`, which was committed if `real` is `true` and otherwise
+    /// backed out. Queues the trigger to be put, or returns it if the backout cancels it.
     pub(crate) fn settled(&mut self, id: Id, real: bool) -> Option<Trigger> {
         if self.waiting.is_empty() {
             return None;
@@ -102,7 +105,7 @@ impl Triggers {
         None
     }
 
-    /// Trigger messages that these messages made.
+    /// Returns the number of pending triggers that these messages caused.
     pub(crate) fn made_by(&self, messages: &[Held]) -> usize {
         if self.waiting.is_empty() {
             return 0;
@@ -112,23 +115,25 @@ impl Triggers {
 }
 
 impl QueueManager {
-    /// Trigger messages that were lost: neither their initiation queue nor the dead-letter queue took them.
+    /// Returns the number of trigger messages that were lost because neither their initiation queue nor the
+    /// dead-letter queue accepted them.
     pub fn triggers_dropped(&self) -> u64 {
         self.triggers.dropped
     }
 
-    /// TRIGINT.
+    /// Returns the trigger interval (TRIGINT).
     pub(crate) fn trigger_interval(&self) -> Duration {
         Duration::from_millis(self.number(Attribute::TRIGINT).max(0) as u64)
     }
 
-    /// Whether somebody gets from the queue: with a handle, or the owner by itself.
+    /// Returns `true` if the queue has a consumer: a handle that is open for input, or the gateway itself.
     pub(crate) fn is_read(&self, object: &Object) -> bool {
         let open = object.local.as_ref().is_some_and(|local| local.open_input > 0);
         open || self.is_watched(object.number())
     }
 
-    /// Messages that count before one is put; none if the queue does not trigger. What has expired does not count.
+    /// Returns the number of messages that count for triggering before a put, or `None` if triggering is off.
+    /// Expired messages do not count.
     pub(crate) fn counted_before(&mut self, now: Now, number: u64) -> Option<u64> {
         let object = self.directory.get(number).filter(|object| object.facts.trigger.on)?;
         if object.local.as_ref()?.due.is_some_and(|due| due <= now.wall_ms) {
@@ -137,7 +142,8 @@ impl QueueManager {
         Some(self.directory.get(number)?.counted())
     }
 
-    /// A message was put, as so many, onto a queue on which so many counted before.
+    /// Evaluates triggering for a put of `messages` segments, starting with `first`, to a queue that had
+    /// `before` qualifying messages.
     pub(crate) fn trigger_by_put(
         &mut self,
         now: Now,
@@ -155,7 +161,7 @@ impl QueueManager {
         }
     }
 
-    /// A message never was. For EVERY its trigger message never was either.
+    /// Handles the backout of a put. With TRIGTYPE(EVERY), its trigger message is cancelled too.
     pub(crate) fn trigger_backed_out(&mut self, message: Id) {
         if let Some(Trigger { queue, cause, .. }) = self.triggers.settled(message, false)
             && let Some(local) = self.directory.local_mut(queue)
@@ -164,21 +170,21 @@ impl QueueManager {
         }
     }
 
-    /// Something happened to a queue that is no put: it is looked at when the event ends.
+    /// Records a trigger event other than a put, to be evaluated at the end of the call.
     pub(crate) fn look_at(&mut self, number: u64, event: TriggerEvent) {
         if self.directory.get(number).is_some_and(|object| object.facts.trigger.on && object.counted() > 0) {
             self.triggers.looks.entry(number).or_insert(event);
         }
     }
 
-    /// Somebody reads a queue that nobody read: it may be the initiation queue of others.
+    /// Records a trigger event for every queue that uses `init_q`, which has just gained its first consumer.
     pub(crate) fn look_at_served(&mut self, init_q: QName) {
         for number in self.directory.initiated_by(init_q) {
             self.look_at(number, TriggerEvent::Served);
         }
     }
 
-    /// The trigger message of a queue, if all conditions hold. From here on it counts as triggered.
+    /// Returns the queue's trigger message if all conditions hold, and records that the queue has triggered.
     fn decide(&mut self, now: Now, number: u64, event: TriggerEvent, batch: &mut Batch) -> Option<Trigger> {
         let object = self.directory.get(number)?;
         let situation = Situation { manager: self, object, event, now: now.instant };
@@ -206,8 +212,8 @@ impl QueueManager {
         })
     }
 
-    /// Remembers why there was no trigger message. What is missing around the queue is said, once for each thing: nobody
-    /// else will notice.
+    /// Records why no trigger message was generated. A missing process, initiation queue or trigger monitor
+    /// would otherwise go unnoticed, so it is also logged, once per condition.
     fn note_unmet(&mut self, now: Now, number: u64, event: TriggerEvent, unmet: Condition) {
         let Some(local) = self.directory.local_mut(number) else { return };
         local.past.note(now.wall_ms, event.into(), TriggerOutcome::Unmet(unmet));
@@ -223,7 +229,8 @@ impl QueueManager {
         self.triggers.warnings.push(format!("{queue} does not trigger: {found}; {advice}"));
     }
 
-    /// After DEPTH the trigger is off until somebody turns it on again.
+    /// Sets NOTRIGGER after a TRIGTYPE(DEPTH) trigger. An application or operator must turn triggering on
+    /// again.
     fn turn_trigger_off(&mut self, number: u64, batch: &mut Batch) {
         let Some(object) = self.directory.get_mut(number) else { return };
         object.definition.attributes.set(Attribute::TRIGGER, Value::Flag(false));
@@ -236,8 +243,8 @@ impl QueueManager {
         }
     }
 
-    /// What an event ends with: trigger messages are put, and queues to which something happened are looked at, one after the
-    /// other.
+    /// Runs at the end of each call. Puts the ready trigger messages, and evaluates the recorded trigger
+    /// events one at a time.
     pub(crate) fn trigger(&mut self, now: Now, batch: &mut Batch, out: &mut Vec<Effect>) {
         for looks in 0.. {
             while let Some(trigger) = self.triggers.ready.pop_front() {
@@ -253,7 +260,8 @@ impl QueueManager {
         out.extend(std::mem::take(&mut self.triggers.warnings).into_iter().map(Effect::Warn));
     }
 
-    /// Puts a trigger message onto its initiation queue; else onto the dead-letter queue; else nowhere, which is counted.
+    /// Puts a trigger message on its initiation queue or, failing that, on the dead-letter queue. If both
+    /// fail, the message is dropped and counted.
     fn put_trigger(&mut self, now: Now, trigger: Trigger, batch: &mut Batch, out: &mut Vec<Effect>) {
         let Trigger { queue, cause, init_q, body, second, .. } = trigger;
         let md = message::descriptor(now, self.settings.name, self.ccsid(), self.new_msg_id(batch.start()));

@@ -1,8 +1,9 @@
-//! Marks of browsing (IBM MQ reference, "MQGMO options", MQGMO_MARK_BROWSE_HANDLE and MQGMO_MARK_BROWSE_CO_OP): by a
-//! handle for itself, and by the handles of a queue that co-operate.
+//! Browse marks (IBM MQ reference, "MQGMO options"): MQGMO_MARK_BROWSE_HANDLE marks a message for one handle,
+//! and MQGMO_MARK_BROWSE_CO_OP for all co-operating handles of a queue.
 //!
-//! Who browses what is not marked must not step over all that is: a queue's first half million messages may be. So a
-//! set of marks knows a place up to which all messages are marked but for those that it names, and goes on from there.
+//! A browse for unmarked messages must not visit every marked one, because the first half million messages of
+//! a queue may be marked. Each set therefore keeps a high-water mark, up to which all messages are marked
+//! except for a list of exceptions. A search resumes from there.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -11,32 +12,32 @@ use std::time::Instant;
 use crate::mqi::verb::ConnId;
 use crate::queue::index::{Index, Key};
 
-/// A handle: its connection and its number there.
+/// Identifies a handle by its connection and its number on that connection.
 pub(crate) type Who = (ConnId, i32);
 
-/// Whose marks.
+/// The scope of a set of marks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Owner {
-    /// Those of the handles that co-operate.
+    /// Marks shared by the co-operating handles.
     CoOp,
-    /// Those of one handle.
+    /// Marks private to one handle.
     Handle(Who),
 }
 
-/// The marks on the messages of a queue.
+/// The browse marks of one queue.
 #[derive(Debug, Default)]
 pub(crate) struct Marks {
     sets: BTreeMap<Owner, Set>,
-    /// Co-operative marks by when they end.
+    /// Co-operative marks, ordered by expiry time.
     by_time: BTreeSet<(Instant, Key)>,
 }
 
 #[derive(Debug, Default)]
 struct Set {
     marked: BTreeMap<Key, Mark>,
-    /// Up to here all messages are marked, but for `open`.
+    /// The high-water mark. All messages up to this key are marked, except those in `open`.
     up_to: Option<Key>,
-    /// Messages up to there that are not marked, or are no more.
+    /// Keys up to `up_to` whose messages are unmarked or have been removed.
     open: BTreeSet<Key>,
 }
 
@@ -55,7 +56,7 @@ impl Marks {
         self.sets.get(&owner).is_some_and(|set| set.marked.contains_key(&key))
     }
 
-    /// Marks a message for an owner; a co-operative mark may end by itself.
+    /// Marks a message for `owner`. A co-operative mark may have an expiry time, `until`.
     pub(crate) fn mark(&mut self, owner: Owner, key: Key, by: Who, until: Option<Instant>) {
         let set = self.sets.entry(owner).or_default();
         set.open.remove(&key);
@@ -68,7 +69,7 @@ impl Marks {
         }
     }
 
-    /// Takes a mark away. Says whether there was one.
+    /// Removes a mark. Returns `true` if it existed.
     pub(crate) fn unmark(&mut self, owner: Owner, key: Key) -> bool {
         let Some(set) = self.sets.get_mut(&owner) else { return false };
         let Some(mark) = set.marked.remove(&key) else { return false };
@@ -84,7 +85,7 @@ impl Marks {
         true
     }
 
-    /// A message is at this place, and was not a moment ago.
+    /// Records that a message was inserted at `key`.
     pub(crate) fn comes(&mut self, key: Key) {
         for set in self.sets.values_mut() {
             if set.up_to.is_some_and(|up_to| key <= up_to) && !set.marked.contains_key(&key) {
@@ -93,7 +94,7 @@ impl Marks {
         }
     }
 
-    /// The message at this place is gone, and its marks with it.
+    /// Drops the marks of the message that was removed from `key`.
     pub(crate) fn goes(&mut self, key: Key) {
         let by_time = &mut self.by_time;
         self.sets.retain(|_, set| {
@@ -105,7 +106,8 @@ impl Marks {
         });
     }
 
-    /// A handle is closed: its own marks go, and those that it made for all. Says what may be unmarked now.
+    /// Removes the marks of a closed handle, including the co-operative marks that it made. Returns the keys
+    /// of those co-operative marks.
     pub(crate) fn close(&mut self, who: Who) -> Vec<Key> {
         self.sets.remove(&Owner::Handle(who));
         let of_who = |(key, mark): (&Key, &Mark)| (mark.by == who).then_some(*key);
@@ -116,12 +118,12 @@ impl Marks {
         keys
     }
 
-    /// When the first mark ends.
+    /// Returns the earliest expiry time of any mark.
     pub(crate) fn first_end(&self) -> Option<Instant> {
         self.by_time.first().map(|(until, _)| *until)
     }
 
-    /// Ends the marks whose time is over, and says which.
+    /// Removes the expired marks and returns their keys.
     pub(crate) fn end(&mut self, now: Instant) -> Vec<Key> {
         let over: Vec<Key> =
             self.by_time.iter().take_while(|(until, _)| *until <= now).map(|(_, key)| *key).collect();
@@ -129,7 +131,8 @@ impl Marks {
         over
     }
 
-    /// Whether the message is not marked for any of the owners: none. Else the place behind which to look on.
+    /// Returns the key after which to resume the search, or `None` if the message at `key` is not marked for
+    /// any of `owners`.
     pub(crate) fn step_over(&mut self, owners: &[Owner], index: &Index, key: Key) -> Option<Key> {
         let mut behind = None;
         for owner in owners {
@@ -143,7 +146,8 @@ impl Marks {
 }
 
 impl Set {
-    /// Behind which place the next message may be that is not marked; the one at `key` is.
+    /// Returns the key after which the next unmarked message may be found. The message at `key` must be
+    /// marked.
     fn behind(&mut self, index: &Index, key: Key) -> Key {
         match self.up_to {
             Some(up_to) if key <= up_to => {
@@ -181,7 +185,7 @@ mod tests {
         index
     }
 
-    /// The first message that is not marked, and the steps to it.
+    /// Returns the first unmarked message and the number of steps taken to find it.
     fn first(marks: &mut Marks, index: &Index, owners: &[Owner]) -> (Option<u64>, usize) {
         let (mut after, mut steps) = (None, 0);
         while let Some((key, _)) = index.behind(after).next() {

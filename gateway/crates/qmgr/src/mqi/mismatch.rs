@@ -1,10 +1,10 @@
-//! A reader found another id than was asked for: two ids have one hash. The message goes back to its place, and the
-//! get goes on behind it.
+//! Handles hash collisions: the record that was read has a different id from the one that the get requested.
+//! The message is restored to its position, and the get continues after it.
 //!
-//! Of 2^64 hashes under a key that nobody outside knows this happens about never, but then it must be right. A
-//! message that was taken outside of a unit of work is dead already: the reader has its record, and it is stored once
-//! more with its old place in the order. (Between the two a crash would lose it: the price of not waiting for the
-//! reader each time.)
+//! The hashes have 64 bits and a secret key, so a collision is extremely unlikely, but it must be handled
+//! correctly. A message retrieved outside a unit of work has already been deleted, so it is stored again from
+//! the reader's copy, with its old order key. A crash in between would lose it. This is the price of not
+//! waiting for the reader on every get.
 
 use bytes::Bytes;
 use store::{Batch, Commit, Id, NewMessage};
@@ -15,19 +15,20 @@ use crate::queue::held::Held;
 use crate::queue::index::{Entry, Flags, Key};
 use crate::queue::owner;
 
-/// What a reader found that was not what was asked for.
+/// A retrieved message whose ids differ from those requested.
 #[derive(Debug, Clone)]
 pub struct Mismatch {
-    /// The answer that led to it; it must not leave.
+    /// The reply that named the message. It must not be sent to the client.
     pub got: Got,
-    /// The record that was read: envelope and body.
+    /// The envelope and body that were read.
     pub record: (Bytes, Bytes),
-    /// What was asked for.
+    /// The original get request.
     pub request: GetRequest,
 }
 
 impl QueueManager {
-    /// Puts the message back and goes on with the get behind it; the answer comes as to the get itself.
+    /// Restores the message and resumes the get after it. The result is sent as the reply to the original
+    /// get.
     pub fn mismatched(
         &mut self,
         now: Now,
@@ -53,8 +54,9 @@ impl QueueManager {
         self.finish(now, batch, out);
     }
 
-    /// Messages that were got cannot be read: those that are in the unit of work go back to their places, so that its
-    /// commit does not kill what nobody has seen. What was got outside of a unit is dead already, and stays so.
+    /// Reports that retrieved messages cannot be read. Those in the connection's unit of work return to their
+    /// queues, so that the commit does not delete messages that were never delivered. Messages retrieved
+    /// outside a unit of work are already deleted, and stay deleted.
     pub fn unreadable(
         &mut self,
         now: Now,
@@ -67,7 +69,8 @@ impl QueueManager {
         self.finish(now, batch, out);
     }
 
-    /// Gives messages of the unit of work back, as if they had not been got. Says whether they were in it.
+    /// Undoes the gets of messages in the connection's unit of work. Returns `false` if the unit holds none
+    /// of them.
     fn give_back(
         &mut self,
         now: Now,
@@ -107,7 +110,7 @@ impl QueueManager {
         let priority = md.priority.clamp(0, 9) as u8;
         let expiry_ms = crate::queue::expiry_ms(now, got.expiry);
         let length = u32::try_from(body.len()).unwrap_or(u32::MAX);
-        // What is special becomes real with the message, as it did at the put.
+        // The special attributes are committed together with the message, as in the original put.
         let unit = got.special.is_some().then(|| batch.new_unit());
         let stored = batch.message(NewMessage {
             unit,

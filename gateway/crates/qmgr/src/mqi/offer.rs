@@ -1,4 +1,4 @@
-//! Messages that come, and gets that wait for them: who is given what, and what ends a wait.
+//! Dispatches newly available messages to waiting gets, and ends waits.
 
 use mq_wire::{GroupId, Reason};
 use store::{Batch, Position};
@@ -28,8 +28,8 @@ impl QueueManager {
         }
     }
 
-    /// Puts messages where they can be had, then gives them to those who wait for them, in the order of the queue.
-    /// `position` is what made them real, none if that need not be waited for.
+    /// Inserts committed messages into their queues, then offers them to waiting gets in queue order.
+    /// `position` is the journal position of their commit, or `None` if replies need not wait for it.
     pub(crate) fn make_visible(
         &mut self,
         now: Now,
@@ -58,11 +58,12 @@ impl QueueManager {
         self.offer(now, placed, batch, out);
     }
 
-    /// Puts a message to its place on the queue. Says where, if it is there to be had.
+    /// Inserts a message into its queue's index. Returns its queue and key, or `None` if the message has
+    /// expired or the queue no longer exists.
     pub(crate) fn place(&mut self, now: Now, held: Held) -> Option<(u64, Key)> {
         let Held { queue, key, entry } = held;
         let object = self.directory.get_mut(queue)?;
-        // The order of the queue may have been altered meanwhile.
+        // The queue's delivery sequence (MSGDLVSQ) may have been altered since the key was computed.
         let key = object.key(entry.priority, key.order);
         let local = object.local.as_deref_mut()?;
         local.insert(key, entry, &self.specials);
@@ -74,7 +75,7 @@ impl QueueManager {
         Some((queue, key))
     }
 
-    /// Gives messages that have come to those who wait for them.
+    /// Offers newly inserted messages to waiting gets.
     pub(crate) fn offer(
         &mut self,
         now: Now,
@@ -133,7 +134,8 @@ impl QueueManager {
         local.waiting.taker(key, local.index.get(key)?, group_id, after)
     }
 
-    /// Serves one who waits, with the message at a place or with what is first.
+    /// Tries to complete a waiting get with the message at `key`, or with the first matching message if `key`
+    /// is `None`.
     pub(crate) fn wake(
         &mut self,
         now: Now,
@@ -153,7 +155,7 @@ impl QueueManager {
             None => self.attempt(now, conn, call, &plan, batch),
         };
         let (needs, reply) = match outcome {
-            // It only waited for a scan.
+            // The get was waiting only for a selector scan.
             Outcome::Nothing if !plan.waits() => {
                 return self.end_wait(queue, turn, Reason::NO_MSG_AVAILABLE, out);
             }
@@ -175,7 +177,7 @@ impl QueueManager {
         out.push(Effect::Answer { conn, call, needs, reply });
     }
 
-    /// A listener was served, so the other gets of its round end.
+    /// Cancels the other gets of a listener's round after one of them has been served.
     pub(crate) fn end_round(&mut self, conn: ConnId, plan: &Plan, out: &mut Vec<Effect>) {
         if let Some((connection, round)) = self.connections.get_mut(&conn).zip(plan.listener_round) {
             connection.listener_round = round.saturating_add(1);
@@ -183,12 +185,13 @@ impl QueueManager {
         }
     }
 
-    /// Ends a get with 2107 if it still waits.
+    /// Cancels a get with reason 2107 if it is still waiting.
     pub fn cancel_get(&mut self, conn: ConnId, call: CallId, out: &mut Vec<Effect>) {
         self.cancel_waits(conn, |waiter| waiter.call == call, out);
     }
 
-    /// Ends the waiting gets of `target` with 2107. Connection ids are easy to guess, so `by` must act as the same user.
+    /// Cancels the waiting gets of `target` with reason 2107. Connection ids are easy to guess, so `by` must
+    /// act as the same user.
     pub fn interrupt(&mut self, by: ConnId, target: ConnId, out: &mut Vec<Effect>) {
         let user = |conn| self.connections.get(&conn).map(|connection| connection.user);
         if user(by) == user(target) {
@@ -208,7 +211,8 @@ impl QueueManager {
         }
     }
 
-    /// Handles the end of a wait interval. A get with a selector first finishes examining the messages that are on the queue.
+    /// Handles the end of a wait interval. A get with a selector first finishes examining the messages that
+    /// are on the queue.
     pub(crate) fn wait_is_over(&mut self, queue: u64, turn: Turn, out: &mut Vec<Effect>) {
         let newest = self.highest_id;
         if !self.directory.local_mut(queue).is_some_and(|local| local.waiting.finish_scan_first(turn, newest))
@@ -228,7 +232,7 @@ impl QueueManager {
         Some(waiter)
     }
 
-    /// Ends a wait with a reason.
+    /// Fails a waiting get with `reason`.
     pub(crate) fn end_wait(&mut self, queue: u64, turn: Turn, reason: Reason, out: &mut Vec<Effect>) {
         let Some(waiter) = self.remove_wait(queue, turn) else { return };
         let Waiter { conn, call, plan, .. } = waiter;
@@ -237,7 +241,7 @@ impl QueueManager {
         out.push(Effect::Answer { conn, call, needs: answer.needs, reply: answer.reply });
     }
 
-    /// Ends every wait on a queue.
+    /// Fails all waiting gets on a queue with `reason`.
     pub(crate) fn end_waits_on(&mut self, queue: u64, reason: Reason, out: &mut Vec<Effect>) {
         let Some(local) = self.directory.local(queue) else { return };
         for turn in local.waiting.iter().map(|(turn, _)| turn).collect::<Vec<_>>() {
@@ -245,7 +249,7 @@ impl QueueManager {
         }
     }
 
-    /// Ends every wait of which this is true of its route.
+    /// Fails all waiting gets whose handle's route satisfies `which`.
     pub(crate) fn end_waits(
         &mut self,
         which: impl Fn(&Route) -> bool,
@@ -255,7 +259,7 @@ impl QueueManager {
         self.end_waits_of(|_, route| which(route), reason, out);
     }
 
-    /// Ends every wait of which this is true.
+    /// Fails all waiting gets for which `which` returns `true`.
     pub(crate) fn end_waits_of(
         &mut self,
         which: impl Fn(&Waiter, &Route) -> bool,
@@ -281,7 +285,7 @@ impl QueueManager {
         }
     }
 
-    /// Drops the waits of a connection without an answer.
+    /// Drops a connection's waiting gets without replying to them.
     pub(crate) fn drop_waits(&mut self, conn: ConnId) {
         let Some(connection) = self.connections.get(&conn) else { return };
         for (queue, turn) in connection.waits.clone() {

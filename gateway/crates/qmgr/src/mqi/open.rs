@@ -1,4 +1,5 @@
-//! MQOPEN and MQCLOSE: from a name to a handle, sharing, dynamic queues.
+//! MQOPEN and MQCLOSE: creates and closes handles, enforces exclusive input, and creates and deletes dynamic
+//! queues.
 
 use std::sync::Arc;
 
@@ -26,20 +27,20 @@ use crate::trigger::TriggerEvent;
 
 const INPUT: OpenOptions =
     OpenOptions::INPUT_AS_Q_DEF.union(OpenOptions::INPUT_SHARED).union(OpenOptions::INPUT_EXCLUSIVE);
-/// Options that need a local queue.
+/// Options that require a local queue.
 const LOCAL_ONLY: OpenOptions = INPUT.union(OpenOptions::BROWSE).union(OpenOptions::SET);
 const SET_CONTEXT: OpenOptions = OpenOptions::SET_IDENTITY_CONTEXT.union(OpenOptions::SET_ALL_CONTEXT);
 const CONTEXT: OpenOptions =
     SET_CONTEXT.union(OpenOptions::PASS_IDENTITY_CONTEXT).union(OpenOptions::PASS_ALL_CONTEXT);
-/// Options that ask for the destination, not only for the definition that is named.
+/// Options that require resolving the name to its destination, instead of opening only the named definition.
 const DESTINATION: OpenOptions =
     INPUT.union(OpenOptions::BROWSE).union(OpenOptions::OUTPUT).union(OpenOptions::RESOLVE_NAMES);
 
-/// Options for objects that have nothing but attributes.
+/// The options allowed on objects that hold no messages.
 const ATTRIBUTES_ONLY: OpenOptions =
     OpenOptions::INQUIRE.union(OpenOptions::FAIL_IF_QUIESCING).union(OpenOptions::ALTERNATE_USER_AUTHORITY);
 
-/// Longest beginning of a dynamic queue's name.
+/// The maximum length of a dynamic queue's name prefix.
 const DYNAMIC_PREFIX_MAX: usize = 33;
 
 impl QueueManager {
@@ -114,7 +115,7 @@ impl QueueManager {
         Ok(Answer::at(needs, Reply::Opened(Box::new(opened))))
     }
 
-    /// Resolves the names of a descriptor and checks rights and options against what is found.
+    /// Resolves the names in an object descriptor, then checks permissions and options against the result.
     pub(crate) fn route(&mut self, od: &Mqod, options: OpenOptions, rights: Rights) -> Result<Route, Reason> {
         let name = QName::from(od.object_name);
         let alternate = od.alternate_user_id;
@@ -139,7 +140,8 @@ impl QueueManager {
         };
         let Resolution { queue, q_mgr, used, how, path } = found;
         if !self.is_this(od.object_q_mgr_name) {
-            // By way of a queue manager alias, even if that leads back here: puts only (IBM MQ reference, 2045, 2057).
+            // A queue manager alias allows only puts, even if it resolves to this queue manager (IBM MQ
+            // reference, reasons 2045 and 2057).
             if options.intersects(LOCAL_ONLY | OpenOptions::INQUIRE) {
                 return Err(Reason::OPTION_NOT_VALID_FOR_TYPE);
             }
@@ -148,7 +150,8 @@ impl QueueManager {
             }
         }
         let first = *path.first().ok_or(Reason::UNEXPECTED_ERROR)?;
-        // What is asked for is the object that was named, and of a queue manager alias what is behind it.
+        // Permissions are checked on the named object or, for a queue manager alias, on the object that it
+        // resolves to.
         let is_alias = |object: &Object| {
             object.definition.kind == ObjectKind::RemoteQueue && object.facts.rname.is_blank()
         };
@@ -156,10 +159,10 @@ impl QueueManager {
         let named = named.find(|object| !is_alias(object)).ok_or(Reason::UNEXPECTED_ERROR)?;
         self.authorise(rights, asked(named.definition.name))?;
         if matches!(rights, Rights::Device | Rights::DeviceAs(_)) {
-            // Neither by another name: commands and raw messages are not for devices.
+            // Devices may not put commands or raw transmission messages, even through an alias.
             let raw =
                 how != How::Remote && self.directory.get(used).is_some_and(|used| used.facts.transmission);
-            // A forged trigger message would have a monitor start any program.
+            // A forged trigger message could make a trigger monitor start any program.
             let initiates =
                 how != How::Remote && self.directory.initiated_by(queue).into_iter().next().is_some();
             if raw || initiates || is_system(queue.into()) {
@@ -174,8 +177,8 @@ impl QueueManager {
         Ok(Route { queue, q_mgr, remote: how == How::Remote, used, path, first })
     }
 
-    /// Counts a handle among the users of its queue, if they go together (2042). Says whether it is open for input,
-    /// and whether it excludes others.
+    /// Adds a handle to its queue's open counts, or fails with 2042 if that conflicts with exclusive input.
+    /// Returns whether input is exclusive, or `None` if the handle is not open for input.
     fn begin_use(&mut self, route: &Route, options: OpenOptions) -> Result<Option<bool>, Reason> {
         let Some(object) = self.directory.get_mut(route.used) else { return Err(Reason::UNEXPECTED_ERROR) };
         let Some(local) = object.local.as_deref_mut() else { return Ok(None) };
@@ -200,7 +203,7 @@ impl QueueManager {
         Ok(input)
     }
 
-    /// The other end of [`Self::begin_use`].
+    /// Reverses [`Self::begin_use`] when a handle is closed.
     fn end_use(&mut self, who: Who, handle: &Handle) {
         let Target::Queue(route) = &handle.target else { return };
         let Some(local) = self.directory.local_mut(route.used) else { return };
@@ -247,7 +250,7 @@ impl QueueManager {
         Ok(Answer::at(needs, Reply::Opened(Box::new(Opened { handle, od, options, defaults: None }))))
     }
 
-    /// A process or a namelist.
+    /// Opens a process or a namelist.
     fn open_other(&mut self, conn: ConnId, mut od: Mqod, options: OpenOptions) -> Result<Answer, Reason> {
         self.check_local(od.object_q_mgr_name)?;
         let (space, of) = match od.object_type {
@@ -280,7 +283,7 @@ impl QueueManager {
         if self.is_this(q_mgr) { Ok(()) } else { Err(Reason::UNKNOWN_OBJECT_Q_MGR) }
     }
 
-    /// Makes a dynamic queue of a model queue. Says its number, and whether it is temporary.
+    /// Creates a dynamic queue from a model queue. Returns its object number and whether it is temporary.
     fn make_dynamic(
         &mut self,
         now: Now,
@@ -300,8 +303,8 @@ impl QueueManager {
         {
             return Err(Reason::OBJECT_ALREADY_EXISTS);
         }
-        // From here on nothing may fail: a number that is taken may be the first of a reservation, which is in the
-        // commit.
+        // Nothing may fail after this point, because allocating a number may add a new reservation to
+        // `commit`, which must then be written.
         let mut commit = Commit::default();
         let (number, name) = loop {
             let number = self.new_number(&mut commit);
@@ -310,7 +313,7 @@ impl QueueManager {
                 break (number, name);
             }
         };
-        // DEFTYPE of a local queue is not an attribute but how it came to be.
+        // A local queue does not store DEFTYPE as an attribute. It is derived from how the queue was created.
         let inherited = attributes.iter().filter(|(attribute, _)| *attribute != Attribute::DEFTYPE);
         attributes = inherited.map(|(attribute, value)| (attribute, value.clone())).collect();
         let definition = Definition {
@@ -349,7 +352,7 @@ impl QueueManager {
         let handle = connection.handle(number)?.clone();
         let mut needs = None;
         let warning = handle.left_incomplete();
-        // A queue that is gone is closed, whatever was to become of it (IBM MQ reference, 2052).
+        // Closing a deleted queue succeeds regardless of the delete options (IBM MQ reference, reason 2052).
         let gone = |route: &Route| !route.remote && self.directory.get(route.used).is_none();
         let gone = matches!(&handle.target, Target::Queue(route) if gone(route));
         if options.intersects(both) && !gone {
@@ -374,7 +377,7 @@ impl QueueManager {
         Ok(Answer::at(needs, reply))
     }
 
-    /// Whether MQCO_DELETE may be done (2045, 2055).
+    /// Checks that MQCO_DELETE is allowed for the handle. Fails with 2045 or 2055 otherwise.
     fn check_delete(&self, handle: &Handle, purge: bool) -> Result<(), Reason> {
         let Target::Queue(route) = &handle.target else { return Err(Reason::OPTION_NOT_VALID_FOR_TYPE) };
         route.check(&self.directory)?;
@@ -384,7 +387,7 @@ impl QueueManager {
             return Err(Reason::OPTION_NOT_VALID_FOR_TYPE);
         }
         let temporary = object.definition.dynamic == Dynamic::Temporary;
-        // A temporary one goes with the handle that made it, and with no other.
+        // Only the handle that created a temporary queue may delete it.
         if temporary && !handle.made {
             return Err(Reason::OPTION_NOT_VALID_FOR_TYPE);
         }
@@ -394,7 +397,7 @@ impl QueueManager {
         Ok(())
     }
 
-    /// Takes a handle away, with the gets that wait on it.
+    /// Removes a handle and fails the gets that are waiting on it.
     fn end_handle(&mut self, now: Now, conn: ConnId, number: i32, batch: &mut Batch, out: &mut Vec<Effect>) {
         let Some(connection) = self.connections.get(&conn) else { return };
         for (queue, turn) in connection.waits.clone() {
@@ -410,14 +413,14 @@ impl QueueManager {
         }
     }
 
-    /// A temporary dynamic queue goes with the handle that made it.
+    /// Deletes the temporary dynamic queue that `handle` created, if any.
     fn drop_made(&mut self, now: Now, handle: &Handle, batch: &mut Batch, out: &mut Vec<Effect>) {
         if let (true, Target::Queue(route)) = (handle.made, &handle.target) {
             self.delete_queue(now, route.used, batch, out);
         }
     }
 
-    /// Closes all that a connection has open.
+    /// Closes all handles of a connection.
     pub(crate) fn close_all(&mut self, now: Now, conn: ConnId, batch: &mut Batch, out: &mut Vec<Effect>) {
         let Some(connection) = self.connections.get_mut(&conn) else { return };
         for (number, handle) in std::mem::take(&mut connection.handles) {
@@ -427,12 +430,13 @@ impl QueueManager {
         }
     }
 
-    /// Deletes a queue with all that can be had of it. What units of work hold of it dies with them.
+    /// Deletes a queue and its available messages. Messages held by units of work are deleted when those
+    /// units end.
     pub(crate) fn delete_queue(&mut self, now: Now, number: u64, batch: &mut Batch, out: &mut Vec<Effect>) {
         self.delete_queue_with(now, number, Commit::default(), batch, out);
     }
 
-    /// The same, in one record with other changes.
+    /// Like `delete_queue`, but writes the deletion in one record with the changes in `commit`.
     pub(crate) fn delete_queue_with(
         &mut self,
         now: Now,
@@ -463,10 +467,10 @@ impl QueueManager {
     }
 }
 
-/// The name that a dynamic queue is to have.
+/// The requested name of a dynamic queue.
 enum DynamicName {
     Given(QName),
-    /// The beginning of one, and something unique for `*`.
+    /// A prefix. The trailing `*` is replaced with a unique suffix.
     Generic(String),
 }
 
@@ -492,7 +496,8 @@ impl DynamicName {
     fn with(&self, number: u64, start: u32) -> QName {
         match self {
             Self::Given(name) => *name,
-            // At most 33 and 15 characters: 3 bytes of the start are enough (see Id), and numbers are never reused.
+            // The prefix has at most 33 characters and the suffix 15. Three bytes of the start counter are
+            // enough (see `Id`), and object numbers are never reused.
             Self::Generic(prefix) => {
                 QName(Chars::cut(&format!("{prefix}{:06X}{:09X}", start & 0xFF_FFFF, number & 0xF_FFFF_FFFF)))
             }
@@ -516,7 +521,8 @@ fn check_options(options: OpenOptions) -> Result<(), Reason> {
     if fits { Ok(()) } else { Err(Reason::OPTIONS_ERROR) }
 }
 
-/// Refuses a selection string on anything but a queue that is read (2516), and one that the owner did not parse (2551).
+/// Rejects a selection string unless a queue is opened for input or browsing (2516), and one that the caller
+/// has not parsed (2551).
 pub(crate) fn check_selector(od: &Mqod, options: OpenOptions, is_parsed: bool) -> Result<(), Reason> {
     let reads = od.object_type == ObjectType::Q && options.intersects(INPUT | OpenOptions::BROWSE);
     match (od.version >= 4 && od.selection_string.length > 0, reads, is_parsed) {
@@ -537,7 +543,7 @@ fn with_read_ahead(options: OpenOptions, object: &Object) -> OpenOptions {
     }
 }
 
-/// What the definition that was named says about puts and gets.
+/// Returns the put and get defaults of the named definition.
 fn queue_defaults(object: &Object) -> QueueDefaults {
     let attributes = &object.definition.attributes;
     let number = |attribute: Attribute| {
@@ -551,7 +557,7 @@ fn queue_defaults(object: &Object) -> QueueDefaults {
     }
 }
 
-/// What MQOPEN gives back in the descriptor.
+/// Sets the output fields of the object descriptor that MQOPEN returns.
 fn describe(od: &mut Mqod, route: &Route, options: OpenOptions, used: Option<&Object>, this: QMgrName) {
     if od.version >= 2 {
         od.known_dest_count = i32::from(!route.remote);

@@ -1,7 +1,8 @@
 //! Lets a unit of work get and browse the messages that it has put and not yet committed.
 //!
-//! An uncommitted put is not in its queue's index. It is inserted there for the duration of one call of its own connection,
-//! so that matching, groups and selectors treat it like any other message, and no other connection ever sees it.
+//! An uncommitted put is not in its queue's index. It is inserted there for the duration of one call of its
+//! own connection, so that matching, groups and selectors treat it like any other message, and no other
+//! connection ever sees it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -17,14 +18,15 @@ use crate::queue::held::Held;
 use crate::queue::index::{Entry, Key, Want};
 use crate::queue::special::Specials;
 
-/// The puts of a unit of work, as its own gets see them.
+/// The uncommitted puts of a unit of work, indexed for its own gets.
 #[derive(Debug, Default)]
 pub(crate) struct OwnPuts {
-    /// How many of the unit's puts are in `available` or `taken`. Most units never need them, so they are filled on demand.
+    /// The number of the unit's puts that are in `available` or `taken`. Most units never need these two
+    /// collections, so they are filled on demand.
     indexed: usize,
-    /// By queue and position.
+    /// Puts that the unit has not retrieved, by queue and key.
     available: BTreeMap<(u64, Key), Id>,
-    /// Puts that the unit has retrieved again. Their queues count them as uncommitted gets.
+    /// Puts that the unit has also retrieved. Their queues count them as uncommitted gets.
     pub(crate) taken: BTreeSet<Id>,
 }
 
@@ -37,14 +39,16 @@ pub(crate) struct Shown {
 }
 
 impl QueueManager {
-    /// Inserts the connection's uncommitted puts that a get or browse may return. `want` includes the browse cursor.
+    /// Inserts the connection's uncommitted puts that a get or browse may return. `want` includes the browse
+    /// cursor.
     pub(crate) fn show_own_puts(&mut self, now: Now, conn: ConnId, plan: &Plan, want: &Want) -> Shown {
         let is_reassembled = plan.has(GetOptions::COMPLETE_MSG);
         let is_visible = |entry: &Entry, specials: &Specials| match plan.unit {
             _ if entry.is_expired(now.wall_ms) || specials.due_after(entry, now).is_some() => false,
             // A browse lock outlasts the unit of work, so only committed messages can be locked.
             _ if plan.browses() => !plan.has(GetOptions::LOCK),
-            // The first segment decides whether all are retrieved in the unit, and it may be non-persistent.
+            // The first segment decides whether the whole message is retrieved in the unit, and that segment
+            // may be non-persistent.
             InUnit::IfPersistent if is_reassembled => false,
             unit => unit.is(entry.persistent()),
         };
@@ -58,7 +62,7 @@ impl QueueManager {
         self.show_puts(conn, queue, None, |_, _| true)
     }
 
-    /// Removes the messages from the index again, and records those that the call has retrieved.
+    /// Removes the temporarily inserted puts from the index, and records those that the call has retrieved.
     pub(crate) fn hide_own_puts(&mut self, Shown { conn, queue, messages }: Shown) {
         for (key, id) in messages {
             let Some(local) = self.directory.local_mut(queue) else { return };
@@ -86,8 +90,8 @@ impl QueueManager {
         true
     }
 
-    /// Takes the unit's puts back from gets whose records are still being read, because the unit is about to end. These
-    /// gets start again when their read completes.
+    /// Takes the unit's puts back from gets whose records are still being read, because the unit is about to
+    /// end. These gets start again when their read completes.
     pub(crate) fn interrupt_reads_of_own_puts(
         &mut self,
         now: Now,
@@ -103,7 +107,8 @@ impl QueueManager {
         self.give_back_read(now, conn, ids, batch, out);
     }
 
-    /// Prepares the backout of a unit: the messages that it has put and retrieved are deleted like its other puts.
+    /// Prepares the backout of a unit: the messages that it has put and retrieved are deleted like its other
+    /// puts.
     pub(crate) fn back_out_own_gets(&mut self, conn: ConnId) {
         let Some(connection) = self.connections.get(&conn) else { return };
         for id in connection.unit.own.taken.clone() {
@@ -116,8 +121,9 @@ impl QueueManager {
         }
     }
 
-    /// With `first_match`, inserts only the first message that matches behind a position, so that the cost of a simple get
-    /// does not depend on the size of the unit.
+    /// Inserts the connection's uncommitted puts that satisfy `is_visible`. With `first_match`, inserts only
+    /// the first match after the given key, so that the cost of a simple get does not depend on the size of
+    /// the unit.
     fn show_puts(
         &mut self,
         conn: ConnId,

@@ -19,7 +19,7 @@ use crate::mqi::connection::{Route, Target};
 use crate::mqi::open::check_selector;
 use crate::mqi::verb::{ConnId, Context, Effect, Now, Properties, Put1Request, PutDone, PutRequest, Reply};
 
-/// What MQPUT and MQPUT1 have in common.
+/// The arguments common to MQPUT and MQPUT1.
 struct Put {
     md: Mqmd,
     pmo: Mqpmo,
@@ -27,9 +27,9 @@ struct Put {
     properties: Properties,
     file: Option<BodyFile>,
     passed: Option<Box<Context>>,
-    /// What the handle has not completed.
+    /// The handle's incomplete group or logical message, if any.
     kept: Option<Box<PutOrder>>,
-    /// Whether it is MQPUT1.
+    /// Whether the call is MQPUT1.
     one: bool,
     delay_ms: u32,
 }
@@ -104,7 +104,7 @@ impl QueueManager {
         self.put_by(now, conn, &route, put, batch, out).map(|(answer, _)| answer)
     }
 
-    /// A model queue takes no messages (2057).
+    /// Rejects a put to a model queue with reason 2057.
     pub(crate) fn check_not_model(&self, route: &Route) -> Result<(), Reason> {
         let object = self.directory.get(route.used);
         let model = object.is_some_and(|object| object.definition.kind == ObjectKind::ModelQueue);
@@ -154,7 +154,8 @@ impl QueueManager {
             return Err(Reason::SYNCPOINT_LIMIT_REACHED);
         }
         if !in_unit && prepared.is_cut() && unit_messages > 0 {
-            // Segments need a unit of work, and the application has one that they do not belong to.
+            // Segmentation needs its own unit of work, but the application already has one open and the put
+            // is outside it.
             return Err(Reason::UOW_NOT_AVAILABLE);
         }
         let unit = in_unit.then(|| unit_id.unwrap_or_else(|| batch.new_unit()));
@@ -181,7 +182,7 @@ impl QueueManager {
         Ok((Answer::at(needs, Reply::Put(Box::new(put))), order))
     }
 
-    /// The options as they go back: where the message went.
+    /// Sets the output fields of the put options to the resolved destination.
     fn described(&self, mut pmo: Mqpmo, route: &Route) -> Mqpmo {
         pmo.known_dest_count = i32::from(!route.remote);
         pmo.unknown_dest_count = i32::from(route.remote);
@@ -198,8 +199,8 @@ impl QueueManager {
     }
 }
 
-/// A distribution list, which DISTL(NO) says is not for this queue manager: it does not know what version 2 of the
-/// descriptor brought for that (2044).
+/// Rejects a distribution list with reason 2044. The queue manager reports DISTL(NO), so it does not support
+/// the list fields of a version 2 object descriptor.
 pub(crate) fn check_no_list(od: &Mqod) -> Result<(), Reason> {
     if od.version >= 2 && od.recs_present != 0 { Err(Reason::OD_ERROR) } else { Ok(()) }
 }

@@ -1,6 +1,6 @@
-//! Messages whose records have to be read before something is done with them: a report on them is wanted, or their ids
-//! have to be looked at. The side of the connection, or the owner, reads them and comes back; until then a message that
-//! is got is held for its call, and one that has expired dies later.
+//! Handles messages whose records must be read before a get or an expiry can complete, either to build a
+//! report or to verify their ids. The connection's task or the caller reads the records and passes them back.
+//! Until then a retrieved message is held for its call, and the deletion of an expired message is deferred.
 
 use bytes::Bytes;
 use mq_wire::{Coding, Mqmd, Reader, Reason};
@@ -14,22 +14,23 @@ use crate::mqi::verb::{CallId, ConnId, Effect, Got, Now, Part, ReadFirst, Reply}
 use crate::queue::held::Held;
 use crate::queue::{Local, bury};
 
-/// A get that took a message whose record is being read.
+/// A get that has taken a message and is waiting for its record to be read.
 #[derive(Debug)]
 pub(crate) struct Reading {
-    /// The message and its further segments, which are held. Empty if the get must start again.
+    /// The ids of the held message and its further segments. Empty if the get must start again.
     pub(crate) ids: Vec<Id>,
     pub(crate) in_unit: bool,
-    /// Whether a report on the delivery is wanted.
+    /// Whether the message requests a COD report.
     pub(crate) cod: bool,
     pub(crate) plan: Plan,
-    /// The answer, when it has been read, and on what it depends in any case.
+    /// The reply to send once the record has been read. It depends at least on the journal position in
+    /// `needs`.
     pub(crate) got: Box<Got>,
     pub(crate) needs: Option<Position>,
 }
 
 impl QueueManager {
-    /// Holds the message for the call, and says what is to be read.
+    /// Holds the message for the call, and returns the records to read.
     pub(crate) fn read_first(&mut self, who: (ConnId, CallId), reading: Reading) -> Box<ReadFirst> {
         let got = &reading.got;
         let first = ReadFirst { id: got.id, place: got.place, parts: got.parts.clone() };
@@ -37,8 +38,9 @@ impl QueueManager {
         Box::new(first)
     }
 
-    /// The record of the message was read, or cannot be (2101): the get that [`Reply::ReadFirst`] was said to is answered. Of
-    /// several records the envelope is that of the first, and the body all of them one behind the other.
+    /// Completes a get that received [`Reply::ReadFirst`]. `record` is `None` if the read failed, which fails
+    /// the get with 2101. For a message of several records, pass the first envelope and the concatenated
+    /// bodies.
     pub fn record_read(
         &mut self,
         now: Now,
@@ -57,11 +59,12 @@ impl QueueManager {
         let answered = if reading.ids.is_empty() {
             self.serve(now, conn, call, reading.plan, batch, out)
         } else if record.is_none() {
-            // It stays: one segment that cannot be read must not take the others with it.
+            // Leave the message on the queue, so that one unreadable segment does not cause the loss of the
+            // others.
             self.give_back_read(now, conn, reading.ids, batch, out);
             Err(Reason::OBJECT_DAMAGED)
         } else if other {
-            // The hash was the same and the id is not: the get goes on behind this message.
+            // The hashes match but the ids do not, so the get continues after this message.
             let mut plan = reading.plan;
             plan.after = Some(place_of(reading.got.token).1);
             self.give_back_read(now, conn, reading.ids, batch, out);
@@ -78,7 +81,8 @@ impl QueueManager {
         self.finish(now, batch, out);
     }
 
-    /// The message is taken for good or into the unit of work, and its report with it.
+    /// Deletes the message or adds it to the unit of work, together with its COD report, and returns the
+    /// reply.
     fn deliver(
         &mut self,
         now: Now,
@@ -90,7 +94,7 @@ impl QueueManager {
     ) -> Answer {
         let Reading { ids, in_unit, mut got, needs, .. } = reading;
         let all: Vec<Held> = ids.iter().filter_map(|id| self.held.get(*id).copied()).collect();
-        // Compaction may have moved them meanwhile.
+        // Compaction may have moved the records during the read.
         if let Some((first, rest)) = all.split_first() {
             got.place = first.entry.place;
             got.parts = rest.iter().map(part_of).collect();
@@ -116,8 +120,8 @@ impl QueueManager {
                 }
             }
         }
-        // Of a logical message that was put together there is one report, on the whole of it (IBM MQ documentation,
-        // "Reports and segmented messages").
+        // A reassembled logical message gets one report, which covers the whole message (IBM MQ
+        // documentation, "Reports and segmented messages").
         let record = record.map(|(mut stored, body)| {
             if let Some(mut md) = descriptor(&stored).filter(|_| got.whole) {
                 got.amend(&mut md);
@@ -130,7 +134,8 @@ impl QueueManager {
         Answer::at(needs.max(survives.then(|| batch.position())), Reply::Got(got))
     }
 
-    /// Messages that were held for a call are back at their places, as if they had not been got.
+    /// Returns messages that were held for a call to their queue positions, as if they had not been
+    /// retrieved.
     pub(crate) fn give_back_read(
         &mut self,
         now: Now,
@@ -145,7 +150,8 @@ impl QueueManager {
         self.place_again(now, ids, uncount, batch, out);
     }
 
-    /// The connection is gone: what was held for its calls goes back, without a count.
+    /// Requeues the messages held for the calls of a closed connection, without increasing their backout
+    /// counts.
     pub(crate) fn drop_reading(&mut self, now: Now, conn: ConnId, batch: &mut Batch, out: &mut Vec<Effect>) {
         let calls = self.reading.range((conn, CallId(0))..=(conn, CallId(u64::MAX)));
         let calls: Vec<(ConnId, CallId)> = calls.map(|(who, _)| *who).collect();
@@ -156,8 +162,8 @@ impl QueueManager {
         }
     }
 
-    /// The record of an expired message ([`Effect::ReadExpired`]) was read, or cannot be: it dies, and the report on it
-    /// is written.
+    /// Completes an [`Effect::ReadExpired`] by deleting the expired message and writing its expiry report.
+    /// `record` is `None` if the read failed.
     pub fn expired_read(
         &mut self,
         now: Now,

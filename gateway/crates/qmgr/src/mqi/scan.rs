@@ -1,7 +1,9 @@
-//! Gets with a selector. Properties are not in memory, so a get that meets an unexamined message waits for a *scan*: the owner
-//! reads a bounded number of messages elsewhere, evaluates the selectors and reports back.
+//! Gets with a selector. Properties are not in memory, so a get that reaches an unexamined message waits for
+//! a *scan*: the caller reads a bounded number of messages outside the core, evaluates the selectors and
+//! returns the results.
 //!
-//! A queue has one scan at a time, shared by all its waiting gets, so a new message is read once however many selectors wait for it.
+//! A queue has one scan at a time, shared by all its waiting gets, so a new message is read once however many
+//! selectors wait for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,11 +19,12 @@ use crate::queue::Local;
 use crate::queue::index::Key;
 use crate::selector::{Fields, MessageSelector};
 
-/// Messages in one scan. Each get has an equal share, but at least [`SHARE_MIN`].
+/// The number of messages in one scan. Each get has an equal share, but at least [`SHARE_MIN`].
 const MESSAGES_MAX: usize = 512;
 const SHARE_MIN: usize = 8;
 
-/// Messages to read and evaluate. Give it back to [`QueueManager::scanned`], even if reading fails.
+/// A set of messages to read and evaluate. It must be passed back to [`QueueManager::scanned`], even if
+/// reading fails.
 #[derive(Debug)]
 pub struct Scan {
     queue: u64,
@@ -31,20 +34,20 @@ pub struct Scan {
 /// A message of a [`Scan`].
 #[derive(Debug)]
 pub struct ScannedMessage {
-    /// Its id in the store.
+    /// The message's id in the store.
     pub id: Id,
-    /// Where it lies.
+    /// The location of the message's record.
     pub place: Place,
-    /// Bytes of its data.
+    /// The length of the body in bytes.
     pub body_length: u32,
     key: Key,
     backouts: u16,
-    /// The handles that ask, their selectors, and the results.
+    /// The handles that requested this message, each with its selector and result.
     selectors: Vec<(Who, Arc<MessageSelector>, bool)>,
 }
 
 impl Scan {
-    /// The messages, in queue order. One that is not evaluated matches no selector.
+    /// Returns the messages in queue order. A message that is not evaluated matches no selector.
     pub fn messages(&mut self) -> &mut [ScannedMessage] {
         &mut self.messages
     }
@@ -61,10 +64,10 @@ impl ScannedMessage {
     }
 }
 
-/// The queues whose gets need a scan, and those that have one.
+/// The pending and running scans of all queues.
 #[derive(Debug, Default)]
 pub(crate) struct Scans {
-    /// The handles that need one, by queue.
+    /// The handles that need a scan, by queue.
     wanted: BTreeMap<u64, BTreeSet<Who>>,
     running: BTreeSet<u64>,
 }
@@ -75,7 +78,7 @@ impl Scans {
     }
 }
 
-/// The result of looking for a message.
+/// The result of searching for a message.
 pub(crate) enum Search {
     Found(Key),
     Nothing,
@@ -84,10 +87,11 @@ pub(crate) enum Search {
 }
 
 impl Local {
-    /// Finds the first message that fits the plan and the handle's selector, jumping over those that the selector rejected.
+    /// Finds the first message that matches the plan and the handle's selector, skipping those that the
+    /// selector has rejected.
     ///
-    /// Unexamined messages that are newer than the plan are left out at first. Otherwise a steady stream of them would keep the
-    /// get from ever finishing.
+    /// Unexamined messages that are newer than the plan are skipped at first. Otherwise a steady stream of
+    /// them would keep the get from ever finishing.
     pub(crate) fn select(&mut self, who: Who, plan: &Plan, wall_ms: u64, expired: &mut Vec<Key>) -> Search {
         let (mut after, mut has_skipped) = (plan.after, false);
         while let Some(key) = self.find(&plan.want, &plan.unmarked_for, after, wall_ms, expired) {
@@ -127,7 +131,8 @@ impl Local {
 }
 
 impl QueueManager {
-    /// Returns a scan that the owner must run. Call it until it returns `None`, whenever the messages put so far can be read.
+    /// Returns the next scan that the caller must run. Call this until it returns `None`, whenever the
+    /// messages put so far can be read.
     pub fn next_scan(&mut self) -> Option<Scan> {
         loop {
             let Scans { wanted, running } = &mut self.scans;
@@ -145,7 +150,7 @@ impl QueueManager {
                 }
                 self.hide_own_puts(own_puts);
             }
-            // Even an empty scan runs, because its end is what lets the gets continue.
+            // Even an empty scan runs, because the waiting gets resume only when a scan completes.
             self.scans.running.insert(queue);
             return Some(Scan { queue, messages: messages.into_values().collect() });
         }

@@ -1,4 +1,4 @@
-//! MQSET: all of what is wanted is set, or nothing. It has the effects of ALTER.
+//! MQSET, which sets either all of the requested attributes or none. It has the same effects as ALTER.
 
 use mq_wire::{OpenOptions, Reason};
 use mqsc::{Attribute, Attributes, ObjectKind, row_by_selector};
@@ -40,7 +40,7 @@ impl QueueManager {
     }
 }
 
-/// What MQSET may change.
+/// The attributes that MQSET can change, each with the reason code for an invalid value.
 const SETTABLE: &[(Attribute, Reason)] = &[
     (Attribute::GET, Reason::INHIBIT_VALUE_ERROR),
     (Attribute::PUT, Reason::INHIBIT_VALUE_ERROR),
@@ -52,8 +52,8 @@ const SETTABLE: &[(Attribute, Reason)] = &[
     (Attribute::TRIGDATA, Reason::CHAR_ATTR_LENGTH_ERROR),
 ];
 
-/// The attributes that an MQSET sets. First every selector is looked at (2067), then whether there is a value for each
-/// (2021, 2006), then the values.
+/// Parses the attributes of an MQSET. Checks all selectors first (2067), then that each has a value (2021,
+/// 2006), and then the values.
 fn settings(kind: ObjectKind, request: &SetRequest) -> Result<Attributes, Reason> {
     let mut wanted = Vec::with_capacity(request.selectors.len());
     let (mut int_count, mut char_length) = (0, 0);

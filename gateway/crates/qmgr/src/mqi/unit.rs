@@ -1,7 +1,7 @@
-//! MQCMIT, MQBACK: the end of a unit of work, of an application or of the owner.
+//! MQCMIT and MQBACK: commits or backs out a unit of work of an application or of the gateway.
 //!
-//! HARDENBO hardens the count of each back-out that this process lives to see; a get that a crash cuts off is not counted,
-//! since that would cost a record for every get in a unit of work.
+//! HARDENBO persists the count of each backout that this process performs. A get that is interrupted by a
+//! crash is not counted, because that would cost a record for every get in a unit of work.
 
 use store::{Batch, Commit, Kill};
 
@@ -29,7 +29,7 @@ impl QueueManager {
             return Answer::now(done());
         }
         let mut commit = Commit { unit: unit.id.filter(|_| !unit.puts.is_empty()), ..Commit::default() };
-        // The same commit record stores and deletes a message that the unit has put and retrieved.
+        // A message that the unit has both put and retrieved is stored and deleted by one commit record.
         unit.puts.retain(|id| !unit.own.taken.contains(id));
         for id in &unit.own.taken {
             self.triggers.settled(*id, true);
@@ -55,7 +55,8 @@ impl QueueManager {
         Answer::now(done())
     }
 
-    /// Backs out the unit of work of a connection: what it put never was, what it got is back at its place.
+    /// Backs out a connection's unit of work. Its puts are discarded, and the messages that it retrieved
+    /// return to their queue positions.
     pub(crate) fn back_out(&mut self, now: Now, conn: ConnId, batch: &mut Batch, out: &mut Vec<Effect>) {
         self.interrupt_reads_of_own_puts(now, conn, batch, out);
         self.back_out_own_gets(conn);
@@ -70,7 +71,8 @@ impl QueueManager {
         self.put_back(now, unit.gets, batch, out);
     }
 
-    /// What a unit that becomes real kills: what it got, and what it put on queues that are no more.
+    /// Adds to `commit` the deletions of a committing unit: the messages that it retrieved, and those that it
+    /// put to queues that have since been deleted.
     pub(crate) fn add_deaths(&self, unit: &Ended, commit: &mut Commit) {
         for held in &unit.gets {
             bury(&held.entry, commit);
@@ -80,7 +82,7 @@ impl QueueManager {
         }
     }
 
-    /// A unit is real: what it got is gone, what it put can be had.
+    /// Applies a committed unit in memory: drops the messages that it retrieved and makes its puts visible.
     pub(crate) fn settle(&mut self, now: Now, unit: Ended, batch: &mut Batch, out: &mut Vec<Effect>) {
         let position = batch.position();
         for held in unit.gets {
@@ -93,7 +95,7 @@ impl QueueManager {
         self.make_visible(now, unit.puts, Some(position), batch, out);
     }
 
-    /// What a unit put never was.
+    /// Discards the puts of a backed-out unit.
     pub(crate) fn forget_puts(&mut self, unit: &Ended, batch: &mut Batch) {
         for held in &unit.puts {
             self.trigger_backed_out(held.entry.id);
@@ -108,8 +110,9 @@ impl QueueManager {
         }
     }
 
-    /// Messages that were got go back to their places, with their backout counts one higher. The counts of
-    /// persistent ones are hardened first, so that whoever gets one at once can take the count away again.
+    /// Returns retrieved messages to their queue positions and increments their backout counts. The counts of
+    /// persistent messages are written first, so that a waiting get that takes one immediately can delete its
+    /// count again.
     pub(crate) fn put_back(&mut self, now: Now, gets: Vec<Held>, batch: &mut Batch, out: &mut Vec<Effect>) {
         let mut commit = Commit::default();
         let mut back = Vec::with_capacity(gets.len());

@@ -1,4 +1,4 @@
-//! What crosses the seam between a connection and the queue manager: verbs in, effects out.
+//! The interface between a connection and the queue manager: verbs as input, and effects as output.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -17,73 +17,74 @@ use crate::channels::ChannelRequest;
 use crate::queue::special::Special;
 use crate::selector::MessageSelector;
 
-/// The time, as the owner's clock says it.
+/// The current time, supplied by the caller.
 #[derive(Debug, Clone, Copy)]
 pub struct Now {
-    /// Milliseconds since 1970, GMT: put dates and expiry.
+    /// Milliseconds since 1970 (GMT), used for put dates and expiry.
     pub wall_ms: u64,
-    /// Monotonic: everything else.
+    /// Monotonic time, used for everything else.
     pub instant: Instant,
 }
 
-/// A connection (conversation) of the owner, never reused.
+/// Identifies a connection (conversation). The caller assigns ids and never reuses them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnId(pub u64);
 
-/// The call to be answered.
+/// Identifies a call, so that its reply can be matched to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CallId(pub u64);
 
-/// A call of an application.
+/// An MQI call from an application.
 #[derive(Debug, Clone)]
 pub enum Verb {
-    /// MQCONN, MQCONNX. Answered with [`Reply::Connected`].
+    /// MQCONN or MQCONNX. The reply is [`Reply::Connected`].
     Connect(Box<Connect>),
-    /// MQOPEN. Answered with [`Reply::Opened`].
+    /// MQOPEN. The reply is [`Reply::Opened`].
     Open(Box<OpenRequest>),
-    /// MQCLOSE. Answered with [`Reply::Plain`].
+    /// MQCLOSE. The reply is [`Reply::Plain`].
     Close {
-        /// The object.
+        /// The handle of the object to close.
         handle: i32,
-        /// How.
+        /// The close options.
         options: CloseOptions,
     },
-    /// MQPUT. Answered with [`Reply::Put`].
+    /// MQPUT. The reply is [`Reply::Put`].
     Put(Box<PutRequest>),
-    /// MQPUT1. Answered with [`Reply::Put`].
+    /// MQPUT1. The reply is [`Reply::Put`].
     Put1(Box<Put1Request>),
-    /// MQPUT of data whose end, or all of it, is in a file already: the record names the file and repeats nothing of it.
-    /// The data is given all the same. Else as [`Verb::Put`].
+    /// Like [`Verb::Put`], but the data, or its tail, is already in a file. The record refers to the file
+    /// instead of copying it. The request must still contain all of the data.
     PutFile(Box<PutRequest>, BodyFile),
-    /// MQPUT1, the same way.
+    /// Like [`Verb::PutFile`], for MQPUT1.
     Put1File(Box<Put1Request>, BodyFile),
-    /// MQGET. Answered with [`Reply::Got`] or [`Reply::NotGot`], perhaps later.
+    /// MQGET. The reply is [`Reply::Got`] or [`Reply::NotGot`], and may be deferred.
     Get(Box<GetRequest>),
-    /// MQINQ. Answered with [`Reply::Inquired`].
+    /// MQINQ. The reply is [`Reply::Inquired`].
     Inquire {
-        /// The object.
+        /// The handle of the object to inquire about.
         handle: i32,
-        /// Which attributes, in the order wanted.
+        /// The selectors of the attributes, in the order in which to return them.
         selectors: Vec<i32>,
-        /// Integers for which there is room.
+        /// The capacity of the application's integer array.
         int_count: u32,
-        /// Characters for which there is room.
+        /// The capacity of the application's character buffer.
         char_length: u32,
     },
-    /// MQSET. Answered with [`Reply::Plain`].
+    /// MQSET. The reply is [`Reply::Plain`].
     Set(Box<SetRequest>),
-    /// SPI RESERVE: MsgIds that the client makes itself. Answered with [`Reply::Reserved`].
+    /// SPI RESERVE, which reserves a range of MsgIds for the client to assign. The reply is
+    /// [`Reply::Reserved`].
     Reserve,
-    /// MQCMIT. Answered with [`Reply::Plain`].
+    /// MQCMIT. The reply is [`Reply::Plain`].
     Commit,
-    /// MQBACK. Answered with [`Reply::Plain`].
+    /// MQBACK. The reply is [`Reply::Plain`].
     Back,
-    /// MQDISC: commits, closes. Answered with [`Reply::Plain`].
+    /// MQDISC, which commits and then closes the connection. The reply is [`Reply::Plain`].
     Disconnect,
 }
 
 impl Verb {
-    /// The verb with the file that holds the end of its data, if there is one; only puts have data.
+    /// Attaches the file that holds the tail of a put's data, if any. Other verbs are returned unchanged.
     #[must_use]
     pub fn with_file(self, file: Option<BodyFile>) -> Self {
         match (self, file) {
@@ -98,109 +99,113 @@ impl Verb {
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct CallExtras {
-    /// Of an open: the parsed selection string. The owner must then run [scans](crate::QueueManager::next_scan).
+    /// The parsed selection string of an open. If it is set, the caller must run
+    /// [scans](crate::QueueManager::next_scan).
     pub selector: Option<Arc<MessageSelector>>,
-    /// Of a put: milliseconds before the message may be delivered.
+    /// The delivery delay of a put, in milliseconds.
     pub delay_ms: u32,
-    /// Of a listener's get. At most one get of a connection's round is served; the others end with 2107. Rounds count up.
+    /// The round number of a listener's get. At most one get per connection and round is served, and the
+    /// others fail with 2107. Round numbers increase.
     pub listener_round: Option<u64>,
-    /// Of a get for a client's buffer: it finds nothing if the next message is persistent.
+    /// Whether the get fills a client's read-ahead buffer. Such a get returns no message if the next one is
+    /// persistent.
     pub read_ahead: bool,
 }
 
-/// MQCONN.
+/// The arguments of MQCONN.
 #[derive(Debug, Clone)]
 pub struct Connect {
-    /// The queue manager asked for; blank is any.
+    /// The requested queue manager. A blank name accepts any.
     pub q_mgr: QMgrName,
-    /// Who it is: of a client by its own word, or as it has logged in.
+    /// The user id, either asserted by the client or authenticated.
     pub user: UserId,
-    /// Name of the application, for PutApplName.
+    /// The application's name, for PutApplName.
     pub appl_name: ApplName,
-    /// Its kind, for PutApplType.
+    /// The application's type, for PutApplType.
     pub appl_type: ApplType,
-    /// How it came, which decides what it may do.
+    /// The kind of connection, which determines its permissions.
     pub entrance: Entrance,
 }
 
-/// How a connection came.
+/// How a connection reached the queue manager.
 #[derive(Debug, Clone, Copy)]
 pub enum Entrance {
-    /// Through a channel: the rules say whether, and as whom it acts.
+    /// A client channel. The authorization rules decide whether to admit the connection, and as which user.
     Channel(Arrival),
-    /// The owner knows who it is.
+    /// The gateway itself, which has already determined the connection's rights.
     Owner(Rights),
 }
 
-/// MQOPEN.
+/// The arguments of MQOPEN.
 #[derive(Debug, Clone)]
 pub struct OpenRequest {
-    /// Which object.
+    /// The object descriptor.
     pub od: Mqod,
-    /// What for.
+    /// The open options.
     pub options: OpenOptions,
 }
 
-/// MQPUT.
+/// The arguments of MQPUT.
 #[derive(Debug, Clone)]
 pub struct PutRequest {
-    /// The queue.
+    /// The queue's handle.
     pub handle: i32,
-    /// The descriptor.
+    /// The message descriptor.
     pub md: Mqmd,
-    /// The options.
+    /// The put options.
     pub pmo: Mqpmo,
-    /// The data.
+    /// The message data.
     pub body: Bytes,
-    /// For MQPMO_PASS_*: context of the message last got with the handle `pmo.context`. The side of the connection
-    /// keeps it for handles opened with MQOO_SAVE_ALL_CONTEXT, since descriptors are not kept here.
+    /// For MQPMO_PASS_*, the context of the message last retrieved with the handle `pmo.context`. The
+    /// connection's task saves it for handles opened with MQOO_SAVE_ALL_CONTEXT, because the queue manager
+    /// keeps no descriptors in memory.
     pub passed: Option<Box<Context>>,
-    /// What the data begins with.
+    /// The message properties at the start of the data.
     pub properties: Properties,
 }
 
-/// MQPUT1.
+/// The arguments of MQPUT1.
 #[derive(Debug, Clone)]
 pub struct Put1Request {
-    /// Which queue.
+    /// The object descriptor of the queue.
     pub od: Mqod,
-    /// The descriptor.
+    /// The message descriptor.
     pub md: Mqmd,
-    /// The options.
+    /// The put options.
     pub pmo: Mqpmo,
-    /// The data.
+    /// The message data.
     pub body: Bytes,
-    /// As [`PutRequest::passed`].
+    /// See [`PutRequest::passed`].
     pub passed: Option<Box<Context>>,
-    /// What the data begins with.
+    /// The message properties at the start of the data.
     pub properties: Properties,
 }
 
-/// MQGET. Of the descriptor only what selects a message.
+/// The arguments of MQGET. Only the descriptor fields that select a message are included.
 #[derive(Debug, Clone)]
 pub struct GetRequest {
-    /// The queue.
+    /// The queue's handle.
     pub handle: i32,
-    /// MsgId of the descriptor.
+    /// The descriptor's MsgId.
     pub msg_id: MsgId,
-    /// CorrelId of the descriptor.
+    /// The descriptor's CorrelId.
     pub correl_id: CorrelId,
-    /// GroupId of the descriptor, if it is of version 2; else none.
+    /// The descriptor's GroupId, or `GroupId::NONE` for a version 1 descriptor.
     pub group_id: GroupId,
-    /// MsgSeqNumber of the descriptor, if it is of version 2; else 1.
+    /// The descriptor's MsgSeqNumber, or 1 for a version 1 descriptor.
     pub msg_seq_number: i32,
-    /// Offset of the descriptor, if it is of version 2; else 0.
+    /// The descriptor's Offset, or 0 for a version 1 descriptor.
     pub offset: i32,
-    /// Version of the descriptor.
+    /// The descriptor's version.
     pub md_version: i32,
-    /// The options.
+    /// The get options.
     pub gmo: Mqgmo,
-    /// Bytes that the application has room for.
+    /// The size of the application's buffer in bytes.
     pub buffer_length: u32,
 }
 
 impl GetRequest {
-    /// For whatever message the options select without ids.
+    /// Creates a request with no ids to match, so that only the options select the message.
     pub fn new(handle: i32, gmo: Mqgmo, buffer_length: u32) -> Self {
         let (msg_id, correl_id, group_id) = (MsgId::NONE, CorrelId::NONE, GroupId::NONE);
         Self {
@@ -217,42 +222,42 @@ impl GetRequest {
     }
 }
 
-/// MQSET.
+/// The arguments of MQSET.
 #[derive(Debug, Clone)]
 pub struct SetRequest {
-    /// The queue.
+    /// The queue's handle.
     pub handle: i32,
-    /// Which attributes.
+    /// The selectors of the attributes to set.
     pub selectors: Vec<i32>,
-    /// Values of the integer attributes among them.
+    /// The values of the integer attributes.
     pub integers: Vec<i32>,
-    /// Values of the character attributes among them, each with its fixed length.
+    /// The concatenated values of the character attributes, each with its fixed length.
     pub characters: Bytes,
 }
 
-/// Identity and origin context of a message.
+/// The identity and origin context of a message.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Context {
-    /// UserIdentifier.
+    /// The MQMD's UserIdentifier field.
     pub user_identifier: UserId,
-    /// AccountingToken.
+    /// The MQMD's AccountingToken field.
     pub accounting_token: AccountingToken,
-    /// ApplIdentityData.
+    /// The MQMD's ApplIdentityData field.
     pub appl_identity_data: Chars<32>,
-    /// PutApplType.
+    /// The MQMD's PutApplType field.
     pub put_appl_type: ApplType,
-    /// PutApplName.
+    /// The MQMD's PutApplName field.
     pub put_appl_name: ApplName,
-    /// PutDate.
+    /// The MQMD's PutDate field.
     pub put_date: Chars<8>,
-    /// PutTime.
+    /// The MQMD's PutTime field.
     pub put_time: Chars<8>,
-    /// ApplOriginData.
+    /// The MQMD's ApplOriginData field.
     pub appl_origin_data: Chars<4>,
 }
 
 impl Context {
-    /// The context of a descriptor.
+    /// Copies the context fields of a descriptor.
     pub fn of(md: &Mqmd) -> Self {
         Self {
             user_identifier: md.user_identifier,
@@ -267,245 +272,252 @@ impl Context {
     }
 }
 
-/// What has to happen outside.
+/// An action that the caller must perform.
 #[derive(Debug, Clone)]
 pub enum Effect {
-    /// An answer to a call.
+    /// Send the reply to a call.
     Answer {
-        /// To whom.
+        /// The connection that made the call.
         conn: ConnId,
-        /// To which call.
+        /// The call that this reply belongs to.
         call: CallId,
-        /// None: it leaves at once; a position: when that is durable.
+        /// The journal position that must be durable before the reply is sent, or `None` to send it
+        /// immediately.
         needs: Option<Position>,
-        /// What it says.
+        /// The reply to send.
         reply: Reply,
     },
-    /// A report is wanted on a message that has expired: its record is to be read, and given to
-    /// `QueueManager::expired_read`. Said once of each message.
+    /// Read the record of an expired message that requests a report, and pass it to
+    /// `QueueManager::expired_read`. Emitted once per message.
     ReadExpired {
-        /// Its id in the store.
+        /// The message's id in the store.
         id: Id,
-        /// Where it lies.
+        /// The location of the message's record.
         place: Place,
     },
-    /// A listener or a service is to start or to stop.
+    /// Start or stop a listener or a service.
     Run(Box<RunRequest>),
-    /// Something that an administrator should know: for the log.
+    /// Log a warning for the administrator.
     Warn(String),
-    /// A message channel is to call its partner, or to end.
+    /// Connect a message channel to its partner, or stop it.
     Channel(Box<ChannelRequest>),
-    /// Something was refused with 2035: for the log.
+    /// Log an access that was refused with reason 2035.
     Refused(Box<Refused>),
-    /// A message can be had on a queue that is watched.
+    /// A message is available on a watched queue.
     Arrived {
-        /// The queue.
+        /// The name of the queue.
         queue: QName,
     },
 }
 
-/// What an answer says.
+/// The result of an MQI call.
 #[derive(Debug, Clone)]
 pub enum Reply {
-    /// To [`Verb::Connect`].
+    /// The result of a successful [`Verb::Connect`].
     Connected(Box<Connected>),
-    /// To [`Verb::Open`], when it was opened.
+    /// The result of a successful [`Verb::Open`].
     Opened(Box<Opened>),
-    /// To a put that was done, perhaps with a warning.
+    /// The result of a put that succeeded, possibly with a warning.
     Put(Box<PutDone>),
-    /// To a get that found a message.
+    /// The result of a get that found a message.
     Got(Box<Got>),
-    /// To a get that found a message of which more has to be known: the records are to be read and given to
-    /// `QueueManager::record_read`, which answers the call.
+    /// An intermediate result of a get that needs the message's records. The caller must read them and pass
+    /// them to `QueueManager::record_read`, which emits the final reply.
     ReadFirst(Box<ReadFirst>),
-    /// To a get that found none.
+    /// The result of a get that found no message.
     NotGot(Box<NotGot>),
-    /// To [`Verb::Inquire`].
+    /// The result of [`Verb::Inquire`].
     Inquired(Box<Inquired>),
-    /// To [`Verb::Reserve`]: the last two bytes are zero and for the client to count in.
+    /// The result of [`Verb::Reserve`].
     Reserved {
-        /// What all the ids have in common.
+        /// The common prefix of the reserved ids. Its last two bytes are zero, and the client uses them as a
+        /// counter.
         base: MsgId,
     },
-    /// To all others, and to what could not be done.
+    /// The result of any other verb, or of a failed call.
     Plain {
-        /// Completion code.
+        /// The completion code.
         cc: CompCode,
-        /// Reason code.
+        /// The reason code.
         reason: Reason,
     },
 }
 
-/// The queue manager that was connected.
+/// The result of MQCONN, which describes the queue manager.
 #[derive(Debug, Clone)]
 pub struct Connected {
-    /// Its name.
+    /// The queue manager's name.
     pub q_mgr: QMgrName,
-    /// Its identifier.
+    /// The queue manager's identifier (QMID).
     pub id: Chars<48>,
-    /// Its character set.
+    /// The queue manager's character set.
     pub ccsid: Ccsid,
 }
 
-/// An object that was opened.
+/// The result of MQOPEN.
 #[derive(Debug, Clone)]
 pub struct Opened {
-    /// Its handle.
+    /// The new handle.
     pub handle: i32,
-    /// The descriptor as it goes back.
+    /// The object descriptor to return to the application.
     pub od: Mqod,
-    /// The options as they were understood. The queue's DEFREADA may set or override the read-ahead option.
+    /// The effective options. The queue's DEFREADA may set or override the read-ahead option.
     pub options: OpenOptions,
-    /// What the definition says about puts and gets; none for what is not a queue.
+    /// The queue's put and get defaults, or `None` if the object is not a queue.
     pub defaults: Option<QueueDefaults>,
 }
 
-/// Attributes of a queue that its users act upon.
+/// The attributes of a queue that clients act on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct QueueDefaults {
-    /// DEFPSIST.
+    /// The default persistence (DEFPSIST).
     pub persistent: bool,
-    /// DEFPRESP: 1 synchronous, 2 asynchronous.
+    /// The default put response (DEFPRESP): 1 synchronous, 2 asynchronous.
     pub put_response: i32,
-    /// PROPCTL: 0 compatibility, 1 none, 2 all, 3 force, 4 as version 6.
+    /// The property control (PROPCTL): 0 COMPAT, 1 NONE, 2 ALL, 3 FORCE, 4 V6COMPAT.
     pub property_control: i32,
 }
 
-/// Message properties at the beginning of the data: MQRFH2 headers.
+/// Describes the message properties, which are stored as MQRFH2 headers at the start of the data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Properties {
-    /// Bytes that they take; 0 if there are none.
+    /// The length of the headers in bytes, or 0 if there are no properties.
     pub length: u32,
-    /// Whether one of them is named `mcd.`, `jms.`, `usr.` or `mqext.`: what decides under PROPCTL(COMPAT).
+    /// Whether any property name starts with `mcd.`, `jms.`, `usr.` or `mqext.`. PROPCTL(COMPAT) depends on
+    /// this.
     pub compatible: bool,
 }
 
-/// A further record of a message that consists of several (segments put together again).
+/// A further segment of a reassembled message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Part {
-    /// Its id in the store.
+    /// The segment's id in the store.
     pub id: Id,
-    /// Where it lies.
+    /// The location of the segment's record.
     pub place: Place,
-    /// Bytes of its data.
+    /// The length of the segment's data in bytes.
     pub body_length: u32,
 }
 
-/// A put that was done.
+/// The result of a successful put.
 #[derive(Debug, Clone)]
 pub struct PutDone {
-    /// OK or warning.
+    /// The completion code: OK or warning.
     pub cc: CompCode,
-    /// Why a warning.
+    /// The reason for a warning.
     pub reason: Reason,
-    /// The descriptor as it goes back: what was resolved and made.
+    /// The descriptor to return to the application, with its resolved and generated fields.
     pub md: Mqmd,
-    /// The options as they go back: the names that were resolved.
+    /// The options to return to the application, with the resolved names.
     pub pmo: Mqpmo,
 }
 
-/// A message that was found. Its descriptor and data are to be read at `place`; what is said here overrides the
-/// descriptor that is stored.
+/// A message that a get found. The caller reads its descriptor and data at `place`. The fields of this struct
+/// override the stored descriptor.
 #[derive(Debug, Clone)]
 pub struct Got {
-    /// OK, or warning 2079 (taken, cut off) or 2080 (left where it was; data is to be cut off all the same).
+    /// The completion code: OK, or warning if the data must be truncated. With reason 2079 the get succeeds
+    /// anyway, and with 2080 the message stays on the queue.
     pub cc: CompCode,
-    /// Why a warning.
+    /// The reason for a warning.
     pub reason: Reason,
-    /// Its id in the store.
+    /// The message's id in the store.
     pub id: Id,
-    /// Where it lies.
+    /// The location of the message's record.
     pub place: Place,
-    /// What follows it, in order: the data of all of them is that of the message.
+    /// The further segments, in order. Their data is appended to that of the first record.
     pub parts: Vec<Part>,
-    /// Whether it is a logical message in one piece, which was put or kept in segments: see [`Got::amend`].
+    /// Whether this is a complete logical message that was put or stored in segments. See [`Got::amend`].
     pub whole: bool,
-    /// Bytes of properties at the front that are not delivered, with the header that they stand in.
+    /// The number of leading bytes not to deliver: the message properties and the header that contains them.
     pub skip: u32,
-    /// Bytes of an MQMDE that goes in front of the data, since a descriptor of version 1 cannot say it all: 72 or 0.
+    /// The length of the MQMDE to prepend to the data for fields that a version 1 descriptor cannot hold: 72
+    /// or 0.
     pub extension_length: u32,
-    /// Bytes of its data, with the MQMDE and without what is skipped: DataLength, also when less is delivered.
+    /// DataLength, even if the data is truncated. It includes the MQMDE and excludes the skipped bytes.
     pub body_length: u32,
-    /// Bytes of it that fit into the buffer.
+    /// The number of data bytes that fit in the buffer.
     pub deliver_length: u32,
-    /// BackoutCount.
+    /// The message's BackoutCount.
     pub backout_count: i32,
-    /// Expiry that is left, in tenths of a second; -1 unlimited.
+    /// The remaining lifetime in tenths of a second, or -1 if unlimited.
     pub expiry: i32,
-    /// The options as they go back.
+    /// The options to return to the application.
     pub gmo: Mqgmo,
-    /// Token of the message: unique and stable, matchable with MQMO_MATCH_MSG_TOKEN.
+    /// The message token. It is unique and stable, and can be matched with MQMO_MATCH_MSG_TOKEN.
     pub token: MsgToken,
-    /// What the reader has to check in the descriptor; if it is another, `QueueManager::mismatched`.
+    /// The ids that the reader must verify in the descriptor. If they differ, it must call
+    /// `QueueManager::mismatched`.
     pub check: Option<Box<IdCheck>>,
-    /// Whether the message left the queue with this get (browse and 2080 leave it).
+    /// Whether this get removed the message from the queue. A browse or a get with reason 2080 does not.
     pub taken: bool,
-    /// Handle it was got with; its context is to be kept if that was opened with MQOO_SAVE_ALL_CONTEXT.
+    /// The handle of the get. If it was opened with MQOO_SAVE_ALL_CONTEXT, the caller must save the message's
+    /// context.
     pub handle: i32,
-    /// What is kept beside its entry.
+    /// The message's attributes that are stored outside its index entry.
     pub(crate) special: Option<Box<Special>>,
 }
 
 impl Got {
-    /// Makes the descriptor that is stored that of the message as it is got.
+    /// Converts the stored descriptor into the one that the application receives.
     pub fn amend(&self, md: &mut Mqmd) {
         (md.backout_count, md.expiry) = (self.backout_count, self.expiry);
         if self.whole {
-            // It is its own only segment.
+            // A reassembled message is its own first and last segment.
             md.msg_flags.insert(MessageFlags::SEGMENT | MessageFlags::LAST_SEGMENT);
         }
         if !self.parts.is_empty() {
-            // That is of the first one alone.
+            // The stored OriginalLength applies only to the first segment.
             md.original_length = -1;
         }
     }
 }
 
-/// Records that have to be read before a get can be answered.
+/// The records that must be read before a get can complete.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReadFirst {
-    /// Its id in the store.
+    /// The message's id in the store.
     pub id: Id,
-    /// Where it lies.
+    /// The location of the message's record.
     pub place: Place,
-    /// What follows it, in order.
+    /// The further segments, in order.
     pub parts: Vec<Part>,
 }
 
-/// The ids that were asked for; matching was by a hash.
+/// The ids that a get requested. They must be verified because the index matches only their hashes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct IdCheck {
-    /// The MsgId that it must have.
+    /// The required MsgId.
     pub msg_id: Option<MsgId>,
-    /// The CorrelId that it must have.
+    /// The required CorrelId.
     pub correl_id: Option<CorrelId>,
 }
 
 impl IdCheck {
-    /// Whether the descriptor has the ids.
+    /// Returns `true` if the descriptor has the required ids.
     pub fn fits(&self, md: &Mqmd) -> bool {
         self.msg_id.is_none_or(|id| id == md.msg_id) && self.correl_id.is_none_or(|id| id == md.correl_id)
     }
 }
 
-/// A get that found nothing.
+/// The result of a get that found no message.
 #[derive(Debug, Clone)]
 pub struct NotGot {
-    /// 2033, or what ended the wait: 2016, 2019, 2041, 2052, 2161, 2162, 2202.
+    /// Reason 2033, or the reason that ended the wait: 2016, 2019, 2041, 2052, 2161, 2162 or 2202.
     pub reason: Reason,
-    /// The options as they go back.
+    /// The options to return to the application.
     pub gmo: Mqgmo,
 }
 
-/// Values of attributes.
+/// The result of MQINQ.
 #[derive(Debug, Clone)]
 pub struct Inquired {
-    /// OK, or warning with 2068.
+    /// The completion code: OK, or warning with reason 2068.
     pub cc: CompCode,
-    /// Why a warning.
+    /// The reason for a warning.
     pub reason: Reason,
-    /// Values of the integer selectors, in the order of the selectors.
+    /// The values of the integer attributes, in selector order.
     pub integers: Vec<i32>,
-    /// Values of the character selectors, each with its fixed length, in the order of the selectors.
+    /// The concatenated values of the character attributes, in selector order, each with its fixed length.
     pub characters: Bytes,
 }

@@ -1,4 +1,5 @@
-//! Gets that wait on a queue: fair among those whom a message fits, at no cost to those whom it does not.
+//! The waiting gets of a queue. Gets that match a new message are served in arrival order, and gets that do
+//! not match it add no cost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -10,39 +11,40 @@ use crate::mqi::get::Plan;
 use crate::mqi::verb::{CallId, ConnId};
 use crate::queue::index::{Entry, Key, Select};
 
-/// A get that waits.
+/// A waiting get.
 #[derive(Debug, Clone)]
 pub(crate) struct Waiter {
     pub(crate) conn: ConnId,
     pub(crate) call: CallId,
     pub(crate) plan: Plan,
-    /// When it ends with 2033; none waits for ever.
+    /// The time at which the get fails with 2033, or `None` to wait indefinitely.
     pub(crate) deadline: Option<Instant>,
 }
 
-/// The number of a waiter, given in the order in which they came.
+/// A waiter's sequence number, assigned in arrival order.
 pub(crate) type Turn = u64;
 
-/// The gets that wait on one queue.
+/// The waiting gets of one queue.
 #[derive(Debug, Default)]
 pub(crate) struct Waiting {
     waiters: BTreeMap<Turn, Waiter>,
-    /// Those that take the message, by what they wait for: the first that fits gets it.
+    /// Destructive gets, by match key. The oldest matching one receives the message.
     takers: BTreeSet<(Select, Turn)>,
-    /// Those that browse: each that fits gets it.
+    /// Browses, by match key. Every matching one receives the message.
     browsers: BTreeSet<(Select, Turn)>,
-    /// Those of both for whom a message that comes may make another one fit: they look anew.
+    /// Gets and browses that must repeat their search when a message arrives, because it may make a different
+    /// message eligible.
     looking: BTreeSet<(Select, Turn)>,
-    /// Those that continue when the queue's next scan ends.
+    /// Gets that resume when the queue's next scan completes.
     scanning: BTreeSet<Turn>,
 }
 
-/// One who waits and may be served.
+/// A waiter that may be served after a message arrives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Candidate {
-    /// The message is what is wanted.
+    /// The new message matches the waiter.
     Fits(Turn),
-    /// It may make one fit.
+    /// The new message may make some message eligible, so the waiter must search again.
     Looks(Turn),
 }
 
@@ -84,7 +86,8 @@ impl Waiting {
         std::mem::take(&mut self.scanning)
     }
 
-    /// If a get waits for a scan, makes it end when the messages up to `newest` have been examined, and returns true.
+    /// If the get is waiting for a scan, makes it end once the messages up to `newest` have been examined,
+    /// and returns `true`.
     pub(crate) fn finish_scan_first(&mut self, turn: Turn, newest: Id) -> bool {
         let waiter = self.waiters.get_mut(&turn).filter(|_| self.scanning.contains(&turn));
         waiter.map(|Waiter { plan, .. }| (plan.gmo.wait_interval, plan.horizon) = (0, Some(newest))).is_some()
@@ -98,7 +101,8 @@ impl Waiting {
         self.waiters.iter().map(|(turn, waiter)| (*turn, waiter))
     }
 
-    /// Whoever has waited longest, behind `after`, and takes what the message is, or may take what it makes fit.
+    /// Returns the oldest waiter after `after` that either consumes this message or must search again because
+    /// of it.
     pub(crate) fn taker(
         &self,
         key: Key,
@@ -124,7 +128,7 @@ impl Waiting {
         }
     }
 
-    /// Everyone who waits to browse what the message is, in order.
+    /// Returns all waiting browses that match this message, oldest first.
     pub(crate) fn browsers(&self, key: Key, entry: &Entry, group_id: Option<GroupId>) -> Vec<Turn> {
         if self.browsers.is_empty() {
             return Vec::new();

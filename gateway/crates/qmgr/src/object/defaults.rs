@@ -1,4 +1,4 @@
-//! The objects that a new queue manager has.
+//! The default objects and rules of a new queue manager.
 
 use mq_wire::{Chars, QName};
 use mqsc::{Attribute, Attributes, Keyword, Name, ObjectKind, Value};
@@ -7,20 +7,21 @@ use crate::authority::ADMINISTRATORS;
 use crate::object::Definition;
 use crate::settings::Settings;
 
-/// MAXDEPTH and MAXMSGL of what must not fill up: the gateway's transmission queue and the dead-letter queue.
+/// MAXDEPTH and MAXMSGL for queues that must not fill up, such as the gateway's transmission queue and the
+/// dead-letter queue.
 const DEPTH_MAX: i32 = 999_999_999;
 const LENGTH_MAX: i32 = 104_857_600;
 
-/// As whom applications act on a queue manager with developer objects.
+/// The user that applications act as on a queue manager with developer objects.
 pub(crate) const APPLICATIONS: &str = "app";
-/// As whom devices put.
+/// The user that devices put messages as.
 pub const DEVICES: &str = "device";
 
 const DEV_AUTH_INFO: &str = "DEV.AUTHINFO";
 const DEV_DEAD_LETTER_QUEUE: &str = "DEV.DEAD.LETTER.QUEUE";
 const SYSTEM_DEAD_LETTER_QUEUE: &str = "SYSTEM.DEAD.LETTER.QUEUE";
 
-/// An object to make, and what differs from the default of its kind.
+/// An object to create, with the attributes that differ from the defaults for its kind.
 pub(crate) type Default = (ObjectKind, Name, Attributes);
 
 const LOCAL: &[&str] = &[
@@ -41,11 +42,12 @@ const LOCAL: &[&str] = &[
     "SYSTEM.CHLAUTH.DATA.QUEUE",
     "SYSTEM.PENDING.DATA.QUEUE",
 ];
-/// Trigger messages have 684 bytes.
+/// The default initiation queues. Their MAXMSGL can be small because a trigger message has 684 bytes.
 const INITIATION: &[&str] = &["SYSTEM.DEFAULT.INITIATION.QUEUE", "SYSTEM.CICS.INITIATION.QUEUE"];
 const MODEL: &[&str] =
     &["SYSTEM.DEFAULT.MODEL.QUEUE", "SYSTEM.MQSC.REPLY.QUEUE", "SYSTEM.MQEXPLORER.REPLY.MODEL"];
-/// Those that lend their attributes to DEFINE, and others that MQ has, by the version in which they came (see [`VERSION`]).
+/// The default channels: the templates for DEFINE, and others that IBM MQ has. The number is the [`VERSION`]
+/// that added the channel.
 const CHANNELS: &[(ObjectKind, &str, u8)] = &[
     (ObjectKind::ServerConnection, "SYSTEM.DEF.SVRCONN", 1),
     (ObjectKind::ServerConnection, "SYSTEM.ADMIN.SVRCONN", 1),
@@ -96,7 +98,7 @@ const SINCE_4: &[(ObjectKind, &str)] = &[
     (ObjectKind::Service, "AMQP.SERVICE"),
 ];
 
-/// How an object of [`SINCE_4`] differs from the default of its kind.
+/// Returns the attributes in which an object of [`SINCE_4`] differs from the defaults for its kind.
 fn attributes_since_4(kind: ObjectKind, name: &str) -> Vec<(Attribute, Value)> {
     let word = |attribute, keyword| (attribute, Value::Keyword(keyword));
     let names = |names: &[&str]| {
@@ -121,28 +123,31 @@ fn attributes_since_4(kind: ObjectKind, name: &str) -> Vec<(Attribute, Value)> {
     }
 }
 
-/// JMS opens a temporary queue once to create it, and again for each consumer.
+/// Returns the attributes for shared input. JMS opens a temporary queue once to create it, and again for each
+/// consumer.
 fn shared() -> [(Attribute, Value); 2] {
     [(Attribute::SHARE, Value::Flag(true)), (Attribute::DEFSOPT, Value::Keyword(Keyword::SHARED))]
 }
 
-/// Whether DEFINE without REPLACE may take the object's place. IBM MQ does not create SYSTEM.ADMIN.SVRCONN, so scripts do.
+/// Returns `true` if DEFINE may overwrite the object without REPLACE. IBM MQ does not create
+/// SYSTEM.ADMIN.SVRCONN, so scripts often define it.
 pub(crate) fn yields_to_define(definition: &Definition) -> bool {
     definition.name.object().0.trimmed() == b"SYSTEM.ADMIN.SVRCONN"
         && definition.altered_ms == definition.created_ms
         && definition.attributes == Attributes::defaults(definition.kind)
 }
 
-/// Whether DEFINE with REPLACE may give a predefined model queue this type, as the dumps of some queue managers do.
+/// Returns `true` if DEFINE with REPLACE may change a default model queue to this kind, as the dumps of some
+/// queue managers do.
 pub(crate) fn may_become(name: Name, kind: ObjectKind) -> bool {
     kind == ObjectKind::LocalQueue && name.object().0.trimmed() == b"SYSTEM.REST.REPLY.QUEUE"
 }
 
-/// The version of the default objects: 1 has queues and server-connection channels, 2 all kinds, 3 rules of who may do what,
-/// 4 every object of IBM MQ.
+/// The version of the default objects. Version 1 has queues and server-connection channels, 2 adds all other
+/// kinds, 3 the authorization rules, and 4 the remaining objects of IBM MQ.
 pub(crate) const VERSION: u8 = 4;
 
-/// What a queue manager is given that has the default objects of this version; 0 is a new one.
+/// Returns the default objects that were added after version `has`, which is 0 for a new queue manager.
 pub(crate) fn objects(settings: &Settings, has: u8) -> Vec<Default> {
     let mut objects = Vec::new();
     let mut add = |since: u8, kind, name: &str, attributes: &[(Attribute, Value)]| {
@@ -196,17 +201,17 @@ pub(crate) fn objects(settings: &Settings, has: u8) -> Vec<Default> {
     objects
 }
 
-/// The transmission queue of the gateway.
+/// Returns the definition of the gateway's transmission queue.
 pub(crate) fn gateway(settings: &Settings) -> Default {
     let mut attributes: Attributes = unbounded().into_iter().collect();
     attributes.set(Attribute::USAGE, Value::Keyword(Keyword::XMITQ));
-    // What is left to the queue manager shall reach its device after a restart too.
+    // A message that uses the default persistence should still reach its device after a restart.
     attributes.set(Attribute::DEFPSIST, Value::Keyword(Keyword::YES));
     attributes.set(Attribute::DESCR, Value::Text("Messages for devices".to_owned()));
     (ObjectKind::LocalQueue, Name::from(QName(settings.gateway.0)), attributes)
 }
 
-/// What a new queue manager's attributes are, where they differ from the table.
+/// Returns the attributes in which a new queue manager differs from the defaults in the attribute table.
 pub(crate) fn queue_manager(settings: &Settings) -> Attributes {
     let name = if settings.dev_objects { DEV_DEAD_LETTER_QUEUE } else { SYSTEM_DEAD_LETTER_QUEUE };
     let mut attributes = Attributes::new();
@@ -217,12 +222,12 @@ pub(crate) fn queue_manager(settings: &Settings) -> Attributes {
     attributes
 }
 
-/// CONNAUTH of a queue manager with developer objects.
+/// Returns the CONNAUTH value for a queue manager with developer objects.
 pub(crate) fn dev_conn_auth() -> Value {
     Value::Name(QName(Chars::cut(DEV_AUTH_INFO)).into())
 }
 
-/// Those of MQ, and what devices may.
+/// IBM MQ's default channel rules, and the permissions of devices.
 const RULES: &[&str] = &[
     "SET CHLAUTH('*') TYPE(BLOCKUSER) USERLIST('*MQADMIN') DESCR('Default rule: no administrators')",
     "SET CHLAUTH('SYSTEM.*') TYPE(ADDRESSMAP) ADDRESS('*') USERSRC(NOACCESS) DESCR('Default rule: no SYSTEM channels')",
@@ -230,8 +235,9 @@ const RULES: &[&str] = &[
     "SET AUTHREC PROFILE('**') OBJTYPE(QUEUE) PRINCIPAL('device') AUTHADD(PUT)",
 ];
 
-/// Whoever comes through DEV.APP.SVRCONN acts as `app`, which may do everything with queues that are not the queue manager's own.
-/// Whoever comes through DEV.ADMIN.SVRCONN from this machine may do everything; others act as the user that they log in as.
+/// The rules for the developer objects. Clients of DEV.APP.SVRCONN act as `app`, which may use all queues
+/// except the SYSTEM ones. Clients of DEV.ADMIN.SVRCONN have full access from this host, and otherwise act as
+/// the user that they log in as.
 const DEV_RULES: &[&str] = &[
     "SET CHLAUTH('DEV.APP.SVRCONN') TYPE(ADDRESSMAP) ADDRESS('*') USERSRC(MAP) MCAUSER('app') DESCR('Applications act as app')",
     "SET CHLAUTH('DEV.ADMIN.SVRCONN') TYPE(BLOCKUSER) USERLIST('nobody') DESCR('Administrators may use this one')",
@@ -249,7 +255,7 @@ const DEV_RULES: &[&str] = &[
 
 const DEV_RULE_SINCE_4: &str = "SET AUTHREC PROFILE('SYSTEM.JMS.TEMPQ.MODEL') OBJTYPE(QUEUE) PRINCIPAL('app') AUTHADD(BROWSE,GET,INQ,PUT,PASSALL,PASSID)";
 
-/// The rules of a queue manager that has the default objects of this version, as commands.
+/// Returns the commands for the default rules that were added after version `has`.
 pub(crate) fn rules(dev_objects: bool, has: u8) -> impl Iterator<Item = &'static str> {
     let dev = if dev_objects { DEV_RULES } else { &[] };
     RULES

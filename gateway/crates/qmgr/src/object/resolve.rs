@@ -1,40 +1,41 @@
-//! Name resolution: from the names of an object descriptor to the queue that is used here. It looks
-//! at definitions and changes nothing; told to, it says each step. What of it is for people is in `route`.
+//! Name resolution: maps the names in an object descriptor to a queue on this queue manager. It only reads
+//! definitions, and can optionally record each step. `route` presents the steps to operators.
 //!
-//! There are no clusters here: a name that only a cluster would know is not known (2085, 2087). A queue manager alias
-//! for this queue manager may lead to one local definition of a remote queue (the note in 5.3), which leads away: so
-//! there are no loops.
+//! Clusters are not supported, so a name that only a cluster could resolve is unknown (2085, 2087). A queue
+//! manager alias for this queue manager may lead to one local definition of a remote queue, which always
+//! leads to another queue manager. Resolution therefore cannot loop.
 
 use mq_wire::{QMgrName, QName, Reason};
 use mqsc::ObjectKind;
 
 use crate::queue::{Directory, Object};
 
-/// Where a name leads.
+/// The result of name resolution.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Resolution {
-    /// The queue at its destination.
+    /// The name of the destination queue.
     pub(crate) queue: QName,
-    /// The queue manager of the destination.
+    /// The name of the destination queue manager.
     pub(crate) q_mgr: QMgrName,
-    /// The local queue that is used: the queue itself, the transmission queue, or the model queue.
+    /// The object number of the queue that is used on this queue manager: the destination itself, a
+    /// transmission queue, or a model queue.
     pub(crate) used: u64,
     pub(crate) how: How,
-    /// Every definition on the way, the one that was named first, the one that is used last.
+    /// The object numbers of all definitions involved, from the named one to the used one.
     pub(crate) path: Vec<u64>,
 }
 
-/// What is at the end of the way.
+/// The kind of destination that a name resolves to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum How {
     Local,
-    /// Through a transmission queue, with an MQXQH.
+    /// A remote queue, reached through a transmission queue with an MQXQH.
     Remote,
-    /// A dynamic queue has to be made.
+    /// A model queue, from which a dynamic queue must be created.
     Model,
 }
 
-/// Who wants to know the steps. The unit does not, at no cost.
+/// Collects the steps of a resolution. The implementation for `()` discards them at no cost.
 pub(crate) trait Trace {
     fn note(&mut self, step: impl FnOnce() -> String);
 }
@@ -49,12 +50,12 @@ impl Trace for Vec<String> {
     }
 }
 
-/// What names mean here.
+/// Resolves names against this queue manager's definitions.
 pub(crate) struct Resolver<'a> {
     pub(crate) directory: &'a Directory,
-    /// This queue manager.
+    /// The name of this queue manager.
     pub(crate) this: QMgrName,
-    /// DEFXMITQ.
+    /// The default transmission queue (DEFXMITQ).
     pub(crate) default_xmitq: QName,
 }
 
@@ -122,14 +123,15 @@ impl Resolver<'_> {
         }
     }
 
-    /// Sends a destination through this transmission queue, whatever its names would resolve to.
+    /// Routes a destination through the transmission queue `via`, bypassing normal resolution.
     pub(crate) fn via(&self, via: QName, q_mgr: QMgrName, queue: QName) -> Result<Resolution, Reason> {
         let used = self.transmission_queue(via, q_mgr, &mut ())?;
         Ok(remote(queue, q_mgr, used, Vec::new()))
     }
 
     fn local(&self, queue: QName, mut path: Vec<u64>, trace: &mut impl Trace) -> Result<Resolution, Reason> {
-        // IBM's clients look here for message security policies before they open a queue. It exists only for MQSC.
+        // IBM's clients check this queue for message security policies before they open a queue. It is
+        // visible only to MQSC.
         let is_policies = queue.0.as_bytes().starts_with(b"SYSTEM.PROTECTION.POLICY.QUEUE ");
         let Some(mut object) = self.find(queue).filter(|_| !is_policies) else {
             trace.note(|| format!("There is no queue '{queue}'."));
@@ -171,7 +173,7 @@ impl Resolver<'_> {
         Ok(Resolution { queue, q_mgr: self.this, used: object.number(), how, path })
     }
 
-    /// A local definition of a remote queue.
+    /// Resolves a local definition of a remote queue.
     fn remote_definition(
         &self,
         object: &Object,
@@ -195,7 +197,8 @@ impl Resolver<'_> {
         Ok(remote(facts.rname, q_mgr, used, path))
     }
 
-    /// The transmission queue of a definition: its XMITQ, else the one named like the queue manager, else DEFXMITQ.
+    /// Returns the transmission queue for a definition: its XMITQ if set, otherwise the queue named after the
+    /// remote queue manager, otherwise DEFXMITQ.
     fn transmission_queue(
         &self,
         xmitq: QName,
@@ -244,7 +247,8 @@ impl Resolver<'_> {
     }
 }
 
-/// Whether a queue can be used as a transmission queue: the reasons if it is not local, or not for that.
+/// Checks that a queue can serve as a transmission queue, and returns its number. Fails with `not_local` or
+/// `not_transmission` otherwise.
 fn usable(
     object: &Object,
     [not_local, not_transmission]: [Reason; 2],
@@ -263,7 +267,7 @@ fn usable(
     Ok(object.number())
 }
 
-/// A queue of this type, for a sentence.
+/// Returns the queue type with its article, for use in a sentence.
 fn one(kind: ObjectKind) -> &'static str {
     match kind {
         ObjectKind::LocalQueue => "a local queue",

@@ -1,4 +1,4 @@
-//! Where a message for a name would go, and why: name resolution for people (the `route` command).
+//! Explains name resolution to operators, for the `route` command: where a message would be sent, and why.
 
 use std::fmt;
 
@@ -8,38 +8,38 @@ use crate::manager::QueueManager;
 use crate::mqi::verb::{ConnId, Rights};
 use crate::object::resolve::How;
 
-/// How a name was resolved.
+/// An explanation of how a name was resolved.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RouteExplanation {
-    /// What was looked up, what was found and what follows: a sentence each.
+    /// The steps of the resolution, one sentence each.
     pub steps: Vec<String>,
-    /// Where it ends.
+    /// The result of the resolution.
     pub outcome: RouteOutcome,
 }
 
-/// Where a name leads.
+/// The destination that a name resolves to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RouteOutcome {
-    /// To a queue here.
+    /// A queue on this queue manager.
     Local {
-        /// The queue.
+        /// The name of the local queue.
         queue: QName,
     },
-    /// To another queue manager.
+    /// A queue on another queue manager.
     Remote {
-        /// The queue there.
+        /// The name of the remote queue.
         queue: QName,
-        /// The queue manager.
+        /// The name of the remote queue manager.
         q_mgr: QMgrName,
-        /// The transmission queue here.
+        /// The local transmission queue.
         transmission_queue: QName,
     },
-    /// To a dynamic queue, which MQOPEN would make; MQPUT1 ends with 2057.
+    /// A dynamic queue that MQOPEN would create. MQPUT1 fails with 2057.
     Model {
-        /// The model queue.
+        /// The name of the model queue.
         queue: QName,
     },
-    /// Nowhere.
+    /// Resolution fails with this reason.
     Refused(Reason),
 }
 
@@ -57,13 +57,14 @@ impl fmt::Display for RouteOutcome {
 }
 
 impl QueueManager {
-    /// Sends opens and puts that pass all context through this transmission queue, until it is called with `None`. The owner
-    /// sets it around one call, for a destination that only the owner knows.
+    /// Routes opens and puts that pass all context through this transmission queue, until it is called again
+    /// with `None`. The caller sets it around a single call, for a destination that the queue manager cannot
+    /// resolve itself.
     pub fn divert(&mut self, transmission_queue: Option<QName>) {
         self.diverted = transmission_queue;
     }
 
-    /// Whether a connection has every permission.
+    /// Returns `true` if the connection has all permissions.
     pub fn has_all_rights(&self, conn: ConnId) -> bool {
         match self.connections.get(&conn).map(|connection| connection.rights) {
             Some(Rights::User(user)) => self.is_administrator(user),
@@ -71,7 +72,8 @@ impl QueueManager {
         }
     }
 
-    /// Explains where a message for the names would go. A blank queue manager is this one.
+    /// Explains where a message for `queue` at `q_mgr` would be sent. A blank `q_mgr` means this queue
+    /// manager.
     pub fn explain_route(&self, queue: QName, q_mgr: QMgrName) -> RouteExplanation {
         let mut steps = Vec::new();
         let found = match self.resolver().resolve(q_mgr, queue, &mut steps) {

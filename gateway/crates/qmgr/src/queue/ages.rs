@@ -1,8 +1,8 @@
-//! When messages came. An entry of the index has no time of its own, but ids are given in the order of time: so marks along
-//! the way say when any message came, within a sixty-fourth of its age. There are a few thousand of them at most, however
-//! many messages there are.
+//! Estimates message ages. Index entries have no timestamp, but ids are assigned in time order, so samples of
+//! id and time give any message's arrival time to within 1/64 of its age. There are at most a few thousand
+//! samples, regardless of the number of messages.
 //!
-//! Coarser marks are kept in the store once a minute, so that a message is as old after a restart as it was before.
+//! A coarser set of samples is stored once a minute, so that ages survive a restart.
 
 use std::time::Instant;
 
@@ -12,29 +12,29 @@ use store::Id;
 use crate::error::RecordError;
 use crate::mqi::verb::Now;
 
-/// A mark is dropped when those beside it are nearer to each other than this part of their age.
+/// A sample is dropped if the gap between its neighbours is at most its age divided by this value.
 const PRECISION: u64 = 64;
 const PRECISION_KEPT: u64 = 8;
-/// Marks at which they are thinned out for the first time.
+/// The number of samples at which thinning first runs.
 const MARKS: usize = 1_024;
-/// Microseconds between two records in the store.
+/// The minimum interval between writes to the store, in microseconds.
 const KEEP_EVERY: u64 = 60_000_000;
-/// The version of the record.
+/// The format version of the record.
 const VERSION: u8 = 1;
 
-/// The message with this id, and those behind it, came at this time or later.
+/// A sample: the messages from this id onwards arrived at this time or later.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Mark {
     id: u64,
     at: u64,
 }
 
-/// See the module's text. Times are microseconds since 1970, by the clock that never jumps.
+/// The arrival time samples. Times are microseconds since 1970, advanced by the monotonic clock.
 #[derive(Debug)]
 pub(crate) struct Ages {
     marks: Vec<Mark>,
     thin_at: usize,
-    /// The start, by both clocks.
+    /// The start time by the wall clock. `instant` is the same moment by the monotonic clock.
     wall: u64,
     instant: Instant,
     kept: u64,
@@ -51,7 +51,7 @@ impl Ages {
         self.wall.saturating_add(u64::try_from(passed.as_micros()).unwrap_or(u64::MAX))
     }
 
-    /// A message came.
+    /// Records the arrival of a message.
     pub(crate) fn came(&mut self, now: Now, id: Id) {
         let at = self.time(now.instant);
         if self.marks.last().is_some_and(|last| last.at >= at) {
@@ -64,14 +64,14 @@ impl Ages {
         }
     }
 
-    /// Microseconds since a message came; none if that was before the first mark.
+    /// Returns a message's age in microseconds, or `None` if it arrived before the first sample.
     pub(crate) fn age(&self, now: Now, id: Id) -> Option<u64> {
         let behind = self.marks.partition_point(|mark| mark.id <= id.as_u64());
         let mark = self.marks.get(behind.checked_sub(1)?)?;
         Some(self.time(now.instant).saturating_sub(mark.at))
     }
 
-    /// The record for the store, if it is time for one: version, then id and time of each mark.
+    /// Returns the record to store, if one is due. It holds the version, then the id and time of each sample.
     pub(crate) fn record(&mut self, now: Now) -> Option<Vec<u8>> {
         let at = self.time(now.instant);
         let newest = self.marks.last().map_or(0, |mark| mark.at);
@@ -84,7 +84,8 @@ impl Ages {
         Some(std::iter::once(VERSION).chain(numbers.flat_map(u64::to_le_bytes)).collect())
     }
 
-    /// Takes over what an earlier start has kept. Marks that a clock has set behind now are of no use.
+    /// Loads the samples of an earlier run. Samples that are in the future, because the clock was set back,
+    /// are discarded.
     pub(crate) fn recover(&mut self, key: &[u8], value: &Bytes) -> Result<(), RecordError> {
         let key = || String::from_utf8_lossy(key).into_owned();
         match value.split_first() {
@@ -105,7 +106,7 @@ impl Ages {
     }
 }
 
-/// The marks without those whose neighbours are near to each other.
+/// Returns the samples without those whose neighbours are close together.
 fn thinned(marks: &[Mark], now: u64, precision: u64) -> Vec<Mark> {
     let mut kept: Vec<Mark> = Vec::new();
     for (at, mark) in marks.iter().enumerate().rev() {
@@ -134,7 +135,7 @@ mod tests {
         let start = Now { wall_ms: 1_735_689_600_000, instant: Instant::now() };
         let later = |us: u64| Now { instant: start.instant + Duration::from_micros(us), ..start };
         let mut ages = Ages::new(start);
-        // One each 700 microseconds, for a minute and a half.
+        // One message every 700 microseconds, for a minute and a half.
         let at = |number: u64| number * 700;
         for number in 1..=130_000 {
             ages.came(later(at(number)), Id::new(1, number));

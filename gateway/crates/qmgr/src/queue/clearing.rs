@@ -1,9 +1,11 @@
-//! CLEAR QLOCAL, and the messages of queues that are deleted: as many as there are, in bounded steps (store.md#checkpoints-and-compaction).
+//! Deletes the messages of a cleared (CLEAR QLOCAL) or deleted queue in bounded steps, however many there are
+//! (store.md#checkpoints-and-compaction).
 //!
-//! What is cleared leaves its queue at once and as a whole: from then on nobody sees it and it counts nowhere. What one
-//! step cannot kill is collected by the next ones. For that, "cleared up to this id" is durable first, and goes with
-//! the last step; so a restart goes on, and what is put meanwhile is not touched. Both commands are refused while a
-//! unit of work or a lock holds anything of the queue, therefore there are no exceptions to write down.
+//! All cleared messages leave their queue at once, and are then neither visible nor counted. Those that one
+//! step cannot delete are left to later steps. A "cleared up to this id" record is written first and removed
+//! by the last step, so a restart resumes the work and messages put in the meantime are unaffected. Both
+//! commands are refused while a unit of work or a lock holds a message of the queue, so the record needs no
+//! list of exceptions.
 
 use std::collections::BTreeMap;
 
@@ -20,16 +22,17 @@ use crate::queue::bury;
 use crate::queue::index::{Entry, Index, Key};
 use crate::queue::special::Specials;
 
-/// What is still to be collected, by the number of the queue, which is never given to another one.
+/// Cleared messages that await deletion, by queue number. Queue numbers are never reused.
 #[derive(Debug, Default)]
 pub(crate) struct Clearing(BTreeMap<u64, Backlog>);
 
-/// Messages of one queue.
+/// The cleared messages of one queue.
 #[derive(Debug, Default)]
 struct Backlog {
-    /// Whether keyed state speaks of it: not for temporary dynamic queues, whose messages die with the process.
+    /// Whether a clearing record is stored. Temporary dynamic queues have none, because their messages do not
+    /// survive a restart.
     recorded: bool,
-    /// One for each command.
+    /// One index for each command that cleared the queue.
     indexes: Vec<Index>,
 }
 
@@ -38,7 +41,7 @@ impl Clearing {
         self.0.is_empty()
     }
 
-    /// A message that was being cleared when the process ended.
+    /// Adds a recovered message that was being cleared when the process stopped.
     pub(crate) fn recover(&mut self, number: u64, priority: u8, order: u64, entry: Entry) {
         let backlog = self.0.entry(number).or_default();
         backlog.recorded = true;
@@ -54,10 +57,10 @@ impl Clearing {
         self.0.contains_key(&number)
     }
 
-    /// The message lies elsewhere now. Says whether it is here.
+    /// Updates a message's location after compaction. Returns `true` if the message was found.
     pub(crate) fn set_place(&mut self, moved: &Moved) -> bool {
         let Some(backlog) = self.0.get_mut(&moved.owner.0) else { return false };
-        // The order that the queue had when it was cleared need not be the one that it has now.
+        // The queue may have been in FIFO or priority order when it was cleared, so try both keys.
         let keys = [0, 9 - moved.priority.min(9)].map(|class| Key { class, order: moved.order });
         let mut indexes = backlog.indexes.iter_mut();
         indexes.any(|index| keys.iter().any(|key| index.set_place(*key, moved.id, moved.to)))
@@ -70,7 +73,8 @@ impl Clearing {
         backlog.indexes.push(index);
     }
 
-    /// The next step: what it kills, and what is no longer to be remembered.
+    /// Returns the commit for the next step. It deletes up to `messages_max` messages, and the clearing
+    /// record once a queue is finished.
     fn step(&mut self, messages_max: usize, specials: &mut Specials) -> Commit {
         let mut commit = Commit::default();
         let Some(mut first) = self.0.first_entry() else { return commit };
@@ -99,17 +103,18 @@ impl Clearing {
     }
 }
 
-/// The version of the record that a queue is being cleared.
+/// The format version of the clearing record.
 const VERSION: u8 = 1;
 
-/// Up to which id a queue was cleared, as keyed state: version and id. Later versions may append.
+/// Encodes the clearing record: the version, then the id up to which the queue was cleared. Later releases
+/// may append fields.
 pub(crate) fn encode(up_to: Id) -> Bytes {
     let mut value = vec![VERSION];
     value.extend(up_to.as_u64().to_le_bytes());
     value.into()
 }
 
-/// The other way round.
+/// Decodes a clearing record.
 pub(crate) fn decode(key: &[u8], value: &[u8]) -> Result<Id, RecordError> {
     let key = || String::from_utf8_lossy(key).into_owned();
     if let Some(version) = value.first().copied().filter(|version| *version != VERSION) {
@@ -121,8 +126,8 @@ pub(crate) fn decode(key: &[u8], value: &[u8]) -> Result<Id, RecordError> {
 }
 
 impl QueueManager {
-    /// CLEAR QLOCAL: the queue is empty at once, for everybody. Refused while somebody has it open, or holds messages
-    /// of it (AMQ8148).
+    /// Runs CLEAR QLOCAL, which empties the queue immediately. Fails with AMQ8148 if the queue is open or any
+    /// of its messages are held.
     pub fn clear(
         &mut self,
         now: Now,
@@ -136,10 +141,10 @@ impl QueueManager {
         if self.is_in_use(number) {
             return Err(Refusal::InUse { name });
         }
-        // The highest id there is: no message of this start is newer, and those of earlier ones are older.
+        // This id is at least as high as that of any message from this run or an earlier one.
         let up_to = self.highest_id.max(Id::new(batch.start(), 0));
         self.undelay_all(number);
-        // Of an empty queue nothing is written, and nobody may wait for that.
+        // Clearing an empty queue writes nothing, so no reply may wait for this batch.
         if let Some(local) = self.directory.local_mut(number).filter(|local| local.index.len() > 0) {
             local.changed = batch.position();
             let index = std::mem::take(&mut local.index);
@@ -151,13 +156,14 @@ impl QueueManager {
         Ok(())
     }
 
-    /// Messages that are cleared already, and still in the store.
+    /// Returns the number of cleared messages that are still in the store.
     pub fn clearing(&self) -> u64 {
         self.clearing.messages()
     }
 
-    /// Messages that left their queue die: now if they are few, else step by step. `up_to` is up to which id all
-    /// messages of the queue are gone; none if no restart will find any of them.
+    /// Deletes the messages in `index`, immediately if there are few and otherwise in steps. `up_to` is the
+    /// id up to which all of the queue's messages are deleted, or `None` if none of them would survive a
+    /// restart.
     pub(crate) fn discard(
         &mut self,
         now: Now,
@@ -181,7 +187,7 @@ impl QueueManager {
         self.clear_at = Some(now.instant);
     }
 
-    /// One step.
+    /// Runs one deletion step, and schedules the next if messages remain.
     pub(crate) fn clear_some(&mut self, now: Now, batch: &mut Batch) {
         let messages_max = self.settings.limits.clear_messages_max.max(1);
         batch.commit(self.clearing.step(messages_max, &mut self.specials));

@@ -1,5 +1,5 @@
-//! Delivery delay. A delayed message belongs to its target queue and counts towards its depth, but stays out of the index until
-//! it is due. Its time is stored with it (`special`), so a restart keeps it.
+//! Delivery delay. A delayed message belongs to its target queue and counts towards its depth, but stays out
+//! of the index until it is due. Its due time is stored with it (see `special`), so it survives a restart.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -10,17 +10,17 @@ use crate::manager::QueueManager;
 use crate::mqi::verb::{Effect, Now};
 use crate::queue::held::Held;
 
-/// Messages that are released in one step.
+/// The maximum number of messages to release in one step.
 const RELEASES_MAX: usize = 1_000;
-/// Due times are wall clock times, and that clock may jump, so they are checked at least this often.
+/// The maximum interval between checks, in milliseconds. Due times use the wall clock, which may jump.
 const CHECK_MS_MAX: u64 = 1_000;
 
-/// The delayed messages, which are in the table of held ones.
+/// The schedule of delayed messages. The messages themselves are in the table of held messages.
 #[derive(Debug, Default)]
 pub(crate) struct Delayed {
-    /// Due time in wall clock milliseconds, and message.
+    /// Pairs of due time, in wall clock milliseconds, and message id.
     by_time: BTreeSet<(u64, Id)>,
-    /// When to check next.
+    /// The time of the next check.
     pub(crate) at: Option<Instant>,
 }
 
@@ -32,7 +32,7 @@ impl Delayed {
 }
 
 impl QueueManager {
-    /// Holds a committed or recovered message back until this time.
+    /// Holds back a committed or recovered message until `due_ms`.
     pub(crate) fn delay(&mut self, now: Now, held: Held, due_ms: u64) {
         let Some(local) = self.directory.local_mut(held.queue) else { return };
         local.delayed += 1;
@@ -40,7 +40,7 @@ impl QueueManager {
         self.delayed.schedule(now);
     }
 
-    /// Makes the messages that are due available, and triggers as if they had been put now.
+    /// Makes the due messages available, and evaluates triggers as if they had just been put.
     pub(crate) fn release_due(&mut self, now: Now, batch: &mut Batch, out: &mut Vec<Effect>) {
         let mut placed = Vec::new();
         for _ in 0..RELEASES_MAX {

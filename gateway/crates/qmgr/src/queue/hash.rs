@@ -1,4 +1,5 @@
-//! Keyed 64-bit hashes of ids, for the index. They are stored on disk, so the algorithm must remain SipHash-2-4.
+//! Keyed 64-bit hashes of ids, for the index. They are stored on disk, so the algorithm must remain
+//! SipHash-2-4.
 
 use siphasher::sip::SipHasher24;
 
@@ -11,7 +12,8 @@ pub(crate) fn hash(key: [u64; 2], bytes: &[u8]) -> u64 {
 mod tests {
     use super::*;
 
-    /// From the appendix of the paper: key 00..0f, message 00..0e; and the first of the authors' vectors.
+    /// Checks the vector in the appendix of the SipHash paper (key 00..0f, message 00..0e), and the first of
+    /// the authors' reference vectors.
     #[test]
     fn published_vectors() {
         let key = [0x0706_0504_0302_0100, 0x0f0e_0d0c_0b0a_0908];

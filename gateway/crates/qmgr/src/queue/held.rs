@@ -1,8 +1,8 @@
-//! Messages that are off their queues, with the one who holds them: got in a unit of work, locked by the owner, or put
-//! and not committed.
+//! Messages that are held outside their queue's index: retrieved in a unit of work, locked by the gateway, or
+//! put and not yet committed.
 //!
-//! All of them are in one table by id, and who holds them keeps ids only: so a message that compaction moves is found
-//! at once, whoever has it.
+//! They are all in one table keyed by id, and their holders keep only the ids. A message that compaction
+//! moves can therefore be found directly, regardless of its holder.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use store::{Id, Place, UnitId};
 use crate::mqi::connection::Unit;
 use crate::queue::index::{Entry, Key};
 
-/// A message that is off its queue.
+/// A message that is held outside its queue's index.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Held {
     pub(crate) queue: u64,
@@ -19,7 +19,7 @@ pub(crate) struct Held {
     pub(crate) entry: Entry,
 }
 
-/// A unit of work that ends: what it held.
+/// The messages of a unit of work that is being committed or backed out.
 #[derive(Debug, Default)]
 pub(crate) struct Ended {
     pub(crate) id: Option<UnitId>,
@@ -27,12 +27,12 @@ pub(crate) struct Ended {
     pub(crate) gets: Vec<Held>,
 }
 
-/// Every message that is held.
+/// All held messages, by id.
 #[derive(Debug, Default)]
 pub(crate) struct Table(BTreeMap<Id, Held>);
 
 impl Table {
-    /// Takes a message in. What comes back is for the one who holds it.
+    /// Adds a message, and returns the id for its holder to keep.
     pub(crate) fn add(&mut self, held: Held) -> Id {
         self.0.insert(held.entry.id, held);
         held.entry.id
@@ -42,7 +42,7 @@ impl Table {
         self.0.get(&id)
     }
 
-    /// Nobody holds the message any more.
+    /// Removes and returns a message.
     pub(crate) fn take(&mut self, id: Id) -> Option<Held> {
         self.0.remove(&id)
     }
@@ -51,13 +51,14 @@ impl Table {
         ids.into_iter().filter_map(|id| self.take(id)).collect()
     }
 
-    /// Takes all that a unit holds. A message that is among both its puts and its gets is returned as a put.
+    /// Removes and returns all messages of a unit. A message that is among both its puts and its gets is
+    /// returned as a put.
     pub(crate) fn end(&mut self, unit: Unit) -> Ended {
         let Unit { id, puts, gets, .. } = unit;
         Ended { id, puts: self.take_all(puts), gets: self.take_all(gets) }
     }
 
-    /// The message lies elsewhere now. Says whether it is held.
+    /// Updates a message's location after compaction. Returns `true` if the message was found.
     pub(crate) fn set_place(&mut self, id: Id, place: Place) -> bool {
         let Some(held) = self.0.get_mut(&id) else { return false };
         held.entry.place = place;

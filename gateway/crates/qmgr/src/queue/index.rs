@@ -1,12 +1,13 @@
-//! The messages of a queue that can be had now, in the order in which they are had.
+//! The index of a queue's available messages, in delivery order.
 //!
-//! A message that is locked (got in a unit of work, or by the gateway) or not committed is not in here: it is with
-//! the one who holds it, together with its key, and comes back to its place. So nothing is ever stepped over.
+//! Uncommitted and locked messages (retrieved in a unit of work, or by the gateway) are not in the index, so
+//! a search never has to skip them. Their holder keeps their keys, so that they can return to their
+//! positions.
 //!
-//! A message takes little more than its [`Entry`], 56 bytes; one that can expire stands by its time as well. Indexes by
-//! MsgId and CorrelId are made when somebody first gets by them from a queue that is not short, and dropped when the
-//! queue is empty. Messages in groups stand by their place there as well; beside them the others are told apart only
-//! when somebody first gets by such a place.
+//! A message costs little more than its 56-byte [`Entry`]. One that can expire is also indexed by expiry
+//! time. The MsgId and CorrelId indexes are built on the first get by id from a long queue, and dropped when
+//! the queue is empty. Messages in groups are also indexed by group position. The set of ungrouped messages
+//! is built on the first get that needs it.
 
 mod chunks;
 mod groups;
@@ -22,8 +23,8 @@ use self::groups::Groups;
 pub(crate) use self::groups::{Member, Ready, Spot};
 use crate::queue::special::Special;
 
-/// The place of a message in its queue: class (0 is got first; 9 minus the priority, or 0 on a FIFO queue), then
-/// the order key of the store.
+/// The position of a message in its queue: first its class, then the store's order key. The class is 9 minus
+/// the priority, or 0 on a FIFO queue. Class 0 is delivered first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Key {
     pub(crate) class: u8,
@@ -31,7 +32,7 @@ pub(crate) struct Key {
 }
 
 impl Key {
-    /// The place in front of this one.
+    /// Returns the key immediately before this one.
     pub(crate) fn before(self) -> Option<Self> {
         match (self.class, self.order) {
             (0, 0) => None,
@@ -41,42 +42,42 @@ impl Key {
     }
 }
 
-/// What is known of a message.
+/// The in-memory metadata of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) id: Id,
-    /// Wall clock milliseconds; 0 is never.
+    /// The expiry time in wall clock milliseconds, or 0 for never.
     pub(crate) expiry_ms: u64,
-    /// Hashes of MsgId and CorrelId.
+    /// The hashes of MsgId and CorrelId.
     pub(crate) tags: [u64; 2],
     pub(crate) place: Place,
     pub(crate) body_length: u32,
-    /// The batch of this start that made it real, for answers that say it is there; 0: long durable.
-    /// [`Entry::LATE`]: a batch with a larger number.
+    /// The number of the batch that committed the message in this run. Replies that reveal the message wait
+    /// for that batch. 0 means that no wait is needed, and [`Entry::LATE`] that the number does not fit.
     pub(crate) batch: u32,
     pub(crate) backouts: u16,
     pub(crate) priority: u8,
     pub(crate) flags: Flags,
 }
 
-/// What is known of a message by a bit each, so that an entry stays small.
+/// The boolean attributes of a message, packed to keep an entry small.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Flags(u8);
 
 impl Flags {
-    /// It survives a restart.
+    /// The message is persistent.
     pub(crate) const PERSISTENT: Self = Self(1);
-    /// There is more to know about it: see [`crate::queue::special`].
+    /// The message has further attributes. See [`crate::queue::special`].
     pub(crate) const SPECIAL: Self = Self(2);
-    /// A report is wanted when it is got for good (COD).
+    /// The message requests a report when it is consumed (COD).
     pub(crate) const COD: Self = Self(4);
-    /// A report is wanted when it expires.
+    /// The message requests a report when it expires.
     pub(crate) const EXPIRATION: Self = Self(8);
-    /// It is in a group, or a segment.
+    /// The message is in a group, or is a segment.
     pub(crate) const GROUPED: Self = Self(16);
-    /// Its data begins with message properties.
+    /// The data starts with message properties.
     pub(crate) const PROPERTIES: Self = Self(32);
-    /// It is not persistent, but survives a restart if the store has it: NPMCLASS(HIGH).
+    /// The message is not persistent, but survives a restart if it reached the store (NPMCLASS(HIGH)).
     pub(crate) const KEPT: Self = Self(64);
 
     pub(crate) fn contains(self, other: Self) -> bool {
@@ -97,7 +98,8 @@ impl Entry {
         self.flags.contains(Flags::PERSISTENT)
     }
 
-    /// It is there again after a restart: so its end has to be on disk before anybody hears of it.
+    /// Returns `true` if the message survives a restart. Its deletion must then be durable before it is
+    /// reported.
     pub(crate) fn survives(&self) -> bool {
         self.persistent() || self.flags.contains(Flags::KEPT)
     }
@@ -107,20 +109,20 @@ impl Entry {
     }
 }
 
-/// Which messages are wanted, by one thing: what somebody waits for.
+/// A simplified match criterion, under which waiting gets are indexed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Select {
     Any,
     MsgId(u64),
     CorrelId(u64),
     Both(u64, u64),
-    /// By token, which says the place.
+    /// A match by message token, which encodes the key.
     At(Key),
     Group(GroupId),
 }
 
 impl Select {
-    /// Every selection that the message fits.
+    /// Returns every criterion that the message matches.
     pub(crate) fn all_of(key: Key, entry: &Entry, group_id: Option<GroupId>) -> impl Iterator<Item = Self> {
         let [msg_id, correl_id] = entry.tags;
         let always = [
@@ -134,31 +136,31 @@ impl Select {
     }
 }
 
-/// Which messages are wanted, in full.
+/// The complete match criteria of a get.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Want {
-    /// By token, which says the place.
+    /// The key encoded in the requested message token.
     pub(crate) at: Option<Key>,
-    /// Hashes of MsgId and CorrelId.
+    /// The hash of the requested MsgId. `correl_id` is also a hash.
     pub(crate) msg_id: Option<u64>,
     pub(crate) correl_id: Option<u64>,
     pub(crate) group_id: Option<GroupId>,
     pub(crate) seq_number: Option<i32>,
     pub(crate) offset: Option<i32>,
-    /// What must be there beside it.
+    /// The required completeness of the message's group or logical message.
     pub(crate) ready: Option<Ready>,
 }
 
 impl Want {
-    /// Exactly this message of a group.
+    /// Returns criteria that match exactly this position in a group.
     pub(crate) fn spot(spot: Spot) -> Self {
         let Spot { group_id, seq_number, offset } = spot;
         let (seq_number, offset) = (Some(seq_number), Some(offset));
         Self { group_id: Some(group_id), seq_number, offset, ..Self::default() }
     }
 
-    /// What a message that comes must be, so that it is worth while to look; and whether that is all that is wanted:
-    /// else what can be had then need not be the message that came.
+    /// Returns the criterion that a new message must match to be worth a search, and whether that criterion
+    /// is exact. If it is not, the message that becomes eligible need not be the new one.
     pub(crate) fn select(&self) -> (Select, bool) {
         let rest = self.seq_number.is_some() || self.offset.is_some() || self.ready.is_some();
         match (self.at, self.msg_id, self.correl_id, self.group_id) {
@@ -182,21 +184,21 @@ impl Want {
     }
 }
 
-/// Messages up to which a match looks at each.
+/// The maximum queue length at which matching uses a linear search.
 const SHORT: usize = 64;
 
-/// See the module's text.
+/// The available messages of one queue.
 #[derive(Debug, Default)]
 pub(crate) struct Index {
-    /// Those that have messages, in the order in which they are got.
+    /// The non-empty classes, in delivery order.
     classes: Vec<(u8, Chunks)>,
     count: usize,
     by_msg_id: Option<BTreeSet<(u64, Key)>>,
     by_correl_id: Option<BTreeSet<(u64, Key)>>,
     groups: Groups,
-    /// Those that are not in `groups`, while somebody gets by what those are.
+    /// The messages that are not in `groups`. Built only when a get needs it.
     plain: Option<BTreeSet<Key>>,
-    /// Entries looked at, ever: what a test counts instead of time.
+    /// The total number of entries visited. Tests check this instead of elapsed time.
     pub(crate) steps: u64,
 }
 
@@ -205,22 +207,22 @@ impl Index {
         self.count
     }
 
-    /// The id of the message that came first, wherever it stands.
+    /// Returns the id of the oldest message of any priority.
     pub(crate) fn oldest(&self) -> Option<Id> {
         self.classes.iter().filter_map(|(_, class)| Some(class.behind(None).next()?.1.id)).min()
     }
 
-    /// How many there are of this class and those before it.
+    /// Returns the number of messages in classes up to and including `class`.
     pub(crate) fn len_up_to(&self, class: u8) -> usize {
         self.classes.iter().take_while(|(other, _)| *other <= class).map(|(_, entries)| entries.len()).sum()
     }
 
-    /// When the first of them expires.
+    /// Returns the earliest expiry time of any message.
     pub(crate) fn first_expiry(&self) -> Option<u64> {
         self.classes.iter().filter_map(|(_, class)| class.first_expiry()).min()
     }
 
-    /// Those that have expired, up to so many.
+    /// Returns the keys of up to `messages_max` expired messages.
     pub(crate) fn expired(&self, wall_ms: u64, messages_max: usize) -> Vec<Key> {
         let of_class = |(class, entries): &(u8, Chunks)| {
             let class = *class;
@@ -237,7 +239,8 @@ impl Index {
         self.class(key.class)?.get(key.order)
     }
 
-    /// The message at this place in the order, if it is this one, lies elsewhere now. Says whether it is here.
+    /// Updates the location of the message at `key` after compaction. Returns `false` if no message with this
+    /// id is at `key`.
     pub(crate) fn set_place(&mut self, key: Key, id: Id, place: Place) -> bool {
         let class = self.class_mut(key.class);
         let Some(entry) = class.and_then(|class| class.get_mut(key.order)).filter(|entry| entry.id == id)
@@ -248,7 +251,7 @@ impl Index {
         true
     }
 
-    /// Adds a message; with what is special about it, if its entry says that something is.
+    /// Inserts a message. `special` holds its special attributes, if the entry is flagged as having any.
     pub(crate) fn insert(&mut self, key: Key, entry: Entry, special: Option<&Special>) {
         let at = self.classes.partition_point(|(class, _)| *class < key.class);
         if self.classes.get(at).is_none_or(|(class, _)| *class != key.class) {
@@ -286,7 +289,7 @@ impl Index {
         Some(entry)
     }
 
-    /// An entry is no longer among those in order.
+    /// Updates the count and the secondary indexes after an entry was removed.
     fn left(&mut self, key: Key, entry: &Entry) {
         self.count -= 1;
         if self.count == 0 {
@@ -306,17 +309,17 @@ impl Index {
         }
     }
 
-    /// Where a message belongs, if it is in a group or a segment.
+    /// Returns the group position and metadata of a message that is in a group or is a segment.
     pub(crate) fn member(&self, key: Key) -> Option<(Spot, Member)> {
         self.groups.member(key)
     }
 
-    /// The place of the segment behind that one.
+    /// Returns the offset of the segment that follows the given one.
     pub(crate) fn next_offset(&self, spot: Spot, member: Member) -> i32 {
         self.groups.next_offset(spot, member)
     }
 
-    /// The segments behind the first one of a logical message; none if one is missing.
+    /// Returns the segments after the first one of a logical message, or `None` if any is missing.
     pub(crate) fn rest_of_message(&self, head: Key) -> Option<Vec<Key>> {
         match self.groups.member(head) {
             Some((spot, _)) if spot.offset == 0 => self.groups.whole(head).map(|mut keys| {
@@ -336,25 +339,25 @@ impl Index {
         self.classes.iter_mut().find(|(other, _)| *other == class).map(|(_, chunks)| chunks)
     }
 
-    /// Takes the first messages, up to so many.
+    /// Removes and returns up to `messages_max` messages from the head of the queue.
     pub(crate) fn take_first(&mut self, messages_max: usize) -> Vec<Entry> {
         let keys: Vec<Key> = self.behind(None).take(messages_max).map(|(key, _)| key).collect();
         keys.into_iter().filter_map(|key| self.remove(key)).collect()
     }
 
-    /// Drops the indexes by MsgId and CorrelId: nobody will ask for them.
+    /// Drops the secondary indexes that are built on demand.
     pub(crate) fn forget_matches(&mut self) {
         (self.by_msg_id, self.by_correl_id, self.plain) = (None, None, None);
     }
 
-    /// As [`Self::forget_matches`], and nobody will ask for places in groups either.
+    /// Like [`Self::forget_matches`], but also drops the group index.
     pub(crate) fn forget_all(&mut self) {
         self.forget_matches();
         self.groups = Groups::default();
     }
 
-    /// The first message behind `after` that fits and has not expired. Those found expired are put into `expired`
-    /// and are to be removed.
+    /// Returns the first unexpired message after `after` that matches `want`. Expired messages found on the
+    /// way are added to `expired`, and the caller must remove them.
     pub(crate) fn find(
         &mut self,
         want: &Want,
@@ -374,7 +377,7 @@ impl Index {
         }
     }
 
-    /// Whether the message at this place is wanted.
+    /// Returns `true` if the message at `key` matches `want`.
     pub(crate) fn fits(&self, want: &Want, key: Key, entry: &Entry) -> bool {
         want.at.is_none_or(|at| at == key) && want.tags_fit(entry) && self.group_fits(want, key)
     }
@@ -391,7 +394,7 @@ impl Index {
             && want.ready.is_none_or(|ready| found.is_none() || self.groups.is_ready(key, ready))
     }
 
-    /// The first message behind `after` that fits, expired or not.
+    /// Returns the first message after `after` that matches `want`, even if it has expired.
     pub(crate) fn next(&mut self, want: &Want, after: Option<Key>) -> Option<Key> {
         if let Some(key) = want.at {
             let behind = after.is_none_or(|after| after < key);
@@ -423,10 +426,10 @@ impl Index {
         }
     }
 
-    /// The next message that may be wanted, by the index that says most.
+    /// Returns the next message that may match, using the most selective index.
     fn candidate(&mut self, want: &Want, after: Option<Key>) -> Option<Key> {
         match *want {
-            // MsgIds are unique in all likelihood, CorrelIds need not be.
+            // Prefer the MsgId, which is almost always unique. CorrelIds need not be.
             Want { msg_id: Some(tag), .. } => after_tag(self.tagged(0), tag, after).next(),
             Want { correl_id: Some(tag), .. } => after_tag(self.tagged(1), tag, after).next(),
             Want { group_id: Some(group_id), seq_number: Some(seq_number), offset: Some(offset), .. } => {
@@ -435,7 +438,7 @@ impl Index {
             Want { group_id: Some(group_id), .. } => self.groups.next_of(group_id, after),
             Want { seq_number, offset, ready, .. } => {
                 let grouped = self.groups.next_ready(ready, after);
-                // One that is in no group is the first of one for itself.
+                // An ungrouped message counts as the first message of its own group.
                 let alone = seq_number.is_none_or(|number| number == 1) && offset.is_none_or(|at| at == 0);
                 let plain = if alone { self.next_plain(after) } else { None };
                 [grouped, plain].into_iter().flatten().min()
@@ -443,7 +446,7 @@ impl Index {
         }
     }
 
-    /// The next message that is in no group.
+    /// Returns the next ungrouped message.
     fn next_plain(&mut self, after: Option<Key>) -> Option<Key> {
         if self.groups.is_empty() {
             return self.behind(after).next().map(|(key, _)| key);
@@ -456,7 +459,7 @@ impl Index {
         groups::behind(self.plain.as_ref()?, after)
     }
 
-    /// Everything behind `after`, in order.
+    /// Iterates over the messages after `after`, in order.
     pub(crate) fn behind(&self, after: Option<Key>) -> impl Iterator<Item = (Key, &Entry)> {
         let first = after.map_or(0, |key| key.class);
         let classes = self.classes.iter().filter(move |(class, _)| *class >= first);
@@ -467,7 +470,7 @@ impl Index {
         })
     }
 
-    /// The index by one of the tags, made now if it is not there.
+    /// Returns the index by MsgId (`tag` 0) or CorrelId (`tag` 1), building it if necessary.
     fn tagged(&mut self, tag: usize) -> &BTreeSet<(u64, Key)> {
         let missing = if tag == 0 { self.by_msg_id.is_none() } else { self.by_correl_id.is_none() };
         let made = missing.then(|| {

@@ -1,22 +1,24 @@
-//! Compaction: where a message lies now.
+//! Updates the locations of messages that compaction has moved.
 
 use store::{Id, Moved, Place};
 
 use crate::manager::QueueManager;
 
 impl QueueManager {
-    /// Where a message lies whose record has to be read first ([`Reply::ReadFirst`](crate::Reply::ReadFirst),
-    /// [`Effect::ReadExpired`](crate::Effect::ReadExpired)), and the bytes of its data. None: nobody waits for it any
-    /// more. Who reads later than it was told asks again, since it may have been moved.
+    /// Returns the current location and data length of a message whose record must be read
+    /// ([`Reply::ReadFirst`](crate::Reply::ReadFirst), [`Effect::ReadExpired`](crate::Effect::ReadExpired)),
+    /// or `None` if the read is no longer needed. A caller that defers the read must call this first, because
+    /// compaction may have moved the record.
     pub fn lies(&self, id: Id) -> Option<(Place, u32)> {
         let held = self.held.get(id).map(|held| &held.entry);
         held.or_else(|| self.expired.unread(id)).map(|entry| (entry.place, entry.body_length))
     }
 
-    /// A message was written again at another place. Says whether the old one is kept nowhere any more. Answers that
-    /// were given before may still name it: they are read as they are.
+    /// Records that compaction has rewritten a message at a new location. Returns `true` if the queue manager
+    /// holds no reference to the old location. Earlier replies may still refer to the old location, and are
+    /// read from there.
     ///
-    /// Wherever a message can be, it is found by its key or its id, never by a walk.
+    /// The message is always looked up by key or id, never by a linear search.
     pub fn moved(&mut self, moved: &Moved) -> bool {
         if let Some(object) = self.directory.get_mut(moved.owner.0) {
             let key = object.key(moved.priority, moved.order);
@@ -25,7 +27,7 @@ impl QueueManager {
                 return true;
             }
         }
-        // An id that is nowhere is of a message that is no more: nobody keeps its old place either.
+        // If the id is not found, the message has been deleted, so nothing refers to its old location either.
         let _ = self.held.set_place(moved.id, moved.to)
             || self.expired.set_place(moved.id, moved.to)
             || self.clearing.set_place(moved);

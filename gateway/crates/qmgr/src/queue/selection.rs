@@ -1,4 +1,5 @@
-//! What a handle with a selector knows about the messages of its queue, so that it examines each of them only once.
+//! Caches a handle's selector results for the messages of its queue, so that each message is examined only
+//! once.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -6,23 +7,24 @@ use std::sync::Arc;
 use crate::queue::index::{Index, Key, Want};
 use crate::selector::MessageSelector;
 
-/// The priority classes of [`Key`].
+/// The number of priority classes in a [`Key`].
 const CLASSES: usize = 10;
 
 /// A selector and its results. A message at or before `reached` that is in neither set does not match.
 #[derive(Debug)]
 pub(crate) struct Selection {
     pub(crate) selector: Arc<MessageSelector>,
-    /// The identifiers that the selector requires. Only messages with them are examined.
+    /// The ids that the selector requires. Only messages with these ids are examined.
     pub(crate) ids: Want,
-    /// For each class, the order of the last message that was given to a scan.
+    /// For each class, the order key of the last message that was passed to a scan.
     reached: [Option<u64>; CLASSES],
-    /// Messages that are being scanned, or that were committed or backed out after the scan had passed their place.
+    /// Messages that are being scanned, or that were committed or backed out after the scan had passed their
+    /// position.
     unknown: BTreeSet<Key>,
     matching: BTreeSet<Key>,
 }
 
-/// The first place at which a message may match.
+/// The first position at which a message may match.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Possible {
     pub(crate) key: Key,
@@ -34,7 +36,7 @@ impl Selection {
         Self { selector, ids, reached: [None; CLASSES], unknown: BTreeSet::new(), matching: BTreeSet::new() }
     }
 
-    /// Forgets all results, because the places of the messages have changed.
+    /// Discards all results, because the keys of the messages have changed.
     pub(crate) fn reset(&mut self) {
         *self = Self::new(Arc::clone(&self.selector), self.ids);
     }
@@ -51,7 +53,8 @@ impl Selection {
         self.matching.remove(&key);
     }
 
-    /// Returns the first place from `key` on that is not known to be rejected. It is in the same class.
+    /// Returns the first position at or after `key` that is not known to be rejected. It is in the same class
+    /// as `key`.
     pub(crate) fn possible_from(&self, key: Key) -> Possible {
         let Some(reached) = self.reached(key.class).filter(|reached| key.order <= *reached) else {
             return Possible { key, is_match: false };
@@ -62,7 +65,7 @@ impl Selection {
         Possible { key: matching.min(unknown), is_match: matching < unknown }
     }
 
-    /// Returns the messages to examine next, in queue order, and counts them as being scanned.
+    /// Returns the messages to examine next, in queue order, and marks them as being scanned.
     pub(crate) fn next_to_scan(&mut self, index: &mut Index, messages_max: usize) -> Vec<Key> {
         self.unknown.retain(|key| index.get(*key).is_some());
         let mut keys = Vec::new();

@@ -1,13 +1,21 @@
-//! What few messages have beside their entry in the index: reports that are wanted of them, a place in a group or
-//! in a segmented message, properties in front of their data, a delivery delay. Kept apart, so that all others cost nothing.
+//! Special attributes, which few messages have: requested reports, a position in a group or segmented
+//! message, message properties and a delivery delay. They are kept outside the index entry, so that they cost
+//! other messages nothing.
 //!
-//! For a message that survives a restart it is keyed state, written in the unit that makes the message real and
-//! removed with its death. The record, 11 bytes, or 63 with a group: version (u8, 1), report options (u32), properties
-//! (u32 length, u8 1 if one of them has a name that MQRFH2 readers of old know), group (u8: 0 none, 1 follows): GroupId
-//! (24 bytes), MsgSeqNumber, Offset, MsgFlags, OriginalLength, CodedCharSetId, Encoding, Feedback if it is a report,
-//! else 0 (i32 each). A delayed message has 8 more bytes: its due time (u64, milliseconds since 1970). Little-endian.
-//! What is shorter is damaged, and so is another value where 0 or 1 belongs; what
-//! stands behind it was appended later and is passed over.
+//! For a message that survives a restart, they are stored as keyed state. The record is written in the unit
+//! that commits the message, and deleted with the message. It has 11 bytes, or 63 with a group, and is
+//! little-endian:
+//! - version (u8, 1)
+//! - report options (u32)
+//! - the length of the properties (u32), and whether any has a name that older MQRFH2 readers know (u8: 0
+//!   or 1)
+//! - whether group fields follow (u8: 0 or 1)
+//! - with a group: GroupId (24 bytes), then MsgSeqNumber, Offset, MsgFlags, OriginalLength, CodedCharSetId,
+//!   Encoding and Feedback (i32 each). Feedback is 0 unless the message is a report.
+//! - for a delayed message, 8 more bytes: the due time (u64, milliseconds since 1970)
+//!
+//! A record is corrupt if it is too short or if a flag is neither 0 nor 1. Trailing bytes come from later
+//! releases and are ignored.
 
 use std::collections::BTreeMap;
 
@@ -21,20 +29,20 @@ use crate::mqi::verb::{Now, Properties};
 use crate::object::key;
 use crate::queue::index::{Entry, Flags};
 
-/// See the module's text.
+/// The attributes of a message that are kept outside its index entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Special {
-    /// Of the descriptor, but for reports that there will not be.
+    /// The descriptor's report options, without the reports that will not be generated.
     pub(crate) report: ReportOptions,
-    /// What the data begins with.
+    /// The message properties at the start of the data.
     pub(crate) properties: Properties,
-    /// Where it belongs.
+    /// The group and segment fields, if any.
     pub(crate) group: Option<Grouped>,
-    /// Wall clock milliseconds before which it is not delivered; 0 without a delay.
+    /// The due time in wall clock milliseconds, or 0 if there is no delivery delay.
     pub(crate) due_ms: u64,
 }
 
-/// What the second version of the descriptor says of a message in a group, and of a segment.
+/// The group and segment fields of a version 2 descriptor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Grouped {
     pub(crate) group_id: GroupId,
@@ -42,16 +50,16 @@ pub(crate) struct Grouped {
     pub(crate) offset: i32,
     pub(crate) flags: MessageFlags,
     pub(crate) original_length: i32,
-    /// Segments that differ in these are not put together (2243, 2244).
+    /// Segments that differ in CCSID or encoding are not reassembled (2243, 2244).
     pub(crate) ccsid: Ccsid,
     pub(crate) encoding: Encoding,
-    /// Of a report. Reports on the segments of a message are put together like them, but only those of one kind (IBM MQ
-    /// documentation, "Reports and segmented messages").
+    /// The feedback code, if the message is a report. Reports on segments are reassembled like the segments,
+    /// but only with reports of the same type (IBM MQ documentation, "Reports and segmented messages").
     pub(crate) feedback: Option<Feedback>,
 }
 
 impl Special {
-    /// What is special about a message, if anything is.
+    /// Returns the special attributes of a message, or `None` if it has none.
     pub(crate) fn of(md: &Mqmd, properties: Properties, due_ms: u64) -> Option<Self> {
         let mut report = md.report;
         if !ReportKind::Delivery.is_wanted(md) {
@@ -67,7 +75,7 @@ impl Special {
         (!plain || due_ms > 0).then_some(special)
     }
 
-    /// What the entry says of it.
+    /// Returns the index entry flags that summarize these attributes.
     pub(crate) fn flags(&self) -> Flags {
         Flags::SPECIAL
             .with(Flags::COD, self.report.contains(ReportOptions::COD))
@@ -76,7 +84,7 @@ impl Special {
             .with(Flags::GROUPED, self.group.is_some())
     }
 
-    /// Its record.
+    /// Encodes the attributes as a record.
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(64);
         out.put_u8(VERSION);
@@ -100,7 +108,7 @@ impl Special {
         out.freeze()
     }
 
-    /// What a record says.
+    /// Decodes the attributes from a record.
     pub(crate) fn decode(key: &[u8], value: &[u8]) -> Result<Self, RecordError> {
         let shown = || String::from_utf8_lossy(key).into_owned();
         if let Some(version) = value.first().copied().filter(|version| *version != VERSION) {
@@ -139,7 +147,8 @@ impl Special {
 }
 
 impl Grouped {
-    /// Of a descriptor; none if it is neither in a group nor a segment.
+    /// Extracts the group fields of a descriptor. Returns `None` if it has neither a group id nor group or
+    /// segment flags.
     pub(crate) fn of(md: &Mqmd) -> Option<Self> {
         let grouped = MessageFlags::SEGMENT
             | MessageFlags::LAST_SEGMENT
@@ -158,8 +167,8 @@ impl Grouped {
         })
     }
 
-    /// Bytes of the message that it stands for: a report has as many as its original had, whatever data it carries
-    /// (IBM MQ reference, OriginalLength).
+    /// Returns the length that the message occupies in its logical message. A report counts with the length
+    /// of its original, whatever data it carries (IBM MQ reference, OriginalLength).
     pub(crate) fn length(&self, body_length: u32) -> u32 {
         let original = u32::try_from(self.original_length).ok();
         original.filter(|_| self.feedback.is_some()).unwrap_or(body_length)
@@ -168,7 +177,7 @@ impl Grouped {
 
 const VERSION: u8 = 1;
 
-/// What is special about which message, wherever the message is: on its queue, held, expired or being cleared.
+/// The special attributes of all messages, whether queued, held, expired or being cleared.
 #[derive(Debug, Default)]
 pub(crate) struct Specials(BTreeMap<Id, Special>);
 
@@ -181,24 +190,24 @@ impl Specials {
         self.0.get(&id)
     }
 
-    /// What is special about a message that has this entry.
+    /// Returns the special attributes of the message with this entry.
     pub(crate) fn of(&self, entry: &Entry) -> Option<&Special> {
         if entry.flags.contains(Flags::SPECIAL) { self.get(entry.id) } else { None }
     }
 
-    /// The due time of a message whose delivery delay is not over.
+    /// Returns the due time of a message whose delivery delay has not passed.
     pub(crate) fn due_after(&self, entry: &Entry, now: Now) -> Option<u64> {
         self.of(entry).map(|special| special.due_ms).filter(|due_ms| *due_ms > now.wall_ms)
     }
 
-    /// The message is gone for good.
+    /// Drops the attributes of a deleted message.
     pub(crate) fn forget(&mut self, entry: &Entry) {
         if entry.flags.contains(Flags::SPECIAL) {
             self.0.remove(&entry.id);
         }
     }
 
-    /// Adds what is known of a message to the commit record that makes it real.
+    /// Adds a message's special attributes to the record that commits it, if the message survives a restart.
     pub(crate) fn write(&self, entry: &Entry, commit: &mut Commit) {
         if !entry.flags.contains(Flags::SPECIAL) || !entry.survives() {
             return;

@@ -1,8 +1,8 @@
-//! Expiry: messages whose time is over go when somebody would get them, and by a sweep in bounded steps.
+//! Message expiry. Expired messages are removed when a get reaches them, and by a sweep in bounded steps.
 //!
-//! The sweep comes by every second while something can expire, since expiry is by the wall clock, which may jump. It
-//! looks only at what has expired: each queue has its messages that can expire by time, and here the queues stand by
-//! the time of their first one.
+//! The sweep runs every second while any message can expire, because expiry uses the wall clock, which may
+//! jump. It visits only expired messages: each queue orders its messages by expiry time, and the sweep orders
+//! the queues by their earliest expiry.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -11,20 +11,20 @@ use crate::manager::QueueManager;
 use crate::mqi::verb::Now;
 use crate::queue::Local;
 
-/// When what expires.
+/// The schedule of the expiry sweep.
 #[derive(Debug, Default)]
 pub(crate) struct Sweep {
-    /// When the sweep goes on; none if nothing can expire.
+    /// The time of the next sweep step, or `None` if no message can expire.
     pub(crate) at: Option<Instant>,
-    /// Queues with messages that can expire, by when the first of them does, or did before it was taken: as
-    /// [`Local::due`].
+    /// The queues with messages that can expire, ordered by [`Local::due`]. The time may be stale if that
+    /// message has since been removed.
     due: BTreeSet<(u64, u64)>,
-    /// Queues and messages looked at, ever: what a test counts instead of time.
+    /// The total number of queues and messages visited. Tests check this instead of elapsed time.
     pub(crate) steps: u64,
 }
 
 impl Sweep {
-    /// A message of the queue expires then.
+    /// Records that a message on the queue expires at `expiry_ms`.
     pub(crate) fn note(&mut self, number: u64, local: &mut Local, expiry_ms: u64) {
         if local.due.is_some_and(|due| due <= expiry_ms) {
             return;
@@ -35,7 +35,7 @@ impl Sweep {
         self.due.insert((expiry_ms, number));
     }
 
-    /// Notes what can expire on a queue, whatever was noted before.
+    /// Recomputes the queue's earliest expiry time from its index.
     pub(crate) fn renote(&mut self, number: u64, local: &mut Local) {
         if let Some(due) = local.due.take() {
             self.due.remove(&(due, number));
@@ -51,7 +51,7 @@ impl QueueManager {
         Duration::from_millis(self.settings.limits.sweep_interval_ms)
     }
 
-    /// A message of a queue expires then; 0 is never.
+    /// Schedules the sweep for a message that expires at `expiry_ms`. 0 means never.
     pub(crate) fn note_expiry(&mut self, now: Now, number: u64, expiry_ms: u64) {
         let Some(local) = self.directory.local_mut(number).filter(|_| expiry_ms != 0) else { return };
         self.sweep.note(number, local, expiry_ms);
@@ -59,8 +59,8 @@ impl QueueManager {
         self.sweep.at.get_or_insert(now.instant + interval);
     }
 
-    /// One step: what has expired, up to so many messages as the limit says. Ends with a time for the next step, if
-    /// there is still something that can expire: at once, if it has already.
+    /// Runs one sweep step, which removes up to `sweep_messages_max` expired messages. Schedules the next
+    /// step if any message can still expire, immediately if one already has.
     pub(crate) fn sweep(&mut self, now: Now) {
         let mut left = self.settings.limits.sweep_messages_max;
         while left > 0
@@ -90,7 +90,7 @@ impl QueueManager {
         });
     }
 
-    /// Sweeps a queue because it is full.
+    /// Removes expired messages from one queue now, for example because it is full.
     pub(crate) fn sweep_queue(&mut self, now: Now, number: u64) {
         if let Some(local) = self.directory.local_mut(number) {
             let keys = local.index.expired(now.wall_ms, self.settings.limits.sweep_messages_max);
@@ -98,7 +98,7 @@ impl QueueManager {
         }
     }
 
-    /// The deaths of the expired are still to be written: soon.
+    /// Schedules an immediate sweep step if deletions of expired messages are pending.
     pub(crate) fn sweep_soon(&mut self, now: Now) {
         if !self.expired.is_empty() {
             self.sweep.at = Some(now.instant);

@@ -1,18 +1,19 @@
-//! Evaluates an expression by the rules of JMS: a missing value makes a result unknown, and comparing unlike types is false.
+//! Evaluates an expression by the rules of JMS: a missing value makes a result unknown, and comparing unlike
+//! types is false.
 
 use std::cmp::Ordering;
 
 use super::fields::Field;
 use super::parse::{Comparison, Expr, Operator};
 
-/// A value. `None` stands for both NULL and unknown.
+/// The value of an expression. `None` represents both NULL and unknown.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Value {
     Bool(bool),
     Integer(i64),
     Float(f64),
     Text(String),
-    /// A byte string, which equals nothing.
+    /// A byte string, which never compares equal to any value.
     Opaque,
 }
 
@@ -62,7 +63,8 @@ impl Expr {
     }
 }
 
-/// AND if `decisive` is false, OR if it is true: one decisive term settles the result, even if others are unknown.
+/// Evaluates AND if `decisive` is false, and OR if it is true. One decisive term settles the result, even if
+/// others are unknown.
 fn decide(decisive: bool, terms: impl Iterator<Item = Option<bool>>) -> Option<bool> {
     let mut result = Some(!decisive);
     for term in terms {
@@ -99,7 +101,8 @@ impl Comparison {
 }
 
 impl Operator {
-    /// Computes as Java does with long and double. An integer division by zero is unknown.
+    /// Applies the operator with the semantics of Java's long and double. An integer division by zero is
+    /// unknown.
     fn apply(self, left: &Value, right: &Value) -> Option<Value> {
         if let (Value::Integer(left), Value::Integer(right)) = (left, right) {
             return Some(Value::Integer(match self {

@@ -1,10 +1,11 @@
-//! The identifiers of selectors, and their values for a message (IBM MQ documentation, "Mapping JMS fields onto IBM MQ fields").
+//! The identifiers of selectors, and their values for a message (IBM MQ documentation, "Mapping JMS fields
+//! onto IBM MQ fields").
 
 use mq_wire::{Described, MessageFlags, Mqmd, Persistence, Properties, PropertyValue};
 
 use super::evaluate::Value;
 
-/// What an identifier refers to.
+/// The header or property that an identifier refers to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Field {
     MessageId,
@@ -53,7 +54,8 @@ const HEADERS: &[(&str, Getter)] = &[
 ];
 
 impl Field {
-    /// Looks up an identifier. IBM's other header names are refused, because as properties they would always be NULL.
+    /// Looks up an identifier. IBM's other header names are refused, because as properties they would always
+    /// be NULL.
     pub(super) fn named(name: &str) -> Option<Self> {
         match (name, HEADERS.iter().position(|(header, _)| *header == name)) {
             (_, Some(index)) => Some(Self::Header(index)),
@@ -64,7 +66,7 @@ impl Field {
         }
     }
 
-    /// Spells an identifier of the form `ID:` and hexadecimal digits as this field's values are spelled.
+    /// Normalizes an id of the form `ID:` plus hexadecimal digits to the format of this field's values.
     pub(super) fn canonical(&self, text: String) -> String {
         let is_id = matches!(self, Self::MessageId | Self::CorrelationId) && hex_id(&text).is_some();
         if is_id { format!("ID:{}", hex::encode(id_bytes(&text))) } else { text }
@@ -79,7 +81,8 @@ impl Fields {
     pub(super) fn get(&self, field: &Field) -> Option<Value> {
         match field {
             Field::MessageId => text(id_text(&self.md.msg_id.0)?),
-            // The sender's string counts only if the CorrelId agrees, so that the index finds every match.
+            // Use the sender's string only if it agrees with the CorrelId, so that the index finds every
+            // match.
             Field::CorrelationId => match self.properties.get("jms.Cid") {
                 Some(PropertyValue::String(id)) if id_bytes(id) == self.md.correl_id.0 => {
                     text(field.canonical(id.clone()))
@@ -106,7 +109,7 @@ impl Fields {
         }
     }
 
-    /// The client writes the numbers of its own folders without a type.
+    /// Returns a property as a number. The JMS client writes the numbers in its own folders without a type.
     fn number(&self, name: &str) -> Option<Value> {
         match self.property(name)? {
             Value::Text(digits) => integer(digits.parse::<i64>().ok()?),
@@ -114,7 +117,7 @@ impl Fields {
         }
     }
 
-    /// PutDate and PutTime in milliseconds since 1970.
+    /// Returns PutDate and PutTime as milliseconds since 1970.
     fn put_time(&self) -> Option<Value> {
         let time = self.md.put_time.to_string();
         let (seconds, hundredths) = time.split_at_checked(6)?;
@@ -124,7 +127,8 @@ impl Fields {
     }
 }
 
-/// The MsgId or CorrelId that JMS stores for a string: the bytes of an `ID:` form, or else the start of the text.
+/// Returns the MsgId or CorrelId that JMS stores for a string: the bytes of an `ID:` form, or else the start
+/// of the text.
 pub(super) fn id_bytes(text: &str) -> [u8; 24] {
     let bytes = hex_id(text).unwrap_or_else(|| text.as_bytes().to_vec());
     std::array::from_fn(|index| bytes.get(index).copied().unwrap_or_default())

@@ -1,6 +1,8 @@
-//! LIKE patterns, matched without backtracking: the parts between `%` have fixed lengths, so the first occurrence of each will do.
+//! LIKE patterns, matched without backtracking. The parts between `%` have fixed lengths, so it is enough to
+//! find the first occurrence of each.
 
-/// The longest part with a `_` between two `%`. Searching for one costs its length for each character of the text.
+/// The maximum length of a part between two `%` that contains `_`. Searching for such a part costs its length
+/// for each character of the text.
 const SEARCHED_CHARS_MAX: usize = 128;
 
 /// The characters between two `%`; `None` is `_`.
@@ -8,12 +10,12 @@ type Part = Vec<Option<char>>;
 
 #[derive(Debug, Clone)]
 pub(super) struct Pattern {
-    /// One more than there are `%`.
+    /// The parts separated by `%`. There is always at least one.
     parts: Vec<Part>,
 }
 
 impl Pattern {
-    /// Parses a pattern. The error says what was expected.
+    /// Parses a pattern. The error describes what was expected.
     pub(super) fn new(text: &str, escape: Option<char>) -> Result<Self, &'static str> {
         let (mut parts, mut part, mut chars) = (Vec::new(), Part::new(), text.chars());
         while let Some(c) = chars.next() {
@@ -43,7 +45,7 @@ impl Pattern {
     }
 }
 
-/// Returns the text after the part, if it starts with it.
+/// Returns the rest of `text` if it starts with `part`.
 fn after<'a>(part: &Part, text: &'a str) -> Option<&'a str> {
     let mut chars = text.chars();
     part.iter().all(|wanted| fits(*wanted, chars.next())).then_some(chars.as_str())

@@ -13,11 +13,12 @@ pub(super) enum Expr {
     Literal(Value),
     Field(Field),
     Not(Box<Expr>),
-    /// Chains are flat, so that a long one does not count as deep.
+    /// Chains of AND and OR are flat, so that a long chain does not count towards the depth limit.
     And(Vec<Expr>),
     Or(Vec<Expr>),
     Compare(Comparison, Box<[Expr; 2]>),
-    /// The value, the lower and the upper bound. NOT BETWEEN is not the negation if the types differ.
+    /// The operands are the value, the lower bound and the upper bound. NOT BETWEEN is not the negation of
+    /// BETWEEN if their types differ.
     Between {
         negated: bool,
         operands: Box<[Expr; 3]>,
@@ -302,7 +303,7 @@ impl Expr {
         matches!(self, Self::Arithmetic(..) | Self::Literal(Value::Integer(_) | Value::Float(_)))
     }
 
-    /// Returns this side of an equality, in the spelling that the field on the other side uses.
+    /// Returns this side of an equality, normalized to the format of the field on the other side.
     fn compared_with(&self, other: &Self) -> Self {
         match (self, other) {
             (Self::Literal(Value::Text(text)), Self::Field(field)) => {

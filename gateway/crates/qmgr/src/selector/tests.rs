@@ -1,4 +1,4 @@
-//! The grammar by example, and random expressions against a reference evaluator.
+//! Tests the selector grammar with examples, and compares random expressions with a reference evaluator.
 
 use bytes::Bytes;
 use mq_wire::{CorrelId, Described, Mqmd, Properties, PropertyValue};
@@ -17,7 +17,7 @@ fn fields(mut md: Mqmd, values: &[(&str, PropertyValue)]) -> Fields {
     Fields::new(md, &data)
 }
 
-/// True, false or unknown.
+/// Evaluates a selector. `None` means unknown.
 fn truth(text: &str, fields: &Fields) -> Option<bool> {
     let selector = MessageSelector::parse(text).unwrap_or_else(|error| panic!("{text}: {error}"));
     selector.condition.truth(&|field| fields.get(field))
@@ -187,10 +187,10 @@ fn like(pattern: &str, text: &str) -> bool {
     reference_like(&pattern.chars().collect::<Vec<_>>(), &text.chars().collect::<Vec<_>>())
 }
 
-// The reference evaluates each expression while it is generated, for a message with i = 3, d = 2.5, s = 'ab' and no x.
-// Truth values are 0, 1 (unknown) and 2, so that AND is the minimum and OR the maximum.
+// The reference evaluates each expression while it is generated, for a message with i = 3, d = 2.5, s = 'ab'
+// and no x. Truth values are 0, 1 (unknown) and 2, so that AND is the minimum and OR the maximum.
 
-/// Text, and a value with whether it is an integer.
+/// Generates a numeric expression: its text, its value, and whether the value is an integer.
 fn number() -> impl Strategy<Value = (String, Option<(f64, bool)>)> {
     let leaf = prop_oneof![
         (-4..5).prop_map(|n| (format!("{n}"), Some((f64::from(n), true)))),

@@ -4,7 +4,7 @@ use super::SelectorError;
 
 const KEYWORDS: [&str; 11] =
     ["NULL", "TRUE", "FALSE", "NOT", "AND", "OR", "BETWEEN", "LIKE", "IN", "IS", "ESCAPE"];
-/// Longer ones first.
+/// The operators, longest first so that `<=` is matched before `<`.
 const OPERATORS: [&str; 13] = ["<>", "<=", ">=", "<", ">", "=", "+", "-", "*", "/", "(", ")", ","];
 
 #[derive(Debug, Clone, PartialEq)]
@@ -13,7 +13,7 @@ pub(super) enum Token<'a> {
     Symbol(&'static str),
     Name(&'a str),
     Text(String),
-    /// Unsigned, because the magnitude of the smallest long is not a long.
+    /// An integer literal. It is unsigned because the magnitude of `i64::MIN` does not fit in an `i64`.
     Integer(u64),
     Float(f64),
 }
@@ -31,7 +31,7 @@ pub(super) fn tokens(text: &str) -> Result<Vec<(usize, Token<'_>)>, SelectorErro
     Ok(tokens)
 }
 
-/// Returns the first token and its length, or what was expected.
+/// Returns the first token and its length. The error describes what was expected.
 fn next(text: &str) -> Result<(Token<'_>, usize), &'static str> {
     let is_digit = |c: char| c.is_ascii_digit();
     if text.starts_with('\'') {
@@ -52,7 +52,8 @@ fn next(text: &str) -> Result<(Token<'_>, usize), &'static str> {
         .ok_or("a name, a literal or an operator")
 }
 
-/// The dot is MQ's extension, for properties in other folders than `usr`.
+/// Returns `true` if `c` can appear in an identifier. The dot is IBM MQ's extension for properties in folders
+/// other than `usr`.
 fn is_name_part(c: char) -> bool {
     c.is_alphanumeric() || matches!(c, '_' | '$' | '.' | '¢'..='¥' | '₠'..='₿')
 }

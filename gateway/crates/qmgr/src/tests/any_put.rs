@@ -1,4 +1,5 @@
-//! Puts with whatever stands in descriptor, options and data: each is answered, and what is refused leaves nothing.
+//! Property test of puts with arbitrary descriptors, options and data. Every put gets a reply, and a rejected
+//! put leaves no message.
 
 use bytes::Bytes;
 use mq_wire::*;
@@ -7,7 +8,7 @@ use proptest::prelude::*;
 use super::harness::*;
 use crate::{PutRequest, Reply, Verb};
 
-/// A number as it may come: small, a flag, a limit, anything.
+/// Generates a small number, a single flag bit, a boundary value or any other integer.
 fn number() -> impl Strategy<Value = i32> {
     prop_oneof![
         -3..12_i32,
@@ -54,7 +55,7 @@ fn descriptor() -> impl Strategy<Value = Mqmd> {
         })
 }
 
-/// Data that begins with bytes that look like headers, or does not.
+/// Generates data that may start with bytes that resemble a header.
 fn data() -> impl Strategy<Value = Bytes> {
     let header = prop_oneof![
         Just(Vec::new()),

@@ -1,4 +1,4 @@
-//! MQINQ and MQSET, and who may open what.
+//! Tests of MQINQ, MQSET and open permissions.
 
 use bytes::Bytes;
 use mq_wire::*;
@@ -19,7 +19,7 @@ fn inquire(qm: &mut Qm, conn: ConnId, handle: i32, selectors: &[i32]) -> Result<
     }
 }
 
-/// What the base client asks at its start.
+/// Includes the attributes that the base client inquires about when it starts.
 #[test]
 fn the_queue_manager() {
     let mut qm = Qm::new();
@@ -181,7 +181,7 @@ fn connecting() {
     assert_eq!(reason(&qm.call(ConnId(1), connect("")).reply), Reason::ALREADY_CONNECTED);
 }
 
-/// Some attributes are for programs alone: what they mean is theirs to do.
+/// The queue manager only reports some attributes. Acting on them is left to applications.
 #[test]
 fn programs_are_told_what_was_defined_for_them() {
     let mut qm = Qm::new();

@@ -1,5 +1,6 @@
-//! Who may do what: the tables of `tests/cases/authority`, each row on a queue manager of its own. Of each refusal the remedy is
-//! tried that the operator is told: it must be enough.
+//! Authorization tests. Each row of the tables in `tests/cases/authority` runs on its own queue manager. For
+//! each refusal, the test also applies the remedy that is suggested to the operator, and checks that it is
+//! sufficient.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -11,7 +12,7 @@ use crate::*;
 use mq_wire::*;
 use mqsc::{Attribute, Outcome};
 
-/// Ann is in the group `orders`, adam is an administrator, bob is in no group. Nobody else is defined.
+/// Three users: `ann` is in the group `orders`, `adam` is an administrator, and `bob` is in no group.
 #[derive(Debug)]
 struct People;
 
@@ -37,7 +38,7 @@ impl Accounts for People {
     }
 }
 
-/// A row, by the names of its columns.
+/// A table row whose cells are accessed by column name.
 struct Row {
     heading: Vec<String>,
     cells: Vec<String>,
@@ -50,7 +51,8 @@ impl Row {
     }
 }
 
-/// Plays each row of a table; `play` says what happened, and the refusals that were told.
+/// Runs each row of a table with `play`, which returns the outcome. Checks the outcome and the logged
+/// refusal.
 fn table(name: &str, mut play: impl FnMut(&mut Qm, &Row) -> String) {
     let file = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../tests/cases/authority").join(name);
     let text = fs::read_to_string(&file).unwrap();
@@ -70,7 +72,7 @@ fn table(name: &str, mut play: impl FnMut(&mut Qm, &Row) -> String) {
             let outcome = qm.mqsc(command);
             assert!(matches!(outcome, Outcome::Done { .. }), "{id}: {command}: {outcome:?}");
         }
-        // Rules are durable, and count after a restart as before.
+        // Restart first, to check that the rules are durable.
         let mut qm = qm.restart();
         let found = play(&mut qm, &row);
         let (outcome, rule) = (row.get("outcome"), row.get("rule"));
@@ -87,7 +89,7 @@ fn table(name: &str, mut play: impl FnMut(&mut Qm, &Row) -> String) {
     assert!(wrong.is_empty(), "{name}:\n{}", wrong.join("\n"));
 }
 
-/// Does what the refusal says, for each rule that refuses one after the other, until there is none.
+/// Applies the suggested remedy for each successive refusal, until access is granted.
 fn try_remedy(
     qm: &mut Qm,
     row: &Row,
@@ -97,7 +99,7 @@ fn try_remedy(
     let (mut found, mut tried) = (found.to_owned(), Vec::new());
     while found == "2035" {
         let remedy = qm.refused.last().map(|refused| refused.remedy.clone()).ok_or("nobody was told")?;
-        // Other remedies are for people: a password, another name.
+        // Other remedies, such as supplying a password or using another name, are not commands.
         if !remedy.starts_with("SET ") {
             return Ok(());
         }
@@ -165,7 +167,7 @@ fn refused_opens_are_told_where_authorev_asks_for_it() {
     qm.script("ALTER QMGR AUTHOREV(ENABLED)");
     refuse(&mut qm);
     let told = super::events::told(&mut qm, "QMGR");
-    // MQRQ_OPEN_NOT_AUTHORIZED, MQRQ_CONN_NOT_AUTHORIZED, MQRQ_CMD_NOT_AUTHORIZED; and who it was.
+    // MQRQ_OPEN_NOT_AUTHORIZED, MQRQ_CONN_NOT_AUTHORIZED and MQRQ_CMD_NOT_AUTHORIZED, each with its user.
     let expected = [(" 1020=2", "=bob"), (" 1020=1", "=eve"), (" 1020=4", "=bob")];
     assert_eq!(told.len(), expected.len(), "{told:?}");
     for (event, (qualifier, user)) in told.iter().zip(expected) {
@@ -220,7 +222,7 @@ fn rules_are_shown_and_asked_about() {
     );
     let mut check = |command: &str, there: &[&str], not_there: &[&str]| {
         let shown = mqsc::print_outcome(&qm.mqsc(command));
-        // Columns are as wide as it comes.
+        // Normalize whitespace, because column widths vary.
         let shown = shown.split_whitespace().collect::<Vec<_>>().join(" ");
         for part in there {
             assert!(shown.contains(part), "{command}: {part} in\n{shown}");

@@ -1,4 +1,4 @@
-//! Browsing: cursors, what is under them, what does not move them.
+//! Tests of browsing: how cursors move, and getting the message under the cursor.
 
 use mq_wire::*;
 

@@ -1,4 +1,4 @@
-//! Units of work in the face of changes: of the queues that they put to and got from, and of their limits.
+//! Tests of units of work whose queues or limits change before the commit.
 
 use mq_wire::*;
 use mqsc::{Outcome, Refusal};
@@ -107,7 +107,8 @@ fn several_connections_have_units_of_their_own() {
     assert_eq!(qm.next(two, second).unwrap(), "two");
 }
 
-/// Whoever has lost the connection before the answer to MQCMIT came finds all of it or nothing.
+/// A client that disconnects before the MQCMIT reply arrives finds either the whole unit committed or none of
+/// it.
 #[test]
 fn a_commit_whose_answer_is_lost_is_done_or_not() {
     let (mut qm, conn, handle) = world();
@@ -128,7 +129,7 @@ fn a_long_unit_of_work() {
         assert_eq!(qm.put_sync(conn, handle, "x"), Reason::NONE);
     }
     assert_eq!(qm.put_sync(conn, handle, "x"), Reason::SYNCPOINT_LIMIT_REACHED);
-    // A limit that is lowered meanwhile ends nothing that has begun.
+    // Lowering the limit does not affect work that is already in the unit.
     qm.script("ALTER QMGR MAXUMSGS(5)");
     assert_eq!(reason(&qm.commit(conn).reply), Reason::NONE);
     assert_eq!(qm.depth("Q"), 10_000);

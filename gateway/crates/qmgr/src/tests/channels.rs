@@ -1,4 +1,4 @@
-//! Message channels: one test for each change of state, and batches with restarts at each step.
+//! Tests of message channels: one for each state transition, and batches with a restart at each step.
 
 mod batches;
 mod certificates;
@@ -18,7 +18,7 @@ fn partner() -> QMgrName {
     QMgrName(Chars::cut(PARTNER))
 }
 
-/// A queue manager with a sender, a server and a requester, all for the same partner, and a receiver.
+/// Creates a queue manager with a sender, a server and a requester for the same partner, and a receiver.
 fn start() -> Qm {
     let mut qm = Qm::new();
     qm.script(
@@ -61,7 +61,7 @@ fn call(channel: &str, requests: bool) -> PartnerCall {
 }
 
 impl Qm {
-    /// The channel that the owner was last asked to start.
+    /// Returns the channel instance from the most recent start request.
     fn started(&mut self) -> ChannelRun {
         match self.channels.pop() {
             Some(ChannelRequest::Start { run, .. }) => run,
@@ -69,14 +69,14 @@ impl Qm {
         }
     }
 
-    /// Brings a channel that was started so far that messages can go.
+    /// Opens and binds a started channel, so that it can transfer messages.
     fn runs(&mut self, run: ChannelRun, fast: bool) -> Standing {
         self.turn(|qm, now, batch, _| qm.open_channel(now, run, batch)).unwrap();
         self.qm.channel_binds(run, "10.0.0.2(1414)".to_owned());
         self.turn(|qm, _, batch, _| qm.channel_bound(run, bound(fast), batch).unwrap()).unwrap()
     }
 
-    /// START CHANNEL, until it runs.
+    /// Issues START CHANNEL and brings the channel to RUNNING.
     fn run_channel(&mut self, channel: &str) -> ChannelRun {
         self.script(&format!("START CHANNEL({channel})"));
         let run = self.started();
@@ -88,7 +88,7 @@ impl Qm {
         self.turn(|qm, now, batch, out| qm.channel_ended(now, run, ending, batch, out));
     }
 
-    /// A partner calls, and this end agrees with it.
+    /// Simulates an inbound connection from the partner, including a successful negotiation.
     fn called(&mut self, channel: &str, requests: bool) -> Result<ChannelRun, CallOutcome> {
         self.called_by(call(channel, requests))
     }
@@ -108,7 +108,8 @@ impl Qm {
         }
     }
 
-    /// One value of each status that DISPLAY CHSTATUS shows; none if the channel is inactive.
+    /// Returns `attribute` from each status that DISPLAY CHSTATUS shows. The result is empty if the channel
+    /// is inactive.
     fn statuses(&mut self, command: &str, attribute: Attribute) -> Vec<String> {
         let Outcome::Displayed(objects) = self.mqsc(&format!("DISPLAY CHSTATUS({command}")) else {
             return Vec::new();
@@ -131,7 +132,7 @@ impl Qm {
             .unwrap_or_else(|| "INACTIVE".to_owned())
     }
 
-    /// GET and TRIGGER of the transmission queue.
+    /// Returns whether the transmission queue has GET(ENABLED), and whether it has TRIGGER.
     fn gives(&mut self) -> (bool, bool) {
         let Outcome::Displayed(objects) = self.mqsc("DISPLAY QLOCAL(QM2) GET TRIGGER") else {
             panic!("no queue")
@@ -142,6 +143,6 @@ impl Qm {
     }
 }
 
-/// Nothing was committed yet.
+/// The state of a channel that has not committed any batch.
 const NEW: Standing =
     Standing { last: LastBatch { luwid: mq_wire::Luwid::NONE, sequence: 0 }, next: None, doubt: None };

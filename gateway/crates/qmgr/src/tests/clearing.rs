@@ -1,4 +1,5 @@
-//! CLEAR QLOCAL and DELETE PURGE of many messages: at once for everybody, collected in steps, whatever restarts.
+//! Tests of CLEAR QLOCAL and DELETE PURGE with many messages. The messages disappear immediately and are
+//! deleted in steps, even across restarts.
 
 use mq_wire::*;
 use mqsc::Refusal;
@@ -6,11 +7,11 @@ use mqsc::Refusal;
 use super::harness::*;
 use crate::*;
 
-/// Messages that a step kills, by default.
+/// The default number of messages that one step deletes.
 const STEP_MESSAGES_MAX: usize = 1_000;
 
 const MANY: usize = 2 * STEP_MESSAGES_MAX + 500;
-/// Steps after the command until all is collected.
+/// The number of steps needed to delete `MANY` messages.
 const STEPS: usize = 3;
 
 fn name(queue: &str) -> QName {
@@ -22,7 +23,7 @@ fn clear(qm: &mut Qm, queue: &str) -> Result<(), Refusal> {
     qm.turn(|qm, now, batch, out| qm.clear(now, &name, batch, out))
 }
 
-/// A queue with so many persistent messages of two priorities.
+/// Creates a queue manager whose `queue` holds `messages` persistent messages of two priorities.
 fn filled(queue: &str, messages: usize) -> Qm {
     let mut qm = Qm::new();
     qm.script(&format!("DEFINE QLOCAL({queue}) MAXDEPTH(100000)"));
@@ -43,12 +44,12 @@ fn stored(qm: &Qm) -> usize {
     qm.store().recovered().messages.len()
 }
 
-/// Keys that say that something is being cleared.
+/// Returns the number of clearing records in the store.
 fn keys(qm: &Qm) -> usize {
     qm.store().recovered().keyed.iter().filter(|(key, _)| key.starts_with(b"qc")).count()
 }
 
-/// One step, if there is one to make.
+/// Checks that a step is due, and runs it.
 fn step(qm: &mut Qm) {
     assert!(qm.qm.poll_timeout().is_some_and(|at| at <= qm.now.instant), "it is asked for at once");
     qm.turn(QueueManager::handle_timeout);
@@ -88,7 +89,7 @@ fn many_messages_are_gone_at_once_and_collected_in_steps() {
     assert_eq!(qm.drain(conn, handle), ["new"]);
 }
 
-/// The process ends after each number of steps, in the middle of the command and between any two of its steps.
+/// Restarts after each possible number of steps, including directly after the command.
 #[test]
 fn a_restart_goes_on() {
     for steps in 0..=STEPS {
@@ -97,7 +98,7 @@ fn a_restart_goes_on() {
         fill(&mut qm, "Q", 2);
         for done in 0..=STEPS {
             if done >= steps {
-                // From here on after each of them.
+                // From this step on, restart before every step.
                 qm = qm.restart();
                 assert_eq!(qm.depth("Q"), 2, "{steps}, {done}");
             }
@@ -115,7 +116,7 @@ fn a_queue_that_is_deleted_is_gone_at_once() {
         let mut qm = filled("Q", MANY);
         qm.script("DELETE QLOCAL(Q) PURGE");
         assert!(qm.qm.directory.number(name("Q")).is_none());
-        // Another queue of the same name has nothing to do with it.
+        // A new queue with the same name is not affected.
         qm.script("DEFINE QLOCAL(Q) MAXDEPTH(100000)");
         fill(&mut qm, "Q", 2);
         for done in 0..=STEPS {
@@ -132,7 +133,7 @@ fn a_queue_that_is_deleted_is_gone_at_once() {
     }
 }
 
-/// While one is collected the queue is cleared again, altered, and deleted.
+/// Alters the queue, clears it again and deletes it while an earlier clear is in progress.
 #[test]
 fn commands_one_after_another() {
     let mut qm = filled("Q", MANY);
@@ -181,7 +182,7 @@ fn dynamic_queues() {
         step(&mut qm);
     }
     assert_eq!((keys(&qm), stored(&qm)), (0, 0));
-    // What is not persistent is gone with the process, and so is what is remembered of it.
+    // A restart removes the non-persistent messages and their clearing record.
     let handle = qm.open_od(conn, dynamic("PERM"), IO).unwrap().handle;
     for _ in 0..MANY {
         qm.put_md(conn, handle, Mqmd::default(), PutOptions::empty(), "x");
@@ -211,7 +212,7 @@ fn clear_takes_care() {
     assert_eq!(qm.restart().depth("Q"), 0);
 }
 
-/// Nothing is written, so no answer may wait for it.
+/// Clearing an empty queue writes nothing, so no reply may wait for a write.
 #[test]
 fn an_empty_queue_is_cleared() {
     let mut qm = filled("Q", 0);

@@ -1,4 +1,4 @@
-//! MQSC: definitions that are made, altered, deleted, shown.
+//! Tests of the MQSC commands that define, alter, delete and display objects.
 
 use mq_wire::*;
 use mqsc::{Outcome, Refusal};
@@ -13,7 +13,7 @@ fn refusal(outcome: Outcome) -> Refusal {
     }
 }
 
-/// What a DISPLAY shows: name and values.
+/// Runs a DISPLAY command, and returns one line per object with its name and values.
 fn shown(qm: &mut Qm, command: &str) -> Vec<String> {
     let Outcome::Displayed(objects) = qm.mqsc(command) else { return Vec::new() };
     let line = |object: &mqsc::DisplayedObject| {
@@ -258,7 +258,7 @@ fn listeners_start_and_stop_by_the_owner() {
     assert_eq!(state(&mut qm), ["L PORT=Int(2414) STATUS=Keyword(STOPPING)"]);
     qm.turn(|qm, now, _, _| qm.runs(now, kind, name, None));
     assert!(state(&mut qm).is_empty());
-    // With the queue manager.
+    // A listener with CONTROL(QMGR) starts with the queue manager.
     qm.turn(|qm, now, _, out| qm.start_with_queue_manager(now, out));
     assert!(qm.runs.iter().any(|run| (run.kind, run.name) == (kind, name)));
 }
@@ -280,7 +280,7 @@ fn filters_choose_and_show_what_they_compare() {
     assert_eq!(senders, ["SYSTEM.DEF.SENDER"]);
 }
 
-/// MQOPEN and MQINQ of a process and a namelist that were defined.
+/// Tests MQOPEN and MQINQ on a process and a namelist.
 #[test]
 fn processes_and_namelists_can_be_asked_about() {
     let mut qm = Qm::new();

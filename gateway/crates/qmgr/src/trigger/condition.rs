@@ -1,5 +1,5 @@
-//! The conditions of a trigger message, a function each. What decides and what explains ask the same
-//! functions: so they cannot disagree.
+//! The conditions for generating a trigger message. Triggering and `explain-trigger` use the same checks, so
+//! they cannot disagree.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ use crate::manager::QueueManager;
 use crate::object::Definition;
 use crate::queue::Object;
 
-/// TRIGTYPE.
+/// The trigger type (TRIGTYPE).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TriggerType {
     None,
@@ -19,7 +19,7 @@ pub(crate) enum TriggerType {
     Depth,
 }
 
-/// What the definition of a queue says about triggering.
+/// The trigger attributes of a queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct TriggerFacts {
     pub(crate) on: bool,
@@ -48,62 +48,62 @@ impl TriggerFacts {
         }
     }
 
-    /// Whether it was turned on, or what it goes by is another while it is on (C13a).
+    /// Returns `true` if triggering was turned on, or if its type, priority or depth changed while it was on.
     pub(crate) fn is_set_anew(&self, old: &Self) -> bool {
         let goes_by = |facts: &Self| (facts.on, facts.kind, facts.priority, facts.depth);
         self.on && goes_by(self) != goes_by(old)
     }
 }
 
-/// What can make a queue trigger.
+/// An event that can make a queue trigger.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TriggerEvent {
-    /// A message was put (C1, C11).
+    /// A message was put.
     Put {
-        /// Its priority.
+        /// The message's priority.
         priority: u8,
-        /// Messages that counted before.
+        /// The number of qualifying messages before the put.
         before: u64,
-        /// Messages that it was put as: more than one if it was cut into segments.
+        /// The number of messages stored, which is more than one if the message was segmented.
         messages: u64,
     },
-    /// The last handle that was open for input was closed (C12).
+    /// The last handle that was open for input was closed.
     Closed,
-    /// Triggering was turned on, or changed while it was on (C13a).
+    /// Triggering was turned on, or its attributes changed while it was on.
     Changed,
-    /// Gets were enabled (C13b).
+    /// Gets were enabled.
     GetEnabled,
-    /// The initiation queue was opened by the first who reads it (C13c).
+    /// The initiation queue was opened by its first consumer.
     Served,
 }
 
-/// A condition, in the order of the IBM MQ topic "Conditions for a trigger event".
+/// A trigger condition. The order is that of the IBM MQ topic "Conditions for a trigger event".
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Condition {
-    /// C1: the queue is a local one.
+    /// The queue is a local queue.
     LocalQueue = 1,
-    /// C2: the priority of the message is at least TRIGMPRI.
+    /// The message's priority is at least TRIGMPRI.
     Priority,
-    /// C3: as many messages count as the trigger type wants.
+    /// The number of qualifying messages satisfies the trigger type.
     Count,
-    /// C4: nobody has the queue open for input.
+    /// No application has the queue open for input.
     NotOpen,
-    /// C5: gets are enabled, if it is a transmission queue.
+    /// Gets are enabled, if the queue is a transmission queue.
     GetEnabled,
-    /// C6: the process exists.
+    /// The process exists.
     Process,
-    /// C7: the initiation queue can take trigger messages, and somebody could get them.
+    /// The initiation queue exists and allows puts and gets.
     InitiationQueue,
-    /// C8: somebody has the initiation queue open for input.
+    /// An application has the initiation queue open for input.
     Monitor,
-    /// C9: triggering is on.
+    /// Triggering is on.
     TriggerOn,
-    /// C10: the trigger type is not NONE.
+    /// The trigger type is not NONE.
     TriggerType,
 }
 
 impl Condition {
-    /// All of them, in order.
+    /// All conditions, in order.
     pub const ALL: [Self; 10] = [
         Self::LocalQueue,
         Self::Priority,
@@ -117,7 +117,7 @@ impl Condition {
         Self::TriggerType,
     ];
 
-    /// What is asked first when it is decided: what most queues lack, and what costs least.
+    /// The evaluation order, which starts with the conditions that fail most often and cost least.
     const DECIDING: [Self; 10] = [
         Self::TriggerOn,
         Self::TriggerType,
@@ -131,7 +131,7 @@ impl Condition {
         Self::Process,
     ];
 
-    /// Whether it holds.
+    /// Returns `true` if the condition holds.
     pub(crate) fn holds(self, of: &Situation<'_>) -> bool {
         let facts = &of.object.facts;
         let (trigger, served_alone) = (&facts.trigger, facts.trigger.kind != TriggerType::Every);
@@ -156,16 +156,16 @@ impl Condition {
     }
 }
 
-/// What a queue's PROCESS says.
+/// The result of looking up a queue's PROCESS.
 pub(crate) enum Process<'a> {
     Found(&'a Definition),
-    /// There is none, and it is a transmission queue: a channel is started.
+    /// PROCESS is blank on a transmission queue, so the trigger starts a channel.
     Channel,
     Blank,
     Missing,
 }
 
-/// What a queue's INITQ says.
+/// The result of looking up a queue's INITQ.
 pub(crate) enum InitiationQueue<'a> {
     Ready(&'a Object),
     Blank,
@@ -176,7 +176,7 @@ pub(crate) enum InitiationQueue<'a> {
     PutDisabled,
 }
 
-/// A queue at the moment of an event.
+/// A queue and a trigger event, against which the conditions are evaluated.
 pub(crate) struct Situation<'a> {
     pub(crate) manager: &'a QueueManager,
     pub(crate) object: &'a Object,
@@ -185,7 +185,7 @@ pub(crate) struct Situation<'a> {
 }
 
 impl<'a> Situation<'a> {
-    /// What speaks against a trigger message; none if there is to be one.
+    /// Returns the first condition that fails, or `None` if a trigger message is due.
     pub(crate) fn unmet(&self) -> Option<Condition> {
         Condition::DECIDING.into_iter().find(|condition| !condition.holds(self))
     }
@@ -198,14 +198,14 @@ impl<'a> Situation<'a> {
                 before == 0 || self.since_last() >= self.manager.trigger_interval()
             }
             (TriggerEvent::Put { before, messages, .. }, TriggerType::Depth) => before + messages >= depth,
-            // It had a trigger message for each.
+            // Each message has already generated its own trigger message.
             (TriggerEvent::Closed, TriggerType::Every) => false,
             (_, TriggerType::Depth) => self.object.counted() >= depth,
             _ => self.object.counted() > 0,
         }
     }
 
-    /// Time since the last trigger message for the queue, or since the start of the queue manager.
+    /// Returns the time since the queue's last trigger message, or since the queue manager started.
     pub(crate) fn since_last(&self) -> Duration {
         let last = self.object.local.as_ref().and_then(|local| local.past.triggered);
         self.now.saturating_duration_since(last.unwrap_or(self.manager.triggers.started))
@@ -239,14 +239,15 @@ impl<'a> Situation<'a> {
 }
 
 impl Object {
-    /// Whether a message of this priority counts for triggering. On a queue in the order of arrival each is as if it had
-    /// the queue's default priority.
+    /// Returns `true` if a message of this priority counts for triggering. On a FIFO queue, every message
+    /// counts as having the queue's default priority.
     fn counts(&self, priority: u8) -> bool {
         let priority = if self.facts.fifo { self.facts.def_priority } else { priority };
         priority >= self.facts.trigger.priority
     }
 
-    /// Messages on the queue that count for triggering: uncommitted puts do, uncommitted gets and delayed messages do not.
+    /// Returns the number of messages that count for triggering. Uncommitted puts count, but uncommitted gets
+    /// and delayed messages do not.
     pub(crate) fn counted(&self) -> u64 {
         let Some(local) = self.local.as_deref() else { return 0 };
         match self.facts.trigger.priority {

@@ -1,5 +1,5 @@
-//! Why a queue triggers, or does not: each condition with what it finds now, and what to do where it does not hold. Whether it
-//! holds is asked of the functions that decide (`condition`); here are only the words.
+//! Explains why a queue does or does not trigger, with the current state of each condition and advice for
+//! those that fail. The checks are in `condition`, and this module supplies only the text.
 
 use std::fmt;
 
@@ -11,31 +11,31 @@ use super::past::TriggerRecord;
 use crate::manager::QueueManager;
 use crate::mqi::verb::Now;
 
-/// The triggering of a queue, for people.
+/// An explanation of a queue's triggering, for operators.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TriggerExplanation {
-    /// The local queue onto which messages for the name go.
+    /// The local queue that the name resolves to.
     pub queue: QName,
-    /// All conditions, in order, as the next message would find them: one with the queue's default priority.
+    /// All conditions in order, evaluated for a new message with the queue's default priority.
     pub conditions: Vec<ConditionFound>,
-    /// What would keep the next message from triggering, if anything.
+    /// The condition that would prevent the next message from triggering, if any.
     pub unmet: Option<Condition>,
-    /// Messages on the queue.
+    /// The number of messages on the queue.
     pub depth: u64,
-    /// What became of the last events, the oldest first.
+    /// The outcomes of recent trigger events, oldest first.
     pub past: Vec<TriggerRecord>,
 }
 
-/// A condition as it is now.
+/// The current state of a trigger condition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConditionFound {
-    /// Which.
+    /// The condition that was evaluated.
     pub condition: Condition,
-    /// Whether it holds.
+    /// Whether the condition holds.
     pub holds: bool,
-    /// What was found.
+    /// A description of the current state.
     pub found: String,
-    /// What to do, if it does not hold.
+    /// The suggested fix, or an empty string if the condition holds.
     pub advice: String,
 }
 
@@ -57,7 +57,7 @@ impl fmt::Display for Condition {
 }
 
 impl QueueManager {
-    /// Explains what the next message for a name would trigger, and why.
+    /// Explains whether the next message put to `name` would trigger, and why.
     pub fn explain_trigger(&mut self, now: Now, name: QName) -> Result<TriggerExplanation, Reason> {
         let number = self.resolver().resolve(QMgrName::BLANK, name, &mut ())?.used;
         let before = self.counted_before(now, number).unwrap_or_default();
@@ -77,14 +77,14 @@ impl QueueManager {
 }
 
 impl Situation<'_> {
-    /// A condition as it is found.
+    /// Evaluates and describes a condition.
     pub(super) fn found(&self, condition: Condition) -> ConditionFound {
         let (found, advice) = self.describe(condition);
         let holds = condition.holds(self);
         ConditionFound { condition, holds, found, advice: if holds { String::new() } else { advice } }
     }
 
-    /// What is found, and what to do if that is not enough.
+    /// Returns a description of the condition's state, and the advice to give if it fails.
     fn describe(&self, condition: Condition) -> (String, String) {
         let (queue, facts) = (self.object.definition.queue_name(), &self.object.facts);
         let trigger = &facts.trigger;
@@ -190,7 +190,7 @@ impl Situation<'_> {
     fn describe_process(&self) -> (String, String) {
         let (queue, trigger) = (self.object.definition.queue_name(), &self.object.facts.trigger);
         let process = trigger.process;
-        // A mistake that is made again and again.
+        // Naming the process in TRIGDATA instead of PROCESS is a common error.
         let data = self.object.definition.attributes.text(Attribute::TRIGDATA).unwrap_or_default();
         let data = QName::new(data).ok().map(Name::from);
         let data = data.filter(|name| self.manager.others.contains_key(&(Space::Process, *name)));

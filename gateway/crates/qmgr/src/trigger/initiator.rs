@@ -1,5 +1,5 @@
-//! Channel initiators: START CHINIT and STOP CHINIT, and which channel a trigger message is for. The owner
-//! reads the initiation queues; here is what it needs to know.
+//! Channel initiators: START CHINIT, STOP CHINIT, and finding the channel for a trigger message. The caller
+//! reads the initiation queues.
 
 use mq_wire::{ChannelName, Chars, Mqtm, QName};
 use mqsc::{Amq, Attribute, Attributes, Keyword, Name, ObjectKind, Refusal, Runs, Space, Start};
@@ -10,15 +10,15 @@ use crate::channels::StartedBy;
 use crate::manager::QueueManager;
 use crate::mqi::verb::{Effect, Now};
 
-/// MaxInitiators.
+/// The maximum number of channel initiators (MaxInitiators in IBM MQ).
 const INITIATORS_MAX: usize = 3;
-/// The one that SCHINIT is about.
+/// The queue of the channel initiator that SCHINIT controls.
 const DEFAULT_QUEUE: &str = "SYSTEM.CHANNEL.INITQ";
 
-/// Why no channel is started for a trigger message.
+/// The reason why a trigger message started no channel.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NotTriggered {
-    /// No name, and none was found.
+    /// The trigger message names no channel, and no channel uses the transmission queue.
     #[error(
         "no channel is named by TRIGDATA or by the USERDATA of a process, and no sender or server channel has XMITQ({queue})"
     )]
@@ -26,13 +26,14 @@ pub enum NotTriggered {
         /// The transmission queue.
         queue: QName,
     },
-    /// START CHANNEL would say so, too.
+    /// The channel cannot be started. START CHANNEL would fail with the same error.
     #[error(transparent)]
     Refused(#[from] Refusal),
 }
 
 impl QueueManager {
-    /// Starts the channel that a trigger message is for. One that runs, retries or is stopped is left as it is.
+    /// Starts the channel for a trigger message. A channel that is running, retrying or stopped is left
+    /// unchanged.
     pub fn start_triggered(
         &mut self,
         now: Now,
@@ -45,7 +46,8 @@ impl QueueManager {
         Ok(name)
     }
 
-    /// TRIGDATA, else USERDATA, else the first by name of those that send from the queue.
+    /// Returns the channel named in TRIGDATA, otherwise the one in USERDATA, otherwise the first channel by
+    /// name that sends from the queue.
     fn triggered_channel(&self, message: &Mqtm, out: &mut Vec<Effect>) -> Result<Name, NotTriggered> {
         let named = [message.trigger_data.text(), message.user_data.text()];
         if let Some(name) = named.iter().find(|text| !text.trim_end().is_empty()) {
@@ -69,7 +71,7 @@ impl QueueManager {
         Ok(first)
     }
 
-    /// Whether a channel initiator runs: without one, no channel is tried again.
+    /// Returns `true` if a channel initiator is running. Without one, channels are not retried.
     pub fn has_initiator(&self) -> bool {
         self.initiators().next().is_some()
     }
@@ -78,7 +80,7 @@ impl QueueManager {
         self.running.keys().filter(|(space, _)| *space == Space::Queue).map(|(_, name)| *name)
     }
 
-    /// START CHINIT
+    /// Runs START CHINIT.
     pub(crate) fn start_initiator(
         &mut self,
         now: Now,
@@ -104,7 +106,7 @@ impl QueueManager {
         Ok(())
     }
 
-    /// STOP CHINIT
+    /// Runs STOP CHINIT.
     pub(crate) fn stop_initiator(
         &mut self,
         name: Name,
@@ -121,11 +123,11 @@ impl QueueManager {
         Ok(())
     }
 
-    /// SCHINIT(QMGR): one starts with the queue manager.
+    /// Starts the default channel initiator if the queue manager has SCHINIT(QMGR).
     pub(crate) fn start_default_initiator(&mut self, now: Now, out: &mut Vec<Effect>) {
         if self.this.attributes.is(Attribute::SCHINIT, Keyword::QMGR) {
             let name = Name::from(QName(Chars::cut(DEFAULT_QUEUE)));
-            // Without its queue there is none, and QMSTATUS says so.
+            // If the queue is missing, no initiator starts. DISPLAY QMSTATUS shows this.
             let _ = self.start_initiator(
                 now,
                 &Start { what: Runs::ChannelInitiator, name, ignore_state: true },

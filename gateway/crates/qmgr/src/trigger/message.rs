@@ -1,4 +1,4 @@
-//! The trigger message: half of it from the queue, half from the process.
+//! Builds a trigger message from the attributes of the queue and its process.
 
 use bytes::{Bytes, BytesMut};
 use mq_wire::{
@@ -13,7 +13,7 @@ use crate::message::headers::Headers;
 use crate::mqi::verb::Now;
 use crate::object::Definition;
 
-/// Its data: the MQTM, of the attributes as they are now.
+/// Encodes the trigger message's MQTM from the current attributes.
 pub(super) fn body(of: &Situation<'_>, ccsid: Ccsid) -> Bytes {
     let queue = &of.object.definition;
     let mut tm = Mqtm {
@@ -35,8 +35,9 @@ pub(super) fn body(of: &Situation<'_>, ccsid: Ccsid) -> Bytes {
     out.freeze()
 }
 
-/// Whether it is a dead letter that holds a trigger message about this very queue: whoever cannot start the program of a
-/// dead-letter queue puts one there, and to try the same again would have no end.
+/// Returns `true` if the message is a dead letter that contains a trigger message for `queue` itself. A
+/// trigger monitor puts one when it cannot start the program of the dead-letter queue, and triggering on it
+/// would loop forever.
 pub(crate) fn is_dead_trigger_of(queue: QName, md: &Mqmd, data: &[u8]) -> bool {
     if md.format != FormatName::DEAD_LETTER_HEADER {
         return false;
@@ -52,7 +53,7 @@ fn text<const N: usize>(definition: &Definition, attribute: Attribute) -> Chars<
     Chars::cut(definition.attributes.text(attribute).unwrap_or_default())
 }
 
-/// Its descriptor; the priority is the default one of the initiation queue.
+/// Returns the trigger message's descriptor, which uses the initiation queue's default priority.
 pub(super) fn descriptor(now: Now, this: QMgrName, ccsid: Ccsid, msg_id: MsgId) -> Mqmd {
     let (put_date, put_time) = put_date_time(now.wall_ms);
     Mqmd {

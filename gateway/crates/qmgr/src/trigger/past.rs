@@ -1,4 +1,4 @@
-//! What became of the last events that could have made a queue trigger: kept in memory, for `explain-trigger`.
+//! The outcomes of a queue's recent trigger events, kept in memory for `explain-trigger`.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -8,51 +8,51 @@ use mq_wire::Reason;
 
 use super::condition::{Condition, TriggerEvent};
 
-/// Entries that are kept for a queue.
+/// The maximum number of records kept per queue.
 const RECORDS_MAX: usize = 10;
 
-/// What became of an event, or of several that follow each other and were alike.
+/// The outcome of a trigger event, or of a run of identical ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TriggerRecord {
-    /// Wall clock milliseconds since 1970 of the first one.
+    /// The time of the first event, in wall clock milliseconds since 1970.
     pub since_ms: u64,
-    /// And of the last one.
+    /// The time of the last event, in wall clock milliseconds since 1970.
     pub last_ms: u64,
-    /// How many there were.
+    /// The number of events.
     pub times: u64,
-    /// What happened.
+    /// The kind of event.
     pub cause: TriggerCause,
-    /// What became of it.
+    /// The outcome of the events.
     pub outcome: TriggerOutcome,
 }
 
-/// A [`TriggerEvent`] without its figures.
+/// The kind of a [`TriggerEvent`], without its data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TriggerCause {
     /// A message was put.
     Put,
-    /// The last one who read the queue closed it.
+    /// The queue's last consumer closed it.
     Closed,
     /// The trigger attributes were set.
     Changed,
     /// Gets were enabled.
     GetEnabled,
-    /// Somebody began to read the initiation queue.
+    /// The initiation queue was opened by its first consumer.
     Served,
 }
 
-/// What became of an event.
+/// The outcome of a trigger event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TriggerOutcome {
-    /// There was a trigger message.
+    /// A trigger message was generated.
     Triggered,
-    /// There was none, since this was not so.
+    /// No trigger message was generated, because this condition failed.
     Unmet(Condition),
-    /// There was to be one, but the message was backed out.
+    /// The trigger message was cancelled, because the put was backed out.
     BackedOut,
-    /// The initiation queue did not take the trigger message, the dead-letter queue did.
+    /// The initiation queue rejected the trigger message, so it was put on the dead-letter queue.
     DeadLetter(Reason),
-    /// Neither of them did.
+    /// Neither the initiation queue nor the dead-letter queue accepted the trigger message.
     Lost(Reason),
 }
 
@@ -92,12 +92,13 @@ impl fmt::Display for TriggerOutcome {
     }
 }
 
-/// What is remembered of a queue's triggering.
+/// The trigger history of one queue.
 #[derive(Debug, Default)]
 pub(crate) struct Past {
-    /// When it last made a trigger message.
+    /// The time of the last trigger message.
     pub(crate) triggered: Option<Instant>,
-    /// The condition that the owner was last told of, so that there is one line for a queue and not one for a message.
+    /// The condition that was last logged, so that the warning appears once per queue instead of once per
+    /// message.
     pub(super) told: Option<Condition>,
     records: VecDeque<TriggerRecord>,
 }
@@ -126,7 +127,8 @@ impl Past {
         });
     }
 
-    /// What was a trigger message is none. When that was is not known here: not before the last event.
+    /// Records that a trigger message was cancelled by a backout. The current time is not available here, so
+    /// the time of the last event is used.
     pub(super) fn note_backed_out(&mut self, cause: TriggerCause) {
         let wall_ms = self.records.back().map_or(0, |last| last.last_ms);
         self.note(wall_ms, cause, TriggerOutcome::BackedOut);

@@ -1,41 +1,42 @@
-//! What MQPUT and MQPUT1 refuse before anything is looked at but the call itself: options, and values that a
-//! descriptor must not have (IBM MQ reference, "Report options and message flags").
+//! Validates the options and message descriptor of MQPUT and MQPUT1, without reference to any queue (IBM MQ
+//! reference, "Report options and message flags").
 //!
-//! The fields of the descriptor are checked in the order in which they stand in it.
+//! The descriptor's fields are checked in the order in which they appear in it.
 
 use mq_wire::{MessageFlags, Mqmd, Mqpmo, MsgType, PutOptions, Reason, ReportOptions};
 
 use crate::error::reason;
 use crate::message::order;
 
-/// Report options that ask for a report, which needs a reply-to queue.
+/// Options that request a report, and therefore require a reply-to queue.
 const REPORTS: ReportOptions = ReportOptions::EXCEPTION_WITH_FULL_DATA
     .union(ReportOptions::EXPIRATION_WITH_FULL_DATA)
     .union(ReportOptions::COA_WITH_FULL_DATA)
     .union(ReportOptions::COD_WITH_FULL_DATA)
     .union(ReportOptions::PAN)
     .union(ReportOptions::NAN);
-/// MQRO_ACTIVITY: known, but only reports of activities come of it, which are not made here.
+/// MQRO_ACTIVITY. It is accepted but has no effect, because this queue manager generates no activity reports.
 const ACTIVITY: u32 = 0x4;
-/// MQRO_REJECT_UNSUP_MASK: options in here that are not known are refused.
+/// MQRO_REJECT_UNSUP_MASK. Unknown options in this mask are rejected.
 const REJECTED: u32 = 0x101C_0000;
-/// MQRO_ACCEPT_UNSUP_IF_XMIT_MASK: likewise, unless the message goes onto a transmission queue.
+/// MQRO_ACCEPT_UNSUP_IF_XMIT_MASK. Unknown options in this mask are rejected unless the message is put to a
+/// transmission queue.
 const ACCEPTED_IF_XMIT: u32 = 0x0003_FF00;
-/// The range of feedback codes that applications have ends here.
+/// The highest feedback code available to applications.
 const FEEDBACK_MAX: i32 = 999_999_999;
 const MSG_TYPE_MAX: i32 = 999_999_999;
-/// MQACTP_REPORT, the last of the actions.
+/// MQACTP_REPORT, the highest action code.
 const ACTION_MAX: i32 = 3;
 
-/// Which call it is.
+/// The MQI call being validated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Call {
     Put,
     Put1,
 }
 
-/// Options that do not exist, exclude each other, or are not for this call (2046); a distribution list, which DISTL(NO)
-/// says is not for this queue manager (2154).
+/// Rejects options that are unknown, mutually exclusive or invalid for this call (2046). Also rejects a
+/// distribution list (2154), because the queue manager reports DISTL(NO).
 pub(crate) fn check_options(call: Call, pmo: &Mqpmo) -> Result<(), Reason> {
     let options = pmo.options;
     let context = PutOptions::DEFAULT_CONTEXT
@@ -62,30 +63,32 @@ pub(crate) fn check_options(call: Call, pmo: &Mqpmo) -> Result<(), Reason> {
     if pmo.version >= 2 && pmo.recs_present != 0 {
         return Err(Reason::RECS_PRESENT_ERROR);
     }
-    // A valid action only composes a descriptor from message handles; a supplied descriptor is used unchanged.
+    // The action only needs to be valid. It controls how a descriptor is composed from message handles, and a
+    // supplied descriptor is used unchanged.
     if pmo.version >= 3 && !(0..=ACTION_MAX).contains(&pmo.action) {
         return Err(reason::ACTION_ERROR);
     }
     let handles = pmo.version >= 3 && (pmo.original_msg_handle, pmo.new_msg_handle) != (0, 0);
     match (handles, options.contains(PutOptions::MD_FOR_OUTPUT_ONLY)) {
-        // A client sends no handles: what they hold is in the descriptor and the data already.
+        // A client never sends message handles, because it has already merged their contents into the
+        // descriptor and the data.
         (true, _) => Err(Reason::HMSG_ERROR),
         (false, true) => Err(Reason::MD_ERROR),
         (false, false) => Ok(()),
     }
 }
 
-/// What a descriptor says, checked.
+/// The result of validating a message descriptor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Checked {
-    /// The flags with those that others imply.
+    /// The message flags, including implied ones.
     pub(crate) flags: MessageFlags,
-    /// None, or 2104.
+    /// `Reason::NONE`, or 2104 for an unknown report option.
     pub(crate) warning: Reason,
 }
 
-/// Values that a descriptor must not have. It is of version 2, whatever it was; `remote` says whether the message goes
-/// onto a transmission queue.
+/// Validates a message descriptor, which must already be converted to version 2. `remote` is `true` if the
+/// message is put to a transmission queue.
 pub(crate) fn check_descriptor(md: &Mqmd, options: PutOptions, remote: bool) -> Result<Checked, Reason> {
     let warning = check_report(md.report, remote)?;
     if !(1..=MSG_TYPE_MAX).contains(&md.msg_type.0) {
@@ -113,8 +116,8 @@ pub(crate) fn check_descriptor(md: &Mqmd, options: PutOptions, remote: bool) -> 
     Ok(Checked { flags, warning })
 }
 
-/// Options that are not known: refused (2061) or passed over with a warning (2104), as their bits say. A bit that adds
-/// data to a report which is not asked for is no option.
+/// Checks for unknown report options, which are rejected (2061) or ignored with a warning (2104), depending
+/// on their bits. A with-data bit counts as unknown if its report is not requested.
 fn check_report(report: ReportOptions, remote: bool) -> Result<Reason, Reason> {
     let unknown = (report.unknown() & !ACTIVITY) | without_report(report);
     let refused = if remote { REJECTED } else { REJECTED | ACCEPTED_IF_XMIT };
@@ -207,7 +210,7 @@ mod tests {
         }
     }
 
-    /// A descriptor with every fault has them taken away one by one: the order in which they are found.
+    /// Starts with every field invalid and fixes them one by one, which shows the order of the checks.
     #[test]
     fn fields_are_checked_in_the_order_of_the_descriptor() {
         let mut md = Mqmd {

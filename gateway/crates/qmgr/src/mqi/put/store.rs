@@ -1,5 +1,6 @@
-//! From a message that somebody puts to the records of the store: its descriptor completed, its place in a group, its
-//! segments, and the reports on its arrival. First all is checked, then all is written: either goes for every record.
+//! Turns a put into store records: completes the descriptor, assigns the group position, splits the message
+//! into segments and generates COA reports. All checks run before the first write, so either all records are
+//! written or none.
 
 use bytes::Bytes;
 use mq_wire::{
@@ -27,40 +28,41 @@ use crate::queue::special::Special;
 use crate::queue::{expiry_ms, owner};
 use crate::trigger::is_dead_trigger_of;
 
-/// MQ_MSG_HEADER_LENGTH: room that a transmission queue needs beside the data.
+/// MQ_MSG_HEADER_LENGTH: the bytes that a transmission queue reserves for headers in addition to the data.
 const HEADER_LENGTH: u32 = 4_000;
-/// MAXPRTY.
+/// The highest message priority (MAXPRTY).
 const PRIORITY_MAX: i32 = 9;
 
-/// What a put is about.
+/// A message to put, with the options that control its validation.
 #[derive(Debug)]
 pub(crate) struct Message {
     pub(crate) md: Mqmd,
     pub(crate) body: Bytes,
-    /// The file that holds the end of the body.
+    /// The file that already holds the tail of the body, if any.
     pub(crate) file: Option<BodyFile>,
-    /// MQPMO_NEW_MSG_ID, MQPMO_NEW_CORREL_ID, MQPMO_LOGICAL_ORDER, MQPMO_SUPPRESS_REPLYTO, MQPMO_SYNCPOINT.
+    /// The put options. Only MQPMO_NEW_MSG_ID, MQPMO_NEW_CORREL_ID, MQPMO_LOGICAL_ORDER,
+    /// MQPMO_SUPPRESS_REPLYTO and MQPMO_SYNCPOINT are used.
     pub(crate) options: PutOptions,
-    /// What the handle has not completed.
+    /// The handle's incomplete group or logical message, if any.
     pub(crate) kept: Option<Box<PutOrder>>,
-    /// Room above MAXMSGL of the queue manager: headers that are not the application's.
+    /// The bytes allowed above the queue manager's MAXMSGL, for headers that the application did not add.
     pub(crate) headers: u32,
-    /// Any descriptor that can be stored will do: it is somebody else's message, which is only passed on.
+    /// Whether to accept any descriptor that can be stored, because the message is only being forwarded.
     pub(crate) any_descriptor: bool,
-    /// Whether headers in front of the data are looked at, if the descriptor is of version 2.
+    /// Whether to validate the headers at the start of the data. Applies only to version 2 descriptors.
     pub(crate) check_headers: bool,
-    /// What the data begins with.
+    /// The message properties at the start of the data.
     pub(crate) properties: Properties,
 }
 
-/// A message that may be put.
+/// A validated message that is ready to be written.
 #[derive(Debug)]
 pub(crate) struct Prepared {
-    /// The descriptor of the whole.
+    /// The descriptor of the message before segmentation.
     pub(crate) md: Mqmd,
     pub(crate) reason: Reason,
     pub(crate) order: Option<Box<PutOrder>>,
-    /// The whole, or what is left after the cut.
+    /// The unsplit body, or its segments.
     parts: Parts,
     file: Option<BodyFile>,
     properties: Properties,
@@ -75,13 +77,14 @@ enum Parts {
 }
 
 impl Prepared {
-    /// Messages that it takes in a unit of work: segments, and reports on their arrival.
+    /// Returns the number of messages that the put adds to a unit of work: its segments and their COA
+    /// reports.
     pub(crate) fn messages(&self, remote: bool) -> usize {
         let parts = self.parts();
         if !remote && ReportKind::Arrival.is_wanted(&self.md) { 2 * parts } else { parts }
     }
 
-    /// Whether it is cut into segments.
+    /// Returns `true` if the message was split into segments.
     pub(crate) fn is_cut(&self) -> bool {
         matches!(self.parts, Parts::Segments(_))
     }
@@ -96,7 +99,7 @@ impl Prepared {
 }
 
 impl QueueManager {
-    /// Checks a message against its way, and completes it. Writes nothing.
+    /// Validates a message against its route and completes its descriptor. Writes nothing.
     pub(crate) fn prepare(
         &mut self,
         now: Now,
@@ -127,7 +130,8 @@ impl QueueManager {
         }
         self.check_properties(properties)?;
         self.check_open(route)?;
-        // Whatever is put in front, the end of what is stored is that of the body. A file with more is not of this one.
+        // The stored data always ends with the body, whichever headers are prepended. A file that is longer
+        // than the body does not match it and is not used.
         let file = file.filter(|file| file.length() <= body.len() as u64);
         let (mut md, exceeds) = self.complete(now, sender, route, md, options, start)?;
         md.msg_flags = checked.flags;
@@ -151,9 +155,10 @@ impl QueueManager {
         Ok(prepared)
     }
 
-    /// Writes what was prepared into the batch, with the reports on its arrival. Nobody sees it yet.
+    /// Writes a prepared message and its COA reports to the batch. They are not yet visible to gets.
     ///
-    /// Without a unit of somebody's, records that must not be torn apart get one of their own, which is committed here.
+    /// If `unit` is `None`, records that must be stored atomically get their own unit, which is committed
+    /// here.
     pub(crate) fn write(
         &mut self,
         now: Now,
@@ -164,7 +169,8 @@ impl QueueManager {
     ) -> Result<Vec<Held>, Reason> {
         let arrival = !route.remote && ReportKind::Arrival.is_wanted(&prepared.md);
         let properties = if route.remote { Properties::default() } else { prepared.properties };
-        // Of what the header in front hides, only that a report on expiry is wanted counts on a transmission queue.
+        // On a transmission queue the MQXQH hides the original descriptor, so the only special attribute is a
+        // requested expiry report.
         let special = match route.remote {
             true => prepared.md.report.contains(ReportOptions::EXPIRATION),
             false => Special::of(&prepared.md, properties, 0).is_some(),
@@ -176,7 +182,7 @@ impl QueueManager {
         let mut held = Vec::with_capacity(prepared.messages(route.remote));
         let messages = prepared.parts() as u64;
         let counted = self.counted_before(now, route.used).filter(|_| match &prepared.parts {
-            // It triggers when it is due.
+            // A delayed message triggers when it becomes due.
             _ if prepared.due_ms > 0 => false,
             Parts::Whole(data) => !is_dead_trigger_of(route.queue, &prepared.md, data),
             Parts::Segments(_) => true,
@@ -238,7 +244,7 @@ impl QueueManager {
         Ok(held)
     }
 
-    /// NPMCLASS(HIGH).
+    /// Returns `true` if the queue has NPMCLASS(HIGH).
     fn is_class_high(&self, number: u64) -> bool {
         self.directory.get(number).is_some_and(|object| object.facts.class_high)
     }
@@ -260,7 +266,7 @@ impl QueueManager {
             let to = (route.queue, route.q_mgr);
             wrap(now, self.settings.name, self.ccsid(), to, msg_id, md, &data)
         });
-        // On a transmission queue the data begins with something else.
+        // On a transmission queue the data starts with the MQXQH, not with properties.
         let properties = if route.remote { Properties::default() } else { properties };
         let (stored_md, data) = match &wrapped {
             Some((outer, data)) => (outer, data.clone()),
@@ -304,12 +310,13 @@ impl QueueManager {
         Ok(held)
     }
 
-    /// Whether the message goes onto a transmission queue as it is: the sending end looks at what is in it.
+    /// Returns `true` if the message is put directly to a transmission queue. The sending channel then
+    /// validates its contents.
     fn is_raw(&self, route: &Route) -> bool {
         !route.remote && self.directory.get(route.used).is_some_and(|object| object.facts.transmission)
     }
 
-    /// Whether the properties of a message fit MAXPROPL (2478), which can be NOLIMIT (-1).
+    /// Checks the length of the message properties against MAXPROPL (2478), which can be NOLIMIT (-1).
     fn check_properties(&self, properties: Properties) -> Result<(), Reason> {
         match self.this.attributes.int(Attribute::MAXPROPL).map(u32::try_from) {
             Some(Ok(most)) if properties.length > most => Err(reason::PROPERTIES_TOO_BIG),
@@ -317,14 +324,15 @@ impl QueueManager {
         }
     }
 
-    /// Whether every definition on the way takes messages (2051).
+    /// Checks that no definition on the route inhibits puts (2051).
     fn check_open(&self, route: &Route) -> Result<(), Reason> {
         let inhibited =
             |(number, _): &(u64, u32)| self.directory.get(*number).is_some_and(|object| !object.facts.put);
         if route.path.iter().any(inhibited) { Err(Reason::PUT_INHIBITED) } else { Ok(()) }
     }
 
-    /// The message as it fits the queue and the queue manager, cut into segments if it must and may be (2031, 2030).
+    /// Checks the body against the MAXMSGL of the queue (2030) and of the queue manager (2031). Splits an
+    /// oversized body into segments if the message allows that.
     fn fit(
         &mut self,
         route: &Route,
@@ -351,7 +359,8 @@ impl QueueManager {
         Err(if length > q_mgr_max { Reason::MSG_TOO_BIG_FOR_Q_MGR } else { Reason::MSG_TOO_BIG_FOR_Q })
     }
 
-    /// Whether the queue takes persistent messages, if it is one (2048), has room (2053), and the store too (2192).
+    /// Checks that the queue accepts the message's persistence (2048), that the queue is not full (2053), and
+    /// that the store has free space (2192).
     fn check_room(&mut self, now: Now, route: &Route, prepared: &Prepared) -> Result<(), Reason> {
         let object = self.directory.get(route.used).ok_or(Reason::UNEXPECTED_ERROR)?;
         if object.definition.dynamic == Dynamic::Temporary && prepared.is_persistent() {
@@ -365,7 +374,7 @@ impl QueueManager {
             })
         };
         if full(self) {
-            // What has expired makes room first.
+            // Remove expired messages first, to free capacity.
             self.sweep_queue(now, route.used);
             if full(self) {
                 self.found_full(now, route.used);
@@ -378,7 +387,7 @@ impl QueueManager {
         }
     }
 
-    /// The persistence of a message, by the definition that was named first.
+    /// Returns whether a message is persistent. The default comes from the first definition on the route.
     fn is_persistent(&self, route: &Route, md: &Mqmd) -> bool {
         match md.persistence {
             Persistence::AS_Q_DEF => {
@@ -388,7 +397,8 @@ impl QueueManager {
         }
     }
 
-    /// The descriptor with all that is left to the queue manager.
+    /// Fills in the descriptor fields that the queue manager supplies. Also returns a warning, or
+    /// `Reason::NONE`.
     fn complete(
         &mut self,
         now: Now,
@@ -405,7 +415,8 @@ impl QueueManager {
             let first = self.directory.get(route.first).ok_or(Reason::OBJECT_CHANGED)?;
             md.priority = first.facts.def_priority.into();
         } else if md.priority > PRIORITY_MAX {
-            // It stands where the highest stands, and keeps what was given (IBM MQ reference, Priority).
+            // The message is queued at the highest priority, but its descriptor keeps the given value (IBM MQ
+            // reference, Priority).
             warning = Reason::PRIORITY_EXCEEDS_MAXIMUM;
         }
         if md.ccsid == Ccsid::Q_MGR {
@@ -423,7 +434,7 @@ impl QueueManager {
         Ok((md, warning))
     }
 
-    /// Reply-to queue alias. The queue manager of the reply-to queue is never left blank (1.7).
+    /// Resolves a reply-to queue alias. A blank reply-to queue manager defaults to this queue manager.
     fn substitute_reply_to(&self, md: &mut Mqmd) {
         if !md.reply_to_q_mgr.is_blank() {
             return;

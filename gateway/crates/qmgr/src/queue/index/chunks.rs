@@ -1,12 +1,13 @@
-//! Entries in the order of their keys, in chunks: little more than the entries themselves, however many there are.
+//! An ordered collection of entries, stored in chunks so that it needs little more memory than the entries
+//! themselves.
 //!
-//! Messages mostly come at the end and go at the beginning; those that are backed out come back to their places. So a
-//! chunk is a deque, never longer than 256 entries, that grows by doubling from one. Full chunks stay full while only
-//! the end grows; only an insertion in the middle splits one, where it is. What is taken leaves its chunk at once, so there are no
-//! dead entries to step over.
+//! Most messages are appended at the back and removed from the front, and backed-out messages return to their
+//! old positions. Each chunk is therefore a deque of at most 256 entries, whose capacity doubles starting
+//! from one. Appending leaves full chunks full. Only an insertion in the middle splits a chunk, at the
+//! insertion point. Entries are removed immediately, so there are no tombstones to skip.
 //!
-//! The order key of a message is its id, but for the few that were stored once more at an old place: theirs are kept
-//! apart. Those that can expire stand by their time as well.
+//! A message's order key is its id, except for the few messages that were stored again at an old position.
+//! Their keys are in a separate map. Entries that can expire are also indexed by expiry time.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -14,33 +15,34 @@ use store::Id;
 
 use super::Entry;
 
-/// Most entries of a chunk.
+/// The maximum number of entries in a chunk.
 const CHUNK_ENTRIES_MAX: usize = 256;
 
-/// Fewest entries of a part of a chunk that is split.
+/// The minimum number of entries in each part of a split chunk.
 const SPLIT_ENTRIES_MIN: usize = 32;
 
-/// See the module's text.
+/// The entries of one priority class, sorted by order key.
 #[derive(Debug, Default)]
 pub(super) struct Chunks {
-    /// None is empty.
+    /// The chunks in order. A chunk is never empty.
     chunks: VecDeque<Chunk>,
-    /// Order keys that are not the ids of their messages.
+    /// The order keys that differ from their message's id.
     apart: BTreeMap<Id, u64>,
-    /// Order keys of those that can expire, by when they do.
+    /// The expiry time and order key of each entry that can expire.
     by_time: BTreeSet<(u64, u64)>,
     count: usize,
 }
 
-/// Entries that follow each other.
+/// A run of consecutive entries.
 #[derive(Debug, Default)]
 struct Chunk {
-    /// The order key of the last one: here, so that a search among thousands of chunks stays in what is cached.
+    /// The order key of the last entry. It is duplicated here so that a search over thousands of chunks stays
+    /// in the CPU cache.
     last: u64,
     entries: VecDeque<Entry>,
 }
 
-/// Where something is, or would be.
+/// The position of an entry, or the position at which it would be inserted.
 struct Spot {
     chunk: usize,
     at: usize,
@@ -66,7 +68,7 @@ impl Chunks {
         self.chunks.get_mut(spot.chunk)?.entries.get_mut(spot.at).filter(|_| spot.found)
     }
 
-    /// Puts an entry to its place. Gives back what had the same order key.
+    /// Inserts an entry. Returns the previous entry with the same order key, if any.
     pub(super) fn insert(&mut self, order: u64, entry: Entry) -> Option<Entry> {
         let spot = self.find(order);
         let replaced = self.remove_at(order, &spot);
@@ -81,13 +83,15 @@ impl Chunks {
         let Spot { mut chunk, mut at, .. } = spot;
         let room = |chunk: Option<&Chunk>| chunk.is_some_and(|chunk| chunk.entries.len() < CHUNK_ENTRIES_MAX);
         if at == 0 && !room(self.chunks.get(chunk)) {
-            // Between two chunks: at the end of the first one, or in one of its own.
+            // The position is between two chunks. Append to the earlier one if it has space, and otherwise
+            // start a new chunk.
             match chunk.checked_sub(1).filter(|before| room(self.chunks.get(*before))) {
                 Some(before) => (chunk, at) = (before, CHUNK_ENTRIES_MAX),
                 None => self.chunks.insert(chunk, Chunk::default()),
             }
         } else if !room(self.chunks.get(chunk)) {
-            // Where it is split others will follow: what comes back comes in order.
+            // Split at the insertion point, because returning messages arrive in order and more will follow
+            // there.
             let split = at.clamp(SPLIT_ENTRIES_MIN, CHUNK_ENTRIES_MAX - SPLIT_ENTRIES_MIN);
             if let Some(full) = self.chunks.get_mut(chunk) {
                 let tail = Chunk { last: full.last, entries: full.entries.split_off(split) };
@@ -132,7 +136,8 @@ impl Chunks {
         }
         let was_last = spot.at == chunk.len();
         if only || spot.at > 0 {
-            // A first chunk that is being emptied from its beginning goes soon as a whole.
+            // Skip shrinking for a chunk that is drained from the front, unless it is the only one, because
+            // it will soon be dropped.
             give_back(chunk);
         }
         if was_last {
@@ -148,18 +153,18 @@ impl Chunks {
         }
     }
 
-    /// When the first of them expires.
+    /// Returns the earliest expiry time of any entry.
     pub(super) fn first_expiry(&self) -> Option<u64> {
         self.by_time.first().map(|(expiry_ms, _)| *expiry_ms)
     }
 
-    /// Those that have expired, the first ones first.
+    /// Iterates over the order keys of the expired entries, earliest expiry first.
     pub(super) fn expired(&self, wall_ms: u64) -> impl Iterator<Item = u64> {
         let over = self.by_time.iter().take_while(move |(expiry_ms, _)| *expiry_ms <= wall_ms);
         over.map(|(_, order)| *order)
     }
 
-    /// Everything behind a key, in order.
+    /// Iterates over the entries after `after`, in order.
     pub(super) fn behind(&self, after: Option<u64>) -> impl Iterator<Item = (u64, &Entry)> {
         let spot = after.map_or(Spot { chunk: 0, at: 0, found: false }, |after| self.find(after));
         let first = spot.at + usize::from(spot.found);
@@ -177,10 +182,10 @@ impl Chunks {
         apart.copied().unwrap_or_else(|| entry.id.as_u64())
     }
 
-    /// The first entry with this key or a higher one.
+    /// Returns the position of the first entry whose key is at least `order`.
     fn find(&self, order: u64) -> Spot {
         let ends_before = |chunk: &Chunk| chunk.last < order;
-        // Most come at the end, and go at the beginning.
+        // Check both ends first, because most entries are added at the back and removed from the front.
         let chunk = match (self.chunks.front(), self.chunks.back()) {
             (Some(first), _) if !ends_before(first) => 0,
             (_, Some(last)) if !ends_before(last) => self.chunks.partition_point(ends_before),
@@ -197,7 +202,7 @@ impl Chunks {
         Spot { chunk, at, found }
     }
 
-    /// Bytes that are reserved for entries.
+    /// Returns the number of bytes allocated for entries.
     #[cfg(test)]
     pub(super) fn bytes(&self) -> usize {
         let entries: usize = self.chunks.iter().map(|chunk| chunk.entries.capacity()).sum();
@@ -205,7 +210,7 @@ impl Chunks {
     }
 }
 
-/// Gives back room of which three quarters are not used.
+/// Shrinks a deque if at least three quarters of its capacity are unused.
 fn give_back<T>(deque: &mut VecDeque<T>) {
     if deque.len() <= deque.capacity() / 4 {
         deque.shrink_to(deque.len() * 2);
@@ -221,14 +226,14 @@ mod tests {
 
     #[derive(Debug, Clone)]
     enum Step {
-        /// So many at the end.
+        /// Appends this many entries.
         Append(u64),
-        /// So many from the beginning, which come back later.
+        /// Removes this many entries from the front, until `Unlock` restores them.
         Lock(usize),
         Unlock,
-        /// One in the middle.
+        /// Removes one entry from the middle.
         Remove(usize),
-        /// One that has another order than its id: behind one that is there.
+        /// Inserts an entry whose order key is not its id, at or just after an existing entry.
         Again(usize),
     }
 
@@ -297,7 +302,8 @@ mod tests {
         }
     }
 
-    /// store.md#the-queue-index: what a message takes beside the indexes by MsgId and CorrelId.
+    /// Checks the memory per message given in store.md#the-queue-index, excluding the MsgId and CorrelId
+    /// indexes.
     #[test]
     fn an_entry_takes_little_more_than_itself() {
         let mut chunks = Chunks::default();
@@ -308,13 +314,13 @@ mod tests {
         assert!(chunks.bytes() <= 256, "one message: {}", chunks.bytes());
         fill(&mut chunks, 1..100_000);
         assert!(chunks.bytes() <= 58 * 100_000, "{}", chunks.bytes() / 100_000);
-        // Ten thousand locked at the head come back.
+        // Lock ten thousand messages at the head, then restore them.
         for number in 0..10_000 {
             chunks.remove(number);
         }
         fill(&mut chunks, 0..10_000);
         assert!(chunks.bytes() <= 58 * 100_000, "come back: {}", chunks.bytes() / 100_000);
-        // Most are taken from everywhere.
+        // Remove nine of every ten messages.
         for number in (0..100_000).filter(|number| number % 10 > 0) {
             chunks.remove(number);
         }

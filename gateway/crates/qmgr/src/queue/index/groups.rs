@@ -1,13 +1,13 @@
-//! Messages that belong to a group, or are segments: found by their place there, and by what of it is complete.
+//! Indexes messages that are in a group or are segments, by group position and by completeness.
 //!
-//! A logical message is whole when its segments from the first to the last are there; a group, when its logical
-//! messages from the first to the last are whole. Whether they are is kept up to date with each message that comes or
-//! goes, so that nobody has to look at a message that cannot be had the way it is wanted. What is not complete costs a
-//! get nothing; what becomes complete, or stops being so, costs its own length once.
+//! A logical message is complete when all of its segments are on the queue, and a group when all of its
+//! logical messages are complete. Completeness is updated on each insertion and removal, so a get never has
+//! to visit a message that it cannot take. An incomplete message or group costs a get nothing. A change of
+//! completeness costs one pass over the affected message or group.
 //!
-//! Reports on messages of a group have its id and their places. Those on the segments of a message are put together only
-//! if all are of one kind; who asks for nothing more than that all is there takes them as they are (IBM MQ documentation,
-//! "Reports and segmented messages").
+//! A report on a grouped message has the group id and position of its original. Reports on the segments of a
+//! message are reassembled only if they are all of one type. A get that only requires all segments to be
+//! available accepts mixed types (IBM MQ documentation, "Reports and segmented messages").
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included};
@@ -17,30 +17,30 @@ use mq_wire::{Feedback, GroupId, MessageFlags};
 use super::Key;
 use crate::queue::special::Grouped;
 
-/// What a message must be, beside its ids, to be had.
+/// A condition on a message's group position and completeness that a get can require, in addition to ids.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Ready {
-    /// The first of its group, and of its logical message.
+    /// The first segment of the first logical message of its group.
     Start,
-    /// A segment of a whole logical message.
+    /// A segment of a complete logical message.
     Message,
-    /// The first segment of a logical message that can be put together.
+    /// The first segment of a logical message that can be reassembled.
     Head,
-    /// In a whole group.
+    /// A member of a complete group.
     Group,
-    /// [`Ready::Start`] of a whole logical message.
+    /// [`Ready::Start`] of a complete logical message.
     StartOfMessage,
-    /// [`Ready::Start`] of a whole group.
+    /// [`Ready::Start`] of a complete group.
     StartOfGroup,
-    /// [`Ready::Head`] in a whole group.
+    /// [`Ready::Head`] in a complete group.
     HeadInGroup,
-    /// [`Ready::Start`] and [`Ready::Head`].
+    /// Both [`Ready::Start`] and [`Ready::Head`].
     StartHead,
-    /// [`Ready::StartOfGroup`] and [`Ready::Head`].
+    /// Both [`Ready::StartOfGroup`] and [`Ready::Head`].
     StartHeadOfGroup,
 }
 
-/// Where a message belongs.
+/// The position of a message in its group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Spot {
     pub(crate) group_id: GroupId,
@@ -48,20 +48,20 @@ pub(crate) struct Spot {
     pub(crate) offset: i32,
 }
 
-/// What the index knows of a message in a group.
+/// The indexed metadata of a grouped message or segment.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Member {
     pub(crate) flags: MessageFlags,
-    /// Of a report.
+    /// The feedback code, if the message is a report.
     pub(crate) feedback: Option<Feedback>,
-    /// Bytes of its data, or of the data that it is a report on.
+    /// The data length in bytes. For a report, this is the length of the original.
     pub(crate) length: u32,
-    /// Bytes of them that are properties, which offsets need not count.
+    /// The part of `length` that is message properties, which segment offsets may exclude.
     pub(crate) properties: u32,
 }
 
 impl Member {
-    /// A segment of a logical message.
+    /// Returns `true` if the message is a segment of a logical message.
     pub(crate) fn is_segment(self) -> bool {
         self.flags.intersects(MessageFlags::SEGMENT | MessageFlags::LAST_SEGMENT)
     }
@@ -70,58 +70,60 @@ impl Member {
         self.flags.intersects(MessageFlags::MSG_IN_GROUP | MessageFlags::LAST_MSG_IN_GROUP)
     }
 
-    /// Nothing of its group follows its logical message.
+    /// Returns `true` if the message belongs to the last logical message of its group.
     pub(crate) fn ends_group(self) -> bool {
         self.flags.contains(MessageFlags::LAST_MSG_IN_GROUP)
     }
 
-    /// Nothing of its logical message follows it.
+    /// Returns `true` if the message is the last or only segment of its logical message.
     pub(crate) fn ends_message(self) -> bool {
         !self.is_segment() || self.flags.contains(MessageFlags::LAST_SEGMENT)
     }
 
-    /// Whether a segment at that offset is what follows one of this kind.
+    /// Returns `true` if a segment at offset `next` directly follows this one, which is at `offset`.
     fn is_followed_by(self, offset: i32, next: i32) -> bool {
         let distance = i64::from(next) - i64::from(offset);
         distance == i64::from(self.length) || distance == i64::from(self.length) - i64::from(self.properties)
     }
 }
 
-/// A logical message, or the reports of one kind on it: group, number, kind.
+/// Identifies a logical message, or the reports of one type on it, by group id, sequence number and feedback
+/// code.
 type Name = (GroupId, i32, Option<Feedback>);
 
-/// A logical message of which something is there.
+/// The state of a logical message that has at least one segment on the queue.
 #[derive(Debug, Default)]
 struct Logical {
-    /// Bytes of its segments, each counted once, and those of them that are properties.
+    /// The total length of the segments, counting duplicates once. `properties` is the part that is message
+    /// properties.
     bytes: u64,
     properties: u64,
-    /// Messages that end it.
+    /// The offsets and keys of the messages that are its last segment.
     ends: BTreeSet<(i32, Key)>,
     whole: bool,
 }
 
-/// A group of which something is there.
+/// The state of a group that has at least one message on the queue.
 #[derive(Debug, Default)]
 struct Group {
-    /// Messages that end it.
+    /// The sequence numbers and keys of the messages flagged as last in the group.
     ends: BTreeSet<(i32, Key)>,
-    /// Its logical messages that are whole.
+    /// The number of complete logical messages in the group.
     whole_messages: usize,
     whole: bool,
 }
 
-/// See the module's text.
+/// The group and segment index of one queue.
 #[derive(Debug, Default)]
 pub(super) struct Groups {
-    /// By logical message and offset; reports a second time with those of their kind.
+    /// The members by logical message and offset. A report has a second entry under its feedback code.
     members: BTreeMap<(Name, i32, Key), Member>,
-    /// Each group in the order of the queue.
+    /// The members of each group, in queue order.
     ordered: BTreeSet<(GroupId, Key)>,
     spots: BTreeMap<Key, (Spot, Option<Feedback>)>,
     messages: BTreeMap<Name, Logical>,
     groups: BTreeMap<GroupId, Group>,
-    /// One for each [`Ready`].
+    /// For each [`Ready`] condition, the messages that satisfy it.
     ready: [BTreeSet<Key>; 9],
 }
 
@@ -143,7 +145,7 @@ impl Groups {
         self.ready[ready as usize].contains(&key)
     }
 
-    /// The next message in the order of the queue that is ready.
+    /// Returns the next message in queue order that satisfies `ready`.
     pub(super) fn next_ready(&self, ready: Option<Ready>, after: Option<Key>) -> Option<Key> {
         match ready {
             Some(ready) => behind(&self.ready[ready as usize], after),
@@ -154,20 +156,21 @@ impl Groups {
         }
     }
 
-    /// The next message of the group in the order of the queue.
+    /// Returns the group's next message in queue order.
     pub(super) fn next_of(&self, group_id: GroupId, after: Option<Key>) -> Option<Key> {
         let from = after.map_or(Included((group_id, FIRST)), |key| Excluded((group_id, key)));
         self.ordered.range((from, Included((group_id, LAST)))).next().map(|(_, key)| *key)
     }
 
-    /// The next message with this place in the group.
+    /// Returns the next message with this group position.
     pub(super) fn next_at(&self, spot: Spot, after: Option<Key>) -> Option<Key> {
         let (all, offset) = (name(spot, None), spot.offset);
         let from = after.map_or(Included((all, offset, FIRST)), |key| Excluded((all, offset, key)));
         self.members.range((from, Included((all, offset, LAST)))).next().map(|((_, _, key), _)| *key)
     }
 
-    /// The segments of the logical message that begins with this one, the first one too; none if one is missing.
+    /// Returns all segments of the logical message that starts at `head`, including `head`, or `None` if any
+    /// is missing.
     pub(super) fn whole(&self, head: Key) -> Option<Vec<Key>> {
         let (spot, mut member) = self.member(head)?;
         let (name, mut offset) = (name(spot, member.feedback), spot.offset);
@@ -184,7 +187,8 @@ impl Groups {
         Some(keys)
     }
 
-    /// The offset of the segment that follows: of the one that is there, or where it should be.
+    /// Returns the offset of the next segment: its actual offset if it is on the queue, and otherwise the
+    /// expected one.
     pub(super) fn next_offset(&self, spot: Spot, member: Member) -> i32 {
         let short = spot.offset.saturating_add_unsigned(member.length.saturating_sub(member.properties));
         let at = |offset| self.next_at(Spot { offset, ..spot }, None).is_some();
@@ -214,7 +218,7 @@ impl Groups {
         self.change(key, spot, member, false);
     }
 
-    /// Adds or removes a member, with what that means for the others.
+    /// Adds or removes a member, and updates the completeness of its logical message and group.
     fn change(&mut self, key: Key, spot: Spot, member: Member, comes: bool) {
         let turned = self.change_message(key, spot, member, None, comes);
         let mut refreshed = turned;
@@ -235,8 +239,8 @@ impl Groups {
         keys.into_iter().for_each(|key| self.refresh(key));
     }
 
-    /// The same for a logical message, or what there is of one kind on it. Says whether it became whole, or stopped being
-    /// so.
+    /// Adds a member to a logical message or removes it. With `kind`, updates the reports of that type
+    /// instead. Returns `true` if the completeness changed.
     fn change_message(
         &mut self,
         key: Key,
@@ -253,7 +257,7 @@ impl Groups {
             self.members.remove(&(name, spot.offset, key));
         }
         if !member.is_segment() && !member.in_group() {
-            // It only has the id of a group.
+            // The message has a group id, but is neither in a group nor a segment.
             return false;
         }
         let after = self.counted(name, spot.offset);
@@ -267,9 +271,9 @@ impl Groups {
             let member = self.members.get(&(name, *offset, *key))?;
             Some(u64::try_from(*offset).ok()? + u64::from(member.length))
         });
-        // One that is alone: its properties count on both sides.
+        // The offsets may include or exclude properties. For an unsegmented message, both sides include them.
         let fits = end.is_some_and(|end| end == logical.bytes || end == logical.bytes - logical.properties);
-        // Segments that overlap may have the right sum.
+        // Overlapping segments can still add up to the correct length.
         let whole = fits && self.is_chained(name);
         let logical = self.messages.entry(name).or_default();
         let turned = std::mem::replace(&mut logical.whole, whole) != whole;
@@ -282,7 +286,7 @@ impl Groups {
         turned
     }
 
-    /// Whether each segment begins where the one before it ends.
+    /// Returns `true` if each segment starts where the previous one ends.
     fn is_chained(&self, name: Name) -> bool {
         let at = |offset| self.members.range((name, offset, FIRST)..=(name, offset, LAST)).next();
         let Some((_, mut member)) = at(0) else { return false };
@@ -298,7 +302,7 @@ impl Groups {
         true
     }
 
-    /// The same for a group.
+    /// Updates a group after a member was added or removed. Returns `true` if its completeness changed.
     fn change_group(
         &mut self,
         key: Key,
@@ -326,7 +330,7 @@ impl Groups {
         turned
     }
 
-    /// Bytes of the first of those that have this place in the group, and properties among them.
+    /// Returns the data length and properties length of the first member at this position.
     fn counted(&self, name: Name, offset: i32) -> (u64, u64) {
         let here = (name, offset, FIRST)..=(name, offset, LAST);
         let mut here = self.members.range(here).map(|(_, member)| *member);
@@ -334,7 +338,7 @@ impl Groups {
         member.map_or((0, 0), |member| (member.length.into(), member.properties.into()))
     }
 
-    /// Where the message stands among those that are ready.
+    /// Recomputes which [`Ready`] conditions the message satisfies.
     fn refresh(&mut self, key: Key) {
         let Some((spot, member)) = self.member(key) else { return };
         let alone = !member.is_segment() && !member.in_group();
@@ -367,7 +371,7 @@ fn note<T: Ord>(set: &mut BTreeSet<T>, what: T, is: bool) {
     }
 }
 
-/// The first key of a set behind a place.
+/// Returns the first key in `set` after `after`.
 pub(super) fn behind(set: &BTreeSet<Key>, after: Option<Key>) -> Option<Key> {
     let from = after.map_or(std::ops::Bound::Unbounded, Excluded);
     set.range((from, std::ops::Bound::Unbounded)).next().copied()
@@ -437,7 +441,8 @@ mod tests {
         assert_eq!(ready(&groups, Ready::Head), []);
     }
 
-    /// Reports carry no data, or some, and stand for what they are on; those of one kind belong together.
+    /// A report counts with the length of its original, whatever data it carries. Only reports of one type
+    /// are reassembled.
     #[test]
     fn reports_on_segments_are_put_together_by_kind() {
         let mut groups = Groups::default();
@@ -487,7 +492,7 @@ mod tests {
         assert!(groups.is_empty() && groups.members.is_empty());
     }
 
-    /// A thousand members: what one more costs does not grow.
+    /// Inserts a thousand segments out of order. The cost of one insertion does not grow with their number.
     #[test]
     fn segments_in_any_order() {
         let mut groups = Groups::default();

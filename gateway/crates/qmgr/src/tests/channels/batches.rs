@@ -1,4 +1,4 @@
-//! Batches of both ends, with a restart at each step.
+//! Tests of batches at the sending and receiving ends, with a restart at each step.
 
 use bytes::Bytes;
 use mq_wire::pcf::{ParameterId, ParameterValue};
@@ -8,7 +8,7 @@ use mqsc::{Amq, Attribute, Outcome};
 use super::*;
 use crate::tests::figures::records;
 
-/// So many messages wait for the partner.
+/// Creates a queue manager with `count` messages on the partner's transmission queue.
 fn waiting(count: usize) -> Qm {
     let mut qm = start();
     let conn = qm.connect();
@@ -45,7 +45,7 @@ fn a_batch_ends_with_the_message_that_makes_batchlim() {
     qm.script("ALTER CHANNEL(TO.QM2) CHLTYPE(SDR) BATCHLIM(1)");
     let run = qm.run_channel("TO.QM2");
     let conn = qm.connect();
-    // With its transmission header each has 432 bytes.
+    // Each message has 432 bytes, including its transmission header.
     for full in [false, false, true] {
         qm.put1(conn, (PARTNER, "ORDERS"), PutOptions::empty(), persistent()).unwrap();
         assert_eq!(next(&mut qm, run).unwrap().full, full);
@@ -111,7 +111,7 @@ fn whoever_waits_for_messages_is_told_when_there_are_some() {
     assert_eq!((qm.qm.ready_channels(), qm.qm.ready_channels()), (vec![run], vec![]));
 }
 
-/// After a crash at any step nobody else gets the messages before it is known what became of them.
+/// After a crash, the messages of an in-doubt batch stay locked until the batch is resolved.
 #[test]
 fn a_batch_in_doubt_survives_a_crash_and_is_resolved_either_way() {
     for committed in [true, false] {
@@ -186,7 +186,7 @@ fn a_batch_is_in_doubt_with_one_queue_manager_and_no_other() {
     assert_eq!(qm.turn(|qm, _, batch, _| qm.channel_bound(run, other, batch).unwrap()), Err(partner()));
 }
 
-/// P22: what RESET says is told to the partner, and is over with the next batch.
+/// The number set by RESET CHANNEL is sent to the partner, and is cleared when the next batch commits.
 #[test]
 fn p22_reset_gives_the_next_message_its_number() {
     let mut qm = waiting(1);
@@ -251,7 +251,7 @@ fn message(queue: &str, in_batch: bool) -> ChannelMessage {
     ChannelMessage { in_batch, header, body: Bytes::from_static(b"data"), file: None }
 }
 
-/// As an owner that does not try twice.
+/// Puts a received message as a channel task without message retries would.
 fn put(qm: &mut Qm, run: ChannelRun, message: ChannelMessage) {
     if let Err(reason) = qm.turn(|qm, now, batch, out| qm.channel_put(now, run, &message, batch, out)) {
         qm.turn(|qm, now, batch, out| qm.channel_gives_up(now, run, message, reason, batch, out));
@@ -284,7 +284,7 @@ fn messages_that_came_can_be_had_with_their_batch_and_not_before() {
     assert_eq!(qm.statuses("FROM.QM2) SAVED ALL", Attribute::LSTLUWID), ["0505050505050505"]);
 }
 
-/// Without a user the channel may put to SYSTEM queues too, as the queue manager's own events do.
+/// A channel without a user may also put to SYSTEM queues, as the queue manager does with its own events.
 #[test]
 fn messages_are_put_with_the_rights_that_mcauser_and_putaut_say() {
     for (definition, user, dead) in [
@@ -341,7 +341,7 @@ fn without_a_dead_letter_queue_the_batch_is_refused_as_a_whole() {
         put(&mut qm, run, message("DEV.QUEUE.1", true));
         assert_eq!(confirm(&mut qm, run), Err(Reason::UNKNOWN_OBJECT_NAME), "{command}");
         assert_eq!((qm.depth("DEV.QUEUE.1"), qm.view("DEV.QUEUE.1").uncommitted), (0, 0));
-        // Unless it asks for nothing better itself.
+        // A message with MQRO_DISCARD_MSG is discarded instead, and the batch succeeds.
         let mut discarded = message("NOT.THERE", true);
         discarded.header.msg_desc.report = ReportOptions::DISCARD_MSG;
         put(&mut qm, run, discarded);
@@ -441,7 +441,8 @@ fn statistics_of_a_channel_come_where_statchl_asks_for_them() {
                 panic!("{record:?}")
             };
             let counts: Vec<_> = members[4..].iter().map(|member| member.value.clone()).collect();
-            // Messages, bytes, full and incomplete batches, their average size, retries.
+            // The values are messages, bytes, full batches, incomplete batches, average batch size and
+            // retries.
             assert_eq!(counts, [Int(4), Int64(4 * 432), Int(1), Int(1), Int(2), Int(0)]);
         }
     }

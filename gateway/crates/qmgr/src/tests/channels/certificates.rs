@@ -1,4 +1,4 @@
-//! Certificates as credentials, where other machines can reach the listener.
+//! Tests of certificates as credentials on a listener that other hosts can reach.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ fn session(peer: &str) -> Arc<TlsSession> {
     Arc::new(TlsSession { suite: 0x1301, peer: peer.to_owned(), issuer: "CN=Shop CA".to_owned() })
 }
 
-/// Returns the user that a client without a password acts as.
+/// Connects a client without a password, and returns the user that it acts as.
 fn arrive(qm: &mut Qm, peer: Option<&str>) -> Result<String, Reason> {
     if let Some(peer) = peer {
         qm.qm.connection_secured(ConnId(qm.next + 1), session(peer));

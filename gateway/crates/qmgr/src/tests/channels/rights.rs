@@ -1,4 +1,4 @@
-//! Who may call, where other machines can reach the listener.
+//! Tests of which channel partners may connect to a listener that other hosts can reach.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! States and what changes them.
+//! Tests of channel state transitions.
 
 use mqsc::{Amq, Attribute, Outcome};
 
@@ -140,7 +140,7 @@ fn what_is_inactive_can_be_stopped_and_takes_no_calls_then() {
     qm.called("FROM.QM2", false).unwrap();
 }
 
-/// P19: first the short tries, then the long ones, then it is stopped.
+/// A channel uses its short retries, then its long retries, and then stops.
 #[test]
 fn p19_an_error_leads_to_tries_and_at_last_to_stopped() {
     let mut qm = start();
@@ -189,7 +189,7 @@ fn start_tries_at_once_and_stop_ends_the_tries() {
     assert!(qm.channels.is_empty());
 }
 
-/// P18: after a crash and after a stop of the queue manager it runs again without help.
+/// The channel restarts automatically after a crash, and after a normal stop of the queue manager.
 #[test]
 fn p18_what_ran_runs_again_when_the_queue_manager_comes_back() {
     for ends in [false, true] {
@@ -229,7 +229,7 @@ fn without_a_channel_initiator_nothing_is_tried_again() {
     assert_eq!(qm.status("TO.QM2"), "INACTIVE");
 }
 
-/// P25: the partner calls again while its old connection looks alive.
+/// The partner reconnects while its old connection still appears to be alive.
 #[test]
 fn p25_the_same_partner_takes_the_place_of_its_old_channel() {
     let mut qm = start();

@@ -1,4 +1,4 @@
-//! Stops and calls that cross something else.
+//! Tests of channel stops and inbound connections that race with other events.
 
 use mq_wire::{GetOptions, Reason};
 
@@ -63,7 +63,7 @@ fn when_both_ends_start_at_once_the_call_of_the_sending_end_counts() {
     qm.script("ALTER CHANNEL(FOR.QM2) CHLTYPE(SVR) CONNAME('10.0.0.2')\nSTART CHANNEL(FOR.QM2)");
     let own = qm.started();
     assert_eq!(qm.called("FOR.QM2", true), IN_USE);
-    // A call that the requester has given up may come late.
+    // A connection attempt that the requester has already abandoned may arrive late.
     qm.runs(own, true);
     let late = qm.called("FOR.QM2", true).unwrap();
     qm.end(late, BROKEN);
