@@ -1,18 +1,18 @@
-//! Text in MQI calls that is not a field of a structure: character attributes, status characters and credentials.
-//! The wire has it in the conversation's code page.
+//! Code page conversion for MQI text that is not a field of a structure: character attributes, status
+//! characters and credentials. On the wire, this text is in the conversation's code page.
 
 use std::borrow::Cow;
 
 use mq_wire::{Ccsid, Selector, decode_field, decode_text, encode_field, encode_text};
 
-/// Converts the character attributes of MQINQ or MQSET from the wire to ISO 8859-1.
+/// Converts the character attributes of MQINQ or MQSET from the wire's code page to ISO 8859-1.
 pub(crate) fn decode(chars: &[u8], selectors: &[Selector], ccsid: Ccsid) -> Vec<u8> {
     let mut chars = each_attribute(chars, selectors, |field| decode_field(field, ccsid));
     chars.iter_mut().filter(|byte| **byte == 0).for_each(|byte| *byte = b' ');
     chars
 }
 
-/// Converts them from ISO 8859-1 to the wire.
+/// Converts the character attributes of MQINQ or MQSET from ISO 8859-1 to the wire's code page.
 pub(crate) fn encode(chars: &[u8], selectors: &[Selector], ccsid: Ccsid) -> Vec<u8> {
     each_attribute(chars, selectors, |field| encode_field(field, ccsid))
 }
@@ -27,27 +27,29 @@ pub(crate) fn encode_byte(byte: u8, ccsid: Ccsid) -> u8 {
     encode(&[if byte == 0 { b' ' } else { byte }], &[], ccsid)[0]
 }
 
-/// Converts a user id or password from the wire to UTF-8. Outside EBCDIC, valid UTF-8 is taken as it is: some clients
-/// send the bytes that they were given, whatever the code page.
+/// Converts a user id or password from the wire to UTF-8. Unless the code page is EBCDIC, valid UTF-8 is
+/// accepted unchanged, because some clients send credentials without converting them.
 pub(crate) fn decode_credential(bytes: &[u8], ccsid: Ccsid) -> Cow<'_, str> {
     let verbatim = str::from_utf8(bytes).ok().filter(|_| !ccsid.is_ebcdic());
     let text = verbatim.map(Cow::Borrowed).or_else(|| decode_text(bytes, ccsid));
     text.unwrap_or_else(|| mq_wire::field_text(bytes))
 }
 
-/// Converts a user id or password to the wire. One that the code page cannot express is sent as it is, except in EBCDIC,
-/// where even its letters would change: `None`.
+/// Converts a user id or password to the wire's code page. If the code page cannot represent it, returns the
+/// bytes unchanged, or `None` for EBCDIC, where even the letters would be misread.
 pub(crate) fn encode_credential(bytes: &[u8], ccsid: Ccsid) -> Option<Cow<'_, [u8]>> {
     let converted = str::from_utf8(bytes).ok().and_then(|text| encode_text(text, ccsid));
     converted.or_else(|| (!ccsid.is_ebcdic()).then_some(Cow::Borrowed(bytes)))
 }
 
-/// Returns the character set of a password. IBM's Java client writes it in ISO 8859-1 in every page that extends ASCII.
+/// Returns the character set of a password. IBM's Java client uses ISO 8859-1 for every code page that
+/// extends ASCII.
 pub(crate) fn password_ccsid(conversation: Ccsid) -> Ccsid {
     if conversation.is_ebcdic() || conversation == Ccsid::UTF_8 { conversation } else { Ccsid::LATIN_1 }
 }
 
-/// Converts each attribute by itself, so that text which grows or shrinks in UTF-8 does not shift the next one.
+/// Converts each attribute separately, so that text which grows or shrinks in UTF-8 does not shift the next
+/// attribute.
 fn each_attribute(chars: &[u8], selectors: &[Selector], convert: impl Fn(&mut [u8])) -> Vec<u8> {
     let mut chars = chars.to_vec();
     let mut rest = &mut chars[..];
@@ -80,7 +82,7 @@ fn length(selector: Selector) -> Option<usize> {
         2005 | 2022 | 2028 | 2120 => 8,
         // Queue sharing group.
         2040 => 4,
-        // The names of a namelist, however many.
+        // The names in a namelist, which have no fixed total length.
         2020 => usize::MAX,
         _ => 48,
     })

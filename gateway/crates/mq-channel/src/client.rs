@@ -1,8 +1,8 @@
-//! The application's end of an MQI channel, without sharing. It talks to any queue manager that
-//! lets it: the responder's byte order, character set and lower values are taken over.
+//! The client end of an MQI channel, without conversation sharing. The client adopts the queue manager's byte
+//! order, character set and lower limits.
 //!
 //! ```text
-//!   new: INITIAL_DATA ──> Proposing ──INITIAL_DATA CF1 0x02──> again, at most so many rounds
+//!   new: INITIAL_DATA ──> Proposing ──INITIAL_DATA CF1 0x02──> retry, up to a limit of rounds
 //!                            │ INITIAL_DATA CF1 0x00: USERID, then
 //!                            ├─ with a password: CONAUTH_INFO ──> Authenticating ──STATUS──┐
 //!                            └─ without: MQCONN ──> Connecting <── MQCONN ─────────────────┘
@@ -12,13 +12,14 @@
 //!                                                                └──> Closed, after the reply to MQDISC: STATUS CF1 0x38
 //! ```
 //!
-//! Nothing is ever sent twice and nothing is committed that was not asked for: what a broken connection leaves open
-//! is for the owner to find out.
+//! The client never resends a call and never commits implicitly. After a connection breaks, the caller must
+//! determine the outcome of any unfinished work.
 //!
-//! It uses shape A, with FAP 12 and ConvPerSocket 0, which every queue manager grants. Shape B
-//! would bring heartbeats between calls (here TCP's keep-alive finds a dead host) and a socket for several
-//! conversations (here a connection has one); it would cost the password in clear, for from FAP 13 on its protection
-//! is not public. FAP 14 has nothing that a client needs.
+//! The client proposes FAP 12 and ConvPerSocket 0, which every queue manager accepts. The shared mode would
+//! add heartbeats between calls and several conversations per socket. Neither is needed, because TCP
+//! keep-alive detects a dead host and each connection has its own socket. The shared mode would also rule out
+//! clear-text passwords, because FAP 13 and later protect passwords with an unpublished scheme. FAP 14 adds
+//! nothing that a client needs.
 
 mod form;
 mod state;
@@ -39,38 +40,38 @@ use crate::request::{Password, Request};
 use form::{Form, PutAnswer};
 use state::State;
 
-/// Who connects, to what, and how patient it is.
+/// The identity, target and timeouts of a client connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClientConfig {
     /// The server-connection channel.
     pub channel: ChannelName,
-    /// The queue manager wanted; blank takes any.
+    /// The name of the queue manager to connect to. A blank name matches any queue manager.
     pub qmgr_name: QMgrName,
-    /// The user, or nothing.
+    /// The user id, or an empty string.
     pub user: String,
-    /// The password of `user`, sent in clear (FAP 12).
+    /// The password of `user`, sent in clear text (FAP 12).
     pub password: Option<Password>,
     /// The application's name.
     pub appl_name: ApplName,
-    /// Its kind.
+    /// The application's type.
     pub appl_type: ApplType,
-    /// Four letters, eight digits.
+    /// The product identifier: four letters followed by eight digits.
     pub product_id: Chars<12>,
-    /// The longest message in bytes that this end takes.
+    /// The maximum message length that this end accepts, in bytes.
     pub max_msg_length: u32,
-    /// Seconds between heartbeats in a waiting MQGET. The larger of both ends' values counts.
+    /// The heartbeat interval during a waiting MQGET, in seconds. The larger of the two ends' values applies.
     pub heartbeat_s: u32,
-    /// Whether to offer puts without answers (SPIREQUEST). If the queue manager agrees, [`ClientConnection::put`] can
-    /// be used; every other put says that it wants an answer.
+    /// Whether to offer asynchronous puts, which get no reply (SPIREQUEST). If the queue manager agrees,
+    /// [`ClientConnection::put`] can be used, and every other put explicitly requests a reply.
     pub offers_unanswered_puts: bool,
-    /// The most time until MQCONN is answered.
+    /// The time limit for the handshake, up to the reply to MQCONN.
     pub handshake_timeout: Duration,
-    /// The most time until a call is answered, beyond the wait interval of MQGET.
+    /// The time limit for the reply to a call, in addition to the wait interval of an MQGET.
     pub reply_timeout: Duration,
 }
 
 impl ClientConfig {
-    /// The configuration for a channel, with defaults for all else.
+    /// Creates a configuration for `channel` with default settings.
     pub fn new(channel: ChannelName) -> Self {
         Self {
             channel,
@@ -89,73 +90,73 @@ impl ClientConfig {
     }
 }
 
-/// Something that the owner of a client connection waits for.
+/// An event that a client connection reports to its caller.
 #[expect(clippy::large_enum_variant, reason = "moved once or twice; a box would be one allocation a call")]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ClientEvent {
-    /// Calls can be made.
+    /// The connection is established and accepts calls.
     Connected {
-        /// The queue manager's real name.
+        /// The queue manager's actual name.
         qmgr_name: QMgrName,
-        /// The connection's id, where the queue manager gives one.
+        /// The connection id, if the queue manager provides one.
         connection_id: [u8; 24],
-        /// The longest message that the channel takes.
+        /// The negotiated maximum message length, in bytes.
         max_msg_length: u32,
     },
-    /// MQCONN failed; the connection is over.
+    /// MQCONN failed, and the connection is closed.
     Refused(Reason),
-    /// The answer to a call.
+    /// The reply to a call.
     Reply {
-        /// The call.
+        /// The call that this reply belongs to.
         call: CallId,
-        /// Its answer; a failure is always [`Reply::Plain`].
+        /// The reply. A failure is always [`Reply::Plain`].
         reply: Reply,
     },
-    /// The answer to [`Request::Reserve`], if it is not a failure.
+    /// The successful reply to [`Request::Reserve`].
     Reserved {
-        /// The call.
+        /// The call that this reply belongs to.
         call: CallId,
-        /// The ids.
+        /// The reserved message ids.
         ids: ReservedIds,
     },
 }
 
-/// Message ids that the queue manager will give to nobody else.
+/// A range of message ids that the queue manager has reserved for this client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReservedIds {
-    /// The first one.
+    /// The first id in the range.
     pub base: MsgId,
-    /// How many.
+    /// The number of ids in the range.
     pub granted: u32,
-    /// From this byte on they are counted up, the first byte fastest.
+    /// The zero-based byte offset of the counter within the id. The counter is little-endian.
     pub counter_offset: usize,
 }
 
-/// What was agreed with the queue manager.
+/// The parameters negotiated with the queue manager.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClientTerms {
-    /// The level of the protocol.
+    /// The protocol level.
     pub fap_level: u8,
-    /// The longest message in bytes.
+    /// The maximum message length, in bytes.
     pub max_msg_length: u32,
-    /// The longest segment in bytes.
+    /// The maximum segment length, in bytes.
     pub segment_bytes_max: u32,
-    /// Seconds between heartbeats in a waiting MQGET; 0 for none.
+    /// The heartbeat interval during a waiting MQGET, in seconds. 0 disables heartbeats.
     pub heartbeat_s: u32,
     /// Whether a message may be longer than a segment.
     pub splits_messages: bool,
-    /// Whether puts with ASYNC_RESPONSE are not answered.
+    /// Whether puts with ASYNC_RESPONSE get no reply.
     pub unanswered_puts: bool,
 }
 
-/// One connection to a queue manager, from its first byte to its last.
+/// The state machine for one connection to a queue manager.
 #[derive(Debug)]
 pub struct ClientConnection {
     shared: Shared,
     state: State,
 }
 
-/// What every state has.
+/// The data common to all connection states.
 #[derive(Debug)]
 struct Shared {
     config: Arc<ClientConfig>,
@@ -163,22 +164,22 @@ struct Shared {
     outbound: Outbound,
     events: VecDeque<ClientEvent>,
     calls: u64,
-    /// Gets that were sent behind the open call, in order.
+    /// The gets that were sent after the call in progress, in order.
     pipelined: VecDeque<(CallId, Form)>,
-    /// When what is awaited must be there.
+    /// The deadline for the handshake or the pending reply.
     deadline: Option<Instant>,
-    /// Seconds between signs of life while an MQGET waits.
+    /// The heartbeat interval during a waiting MQGET, in seconds.
     heartbeat_s: u32,
-    /// Whether a call may have several segments.
+    /// Whether a call may span several segments.
     splits_messages: bool,
-    /// Bytes that came since a segment or an answer has begun that has not ended.
+    /// The number of bytes received since the start of an incomplete segment or reply.
     partial_bytes: usize,
-    /// When something last came.
+    /// The time at which data was last received or a call was started.
     heard: Instant,
 }
 
 impl ClientConnection {
-    /// A connection over a socket that was just made: the first bytes are ready to be sent.
+    /// Creates a connection for a newly connected socket, and queues the first handshake segment.
     pub fn new(config: Arc<ClientConfig>, now: Instant) -> Self {
         let mut outbound = Outbound::of_client();
         let proposal = State::proposal(&config);
@@ -199,7 +200,7 @@ impl ClientConnection {
         Self { shared, state: State::Proposing { proposal: Box::new(proposal), rounds: 1 } }
     }
 
-    /// Makes a call. There is one at a time; its answer comes as [`ClientEvent::Reply`].
+    /// Starts a call. Only one call can be in progress. Its reply arrives as [`ClientEvent::Reply`].
     pub fn call(&mut self, now: Instant, request: Request) -> Result<CallId, OwnerError> {
         let agreed = self.idle()?;
         let (form, message) = self.ask(request, agreed, PutAnswer::Awaited)?;
@@ -212,8 +213,8 @@ impl ClientConnection {
         Ok(call)
     }
 
-    /// Sends a non-waiting MQGET without awaiting the replies to earlier ones. Replies arrive in call order. IBM does not
-    /// document this use of the protocol.
+    /// Sends a non-waiting MQGET without awaiting the replies to earlier ones. Replies arrive in call order.
+    /// IBM does not document this use of the protocol.
     pub fn pipeline_get(&mut self, now: Instant, request: Request) -> Result<CallId, OwnerError> {
         if !matches!(&request, Request::Get { gmo, .. } if !gmo.options.contains(mq_wire::GetOptions::WAIT)) {
             return Err(OwnerError::CallNotPossible("in a pipeline, which takes only gets that do not wait"));
@@ -227,8 +228,8 @@ impl ClientConnection {
         Ok(call)
     }
 
-    /// Makes an MQPUT or MQPUT1 that is not answered, where [`ClientTerms::unanswered_puts`] allows it. The next call
-    /// can be made at once; what became of the put is for MQSTAT to tell.
+    /// Sends an MQPUT or MQPUT1 that gets no reply. Requires [`ClientTerms::unanswered_puts`]. The next call
+    /// can start immediately. Use MQSTAT to learn the outcome of the put.
     pub fn put(&mut self, request: Request) -> Result<(), OwnerError> {
         let agreed = self.idle()?;
         if !agreed.spi {
@@ -242,7 +243,7 @@ impl ClientConnection {
         Ok(())
     }
 
-    /// What was agreed, while the connection stands.
+    /// Returns the negotiated parameters, or `None` if the connection is not established.
     pub fn terms(&self) -> Option<ClientTerms> {
         let (State::Connected { agreed } | State::Calling { agreed, .. }) = &self.state else { return None };
         Some(ClientTerms {
@@ -255,12 +256,13 @@ impl ClientConnection {
         })
     }
 
-    /// Whether everything is said: when all output is sent, close the socket.
+    /// Returns `true` if the connection is closed and all output has been polled. Close the socket once that
+    /// output is written.
     pub fn is_finished(&self) -> bool {
         matches!(self.state, State::Closed) && self.shared.outbound.is_empty()
     }
 
-    /// Takes what was read from the socket.
+    /// Processes bytes read from the socket.
     pub fn handle_bytes(&mut self, now: Instant, bytes: &[u8]) -> Result<(), ConnectionError> {
         if matches!(self.state, State::Closed) {
             return Ok(());
@@ -280,20 +282,21 @@ impl ClientConnection {
         if let State::Calling { agreed, form, .. } = &self.state
             && is_partial
         {
-            // Twice, for the headers of its segments: an answer without end is none.
+            // Reject an endless reply. The limit is doubled to allow for segment headers.
             let max = agreed.call_bytes_max();
             if self.shared.partial_bytes > 2 * max {
                 let error = PeerError::CallLength { segment: form.answer_type(), max };
                 return Err(self.fail(error.into()));
             }
-            // A long answer is on its way: as long as it goes on, it is in time.
+            // Extend the deadline for as long as a long reply keeps arriving.
             let more = now + self.shared.config.reply_timeout;
             self.shared.deadline = self.shared.deadline.map(|at| at.max(more));
         }
         Ok(())
     }
 
-    /// The queue manager has closed its half of the socket. An error unless the connection was over.
+    /// Handles the queue manager closing its half of the socket. Returns an error unless the connection was
+    /// already closed.
     pub fn handle_end_of_stream(&mut self) -> Result<(), ConnectionError> {
         if matches!(self.state, State::Closed) {
             return Ok(());
@@ -302,7 +305,7 @@ impl ClientConnection {
         Err(self.fail(ConnectionError::Closed(name)))
     }
 
-    /// The time of [`Self::poll_timeout`] has come.
+    /// Handles the expiry of the deadline returned by [`Self::poll_timeout`].
     pub fn handle_timeout(&mut self, now: Instant) -> Result<(), ConnectionError> {
         if self.poll_timeout().is_some_and(|at| at <= now) {
             let name = self.state.name();
@@ -311,7 +314,7 @@ impl ClientConnection {
         Ok(())
     }
 
-    /// When [`Self::handle_timeout`] wants to be called.
+    /// Returns the time at which [`Self::handle_timeout`] must be called.
     pub fn poll_timeout(&self) -> Option<Instant> {
         let silence = match &self.state {
             State::Calling { form, .. } if form.waits() => {
@@ -322,25 +325,26 @@ impl ClientConnection {
         [self.shared.deadline, silence].into_iter().flatten().min()
     }
 
-    /// The next event.
+    /// Returns the next event.
     pub fn poll_event(&mut self) -> Option<ClientEvent> {
         self.shared.events.pop_front()
     }
 
-    /// The next bytes to send, in order.
+    /// Returns the next bytes to send, in order.
     pub fn poll_output(&mut self) -> Option<Bytes> {
         self.shared.outbound.poll()
     }
 
-    /// How long a queue manager may be silent while an MQGET waits: interval and a minute, twice the interval when
-    /// that is shorter, and never less than it takes a busy one to get round to it.
+    /// Returns how long the queue manager may be silent during a waiting MQGET: the heartbeat interval plus a
+    /// grace period. The grace period equals the interval, but is at most a minute, and at least 30 seconds
+    /// to allow for a busy queue manager.
     fn silence_max(&self) -> Option<Duration> {
         let interval = Duration::from_secs(self.shared.heartbeat_s.into());
         let grace = interval.clamp(Duration::from_secs(30), Duration::from_secs(60));
         (self.shared.heartbeat_s != 0).then(|| interval + grace)
     }
 
-    /// A call can be made only while none is open.
+    /// Returns the negotiated parameters if a new call can start, or an error otherwise.
     fn idle(&self) -> Result<Agreed, OwnerError> {
         match &self.state {
             State::Connected { agreed } => Ok(*agreed),
@@ -366,7 +370,7 @@ impl ClientConnection {
         self.shared.inbound.clear();
     }
 
-    /// Tells the queue manager that this end closes, and closes.
+    /// Closes the connection, and notifies the queue manager if the error has a status code.
     fn fail(&mut self, error: ConnectionError) -> ConnectionError {
         if error.status().is_some() {
             self.shared.outbound.control(Address::PLAIN, SegmentType::STATUS, END_FLAGS, &[]);
@@ -376,6 +380,6 @@ impl ClientConnection {
     }
 }
 
-/// With a header-only STATUS and these flags a client ends: 0x38.
+/// The flags (0x38) of the header-only STATUS with which a client ends the channel.
 const END_FLAGS: ControlFlags1 =
     ControlFlags1::FIRST.union(ControlFlags1::LAST).union(ControlFlags1::CLOSE_CHANNEL);

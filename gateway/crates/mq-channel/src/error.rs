@@ -1,25 +1,25 @@
-//! What can go wrong on a connection, and whose fault it is. Every one of these ends the connection.
+//! Connection errors, grouped by which side caused them. Every error closes the connection.
 
 use mq_wire::{Ccsid, DecodeError, Reason, SegmentType, SocketActionType, StatusCode};
 
-/// Why a connection is over.
+/// The reason why a connection failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConnectionError {
-    /// The peer did what the protocol does not allow.
+    /// The peer violated the protocol.
     #[error("protocol violation by the peer: {0}")]
     Peer(#[from] PeerError),
-    /// The peer refused, or ended the channel, with a status.
+    /// The peer refused or ended the channel with a status code.
     #[error("the peer ended the channel with status {0}")]
     Refused(StatusCode),
-    /// The two ends cannot agree.
+    /// Negotiation failed.
     #[error("cannot negotiate {what}: {ours} here, {theirs} at the peer")]
     Negotiation {
-        /// The attribute.
+        /// The attribute that could not be negotiated.
         what: &'static str,
-        /// What this end can do.
+        /// The local value.
         ours: i64,
-        /// What the peer wants.
+        /// The peer's value.
         theirs: i64,
     },
     /// The user id or password cannot be written in the queue manager's character set.
@@ -28,20 +28,20 @@ pub enum ConnectionError {
     /// The peer closed the socket without ending the channel.
     #[error("the peer closed the socket {0}")]
     Closed(&'static str),
-    /// The peer took too long.
+    /// The peer timed out.
     #[error("timed out waiting for the peer {0}")]
     Silent(&'static str),
-    /// Nothing was asked for as long as the channel's DISCINT allows.
+    /// No call arrived within the channel's disconnect interval (DISCINT).
     #[error("no call arrived within the channel's disconnect interval")]
     Idle,
-    /// The owner of the machine did what its documentation forbids.
+    /// The caller used the state machine incorrectly.
     #[error("invalid use of the connection: {0}")]
     Owner(#[from] OwnerError),
 }
 
 impl ConnectionError {
-    /// What a program on this connection is told. The first answers to a client have reasons of their own;
-    /// whatever comes later is a broken connection.
+    /// Returns the reason code to report to an application. Handshake failures have specific reason codes,
+    /// and later failures are reported as a broken connection.
     pub fn reason(&self) -> Reason {
         match self {
             Self::Refused(code) => refusal_reason(*code),
@@ -52,7 +52,7 @@ impl ConnectionError {
         }
     }
 
-    /// The status that tells the peer, where there is something to tell.
+    /// Returns the status code to send to the peer, if any.
     pub(crate) fn status(&self) -> Option<StatusCode> {
         match self {
             Self::Peer(error) => Some(error.status()),
@@ -65,62 +65,62 @@ impl ConnectionError {
     }
 }
 
-/// What a peer can do wrong.
+/// A protocol violation by the peer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum PeerError {
-    /// A segment's body cannot be read.
+    /// A segment's body cannot be decoded.
     #[error("{segment}: {error}")]
     Decode {
-        /// The segment.
+        /// The type of the segment.
         segment: SegmentType,
-        /// Structure, field and offset.
+        /// The structure, field and offset at which decoding failed.
         error: DecodeError,
     },
-    /// What should be a segment header is none.
+    /// A segment header is invalid.
     #[error("invalid segment header: {0}")]
     Header(DecodeError),
-    /// A header of a kind that was not agreed.
+    /// A segment header does not match the negotiated conversation sharing.
     #[error("a segment header does not match the negotiated conversation sharing")]
     HeaderKind,
-    /// A compressed segment; no compression is ever agreed.
+    /// A segment is compressed, although compression is never negotiated.
     #[error("{0}: a compressed segment")]
     Compressed(SegmentType),
-    /// Not a client: a sender or requester channel, say.
+    /// The peer is not an MQI client, but for example a sender or requester channel.
     #[error("the partner is not an MQ client, and this is a server-connection channel")]
     NotAClient,
-    /// Another channel the second time.
+    /// A later initial data segment names a different channel than the first.
     #[error("the second initial data segment names a different channel")]
     OtherChannel,
-    /// A type that nobody knows.
+    /// The segment type is unknown.
     #[error("{0}: not known")]
     Unknown(SegmentType),
-    /// A known segment at the wrong time.
+    /// The segment type is not valid in the current state.
     #[error("{segment} {state}")]
     Unexpected {
-        /// The segment.
+        /// The type of the segment.
         segment: SegmentType,
-        /// What the connection was doing.
+        /// A description of the connection's state.
         state: &'static str,
     },
-    /// A call longer than a message of the agreed length can be.
+    /// A call is longer than the negotiated message length allows.
     #[error("{segment} of more than {max} bytes")]
     CallLength {
-        /// The call.
+        /// The type of the call.
         segment: SegmentType,
-        /// The most.
+        /// The limit in bytes.
         max: usize,
     },
-    /// A conversation that was not started, or is started twice or beyond what was agreed.
+    /// A conversation was not started, was started twice, or exceeds the negotiated limit.
     #[error("conversation {0} does not exist or cannot be started")]
     Conversation(u32),
-    /// Neither the start nor the end of a conversation.
+    /// A socket action other than starting or ending a conversation.
     #[error("socket action {0}")]
     SocketAction(SocketActionType),
-    /// FIRST and LAST do not fit together.
+    /// The FIRST and LAST flags of a call's segments are inconsistent.
     #[error("{0}: its segments are out of order")]
     Continuation(SegmentType),
-    /// An answer that does not fit the question.
+    /// A reply does not match its request.
     #[error("{0}: contains more data than was requested")]
     Answer(SegmentType),
 }
@@ -143,36 +143,37 @@ impl PeerError {
     }
 }
 
-/// What the owner of a machine can do wrong.
+/// Incorrect use of a state machine by its caller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum OwnerError {
-    /// Nobody asked for a channel.
+    /// A channel was accepted or refused, but none was requested.
     #[error("a channel was accepted or refused that was not requested")]
     NoChannelRequested,
-    /// No such call waits.
+    /// The call is not waiting for a reply.
     #[error("a reply to a call that does not expect one")]
     NoSuchCall,
-    /// The reply is not one for the request.
+    /// The reply does not match the request.
     #[error("a reply that does not match the {0}")]
     WrongReply(&'static str),
-    /// More data than the client's buffer holds.
+    /// The reply has more data than the client's buffer holds.
     #[error("{length} bytes for a buffer of {buffer_length}")]
     TooMuchData {
-        /// Bytes in the reply.
+        /// The length of the reply's data, in bytes.
         length: usize,
-        /// Bytes that the client has room for.
+        /// The length of the client's buffer, in bytes.
         buffer_length: u32,
     },
-    /// A second call before the first was answered, or before the connection stands.
+    /// The call is not allowed, for example because another call is in progress or the connection is not
+    /// established.
     #[error("a call {0}")]
     CallNotPossible(&'static str),
-    /// A message longer than the channel allows.
+    /// A message exceeds the channel's maximum length.
     #[error("{length} bytes of data, where the channel allows {max}")]
     MessageLength {
-        /// Its length.
+        /// The message length in bytes.
         length: usize,
-        /// The most.
+        /// The limit in bytes.
         max: u32,
     },
 }

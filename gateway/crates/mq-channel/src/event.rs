@@ -1,4 +1,4 @@
-//! What the server end of a channel tells its owner.
+//! Events that the server end of a channel reports to its caller.
 
 use bytes::Bytes;
 use mq_wire::{Ccsid, ChannelName, Chars, QMgrName};
@@ -6,76 +6,80 @@ use mq_wire::{Ccsid, ChannelName, Chars, QMgrName};
 use crate::error::ConnectionError;
 use crate::request::Request;
 
-/// Names a call between [`Event::Call`] and its reply; never used twice on a connection.
+/// Links an [`Event::Call`] to its reply. Ids are never reused on a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CallId {
     pub(crate) conversation: u32,
     pub(crate) number: u64,
 }
 
-/// Something that the owner of a server connection has to act upon.
+/// An event that the caller of a server connection must handle.
 #[expect(clippy::large_enum_variant, reason = "moved once or twice; a box would be one allocation a call")]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// A client wants this channel: answer with `channel_accepted` or `channel_refused`.
+    /// A client requests a channel. Respond with `channel_accepted` or `channel_refused`.
     ChannelRequested(ChannelRequest),
-    /// What the client's security exit says, on a channel with exits: answer with `security_reply` or `close_with`.
+    /// Data from the client's security exit, on a channel with exits. Respond with `security_reply` or
+    /// `close_with`.
     Security(Bytes),
-    /// A call: answer with exactly one `reply`.
+    /// An MQI call. Respond with exactly one `reply`.
     Call {
-        /// The conversation that it belongs to: 0 for the only one of a connection without sharing. The first call of
-        /// each is MQCONN.
+        /// The call's conversation, or 0 on an unshared connection. The first call of every conversation is
+        /// MQCONN.
         conversation: u32,
-        /// To be given back with the reply.
+        /// The id to pass back with the reply.
         call: CallId,
-        /// What is asked.
+        /// The decoded request.
         request: Request,
     },
-    /// A conversation of a shared socket is over, in order or not: what it left open is to be backed out. Its calls
-    /// need no reply any more, and one that comes is ignored. Others go on.
+    /// A conversation on a shared socket has ended, normally or not. The caller must back out its uncommitted
+    /// work. Its pending calls need no reply, and late replies are ignored. Other conversations continue.
     ConversationEnded {
-        /// Which.
+        /// The conversation that ended.
         conversation: u32,
     },
-    /// The client ended in order, after MQDISC: nothing comes any more.
+    /// The client disconnected normally after MQDISC. No further events follow.
     Ended,
 }
 
-/// An [`Event`], or one of those that only occur with [`ServerConnection::with_jms`](crate::ServerConnection::with_jms).
+/// An [`Event`], or an event that occurs only with
+/// [`ServerConnection::with_jms`](crate::ServerConnection::with_jms).
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum ServerEvent {
-    /// Any event but a call.
+    /// Any event other than a call.
     Basic(Event),
-    /// Like [`Event::Call`]. A conversation may have one get open for each handle, beside one other call.
+    /// Like [`Event::Call`]. A conversation may have one pending get per handle, plus one other call.
     Call {
-        /// The conversation that it belongs to.
+        /// The call's conversation.
         conversation: u32,
-        /// To be given back with the reply.
+        /// The id to pass back with the reply.
         call: CallId,
-        /// What is asked.
+        /// The decoded request.
         request: Request,
-        /// What [`Request`] cannot express.
+        /// Parameters that [`Request`] has no field for.
         details: CallDetails,
     },
-    /// If this get still waits, answer it with 2107 now. Otherwise its usual reply follows.
+    /// Cancels a get. If the get is still waiting, reply with reason 2107 immediately. Otherwise send its
+    /// normal reply.
     CancelGet {
-        /// The get.
+        /// The get to cancel.
         call: CallId,
     },
-    /// A conversation asks to end the waiting gets of a connection with 2107. The client is told that this is done as soon as
-    /// the output is sent.
+    /// A conversation requests that the waiting gets of a connection end with reason 2107. The
+    /// acknowledgement is already queued, so the client receives it as soon as the output is sent.
     Interrupt {
-        /// The conversation that asks.
+        /// The requesting conversation.
         conversation: u32,
-        /// The target, as its MQCONN reply named it.
+        /// The id of the target connection, from its MQCONN reply.
         connection_id: [u8; 24],
     },
-    /// Like [`Event::ConversationEnded`], because the conversation violated the protocol. The others on the socket continue.
+    /// Like [`Event::ConversationEnded`], but caused by a protocol violation. Other conversations on the
+    /// socket continue.
     ConversationFailed {
-        /// Which.
+        /// The conversation that failed.
         conversation: u32,
-        /// Why.
+        /// The protocol violation.
         error: ConnectionError,
     },
 }
@@ -90,51 +94,57 @@ impl From<Event> for ServerEvent {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct CallDetails {
-    /// Of an open: the message selector.
+    /// For an open, the message selector.
     pub selector: Option<String>,
-    /// Of a put: milliseconds before the message may be delivered.
+    /// For a put, the delivery delay in milliseconds.
     pub delay_ms: u32,
-    /// Of a listener's get. Serve at most one get of a conversation's round, and answer the others with 2107.
+    /// For a get on behalf of a message listener, the round that it belongs to. Serve at most one get per
+    /// conversation and round, and reply to the others with reason 2107.
     pub listener_round: Option<u64>,
-    /// Of a get for the client's buffer: if the next message is persistent, leave it and answer 2033.
+    /// Whether the get reads ahead into the client's buffer. If so, and the next message is persistent, leave
+    /// that message on the queue and reply with reason 2033.
     pub read_ahead: bool,
 }
 
-/// What a client says about itself when it asks for a channel.
+/// The details that a client sends when it requests a channel.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChannelRequest {
-    /// The channel.
+    /// The name of the requested channel.
     pub channel: ChannelName,
-    /// The queue manager that it wants, or blank. MQCONN says it again and is the place to check it.
+    /// The requested queue manager, or blank. MQCONN repeats the name, which should be checked there.
     pub qmgr_name: QMgrName,
     /// Product and version of the client, such as `MQJB09040100`.
     pub product_id: Chars<12>,
-    /// Its FAP level.
+    /// The client's FAP level.
     pub fap_level: u8,
 }
 
-/// What a channel allows; the owner's answer to [`Event::ChannelRequested`].
+/// The limits and options of a channel, which the caller supplies in response to [`Event::ChannelRequested`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ChannelTerms {
-    /// MAXMSGL: longest message in bytes. The lower of both ends' values counts.
+    /// MAXMSGL: the maximum message length in bytes. The lower of the two ends' values applies.
     pub max_msg_length: u32,
-    /// HBINT: seconds between heartbeats, 0 for none. The larger of both ends' values counts.
+    /// HBINT: the heartbeat interval in seconds, or 0 for no heartbeats. The larger of the two ends' values
+    /// applies.
     pub heartbeat_s: u32,
-    /// SHARECNV: conversations on a socket, 0 for a socket without sharing. The lower of both ends' values counts.
+    /// SHARECNV: the maximum number of conversations per socket, or 0 to disable sharing. The lower of the
+    /// two ends' values applies.
     pub conversations: u32,
-    /// DISCINT: seconds without a call after which a conversation is ended, 0 for never.
+    /// DISCINT: the number of seconds without a call after which a conversation is ended, or 0 for no limit.
     pub idle_s: u32,
-    /// A password may be checked, so clients must send it without MQ's own unpublished protection. They do so up to FAP 12.
+    /// Whether passwords may be checked, which requires clients to send them without MQ's unpublished
+    /// password protection. Clients do so up to FAP 12.
     pub passwords_in_clear: bool,
-    /// Character set of everything that is sent; none: that of the configuration.
+    /// The character set of all output, or `None` to use the one in the server configuration.
     pub ccsid: Option<Ccsid>,
-    /// Of a channel with exits: the bytes that each segment leaves free for them, 1,024 at most. Such a socket is not shared, as
-    /// each conversation has exits of its own.
+    /// For a channel with exits, the number of bytes that each segment reserves for them, at most 1,024. The
+    /// socket is then not shared, because each conversation needs its own exit instances.
     pub exit_space: Option<u32>,
 }
 
 impl Default for ChannelTerms {
-    /// What a channel has when its definition says nothing: 4 MiB, 300 seconds, 10 conversations.
+    /// Returns the defaults of a channel definition: 4 MiB messages, 300-second heartbeats and 10
+    /// conversations.
     fn default() -> Self {
         Self {
             max_msg_length: 4_194_304,

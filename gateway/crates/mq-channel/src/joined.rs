@@ -1,7 +1,8 @@
-//! The buffer in which the segments of a long message are joined.
+//! A buffer for reassembling the segments of a long message.
 //!
-//! Its memory follows the bytes that have arrived. It grows in blocks of one size, which the allocator can reuse. Buffers that
-//! double leave holes of every size, and many at once need several times their content in address space.
+//! Memory use is proportional to the bytes received. The buffer grows in fixed-size blocks, which the
+//! allocator can reuse. Buffers that double in size fragment the heap, and a large number of them needs
+//! several times their content in address space.
 
 use std::fmt;
 
@@ -21,7 +22,7 @@ impl Joined {
         self.length
     }
 
-    /// Appends a segment. No memory is reserved beyond the `expected` length of the whole.
+    /// Appends a segment. Never reserves memory beyond the `expected` total length.
     pub(crate) fn append(&mut self, segment: &[u8], expected: usize) {
         if !self.last.is_empty() && self.last.len() + segment.len() > BLOCK_BYTES {
             self.full.push(std::mem::take(&mut self.last));
@@ -34,7 +35,7 @@ impl Joined {
         self.length += segment.len();
     }
 
-    /// Keeps at most this much of the first block, and frees the rest.
+    /// Keeps at most `length` bytes of the first block, and frees the rest.
     pub(crate) fn cut(&mut self, length: usize) {
         let first = self.full.first().unwrap_or(&self.last);
         let last = first[..first.len().min(length)].to_vec();
@@ -51,7 +52,7 @@ impl Joined {
     }
 }
 
-/// The content may be a password.
+/// Shows only the length, because the content may be a password.
 impl fmt::Debug for Joined {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} bytes", self.length)

@@ -1,19 +1,24 @@
-//! MQ channel protocol state machines without I/O: both ends of MQI channels, and of [message channels](message).
+//! MQ channel protocol state machines without I/O: both ends of MQI channels and of [message
+//! channels](message).
 //!
-//! [`ServerConnection`] is the end of the queue manager, [`ClientConnection`] that of an application. Both are fed
-//! with what a socket read and with the time, and give out events and bytes to send; they know no sockets, no tasks
-//! and no clock. The owner moves bytes and answers calls.
+//! [`ServerConnection`] is the queue manager's end, and [`ClientConnection`] is the application's. Both take
+//! received bytes and the current time as input, and produce events and bytes to send. They use no sockets,
+//! tasks or clocks. The caller performs the I/O and replies to calls.
 //!
 //! ```text
-//!  socket -> handle_bytes    ┌────────────┐  poll_event -> owner
-//!  timer  -> handle_timeout  │ connection │  reply, call <- owner
+//!  socket -> handle_bytes    ┌────────────┐  poll_event -> caller
+//!  timer  -> handle_timeout  │ connection │  reply, call <- caller
 //!  timer  <- poll_timeout    └────────────┘  poll_output -> socket
 //! ```
 //!
-//! The server end speaks two shapes of the protocol: A, one conversation in TSH segments up to FAP 12, and B,
-//! several independent conversations on a socket in TSHM segments. Both read by MQGET. With
-//! [`ServerConnection::with_jms`], B also reads by REQUEST_MSGS. The client end speaks A.
-//! What a call *does* is not known here: requests are handed over and replies brought into the form that was asked.
+//! The server supports two modes of the protocol:
+//!
+//! - Unshared (shape A): one conversation per socket, in TSH segments, up to FAP 12.
+//! - Shared (shape B): several independent conversations per socket, in TSHM segments.
+//!
+//! Clients retrieve messages with MQGET in both modes. With [`ServerConnection::with_jms`], the shared mode
+//! also supports REQUEST_MSGS. The client supports only the unshared mode. This crate does not execute calls.
+//! It passes requests to the caller and encodes each reply in the format that the request requires.
 
 mod characters;
 mod client;

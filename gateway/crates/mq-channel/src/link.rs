@@ -1,5 +1,5 @@
-//! Bytes to segments to calls and back, the same for both ends: cutting segments out of the stream, joining the
-//! segments of a call, and splitting what is too long for one. What a body means is not known here.
+//! Framing for both ends of a channel: splits the byte stream into segments, reassembles the segments of a
+//! call, and splits long calls for sending. This module does not interpret bodies.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
@@ -15,26 +15,29 @@ use mq_wire::{
 use crate::error::PeerError;
 use crate::joined::Joined;
 
-/// The most bytes of a segment until both ends have agreed on less: what both of them announce.
+/// The maximum segment size in bytes that both ends announce. It applies until a lower one is negotiated.
 pub(crate) const SEGMENT_BYTES_MAX: u32 = 32_766;
 
-/// The least MaxTransmissionSize worth talking: the longest structures of any call fit one segment.
+/// The smallest acceptable MaxTransmissionSize. At this size, the longest structures of any call still fit in
+/// one segment.
 pub(crate) const SEGMENT_BYTES_MIN: u32 = 2_048;
 
-/// What a call has beside its data: API header 16, MQOD 400, MQMD 364, MQPMO 176 or MQGMO 112, DataLength 4,
-/// or the selectors and values of MQINQ and MQSET; rounded up generously.
+/// A generous upper bound on the size of a call without its message data. It covers the API header (16
+/// bytes), MQOD (400), MQMD (364), MQPMO (176) or MQGMO (112) and DataLength (4), or the selectors and values
+/// of MQINQ and MQSET.
 pub(crate) const CALL_OVERHEAD_BYTES: usize = 8_192;
 
-/// The most memory that the buffer of an idle connection keeps.
+/// The maximum buffer capacity that an idle connection retains.
 const IDLE_BYTES_MAX: usize = 4_096;
 
 const COMPRESSED: ControlFlags2 =
     ControlFlags2::HDRCOMP.union(ControlFlags2::MSGCOMP).union(ControlFlags2::CSH);
 
-/// Of a call that is too long this much is kept: enough to answer it.
+/// The number of bytes kept of an oversized call, which is enough to reply to it.
 const CUT_BYTES: usize = 1_024;
 
-/// Where a segment belongs: to a connection without sharing, to a shared socket, or to one of its conversations.
+/// The destination of a segment: an unshared connection, a shared socket, or a conversation on a shared
+/// socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Address {
     kind: SegmentKind,
@@ -43,56 +46,56 @@ pub(crate) struct Address {
 }
 
 impl Address {
-    /// A connection without sharing.
+    /// The address of an unshared connection.
     pub(crate) const PLAIN: Self = Self { kind: SegmentKind::Tsh, conversation: 0, request: 0 };
-    /// A shared socket as a whole.
+    /// The address of a shared socket as a whole.
     pub(crate) const SOCKET: Self = Self { kind: SegmentKind::Tshc, conversation: 0, request: 0 };
 
-    /// A conversation of a shared socket.
+    /// Returns the address of a conversation on a shared socket.
     pub(crate) const fn conversation(conversation: u32, request: u32) -> Self {
         Self { kind: SegmentKind::Tshm, conversation, request }
     }
 
-    /// Where a segment came from: its answer goes there.
+    /// Returns the address to which the reply to this segment is sent.
     pub(crate) const fn of(header: &SegmentHeader) -> Self {
         Self { kind: header.kind, conversation: header.conversation_id, request: header.request_id }
     }
 }
 
-/// What a peer sent: a control segment (type below 0x80), or a call or reply whose segments have been joined.
+/// A received control segment (type below 0x80), or a reassembled call or reply.
 #[derive(Debug)]
 pub(crate) struct Arrived {
-    /// The header of its first segment.
+    /// The header of the first segment.
     pub(crate) header: SegmentHeader,
-    /// The whole body.
+    /// The reassembled body.
     pub(crate) body: Bytes,
-    /// Why only its beginning was kept, if so.
+    /// The reason why the body was truncated, if it was.
     pub(crate) cut: Option<Reason>,
-    /// Whether `body` owns its memory alone. What is kept for long is copied where it does not, else a message of
-    /// a few bytes holds the whole read buffer.
+    /// Whether `body` has its own allocation. If not, long-lived parts must be copied, or a message of a few
+    /// bytes would keep the whole read buffer alive.
     pub(crate) own_memory: bool,
 }
 
 impl Arrived {
-    /// A part of the body that may be kept for long.
+    /// Returns `part` of the body in a form that does not keep the read buffer alive.
     pub(crate) fn keep(&self, part: Bytes) -> Bytes {
         if self.own_memory { part } else { Bytes::copy_from_slice(&part) }
     }
 }
 
-/// A call of which not all segments have come.
+/// A call whose last segment has not arrived yet.
 struct Joining {
     header: SegmentHeader,
     whole: Joined,
-    /// The length that it will have, or else the most that it may have.
+    /// The final length if it is known, or else the maximum allowed length.
     expected: usize,
     cut: Option<Reason>,
-    /// When its last segment came.
+    /// The arrival time of the most recent segment.
     heard: Instant,
 }
 
 impl Joining {
-    /// Keeps only enough of the call to answer it with this reason. The rest is discarded as it arrives.
+    /// Keeps only enough of the call to reject it with `reason`. The rest is discarded as it arrives.
     fn cut(&mut self, reason: Reason) {
         self.cut.get_or_insert(reason);
         self.whole.cut(CUT_BYTES);
@@ -114,16 +117,16 @@ fn put_length(header: &SegmentHeader, body: &[u8]) -> Option<usize> {
     reader.position().checked_add(data_length as usize)
 }
 
-/// The reading half. Its `Debug` shows lengths only: passwords pass through here.
+/// The reading half of a connection. `Debug` shows only lengths, because the data may contain passwords.
 pub(crate) struct Inbound {
     buffer: BytesMut,
     segment_bytes_max: usize,
     call_bytes_max: usize,
-    /// Whether segments of a shared socket are taken.
+    /// Whether segments for a shared socket are accepted.
     shared: bool,
-    /// By conversation; 0 without sharing.
+    /// The incomplete calls by conversation id, which is 0 on an unshared connection.
     joining: BTreeMap<u32, Joining>,
-    /// Segments so far.
+    /// The number of segments received.
     pub(crate) segments: u64,
 }
 
@@ -139,37 +142,38 @@ impl Inbound {
         }
     }
 
-    /// What has been agreed counts from the next segment on.
+    /// Sets the negotiated limits, which apply from the next segment.
     pub(crate) fn agree(&mut self, segment_bytes_max: u32, call_bytes_max: usize) {
         self.segment_bytes_max = segment_bytes_max as usize;
         self.call_bytes_max = call_bytes_max;
     }
 
-    /// From now on segments of a shared socket are taken, or not.
+    /// Sets whether segments for a shared socket are accepted.
     pub(crate) fn share(&mut self, shared: bool) {
         self.shared = shared;
     }
 
-    /// Takes what was read. It is looked at by [`Inbound::next`] before more is taken, so that at most one segment is
-    /// left over from the last time.
+    /// Appends bytes read from the socket. Drain them with [`Inbound::next`] before pushing more, so that at
+    /// most one segment is left over.
     pub(crate) fn push(&mut self, bytes: &[u8]) {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// Whether a segment or call has begun and not ended.
+    /// Returns `true` if a segment or call is partially received.
     pub(crate) fn is_partial(&self) -> bool {
         !self.buffer.is_empty() || !self.joining.is_empty()
     }
 
-    /// When something last came of the segment or call that pauses for the longest, if one has begun and not ended.
-    /// `heard` is when anything last came: of the calls of a shared socket each has its own time, since those of the
-    /// others and heartbeats do not make it go on.
+    /// Returns the time at which the longest-stalled incomplete segment or call last made progress. `heard`
+    /// is the time at which any data last arrived. Each call on a shared socket has its own time, because
+    /// heartbeats and other conversations' traffic do not advance it.
     pub(crate) fn partial_since(&self, heard: Instant) -> Option<Instant> {
         let segment = (!self.buffer.is_empty()).then_some(heard);
         self.joining.values().map(|joining| joining.heard).chain(segment).min()
     }
 
-    /// Returns the bytes of incomplete segments and calls, and how many they will be when they are complete.
+    /// Returns the number of bytes buffered for incomplete segments and calls, and the expected total size of
+    /// those calls.
     pub(crate) fn partial(&self) -> (usize, usize) {
         let calls = self.joining.values().filter(|joining| joining.cut.is_none());
         calls.fold((self.buffer.len(), 0), |(received, expected), joining| {
@@ -177,28 +181,28 @@ impl Inbound {
         })
     }
 
-    /// Frees the incomplete calls. Each is answered with this reason once its last segment has arrived.
+    /// Frees the incomplete calls. Each is rejected with `reason` once its last segment has arrived.
     pub(crate) fn cut_all(&mut self, reason: Reason) {
         self.joining.values_mut().for_each(|joining| joining.cut(reason));
     }
 
-    /// Gives back what was pushed and not looked at.
+    /// Removes and returns the bytes that have not been parsed yet.
     pub(crate) fn take_unread(&mut self) -> Bytes {
         self.buffer.split().freeze()
     }
 
-    /// Forgets everything.
+    /// Discards all buffered input.
     pub(crate) fn clear(&mut self) {
         self.buffer = BytesMut::new();
         self.joining = BTreeMap::new();
     }
 
-    /// Forgets half a call of a conversation.
+    /// Discards a conversation's incomplete call.
     pub(crate) fn forget(&mut self, conversation: u32) {
         self.joining.remove(&conversation);
     }
 
-    /// The next control segment or whole call, if it is there; a call that is too long is an error.
+    /// Returns the next control segment or complete call, if there is one. An oversized call is an error.
     pub(crate) fn next(&mut self, now: Instant) -> Result<Option<Arrived>, PeerError> {
         let call_bytes_max = self.call_bytes_max;
         match self.next_within(now, |_| Some(call_bytes_max))? {
@@ -209,8 +213,8 @@ impl Inbound {
         }
     }
 
-    /// The same, with the most bytes of a call by conversation, none for one that there is not. A call that is too
-    /// long comes cut.
+    /// Like `next`, with a call size limit for each conversation, or `None` for an unknown conversation. An
+    /// oversized call is returned truncated.
     pub(crate) fn next_within(
         &mut self,
         now: Instant,
@@ -240,7 +244,7 @@ impl Inbound {
                 return Ok(Some(arrived));
             }
         }
-        // Most connections are idle most of the time: what a burst needed is given back.
+        // Release the memory used by a burst, because connections are usually idle.
         if self.buffer.is_empty() && self.buffer.capacity() > IDLE_BYTES_MAX {
             self.buffer = BytesMut::new();
         }
@@ -264,7 +268,7 @@ impl Inbound {
             }
             Entry::Vacant(place) if first => {
                 let expected = put_length(&header, &body).unwrap_or(max).min(max);
-                // A copy: what is joined must not hold the read buffer.
+                // Copy the segment, so that the incomplete call does not keep the read buffer alive.
                 let mut whole = Joined::default();
                 whole.append(&body, expected);
                 place.insert(Joining { header, whole, expected, cut: None, heard: now });
@@ -275,7 +279,8 @@ impl Inbound {
                 joining.heard = now;
                 let length = joining.whole.len() + body.len();
                 if joining.cut.is_some() || length > max {
-                    // The call is still answered: a client that does not know the limit has not broken the protocol.
+                    // The call still gets a reply, because a client that is unaware of the limit has not
+                    // violated the protocol.
                     joining.cut(Reason::MSG_TOO_BIG_FOR_CHANNEL);
                 } else {
                     if length > joining.expected {
@@ -294,7 +299,7 @@ impl Inbound {
     }
 }
 
-/// Whether a segment goes on with the call that another one has begun.
+/// Checks whether a segment continues the call that this header started.
 trait Continues {
     fn continues_with(&self, next: &SegmentHeader) -> bool;
 }
@@ -309,15 +314,15 @@ impl Continues for SegmentHeader {
 #[derive(Debug)]
 pub(crate) struct Message {
     segment_type: SegmentType,
-    /// API header and structures.
+    /// The encoded API header and MQI structures.
     head: Bytes,
-    /// Message data, from where it lies.
+    /// The message data, which shares the caller's buffer.
     data: Bytes,
 }
 
 impl Message {
-    /// `body` stands between the API header and `data`. ReplyLength becomes the length of the whole and
-    /// `reply_room`, what a client expects back beyond it.
+    /// Builds a message with `body` between the API header and `data`. Sets ReplyLength to the total length
+    /// plus `reply_room`, the number of additional bytes that a client expects in the reply.
     pub(crate) fn new(
         segment_type: SegmentType,
         api: ApiHeader,
@@ -335,10 +340,11 @@ impl Message {
     }
 }
 
-/// The writing half. Its `Debug` shows lengths only: passwords pass through here.
+/// The writing half of a connection. `Debug` shows only lengths, because the data may contain passwords.
 pub(crate) struct Outbound {
     coding: Coding,
-    /// A client's eye-catcher stays ASCII in every code page, as that of IBM's client does.
+    /// Whether this is the client end. Like IBM's client, it writes the eye-catcher in ASCII in every code
+    /// page.
     is_client: bool,
     segment_bytes_max: usize,
     queue: VecDeque<Bytes>,
@@ -359,22 +365,22 @@ impl Outbound {
         Self { is_client: true, ..Self::new(Coding::NATIVE) }
     }
 
-    /// How the fields of what is sent are coded.
+    /// Returns the byte order and character set of the output.
     pub(crate) fn coding(&self) -> Coding {
         self.coding
     }
 
-    /// From now on in another coding: a client takes over that of the queue manager.
+    /// Changes the coding of later output. A client uses this to adopt the queue manager's coding.
     pub(crate) fn set_coding(&mut self, coding: Coding) {
         self.coding = coding;
     }
 
-    /// What has been agreed counts from the next call on.
+    /// Sets the negotiated segment size, which applies from the next call.
     pub(crate) fn agree(&mut self, segment_bytes_max: u32) {
         self.segment_bytes_max = segment_bytes_max as usize;
     }
 
-    /// The next bytes to send.
+    /// Returns the next bytes to send.
     pub(crate) fn poll(&mut self) -> Option<Bytes> {
         self.queue.pop_front()
     }
@@ -394,7 +400,8 @@ impl Outbound {
         self.segment(to, segment_type, flags, &[body]);
     }
 
-    /// Sends a call or reply in as many segments as it takes, each but the last filled to the agreed length exactly.
+    /// Sends a call or reply, split into segments as needed. Every segment except the last has exactly the
+    /// negotiated size.
     pub(crate) fn call(&mut self, to: Address, message: &Message) {
         let segment_type = message.segment_type;
         let (mut head, mut data) = (&message.head[..], &message.data[..]);
@@ -412,12 +419,12 @@ impl Outbound {
         }
     }
 
-    /// The most bytes of a segment after its header.
+    /// Returns the maximum size of a segment body, in bytes.
     pub(crate) fn body_bytes_max(&self, to: Address) -> usize {
         self.segment_bytes_max - to.kind.header_length()
     }
 
-    /// Sends one segment whose body consists of these parts.
+    /// Sends one segment whose body is the concatenation of `parts`.
     pub(crate) fn segment(
         &mut self,
         to: Address,
@@ -433,11 +440,11 @@ impl Outbound {
             conversation_id: to.conversation,
             request_id: to.request,
             control_flags_1: flags,
-            // A queue manager whose names are EBCDIC says so in the first three bytes.
+            // A queue manager signals EBCDIC names by writing the first three bytes in EBCDIC.
             ebcdic: self.coding.ccsid.is_ebcdic() && !self.is_client,
             order: self.coding.order,
             encoding,
-            // A character set that two bytes cannot name is none that a TSH can announce.
+            // A TSH cannot announce a CCSID that does not fit in two bytes.
             ccsid: u16::try_from(self.coding.ccsid.0).unwrap_or_default(),
             ..SegmentHeader::new(to.kind, segment_type)
         };
@@ -447,7 +454,8 @@ impl Outbound {
         for part in parts {
             out.extend_from_slice(part);
         }
-        // SegmentLength, big-endian in every coding: the parts came after the header was written.
+        // Patch SegmentLength, because the parts were appended after the header was written. It is big-endian
+        // in every coding.
         let length = u32::try_from(out.len()).unwrap_or(u32::MAX);
         out[4..8].copy_from_slice(&length.to_be_bytes());
         self.queue.push_back(out.freeze());

@@ -1,42 +1,43 @@
-//! Message channels between queue managers: both ends, without I/O.
+//! Both ends of a message channel between queue managers, without I/O.
 //!
 //! ```text
-//!  Caller ──┐                     ┌── SendingEnd     takes messages, asks for confirmation batch by batch
-//!           ├── agreed: Opened ───┤
-//!  Called ──┘                     └── ReceivingEnd   gives messages out, confirms when its owner has them
+//!  calling end ──┐                  ┌── SendingEnd     sends messages, requests confirmation of each batch
+//!                ├── open channel ──┤
+//!  responder ────┘                  └── ReceivingEnd   yields messages, confirms each batch once it is committed
 //! ```
 //!
-//! Who calls and who sends are two things: a sender or server calls a receiver or requester and sends; a requester calls a
-//! server and receives, or asks a sender to call back. So a start ends with [`Opened`], of which either end is made.
+//! Which end connects is independent of which end sends. A sender or server connects to a receiver or
+//! requester, and sends. A requester connects to a server and receives, or asks a sender to call back. The
+//! handshake ([`Caller`] or [`Called`]) therefore produces an [`Opened`], from which either end is created.
 //!
-//! What must survive a crash is the owner's: the last batch that was committed, and the one in doubt. The machines are told at
-//! their start, and say when it changes.
+//! The application must persist the state that has to survive a crash: the last committed batch and the batch
+//! in doubt. It passes that state to the state machines at startup, and they report when it changes.
 //!
-//! # What is guessed
+//! # Protocol assumptions
 //!
-//! Nobody has published this protocol. Where public sources allow more than one reading, all are read and the first is written. This
-//! is the whole list; nothing else in the code depends on such a choice.
+//! The protocol is unpublished. Where public sources allow several interpretations, this module writes the
+//! first and accepts all of them. The table is complete: no other code depends on such a choice.
 //!
-//! | what | written | read as well |
+//! | Item | Sent | Also accepted |
 //! |---|---|---|
-//! | RESYNC | length and sequence number, the unit in the segment's header | no body; length, unit and number |
-//! | its answer | RESYNC in the same form with the receiver's own last batch | STATUS that names the batch's unit: committed, or with "sequence" or "batch failed" not |
-//! | consent to a batch | STATUS without a body, REQUEST_ACCEPTED, the batch's unit | any STATUS with the batch's unit that is no error and does not just close |
-//! | request for confirmation | CONFIRM_REQUEST on the last message | a STATUS with CONFIRM_REQUEST after it |
-//! | RESET | without a request for an answer | a request for one; any answer that is no error |
-//! | MSH, number of the segment | from 0 | from 1; the offset in the message |
-//! | MSH in later segments of a message | there | not there |
-//! | MSH, DataLength | bytes of the message in this segment | bytes of the whole message |
-//! | number of a message outside of the batch | 0, to another gateway only | any; it may or may not use up a number |
-//! | heartbeat | CONFIRM_REQUEST asks for the answer | the same |
-//! | an orderly end | STATUS without a body, CLOSE_CHANNEL | the same with a reason; the end of the stream between batches |
-//! | a receiver that is to stop | REQUEST_CLOSE in its next answer | CLOSE_CHANNEL |
-//! | PING, its length | counts itself | does not |
-//! | a requester | CapFlags1 08 | with others beside it |
-//! | a caller with a security exit | CapFlags1 10, and then SECURITY as clients send it | |
-//! | what send and receive exits see | all behind the security exchange | |
-//! | a receiver that waits to try a message again | HEARTBEAT without a request | silence, as long as HBINT allows |
-//! | a sender that will call back | STATUS without a body, CLOSE_CHANNEL | initial data, or nothing, and the end of the stream |
+//! | RESYNC | length and sequence number, with the LUWID in the segment header | no body; length, LUWID and sequence number |
+//! | response to RESYNC | RESYNC in the same format, with the receiver's last batch | STATUS with the batch's LUWID: committed, unless it reports a sequence error or batch failure |
+//! | batch confirmation | STATUS without a body, with REQUEST_ACCEPTED and the batch's LUWID | any STATUS with the batch's LUWID that is neither an error nor a plain close |
+//! | confirmation request | CONFIRM_REQUEST on the last message | a STATUS with CONFIRM_REQUEST after the last message |
+//! | RESET | no response requested | a response requested; any response that is not an error |
+//! | MSH segment number | starts at 0 | starts at 1; the offset in the message |
+//! | MSH in later segments of a message | present | absent |
+//! | MSH DataLength | the message bytes in this segment | the length of the whole message |
+//! | sequence number of a message outside the batch | 0, and only to another gateway | any; it may or may not consume a number |
+//! | heartbeat | CONFIRM_REQUEST requests a response | |
+//! | normal close | STATUS without a body, with CLOSE_CHANNEL | CLOSE_CHANNEL with a reason; end of stream between batches |
+//! | receiver requests a stop | REQUEST_CLOSE in its next response | CLOSE_CHANNEL |
+//! | PING length | includes the length field | excludes it |
+//! | requester | CapFlags1 08 | 08 combined with other flags |
+//! | calling end with a security exit | CapFlags1 10, then SECURITY as clients send it | |
+//! | input of send and receive exits | every segment after the security exchange | |
+//! | receiver waiting to retry a message | HEARTBEAT without CONFIRM_REQUEST | silence, for as long as HBINT allows |
+//! | sender that will call back | STATUS without a body, with CLOSE_CHANNEL | initial data or nothing, then end of stream |
 
 mod called;
 mod caller;
@@ -62,7 +63,7 @@ pub use terms::{AgreedTerms, MessageTerms, Partner};
 use crate::link::SEGMENT_BYTES_MAX;
 use wire::Wire;
 
-/// A channel on which both ends have agreed, and which of them sends.
+/// A negotiated channel, from which the sending or receiving end is created.
 #[derive(Debug)]
 pub struct Opened {
     wire: Wire,
@@ -71,40 +72,40 @@ pub struct Opened {
 }
 
 impl Opened {
-    /// What was agreed.
+    /// Returns the negotiated parameters.
     pub fn terms(&self) -> &AgreedTerms {
         &self.terms
     }
 
-    /// Whether this end sends; else it receives.
+    /// Returns `true` if this end sends messages, and `false` if it receives them.
     pub fn sends(&self) -> bool {
         self.sends
     }
 
-    /// From here on segments pass send and receive exits, and leave `space` bytes free for them, 1,024 at most. Gives back what has
-    /// come behind the agreement, which has not passed them yet.
+    /// Reserves `space` bytes, at most 1,024, in every later segment for send and receive exits. Returns the
+    /// bytes received after the negotiation, which have not passed through the exits yet.
     pub fn make_way_for_exits(&mut self, space: u32) -> Bytes {
         self.wire.make_way_for_exits(space)
     }
 }
 
-/// What the first bytes of a connection say.
+/// The type of a connection, as detected from its first bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FirstSegment {
-    /// More of them are needed.
+    /// More bytes are needed.
     Unclear,
-    /// Another queue manager calls on a message channel.
+    /// Another queue manager is starting a message channel.
     MessageChannel,
-    /// An MQ client, or nothing that is known: for a [`ServerConnection`](crate::ServerConnection) to deal with.
+    /// An MQ client or an unknown protocol, to be handled by a [`ServerConnection`](crate::ServerConnection).
     Other,
 }
 
 impl FirstSegment {
-    /// Looks at the first bytes of a connection. A client says MQREQUEST in its initial data, nobody else does.
+    /// Classifies a connection by its first bytes. Only clients set MQREQUEST in their initial data.
     pub fn of(bytes: &[u8]) -> Self {
         let Ok(header) = SegmentHeader::peek(bytes, SEGMENT_BYTES_MAX as usize) else { return Self::Other };
         let Some((header, length)) = header else { return Self::Unclear };
-        // StrucId, FapLevel, CapFlags1.
+        // The offset of CapFlags1, which follows StrucId and FapLevel.
         const CAP_FLAGS_1: usize = 5;
         if header.segment_type != SegmentType::INITIAL_DATA || length < header.length() + InitialData::LEAST {
             return Self::Other;
@@ -117,12 +118,12 @@ impl FirstSegment {
     }
 }
 
-/// The sequence number behind this one.
+/// Returns the sequence number after `sequence`, wrapping from `wrap` to 1.
 pub fn next_sequence(sequence: u32, wrap: u32) -> u32 {
     if sequence >= wrap { 1 } else { sequence + 1 }
 }
 
-/// How long a partner may be silent where an answer or a heartbeat is due; none: for ever.
+/// Returns how long the peer may be silent while a response or heartbeat is due, or `None` for no limit.
 pub fn silence_max(heartbeat_s: u32) -> Option<Duration> {
     let seconds = match heartbeat_s {
         0 => return None,

@@ -1,8 +1,8 @@
-//! What the two ends agree upon when a channel starts.
+//! Negotiation of the parameters of an MQI channel.
 //!
-//! Always in two rounds: the first answer carries ERROR and the responder's values, the initiator sends its initial
-//! data again with those, the second answer consents. A first answer without ERROR would mean "your proposal stands",
-//! and clients then ignore values that were changed silently.
+//! The server always negotiates in two rounds. Its first response carries ERROR and its own values. The
+//! client resends its initial data with those values, and the second response accepts them. A first response
+//! without ERROR would accept the proposal as is, and clients would ignore any values changed in it.
 
 use bytes::{Bytes, BytesMut};
 use mq_wire::{CapFlags1, CapFlags2, CapFlags3, Coding, ErrFlags1, ErrFlags2, InitialData, Writer};
@@ -13,54 +13,55 @@ use crate::event::ChannelTerms;
 use crate::link::{CALL_OVERHEAD_BYTES, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
 use crate::server::ServerConfig;
 
-/// The level of shape A; from 13 on passwords are protected in a way that is not public.
+/// The FAP level of the unshared mode. FAP 13 and later protect passwords with an unpublished scheme.
 const PLAIN_FAP_LEVEL: u8 = 12;
-/// The lowest level at which clients can read by MQGET on a shared socket.
+/// The lowest FAP level at which clients can use MQGET on a shared socket.
 const SYNC_GET_FAP_LEVEL_MIN: u8 = 13;
-/// The lowest level with shared sockets.
+/// The lowest FAP level that supports shared sockets.
 const SHARED_FAP_LEVEL_MIN: u8 = 9;
 /// The product ids of IBM's JMS and Jakarta Messaging clients in normal mode.
 const JMS_PRODUCTS: [&[u8]; 2] = [b"MQJM", b"MQJJ"];
-/// The lowest level that names queue manager and heartbeat; IBM's client was seen to work down to it.
+/// The lowest FAP level whose initial data includes the queue manager name and heartbeat interval. IBM's
+/// client has been observed to work down to this level.
 const FAP_LEVEL_MIN: u8 = 4;
 
-/// What both ends announce.
+/// The maximum segment size that both ends announce.
 const MAX_TRANSMISSION_SIZE: u32 = 32_748;
 
 const CAP_1: CapFlags1 =
     CapFlags1::CONVERSION_CAPABLE.union(CapFlags1::SPLIT_MESSAGE).union(CapFlags1::MQREQUEST);
-/// With SPIREQUEST clients reserve message ids, and put without waiting for answers.
+/// The server's CapFlags2. SPIREQUEST lets clients reserve message ids and put without waiting for a reply.
 /// Distribution lists and XA are not implemented, so they are refused.
 const CAP_2: CapFlags2 = CapFlags2::SPIREQUEST;
-/// What our own client offers. It never opens a distribution list, but the flag also governs version 2 of MQOD and MQPMO,
-/// which it does send.
+/// The client's CapFlags2. The client never opens a distribution list, but the flag also enables version 2 of
+/// MQOD and MQPMO, which it does send.
 const CLIENT_CAP_2: CapFlags2 = CapFlags2::DIST_LIST_CAPABLE;
 const CAP_3: CapFlags3 = CapFlags3::empty();
-/// Without MULTIPLEX_SYNCGET a client reads by REQUEST_MSGS on shared sockets.
+/// The CapFlags3 of a shared socket. Without MULTIPLEX_SYNCGET, a client uses REQUEST_MSGS instead of MQGET.
 const SHARED_CAP_3: CapFlags3 = CapFlags3::MULTIPLEX_SYNCGET;
 
-/// Which of the two shapes of the protocol is spoken.
+/// The protocol mode of a socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Shape {
-    /// A: one conversation, TSH segments.
+    /// One conversation, in TSH segments (shape A).
     Plain {
-        /// The highest level.
+        /// The highest FAP level offered.
         fap_level: u8,
     },
-    /// B: several conversations, TSHM segments.
+    /// Several conversations, in TSHM segments (shape B).
     Shared {
         /// Whether gets use MQGET. Otherwise they use REQUEST_MSGS.
         sync_get: bool,
-        /// The highest level.
+        /// The highest FAP level offered.
         fap_level: u8,
-        /// The most conversations.
+        /// The maximum number of conversations.
         conversations: u32,
     },
 }
 
 impl Shape {
-    /// What is offered. The client's first segment tells what it can do; whether a password will come is not in it, so
-    /// channel and queue manager alone decide about that.
+    /// Chooses the mode to offer. The client's first segment lists its capabilities, but not whether it will
+    /// send a password, so that decision depends only on the channel and queue manager settings.
     pub(crate) fn offer(proposal: &InitialData, fap_level_max: u8, terms: &ChannelTerms, jms: bool) -> Self {
         let plain = Self::Plain { fap_level: proposal.fap_level.min(fap_level_max).min(PLAIN_FAP_LEVEL) };
         let fap_level = proposal.fap_level.min(fap_level_max);
@@ -73,7 +74,8 @@ impl Shape {
         if sync_get && fap_level >= SYNC_GET_FAP_LEVEL_MIN && !terms.passwords_in_clear {
             return Self::Shared { sync_get, fap_level, conversations };
         }
-        // JMS loses most features without sharing. Other clients lose little, so they keep to plain MQGET.
+        // JMS loses most features without sharing. Other clients lose little, so they stay unshared and use
+        // MQGET.
         let is_jms = JMS_PRODUCTS.iter().any(|product| proposal.product_id.trimmed().starts_with(product));
         if jms && is_jms && plain.fap_level() >= SHARED_FAP_LEVEL_MIN {
             return Self::Shared { sync_get: false, fap_level: plain.fap_level(), conversations };
@@ -102,29 +104,29 @@ impl Shape {
     }
 }
 
-/// More conversations are on no socket, whatever channel and client say: each of them is memory.
+/// The hard limit on conversations per socket, regardless of the channel and client settings, because each
+/// conversation uses memory.
 const CONVERSATIONS_MAX: u32 = 999;
 
-/// What counts once both ends have agreed.
+/// The negotiated parameters of an MQI channel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Agreed {
     pub(crate) fap_level: u8,
     pub(crate) segment_bytes_max: u32,
     pub(crate) max_msg_length: u32,
     pub(crate) heartbeat_s: u32,
-    /// Conversations of a shared socket; 0 without sharing.
+    /// The maximum number of conversations on a shared socket, or 0 without sharing.
     pub(crate) conversations: u32,
-    /// Whether SPIREQUEST stands: asynchronous puts are not answered.
+    /// Whether SPIREQUEST was negotiated, in which case asynchronous puts get no reply.
     pub(crate) spi: bool,
 }
 
 impl Agreed {
-    /// Whether the socket is shared.
     pub(crate) fn is_shared(&self) -> bool {
         self.conversations != 0
     }
 
-    /// The most bytes of a call: a message of the longest length with its structures.
+    /// Returns the maximum size of a call: the longest message plus its structures.
     pub(crate) fn call_bytes_max(&self) -> usize {
         self.max_msg_length as usize + CALL_OVERHEAD_BYTES
     }
@@ -143,7 +145,8 @@ impl From<&InitialData> for Agreed {
     }
 }
 
-/// Whether a client asks, and not a sender or requester channel.
+/// Checks that the peer is a client, not a sender or requester channel, and meets the minimum FAP level and
+/// segment size.
 pub(crate) fn check_initiator(proposal: &InitialData) -> Result<(), ConnectionError> {
     if !proposal.cap_flags_1.contains(CapFlags1::MQREQUEST) {
         return Err(PeerError::NotAClient.into());
@@ -157,7 +160,7 @@ pub(crate) fn check_initiator(proposal: &InitialData) -> Result<(), ConnectionEr
     Ok(())
 }
 
-/// The responder's first answer: as long as the proposal, what is not known returned unchanged.
+/// Builds the server's first response. It has the proposal's length, and echoes unknown fields unchanged.
 pub(crate) fn first_answer(
     proposal: &InitialData,
     config: &ServerConfig,
@@ -176,10 +179,12 @@ pub(crate) fn first_answer(
         cap_flags_2: proposal.cap_flags_2 & CAP_2,
         ecap_flags_2: proposal.cap_flags_2 - CAP_2,
         cap_flags_3: proposal.cap_flags_3 & cap_3,
-        // Connection tags belong to a higher level than ours: the flag is cleared, but not named as a refusal.
+        // Connection tags require a higher FAP level than ours, so clear the flag without reporting it as
+        // refused.
         ecap_flags_3: proposal.cap_flags_3 - cap_3 - CapFlags3::GEN_CONNTAG_CAP,
         conv_per_socket: i32::try_from(shape.conversations()).unwrap_or_default(),
-        // Of the algorithms of password protection the client's own list: its first one must be in front.
+        // Echo the client's list of password protection algorithms, because its first entry must remain
+        // first.
         ..proposal.clone()
     };
     let mut changed = ErrFlags1::empty();
@@ -196,7 +201,7 @@ pub(crate) fn first_answer(
     answer
 }
 
-/// The responder's consent to what the initiator sent again, if it keeps to the first answer.
+/// Checks the client's second proposal against the server's offer, and builds the response that accepts it.
 pub(crate) fn second_answer(
     offer: &InitialData,
     again: &InitialData,
@@ -250,7 +255,7 @@ pub(crate) fn second_answer(
     Ok(answer)
 }
 
-/// What a client proposes.
+/// Builds a client's first proposal.
 pub(crate) fn propose(config: &ClientConfig) -> InitialData {
     InitialData {
         length: length_at(PLAIN_FAP_LEVEL),
@@ -263,7 +268,7 @@ pub(crate) fn propose(config: &ClientConfig) -> InitialData {
         ccsid: Coding::NATIVE.ccsid.0 as u16,
         q_mgr_name: config.qmgr_name,
         heartbeat_interval: config.heartbeat_s,
-        // Length of what follows this field.
+        // The number of bytes that follow this field.
         efl_length: 0x6A,
         conv_per_socket: 0,
         product_id: config.product_id,
@@ -271,7 +276,7 @@ pub(crate) fn propose(config: &ClientConfig) -> InitialData {
     }
 }
 
-/// What a client makes of an answer: every value that was lowered is taken over.
+/// Merges the server's response into the client's proposal, adopting every value that was lowered.
 pub(crate) fn adopt(ours: &InitialData, theirs: &InitialData) -> Result<InitialData, ConnectionError> {
     if theirs.fap_level < FAP_LEVEL_MIN {
         return Err(refuse("FAP level", FAP_LEVEL_MIN, theirs.fap_level));
@@ -299,7 +304,7 @@ pub(crate) fn adopt(ours: &InitialData, theirs: &InitialData) -> Result<InitialD
     })
 }
 
-/// The body of a segment with initial data, with the character set it is written in.
+/// Encodes initial data as a segment body, and sets its CCSID field to the character set used.
 pub(crate) fn encode(id: &InitialData, coding: Coding) -> Bytes {
     let mut body = BytesMut::with_capacity(InitialData::WHOLE);
     let ccsid = u16::try_from(coding.ccsid.0).unwrap_or_default();
@@ -307,8 +312,8 @@ pub(crate) fn encode(id: &InitialData, coding: Coding) -> Bytes {
     body.freeze()
 }
 
-/// Replaces the compression lists with "none", and returns the flags of the lists that offered anything else. Repeating a
-/// list would agree to its first entry.
+/// Replaces the compression lists with "none", and returns the flags of the lists that offered anything else.
+/// Echoing a list would accept its first entry.
 pub(crate) fn refuse_compression(answer: &mut InitialData) -> ErrFlags2 {
     let offers = |list: &[u8]| list.iter().any(|entry| compresses(*entry));
     let mut refused = ErrFlags2::empty();
@@ -326,7 +331,7 @@ pub(crate) fn compression(id: &InitialData) -> Option<u8> {
     [id.hdr_comp_list[0], id.msg_comp_list[0]].into_iter().find(|entry| compresses(*entry))
 }
 
-/// 0 is MQCOMPRESS_NONE, 0xFF an unused entry.
+/// Returns `true` unless the entry is 0 (MQCOMPRESS_NONE) or 0xFF (unused).
 fn compresses(entry: u8) -> bool {
     !matches!(entry, 0 | 0xFF)
 }
@@ -335,12 +340,12 @@ fn check_uncompressed(id: &InitialData) -> Result<(), ConnectionError> {
     compression(id).map_or(Ok(()), |theirs| Err(refuse("compression", 0, theirs)))
 }
 
-/// The larger one counts; none if one end has none.
+/// Returns the larger interval, or 0 if either end has disabled heartbeats.
 fn heartbeat(ours: u32, theirs: u32) -> u32 {
     if ours == 0 || theirs == 0 { 0 } else { ours.max(theirs) }
 }
 
-/// What the responder says about itself.
+/// Fills in the fields that identify the server.
 fn sign(answer: &mut InitialData, config: &ServerConfig) {
     answer.random = config.random;
     answer.q_mgr_name = config.qmgr_name;
@@ -349,7 +354,7 @@ fn sign(answer: &mut InitialData, config: &ServerConfig) {
     answer.efl_length = 0;
 }
 
-/// How long the structure is that a client sends at a level.
+/// Returns the length of the initial data that a client sends at `fap_level`.
 fn length_at(fap_level: u8) -> usize {
     match fap_level {
         ..=8 => 128,
@@ -368,7 +373,7 @@ const _: () = assert!(MAX_TRANSMISSION_SIZE <= SEGMENT_BYTES_MAX);
 mod tests {
     use super::*;
 
-    /// The first segment of IBM's client.
+    /// Returns the first proposal of IBM's Java client.
     fn java() -> InitialData {
         InitialData {
             fap_level: 17,

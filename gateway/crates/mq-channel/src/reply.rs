@@ -1,67 +1,67 @@
-//! What the queue manager answers to a [`Request`](crate::Request).
+//! The queue manager's replies to a [`Request`](crate::Request).
 
 use bytes::Bytes;
 use mq_wire::{
     CompCode, Mqgmo, Mqmd, Mqod, Mqpmo, MsgId, ObjectName, ObjectType, Persistence, QMgrName, Reason,
 };
 
-/// The answer to one request, with completion code and reason.
+/// The reply to one request, with its completion code and reason.
 ///
-/// Every request takes the variant of its name; Close, Set, Commit, Back, Disconnect and Stat take [`Reply::Plain`], and
-/// so does a get that unlocks. A failure may be a [`Reply::Plain`] for every request: the machine adds what the client
-/// insists on (a failed MQOPEN carries the whole body of the request). Structures go out
-/// in the version in which they were asked, whatever the `version` here is.
+/// Each request takes the variant of the same name. Close, Set, Commit, Back, Disconnect, Stat and a get that
+/// unlocks take [`Reply::Plain`]. Any failure may also be a [`Reply::Plain`], to which the connection adds
+/// the fields that the client requires. For example, a failed MQOPEN echoes the whole request body.
+/// Structures are sent in the version that the request used, regardless of their `version` field here.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
-    /// MQCONN.
+    /// The reply to MQCONN.
     Connect {
         /// Completion code.
         cc: CompCode,
         /// Reason.
         reason: Reason,
-        /// The queue manager's real name.
+        /// The queue manager's actual name.
         qmgr_name: QMgrName,
-        /// `AMQC`, 12 characters of the queue manager's name, 8 unique bytes.
+        /// The connection id: `AMQC`, 12 characters of the queue manager's name and 8 unique bytes.
         connection_id: [u8; 24],
     },
-    /// MQOPEN.
+    /// The reply to MQOPEN.
     Open {
         /// Completion code.
         cc: CompCode,
         /// Reason.
         reason: Reason,
-        /// The handle: not 0.
+        /// The object handle, which is never 0.
         handle: i32,
-        /// The descriptor with the names that were resolved.
+        /// The object descriptor, with the resolved names.
         od: Box<Mqod>,
-        /// What the object's definition says about puts and gets.
+        /// The object's default attributes for puts and gets.
         defaults: OpenDefaults,
     },
-    /// MQPUT.
+    /// The reply to MQPUT.
     Put {
         /// Completion code.
         cc: CompCode,
         /// Reason.
         reason: Reason,
-        /// The descriptor with ids and context filled in.
+        /// The message descriptor, with ids and context filled in.
         md: Mqmd,
-        /// With the resolved names.
+        /// The put options, with the resolved names.
         pmo: Mqpmo,
     },
-    /// MQPUT1.
+    /// The reply to MQPUT1.
     Put1 {
         /// Completion code.
         cc: CompCode,
         /// Reason.
         reason: Reason,
-        /// The descriptor with the names that were resolved.
+        /// The object descriptor, with the resolved names.
         od: Box<Mqod>,
-        /// The descriptor with ids and context filled in.
+        /// The message descriptor, with ids and context filled in.
         md: Mqmd,
-        /// With the resolved names.
+        /// The put options, with the resolved names.
         pmo: Mqpmo,
     },
-    /// MQGET.
+    /// The reply to MQGET.
     Get {
         /// Completion code.
         cc: CompCode,
@@ -69,40 +69,41 @@ pub enum Reply {
         reason: Reason,
         /// The message's descriptor.
         md: Mqmd,
-        /// With the resolved name and the status bytes.
+        /// The get options, with the resolved name and the status bytes.
         gmo: Mqgmo,
-        /// The length of the whole message, also where less is delivered.
+        /// The length of the whole message, even if `data` is truncated.
         total_length: u32,
-        /// What is delivered: at most `buffer_length` of the request.
+        /// The message data, at most the request's `buffer_length` bytes.
         data: Bytes,
     },
-    /// MQINQ.
+    /// The reply to MQINQ.
     Inquire {
         /// Completion code.
         cc: CompCode,
         /// Reason.
         reason: Reason,
-        /// Values of the integer selectors, in order. The machine fills up to IntAttrCount.
+        /// The values of the integer selectors, in order. The connection pads them to IntAttrCount.
         ints: Vec<i32>,
         /// Values of the character selectors, in order, padded to their lengths.
         chars: Vec<u8>,
     },
-    /// SPI RESERVE.
+    /// The reply to SPI RESERVE.
     Reserved {
-        /// What all the ids have in common; the last two bytes are zero, and the client counts in them.
+        /// The common prefix of the reserved ids. The last two bytes are zero, and the client uses them as a
+        /// counter.
         base: MsgId,
     },
-    /// MQSTAT, from a queue manager that counts itself. A server connection counts what became of the puts that it
-    /// did not answer; with [`Reply::DONE`] it tells that.
+    /// The reply to MQSTAT, with counts supplied by the queue manager. A server connection also counts the
+    /// outcomes of asynchronous puts, and reports its own counts if the reply is [`Reply::DONE`].
     Stat {
         /// Completion code.
         cc: CompCode,
         /// Reason.
         reason: Reason,
-        /// What became of asynchronous puts.
+        /// The outcomes of asynchronous puts.
         puts: AsyncPuts,
     },
-    /// Completion code and reason are all.
+    /// A reply with only a completion code and reason.
     Plain {
         /// Completion code.
         cc: CompCode,
@@ -112,15 +113,15 @@ pub enum Reply {
 }
 
 impl Reply {
-    /// Done, nothing more to say.
+    /// A successful reply without further data.
     pub const DONE: Self = Self::Plain { cc: CompCode::OK, reason: Reason::NONE };
 
-    /// Not done; fits every request.
+    /// Creates a failure reply, which is valid for every request.
     pub const fn failed(reason: Reason) -> Self {
         Self::Plain { cc: CompCode::FAILED, reason }
     }
 
-    /// Completion code and reason.
+    /// Returns the completion code and reason.
     pub fn outcome(&self) -> (CompCode, Reason) {
         match self {
             Self::Connect { cc, reason, .. }
@@ -136,16 +137,16 @@ impl Reply {
     }
 }
 
-/// What a successful open says about the object.
+/// The object's default attributes, as returned by a successful open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OpenDefaults {
-    /// DEFPSIST; -1 for what is not a queue.
+    /// DEFPSIST, or -1 if the object is not a queue.
     pub persistence: Persistence,
-    /// DEFPRESP: 1 synchronous, 2 asynchronous.
+    /// DEFPRESP: 1 for synchronous, 2 for asynchronous.
     pub put_response: i32,
-    /// DEFREADA: 0 no, 1 yes, 2 disabled.
+    /// DEFREADA: 0 for no, 1 for yes, 2 for disabled.
     pub read_ahead: i32,
-    /// PROPCTL: 0 compatibility.
+    /// PROPCTL, where 0 means compatibility mode.
     pub property_control: i32,
 }
 
@@ -155,40 +156,40 @@ impl Default for OpenDefaults {
     }
 }
 
-/// The part of MQSTS that tells how asynchronous puts went since the last MQSTAT.
+/// The part of MQSTS that reports the outcomes of asynchronous puts since the last MQSTAT.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct AsyncPuts {
     /// Completion code of the first failure, or of the first warning if nothing failed.
     pub cc: CompCode,
-    /// Reason of it.
+    /// The reason code of the first failure, or of the first warning if nothing failed.
     pub reason: Reason,
-    /// Puts that succeeded.
+    /// The number of puts that succeeded.
     pub successes: i32,
-    /// Puts that succeeded with a warning.
+    /// The number of puts that succeeded with a warning.
     pub warnings: i32,
-    /// Puts that failed.
+    /// The number of puts that failed.
     pub failures: i32,
-    /// The object of that failure or warning.
+    /// The target of the put that `cc` and `reason` describe.
     pub object: PutObject,
 }
 
-/// An object that messages are put to, as it was named and as it was resolved.
+/// The target of a put, with its requested and resolved names.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PutObject {
-    /// Its kind.
+    /// The object's type.
     pub object_type: ObjectType,
-    /// Its name.
+    /// The requested object name.
     pub name: ObjectName,
-    /// Its queue manager.
+    /// The requested queue manager name.
     pub q_mgr_name: QMgrName,
-    /// The queue that was resolved.
+    /// The resolved queue name.
     pub resolved_name: ObjectName,
-    /// Its queue manager.
+    /// The resolved queue manager name.
     pub resolved_q_mgr_name: QMgrName,
 }
 
 impl Default for PutObject {
-    /// None: what MQSTS has initially.
+    /// Returns the initial values of MQSTS, which name no object.
     fn default() -> Self {
         Self {
             object_type: ObjectType::Q,
@@ -201,7 +202,7 @@ impl Default for PutObject {
 }
 
 impl PutObject {
-    /// What was named in `asked` and came back resolved.
+    /// Takes the requested names from `asked` and the resolved names from `resolved`.
     pub(crate) fn new(asked: &Mqod, resolved: Option<&Mqod>) -> Self {
         let resolved = resolved.filter(|od| od.version >= 3);
         Self {
@@ -215,7 +216,8 @@ impl PutObject {
 }
 
 impl AsyncPuts {
-    /// Counts a put. The first warning is kept until something fails, the first failure for good.
+    /// Records the outcome of a put. Keeps the details of the first failure, or of the first warning if
+    /// nothing has failed.
     pub(crate) fn count(&mut self, cc: CompCode, reason: Reason, object: impl FnOnce() -> PutObject) {
         let count = match cc {
             CompCode::OK => &mut self.successes,

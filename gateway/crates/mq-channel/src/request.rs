@@ -1,5 +1,5 @@
-//! What a client asks of a queue manager, independent of the form in which it was asked: MQOPEN and SPI OPEN are one
-//! request here. What the calls mean is the queue manager's business.
+//! Client requests, independent of their wire format. For example, MQOPEN and SPI OPEN are the same request.
+//! The queue manager implements their semantics.
 
 use std::fmt;
 
@@ -9,28 +9,28 @@ use mq_wire::{
     Selector,
 };
 
-/// One call of a connection, from MQCONN to MQDISC.
+/// An MQI call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Request {
-    /// MQCONN, MQCONNX: with what the client said about itself before.
+    /// MQCONN or MQCONNX, with the credentials that the client sent before it.
     Connect(Box<Connect>),
     /// MQOPEN, or SPI OPEN.
     Open {
-        /// What to open.
+        /// The object to open.
         od: Box<Mqod>,
         /// MQOO_*.
         options: OpenOptions,
     },
     /// MQCLOSE.
     Close {
-        /// The open object.
+        /// The object handle.
         handle: i32,
         /// MQCO_*.
         options: CloseOptions,
     },
     /// MQPUT.
     Put {
-        /// The open queue.
+        /// The queue handle.
         handle: i32,
         /// The descriptor as the application set it.
         md: Mqmd,
@@ -41,7 +41,7 @@ pub enum Request {
     },
     /// MQPUT1.
     Put1 {
-        /// Where to.
+        /// The destination.
         od: Box<Mqod>,
         /// The descriptor as the application set it.
         md: Mqmd,
@@ -50,56 +50,57 @@ pub enum Request {
         /// The message data.
         data: Bytes,
     },
-    /// MQGET. It may wait for long; everything else is answered soon.
+    /// MQGET. This is the only call that may wait for a long time.
     Get {
-        /// The open queue.
+        /// The queue handle.
         handle: i32,
-        /// Ids to match, conversion wanted.
+        /// The ids to match, and the target encoding for data conversion.
         md: Mqmd,
         /// MQGMO, with the wait interval.
         gmo: Mqgmo,
-        /// The most data bytes that the reply may hold.
+        /// The maximum length of the data in the reply, in bytes.
         buffer_length: u32,
     },
     /// MQINQ.
     Inquire {
-        /// The open object.
+        /// The object handle.
         handle: i32,
-        /// Attributes, in order.
+        /// The attributes to query, in order.
         selectors: Vec<Selector>,
-        /// Integers that the reply holds, whatever the selectors say.
+        /// The number of integers that the reply must hold, regardless of the selectors.
         int_count: u32,
-        /// Characters that the reply holds.
+        /// The number of characters that the reply must hold.
         char_length: u32,
     },
     /// MQSET.
     Set {
-        /// The open object.
+        /// The object handle.
         handle: i32,
-        /// Attributes, in order.
+        /// The attributes to set, in order.
         selectors: Vec<Selector>,
         /// Values of the integer attributes.
         ints: Vec<i32>,
-        /// Values of the character attributes, one after the other.
+        /// The values of the character attributes, concatenated.
         chars: Vec<u8>,
     },
     /// MQCMIT.
     Commit,
     /// MQBACK.
     Back,
-    /// MQDISC. It commits an open unit of work.
+    /// MQDISC, which commits any open unit of work.
     Disconnect,
-    /// SPI RESERVE: ids for messages that the client puts without waiting.
+    /// SPI RESERVE, which reserves message ids for asynchronous puts.
     Reserve,
-    /// MQSTAT: how asynchronous puts went. All of them have been asked for, and answered, before it.
+    /// MQSTAT, which queries the outcomes of asynchronous puts. It is passed to the caller only after all
+    /// earlier puts have been replied to.
     Stat {
-        /// 0: errors of asynchronous puts.
+        /// The type of status requested. 0 selects the errors of asynchronous puts.
         kind: u32,
     },
 }
 
 impl Request {
-    /// The name in the manuals.
+    /// Returns the call's name in the MQ documentation.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Connect(_) => "MQCONN",
@@ -119,24 +120,24 @@ impl Request {
     }
 }
 
-/// Who connects, and to what.
+/// The parameters of MQCONN.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Connect {
-    /// The queue manager wanted; blank or starting with `*` takes any.
+    /// The requested queue manager. A name that is blank or starts with `*` matches any queue manager.
     pub qmgr_name: QMgrName,
     /// The application's name.
     pub appl_name: ApplName,
-    /// Its kind.
+    /// The application's type.
     pub appl_type: ApplType,
-    /// Its accounting token.
+    /// The application's accounting token.
     pub accounting_token: AccountingToken,
-    /// Who it runs as, by its own word: from CONAUTH_INFO if there was one, else from USERID.
+    /// The user id that the client asserts, from CONAUTH_INFO if present, or else from USERID.
     pub user: String,
-    /// The password in clear, if there was one.
+    /// The clear-text password, if the client sent one.
     pub password: Option<Password>,
 }
 
-/// A password. It never shows itself in logs.
+/// A password. Its `Debug` output is redacted.
 #[derive(Clone, Eq)]
 pub struct Password {
     bytes: Vec<u8>,
@@ -144,17 +145,17 @@ pub struct Password {
 }
 
 impl Password {
-    /// A password of these bytes.
+    /// Creates a password from its bytes.
     pub fn new(bytes: impl Into<Vec<u8>>) -> Self {
         Self { bytes: bytes.into(), may_be_truncated: false }
     }
 
-    /// Its bytes, for the one who checks it.
+    /// Returns the password's bytes.
     pub fn as_bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// Returns whether it filled the 12-character field that clients use without MQCSP.
+    /// Returns whether the password filled the 12-character field that clients use without MQCSP.
     #[doc(hidden)]
     pub fn may_be_truncated(&self) -> bool {
         self.may_be_truncated

@@ -1,7 +1,8 @@
-//! SECURITY segments: what the security exits of two ends say to each other. What that means is their affair.
+//! SECURITY segments, which carry opaque data between the security exits of the two ends.
 //!
-//! As IBM's classes for Java 9.4 do it: a caller that has an exit sends one behind the initial data, also an empty one, and answers
-//! each that comes with another. The called end finishes with a STATUS. A caller without an exit takes no part, and cannot be asked.
+//! The exchange follows IBM's classes for Java 9.4. A calling end that has an exit sends one segment,
+//! possibly empty, after the initial data, and responds to each segment that it receives. The responder ends
+//! the exchange with a STATUS. A calling end without an exit takes no part, and cannot be challenged.
 
 use bytes::Bytes;
 use mq_wire::{ByteOrder, SegmentType};
@@ -9,14 +10,14 @@ use mq_wire::{ByteOrder, SegmentType};
 use crate::error::PeerError;
 use crate::link::Arrived;
 
-/// The body of a segment: the length of the data, and the data.
+/// Encodes a segment body: the length of the data, followed by the data.
 pub(crate) fn encode(data: &[u8], order: ByteOrder) -> Bytes {
     let length = u32::try_from(data.len()).unwrap_or(u32::MAX);
     let length = if order == ByteOrder::Big { length.to_be_bytes() } else { length.to_le_bytes() };
     [&length, data].concat().into()
 }
 
-/// The data of a segment.
+/// Extracts the data from a SECURITY segment.
 pub(crate) fn decode(arrived: &Arrived) -> Result<Bytes, PeerError> {
     let number = if arrived.header.order == ByteOrder::Big { u32::from_be_bytes } else { u32::from_le_bytes };
     let data =

@@ -1,19 +1,20 @@
-//! Segments as send and receive exits need them: cut out of the stream by their length alone, since all behind it may be scrambled.
+//! Segment framing for send and receive exits. Segments are split by their length field alone, because an
+//! exit may have transformed everything after it.
 
 use bytes::BytesMut;
 use mq_wire::{SegmentHeader, SegmentType};
 
 use crate::link::SEGMENT_BYTES_MAX;
 
-/// Eye-catcher and length.
+/// The size of the eye-catcher and length fields.
 const PREFIX: u32 = 8;
 
-/// A length that no segment has.
+/// The error for a segment whose declared length is out of range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a segment declares {0} bytes, but must have {PREFIX} to {SEGMENT_BYTES_MAX}")]
 pub struct SegmentLengthError(u32);
 
-/// Takes the whole segments from the front of a stream.
+/// Removes and returns the complete segments at the front of `stream`.
 pub fn whole_segments(stream: &mut BytesMut) -> Result<Vec<BytesMut>, SegmentLengthError> {
     let mut segments = Vec::new();
     while let Some(&[_, _, _, _, length @ ..]) = stream.first_chunk::<{ PREFIX as usize }>() {
@@ -29,8 +30,9 @@ pub fn whole_segments(stream: &mut BytesMut) -> Result<Vec<BytesMut>, SegmentLen
     Ok(segments)
 }
 
-/// Whether a client has sent a segment past its send exits. IBM's classes for Java 9.4 give them the calls only, and nothing marks
-/// the others: they are known by a header that is intact, down to its eight zero bytes.
+/// Returns `true` if the client sent this segment without passing it through its send exits. IBM's classes
+/// for Java 9.4 pass only calls to exits, and do not mark the other segments. These are recognized by an
+/// intact header, including its eight zero bytes.
 pub fn bypasses_client_exits(segment: &[u8]) -> bool {
     use SegmentType as T;
     const CONTROL: [T; 6] =

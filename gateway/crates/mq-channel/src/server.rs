@@ -3,18 +3,20 @@
 //! ```text
 //!           INITIAL_DATA             channel_accepted             INITIAL_DATA
 //!   Start ───────────────> Deciding ──────────────────> Agreeing ──────────────> Open
-//!                             │ channel_refused: STATUS                            │ end of the client
+//!                             │ channel_refused: STATUS                            │ client disconnects
 //!                             v                                                    v
 //!                           Closed <───────────────────────────────────────────────┘
 //! ```
 //!
-//! The second initial data segment determines whether the socket is shared. `open` handles the open channel, and
-//! `conversation` a single conversation, whose REQUEST_MSGS go to `consumers`. Input that is invalid in the current state closes the connection with a STATUS.
-//! Clients never time out, so a deadline applies before MQCONN and after MQDISC.
+//! The second initial data segment determines whether the socket is shared. The `open` module handles the
+//! open channel, `conversation` handles a single conversation, and `consumers` handles its REQUEST_MSGS.
+//! Input that is invalid in the current state closes the connection with a STATUS. Clients never time out, so
+//! the server applies a deadline before MQCONN and after MQDISC.
 //!
-//! A connection's memory is bounded. Each conversation holds at most one call being reassembled (the negotiated MAXMSGL plus 8
-//! KiB), and the caller holds one call in progress or [`UNANSWERED_BYTES_MAX`] of puts. All conversations together hold at
-//! most [`HELD_BYTES_MAX`] of calls that wait behind asynchronous puts, the input of one push, and one segment.
+//! A connection's memory is bounded. Each conversation holds at most one call being reassembled (the
+//! negotiated MAXMSGL plus 8 KiB), and the caller holds one call in progress or [`UNANSWERED_BYTES_MAX`] of
+//! puts. All conversations together hold at most [`HELD_BYTES_MAX`] of calls queued after asynchronous puts,
+//! plus the input of one read and one segment.
 
 mod consumers;
 mod conversation;
@@ -43,31 +45,34 @@ use crate::server::open::Goes;
 use crate::server::state::State;
 pub use crate::server::unanswered::UNANSWERED_BYTES_MAX;
 
-/// What does not differ between the connections of a queue manager.
+/// The settings common to all server connections of a queue manager.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServerConfig {
-    /// The queue manager.
+    /// The queue manager's name.
     pub qmgr_name: QMgrName,
-    /// Its identifier: name, `_`, date and time of its creation.
+    /// The queue manager's identifier: its name, `_`, and its creation date and time.
     pub qmgr_id: Chars<48>,
-    /// Four letters, eight digits; `MQMM09040100` is a queue manager 9.4.1.
+    /// The product identifier: four letters and eight digits. `MQMM09040100` is a version 9.4.1 queue
+    /// manager.
     pub product_id: Chars<12>,
-    /// Byte order and character set of everything that is sent. Clients take them over.
+    /// The byte order and character set of all output. Clients adopt them.
     pub coding: Coding,
-    /// The highest FAP level: 12 and less is without sharing; higher ones than 14 are read, but no tool shows them.
+    /// The highest FAP level to offer. A level of 12 or lower disables sharing, except for JMS clients.
+    /// Levels above 14 can be parsed, but no tool displays them.
     pub fap_level_max: u8,
-    /// Takes part in the protection of passwords, which nobody undoes here.
+    /// The random bytes for MQ's password protection. This crate does not decrypt protected passwords.
     pub random: [u8; 12],
-    /// Longest segment in bytes.
+    /// The maximum segment size, in bytes.
     pub max_transmission: u32,
-    /// The most time from the start until MQCONN has come, and from MQDISC to the end.
+    /// The time limit from accepting the connection until MQCONN, and from MQDISC until the client closes.
     pub handshake_timeout: Duration,
-    /// The most time that a segment or call which has begun may pause, whatever else comes on a shared socket.
+    /// The time limit for an incomplete segment or call to make progress, regardless of other traffic on a
+    /// shared socket.
     pub stall_timeout: Duration,
 }
 
 impl ServerConfig {
-    /// The configuration of a queue manager, with defaults for all else.
+    /// Creates a configuration for a queue manager with default settings.
     pub fn new(qmgr_name: QMgrName, qmgr_id: Chars<48>) -> Self {
         Self {
             qmgr_name,
@@ -83,21 +88,21 @@ impl ServerConfig {
     }
 }
 
-/// One connection of a client, from its first byte to its last.
+/// The state machine for one client connection.
 ///
-/// After an error, and after [`Event::Ended`], the owner sends what [`Self::poll_output`] still has and closes the
-/// socket; calls that are open need no reply then, and one that comes is ignored. The owner backs out what is left
-/// over, unless [`Request::Disconnect`](crate::Request::Disconnect) was answered.
+/// After an error or [`Event::Ended`], the caller sends any remaining output from [`Self::poll_output`] and
+/// closes the socket. Pending calls then need no reply, and late replies are ignored. The caller backs out
+/// uncommitted work, unless it has replied to [`Request::Disconnect`](crate::Request::Disconnect).
 #[derive(Debug)]
 pub struct ServerConnection {
     shared: Shared,
     state: State,
 }
 
-/// Bytes of calls that may wait before no more should be read.
+/// The total size of queued calls above which the caller should stop reading from the socket.
 pub const HELD_BYTES_MAX: usize = 256 * 1024;
 
-/// What every state has.
+/// The data common to all connection states.
 #[derive(Debug)]
 struct Shared {
     config: Arc<ServerConfig>,
@@ -112,14 +117,14 @@ struct Shared {
     /// Whether the channel has exits.
     has_exits: bool,
     segment_bytes_max: u32,
-    /// Runs until the second initial data.
+    /// The handshake deadline, which applies until the second initial data segment.
     deadline: Option<Instant>,
-    /// When something last came.
+    /// The time at which data was last received.
     heard: Instant,
 }
 
 impl ServerConnection {
-    /// A connection that was just accepted.
+    /// Creates the state machine for a newly accepted connection.
     pub fn new(config: Arc<ServerConfig>, now: Instant) -> Self {
         let shared = Shared {
             inbound: Inbound::new(),
@@ -137,20 +142,23 @@ impl ServerConnection {
         Self { shared, state: State::Start }
     }
 
-    /// Also serves what IBM's JMS client needs: listeners, read-ahead, selectors, delivery delay, interrupted gets, and shared
-    /// sockets with passwords. The owner must use [`Self::poll_server_event`] instead of [`Self::poll_event`].
+    /// Enables the features that IBM's JMS client needs: listeners, read-ahead, selectors, delivery delay,
+    /// interrupted gets, and shared sockets with passwords. The caller must use [`Self::poll_server_event`]
+    /// instead of [`Self::poll_event`].
     #[must_use]
     pub fn with_jms(mut self) -> Self {
         self.shared.jms = true;
         self
     }
 
-    /// Whether everything is said: when all output is sent, close the socket.
+    /// Returns `true` if the connection is closed and all output has been polled. Close the socket once that
+    /// output is written.
     pub fn is_finished(&self) -> bool {
         matches!(self.state, State::Closed) && self.shared.outbound.is_empty()
     }
 
-    /// Whether the client has ended in order or was refused by the owner: an end of the stream is no fault now.
+    /// Returns `true` if the client disconnected normally or was refused, so that the end of the stream is
+    /// not an error.
     pub fn is_ended(&self) -> bool {
         match &self.state {
             State::Closed => true,
@@ -159,8 +167,8 @@ impl ServerConnection {
         }
     }
 
-    /// Whether more should be read from the socket now. Else calls of a conversation wait for the answers of puts that
-    /// its client did not wait for: replies change that.
+    /// Returns `true` if the caller should read more from the socket. Returns `false` while too much data is
+    /// queued after asynchronous puts. Replying to those puts drains the queue.
     pub fn wants_input(&self) -> bool {
         match &self.state {
             State::Open(open) => open.held_bytes() <= HELD_BYTES_MAX,
@@ -168,11 +176,12 @@ impl ServerConnection {
         }
     }
 
-    /// Returns the bytes of input that have not become events, and how many they will be when their calls are complete.
+    /// Returns the number of input bytes that have not become events yet, and their expected total once their
+    /// calls are complete.
     #[doc(hidden)]
     pub fn partial_input(&self) -> (usize, usize) {
         let (received, expected) = self.shared.inbound.partial();
-        // Less than the limit is not counted, because no further input need be due.
+        // Queued calls below the limit are not counted, because the client may have nothing more to send.
         let held = match &self.state {
             State::Open(open) if !self.wants_input() => open.held_bytes(),
             _ => 0,
@@ -180,14 +189,15 @@ impl ServerConnection {
         (received + held, expected + held)
     }
 
-    /// Frees the calls that are partly received. A put among them fails with this reason once the rest of it has arrived.
+    /// Frees all partially received calls. If such a call is a put, it fails with `reason` once the rest of
+    /// it has arrived.
     #[doc(hidden)]
     pub fn refuse_partial_input(&mut self, reason: Reason) {
         self.shared.inbound.cut_all(reason);
     }
 
-    /// Takes what was read from the socket. Complete segments are used up, the rest of one stays here: at most the
-    /// agreed segment, and of a call at most the agreed message and its structures.
+    /// Processes bytes read from the socket. Incomplete input stays buffered, up to one segment, and for a
+    /// call up to the negotiated message length plus its structures.
     pub fn handle_bytes(&mut self, now: Instant, bytes: &[u8]) -> Result<(), ConnectionError> {
         if matches!(self.state, State::Closed) {
             return Ok(());
@@ -209,7 +219,7 @@ impl ServerConnection {
         Ok(())
     }
 
-    /// The client has closed its half of the socket. An error unless that was to be expected.
+    /// Handles the client closing its half of the socket. Returns an error if the close was unexpected.
     pub fn handle_end_of_stream(&mut self) -> Result<(), ConnectionError> {
         let state = std::mem::replace(&mut self.state, State::Closed);
         self.shared.deadline = None;
@@ -224,7 +234,7 @@ impl ServerConnection {
         }
     }
 
-    /// The time of [`Self::poll_timeout`] has come.
+    /// Handles the expiry of the deadline returned by [`Self::poll_timeout`].
     pub fn handle_timeout(&mut self, now: Instant) -> Result<(), ConnectionError> {
         let stalled = self.stall_deadline().is_some_and(|at| at <= now);
         if self.shared.deadline.is_some_and(|at| at <= now) || stalled {
@@ -243,7 +253,7 @@ impl ServerConnection {
         }
     }
 
-    /// When [`Self::handle_timeout`] wants to be called.
+    /// Returns the time at which [`Self::handle_timeout`] must be called.
     pub fn poll_timeout(&self) -> Option<Instant> {
         let open = match &self.state {
             State::Open(open) => open.poll_timeout(self.shared.heard),
@@ -252,7 +262,7 @@ impl ServerConnection {
         [self.shared.deadline, self.stall_deadline(), open].into_iter().flatten().min()
     }
 
-    /// The next event.
+    /// Returns the next event.
     pub fn poll_event(&mut self) -> Option<Event> {
         std::iter::from_fn(|| self.poll_server_event()).find_map(|event| match event {
             ServerEvent::Basic(event) => Some(event),
@@ -263,17 +273,17 @@ impl ServerConnection {
         })
     }
 
-    /// The next event, including those of [`Self::with_jms`].
+    /// Returns the next event, including those that [`Self::with_jms`] enables.
     pub fn poll_server_event(&mut self) -> Option<ServerEvent> {
         self.shared.events.pop_front()
     }
 
-    /// The next bytes to send, in order.
+    /// Returns the next bytes to send, in order.
     pub fn poll_output(&mut self) -> Option<Bytes> {
         self.shared.outbound.poll()
     }
 
-    /// The channel of [`Event::ChannelRequested`] exists and has these terms.
+    /// Accepts the channel from [`Event::ChannelRequested`] with the given terms.
     pub fn channel_accepted(&mut self, terms: ChannelTerms) -> Result<(), ConnectionError> {
         match std::mem::replace(&mut self.state, State::Closed) {
             State::Deciding { proposal } => {
@@ -285,7 +295,8 @@ impl ServerConnection {
         }
     }
 
-    /// The channel of [`Event::ChannelRequested`] cannot be had: the client is told and the connection is finished.
+    /// Refuses the channel from [`Event::ChannelRequested`], sends `code` to the client and closes the
+    /// connection.
     pub fn channel_refused(&mut self, code: StatusCode) -> Result<(), ConnectionError> {
         match std::mem::replace(&mut self.state, State::Closed) {
             State::Deciding { .. } => {
@@ -298,7 +309,7 @@ impl ServerConnection {
         }
     }
 
-    /// The answer to [`Event::Security`]: a message for the client's exit, or none to say that the exchange is over.
+    /// Responds to [`Event::Security`] with data for the client's exit, or with `None` to end the exchange.
     pub fn security_reply(&mut self, data: Option<&[u8]>) {
         let outbound = &mut self.shared.outbound;
         let (segment, body) = match data {
@@ -308,23 +319,23 @@ impl ServerConnection {
         outbound.control(Address::PLAIN, segment, ControlFlags1::empty(), &body);
     }
 
-    /// Ends the connection, and tells the client why.
+    /// Sends `code` to the client and closes the connection.
     pub fn close_with(&mut self, code: StatusCode) {
         self.shared.refuse(code);
         self.close();
     }
 
-    /// The number of segments received so far.
+    /// Returns the number of segments received so far.
     pub fn segments_received(&self) -> u64 {
         self.shared.inbound.segments
     }
 
-    /// Bytes of the longest segment that the client takes.
+    /// Returns the maximum segment size that the client accepts, in bytes.
     pub fn segment_bytes_max(&self) -> u32 {
         self.shared.segment_bytes_max
     }
 
-    /// The answer to a call. A failed MQCONN, and every MQDISC, ends what can be asked.
+    /// Replies to a call. After a failed MQCONN or any MQDISC, the conversation accepts no further calls.
     pub fn reply(&mut self, now: Instant, call: CallId, reply: Reply) -> Result<(), ConnectionError> {
         let outcome = match &mut self.state {
             State::Closed => return Ok(()),
@@ -334,8 +345,8 @@ impl ServerConnection {
         outcome.map_err(|error| self.fail(error))
     }
 
-    /// Whether the client waits for the answer to a call. It does not where it put a message asynchronously: then the
-    /// reply only tells what became of it.
+    /// Returns `true` if the client is waiting for the reply to `call`. For an asynchronous put it is not,
+    /// and the reply only records the outcome.
     pub fn is_awaited(&self, call: CallId) -> bool {
         match &self.state {
             State::Open(open) => open.is_awaited(call),
@@ -343,8 +354,8 @@ impl ServerConnection {
         }
     }
 
-    /// Ends the connection because the queue manager does: waiting gets are told so (2162), whatever else comes sees a
-    /// broken connection.
+    /// Closes the connection because the queue manager is stopping. Waiting gets fail with reason 2162, and
+    /// all other calls see a broken connection.
     pub fn terminate(&mut self) {
         match &mut self.state {
             State::Closed => return,
@@ -372,7 +383,7 @@ impl ServerConnection {
         self.shared.inbound.clear();
     }
 
-    /// Tells the client, where it makes sense, and closes.
+    /// Closes the connection, and notifies the client if the error has a status code.
     fn fail(&mut self, error: ConnectionError) -> ConnectionError {
         if let Some(code) = error.status() {
             self.shared.refuse(code);
@@ -383,7 +394,7 @@ impl ServerConnection {
 }
 
 impl Shared {
-    /// Hands a call to the owner.
+    /// Assigns an id to a call and queues it as an event.
     fn call(&mut self, conversation: u32, request: Request, details: CallDetails) -> CallId {
         self.calls += 1;
         let call = CallId { conversation, number: self.calls };

@@ -11,9 +11,9 @@ use user_input::Kind;
 
 use crate::options::{ConnectOptions, DEFAULT_PORT};
 
-/// Attributes that change where or how securely a client connects, and that this client does not implement.
+/// Attributes that affect where or how securely a client connects, and that this client does not implement.
 const UNSUPPORTED: [&str; 2] = ["/exits", "/connectionManagement/localAddress"];
-/// Attributes that state only a preference, with what this client does instead.
+/// Attributes that are only preferences and are ignored, each with what this client does instead.
 const PREFERENCES: [(&str, &str); 2] = [
     ("/compression", "messages are sent uncompressed"),
     ("/connectionManagement/clientWeight", "the addresses are tried in the order of the file"),
@@ -23,8 +23,8 @@ const PREFERENCES: [(&str, &str); 2] = [
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CcdtEntry {
-    /// The channel, host, port, maximum message length and heartbeat interval. The queue manager name is left blank, because
-    /// in a table it may name a group.
+    /// The channel, host, port, maximum message length and heartbeat interval. The queue manager name is left
+    /// blank, because in a table it may name a group.
     pub options: ConnectOptions,
     /// SSLCIPH. If it is set, the channel must use TLS.
     pub cipher: Option<CipherSpec>,
@@ -35,7 +35,8 @@ pub struct CcdtEntry {
 }
 
 impl CcdtEntry {
-    /// Returns a note for each attribute that is not followed. `has_certificate` is whether the client has one to present.
+    /// Returns a note for each attribute that is ignored. `has_certificate` specifies whether the client has
+    /// a certificate to present.
     #[doc(hidden)]
     pub fn notes(&self, has_certificate: bool) -> Result<Vec<String>, CertificateNeeded> {
         let label =
@@ -50,14 +51,15 @@ impl CcdtEntry {
     }
 }
 
-/// A channel names a client certificate, and the client has none.
+/// The error for a channel that names a client certificate when the client has none.
 #[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 #[error("the CCDT's certificateLabel {0:?} refers to a key repository, which this client does not use")]
 pub struct CertificateNeeded(String);
 
-/// Parses a queue manager's name, or a group's, which starts with `*` as in MQCONN.
+/// Parses the name of a queue manager or of a queue manager group. As in MQCONN, a group name starts with
+/// `*`.
 #[doc(hidden)]
 pub fn parse_qmgr_or_group(text: &str) -> Result<QMgrName, NameError> {
     match text.strip_prefix('*') {
@@ -67,13 +69,13 @@ pub fn parse_qmgr_or_group(text: &str) -> Result<QMgrName, NameError> {
     }
 }
 
-/// Returns the name that the queue manager must have, or none for a group.
+/// Returns the name that the queue manager must have, or `None` for a group.
 #[doc(hidden)]
 pub fn expected_qmgr(selected: QMgrName) -> Option<QMgrName> {
     (!selected.0.trimmed().starts_with(b"*")).then_some(selected)
 }
 
-/// A table that cannot be used.
+/// The error for a CCDT that cannot be read or used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the CCDT {}: {problem}", path.display())]
 pub struct CcdtError {
@@ -121,7 +123,8 @@ struct Management {
     heartbeat_interval: Option<u32>,
 }
 
-/// Unknown keys are refused here, because a misspelt one would turn TLS or the name check off.
+/// Unknown keys are rejected in this section, because a misspelt one would disable TLS or the peer name
+/// check.
 #[derive(Deserialize, Default)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 struct Security {
@@ -130,8 +133,9 @@ struct Security {
     certificate_label: String,
 }
 
-/// Returns the addresses for a queue manager in the order of the file. There is at least one. The name can be blank if
-/// the table has only one queue manager. A leading `*` is ignored, and `*` alone selects the channels without a name.
+/// Returns the addresses for a queue manager in file order. The result is never empty. The name can be blank
+/// if the table has only one queue manager. A leading `*` is ignored, and `*` alone selects the channels
+/// without a queue manager name.
 pub fn read_ccdt(path: &Path, qmgr: QMgrName) -> Result<Vec<CcdtEntry>, CcdtError> {
     user_input::read_bytes(path, Kind::CCDT)
         .map_err(|error| format!("cannot read the file: {error}"))
@@ -144,7 +148,8 @@ fn parse(bytes: &[u8], qmgr: QMgrName) -> Result<Vec<CcdtEntry>, String> {
         return Err("binary tables are not supported; use the JSON format".to_owned());
     }
     let text = user_input::decode(bytes, Kind::CCDT).map_err(|error| error.to_string())?;
-    // The message for a value of the wrong type would quote it, and the file may be another one, with a secret.
+    // Do not use serde's message for a type mismatch. It quotes the value, which could be a secret if the
+    // path names a different file.
     let table: Table = serde_json::from_str(&text).map_err(|error| match error.is_data() {
         true => {
             format!("not a JSON table: expected an object with a \"channel\" list at line {}", error.line())
@@ -231,7 +236,8 @@ fn optional<T: std::str::FromStr<Err: ToString>>(text: &str) -> Result<Option<T>
     (!text.trim().is_empty()).then(|| text.parse().map_err(|error: T::Err| error.to_string())).transpose()
 }
 
-/// Generated tables list every attribute, with an empty value for those that are not used.
+/// Returns `true` if the attribute has a non-empty value. Generated tables list every attribute, and leave
+/// unused ones empty.
 fn is_set(value: &Value) -> bool {
     match value {
         Value::Null => false,

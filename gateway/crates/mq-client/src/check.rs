@@ -1,27 +1,27 @@
-//! What a call may not ask of this client, or of a queue manager of the agreed level. Everything else is for the queue
-//! manager to check.
+//! Rejects calls that this client or the negotiated FAP level cannot support. The queue manager checks
+//! everything else.
 //!
-//! A structure of a version that the level does not know is sent in the highest version that it knows, if nothing is
-//! lost by that (what MQ 7.0 added came with FAP 9).
+//! A structure that is too new for the FAP level is downgraded to the highest supported version, if that
+//! loses no information. The additions of MQ 7.0 require FAP 9.
 
 use mq_wire::{MessageFlags, Mqgmo, Mqmd, Mqod, Mqpmo, PutOptions, Reason};
 
-/// From here on queue managers know MQOD 4, MQPMO 3 and MQGMO 4.
+/// The FAP level of MQ 7.0, which introduced MQOD 4, MQPMO 3 and MQGMO 4.
 const SEVENTH_RELEASE: u8 = 9;
 
 /// MQRC_OBJECT_STRING_ERROR.
 const OBJECT_STRING_ERROR: Reason = Reason(2441);
 
-/// MQOD of MQOPEN and MQPUT1.
+/// Checks the MQOD of an MQOPEN or MQPUT1, and downgrades it if necessary.
 pub(crate) fn od(od: Mqod, fap_level: u8) -> Result<Mqod, Reason> {
     if od.version >= 2 && od.recs_present != 0 {
-        // A distribution list, which is not offered.
+        // Distribution lists are not supported.
         return Err(Reason::RECS_PRESENT_ERROR);
     }
     if od.version < 4 {
         return Ok(od);
     }
-    // What these strings hold cannot be given to this client.
+    // This client's API has no way to pass the contents of these strings.
     if od.object_string.length != 0 {
         return Err(OBJECT_STRING_ERROR);
     }
@@ -32,7 +32,7 @@ pub(crate) fn od(od: Mqod, fap_level: u8) -> Result<Mqod, Reason> {
     Ok(Mqod { version, ..od })
 }
 
-/// MQPMO.
+/// Checks an MQPMO, and downgrades it if necessary.
 pub(crate) fn pmo(pmo: Mqpmo, fap_level: u8) -> Result<Mqpmo, Reason> {
     if pmo.version >= 2 && pmo.recs_present != 0 {
         return Err(Reason::RECS_PRESENT_ERROR);
@@ -46,7 +46,7 @@ pub(crate) fn pmo(pmo: Mqpmo, fap_level: u8) -> Result<Mqpmo, Reason> {
     Ok(Mqpmo { version: 2, ..pmo })
 }
 
-/// MQGMO.
+/// Checks an MQGMO, and downgrades it if necessary.
 pub(crate) fn gmo(gmo: Mqgmo, fap_level: u8) -> Result<Mqgmo, Reason> {
     if fap_level >= SEVENTH_RELEASE || gmo.version != 4 {
         return Ok(gmo);
@@ -57,7 +57,8 @@ pub(crate) fn gmo(gmo: Mqgmo, fap_level: u8) -> Result<Mqgmo, Reason> {
     Ok(Mqgmo { version: 3, ..gmo })
 }
 
-/// Whether a put need not be answered: it was asked for so, and no ids but MsgId and CorrelId have to come back.
+/// Returns `true` if a put can be sent without waiting for a reply: ASYNC_RESPONSE is set, and the queue
+/// manager need not return any ids other than MsgId and CorrelId.
 pub(crate) fn may_be_unanswered(md: &Mqmd, pmo: &Mqpmo) -> bool {
     let in_group = MessageFlags::MSG_IN_GROUP
         | MessageFlags::LAST_MSG_IN_GROUP

@@ -1,4 +1,5 @@
-//! A connection: how it is made, what was agreed for it, and how it ends. The verbs are in `calls`, the bytes in `pump`.
+//! Connection setup, negotiated parameters and shutdown. The MQI verbs are in `calls`, and the socket I/O is
+//! in `pump`.
 
 mod calls;
 mod pump;
@@ -23,47 +24,48 @@ use pump::now;
 use stream::Stream;
 pub use stream::Transport;
 
-/// Bytes taken from the socket at once: two of the longest segments.
+/// The size of the read buffer, which holds two maximum-size segments.
 const READ_BYTES_MAX: usize = 64 * 1024;
-/// Idle time after which the operating system asks whether the other end still lives.
+/// The idle time before TCP keep-alive probes start.
 const KEEPALIVE: Duration = Duration::from_secs(60);
 
 /// A connection to a queue manager.
 ///
-/// Dropping it closes the socket, and the queue manager backs out the unit of work. To keep the work, commit or call
-/// [`disconnect`](Self::disconnect), which commits.
+/// Dropping it closes the socket, and the queue manager backs out the unit of work. To keep the work, commit
+/// or call [`disconnect`](Self::disconnect), which commits.
 ///
 /// # Cancel safety
 ///
-/// The methods are not cancel safe. Dropping a future before it completes may leave a partial call on the socket. The outcome
-/// of that call is unknown, so all later calls fail with 2009 and the connection must be dropped.
+/// The methods are not cancel safe. Dropping a future before it completes may leave a partial call on the
+/// socket. The outcome of that call is unknown, so all later calls fail with 2009 and the connection must be
+/// dropped.
 #[derive(Debug)]
 pub struct Connection {
     stream: Stream,
     machine: ClientConnection,
     buffer: Box<[u8]>,
     usable: bool,
-    /// The queue manager ended the connection right after its last answer.
+    /// Set if the queue manager closed the connection immediately after its last reply.
     ended: Option<BreakCause>,
     qmgr_name: QMgrName,
     connection_id: [u8; 24],
     terms: ClientTerms,
     reply_timeout: Duration,
-    /// For messages that are put without an answer.
+    /// The reserved message ids for asynchronous puts.
     ids: Ids,
-    /// Such puts that have not gone to the socket yet.
+    /// Encoded calls that have not been written to the socket yet.
     gathered: Vec<u8>,
     gathered_bytes_max: usize,
 }
 
 impl Connection {
-    /// Connects: socket, channel, MQCONN. If the host name has several addresses, each is tried until one completes all of
-    /// these steps.
+    /// Opens the socket, starts the channel and sends MQCONN. If the host name has several addresses, each is
+    /// tried until one completes all of these steps.
     pub async fn connect(options: &ConnectOptions) -> Result<Self, ClientError> {
         Self::connect_with(options, None).await
     }
 
-    /// Like [`connect`](Self::connect), and over TLS if `tls` is given.
+    /// Like [`connect`](Self::connect), but uses TLS if `tls` is given.
     pub async fn connect_with(
         options: &ConnectOptions,
         tls: Option<&TlsOptions>,
@@ -88,8 +90,8 @@ impl Connection {
         Err(failure)
     }
 
-    /// Connects to one address. A password outside ASCII that is refused is tried once more as its UTF-8 bytes: a queue
-    /// manager may compare the bytes with the stored password without converting them.
+    /// Connects to one address. If a non-ASCII password is refused, retries once with its raw UTF-8 bytes,
+    /// because a queue manager may compare the bytes with the stored password without converting them.
     async fn log_in(
         address: SocketAddr,
         options: &ConnectOptions,
@@ -101,7 +103,7 @@ impl Connection {
         let Some(password) = password.filter(|password| is_refused && !password.is_ascii()) else {
             return outcome;
         };
-        // One character for each byte, which ISO 8859-1 turns back into that byte.
+        // Map each byte to one character, which ISO 8859-1 encodes as that same byte.
         let verbatim: String = password.iter().copied().map(char::from).collect();
         Self::connect_to(
             address,
@@ -169,8 +171,9 @@ impl Connection {
         }
     }
 
-    /// Buffers asynchronous puts under syncpoint, and sends them in one write after `bytes_max` bytes or before any other
-    /// call. They are not visible before the commit anyway, but a broken connection is detected later.
+    /// Buffers asynchronous puts under syncpoint, and sends them in one write after `bytes_max` bytes or
+    /// before any other call. The messages are not visible before the commit anyway, but a broken connection
+    /// is detected later.
     pub fn gather_puts(&mut self, bytes_max: usize) {
         self.gathered_bytes_max = bytes_max;
     }
@@ -195,13 +198,14 @@ impl Connection {
         self.terms
     }
 
-    /// Returns whether calls can be made: `false` after a broken or cancelled call, or once the connection has closed.
+    /// Returns whether calls can be made: `false` after a broken or cancelled call, or once the connection
+    /// has closed.
     pub fn is_usable(&self) -> bool {
         self.usable && self.ended.is_none()
     }
 }
 
-/// Before a channel has started.
+/// The placeholder terms of a connection that has not been negotiated yet.
 const NOTHING_AGREED: ClientTerms = ClientTerms {
     fap_level: 0,
     max_msg_length: 0,
@@ -234,7 +238,7 @@ fn no_tls(options: &ConnectOptions, source: TlsError) -> ClientError {
     ClientError::Tls { host: options.host.clone(), port: options.port, source }
 }
 
-/// Runs a step of connecting under the connect timeout.
+/// Runs one step of connection setup under the connect timeout.
 async fn within<T>(
     options: &ConnectOptions,
     step: impl Future<Output = io::Result<T>>,
@@ -246,9 +250,9 @@ async fn within<T>(
 }
 
 fn prepare(stream: &TcpStream) -> io::Result<()> {
-    // Calls and replies are small and awaited: nothing is gained by holding them back.
+    // Calls are small and wait for their replies, so Nagle's algorithm would only add latency.
     stream.set_nodelay(true)?;
-    // No heartbeats flow between calls, so only this finds a host that is gone.
+    // There are no heartbeats between calls, so only TCP keep-alive detects a dead host.
     let keepalive = socket2::TcpKeepalive::new().with_time(KEEPALIVE);
     socket2::SockRef::from(stream).set_tcp_keepalive(&keepalive)
 }

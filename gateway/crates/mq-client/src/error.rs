@@ -1,4 +1,4 @@
-//! What can go wrong with a connection or a call, as MQ reason codes and as sentences.
+//! Connection and call errors, with their MQ reason codes and messages.
 
 use std::io;
 
@@ -16,9 +16,9 @@ pub enum ClientError {
         "cannot reach {host}({port}): {source}; check the host and port, and that the queue manager and its listener are running"
     )]
     Unreachable {
-        /// The host.
+        /// The host name or address.
         host: String,
-        /// The port.
+        /// The TCP port.
         port: u16,
         /// The operating system's error.
         source: io::Error,
@@ -26,21 +26,21 @@ pub enum ClientError {
     /// The TLS handshake failed, or the queue manager refused this end's certificate.
     #[error("no TLS connection to {host}({port}): {source}; reason {}", Reason::SSL_INITIALIZATION_ERROR)]
     Tls {
-        /// The host.
+        /// The host name or address.
         host: String,
-        /// The port.
+        /// The TCP port.
         port: u16,
-        /// What happened.
+        /// The underlying error.
         source: mqe_tls::TlsError,
     },
     /// The queue manager refused the channel, or is incompatible with it.
     #[error("channel {channel} cannot be started: {source}; reason {}", explain_refusal(*reason, source))]
     Channel {
-        /// The channel.
+        /// The channel name.
         channel: ChannelName,
-        /// The reason.
+        /// The MQ reason code.
         reason: Reason,
-        /// What happened.
+        /// The underlying error.
         source: ConnectionError,
     },
     /// The queue manager refused the connection.
@@ -48,15 +48,15 @@ pub enum ClientError {
     Refused {
         /// The requested queue manager, or blank.
         qmgr_name: QMgrName,
-        /// The reason.
+        /// The MQ reason code.
         reason: Reason,
     },
     /// The call failed with a reason code.
     #[error("{call} failed with reason {}", explain(*reason))]
     Call {
-        /// The call.
+        /// The name of the call.
         call: &'static str,
-        /// The reason.
+        /// The MQ reason code.
         reason: Reason,
     },
     /// The message is longer than the buffer and stays on its queue.
@@ -77,31 +77,34 @@ pub enum ClientError {
         /// The channel's limit.
         max: u32,
     },
-    /// The connection broke during a commit (MQCMIT, or MQDISC with an open unit of work). The unit of work was either
-    /// committed or backed out as a whole. A program that must not repeat its work has to check its effects to find out which.
+    /// The connection broke during a commit (MQCMIT, or MQDISC with an open unit of work). The unit of work
+    /// was either committed or backed out as a whole. A program that must not repeat its work has to check
+    /// its effects to find out which.
     #[error(
         "{call}: {source}; the unit of work may or may not have been committed: reconnect, and check before repeating it"
     )]
     OutcomeUnknown {
-        /// The call.
+        /// The name of the call.
         call: &'static str,
-        /// What happened.
+        /// The underlying error.
         source: BreakCause,
     },
-    /// The queue manager had already closed the connection. The call was not sent, and the open unit of work is backed out.
+    /// The queue manager had already closed the connection. The call was not sent, and the open unit of work
+    /// is backed out.
     #[error("{call} was not sent because the connection had already closed: {source}; reconnect")]
     Ended {
-        /// The call.
+        /// The name of the call.
         call: &'static str,
-        /// What happened.
+        /// The underlying error.
         source: BreakCause,
     },
-    /// The connection broke during a call. The call's outcome is unknown, and the open unit of work is backed out.
+    /// The connection broke during a call. The call's outcome is unknown, and the open unit of work is backed
+    /// out.
     #[error("{call}: {source}; reconnect, and check whether the call took effect")]
     Broken {
-        /// The call.
+        /// The name of the call.
         call: &'static str,
-        /// What happened.
+        /// The underlying error.
         source: BreakCause,
     },
     /// The connection broke earlier, or a call was cancelled.
@@ -119,14 +122,15 @@ pub enum BreakCause {
     /// A protocol error or a timeout.
     #[error(transparent)]
     Protocol(#[from] ConnectionError),
-    /// A bug in this crate.
+    /// The state machine rejected the call, which indicates a bug in this crate.
     #[error("cannot send the call: {0}")]
     Call(#[from] OwnerError),
 }
 
 impl ClientError {
-    /// Returns whether this failure to connect explains more than `earlier`, from another address of the same queue manager.
-    /// The active instance's answer counts most, then a standby's, then no answer.
+    /// Returns whether this connect error is more informative than `earlier`, which came from another address
+    /// of the same queue manager. A response from the active instance ranks highest, then one from a standby,
+    /// then no response.
     pub fn supersedes(&self, earlier: &Self) -> bool {
         let weight = |error: &Self| match error {
             Self::Unreachable { .. } => 0,
@@ -152,8 +156,9 @@ impl ClientError {
         }
     }
 
-    /// Returns the status with which the queue manager refused or ended the channel, if it sent one. During channel startup
-    /// the status determines the reason code. Later the reason is always 2009, as with IBM's client.
+    /// Returns the status with which the queue manager refused or ended the channel, if it sent one. During
+    /// channel startup the status determines the reason code. Later the reason is always 2009, as with IBM's
+    /// client.
     pub fn status(&self) -> Option<StatusCode> {
         let source = match self {
             Self::Channel { source, .. } => source,
@@ -189,7 +194,8 @@ fn explain(reason: Reason) -> String {
     }
 }
 
-/// Omits the general meaning of the reason code where it would mislead: TLS refusals have no codes of their own.
+/// Formats a refusal's reason code. Omits the code's general meaning for TLS refusals, where it would mislead
+/// because they have no codes of their own.
 fn explain_refusal(reason: Reason, source: &ConnectionError) -> String {
     use StatusCode as Code;
     match source {

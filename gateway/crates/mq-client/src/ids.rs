@@ -1,10 +1,10 @@
-//! Message ids that the queue manager reserved for this connection: whoever puts without waiting for the answer must
-//! know the id of what was put. When to ask for more is for the caller.
+//! Message ids that the queue manager reserved for this connection. An asynchronous put gets no reply, so the
+//! client must assign its id. The caller decides when to reserve more.
 
 use mq_channel::ReservedIds;
 use mq_wire::MsgId;
 
-/// What is left of a reservation.
+/// The unused ids of a reservation.
 #[derive(Debug, Default)]
 pub(crate) struct Ids {
     next: [u8; 24],
@@ -19,12 +19,12 @@ impl From<ReservedIds> for Ids {
 }
 
 impl Ids {
-    /// Whether so many are left.
+    /// Returns `true` if at least `wanted` ids remain.
     pub(crate) fn has(&self, wanted: u32) -> bool {
         self.left >= wanted
     }
 
-    /// The next one: counted up from the counter byte on, the first byte fastest.
+    /// Returns the next id, and increments the little-endian counter at `counter_offset`.
     pub(crate) fn next(&mut self) -> Option<MsgId> {
         self.left = self.left.checked_sub(1)?;
         let id = MsgId(self.next);
@@ -46,7 +46,7 @@ mod tests {
         ReservedIds { base: MsgId(base), granted, counter_offset }.into()
     }
 
-    /// As recorded: 77 AA 00 and 256 more is 77 AB 00.
+    /// As in a recording, 77 AB 00 follows 77 AA 00.
     #[test]
     fn ids_are_counted_with_carry_to_the_right() {
         let mut base = [7; 24];

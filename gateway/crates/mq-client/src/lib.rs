@@ -1,4 +1,5 @@
-//! An async MQ client built on the state machines of mq-channel: one connection, one conversation, one call at a time.
+//! An async MQ client built on the state machines of mq-channel: one connection, one conversation, one call
+//! at a time.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -17,12 +18,12 @@
 //! # }
 //! ```
 //!
-//! As in MQ's own interfaces, structures are sent in the version that the caller sets, and fields of later versions are
-//! omitted. The byte order, code page and protocol level are the queue manager's. Names and character attributes are always
-//! ISO 8859-1 in this API, and message data is never converted.
+//! As in MQ's own interfaces, structures are sent in the version that the caller sets, and fields of later
+//! versions are omitted. The byte order, code page and protocol level are the queue manager's. Names and
+//! character attributes are always ISO 8859-1 in this API, and message data is never converted.
 //!
-//! The client never commits implicitly, retries a call or reconnects. If [`ClientError::is_in_doubt`] returns `true`, the
-//! caller must determine whether the last call took effect (exactly-once.md#sources).
+//! The client never commits implicitly, retries a call or reconnects. If [`ClientError::is_in_doubt`] returns
+//! `true`, the caller must determine whether the last call took effect (exactly-once.md#sources).
 
 mod ccdt;
 mod check;

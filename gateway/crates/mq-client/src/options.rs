@@ -1,11 +1,11 @@
-//! Where to connect, and as whom.
+//! Connection options: the address, credentials, limits and timeouts.
 
 use std::time::Duration;
 
 use mq_channel::Password;
 use mq_wire::{ApplName, ChannelName, Chars, NameError, QMgrName};
 
-/// The port that MQ has when none is given.
+/// MQ's default listener port.
 pub(crate) const DEFAULT_PORT: u16 = 1414;
 
 /// The options for opening a connection.
@@ -15,7 +15,7 @@ pub struct ConnectOptions {
     pub channel: ChannelName,
     /// Host name or address.
     pub host: String,
-    /// Port.
+    /// The TCP port.
     pub port: u16,
     /// The requested queue manager. Blank accepts any.
     pub qmgr_name: QMgrName,
@@ -27,11 +27,11 @@ pub struct ConnectOptions {
     pub appl_name: ApplName,
     /// The maximum message length that this end accepts, in bytes. The channel may allow less.
     pub max_msg_length: u32,
-    /// Seconds between the queue manager's heartbeats during a waiting get, or 0 for none. The larger value of the two ends
-    /// applies. A queue manager that is silent for much longer is considered dead.
+    /// Seconds between the queue manager's heartbeats during a waiting get, or 0 for none. The larger value
+    /// of the two ends applies. A queue manager that is silent for much longer is considered dead.
     pub heartbeat_s: u32,
-    /// Whether to request asynchronous puts. If the queue manager agrees, a put with `PutOptions::ASYNC_RESPONSE` does not
-    /// wait for a response. Otherwise it is a normal put.
+    /// Whether to request asynchronous puts. If the queue manager agrees, a put with
+    /// `PutOptions::ASYNC_RESPONSE` does not wait for a response. Otherwise it is a normal put.
     pub asynchronous_puts: bool,
     /// The time limit for connecting to one address, from opening the socket to the response to MQCONN.
     pub connect_timeout: Duration,
@@ -58,7 +58,8 @@ impl ConnectOptions {
         }
     }
 
-    /// Parses `CHANNEL/TCP/host(port)`, the format of MQSERVER. `host:port` is accepted too. The default port is 1414.
+    /// Parses `CHANNEL/TCP/host(port)`, the format of MQSERVER. `host:port` is accepted too. The default port
+    /// is 1414.
     pub fn parse(text: &str) -> Result<Self, ParseError> {
         let form = || ParseError::Form { text: text.to_owned() };
         let mut parts = text.trim().splitn(3, '/');
@@ -83,7 +84,8 @@ impl ConnectOptions {
         Ok(Self::new(channel, host, port))
     }
 
-    /// Parses addresses separated by commas. An address without a channel uses the previous one, as in CONNAME.
+    /// Parses addresses separated by commas. An address without a channel uses the previous one, as in
+    /// CONNAME.
     pub fn parse_list(text: &str) -> Result<Vec<Self>, ParseError> {
         let mut channel = None;
         let parse = |part: &'_ str| match (part.rsplit_once('/'), &channel) {
@@ -103,7 +105,7 @@ pub enum ParseError {
     /// The string does not have the expected format.
     #[error("{text:?} is not of the form CHANNEL/TCP/host(port), for one host")]
     Form {
-        /// The text.
+        /// The string that was given.
         text: String,
     },
     /// The channel name is invalid.

@@ -1,4 +1,4 @@
-//! What the calls give back: the descriptors and names that the queue manager filled in, and its warning.
+//! The results of calls: the descriptors and names that the queue manager filled in, and any warning.
 
 use bytes::Bytes;
 use mq_channel::OpenDefaults;
@@ -7,11 +7,11 @@ use mq_wire::{Mqgmo, Mqmd, Mqod, Mqpmo, Reason};
 /// An open object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Opened {
-    /// Its handle.
+    /// The object handle.
     pub handle: i32,
-    /// Warning, or NONE.
+    /// The warning's reason code, or NONE.
     pub reason: Reason,
-    /// The descriptor with the names that were resolved.
+    /// The object descriptor, with the resolved names.
     pub od: Mqod,
     /// The put and get defaults from the object's definition.
     pub defaults: OpenDefaults,
@@ -20,10 +20,10 @@ pub struct Opened {
 /// A message that was put.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Put {
-    /// Warning, or NONE.
+    /// The warning's reason code, or NONE.
     pub reason: Reason,
-    /// Whether the queue manager has responded. If not, the message is in transit, only its ids are filled in, and
-    /// [`Connection::stat`](crate::Connection::stat) reports the outcome.
+    /// Whether the queue manager has responded. If not, the message is in transit, only its ids are filled
+    /// in, and [`Connection::stat`](crate::Connection::stat) reports the outcome.
     pub answered: bool,
     /// For MQPUT1, the object descriptor with the resolved names.
     pub od: Option<Box<Mqod>>,
@@ -38,20 +38,20 @@ pub struct Put {
 pub struct Got {
     /// The warning, or NONE. With `TRUNCATED_MSG_ACCEPTED`, the rest of the message is discarded.
     pub reason: Reason,
-    /// Its descriptor.
+    /// The message descriptor.
     pub md: Mqmd,
     /// The get options, with the resolved name and the status bytes.
     pub gmo: Mqgmo,
     /// The length of the whole message.
     pub total_length: u32,
-    /// Its data.
+    /// The message data.
     pub data: Bytes,
 }
 
 /// Attributes of an object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Inquired {
-    /// Warning, or NONE.
+    /// The warning's reason code, or NONE.
     pub reason: Reason,
     /// The integers, in the order of their selectors.
     pub ints: Vec<i32>,

@@ -19,8 +19,8 @@ pub struct TlsOptions {
     pub connector: Connector,
     /// The cipher suites to offer, as in SSLCIPH.
     pub cipher: CipherSpec,
-    /// The pattern that the queue manager's certificate must match, as in SSLPEER. It replaces the check of the host name,
-    /// which the certificates of queue managers often lack.
+    /// The pattern that the queue manager's certificate must match, as in SSLPEER. It replaces the check of
+    /// the host name, which the certificates of queue managers often lack.
     pub peer_name: Option<PeerName>,
     /// The name to send as SNI.
     pub sni: Sni,
@@ -32,7 +32,8 @@ pub struct TlsOptions {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum Sni {
-    /// The encoded channel name, as IBM's clients send by default. The host is sent if that is not a valid DNS name.
+    /// The encoded channel name, as IBM's clients send by default. The host is sent if that is not a valid
+    /// DNS name.
     #[default]
     Channel,
     /// The host name.

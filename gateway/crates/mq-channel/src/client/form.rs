@@ -1,4 +1,4 @@
-//! Requests as bytes, and what their answers must look like.
+//! Encodes client requests, and validates and decodes their replies.
 
 use std::time::Duration;
 
@@ -18,27 +18,27 @@ use crate::negotiate::Agreed;
 use crate::reply::{AsyncPuts, OpenDefaults, PutObject, Reply};
 use crate::request::Request;
 
-/// What IBM's client asks for: as many ids as there can be, in a reply of 44 bytes.
+/// The values that IBM's client uses: it requests the maximum number of ids, with a reply of 44 bytes.
 const RESERVE_IDS: u32 = 0xFF_FFFF;
 const RESERVE_REPLY_BYTES: u32 = 44;
 
-/// Position of the FCNO in the body of MQCONN.
+/// The offset of the FCNO in the body of MQCONN.
 const FCNO_OFFSET: usize = 120;
 
-/// What was asked, as far as the answer depends on it.
+/// The details of a request that are needed to validate and decode its reply.
 #[derive(Debug)]
 pub(crate) struct Form {
     segment_type: SegmentType,
     name: &'static str,
-    /// Of an MQGET: the most data that may come.
+    /// For MQGET, the maximum length of the returned data.
     buffer_length: u32,
-    /// Of an MQGET with wait: milliseconds, -1 for ever.
+    /// For a waiting MQGET, the wait interval in milliseconds, or -1 for unlimited.
     wait: Option<i32>,
-    /// Of an MQINQ: integers and characters that must come.
+    /// For MQINQ, the number of integers and characters that the reply must contain.
     attributes: (u32, u32),
 }
 
-/// Whether a put is answered, where both ends agreed that some are not.
+/// Whether a put expects a reply, if asynchronous puts were negotiated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PutAnswer {
     Awaited,
@@ -46,7 +46,8 @@ pub(crate) enum PutAnswer {
 }
 
 impl PutAnswer {
-    /// The options that say so. Without SPIREQUEST every put is answered, and what the caller said stays.
+    /// Returns `options` with the matching response option set. Without SPIREQUEST every put gets a reply, so
+    /// the options are unchanged.
     fn say(self, agreed: Agreed, options: PutOptions) -> PutOptions {
         let both = PutOptions::ASYNC_RESPONSE | PutOptions::SYNC_RESPONSE;
         match self {
@@ -57,7 +58,8 @@ impl PutAnswer {
     }
 }
 
-/// Brings a request into the form of the agreed level. `room` is the most bytes that it may have as one segment.
+/// Encodes a request for the negotiated FAP level. `room` is the maximum size of the request as a single
+/// segment.
 pub(crate) fn ask(
     request: Request,
     agreed: Agreed,
@@ -76,7 +78,7 @@ pub(crate) fn ask(
             return Err(OwnerError::CallNotPossible("that the connection makes itself: MQCONN"));
         }
         Request::Open { od, options } => {
-            // FOPA came with FAP 9.
+            // FOPA was introduced in FAP 9.
             let fopa = (agreed.fap_level >= 9).then(|| Fopa {
                 def_read_ahead: 0,
                 property_control: 0,
@@ -104,7 +106,8 @@ pub(crate) fn ask(
         }
         Request::Get { handle: object, md, gmo, buffer_length: room } => {
             handle = object;
-            // More can never come, and the queue manager need not be asked to hold it ready.
+            // No message can exceed the channel limit, so the queue manager need not allocate a larger
+            // buffer.
             buffer_length = room.min(agreed.max_msg_length);
             wait = gmo.options.contains(GetOptions::WAIT).then_some(gmo.wait_interval);
             let gmo = with_status(gmo, |status| characters::encode_byte(status, out.ccsid));
@@ -140,13 +143,14 @@ pub(crate) fn ask(
     };
     let form = Form { segment_type, name, buffer_length, wait, attributes };
     let length = payload.len();
-    // The reply to MQINQ adds the values to the request; IBM's client announces one byte more.
+    // The reply to MQINQ is the request plus the values. IBM's client announces one extra byte.
     let reply_room = match segment_type {
         SegmentType::MQINQ => attributes.0.saturating_mul(4).saturating_add(attributes.1).saturating_add(1),
         _ => buffer_length,
     };
     let (message, bytes) = message(segment_type, handle, &call, payload, reply_room, out);
-    // Only where the queue manager cannot join segments; then nothing but data is ever too long.
+    // The limit applies only if the queue manager cannot reassemble segments. Only message data can be long
+    // enough to exceed it.
     let over = bytes.saturating_sub(room as usize);
     if over > 0 {
         let max = u32::try_from(length.saturating_sub(over)).unwrap_or_default();
@@ -155,7 +159,7 @@ pub(crate) fn ask(
     Ok((form, message))
 }
 
-/// MQCONN in the form of the agreed level.
+/// Encodes MQCONN for the negotiated FAP level.
 pub(crate) fn connect(config: &ClientConfig, agreed: Agreed, out: Coding) -> Message {
     let fcno = match agreed.fap_level {
         ..=6 => None,
@@ -167,7 +171,7 @@ pub(crate) fn connect(config: &ClientConfig, agreed: Agreed, out: Coding) -> Mes
         appl_name: config.appl_name,
         appl_type: config.appl_type,
         options: Some(ConnectOptionsPart {
-            // MQCONNX; 7 from FAP 12 on.
+            // These options select MQCONNX. The value is 7 in FAP 12 and later.
             options: if agreed.fap_level >= 12 { 7 } else { 3 },
             fcno: fcno.map(|(version, rest)| Fcno {
                 version,
@@ -184,22 +188,21 @@ pub(crate) fn connect(config: &ClientConfig, agreed: Agreed, out: Coding) -> Mes
 }
 
 impl Form {
-    /// The call's name.
+    /// Returns the call's name.
     pub(crate) fn name(&self) -> &'static str {
         self.name
     }
 
-    /// Whether it is MQDISC.
     pub(crate) fn is_disconnect(&self) -> bool {
         self.segment_type == SegmentType::MQDISC
     }
 
-    /// Whether it is an MQGET that waits.
+    /// Returns `true` for an MQGET that waits for a message.
     pub(crate) fn waits(&self) -> bool {
         self.wait.is_some()
     }
 
-    /// How long the answer may take: not at all limited when MQGET waits for ever.
+    /// Returns the time limit for the reply, or `None` for an MQGET with an unlimited wait.
     pub(crate) fn patience(&self, reply_timeout: Duration) -> Option<Duration> {
         match self.wait {
             None => Some(reply_timeout),
@@ -210,22 +213,22 @@ impl Form {
         }
     }
 
-    /// The type of its answer.
+    /// Returns the segment type of the expected reply.
     pub(crate) fn answer_type(&self) -> SegmentType {
         self.segment_type.reply().unwrap_or(self.segment_type)
     }
 
-    /// Whether a segment of this type answers it.
+    /// Returns `true` if `segment_type` is the type of the expected reply.
     pub(crate) fn is_answered_by(&self, segment_type: SegmentType) -> bool {
         self.segment_type.reply() == Some(segment_type)
     }
 
-    /// The ids that were reserved.
+    /// Extracts the reserved message ids from an SPI reply.
     pub(crate) fn reserved(&self, spi: &SpiBody) -> Result<ReservedIds, PeerError> {
         let SpiCall::Reserve(SpiReserve::Reply { granted, counter_offset, base }) = spi.call else {
             return Err(PeerError::Answer(SegmentType::SPI_REPLY));
         };
-        // IBM's client refuses both of these.
+        // IBM's client also rejects an empty range and an out-of-range counter offset.
         let counter_offset = counter_offset as usize;
         if granted == 0 || !(1..<MsgId as Field>::LENGTH).contains(&counter_offset) {
             return Err(PeerError::Answer(SegmentType::SPI_REPLY));
@@ -233,8 +236,8 @@ impl Form {
         Ok(ReservedIds { base, granted, counter_offset })
     }
 
-    /// The reply that has come. A failure is told by completion code and reason alone, since nobody knows how far
-    /// queue managers cut the rest.
+    /// Validates and converts a received reply. For a failure, only the completion code and reason are used,
+    /// because it is unknown how much of the body queue managers omit.
     pub(crate) fn reply(self, arrived: &Arrived, api: ApiHeader, body: Call) -> Result<Reply, PeerError> {
         let (cc, reason) = (api.comp_code, api.reason);
         if cc == CompCode::FAILED {
@@ -324,9 +327,9 @@ fn put_body(
     Ok(PutBody { md, pmo, records: Bytes::new(), data: data.clone() })
 }
 
-/// The status bytes of MQGMO are characters, which mq-wire holds as they are on the wire.
+/// Applies `translate` to the MQGMO status characters, which mq-wire keeps in the wire's code page.
 fn with_status(gmo: Mqgmo, translate: impl Fn(u8) -> u8) -> Mqgmo {
-    // Version 1 has none.
+    // Version 1 has no status fields.
     if gmo.version < 2 {
         return gmo;
     }
@@ -352,7 +355,7 @@ fn defaults(fopa: &Fopa) -> OpenDefaults {
     }
 }
 
-/// A call, and the bytes that it would have as one segment.
+/// Encodes a call. Also returns its size as a single segment.
 fn message(
     segment_type: SegmentType,
     object_handle: i32,
@@ -363,7 +366,7 @@ fn message(
 ) -> (Message, usize) {
     let mut body = BytesMut::new();
     let writer = &mut Writer::new(&mut body, out);
-    // The data of a put is sent from where it lies, behind its length.
+    // The data of a put follows its length field and is not copied into the body.
     match call {
         Call::Put(put) => put.encode_before_data(writer),
         Call::Put1(put1) => {
@@ -372,7 +375,8 @@ fn message(
         }
         other => other.encode(writer),
     }
-    // IBM's client keeps the identifiers of the protocol's own structures in ASCII, in every code page.
+    // IBM's client writes the identifiers of the protocol's own structures in ASCII, regardless of the code
+    // page.
     match call {
         Call::Connect(_) if body.len() > FCNO_OFFSET => body[FCNO_OFFSET..][..4].copy_from_slice(&Fcno::ID),
         Call::Open(open) if open.fopa.is_some() => {

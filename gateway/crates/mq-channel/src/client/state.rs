@@ -1,4 +1,4 @@
-//! The states of a client connection and what happens in each (the diagram is in the module above).
+//! The states of a client connection and their transitions. The parent module has the diagram.
 
 use std::ops::Range;
 
@@ -16,49 +16,48 @@ use crate::event::CallId;
 use crate::link::{Address, Arrived, Outbound};
 use crate::negotiate::{self, Agreed};
 
-/// Queue managers were seen to need two.
+/// The maximum number of negotiation rounds. Queue managers have been observed to need two.
 const ROUNDS_MAX: u32 = 4;
 
-/// Where a connection stands; each state holds what exists then.
+/// The state of a client connection.
 #[derive(Debug)]
 pub(crate) enum State {
-    /// Initial data were sent.
+    /// Initial data was sent.
     Proposing {
-        /// What was sent.
+        /// The most recent proposal.
         proposal: Box<InitialData>,
-        /// How often.
+        /// The number of proposals sent.
         rounds: u32,
     },
-    /// User and password were sent.
+    /// The user id and password were sent.
     Authenticating {
-        /// What counts on this connection.
+        /// The negotiated parameters.
         agreed: Agreed,
     },
     /// MQCONN was sent.
     Connecting {
-        /// What counts on this connection.
+        /// The negotiated parameters.
         agreed: Agreed,
     },
-    /// No call is open.
+    /// No call is in progress.
     Connected {
-        /// What counts on this connection.
+        /// The negotiated parameters.
         agreed: Agreed,
     },
-    /// A call is open.
+    /// A call is in progress.
     Calling {
-        /// What counts on this connection.
+        /// The negotiated parameters.
         agreed: Agreed,
-        /// The call.
         call: CallId,
-        /// What its answer is to look like.
+        /// The details needed to decode the reply.
         form: Form,
     },
-    /// Nothing is read any more.
+    /// The connection is closed, and further input is ignored.
     Closed,
 }
 
 impl State {
-    /// What the connection was doing, to follow "nothing came" or "unexpected".
+    /// Returns a phrase that describes the state, for use at the end of an error message.
     pub(crate) fn name(&self) -> &'static str {
         match self {
             Self::Proposing { .. } => "while the channel starts",
@@ -70,7 +69,7 @@ impl State {
         }
     }
 
-    /// What a client proposes.
+    /// Builds the client's first proposal.
     pub(crate) fn proposal(config: &ClientConfig) -> InitialData {
         let mut proposal = negotiate::propose(config);
         proposal.cap_flags_2.set(CapFlags2::SPIREQUEST, config.offers_unanswered_puts);
@@ -84,7 +83,7 @@ impl State {
         out.control(Address::PLAIN, SegmentType::INITIAL_DATA, flags, &body);
     }
 
-    /// A segment, or a reply whose segments have been joined, has come.
+    /// Processes a control segment or a reassembled reply, and returns the next state.
     pub(crate) fn handle(self, arrived: &Arrived, shared: &mut Shared) -> Result<Self, ConnectionError> {
         let header = &arrived.header;
         let segment = header.segment_type;
@@ -140,7 +139,7 @@ impl State {
         }
     }
 
-    /// The responder's byte order and character set count from now on, and its values.
+    /// Handles the queue manager's initial data, and adopts its byte order, character set and values.
     fn answered(
         proposal: &InitialData,
         rounds: u32,
@@ -151,7 +150,7 @@ impl State {
         let theirs = header.coding();
         let mut coding = shared.outbound.coding();
         coding.order = theirs.order;
-        // IBM's client writes to a queue manager in EBCDIC in EBCDIC, too.
+        // Like IBM's client, write EBCDIC to a queue manager that uses EBCDIC.
         if theirs.ccsid != Ccsid::Q_MGR {
             coding.ccsid = theirs.ccsid;
         }
@@ -242,21 +241,22 @@ impl State {
     }
 }
 
-/// Restores the identifier of a handshake structure: IBM's client keeps these in ASCII in every code page.
+/// Rewrites the identifier of a handshake structure in ASCII, which IBM's client uses for it in every code
+/// page.
 fn with_ascii_id(mut structure: BytesMut, id: [u8; 4]) -> BytesMut {
     structure[..id.len()].copy_from_slice(&id);
     structure
 }
 
-/// Header only, without ERROR and CLOSE.
+/// Returns `true` for a header-only segment without the ERROR and CLOSE_CHANNEL flags.
 fn is_consent(header: &SegmentHeader, body: &Bytes) -> bool {
     let refusing = ControlFlags1::ERROR | ControlFlags1::CLOSE_CHANNEL;
     body.is_empty() && !header.control_flags_1.intersects(refusing)
 }
 
-/// The header of an MQCONN reply as it should be: queue managers on z/OS answer in EBCDIC and big-endian whatever their
-/// header says. Names are of characters that are ASCII, or else EBCDIC above 0x80; a failure may come
-/// without a name, and then only its completion code tells the order.
+/// Returns the header of an MQCONN reply with its coding corrected. Queue managers on z/OS reply in
+/// big-endian EBCDIC, regardless of what the header declares. A name that starts with a byte of 0x80 or above
+/// is EBCDIC. A failure may have no name, in which case only the completion code reveals the byte order.
 fn connect_header(arrived: &Arrived) -> SegmentHeader {
     const COMP_CODE: Range<usize> = 4..8;
     let mut header = arrived.header;
@@ -278,7 +278,7 @@ fn decode(arrived: &Arrived) -> Result<Body, ConnectionError> {
 
 fn decode_as(header: &SegmentHeader, arrived: &Arrived) -> Result<Body, ConnectionError> {
     let segment = header.segment_type;
-    // The level matters for CONAUTH_INFO alone, which queue managers do not send.
+    // The FAP level affects only CONAUTH_INFO, which queue managers do not send.
     Body::decode(header, &arrived.body, 0).map_err(|error| PeerError::Decode { segment, error }.into())
 }
 

@@ -1,4 +1,4 @@
-//! The end that is called.
+//! The handshake of a message channel on the responding end.
 
 use std::time::{Duration, Instant};
 
@@ -13,16 +13,17 @@ use super::wire::{self, Said, Wire};
 use super::{AgreedTerms, MessageTerms, Opened};
 use crate::error::PeerError;
 
-/// A call of a partner until both ends agree.
+/// The responder's state machine, from an accepted connection until negotiation completes.
 ///
 /// ```text
 ///         INITIAL_DATA             accept              INITIAL_DATA
 ///   new ───────────────> Deciding ────────> Agreeing ───────────────> Agreed
-///                           │      └─ nothing had to be changed ─────────^
+///                           │      └─ proposal accepted unchanged ───────^
 ///                           └ refuse, call_back ──> Closed
 /// ```
 ///
-/// With a caller that has a security exit, `Securing` comes before `Agreed`, until the owner says [`Called::secured`].
+/// If the peer has a security exit, the `Securing` state precedes `Agreed` and lasts until
+/// [`Called::secured`] is called.
 #[derive(Debug)]
 pub struct Called {
     wire: Wire,
@@ -40,28 +41,29 @@ enum State {
     Closed,
 }
 
-/// Who calls, on which channel, and what for.
+/// A peer's request to start a message channel.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChannelCall {
-    /// The channel.
+    /// The name of the requested channel.
     pub channel: ChannelName,
-    /// Who calls.
+    /// The peer that made the request.
     pub partner: Partner,
-    /// The partner is a requester: this end is to send, or to call back.
+    /// Whether the peer is a requester. If so, this end must send messages or call back.
     pub requests: bool,
-    /// Its SEQWRAP, for a definition that is made for it.
+    /// The peer's SEQWRAP, for use when a channel is defined automatically for it.
     pub wrap: u32,
-    /// It has a security exit, which speaks once the terms are agreed.
+    /// Whether the peer has a security exit, which runs after negotiation.
     pub secures: bool,
 }
 
 impl Called {
-    /// A connection that was just accepted; both ends have so long to agree.
+    /// Creates the state machine for a newly accepted connection. Negotiation must complete within
+    /// `patience`.
     pub fn new(now: Instant, patience: Duration) -> Self {
         Self { wire: Wire::new(now), by: now + patience, state: State::Waiting }
     }
 
-    /// Takes what was read from the socket.
+    /// Processes bytes read from the socket.
     pub fn handle_bytes(&mut self, now: Instant, bytes: &[u8]) -> Result<(), MessageError> {
         self.wire.push(now, bytes);
         while self.waits_for_partner() {
@@ -105,7 +107,8 @@ impl Called {
             State::Agreeing { first, .. } if first.channel_name != proposal.channel_name => {
                 Err(PeerError::OtherChannel.into())
             }
-            // The owner has decided by the first one: the caller may change neither its name nor its part.
+            // The channel was accepted based on the first proposal, so the peer must not change its name or
+            // role.
             State::Agreeing { first, .. } if who(&first) != who(&proposal) => {
                 Err(unexpected(segment, "from a different caller than before"))
             }
@@ -116,7 +119,7 @@ impl Called {
         }
     }
 
-    /// Who calls, while that is to be decided about.
+    /// Returns the peer's request while it is waiting to be accepted or refused.
     pub fn call(&self) -> Option<ChannelCall> {
         let State::Deciding { proposal, partner } = &self.state else { return None };
         Some(ChannelCall {
@@ -128,7 +131,7 @@ impl Called {
         })
     }
 
-    /// The channel is there, and its definition says this.
+    /// Accepts the request, with `terms` from the channel's definition.
     pub fn accept(&mut self, now: Instant, terms: MessageTerms) -> Result<(), MessageError> {
         let State::Deciding { proposal, partner } = std::mem::replace(&mut self.state, State::Closed) else {
             return Ok(());
@@ -136,25 +139,26 @@ impl Called {
         match self.answer(now, &proposal, partner, terms) {
             Ok(state) => {
                 self.state = state;
-                // The proposal may have come again already.
+                // The peer's next proposal may already be buffered.
                 self.handle_bytes(now, &[])
             }
             Err(error) => Err(self.fail(now, error)),
         }
     }
 
-    /// What the partner's security exit has said: answer with [`Self::security_reply`], [`Self::secured`] or [`Self::refuse`].
+    /// Returns data from the peer's security exit. Respond with [`Self::security_reply`], [`Self::secured`]
+    /// or [`Self::refuse`].
     pub fn poll_security(&mut self) -> Option<Bytes> {
         let State::Securing { heard, .. } = &mut self.state else { return None };
         heard.take()
     }
 
-    /// A message for the partner's security exit.
+    /// Sends data to the peer's security exit.
     pub fn security_reply(&mut self, now: Instant, data: &[u8]) {
         self.wire.security(now, ControlFlags1::empty(), data);
     }
 
-    /// The security exchange is over, and the partner may come in.
+    /// Completes the security exchange and admits the peer.
     pub fn secured(&mut self, now: Instant) {
         if let State::Securing { terms, sends, .. } = std::mem::replace(&mut self.state, State::Closed) {
             self.wire.consent(now, ControlFlags1::empty(), Luwid::NONE);
@@ -162,13 +166,13 @@ impl Called {
         }
     }
 
-    /// The channel cannot be had: the partner is told why.
+    /// Refuses the channel, and sends `code` to the peer.
     pub fn refuse(&mut self, now: Instant, code: StatusCode) {
         self.state = State::Closed;
         self.wire.refuse(now, code, None);
     }
 
-    /// The partner asks a sender to send, which calls back itself.
+    /// Acknowledges a requester and closes the connection, because the local sender channel will call back.
     pub fn call_back(&mut self, now: Instant) {
         self.state = State::Closed;
         self.wire.consent(now, ControlFlags1::CLOSE_CHANNEL, Luwid::NONE);
@@ -197,7 +201,7 @@ impl Called {
         Ok(State::Agreed { terms: Box::new(terms), sends })
     }
 
-    /// The partner has closed its half of the socket.
+    /// Handles the peer closing its half of the socket.
     pub fn handle_end_of_stream(&mut self) -> Result<(), MessageError> {
         match self.state {
             State::Closed | State::Agreed { .. } => Ok(()),
@@ -205,12 +209,12 @@ impl Called {
         }
     }
 
-    /// When [`Self::handle_timeout`] wants to be called.
+    /// Returns the time at which [`Self::handle_timeout`] must be called.
     pub fn poll_timeout(&self) -> Option<Instant> {
         self.waits_for_partner().then_some(self.by)
     }
 
-    /// The time of [`Self::poll_timeout`] has come.
+    /// Handles the expiry of the deadline returned by [`Self::poll_timeout`].
     pub fn handle_timeout(&mut self, now: Instant) -> Result<(), MessageError> {
         if self.poll_timeout().is_some_and(|by| by <= now) {
             return Err(self.fail(now, MessageError::Silent("before the channel was open")));
@@ -218,22 +222,22 @@ impl Called {
         Ok(())
     }
 
-    /// The next bytes to send.
+    /// Returns the next bytes to send.
     pub fn poll_output(&mut self) -> Option<Bytes> {
         self.wire.poll_output()
     }
 
-    /// Whether both ends agree.
+    /// Returns `true` if negotiation is complete.
     pub fn is_agreed(&self) -> bool {
         matches!(self.state, State::Agreed { .. })
     }
 
-    /// Whether it was refused.
+    /// Returns `true` if the handshake ended without opening the channel.
     pub fn is_closed(&self) -> bool {
         matches!(self.state, State::Closed)
     }
 
-    /// The channel, once both ends agree. All output is to be sent first.
+    /// Returns the open channel if negotiation is complete. Send all pending output first.
     pub fn opened(self) -> Option<Opened> {
         let State::Agreed { terms, sends } = self.state else { return None };
         Some(Opened { wire: self.wire, terms: *terms, sends })

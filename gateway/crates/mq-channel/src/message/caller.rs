@@ -1,4 +1,5 @@
-//! The end that calls: a sender or server that wants to send, or a requester that wants to be sent to.
+//! The handshake of a message channel on the calling end: a sender or server that will send messages, or a
+//! requester that will receive them.
 
 use std::time::{Duration, Instant};
 
@@ -10,23 +11,24 @@ use super::terms::{Partner, adopt, agreed, consents, propose};
 use super::wire::{self, Said, Wire};
 use super::{AgreedTerms, MessageTerms, Opened};
 
-/// Proposals after which the two ends will not agree any more.
+/// The maximum number of proposals before negotiation fails.
 const ROUNDS_MAX: u32 = 4;
 
 const FLAGS: ControlFlags1 = ControlFlags1::CONFIRM_REQUEST;
 
-/// A call from its first segment until both ends agree.
+/// The calling end's state machine, from the first segment until negotiation completes.
 ///
 /// ```text
-///             INITIAL_DATA with ERROR: again with the partner's values
+///             INITIAL_DATA with ERROR: retry with the peer's values
 ///               ┌──────┐
 ///               v      │        INITIAL_DATA
 ///   new ───> Proposed ─┴──────────────────────> Agreed
 ///               │
-///               └─ the partner closes, to a requester ──> CallsBack
+///               └─ the peer closes (requesters only) ──> CallsBack
 /// ```
 ///
-/// With a security exit, `Securing` comes before `Agreed`, until the partner ends the exchange with a STATUS.
+/// With a security exit, the `Securing` state precedes `Agreed` and lasts until the peer ends the exchange
+/// with a STATUS.
 #[derive(Debug)]
 pub struct Caller {
     wire: Wire,
@@ -44,28 +46,29 @@ enum State {
     Failed,
 }
 
-/// Why the security exit of the end that calls is to speak.
+/// The reason for invoking the calling end's security exit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SecurityTurn {
-    /// The terms are agreed with this partner.
+    /// Negotiation with this queue manager is complete, and the security exchange begins.
     Begin(QMgrName),
-    /// The partner's exit has said this.
+    /// The peer's security exit sent this data.
     Message(Bytes),
 }
 
-/// What has become of a call.
+/// The outcome of the calling end's handshake so far.
 #[derive(Debug)]
 pub enum Call {
-    /// The partner has not said enough.
+    /// The handshake is still in progress.
     Goes(Caller),
     /// The channel is open.
     Opened(Opened),
-    /// The partner of a requester will call back itself.
+    /// The peer will call the requester back on a new connection.
     CallsBack,
 }
 
 impl Caller {
-    /// Calls with what the definition says; the partner has so long to agree.
+    /// Starts the handshake with `terms` from the channel's definition. Negotiation must complete within
+    /// `patience`.
     pub fn new(terms: MessageTerms, sends: bool, now: Instant, patience: Duration) -> Self {
         let mut wire = Wire::new(now);
         let proposal = propose(&terms, sends);
@@ -74,10 +77,10 @@ impl Caller {
         Self { wire, terms, sends, state }
     }
 
-    /// Takes what was read from the socket.
+    /// Processes bytes read from the socket.
     pub fn handle_bytes(&mut self, now: Instant, bytes: &[u8]) -> Result<(), MessageError> {
         self.wire.push(now, bytes);
-        // What follows the agreement is for the end that is made of it.
+        // Bytes that follow the handshake stay buffered for the sending or receiving end.
         while let State::Proposed { .. } | State::Securing { .. } = self.state {
             let arrived = match self.wire.next(now) {
                 Ok(Some(arrived)) => arrived,
@@ -140,24 +143,26 @@ impl Caller {
         }
     }
 
-    /// Whether the security exit is to speak: answer with [`Self::security_reply`] or [`Self::refuse`].
+    /// Returns the input for the security exit, if it must be invoked. Respond with [`Self::security_reply`]
+    /// or [`Self::refuse`].
     pub fn poll_security(&mut self) -> Option<SecurityTurn> {
         let State::Securing { turn, .. } = &mut self.state else { return None };
         turn.take()
     }
 
-    /// What the security exit says; it may be nothing.
+    /// Sends the security exit's output, which may be empty.
     pub fn security_reply(&mut self, now: Instant, data: &[u8]) {
         self.wire.security(now, FLAGS, data);
     }
 
-    /// Ends the call, and tells the partner why.
+    /// Aborts the handshake, and sends `code` to the peer.
     pub fn refuse(&mut self, now: Instant, code: StatusCode) {
         self.state = State::Failed;
         self.wire.refuse(now, code, None);
     }
 
-    /// The partner has closed its half of the socket. To a requester that may mean that it calls back.
+    /// Handles the peer closing its half of the socket. For a requester, this can mean that the peer will
+    /// call back.
     pub fn handle_end_of_stream(&mut self) -> Result<(), MessageError> {
         match self.state {
             State::Proposed { .. } if !self.sends && !self.wire.is_partial() => {
@@ -169,7 +174,7 @@ impl Caller {
         }
     }
 
-    /// When [`Self::handle_timeout`] wants to be called.
+    /// Returns the time at which [`Self::handle_timeout`] must be called.
     pub fn poll_timeout(&self) -> Option<Instant> {
         match self.state {
             State::Proposed { by, .. } | State::Securing { by, .. } => Some(by),
@@ -177,7 +182,7 @@ impl Caller {
         }
     }
 
-    /// The time of [`Self::poll_timeout`] has come.
+    /// Handles the expiry of the deadline returned by [`Self::poll_timeout`].
     pub fn handle_timeout(&mut self, now: Instant) -> Result<(), MessageError> {
         if self.poll_timeout().is_some_and(|by| by <= now) {
             return Err(self.fail(now, MessageError::Silent("before the channel was open")));
@@ -185,12 +190,12 @@ impl Caller {
         Ok(())
     }
 
-    /// The next bytes to send.
+    /// Returns the next bytes to send.
     pub fn poll_output(&mut self) -> Option<Bytes> {
         self.wire.poll_output()
     }
 
-    /// What has become of it. All output is to be sent first.
+    /// Returns the outcome of the handshake so far. Send all pending output first.
     pub fn outcome(self) -> Call {
         match self.state {
             State::Agreed(terms) => {

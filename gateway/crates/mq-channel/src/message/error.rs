@@ -1,66 +1,66 @@
-//! Why a message channel is over.
+//! The ways in which a message channel ends or fails.
 
 use mq_wire::{SegmentType, StatusCode};
 
 use crate::error::PeerError;
 
-/// What ended a message channel out of order.
+/// An error that ended a message channel.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum MessageError {
-    /// The partner did what the protocol does not allow.
+    /// The peer violated the protocol.
     #[error("protocol violation by the partner: {0}")]
     Peer(#[from] PeerError),
-    /// The partner refused, or ended the channel, with a status.
+    /// The peer refused or ended the channel with a status code.
     #[error("the partner ended the channel with status {code}")]
     Refused {
-        /// Why.
+        /// The status code.
         code: StatusCode,
-        /// What comes with some codes: the sequence number that was expected, say.
+        /// The value that accompanies some codes, such as the expected sequence number.
         value: Option<u32>,
     },
-    /// A message has another number than the one that is next.
+    /// A message has an unexpected sequence number.
     #[error("the message has sequence number {found}, but {expected} was expected")]
     Sequence {
-        /// Its number.
+        /// The message's sequence number.
         found: u32,
-        /// The next one.
+        /// The expected sequence number.
         expected: u32,
     },
-    /// A message is longer than was agreed.
+    /// A message exceeds the negotiated maximum length.
     #[error("a message of {length} bytes exceeds the negotiated limit of {max}")]
     MessageLength {
-        /// Its bytes.
+        /// The message length in bytes.
         length: u32,
-        /// The most.
+        /// The limit in bytes.
         max: u32,
     },
-    /// A segment of a message is missing, or one too many is there.
+    /// A message has a missing or extra segment.
     #[error("the segments of message {sequence} are not consecutive")]
     Segments {
-        /// The message.
+        /// The message's sequence number.
         sequence: u32,
     },
-    /// The two ends cannot agree.
+    /// Negotiation failed.
     #[error("cannot negotiate {what}: {ours} here, {theirs} at the peer")]
     Negotiation {
-        /// The attribute.
+        /// The attribute that could not be negotiated.
         what: &'static str,
-        /// What this end has.
+        /// The local value.
         ours: i64,
-        /// What the partner has.
+        /// The peer's value.
         theirs: i64,
     },
-    /// The partner closed the socket.
+    /// The peer closed the socket.
     #[error("the partner closed the socket {0}")]
     Closed(&'static str),
-    /// The partner took too long.
+    /// The peer timed out.
     #[error("timed out waiting for the partner {0}")]
     Silent(&'static str),
 }
 
 impl MessageError {
-    /// The status that tells the partner, where there is something to tell, and what comes with it.
+    /// Returns the status code to send to the peer, if any, and its accompanying value.
     pub(crate) fn status(&self) -> Option<(StatusCode, Option<u32>)> {
         Some(match self {
             Self::Peer(error) => (error.status(), None),
@@ -75,18 +75,18 @@ impl MessageError {
     }
 }
 
-/// The name of SEQWRAP where it differs: that has a status of its own.
+/// The attribute name in a SEQWRAP mismatch error, which has its own status code.
 pub(crate) const WRAP: &str = "SEQWRAP";
 
 pub(crate) fn unexpected(segment: SegmentType, state: &'static str) -> MessageError {
     PeerError::Unexpected { segment, state }.into()
 }
 
-/// How a channel ended in order.
+/// How a channel ended normally.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ChannelEnd {
-    /// The partner said so.
+    /// The peer ended the channel with a STATUS segment.
     Said,
-    /// The partner just closed the socket, between batches.
+    /// The peer closed the socket between batches without sending a status.
     Silent,
 }

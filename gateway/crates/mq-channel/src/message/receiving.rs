@@ -1,4 +1,4 @@
-//! The end that receives.
+//! The receiving end of a message channel.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -15,37 +15,38 @@ use crate::error::PeerError;
 use crate::joined::Joined;
 use crate::link::Arrived;
 
-/// What is in front of the data that MAXMSGL is about; of a message in a group another 72 bytes are (MQMDE), which nobody counts.
+/// The size of the headers that do not count towards MAXMSGL: the MQXQH, plus a 72-byte MQMDE for a message
+/// in a group.
 const HEADERS: u32 = (Mqxqh::LENGTH + 72) as u32;
 
-/// The end that receives.
+/// The state machine for the receiving end of an open channel.
 ///
 /// ```text
-///             first segment            last segment
-///   Idle ─────────────────> Joining ─────────────────> Idle        each message is an event
-///    ^                                    └ CONFIRM_REQUEST ──> Committing
-///    └───────────────────── committed, refused ────────────────────────┘
+///             first segment                   last segment
+///   Idle ─────────────────> PartialMessage ─────────────────> Idle        each message is an event
+///    ^                                           └ CONFIRM_REQUEST ──> Committing
+///    └───────────────────────── committed, refused ───────────────────────────┘
 /// ```
 ///
-/// While its owner commits nothing more is read: the sender waits too.
+/// No input is processed while the caller commits a batch, because the sender is waiting too.
 #[derive(Debug)]
 pub struct ReceivingEnd {
     wire: Wire,
     terms: AgreedTerms,
     state: State,
     events: VecDeque<ReceivingEvent>,
-    /// The last batch that was committed.
+    /// The last committed batch.
     last: LastBatch,
-    /// The number of the next message, and that of the one before it.
+    /// The expected sequence number of the next message. `latest` is that of the previous message.
     expected: u32,
     latest: u32,
-    /// The number of the next message if the partner also numbers its fast messages.
+    /// The expected sequence number if the peer also numbers its fast messages.
     expected_with_fast: u32,
-    /// The unit of work of the messages that have come since the last confirmation, if any have.
+    /// The LUWID of the messages received since the last confirmation, if any.
     unit: Option<Luwid>,
-    /// Messages of the batch under way.
+    /// The number of messages in the current batch.
     messages: u16,
-    /// The owner wants to stop.
+    /// Whether the caller has requested a stop.
     stopping: bool,
 }
 
@@ -57,47 +58,48 @@ enum State {
     Closed,
 }
 
-/// A message of which not all segments have come.
+/// A message whose last segment has not arrived yet.
 #[derive(Debug)]
 struct Joining {
     msh: Msh,
     coding: Coding,
     whole: Joined,
-    /// Segments that have come.
+    /// The number of segments received.
     segments: u32,
 }
 
-/// Something that the owner has to act upon.
+/// An event that the caller of a receiving end must handle.
 #[expect(clippy::large_enum_variant, reason = "nearly all of them are messages")]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ReceivingEvent {
-    /// A message.
+    /// A complete message has arrived.
     Message(Received),
-    /// The batch is complete: put it for good, and say [`ReceivingEnd::committed`], or [`ReceivingEnd::refused`].
+    /// The batch is complete. Commit it durably, then call [`ReceivingEnd::committed`] or
+    /// [`ReceivingEnd::refused`].
     Confirm(LastBatch),
-    /// The partner's operator has set the sequence number: the next message has this one.
+    /// The peer's operator has reset the sequence number.
     Reset {
-        /// The number.
+        /// The sequence number of the next message.
         sequence: u32,
     },
-    /// The partner has ended the channel in order.
+    /// The peer ended the channel normally.
     Ended(ChannelEnd),
 }
 
-/// A message that has come.
+/// A received message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Received {
-    /// Whether it is in the batch; else it is to be put at once.
+    /// Whether the message is part of the batch. If not, it must be put immediately.
     pub in_batch: bool,
-    /// Where it goes, and its descriptor.
+    /// The transmission header, with the message's destination and descriptor.
     pub header: Mqxqh,
-    /// Its data.
+    /// The message data.
     pub data: Bytes,
 }
 
 impl ReceivingEnd {
-    /// The receiving end of a channel; none if this end sends. `last` is the last batch that it committed, and `expected` the
-    /// number of the next message if an operator has set it.
+    /// Creates the receiving end of a channel, or returns `None` if this end sends. `last` is the last
+    /// committed batch. `expected` is the next sequence number, if an operator has reset it.
     pub fn new(opened: Opened, last: LastBatch, expected: Option<u32>) -> Option<Self> {
         let Opened { wire, terms, sends } = opened;
         let expected = expected.unwrap_or_else(|| next_sequence(last.sequence, terms.wrap));
@@ -117,17 +119,18 @@ impl ReceivingEnd {
         })
     }
 
-    /// What was agreed.
+    /// Returns the negotiated parameters.
     pub fn terms(&self) -> &AgreedTerms {
         &self.terms
     }
 
-    /// Whether nothing is under way: to close the socket now loses nothing.
+    /// Returns `true` if no message is partially received and no commit is in progress, so the socket can be
+    /// closed without loss.
     pub fn is_idle(&self) -> bool {
         matches!(self.state, State::Idle) && !self.wire.is_partial()
     }
 
-    /// Returns the bytes of the message that is partly received, and its whole length.
+    /// Returns the number of bytes buffered for an incomplete message, and that message's total length.
     #[doc(hidden)]
     pub fn partial_input(&self) -> (usize, usize) {
         match &self.state {
@@ -138,12 +141,12 @@ impl ReceivingEnd {
         }
     }
 
-    /// The next answer asks the partner to close.
+    /// Requests a stop. The next response asks the peer to close the channel.
     pub fn stop(&mut self) {
         self.stopping = true;
     }
 
-    /// Takes what was read from the socket.
+    /// Processes bytes read from the socket.
     pub fn handle_bytes(&mut self, now: Instant, bytes: &[u8]) -> Result<(), MessageError> {
         self.wire.push(now, bytes);
         while matches!(self.state, State::Idle | State::Joining(_)) {
@@ -172,7 +175,7 @@ impl ReceivingEnd {
                 self.wire.segment(now, SegmentType::PING, ControlFlags1::empty(), Luwid::NONE, &body);
             }
             (SegmentType::RESYNC, State::Idle) => {
-                // In the form in which it asks; the unit that it asks for is in one of two places.
+                // Respond in the format of the request. The LUWID is in either the header or the body.
                 let LastBatch { luwid, sequence } = self.last;
                 let answer = match wire::decode(&arrived)? {
                     Body::Resync(Resync::Whole(..)) => Resync::Whole(luwid, sequence),
@@ -201,7 +204,7 @@ impl ReceivingEnd {
         if let (Said::Error { code, value }, false) = (wire::status(arrived)?, closes) {
             return Err(MessageError::Refused { code, value });
         }
-        // A sender with a batch interval asks for the confirmation after its last message has gone.
+        // A sender with a batch interval requests confirmation after it has sent its last message.
         if arrived.header.control_flags_1.contains(ControlFlags1::CONFIRM_REQUEST) {
             match (&self.state, self.unit) {
                 (State::Idle, Some(unit)) => {
@@ -220,12 +223,13 @@ impl ReceivingEnd {
         Ok(())
     }
 
-    /// Answers a request that commits nothing. The answer names the last committed batch, never one that is not here.
+    /// Responds to a request that commits nothing. The response names the last committed batch, never an
+    /// uncommitted one.
     fn acknowledge(&mut self, now: Instant) {
         self.wire.consent(now, ControlFlags1::REQUEST_ACCEPTED | self.wish(), self.last.luwid);
     }
 
-    /// Ends the batch: the owner is to commit it.
+    /// Ends the batch, and asks the caller to commit it.
     fn confirm(&mut self, luwid: Luwid) {
         let batch = LastBatch { luwid, sequence: self.latest };
         self.unit = None;
@@ -249,7 +253,7 @@ impl ReceivingEnd {
                 if flags.contains(ControlFlags1::LAST) {
                     return self.whole(msh, arrived.header.coding(), part, flags, &arrived);
                 }
-                // A copy: what is joined must not hold the read buffer.
+                // Copy the segment, so that the incomplete message does not keep the read buffer alive.
                 let joining =
                     Joining { msh, coding: arrived.header.coding(), whole: Joined::default(), segments: 0 };
                 joining.add(&part)?
@@ -264,7 +268,7 @@ impl ReceivingEnd {
         self.whole(msh, coding, whole.into_bytes(), flags, &arrived)
     }
 
-    /// All of a message is there; `last` is the segment that ended it.
+    /// Validates a fully reassembled message and emits it. `last` is its final segment.
     fn whole(
         &mut self,
         msh: Msh,
@@ -311,8 +315,9 @@ impl ReceivingEnd {
         Ok(())
     }
 
-    /// The owner reads nothing for now: it waits to try a message again. The partner is given a sign of life every HBINT, or every
-    /// `beat_max` if that is shorter; else it would give up, and the tries would begin anew. Says when to call this again.
+    /// Keeps the channel alive while the caller stops reading to retry a message. Sends a heartbeat every
+    /// HBINT, or every `beat_max` if that is shorter. Otherwise the peer would time out, and the retries
+    /// would start over. Returns the time at which to call this again.
     pub fn pause(&mut self, now: Instant, beat_max: Duration) -> Instant {
         let every = match self.terms.heartbeat_s {
             0 => beat_max,
@@ -321,12 +326,12 @@ impl ReceivingEnd {
         if self.wire.spoke + every <= now {
             self.wire.heartbeat(now, ControlFlags1::empty());
         }
-        // It is not the partner who is silent.
+        // Do not time out the peer while reads are paused.
         self.wire.heard = now;
         self.wire.spoke + every
     }
 
-    /// The batch is on disk: the partner may forget it.
+    /// Confirms to the peer that the batch is durable, so that the peer can delete it.
     pub fn committed(&mut self, now: Instant, dead_letters: bool) -> Result<(), MessageError> {
         let State::Committing(batch) = self.state else { return Ok(()) };
         (self.last, self.messages) = (batch, 0);
@@ -337,13 +342,13 @@ impl ReceivingEnd {
         self.handle_bytes(now, &[])
     }
 
-    /// The batch was backed out: nothing of it is here. Ends the channel.
+    /// Reports to the peer that the whole batch was backed out, and ends the channel.
     pub fn refused(&mut self, now: Instant, code: StatusCode) {
         self.state = State::Closed;
         self.wire.refuse(now, code, None);
     }
 
-    /// The partner has closed its half of the socket: in order, if it was between batches.
+    /// Handles the peer closing its half of the socket. This is a normal close if the channel is idle.
     pub fn handle_end_of_stream(&mut self) -> Result<(), MessageError> {
         let idle = self.is_idle();
         match std::mem::replace(&mut self.state, State::Closed) {
@@ -354,7 +359,7 @@ impl ReceivingEnd {
         Ok(())
     }
 
-    /// When [`Self::handle_timeout`] wants to be called.
+    /// Returns the time at which [`Self::handle_timeout`] must be called.
     pub fn poll_timeout(&self) -> Option<Instant> {
         if !matches!(self.state, State::Idle | State::Joining(_)) {
             return None;
@@ -362,7 +367,7 @@ impl ReceivingEnd {
         silence_max(self.terms.heartbeat_s).map(|silence| self.wire.heard + silence)
     }
 
-    /// The time of [`Self::poll_timeout`] has come.
+    /// Handles the expiry of the deadline returned by [`Self::poll_timeout`].
     pub fn handle_timeout(&mut self, now: Instant) -> Result<(), MessageError> {
         if self.poll_timeout().is_some_and(|at| at <= now) {
             let name = self.state.name();
@@ -371,17 +376,17 @@ impl ReceivingEnd {
         Ok(())
     }
 
-    /// The next event.
+    /// Returns the next event.
     pub fn poll_event(&mut self) -> Option<ReceivingEvent> {
         self.events.pop_front()
     }
 
-    /// The next bytes to send.
+    /// Returns the next bytes to send.
     pub fn poll_output(&mut self) -> Option<Bytes> {
         self.wire.poll_output()
     }
 
-    /// What an answer says beside what it answers.
+    /// Returns the flags to add to a response: REQUEST_CLOSE if a stop was requested.
     fn wish(&self) -> ControlFlags1 {
         if self.stopping { ControlFlags1::REQUEST_CLOSE } else { ControlFlags1::empty() }
     }
@@ -393,7 +398,7 @@ impl ReceivingEnd {
 }
 
 impl Joining {
-    /// Adds a later segment. It has a header of its own, or goes on with the data.
+    /// Appends a continuation segment, which may or may not have its own MSH.
     fn join(self, arrived: &Arrived) -> Result<Self, MessageError> {
         let reader = &mut Reader::new(&arrived.body, arrived.header.coding());
         let header = Msh::decode(reader, Msh::WHOLE)
@@ -418,7 +423,7 @@ impl Joining {
 }
 
 impl State {
-    /// What it was doing, to follow "nothing came" or "unexpected".
+    /// Returns a phrase that describes the state, for use at the end of an error message.
     fn name(&self) -> &'static str {
         match self {
             Self::Idle => "between messages",

@@ -1,4 +1,4 @@
-//! The end that sends.
+//! The sending end of a message channel.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -11,35 +11,36 @@ use super::wire::{self, OutMessage, Said, Wire};
 use super::{AgreedTerms, LastBatch, Opened, silence_max};
 use crate::link::Arrived;
 
-/// Why a reply decides nothing. Deleting a batch on such a reply could lose it, and sending it again could duplicate it.
+/// The error text for a response that does not identify the batch in doubt. Deleting the batch after such a
+/// response could lose it, and resending it could duplicate it.
 const UNNAMED: &str = "that does not name the batch in doubt";
 
-/// The end that sends.
+/// The state machine for the sending end of an open channel.
 ///
 /// ```text
-///                 resolve              answer
+///                 resolve             response
 ///            ┌──────────────> Resolving ───────┐
 ///            │                                 v
 ///   new ──> Idle <─────────────────────────────┴───────────── Confirming
-///            │  ^                                              ^      │
-///            │  └── abandon ──┐                    confirm     │      └ a STATUS that says it was backed out: Idle
+///            │                                                 ^      │
+///            │                                     confirm     │      └ a STATUS that reports a backout: Idle
 ///            └─ send ──────> Batch ────────────────────────────┤
-///                               └ confirm, long silent ─> Checking (the heartbeat is answered)
+///                               └ confirm, peer silent ─> Checking (until the heartbeat response)
 /// ```
 ///
-/// The last message of a batch is held back until it is known whether another one follows, since its last segment asks for the
-/// confirmation. Between [`Self::confirm`] and its answer the batch is in doubt: [`Self::is_in_doubt`] stays true when the channel
-/// ends there, and only then.
+/// The most recent message is held back until it is known whether another follows, because the last segment
+/// of a batch carries the confirmation request. The batch is in doubt between [`Self::confirm`] and its
+/// response. [`Self::is_in_doubt`] remains true after the channel ends only if it ended in that interval.
 #[derive(Debug)]
 pub struct SendingEnd {
     wire: Wire,
     terms: AgreedTerms,
     state: State,
     events: VecDeque<SendingEvent>,
-    /// A heartbeat is to be answered by then.
+    /// The deadline for the response to a heartbeat.
     beat: Option<Instant>,
     doubt: bool,
-    /// A RESET was sent, which some partners answer with a STATUS.
+    /// Whether a RESET was sent and may still get a response. Some peers respond with a STATUS.
     reset_unanswered: bool,
 }
 
@@ -54,32 +55,32 @@ enum State {
     Closed,
 }
 
-/// Something that the owner has to act upon.
+/// An event that the caller of a sending end must handle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SendingEvent {
-    /// What became of the batch that was in doubt: the partner has it, or has nothing of it.
+    /// The outcome of the batch in doubt: the peer committed either all of it or none of it.
     Resolved {
-        /// Whether it has it.
+        /// Whether the peer committed the batch.
         committed: bool,
     },
-    /// The partner has the batch for good.
+    /// The peer has committed the batch.
     Committed {
-        /// At least one of its messages went to the partner's dead-letter queue.
+        /// Whether any of the batch's messages were put on the peer's dead-letter queue.
         dead_letters: bool,
     },
-    /// The partner has nothing of the batch, and says why.
+    /// The peer has backed out the whole batch.
     BackedOut {
-        /// Why.
+        /// The reason for the backout.
         code: StatusCode,
     },
-    /// The partner has answered a ping.
+    /// The peer responded to a ping.
     Pinged,
-    /// The partner wants to stop: close between batches.
+    /// The peer requested a stop. Close the channel between batches.
     CloseWanted,
 }
 
 impl SendingEnd {
-    /// The sending end of a channel; none if this end receives.
+    /// Creates the sending end of a channel, or returns `None` if this end receives.
     pub fn new(opened: Opened) -> Option<Self> {
         let Opened { wire, terms, sends } = opened;
         let (state, events) = (State::Idle, VecDeque::new());
@@ -94,22 +95,23 @@ impl SendingEnd {
         })
     }
 
-    /// What was agreed.
+    /// Returns the negotiated parameters.
     pub fn terms(&self) -> &AgreedTerms {
         &self.terms
     }
 
-    /// Whether the partner may have a batch, and the owner has not heard so: its consent may come in one read with an error.
+    /// Returns `true` if the peer may have committed a batch that the caller has not been notified of. This
+    /// includes a confirmation that has not been polled, because it can arrive in the same read as an error.
     pub fn is_in_doubt(&self) -> bool {
         self.doubt || self.events.iter().any(|event| matches!(event, SendingEvent::Committed { .. }))
     }
 
-    /// Whether nothing is under way.
+    /// Returns `true` if no batch or request is in progress.
     pub fn is_idle(&self) -> bool {
         matches!(self.state, State::Idle)
     }
 
-    /// Asks what became of a batch that is in doubt from another connection.
+    /// Queries the outcome of a batch that an earlier connection left in doubt.
     pub fn resolve(&mut self, now: Instant, batch: LastBatch) {
         let LastBatch { luwid, sequence } = batch;
         self.doubt = true;
@@ -117,19 +119,20 @@ impl SendingEnd {
         self.state = State::Resolving { asked: batch, by: self.patience(now) };
     }
 
-    /// Tells the partner which number comes next.
+    /// Sends a RESET with the next sequence number.
     pub fn reset(&mut self, now: Instant, sequence: u32) {
         self.reset_unanswered = true;
         self.wire.reset(now, sequence);
     }
 
-    /// Sends a message of a batch: its transmission header and its data.
+    /// Sends a message as part of a batch. `data` holds the transmission header and the message data.
     pub fn send(&mut self, now: Instant, luwid: Luwid, sequence: u32, data: Bytes) {
         let next = OutMessage::new(luwid, sequence, data);
         match std::mem::replace(&mut self.state, State::Closed) {
             State::Idle => {}
             State::Batch { last } => self.wire.message(now, last),
-            // Its owner sends nothing while it waits for an answer, and nothing is to be said after the end.
+            // Ignore the message. The caller must not send while a response is pending or after the channel
+            // has closed.
             other => {
                 self.state = other;
                 return;
@@ -138,15 +141,15 @@ impl SendingEnd {
         self.state = State::Batch { last: next };
     }
 
-    /// Sends a message that is in no batch: the partner has it or not, and nobody hears of it.
+    /// Sends a message outside any batch. Its delivery is not confirmed.
     pub fn send_outside(&mut self, now: Instant, data: Bytes) {
         if !matches!(self.state, State::Closed) {
             self.wire.message(now, OutMessage::new(Luwid::NONE, 0, data));
         }
     }
 
-    /// Ends the batch: the partner is to say whether it has it. Where nothing came from it for longer than `check_after`, it has
-    /// to give a sign of life first (BATCHHB), so that a partner that is gone leaves nothing in doubt.
+    /// Ends the batch and requests confirmation. If the peer has been silent for `check_after`, it must
+    /// respond to a heartbeat first (BATCHHB), so that a dead peer does not leave the batch in doubt.
     pub fn confirm(&mut self, now: Instant, check_after: Option<Duration>) {
         match std::mem::replace(&mut self.state, State::Closed) {
             State::Batch { last } if check_after.is_some_and(|after| self.wire.heard + after <= now) => {
@@ -165,16 +168,16 @@ impl SendingEnd {
         self.wire.message(now, last);
     }
 
-    /// Sends data that the partner sends back, as much as fits one segment; then the channel is to be closed.
+    /// Sends `data`, truncated to one segment, for the peer to echo. Close the channel afterwards.
     pub fn ping(&mut self, now: Instant, mut data: Bytes) {
-        // The length stands in front of the data.
+        // A 4-byte length precedes the data.
         data.truncate(self.wire.body_bytes_max() - 4);
         let body = Body::Ping(Ping::new(data));
         self.wire.segment(now, SegmentType::PING, ControlFlags1::CONFIRM_REQUEST, Luwid::NONE, &body);
         self.state = State::Pinging { by: self.patience(now) };
     }
 
-    /// Says that the channel ends in order.
+    /// Notifies the peer that the channel is closing normally.
     pub fn close(&mut self, now: Instant) {
         if !matches!(self.state, State::Closed) {
             self.wire.consent(now, ControlFlags1::CLOSE_CHANNEL, Luwid::NONE);
@@ -182,14 +185,14 @@ impl SendingEnd {
         }
     }
 
-    /// Ends the channel, and tells the partner why, in place of all that waits to be sent.
+    /// Discards all pending output, and ends the channel by sending `code` to the peer.
     pub fn refuse(&mut self, now: Instant, code: StatusCode) {
         self.wire.forget_output();
         self.state = State::Closed;
         self.wire.refuse(now, code, None);
     }
 
-    /// Takes what was read from the socket.
+    /// Processes bytes read from the socket.
     pub fn handle_bytes(&mut self, now: Instant, bytes: &[u8]) -> Result<(), MessageError> {
         self.wire.push(now, bytes);
         while !matches!(self.state, State::Closed) {
@@ -227,7 +230,7 @@ impl SendingEnd {
                 self.events.push_back(SendingEvent::Pinged);
                 State::Idle
             }
-            // An answer that nobody has asked for.
+            // Ignore an unsolicited response to a RESET.
             (SegmentType::RESET, state) => state,
             (_, state) => return Err(unexpected(segment, state.name())),
         };
@@ -248,7 +251,7 @@ impl SendingEnd {
                 self.ask(now, last);
                 std::mem::replace(&mut self.state, State::Closed)
             }
-            // The partner waits to try a message again.
+            // Extend the deadline, because the peer is waiting to retry a message.
             State::Confirming { asked, .. } => State::Confirming { asked, by: self.patience(now) },
             other => other,
         }
@@ -263,7 +266,8 @@ impl SendingEnd {
         let may_answer_reset = std::mem::take(&mut self.reset_unanswered);
         match (said, state) {
             (_, state @ (State::Idle | State::Batch { .. })) if wire::closes(arrived) => Ok(state),
-            // An orderly end may have crossed the question. Taken for a yes it would lose the batch; doubt costs one question.
+            // A normal close may have crossed the request in transit. Treating it as a confirmation could
+            // lose the batch, whereas leaving the batch in doubt costs only one RESYNC.
             (Said::Fine, state @ (State::Confirming { .. } | State::Resolving { .. })) if only_closes => {
                 Err(MessageError::Closed(state.name()))
             }
@@ -288,7 +292,7 @@ impl SendingEnd {
                 Ok(State::Idle)
             }
             (Said::Error { code, value }, state) => {
-                // A partner that refuses a message has nothing of its batch.
+                // A peer that rejects a message has backed out the whole batch.
                 self.doubt &= !(matches!(state, State::Confirming { .. }) && says_backed_out(code));
                 Err(MessageError::Refused { code, value })
             }
@@ -302,7 +306,7 @@ impl SendingEnd {
         State::Idle
     }
 
-    /// The partner has closed its half of the socket.
+    /// Handles the peer closing its half of the socket.
     pub fn handle_end_of_stream(&mut self) -> Result<(), MessageError> {
         match std::mem::replace(&mut self.state, State::Closed) {
             State::Closed => Ok(()),
@@ -310,7 +314,7 @@ impl SendingEnd {
         }
     }
 
-    /// When [`Self::handle_timeout`] wants to be called.
+    /// Returns the time at which [`Self::handle_timeout`] must be called.
     pub fn poll_timeout(&self) -> Option<Instant> {
         match &self.state {
             State::Confirming { by, .. } | State::Resolving { by, .. } | State::Pinging { by } => *by,
@@ -320,7 +324,7 @@ impl SendingEnd {
         }
     }
 
-    /// The time of [`Self::poll_timeout`] has come.
+    /// Handles the expiry of the deadline returned by [`Self::poll_timeout`].
     pub fn handle_timeout(&mut self, now: Instant) -> Result<(), MessageError> {
         if self.poll_timeout().is_none_or(|at| at > now) {
             return Ok(());
@@ -333,23 +337,23 @@ impl SendingEnd {
         Err(self.fail(now, MessageError::Silent(name)))
     }
 
-    /// The next event.
+    /// Returns the next event.
     pub fn poll_event(&mut self) -> Option<SendingEvent> {
         self.events.pop_front()
     }
 
-    /// The next bytes to send.
+    /// Returns the next bytes to send.
     pub fn poll_output(&mut self) -> Option<Bytes> {
         self.wire.poll_output()
     }
 
     fn beat(&mut self, now: Instant) {
         self.wire.heartbeat(now, ControlFlags1::CONFIRM_REQUEST);
-        // Without heartbeats nobody has said how long one may take: as with the shortest interval that has a minute's grace.
+        // If heartbeats are disabled, no response time was negotiated, so allow one minute.
         self.beat = Some(self.patience(now).unwrap_or(now + Duration::from_secs(60)));
     }
 
-    /// When a heartbeat is due because nothing went either way.
+    /// Returns the time at which a heartbeat is due if there is no traffic in either direction.
     fn quiet_until(&self) -> Option<Instant> {
         let heartbeat_s = Some(self.terms.heartbeat_s).filter(|seconds| *seconds != 0)?;
         Some(self.wire.heard.max(self.wire.spoke) + Duration::from_secs(heartbeat_s.into()))
@@ -366,7 +370,7 @@ impl SendingEnd {
 }
 
 impl State {
-    /// What it was doing, to follow "nothing came" or "unexpected".
+    /// Returns a phrase that describes the state, for use at the end of an error message.
     fn name(&self) -> &'static str {
         match self {
             Self::Idle => "between batches",
@@ -380,8 +384,8 @@ impl State {
     }
 }
 
-/// In answer to a request for confirmation: the partner has backed the batch out. Any other code may be of a partner that had
-/// committed it before something else went wrong, so it leaves the batch in doubt.
+/// Returns `true` if `code`, in response to a confirmation request, means that the peer backed out the batch.
+/// Any other code leaves the batch in doubt, because the peer may have committed it before failing.
 fn says_backed_out(code: StatusCode) -> bool {
     matches!(
         code,
@@ -394,7 +398,7 @@ fn says_backed_out(code: StatusCode) -> bool {
     )
 }
 
-/// In answer to the question what became of a batch: nothing is there.
+/// Returns `true` if `code`, in response to a RESYNC, means that the peer did not commit the batch.
 fn says_nothing_there(code: StatusCode) -> bool {
     matches!(code, StatusCode::MSG_SEQUENCE_ERROR | StatusCode::BATCH_FAILURE)
 }

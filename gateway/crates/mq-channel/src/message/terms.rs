@@ -1,4 +1,4 @@
-//! What the two ends of a message channel agree upon.
+//! Negotiation of the parameters of a message channel.
 
 use mq_wire::{
     ByteOrder, CapFlags1, CapFlags2, CapFlags3, Ccsid, ChannelName, Chars, ErrFlags1, InitialData, Mqxqh,
@@ -9,84 +9,88 @@ use super::error::{MessageError, WRAP};
 use crate::link::SEGMENT_BYTES_MIN;
 use crate::negotiate::{compression, refuse_compression};
 
-/// The highest level: what the sender in a public capture speaks.
+/// The highest supported FAP level, which the sender in a public packet capture uses.
 const FAP_LEVEL: u8 = 13;
-/// The lowest level that names queue manager and heartbeat.
+/// The lowest FAP level whose initial data includes the queue manager name and heartbeat interval.
 const FAP_LEVEL_MIN: u8 = 4;
-/// What both ends announce.
+/// The maximum segment size that both ends announce.
 const MAX_TRANSMISSION_SIZE: u32 = 32_748;
-/// What a MESSAGE segment has beside data.
+/// The size of the headers in a MESSAGE segment.
 const OVERHEAD: u32 = (SegmentKind::Tsh.header_length() + Msh::WHOLE + Mqxqh::LENGTH) as u32;
 
-/// What a sending end says of itself.
+/// The capabilities that a sending end announces.
 const SENDER: CapFlags1 =
     CapFlags1::MSG_SEQ.union(CapFlags1::CONVERSION_CAPABLE).union(CapFlags1::SPLIT_MESSAGE);
 const CAP_1: CapFlags1 = SENDER.union(CapFlags1::REQUEST_INITIATION).union(CapFlags1::REQUEST_SECURITY);
-/// Headers are written as they are stored here, and read as whoever sends them stores them.
+/// The supported CapFlags2. Headers are sent in the local storage format, and the receiving end converts
+/// them.
 const CAP_2: CapFlags2 = CapFlags2::FAST_MESSAGES_REQUIRED.union(CapFlags2::RESPONDER_CONVERSION);
-/// Without message properties: they come and go as an MQRFH2 in the data (PROPCTL).
+/// The supported CapFlags3. Message properties are not negotiated, because they travel as an MQRFH2 in the
+/// data (PROPCTL).
 const CAP_3: CapFlags3 = CapFlags3::empty();
 
-/// What the definition of a channel says, at one end.
+/// The settings from one end's channel definition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MessageTerms {
-    /// The channel.
+    /// The channel name.
     pub channel: ChannelName,
-    /// This queue manager.
+    /// The local queue manager's name.
     pub qmgr_name: QMgrName,
-    /// Its identifier.
+    /// The local queue manager's identifier.
     pub qmgr_id: Chars<48>,
-    /// Product and version: four letters, eight digits.
+    /// The product identifier: four letters followed by eight digits.
     pub product_id: Chars<12>,
-    /// Its character set.
+    /// The local queue manager's character set.
     pub ccsid: Ccsid,
-    /// BATCHSZ: messages in a batch. The lower value counts.
+    /// BATCHSZ: the maximum number of messages in a batch. The lower of the two ends' values applies.
     pub batch_messages: u16,
-    /// MAXMSGL: the longest message in bytes, without its transmission header. The lower value counts.
+    /// MAXMSGL: the maximum message length in bytes, excluding the transmission header. The lower of the two
+    /// ends' values applies.
     pub max_msg_length: u32,
-    /// SEQWRAP: the highest sequence number. Both ends must have the same.
+    /// SEQWRAP: the highest sequence number. Both ends must use the same value.
     pub wrap: u32,
-    /// HBINT: seconds between heartbeats, 0 for none. The larger value counts.
+    /// HBINT: the heartbeat interval in seconds, or 0 for no heartbeats. The larger of the two ends' values
+    /// applies.
     pub heartbeat_s: u32,
-    /// NPMSPEED(FAST): messages that are not persistent are in no batch. Both ends must want it.
+    /// NPMSPEED(FAST): whether non-persistent messages are sent outside batches. Both ends must enable it.
     pub fast: bool,
-    /// SCYEXIT: whether this end, if it calls, begins a security exchange.
+    /// SCYEXIT: whether this end starts a security exchange when it is the calling end.
     pub secures: bool,
 }
 
-/// What counts once both ends have agreed.
+/// The negotiated parameters of a message channel.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AgreedTerms {
-    /// Level of the protocol.
+    /// The protocol level.
     pub fap_level: u8,
-    /// Messages in a batch.
+    /// The maximum number of messages in a batch.
     pub batch_messages: u16,
-    /// Longest segment in bytes, header included.
+    /// The maximum segment size in bytes, including the header.
     pub segment_bytes_max: u32,
-    /// The longest message in bytes, without its transmission header.
+    /// The maximum message length in bytes, excluding the transmission header.
     pub max_msg_length: u32,
     /// The highest sequence number.
     pub wrap: u32,
-    /// Seconds between heartbeats, 0 for none.
+    /// The heartbeat interval in seconds, or 0 for no heartbeats.
     pub heartbeat_s: u32,
-    /// Messages that are not persistent are in no batch.
+    /// Whether non-persistent messages are sent outside batches.
     pub fast: bool,
-    /// Who is at the other end.
+    /// The queue manager at the other end.
     pub partner: Partner,
 }
 
-/// What a partner says of itself.
+/// The channel partner, as it describes itself in its initial data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Partner {
-    /// Its queue manager.
+    /// The peer's queue manager name.
     pub qmgr_name: QMgrName,
-    /// The identifier of that.
+    /// The peer's queue manager identifier.
     pub qmgr_id: Chars<48>,
-    /// Product and version.
+    /// The peer's product and version.
     pub product_id: Chars<12>,
-    /// Its character set.
+    /// The peer's character set.
     pub ccsid: Ccsid,
-    /// Byte order of its integers.
+    /// The byte order of the peer's integers.
     pub order: ByteOrder,
 }
 
@@ -117,7 +121,7 @@ impl AgreedTerms {
     }
 }
 
-/// What the end that calls proposes.
+/// Builds the calling end's first proposal.
 pub(crate) fn propose(terms: &MessageTerms, sends: bool) -> InitialData {
     let mut id = InitialData {
         fap_level: FAP_LEVEL,
@@ -136,11 +140,11 @@ pub(crate) fn propose(terms: &MessageTerms, sends: bool) -> InitialData {
     id
 }
 
-/// Bytes behind that field in a structure of this length.
+/// The number of bytes that follow the `efl_length` field in full-length initial data.
 const EFL_LENGTH: u16 = (InitialData::WHOLE - 102) as u16;
 
-/// What the end that was called answers: as long as the proposal, with the values that it accepts. If they are not all those that
-/// were proposed, the proposal has to come again with them.
+/// Builds the responder's reply, which has the proposal's length and the values that this end accepts. If any
+/// value differs, the peer must resend its proposal with the new values.
 pub(crate) fn answer(proposal: &InitialData, terms: &MessageTerms) -> Result<InitialData, MessageError> {
     check(proposal, terms)?;
     let mut cap_2 = own_flags(terms);
@@ -178,7 +182,7 @@ pub(crate) fn answer(proposal: &InitialData, terms: &MessageTerms) -> Result<Ini
     Ok(answer)
 }
 
-/// Whether an answer takes the proposal as it is.
+/// Returns `true` if the response accepts the proposal unchanged.
 pub(crate) fn consents(answer: &InitialData) -> bool {
     answer.err_flags_1.is_empty()
         && answer.err_flags_2.is_empty()
@@ -187,7 +191,7 @@ pub(crate) fn consents(answer: &InitialData) -> bool {
         && answer.ecap_flags_3.is_empty()
 }
 
-/// What the end that called makes of an answer: each value that this end can live with is taken over.
+/// Merges the acceptable values of a response into the calling end's proposal.
 pub(crate) fn adopt(
     proposed: &InitialData,
     answer: &InitialData,
@@ -208,25 +212,26 @@ pub(crate) fn adopt(
         max_transmission_size: proposed.max_transmission_size.min(answer.max_transmission_size),
         max_msg_size: unsplit(answer, proposed.max_msg_size.min(answer.max_msg_size)),
         heartbeat_interval: heartbeat(proposed.heartbeat_interval, answer.heartbeat_interval),
-        // What a requester says of itself its partner does not repeat.
+        // The peer does not echo a requester's flags, so remove only those that it explicitly rejected.
         cap_flags_1: proposed.cap_flags_1 - (answer.ecap_flags_1 & optional),
         cap_flags_2,
         ..proposed.clone()
     })
 }
 
-/// What counts, by the initial data that both ends have accepted.
+/// Returns the parameters in the initial data that both ends have accepted.
 pub(crate) fn agreed(id: &InitialData, partner: Partner) -> AgreedTerms {
     AgreedTerms::of(id, partner)
 }
 
-/// Whether the partner is this product, which sends no process id. Fast messages are sent to no other: how IBM MQ numbers
-/// them is not known, and a wrong number would stop the channel at the next persistent message.
+/// Returns `true` if the peer is this product, which sends no process id. Fast messages are sent only to such
+/// peers. It is unknown how IBM MQ numbers them, and an incorrect number would stop the channel at the next
+/// persistent message.
 fn is_gateway(theirs: &InitialData, terms: &MessageTerms) -> bool {
     theirs.product_id == terms.product_id && theirs.process_id == 0
 }
 
-/// What cannot be settled by taking the lower value.
+/// Checks the values that cannot be negotiated by taking the lower one.
 fn check(theirs: &InitialData, terms: &MessageTerms) -> Result<(), MessageError> {
     let refuse = |what, ours: u32, theirs: u32| {
         Err(MessageError::Negotiation { what, ours: ours.into(), theirs: theirs.into() })
@@ -240,7 +245,7 @@ fn check(theirs: &InitialData, terms: &MessageTerms) -> Result<(), MessageError>
     if theirs.seq_wrap_value != terms.wrap {
         return refuse(WRAP, terms.wrap, theirs.seq_wrap_value);
     }
-    // A requester says only that it is one.
+    // A requester sets only REQUEST_INITIATION, so MSG_SEQ is not required of it.
     let requester = theirs.cap_flags_1.contains(CapFlags1::REQUEST_INITIATION);
     if !requester && !theirs.cap_flags_1.contains(CapFlags1::MSG_SEQ) {
         return refuse("sequence numbers", 1, 0);
@@ -248,7 +253,7 @@ fn check(theirs: &InitialData, terms: &MessageTerms) -> Result<(), MessageError>
     Ok(())
 }
 
-/// Messages that may not be split have to fit one segment.
+/// Limits the message size to one segment if the peer cannot split messages.
 fn unsplit(theirs: &InitialData, max_msg_size: u32) -> u32 {
     let splits = theirs.cap_flags_1.intersects(CapFlags1::SPLIT_MESSAGE | CapFlags1::REQUEST_INITIATION);
     if splits {
@@ -257,7 +262,7 @@ fn unsplit(theirs: &InitialData, max_msg_size: u32) -> u32 {
     max_msg_size.min(theirs.max_transmission_size.min(MAX_TRANSMISSION_SIZE).saturating_sub(OVERHEAD))
 }
 
-/// The lower one; a partner that says 0 says nothing.
+/// Returns the lower batch size. A value of 0 means unspecified.
 fn batch(one: u16, other: u16) -> u16 {
     match (one, other) {
         (0, messages) | (messages, 0) => messages.max(1),
@@ -265,7 +270,7 @@ fn batch(one: u16, other: u16) -> u16 {
     }
 }
 
-/// The larger one; none if one end has none.
+/// Returns the larger interval, or 0 if either end has disabled heartbeats.
 fn heartbeat(one: u32, other: u32) -> u32 {
     if one == 0 || other == 0 { 0 } else { one.max(other) }
 }
@@ -274,7 +279,7 @@ fn own_flags(terms: &MessageTerms) -> CapFlags2 {
     if terms.fast { CAP_2 } else { CAP_2 - CapFlags2::FAST_MESSAGES_REQUIRED }
 }
 
-/// What an end says about itself.
+/// Fills in the fields that identify this end.
 fn sign(id: &mut InitialData, terms: &MessageTerms) {
     id.channel_name = terms.channel;
     id.ccsid = u16::try_from(terms.ccsid.0).unwrap_or_default();
@@ -282,7 +287,7 @@ fn sign(id: &mut InitialData, terms: &MessageTerms) {
     id.q_mgr_id = terms.qmgr_id;
     id.product_id = terms.product_id;
     (id.process_id, id.thread_id, id.trace_id) = (0, 0, 0);
-    // No password is ever sent here.
+    // Message channels never send a password.
     id.password_algorithms = [0, 0xFFFF, 0xFFFF, 0xFFFF, 0xFFFF, 0xFFFF, 0xFFFF, 0xFFFF, 0xFFFF, 0xFFFF];
     id.random = [0; 12];
 }

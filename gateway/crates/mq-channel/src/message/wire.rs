@@ -1,5 +1,5 @@
-//! Segments of a message channel, in and out. Messages are cut into segments when they are sent, not before: what waits is the
-//! message as its owner gave it.
+//! Segment framing for message channels. Outgoing messages are queued as the caller supplied them, and are
+//! split into segments only when the output is polled.
 
 use std::collections::VecDeque;
 use std::time::Instant;
@@ -14,12 +14,12 @@ use super::error::MessageError;
 use crate::error::PeerError;
 use crate::link::{Arrived, Inbound, SEGMENT_BYTES_MAX};
 
-/// Output is given out in pieces of about this size.
+/// The approximate size of each chunk of output.
 const PIECE_BYTES: usize = 64 * 1024;
 
 const HEADER: usize = SegmentKind::Tsh.header_length();
 
-/// Both directions, and when something last went each way.
+/// The input and output buffers of a channel, and the time of the last traffic in each direction.
 #[derive(Debug)]
 pub(crate) struct Wire {
     inbound: Inbound,
@@ -36,17 +36,17 @@ enum Outgoing {
     Message(OutMessage),
 }
 
-/// A message on its way out.
+/// A message queued for sending.
 #[derive(Debug)]
 pub(crate) struct OutMessage {
     pub(crate) luwid: Luwid,
-    /// 0: in no batch.
+    /// The sequence number, or 0 for a message outside any batch.
     pub(crate) sequence: u32,
-    /// MQXQH and data.
+    /// The MQXQH followed by the message data.
     pub(crate) data: Bytes,
-    /// It ends a batch.
+    /// Whether the message ends a batch and requests confirmation.
     pub(crate) confirm: bool,
-    /// Segments that were sent.
+    /// The number of segments sent.
     sent: u32,
     at: usize,
 }
@@ -58,7 +58,8 @@ impl OutMessage {
 }
 
 impl Wire {
-    /// Written as our queue manager stores headers.
+    /// Creates the buffers. Output uses the native coding, in which the embedded queue manager stores
+    /// headers.
     pub(crate) fn new(now: Instant) -> Self {
         Self {
             inbound: Inbound::new(),
@@ -70,20 +71,20 @@ impl Wire {
         }
     }
 
-    /// What has been agreed counts from the next segment on.
+    /// Sets the negotiated segment size, which applies from the next segment.
     pub(crate) fn agree(&mut self, segment_bytes_max: u32) {
         self.segment_bytes_max = segment_bytes_max as usize;
-        // A partner may send no longer one than it was allowed.
+        // The peer must not exceed the negotiated size either.
         self.inbound.agree(segment_bytes_max.min(SEGMENT_BYTES_MAX), 0);
     }
 
-    /// Segments leave so many bytes free from now on; what has come and was not looked at is given back.
+    /// Reserves `space` bytes in every later segment, and returns the input that has not been parsed yet.
     pub(crate) fn make_way_for_exits(&mut self, space: u32) -> Bytes {
         self.segment_bytes_max -= space as usize;
         self.inbound.take_unread()
     }
 
-    /// Bytes that fit behind the header of a segment.
+    /// Returns the maximum size of a segment body, in bytes.
     pub(crate) fn body_bytes_max(&self) -> usize {
         self.segment_bytes_max - HEADER
     }
@@ -93,22 +94,22 @@ impl Wire {
         self.inbound.push(bytes);
     }
 
-    /// The next segment, if it is there.
+    /// Returns the next complete segment, if there is one.
     pub(crate) fn next(&mut self, now: Instant) -> Result<Option<Arrived>, PeerError> {
         self.inbound.next(now)
     }
 
-    /// Whether a segment has begun and not ended.
+    /// Returns `true` if a segment is partially received.
     pub(crate) fn is_partial(&self) -> bool {
         self.inbound.is_partial()
     }
 
-    /// Returns the bytes of input that have not been taken as segments.
+    /// Returns the number of input bytes that have not been parsed into segments.
     pub(crate) fn buffered(&self) -> usize {
         self.inbound.partial().0
     }
 
-    /// The next bytes to send.
+    /// Returns the next bytes to send.
     pub(crate) fn poll_output(&mut self) -> Option<Bytes> {
         let mut out = BytesMut::new();
         while out.len() < PIECE_BYTES {
@@ -137,7 +138,7 @@ impl Wire {
         self.waiting.push_back(Outgoing::Message(message));
     }
 
-    /// A segment of any other type.
+    /// Queues a segment of any type other than MESSAGE.
     pub(crate) fn segment(
         &mut self,
         now: Instant,
@@ -177,19 +178,19 @@ impl Wire {
         self.segment(now, SegmentType::HEARTBEAT, flags, Luwid::NONE, &Body::Opaque(Bytes::new()));
     }
 
-    /// A STATUS without a body.
+    /// Queues a STATUS without a body.
     pub(crate) fn consent(&mut self, now: Instant, flags: ControlFlags1, luwid: Luwid) {
         self.segment(now, SegmentType::STATUS, flags, luwid, &Body::Status(None));
     }
 
-    /// A STATUS that ends the channel.
+    /// Queues an error STATUS that ends the channel.
     pub(crate) fn refuse(&mut self, now: Instant, code: StatusCode, value: Option<u32>) {
         let body = Body::Status(Some(Status { code, value, ..Status::default() }));
         let flags = ControlFlags1::ERROR | ControlFlags1::CLOSE_CHANNEL;
         self.segment(now, SegmentType::STATUS, flags, Luwid::NONE, &body);
     }
 
-    /// Tells the partner what is wrong, where there is something to tell.
+    /// Reports `error` to the peer if it has a status code, and returns it.
     pub(crate) fn fail(&mut self, now: Instant, error: MessageError) -> MessageError {
         if let Some((code, value)) = error.status() {
             self.refuse(now, code, value);
@@ -209,7 +210,7 @@ fn header(segment_type: SegmentType, flags: ControlFlags1, luwid: Luwid, coding:
     }
 }
 
-/// Writes the next segment of a message; says whether it was the last.
+/// Writes the next segment of a message, and returns `true` if it was the last.
 fn write_part(
     message: &mut OutMessage,
     segment_bytes_max: usize,
@@ -235,7 +236,8 @@ fn write_part(
     };
     msh.encode(&mut Writer::new(out, coding));
     out.extend_from_slice(part);
-    // SegmentLength, big-endian in every coding: the body came after the header was written.
+    // Patch SegmentLength, because the body was appended after the header was written. It is big-endian in
+    // every coding.
     let length = (out.len() - start) as u32;
     out[start + 4..start + 8].copy_from_slice(&length.to_be_bytes());
     message.at = end;
@@ -243,16 +245,15 @@ fn write_part(
     last
 }
 
-/// What a STATUS says.
+/// The meaning of a received STATUS segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Said {
-    /// Consent, or nothing in particular.
+    /// An acknowledgement, or a status that reports no error.
     Fine,
-    /// An error.
     Error { code: StatusCode, value: Option<u32> },
 }
 
-/// Reads a STATUS.
+/// Decodes a STATUS segment.
 pub(crate) fn status(arrived: &Arrived) -> Result<Said, MessageError> {
     let Body::Status(status) = decode(arrived)? else { return Ok(Said::Fine) };
     let is_error = arrived.header.control_flags_1.contains(ControlFlags1::ERROR);
@@ -265,7 +266,8 @@ pub(crate) fn status(arrived: &Arrived) -> Result<Said, MessageError> {
     })
 }
 
-/// Whether a segment ends the channel in order. It may carry a reason all the same, such as the disconnect interval.
+/// Returns `true` if the segment ends the channel normally. It may still carry a reason, such as the
+/// disconnect interval.
 pub(crate) fn closes(arrived: &Arrived) -> bool {
     let flags = arrived.header.control_flags_1;
     flags.contains(ControlFlags1::CLOSE_CHANNEL) && !flags.contains(ControlFlags1::ERROR)
@@ -273,7 +275,7 @@ pub(crate) fn closes(arrived: &Arrived) -> bool {
 
 pub(crate) fn decode(arrived: &Arrived) -> Result<Body, MessageError> {
     let segment = arrived.header.segment_type;
-    // No structure of a message channel depends on the level.
+    // The level is arbitrary, because no message channel structure depends on it.
     Body::decode(&arrived.header, &arrived.body, 13)
         .map_err(|error| PeerError::Decode { segment, error }.into())
 }

@@ -1,12 +1,15 @@
-//! Asynchronous consumption: turns a conversation's REQUEST_MSGS into gets for the owner, and the replies into ASYNC_MESSAGE.
+//! Asynchronous consumption: turns a conversation's REQUEST_MSGS into gets for the caller, and their replies
+//! into ASYNC_MESSAGE segments.
 //!
-//! Each handle has at most one request and one open get. Three rules keep messages from being lost in the client:
+//! Each handle has at most one request and one pending get. Three rules keep messages from being lost in the
+//! client:
 //!
-//! - A client may repeat a request while a message is on its way, and silently drops a second one. Messages that it had not seen
-//!   when it asked therefore count against the request's credit.
-//! - All handles share one unit of work, so a commit for one message would also commit any other that is still buffered in the client.
-//!   The listeners of a conversation therefore take turns: their gets form a *round* of which the owner serves one, and after a
-//!   message under syncpoint the next round waits until that listener asks again.
+//! - A client may repeat a request while a message is in flight, and silently drops a second message.
+//!   Messages that it had not seen when it sent the request therefore count against the request's credit.
+//! - All handles share one unit of work, so a commit for one message would also commit any other that is
+//!   still buffered in the client. The listeners of a conversation therefore take turns. Their gets form a
+//!   *round*, in which the caller serves only one get. After a message under syncpoint, the next round waits
+//!   until that listener sends a new request.
 //! - For the same reason, read-ahead takes only non-persistent messages outside syncpoint.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -25,11 +28,11 @@ use crate::link::Address;
 use crate::reply::Reply;
 use crate::request::Request;
 
-/// The most credit that is honoured, which bounds what a client that does not read can have in flight.
+/// The maximum credit that is honoured. It bounds the data in flight to a client that does not read.
 const CREDIT_BYTES_MAX: u32 = 1 << 20;
-/// Clients accept ASYNC_MESSAGE only with this RequestId.
+/// The RequestId of ASYNC_MESSAGE segments. Clients accept no other value.
 const ASYNC_REQUEST_ID: u32 = 1;
-/// The pause after a listener's get has failed. Clients repeat such a request at once.
+/// The retry delay after a listener's get has failed, because clients repeat the request immediately.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const BROWSE: GetOptions =
     GetOptions::BROWSE_FIRST.union(GetOptions::BROWSE_NEXT).union(GetOptions::BROWSE_MSG_UNDER_CURSOR);
@@ -39,9 +42,9 @@ const BROWSE: GetOptions =
 pub(super) struct Consumers {
     conversation: u32,
     by_handle: BTreeMap<i32, Consumer>,
-    /// Gets of closed handles whose replies are still to come.
+    /// The pending gets of closed handles, whose replies are ignored.
     abandoned: BTreeSet<CallId>,
-    /// The number of the last message sent.
+    /// The index of the last message sent on this conversation.
     global_index: u32,
     listeners: Listeners,
 }
@@ -51,13 +54,14 @@ pub(super) struct Consumers {
 struct Listeners {
     started: bool,
     round: u64,
-    /// A get of this round was served or cancelled by the owner. The next round starts when all its gets have returned.
+    /// Whether the caller has served or cancelled a get of this round. The next round starts when all gets of
+    /// this round have returned.
     round_is_ending: bool,
     /// The listener that is processing a message under syncpoint.
     busy: Option<i32>,
-    /// The listener that comes last in the next round.
+    /// The listener that was served most recently, and is therefore last in the next round.
     last_served: i32,
-    /// The answer to a stop, which must follow all messages that are on their way.
+    /// The pending reply to a notification, such as a stop. It must be sent after all messages in flight.
     confirm: Option<(Address, Notification)>,
 }
 
@@ -66,14 +70,14 @@ struct Consumer {
     selection: MessageSelection,
     demand: Option<Demand>,
     get: Option<OpenGet>,
-    /// When a listener whose get has failed may try again.
+    /// The time at which a listener may retry after a failed get.
     retry_at: Option<Instant>,
     index: u32,
     /// The global index and cost of each message that the client may not have seen yet.
     unseen: VecDeque<(u32, u32)>,
 }
 
-/// What is left of a request.
+/// The unfulfilled part of a REQUEST_MSGS.
 #[derive(Debug, Clone, Copy)]
 struct Demand {
     options: GetOptions,
@@ -81,9 +85,10 @@ struct Demand {
     buffer_length: u32,
     credit: u32,
     is_listener: bool,
-    /// The application already has a message, so further ones only fill the client's buffer.
+    /// Whether further messages are read ahead into the client's buffer, because the application already has
+    /// one.
     is_ahead: bool,
-    /// Where CHECK_MSG goes when the request is complete.
+    /// The address to which CHECK_MSG is sent when the request is complete.
     confirm: Option<Address>,
 }
 
@@ -93,7 +98,8 @@ struct OpenGet {
     demand: Demand,
     selection_index: u16,
     md_version: i32,
-    /// Its request was replaced, withdrawn or suspended, so only a message is still of interest.
+    /// Whether the request was replaced, withdrawn or suspended. If so, only a reply with a message is
+    /// forwarded.
     is_cancelled: bool,
 }
 
@@ -102,12 +108,12 @@ impl Consumers {
         Self { conversation, ..Self::default() }
     }
 
-    /// Returns whether a call is a get of a consumer.
+    /// Returns `true` if `call` is a get that was issued for a consumer.
     pub(super) fn owns(&self, call: CallId) -> bool {
         self.abandoned.contains(&call) || self.gets().any(|get| get.call == call)
     }
 
-    /// Returns whether no get is open or due.
+    /// Returns `true` if no get is pending or scheduled for retry.
     pub(super) fn is_idle(&self) -> bool {
         self.gets().next().is_none() && self.poll_timeout().is_none()
     }
@@ -123,7 +129,7 @@ impl Consumers {
         self.advance(around);
     }
 
-    /// Forgets a closed handle.
+    /// Removes the consumer of a closed handle.
     pub(super) fn close(&mut self, handle: i32, around: &mut Around<'_>) {
         let Some(mut consumer) = self.by_handle.remove(&handle) else { return };
         consumer.end_demand(handle, around.shared);
@@ -132,13 +138,13 @@ impl Consumers {
         self.advance(around);
     }
 
-    /// Forgets all handles.
+    /// Removes all consumers.
     pub(super) fn close_all(&mut self) {
         let consumers = std::mem::take(&mut self.by_handle);
         self.abandoned.extend(consumers.into_values().filter_map(|consumer| Some(consumer.get?.call)));
     }
 
-    /// Answers a request that cannot be served.
+    /// Rejects a request with `reason`.
     pub(super) fn refuse(
         &mut self,
         request: &RequestMessages,
@@ -170,7 +176,8 @@ impl Consumers {
         let RequestMessages { handle, requested_bytes, mut options, flags, global_index, .. } = request;
         let is_listener = !flags.contains(RequestFlags::GET);
         if options.contains(GetOptions::BROWSE_FIRST | GetOptions::BROWSE_NEXT) {
-            // Together they mean that the first message is followed by the next ones. A new handle starts at the top anyway.
+            // Together, these options mean "the first message, then the following ones". A new handle starts
+            // at the head of the queue anyway.
             options.remove(if is_listener { GetOptions::BROWSE_FIRST } else { GetOptions::BROWSE_NEXT });
         }
         let consumer = self.by_handle.entry(handle).or_default();
@@ -204,7 +211,8 @@ impl Consumers {
             NotificationCode::CONN_STATE => {
                 self.listeners.started = note.value == Notification::STARTED;
                 if !self.listeners.started {
-                    // The requests stay: when it starts again, the client does not repeat one that is unanswered.
+                    // Keep the requests, because the client does not repeat an outstanding request when it
+                    // restarts the connection.
                     listening.for_each(|(_, consumer)| consumer.cancel_get(around.shared));
                 }
                 NotificationCode::CONN_STATE_REPLY
@@ -219,7 +227,7 @@ impl Consumers {
                 self.listeners.busy = None;
                 note.code
             }
-            // Others, such as the end of a reconnection, are for information.
+            // Other notifications, such as the end of a reconnection, are informational.
             other => other,
         };
         if let Some(to) = confirm
@@ -230,7 +238,7 @@ impl Consumers {
         self.advance(around);
     }
 
-    /// Handles the owner's reply to a get.
+    /// Handles the caller's reply to a get.
     pub(super) fn reply(&mut self, call: CallId, reply: Reply, around: &mut Around<'_>) {
         self.abandoned.remove(&call);
         let found = self.by_handle.iter_mut().find_map(|(handle, consumer)| {
@@ -251,9 +259,11 @@ impl Consumers {
         let is_wanted = match head.reason {
             _ if is_whole => true,
             Reason::NO_MSG_AVAILABLE => false,
-            // A client that is told never asks again, and does not tell the application. So the request stays.
+            // Keep the request. A client that receives this reason never retries, and does not notify the
+            // application.
             Reason::GET_INHIBITED if is_listener => return self.advance(around),
-            // A client that is told keeps asking, which would hold up the shutdown. It notices when the socket closes.
+            // A client that receives this reason keeps retrying, which would delay the shutdown. Let it
+            // detect the closed socket instead.
             Reason::Q_MGR_QUIESCING if is_listener => false,
             _ => !get.is_cancelled && !is_ahead && !lost_turn,
         };
@@ -281,7 +291,7 @@ impl Consumers {
         self.by_handle.values().filter_map(|consumer| consumer.get.as_ref())
     }
 
-    /// Completes the requests that are used up, and starts the gets that may start.
+    /// Completes exhausted requests, and starts every get that is allowed to run.
     fn advance(&mut self, around: &mut Around<'_>) {
         let is_listening = self.gets().any(|get| get.demand.is_listener);
         let is_cancelling = self.gets().any(|get| get.is_cancelled && get.demand.is_listener);
@@ -336,7 +346,7 @@ impl Consumers {
             (part, data) = data.split_at(data.len().min(room));
             flags.set(ControlFlags1::LAST, data.is_empty());
             let mut bytes = BytesMut::with_capacity(AsyncMessage::HEAD_BYTES_MAX);
-            // Index 0 marks the first segment, so it must not come round again.
+            // Saturate instead of wrapping, because index 0 marks the first segment.
             let index = u16::try_from(number).unwrap_or(u16::MAX);
             head.encode(index, part.len() as u32, &mut Writer::new(&mut bytes, shared.outbound.coding()));
             let padding = &[0; 3][..part.len().next_multiple_of(4) - part.len()];
@@ -407,7 +417,7 @@ impl Demand {
     }
 }
 
-/// Converts a reply. There is no data if the get failed.
+/// Converts a get's reply to an ASYNC_MESSAGE header and data. The data is `None` if the get failed.
 fn answer(reply: Reply, get: &OpenGet) -> (AsyncMessage, Option<Bytes>) {
     let mut head = AsyncMessage {
         selection_index: get.selection_index,
@@ -424,7 +434,7 @@ fn answer(reply: Reply, get: &OpenGet) -> (AsyncMessage, Option<Bytes>) {
     (head, found)
 }
 
-/// Tells a client that waits for it that nothing more will come for its request.
+/// Notifies the client that its request is complete, if it asked for confirmation.
 fn complete(handle: i32, confirm: Option<Address>, shared: &mut Shared) {
     if let Some(to) = confirm {
         notify(to, Notification { handle, code: NotificationCode::CHECK_MSG, value: 0 }, shared);

@@ -1,4 +1,4 @@
-//! One conversation: from MQCONN, or what the client says about itself before, to MQDISC and its end.
+//! One conversation, from the credentials that precede MQCONN to MQDISC.
 //!
 //! ```text
 //!                                    reply: failed
@@ -6,12 +6,12 @@
 //!     │     ^                │   ^                                   │ reply to MQDISC
 //!     └─────┘          reply │   │ a call                            │
 //!   USERID, CONAUTH_INFO     v   │                                   │
-//!                          Connected ──DISCINT──> Dead          (Calling)
+//!                          Connected ──DISCINT──> Abandoned     (Calling)
 //! ```
 //!
-//! One call is open at a time, or several puts whose answers the client does not wait for (`Putting`, in the place of
-//! `Calling`). What it sends behind these is held until they are done and counted. The gets of
-//! [`Consumers`] are open beside all of these.
+//! At any time, either one call (`Calling`) or several asynchronous puts (`Putting`) can be in progress.
+//! Calls that follow asynchronous puts are queued until the puts have completed and their outcomes are
+//! recorded. The gets of [`Consumers`] run concurrently with all of these.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
@@ -34,80 +34,81 @@ use crate::negotiate::Agreed;
 use crate::reply::{AsyncPuts, PutObject, Reply};
 use crate::request::Request;
 
-/// What a conversation sees of its connection.
+/// The connection state that a conversation has access to.
 pub(crate) struct Around<'a> {
     pub(crate) agreed: &'a Agreed,
     pub(crate) now: Instant,
     pub(crate) shared: &'a mut Shared,
 }
 
-/// One conversation; that of a connection without sharing is one too.
+/// One conversation. An unshared connection has exactly one.
 #[derive(Debug)]
 pub(crate) struct Conversation {
     id: u32,
     state: State,
-    /// What came while a put was open that is not answered.
+    /// The calls that were received during asynchronous puts or a pipelined get, in order.
     held: VecDeque<Arrived>,
-    /// How puts went that were not answered.
+    /// The outcomes of asynchronous puts, for MQSTAT.
     puts: AsyncPuts,
-    /// One of them failed in the unit of work: it cannot be committed.
+    /// Whether an asynchronous put failed in the current unit of work, which therefore cannot be committed.
     unit_failed: bool,
-    /// By handle: objects open for output, for MQSTAT.
+    /// The objects that are open for output, by handle, for MQSTAT.
     objects: BTreeMap<i32, PutObject>,
     /// All open handles.
     handles: BTreeSet<i32>,
     pub(super) consumers: Consumers,
-    /// Runs until MQCONN and after MQDISC.
+    /// The deadline that applies before MQCONN and after MQDISC.
     deadline: Option<Instant>,
 }
 
-/// Where a conversation stands; each state holds what exists then.
+/// The state of a conversation.
 #[derive(Debug)]
 enum State {
-    /// The client says who it is; MQCONN ends that.
+    /// The client may send credentials, until it sends MQCONN.
     Identifying(Identity),
-    /// A call is open.
+    /// A call is in progress.
     Calling(Box<Calling>),
-    /// Puts are open that the client does not wait for.
+    /// Asynchronous puts are in progress.
     Putting(Unanswered),
-    /// Connected, no call is open.
+    /// The client is connected, and no call is in progress.
     Connected {
-        /// Since when.
+        /// The time of the last activity.
         since: Instant,
     },
-    /// MQDISC was answered, or MQCONN refused: the client is to end.
+    /// MQDISC has completed or MQCONN has failed, and the client is expected to end the conversation.
     Disconnected,
-    /// This end has given it up: whatever is asked has this reason.
+    /// The server has abandoned the conversation. Every call fails with this reason.
     Dead(Reason),
 }
 
 #[derive(Debug)]
 struct Calling {
     call: CallId,
-    /// Where the answer goes.
+    /// The address to which the reply is sent.
     to: Address,
     form: Form,
-    /// Of an MQGET that waits on a connection without sharing.
+    /// The heartbeat state, for a waiting MQGET on an unshared connection.
     heartbeat: Option<Heartbeat>,
-    /// How a commit goes on whose unit of work has to be backed out.
+    /// The progress of a forced backout, if this call would commit a failed unit of work.
     backing_out: Option<BackingOut>,
-    /// It is an MQGET that does not wait, so a client may send further gets before the reply.
+    /// Whether the call is a non-waiting MQGET, after which the client may send further gets before the
+    /// reply.
     may_pipeline: bool,
 }
 
-/// The end of a unit of work in which a put has failed that was not answered.
+/// A step in backing out a unit of work in which an asynchronous put has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum BackingOut {
-    /// It is being backed out in place of MQCMIT.
+    /// The unit of work is being backed out instead of committed by MQCMIT.
     Commit,
-    /// It is being backed out before MQDISC.
+    /// The unit of work is being backed out before MQDISC.
     BeforeDisconnect,
-    /// It was, and MQDISC is under way.
+    /// The backout is complete, and MQDISC is in progress.
     Disconnect,
 }
 
 impl Conversation {
-    /// A conversation that begins; until `deadline` it has to be connected.
+    /// Creates a conversation that must send MQCONN before `deadline`.
     pub(crate) fn new(id: u32, identity: Identity, deadline: Instant) -> Self {
         Self {
             id,
@@ -122,7 +123,7 @@ impl Conversation {
         }
     }
 
-    /// What it was doing, to follow "nothing came" or "unexpected".
+    /// Returns a phrase that describes the state, for use at the end of an error message.
     pub(crate) fn name(&self) -> &'static str {
         match &self.state {
             State::Identifying(_) => "before MQCONN",
@@ -133,7 +134,7 @@ impl Conversation {
         }
     }
 
-    /// The most bytes of a call: calls stay short until somebody has connected.
+    /// Returns the maximum size of a call. The limit is small unless the client is connected.
     pub(crate) fn call_bytes_max(&self, agreed: &Agreed) -> usize {
         match self.state {
             State::Identifying(_) | State::Disconnected | State::Dead(_) => CALL_OVERHEAD_BYTES,
@@ -141,22 +142,22 @@ impl Conversation {
         }
     }
 
-    /// Bytes of calls that wait for their turn.
+    /// Returns the total size of the queued calls, in bytes.
     pub(crate) fn held_bytes(&self) -> usize {
         self.held.iter().map(|arrived| arrived.body.len()).sum()
     }
 
-    /// Whether MQDISC was answered, or MQCONN refused.
+    /// Returns `true` if MQDISC has completed or MQCONN has failed.
     pub(crate) fn is_disconnected(&self) -> bool {
         matches!(self.state, State::Disconnected)
     }
 
-    /// Whether something is still to be expected of it.
+    /// Returns `true` unless the conversation is disconnected or abandoned.
     pub(crate) fn is_alive(&self) -> bool {
         !matches!(self.state, State::Disconnected | State::Dead(_))
     }
 
-    /// A segment, or a call whose segments have been joined, has come.
+    /// Processes a control segment or a reassembled call.
     pub(crate) fn handle(
         &mut self,
         arrived: Arrived,
@@ -188,7 +189,7 @@ impl Conversation {
                 Ok(())
             }
             _ if consumes => self.consume(&arrived, around),
-            // The get that is to be interrupted may be this conversation's open call.
+            // The get to interrupt may be this conversation's current call.
             State::Calling(_) if segment_type == SegmentType::SPI => match self.read(&arrived, around)? {
                 Asked::Interrupt(target, reply) => {
                     self.interrupt(target, &reply, &arrived, around);
@@ -201,7 +202,7 @@ impl Conversation {
                 around.shared.outbound.call(Address::of(&arrived.header), &message);
                 Ok(())
             }
-            // Who was late says who it is after it was given up: that is no fault of the others on the socket.
+            // Ignore late credentials for an abandoned conversation, so that the shared socket stays open.
             State::Dead(_) if is_identity(segment_type) => {
                 Identity::default().handle(&arrived, around)?;
                 Ok(())
@@ -217,7 +218,7 @@ impl Conversation {
         }
     }
 
-    /// The owner answers a call.
+    /// Handles the caller's reply to a call.
     pub(crate) fn reply(
         &mut self,
         call: CallId,
@@ -242,7 +243,7 @@ impl Conversation {
                 }
                 self.state = State::Connected { since: around.now };
             }
-            // Given up meanwhile.
+            // The conversation was abandoned while the call was in progress.
             dead @ State::Dead(_) => {
                 self.state = dead;
                 return Ok(());
@@ -260,12 +261,13 @@ impl Conversation {
         Ok(())
     }
 
-    /// Whether the client waits for the answer to a call.
+    /// Returns `true` if the client is waiting for the reply to `call`.
     pub(crate) fn is_awaited(&self, call: CallId) -> bool {
         !matches!(self.state, State::Putting(_)) || self.consumers.owns(call)
     }
 
-    /// Gives up after a protocol violation, and fails the calls for which the client waits.
+    /// Abandons the conversation after a protocol violation, and fails the calls that the client is waiting
+    /// for.
     pub(crate) fn fail(&mut self, violation: &SegmentHeader, shared: &mut Shared) {
         let (reason, out) = (Reason::CONNECTION_BROKEN, shared.outbound.coding());
         if let State::Calling(calling) = std::mem::replace(&mut self.state, State::Dead(reason)) {
@@ -279,8 +281,8 @@ impl Conversation {
         self.give_up(reason);
     }
 
-    /// It was not connected in time, nothing was asked for the channel's disconnect interval, or the owner ends it.
-    /// Whatever comes has this reason.
+    /// Abandons the conversation after a handshake timeout, an idle timeout or a protocol violation. All
+    /// later calls fail with `reason`.
     pub(crate) fn give_up(&mut self, reason: Reason) {
         self.state = State::Dead(reason);
         self.held.clear();
@@ -288,8 +290,8 @@ impl Conversation {
         self.deadline = None;
     }
 
-    /// The queue manager stops: a get that waits is told, what else is open is not, since it may have been done. Says
-    /// whether it was told.
+    /// Handles a queue manager shutdown. Fails a pending get, and returns `true` if there was one. Other
+    /// pending calls get no reply, because they may have taken effect.
     pub(crate) fn stop(&mut self, shared: &mut Shared) -> bool {
         if let State::Calling(calling) = std::mem::replace(&mut self.state, State::Disconnected)
             && calling.form.is_get()
@@ -302,12 +304,12 @@ impl Conversation {
         false
     }
 
-    /// When the handshake must be over, or the client have ended.
+    /// Returns the time by which the client must have connected or, after MQDISC, ended the conversation.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         self.deadline
     }
 
-    /// When it has been idle for so long.
+    /// Returns the time at which the conversation will have been idle for `idle`.
     pub(crate) fn idle_at(&self, idle: Option<Duration>) -> Option<Instant> {
         match self.state {
             State::Connected { since } if self.consumers.is_idle() => idle.map(|idle| since + idle),
@@ -315,7 +317,7 @@ impl Conversation {
         }
     }
 
-    /// The heartbeats of a waiting MQGET without sharing.
+    /// Returns the heartbeat state of a waiting MQGET on an unshared connection.
     pub(crate) fn heartbeat(&mut self) -> Option<&mut Heartbeat> {
         match &mut self.state {
             State::Calling(calling) => calling.heartbeat.as_mut(),
@@ -323,7 +325,7 @@ impl Conversation {
         }
     }
 
-    /// When they are due.
+    /// Returns the time at which the heartbeat timer of a waiting MQGET expires.
     pub(crate) fn heartbeat_at(&self, heard: Instant) -> Option<Instant> {
         match &self.state {
             State::Calling(calling) => {
@@ -379,10 +381,10 @@ impl Conversation {
         self.consumers.close_all();
     }
 
-    /// A call has come and none is open.
+    /// Starts a call. No other call may be in progress.
     fn called(&mut self, arrived: &Arrived, around: &mut Around<'_>) -> Result<(), ConnectionError> {
         let segment_type = arrived.header.segment_type;
-        // MQCONN is the first call, and never comes again.
+        // MQCONN must be the first call, and cannot be repeated.
         let identity = match &mut self.state {
             State::Identifying(identity) => Some(std::mem::take(identity)),
             _ => None,
@@ -446,7 +448,8 @@ impl Conversation {
         Ok(())
     }
 
-    /// Unanswered puts that are next join those that are open. Whatever else is next, wrong or right, is read again in its turn.
+    /// Moves asynchronous puts from the front of the queue into the current batch. Any other call, valid or
+    /// not, stays queued and is decoded again later.
     fn open_further_puts(&mut self, around: &mut Around<'_>) {
         while let Some(next) = self.held.front()
             && matches!(next.header.segment_type, SegmentType::MQPUT | SegmentType::MQPUT1)
@@ -483,7 +486,7 @@ impl Conversation {
         }
     }
 
-    /// A call that the owner never sees.
+    /// Fails a call without passing it to the caller.
     fn refused(&mut self, form: Form, reason: Reason, to: Address, around: &mut Around<'_>) {
         match form.silent() {
             Some(_) => self.count(&form, CompCode::FAILED, reason),
@@ -543,7 +546,7 @@ impl Conversation {
             return Ok(form.counted(&std::mem::take(&mut self.puts), out));
         }
         if backed_out && done {
-            // What the unit of work was to do has not been done, and nothing of it is left (MQRC 2003).
+            // Report that the whole unit of work was backed out instead of committed (MQRC 2003).
             let reply = Reply::Plain { cc: CompCode::WARNING, reason: Reason::BACKED_OUT };
             return form.answer(reply, out);
         }
@@ -559,7 +562,7 @@ impl Conversation {
             self.objects
                 .extend(form.opens_for_output().map(|asked| (*handle, PutObject::new(asked, Some(od)))));
         }
-        // A warning (2241, 2242) closes it as well.
+        // A close that completes with a warning (2241, 2242) also releases the handle.
         if let Some(handle) = form.closes()
             && reply.outcome().0 != CompCode::FAILED
         {
@@ -587,7 +590,7 @@ impl Conversation {
 }
 
 pub(crate) fn unexpected(segment: SegmentType, state: &'static str) -> ConnectionError {
-    // XA has names, but what comes at another time than a call is none that this machine serves.
+    // XA segment types have names, but are treated as unknown in any state that does not accept a call.
     if segment.name().is_none() || segment.0 >= SegmentType::XA_START.0 {
         return PeerError::Unknown(segment).into();
     }

@@ -1,6 +1,6 @@
-//! The form in which a client asked, so that the answer comes in the same: MQOPEN or SPI OPEN, the versions of
-//! structures, the length of LPOO and FOPA. Calls are read in `ask`,
-//! the answers made in `answer`, what is wrong with a body gets its reason in `wrong`.
+//! Records the wire format of a call, so that the reply can use the same one: MQOPEN or SPI OPEN, the
+//! structure versions, and the lengths of LPOO and FOPA. Submodules decode calls, encode replies, and choose
+//! reason codes for malformed calls.
 
 mod answer;
 mod ask;
@@ -21,36 +21,36 @@ pub(crate) use answer::refused;
 pub(crate) use ask::ask;
 pub(crate) use wrong::{cut, reason_of, refused_open};
 
-/// What a call turned out to be.
+/// The result of decoding a call.
 #[expect(clippy::large_enum_variant, reason = "moved once or twice; a box would be one allocation a call")]
 #[derive(Debug)]
 pub(crate) enum Asked {
-    /// For the owner, who the client is still left out of MQCONN.
+    /// A request to pass to the caller. For MQCONN, the credentials are not filled in yet.
     Owner(Request, Form),
-    /// It is not for the owner: this is why.
+    /// A call that fails with this reason without reaching the caller.
     Refused(Form, Reason),
-    /// For nobody but the machine: this is the answer.
+    /// A call that the connection handles itself, with its reply.
     Answered(Message),
-    /// SPI NOTIFY: the connection whose waiting get is to end, and the answer.
+    /// SPI NOTIFY, with the id of the connection whose waiting get is interrupted, and the reply.
     Interrupt([u8; 24], Message),
 }
 
-/// How a call was asked.
+/// The details of a call that determine the format of its reply.
 #[derive(Debug)]
 pub(crate) struct Form {
     segment_type: SegmentType,
     handle: i32,
     name: &'static str,
     body: FormBody,
-    /// Of a put that is not answered.
+    /// Set if the call is an asynchronous put.
     silent: Option<Silent>,
     details: CallDetails,
 }
 
-/// A put that the client does not wait for.
+/// A put whose reply the client does not wait for.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Silent {
-    /// Whether it belongs to the unit of work.
+    /// Whether the put is part of the unit of work.
     pub(crate) in_unit: bool,
 }
 
@@ -84,59 +84,53 @@ enum FormBody {
         md: i32,
         gmo: i32,
         buffer_length: u32,
-        /// Of an unlock, which brings no message: what goes back.
+        /// For an unlock, which returns no message, the structures to echo in the reply.
         unlocks: Option<Box<(Mqmd, Mqgmo)>>,
     },
     Inquire(InquireBody),
     Stat(Box<StatBody>),
     Close,
     Disconnect,
-    /// MQSET, MQCMIT, MQBACK: nothing but completion code and reason.
+    /// MQSET, MQCMIT or MQBACK, whose reply has only a completion code and reason.
     Plain,
 }
 
 impl Form {
-    /// Takes the parts of the call that its request cannot hold.
+    /// Takes the parameters of the call that its request has no field for.
     pub(crate) fn take_details(&mut self) -> CallDetails {
         std::mem::take(&mut self.details)
     }
 
-    /// Whether it is MQCONN.
     pub(crate) fn is_connect(&self) -> bool {
         matches!(self.body, FormBody::Connect(_))
     }
 
-    /// Whether it is MQDISC.
     pub(crate) fn is_disconnect(&self) -> bool {
         matches!(self.body, FormBody::Disconnect)
     }
 
-    /// Whether it is MQCMIT.
     pub(crate) fn is_commit(&self) -> bool {
         self.segment_type == SegmentType::MQCMIT
     }
 
-    /// Whether it is MQBACK.
     pub(crate) fn is_back(&self) -> bool {
         self.segment_type == SegmentType::MQBACK
     }
 
-    /// Whether it is MQGET.
     pub(crate) fn is_get(&self) -> bool {
         matches!(self.body, FormBody::Get { .. })
     }
 
-    /// Whether it is MQSTAT.
     pub(crate) fn is_stat(&self) -> bool {
         matches!(self.body, FormBody::Stat(_))
     }
 
-    /// Of a put that is not answered.
+    /// Returns `Some` if the call is an asynchronous put.
     pub(crate) fn silent(&self) -> Option<Silent> {
         self.silent
     }
 
-    /// The object that a put was for, as the client named it: of MQPUT its handle, of MQPUT1 its descriptor.
+    /// Returns the target of a put: `Ok` with the descriptor for MQPUT1, or `Err` with the handle for MQPUT.
     pub(crate) fn put_object(&self) -> Result<&Mqod, i32> {
         match &self.body {
             FormBody::Put1 { od, .. } => Ok(od),
@@ -144,12 +138,12 @@ impl Form {
         }
     }
 
-    /// The handle that a successful MQCLOSE makes void.
+    /// For MQCLOSE, returns the handle that is being closed.
     pub(crate) fn closes(&self) -> Option<i32> {
         matches!(self.body, FormBody::Close).then_some(self.handle)
     }
 
-    /// The object that is opened, if messages can be put to it.
+    /// For an open for output, returns the object descriptor.
     pub(crate) fn opens_for_output(&self) -> Option<&Mqod> {
         let (od, options) = match &self.body {
             FormBody::Open(body) => (&body.od, body.options),

@@ -1,5 +1,6 @@
-//! Heartbeats. Without sharing while an MQGET waits, the only time when a client reads them; on a shared socket whenever
-//! nothing has come for some time.
+//! Heartbeats. On an unshared connection they are sent only during a waiting MQGET, because clients read them
+//! at no other time. On a shared socket they are sent whenever the client has been silent for the heartbeat
+//! interval.
 
 use std::time::{Duration, Instant};
 
@@ -8,28 +9,28 @@ use mq_wire::{ControlFlags1, SegmentType};
 use crate::error::ConnectionError;
 use crate::link::{Address, Outbound};
 
-/// The least time that a client has for its answer, however short the interval is.
+/// The minimum time that a client has to respond, even if the interval is shorter.
 const GRACE_MIN: Duration = Duration::from_secs(10);
-/// The most that is added to the interval before a silent client is dead.
+/// The maximum time that a client has to respond, even if the interval is longer.
 const GRACE_MAX: Duration = Duration::from_secs(60);
 
-/// The heartbeats of one waiting call.
+/// The heartbeat state of one waiting MQGET.
 #[derive(Debug)]
 pub(crate) struct Heartbeat {
     interval: Duration,
     next: Instant,
-    /// When the oldest heartbeat without an answer was sent.
+    /// The time at which the oldest unanswered heartbeat was sent.
     unanswered: Option<Instant>,
 }
 
 impl Heartbeat {
-    /// Heartbeats of a call that begins now; none if the interval is 0.
+    /// Starts the heartbeat timer for a call. Returns `None` if the interval is 0.
     pub(crate) fn new(interval_s: u32, now: Instant) -> Option<Self> {
         let interval = Duration::from_secs(interval_s.into());
         (interval_s != 0).then(|| Self { interval, next: now + interval, unanswered: None })
     }
 
-    /// When the next step is due. Whatever came since a heartbeat was sent is an answer to it.
+    /// Returns the next deadline. Any data received after a heartbeat counts as its response.
     pub(crate) fn poll_timeout(&self, heard: Instant) -> Instant {
         match self.answer_due(heard) {
             Some(due) => due.min(self.next),
@@ -37,7 +38,7 @@ impl Heartbeat {
         }
     }
 
-    /// Sends a heartbeat, or finds that the client is dead.
+    /// Sends a heartbeat if one is due, or returns an error if the client did not respond in time.
     pub(crate) fn handle_timeout(
         &mut self,
         now: Instant,
@@ -52,7 +53,8 @@ impl Heartbeat {
             None => self.unanswered = None,
         }
         if self.next <= now {
-            // CONFIRM_REQUEST alone is what IBM's client was seen to answer in a waiting MQGET.
+            // IBM's client was observed to respond during a waiting MQGET if CONFIRM_REQUEST is the only
+            // flag.
             out.control(Address::PLAIN, SegmentType::HEARTBEAT, ControlFlags1::CONFIRM_REQUEST, &[]);
             self.unanswered.get_or_insert(now);
             self.next = now + self.interval;
@@ -66,24 +68,24 @@ impl Heartbeat {
     }
 }
 
-/// What is added to the interval before a server asks: the client's own heartbeat comes first.
+/// The delay that the server adds to the interval, so that the client's own heartbeat is sent first.
 const SERVER_DELAY: Duration = Duration::from_secs(5);
 
-/// The heartbeats of a shared socket.
+/// The heartbeat state of a shared socket.
 #[derive(Debug)]
 pub(crate) struct SocketHeartbeat {
     interval: Duration,
-    /// When the heartbeat was sent to which nothing has come yet.
+    /// The time at which the last heartbeat was sent.
     asked: Option<Instant>,
 }
 
 impl SocketHeartbeat {
-    /// Heartbeats of a channel; none if the interval is 0.
+    /// Creates the heartbeat timer for a socket. Returns `None` if the interval is 0.
     pub(crate) fn new(interval_s: u32) -> Option<Self> {
         (interval_s != 0).then(|| Self { interval: Duration::from_secs(interval_s.into()), asked: None })
     }
 
-    /// When the next step is due. Whatever came since a heartbeat was sent is an answer to it.
+    /// Returns the next deadline. Any data received after a heartbeat counts as its response.
     pub(crate) fn poll_timeout(&self, heard: Instant) -> Instant {
         match self.unanswered(heard) {
             Some(asked) => asked + self.interval.clamp(GRACE_MIN, GRACE_MAX),
@@ -91,7 +93,7 @@ impl SocketHeartbeat {
         }
     }
 
-    /// Sends a heartbeat, or finds that the client is dead.
+    /// Sends a heartbeat if one is due, or returns an error if the client did not respond in time.
     pub(crate) fn handle_timeout(
         &mut self,
         now: Instant,

@@ -9,17 +9,18 @@ use crate::event::Event;
 use crate::link::{Address, Arrived};
 use crate::request::Password;
 
-/// What a client says about its user before MQCONN.
+/// The credentials that a client sends before MQCONN.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Identity {
     pub(super) user: String,
     pub(super) password: Option<Password>,
-    /// CONAUTH_INFO has come: it counts more than USERID.
+    /// Whether CONAUTH_INFO was received. It takes precedence over USERID.
     authenticated: bool,
 }
 
 impl Identity {
-    /// True if it is what the client says for all conversations of the socket.
+    /// Processes a segment received before MQCONN. Returns `true` if the credentials apply to all
+    /// conversations on the socket.
     pub(super) fn handle(
         &mut self,
         arrived: &Arrived,
@@ -29,14 +30,15 @@ impl Identity {
         let body = Body::decode(&arrived.header, &arrived.body, around.agreed.fap_level)
             .map_err(|error| PeerError::Decode { segment, error })?;
         match body {
-            // No answer is sent.
+            // USERID gets no response.
             Body::UserId(uid) => {
                 self.user_id(&uid);
                 Ok(true)
             }
             Body::ConnAuth(caut) => {
                 self.conn_auth(&caut, arrived.header.coding());
-                // Consent is a header without a body; whether the password is right is said in reply to MQCONN.
+                // Acknowledge with a header-only STATUS. The result of the password check is reported in the
+                // reply to MQCONN.
                 let to = Address::of(&arrived.header);
                 around.shared.outbound.control(to, SegmentType::STATUS, ControlFlags1::empty(), &[]);
                 Ok(false)
@@ -46,7 +48,7 @@ impl Identity {
                 if around.shared.has_exits {
                     around.shared.events.push_back(Event::Security(data).into());
                 } else {
-                    // Nobody here has anything to say to the client's exit.
+                    // The channel has no security exit, so end the exchange immediately.
                     let to = Address::of(&arrived.header);
                     around.shared.outbound.control(to, SegmentType::STATUS, ControlFlags1::empty(), &[]);
                 }
@@ -63,7 +65,7 @@ impl Identity {
         let user =
             if uid.long_user_id.is_blank() { uid.user_id.trimmed() } else { uid.long_user_id.trimmed() };
         self.user = field_text(user).into_owned();
-        // Compatibility mode: a short password in clear.
+        // In compatibility mode, USERID carries a short clear-text password.
         let password = field_text(uid.password.0.trimmed());
         self.password = (!password.is_empty()).then(|| Password::new(password.as_bytes()));
         if let Some(password) = &mut self.password {
@@ -79,7 +81,7 @@ impl Identity {
     }
 }
 
-/// What a client says about its user.
+/// Returns `true` for the segment types that carry credentials.
 pub(super) fn is_identity(segment: SegmentType) -> bool {
     matches!(segment, SegmentType::USERID | SegmentType::CONAUTH_INFO)
 }

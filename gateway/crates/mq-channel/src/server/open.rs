@@ -1,7 +1,8 @@
-//! A channel that has started: its conversations, and what concerns the socket as a whole.
+//! An open channel: its conversations and the state of the socket as a whole.
 //!
-//! Without sharing there is one conversation, 0, in TSH segments. On a shared socket conversations come and go with
-//! SOCKET_ACTION, each segment names its own, and heartbeats go in TSHC both ways.
+//! An unshared socket has one conversation, with id 0, in TSH segments. On a shared socket, SOCKET_ACTION
+//! starts and ends conversations, each segment carries its conversation's id, and heartbeats use TSHC in both
+//! directions.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -21,31 +22,30 @@ use crate::link::{Address, Arrived};
 use crate::negotiate::Agreed;
 use crate::reply::Reply;
 
-/// Whether the channel goes on.
+/// Whether the channel stays open after an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Goes {
-    /// It does.
     On,
-    /// The client has ended in order.
+    /// The client has disconnected normally.
     Ended,
 }
 
-/// The channel.
+/// The state of an open channel.
 #[derive(Debug)]
 pub(crate) struct Open {
     agreed: Agreed,
-    /// DISCINT.
+    /// The disconnect interval (DISCINT).
     idle: Option<Duration>,
-    /// Who the socket's conversations are when they do not say it themselves.
+    /// The default credentials for conversations that do not send their own.
     uid: Identity,
     conversations: BTreeMap<u32, Conversation>,
     heartbeat: Option<SocketHeartbeat>,
-    /// Runs while there is no conversation.
+    /// The deadline that applies while the socket has no conversations.
     deadline: Option<Instant>,
 }
 
 impl Open {
-    /// The channel with its first conversation.
+    /// Creates the channel with its first conversation.
     pub(crate) fn new(agreed: Agreed, terms: &ChannelTerms, first: u32, deadline: Instant) -> Self {
         let conversation = Conversation::new(first, Identity::default(), deadline);
         let heartbeat = if agreed.is_shared() { SocketHeartbeat::new(agreed.heartbeat_s) } else { None };
@@ -59,7 +59,7 @@ impl Open {
         }
     }
 
-    /// What it was doing, to follow "nothing came" or "unexpected".
+    /// Returns a phrase that describes the state, for use at the end of an error message.
     pub(crate) fn name(&self) -> &'static str {
         let mut conversations = self.conversations.values();
         match (conversations.next(), conversations.next()) {
@@ -69,22 +69,22 @@ impl Open {
         }
     }
 
-    /// The most bytes of a call of a conversation; none if there is no such conversation.
+    /// Returns the maximum size of a call on `conversation`, or `None` if it does not exist.
     pub(crate) fn call_bytes_max(&self, conversation: u32) -> Option<usize> {
         self.conversations.get(&conversation).map(|found| found.call_bytes_max(&self.agreed))
     }
 
-    /// Bytes of calls that wait for their turn.
+    /// Returns the total size of the queued calls, in bytes.
     pub(crate) fn held_bytes(&self) -> usize {
         self.conversations.values().map(Conversation::held_bytes).sum()
     }
 
-    /// Whether nothing is left to be told: an end of the stream is in order.
+    /// Returns `true` if every conversation has disconnected, so that the end of the stream is not an error.
     pub(crate) fn is_over(&self) -> bool {
         self.conversations.values().all(Conversation::is_disconnected)
     }
 
-    /// A segment, or a call whose segments have been joined, has come.
+    /// Processes a control segment or a reassembled call.
     pub(crate) fn handle(
         &mut self,
         arrived: Arrived,
@@ -106,7 +106,8 @@ impl Open {
         .map(|()| Goes::On)
     }
 
-    /// Passes a segment to its conversation. With JMS, a violation ends only that conversation if others use the socket.
+    /// Passes a segment to its conversation. With JMS, a protocol violation ends only that conversation if
+    /// others share the socket.
     fn converse(
         &mut self,
         arrived: Arrived,
@@ -136,7 +137,7 @@ impl Open {
         }
     }
 
-    /// The owner answers a call.
+    /// Handles the caller's reply to a call.
     pub(crate) fn reply(
         &mut self,
         call: CallId,
@@ -144,19 +145,19 @@ impl Open {
         now: Instant,
         shared: &mut Shared,
     ) -> Result<(), ConnectionError> {
-        // It ended before its owner could answer.
+        // The conversation may have ended before the caller replied.
         let Some(conversation) = self.conversations.get_mut(&call.conversation) else { return Ok(()) };
         let mut around = Around { agreed: &self.agreed, now, shared };
         conversation.reply(call, reply, &mut self.uid, &mut around)
     }
 
-    /// Whether the client waits for the answer to a call.
+    /// Returns `true` if the client is waiting for the reply to `call`.
     pub(crate) fn is_awaited(&self, call: CallId) -> bool {
         self.conversations.get(&call.conversation).is_none_or(|found| found.is_awaited(call))
     }
 
-    /// The queue manager stops. Says whether a status should follow: without sharing a client that was just answered
-    /// takes it for the answer.
+    /// Handles a queue manager shutdown. Returns whether a STATUS should follow. It must not on an unshared
+    /// socket whose get was just failed, because the client would mistake it for the reply.
     pub(crate) fn stop(&mut self, shared: &mut Shared) -> bool {
         let mut answered = false;
         for conversation in self.conversations.values_mut() {
@@ -165,7 +166,7 @@ impl Open {
         self.agreed.is_shared() || !answered
     }
 
-    /// When [`Self::handle_timeout`] has something to do.
+    /// Returns the time at which [`Self::handle_timeout`] must be called.
     pub(crate) fn poll_timeout(&self, heard: Instant) -> Option<Instant> {
         let conversations = self.conversations.values().flat_map(|conversation| {
             let (idle_at, beat) = (conversation.idle_at(self.idle), conversation.heartbeat_at(heard));
@@ -177,7 +178,7 @@ impl Open {
         conversations.chain(socket).chain(self.deadline).min()
     }
 
-    /// What is due.
+    /// Handles all expired timers.
     pub(crate) fn handle_timeout(
         &mut self,
         now: Instant,
@@ -192,11 +193,11 @@ impl Open {
         for (id, conversation) in &mut self.conversations {
             if late(conversation.deadline()) {
                 if conversation.is_disconnected() {
-                    // The work is done and was answered: that the client does not hang up is nobody's loss.
+                    // The conversation's work is complete, so it is harmless that the client did not end it.
                     ended.push(*id);
                 } else if is_used {
-                    // The others on the socket are not to suffer. No segment ends a single conversation from here: the
-                    // client hears of it when it asks for something, MQCONN at first.
+                    // Keep the socket open for the other conversations. The server has no segment for ending
+                    // a single conversation, so the client finds out from its next call, which is MQCONN.
                     conversation.give_up(Reason::CONNECTION_BROKEN);
                     given_up.push(*id);
                 } else {
@@ -231,12 +232,13 @@ impl Open {
     }
 
     fn heartbeat(&mut self, arrived: &Arrived, shared: &mut Shared) -> Result<(), ConnectionError> {
-        // Without sharing they belong to an MQGET; the client of a shared socket sends them at any time.
+        // On an unshared socket, heartbeats belong to an MQGET. On a shared socket, the client may send them
+        // at any time.
         let starting = self.conversations.values().all(|conversation| conversation.deadline().is_some());
         if starting && !self.agreed.is_shared() {
             return Err(unexpected(arrived.header.segment_type, self.name()));
         }
-        // Without CONFIRM_REQUEST it is the answer to ours.
+        // A heartbeat without CONFIRM_REQUEST is the response to ours.
         if arrived.header.control_flags_1.contains(ControlFlags1::CONFIRM_REQUEST) {
             let to = if self.agreed.is_shared() { Address::SOCKET } else { Address::PLAIN };
             let whole = ControlFlags1::FIRST | ControlFlags1::LAST;
@@ -245,7 +247,7 @@ impl Open {
         Ok(())
     }
 
-    /// A conversation starts or ends.
+    /// Handles a SOCKET_ACTION, which starts or ends a conversation.
     fn action(
         &mut self,
         arrived: &Arrived,
@@ -268,7 +270,7 @@ impl Open {
                 let deadline = now + shared.config.handshake_timeout;
                 self.conversations.insert(id, Conversation::new(id, self.uid.clone(), deadline));
                 self.deadline = None;
-                // The ids of the question; the numbers behind them are for traces only.
+                // Echo the request's ids. The fields after them are only for tracing.
                 let answer = SocketAction { action: SocketActionType::STARTED, ..action };
                 let mut body = BytesMut::new();
                 answer.encode(&mut Writer::new(&mut body, shared.outbound.coding()));
@@ -285,7 +287,7 @@ impl Open {
                 if !self.conversations.is_empty() {
                     return Ok(Goes::On);
                 }
-                // With the last one the client says that it closes the socket.
+                // When it ends the last conversation, the client may announce that it is closing the socket.
                 if arrived.header.control_flags_1.contains(ControlFlags1::CLOSE_CHANNEL) {
                     return Ok(Goes::Ended);
                 }

@@ -1,4 +1,4 @@
-//! The states of a server connection and what happens in each (the diagram is in the module above).
+//! The states of a server connection and their transitions. The parent module has the diagram.
 
 use std::time::Instant;
 
@@ -15,31 +15,31 @@ use crate::event::{ChannelRequest, ChannelTerms, Event};
 use crate::link::{Address, Arrived, CALL_OVERHEAD_BYTES};
 use crate::negotiate::{self, Agreed};
 
-/// Where a connection stands; each state holds what exists then.
+/// The state of a server connection.
 #[derive(Debug)]
 pub(crate) enum State {
-    /// Nothing has come.
+    /// No segment has been received yet.
     Start,
-    /// The owner looks for the channel.
+    /// The caller is looking up the requested channel.
     Deciding {
         /// The client's first initial data.
         proposal: Box<InitialData>,
     },
-    /// The client is to send its initial data again, with our values.
+    /// Waiting for the client to resend its initial data with the offered values.
     Agreeing {
-        /// Our first answer.
+        /// The server's first response.
         offer: Box<InitialData>,
-        /// What the channel allows.
+        /// The channel's limits and options.
         terms: ChannelTerms,
     },
     /// The channel has started.
     Open(Box<Open>),
-    /// Nothing is read any more, the rest of the output is sent.
+    /// Further input is ignored, and only the remaining output is sent.
     Closed,
 }
 
 impl State {
-    /// What the connection was doing, to follow "nothing came" or "unexpected".
+    /// Returns a phrase that describes the state, for use at the end of an error message.
     pub(crate) fn name(&self) -> &'static str {
         match self {
             Self::Start => "before the first initial data",
@@ -50,7 +50,7 @@ impl State {
         }
     }
 
-    /// The most bytes of a call; none if there is no such conversation.
+    /// Returns the maximum size of a call on `conversation`, or `None` if it does not exist.
     pub(crate) fn call_bytes_max(&self, conversation: u32) -> Option<usize> {
         match self {
             Self::Open(open) => open.call_bytes_max(conversation),
@@ -58,7 +58,7 @@ impl State {
         }
     }
 
-    /// A segment, or a call whose segments have been joined, has come.
+    /// Processes a control segment or a reassembled call, and returns the next state.
     pub(crate) fn handle(
         self,
         arrived: Arrived,
@@ -82,21 +82,21 @@ impl State {
         }
     }
 
-    /// The client has ended in order.
+    /// Closes the connection after the client has disconnected normally.
     pub(crate) fn ended(shared: &mut Shared) -> Self {
         shared.deadline = None;
         shared.events.push_back(Event::Ended.into());
         Self::Closed
     }
 
-    /// The owner accepts the channel.
+    /// Sends the first negotiation response after the caller has accepted the channel.
     pub(crate) fn accepted(proposal: &InitialData, terms: ChannelTerms, shared: &mut Shared) -> Self {
         if let Some(ccsid) = terms.ccsid {
             let coding = Coding { ccsid, ..shared.outbound.coding() };
             shared.outbound.set_coding(coding);
         }
         let offer = negotiate::first_answer(proposal, &shared.config, &terms, shared.jms);
-        // The client changes over with its second initial data.
+        // The client switches to shared segments with its second initial data.
         shared.inbound.share(offer.conv_per_socket != 0);
         let body = negotiate::encode(&offer, shared.outbound.coding());
         shared.outbound.control(Address::PLAIN, SegmentType::INITIAL_DATA, ControlFlags1::ERROR, &body);
@@ -140,7 +140,7 @@ impl State {
         shared.segment_bytes_max = agreed.segment_bytes_max;
         shared.outbound.agree(agreed.segment_bytes_max - terms.exit_space.unwrap_or_default());
         shared.inbound.agree(agreed.segment_bytes_max, CALL_OVERHEAD_BYTES);
-        // From now on the conversation has it.
+        // The first conversation takes over the handshake deadline.
         let deadline = shared.deadline.take().unwrap_or(now + shared.config.handshake_timeout);
         shared.shared = agreed.is_shared();
         let first = arrived.header.conversation_id;
@@ -149,8 +149,8 @@ impl State {
 }
 
 impl Shared {
-    /// Sends a status that ends the channel: CLOSE must be set, else clients do not take it (base 5). On a shared socket
-    /// it concerns the whole of it: told to conversations it is not noticed.
+    /// Sends a STATUS that ends the channel. Clients ignore it unless CLOSE_CHANNEL is set. On a shared
+    /// socket it is addressed to the socket, because clients do not notice one addressed to a conversation.
     pub(crate) fn refuse(&mut self, code: StatusCode) {
         let mut body = BytesMut::new();
         Status::new(code).encode(&mut Writer::new(&mut body, self.outbound.coding()));

@@ -1,5 +1,5 @@
-//! Puts that follow each other and for which the client wants no answer (MQPMO_ASYNC_RESPONSE). They are given to the owner
-//! together, so that it need not go to its queues and back for each.
+//! Batching of consecutive asynchronous puts (MQPMO_ASYNC_RESPONSE). They are passed to the caller together,
+//! which saves a round trip to the queue manager for each put.
 
 use mq_wire::{CompCode, Reason};
 
@@ -7,15 +7,16 @@ use super::form::Form;
 use crate::error::OwnerError;
 use crate::event::CallId;
 
-/// Bytes of the unanswered puts of a conversation that are open together. A longer put is open alone.
+/// The maximum total size, in bytes, of a conversation's asynchronous puts in progress. A larger put is
+/// processed alone.
 pub const UNANSWERED_BYTES_MAX: usize = 256 * 1024;
 
 type Outcome = (CompCode, Reason);
 
-/// Puts that are open together.
+/// A batch of asynchronous puts in progress.
 #[derive(Debug, Default)]
 pub(super) struct Unanswered {
-    /// In the order of their calls, each with its reply once that has come.
+    /// The puts in call order, each with its outcome once it is known.
     puts: Vec<(CallId, Form, Option<Outcome>)>,
     bytes: usize,
     replies: usize,
@@ -31,7 +32,8 @@ impl Unanswered {
         self.bytes += bytes;
     }
 
-    /// Replies come in any order. Says whether it was the last one.
+    /// Records the outcome of a put, and returns `true` if the batch is complete. Replies may arrive in any
+    /// order.
     pub(super) fn reply(&mut self, call: CallId, outcome: Outcome) -> Result<bool, OwnerError> {
         let found = self.puts.binary_search_by_key(&call.number, |(open, ..)| open.number);
         let Ok((.., slot @ None)) = found.map(|at| &mut self.puts[at]) else {
@@ -42,7 +44,7 @@ impl Unanswered {
         Ok(self.replies == self.puts.len())
     }
 
-    /// In the order of the calls: MQSTAT tells of the first that failed.
+    /// Returns the outcomes in call order, because MQSTAT reports the first failure.
     pub(super) fn outcomes(&self) -> impl Iterator<Item = (&Form, Outcome)> {
         self.puts.iter().filter_map(|(_, form, outcome)| Some((form, (*outcome)?)))
     }

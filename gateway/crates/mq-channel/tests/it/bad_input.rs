@@ -1,4 +1,4 @@
-//! Whatever bytes come: an error or silence, never a panic, never much memory.
+//! Arbitrary input is rejected or ignored, and never causes a panic or a large allocation.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -14,7 +14,7 @@ use proptest::prelude::*;
 
 use crate::pair::{Pair, client_config, connect_reply, segment, server_config};
 
-/// A server in each of its states, with the name of it.
+/// Returns a server in each state, with the state's name.
 fn servers() -> Vec<(&'static str, Pair)> {
     let deciding = {
         let mut pair = Pair::new();
@@ -179,7 +179,7 @@ fn a_call_that_is_cut_off_has_the_reason_of_what_is_missing() {
         let mut pair = Pair::connected();
         let outcome = pair.server.handle_bytes(pair.time, &cut);
         if length < md {
-            // Without an API header it is no call.
+            // A segment without a complete API header is not a call.
             let error = outcome.unwrap_err();
             assert!(matches!(error, ConnectionError::Peer(PeerError::Decode { .. })), "{length}: {error}");
             continue;
@@ -211,14 +211,14 @@ fn structures_that_are_none_have_their_reasons() {
             other => panic!("{other:?}"),
         }
     };
-    // Identifier and version of MQMD and MQGMO.
+    // Corrupt the identifier and version of MQMD and MQGMO.
     check(44, Reason::MD_ERROR);
     check(48, Reason::MD_ERROR);
     check(44 + 324, Reason::GMO_ERROR);
     check(48 + 324, Reason::GMO_ERROR);
 }
 
-/// Answers whatever the server asks, so that bytes reach every state.
+/// Feeds bytes to the server and responds to all its events, so that input reaches every state.
 fn feed(server: &mut ServerConnection, now: Instant, bytes: &[u8]) -> Result<(), ConnectionError> {
     let result = server.handle_bytes(now, bytes);
     while let Some(event) = server.poll_event() {
@@ -236,7 +236,7 @@ fn feed(server: &mut ServerConnection, now: Instant, bytes: &[u8]) -> Result<(),
     result
 }
 
-/// A whole conversation of our client, segment by segment.
+/// Returns the segments that the client sends in a complete conversation.
 fn conversation() -> Vec<Vec<u8>> {
     let mut pair = Pair::new();
     let mut sent = Vec::new();
@@ -292,14 +292,14 @@ proptest! {
         let _ = client.handle_bytes(now, &bytes);
     }
 
-    /// One to four bytes of a good conversation are changed, and its segments come in pieces of any size.
+    /// Corrupts one to four bytes of a valid conversation, and delivers it in chunks of arbitrary size.
     #[test]
     fn a_conversation_with_wrong_bytes(
         changes in proptest::collection::vec((any::<proptest::sample::Index>(), any::<u8>()), 1..5),
         piece in 1_usize..5000,
     ) {
         let mut segments = conversation();
-        // Most of it is message data; the structures are what is worth hitting.
+        // Target the structures, not the message data that makes up most of the bytes.
         let places: Vec<(usize, usize)> = segments
             .iter()
             .enumerate()
@@ -318,7 +318,7 @@ proptest! {
         }
     }
 
-    /// The answers of a queue manager with wrong bytes.
+    /// Corrupts one to four bytes of a queue manager's reply.
     #[test]
     fn answers_with_wrong_bytes(
         changes in proptest::collection::vec((any::<proptest::sample::Index>(), any::<u8>()), 1..5),
@@ -354,7 +354,7 @@ proptest! {
 fn a_good_conversation_cut_at_every_place_is_a_broken_connection() {
     let segments = conversation();
     let now = Instant::now();
-    // All but the STATUS at the end, and MQDISC whole: then it is over.
+    // Exclude the final STATUS, because the conversation ends normally once MQDISC is complete.
     let end = segments.iter().map(Vec::len).sum::<usize>() - 28;
     for cut in (0..2500).chain(end - 500..end) {
         let mut server = ServerConnection::new(Arc::new(server_config()), now);

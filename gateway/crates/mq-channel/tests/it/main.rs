@@ -1,4 +1,4 @@
-//! Protocol behaviour of both machines: a pair of them, or one of them and bytes.
+//! Protocol tests for the client and server state machines, run against each other or against raw bytes.
 
 #![allow(
     clippy::unwrap_used,

@@ -1,5 +1,5 @@
-//! Message channels: two ends with a variable called `now`, each end against a partner that was written from the document, and
-//! sequences of anything with cuts.
+//! Message channel tests in simulated time: both ends together, each end against an independently written
+//! peer, and random sequences with disconnects.
 
 mod both;
 mod cuts;

@@ -1,5 +1,5 @@
-//! Every segment of the recorded conversations, with wrong bytes, cut, left out, doubled or exchanged: an error, an answer
-//! or silence, never a panic, and never a machine that waits without a deadline for what will not come.
+//! Replays recorded conversations with each segment corrupted, truncated, omitted, duplicated or swapped. The
+//! server may fail, reply or ignore the input, but must never panic or wait without a deadline.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -17,7 +17,7 @@ const FILES: [&str; 6] = [
     "base-extra.jsonl",
 ];
 
-/// What the client sent in a recording.
+/// Returns the segments that the client sent in a recording.
 fn sent(file: &str) -> Vec<Vec<u8>> {
     let lines = lines(file);
     lines
@@ -31,7 +31,7 @@ fn config(file: &str) -> Arc<ServerConfig> {
     Arc::new(recorded_config(file))
 }
 
-/// Feeds a server until it has enough; every request is answered.
+/// Feeds segments to a server until it fails, and replies to every request.
 fn feed<'a>(config: &Arc<ServerConfig>, segments: impl IntoIterator<Item = &'a [u8]>) {
     let now = Instant::now();
     let mut server = ServerConnection::new(Arc::clone(config), now).with_jms();
@@ -56,7 +56,7 @@ fn feed<'a>(config: &Arc<ServerConfig>, segments: impl IntoIterator<Item = &'a [
             return;
         }
     }
-    // Whatever it waits for, it does not wait for ever.
+    // The end of the stream finishes the connection in every state.
     let _ = server.handle_end_of_stream();
     assert!(server.is_finished() && server.poll_timeout().is_none());
 }
@@ -66,14 +66,14 @@ fn every_byte_of_every_segment_wrong() {
     for file in FILES {
         let (config, segments) = (config(file), sent(file));
         for index in 0..segments.len() {
-            // Headers and structures; behind them is message data.
+            // Corrupt only the headers and structures, not the message data after them.
             let places = segments[index].len().min(260);
             for place in (0..places).step_by(if places > 120 { 5 } else { 2 }) {
                 for value in [0x00, 0xFF, segments[index][place] ^ 0x01] {
                     let mut wrong = segments[index].clone();
                     wrong[place] = value;
                     let (before, after) = (&segments[..index], segments.get(index + 1));
-                    // The start, what is wrong, and what follows it.
+                    // Send the handshake, the preceding segment, the corrupted segment and the next one.
                     let start = before.iter().take(5).chain(before.iter().skip(5).rev().take(1));
                     feed(&config, start.map(|b| &b[..]).chain([&wrong[..]]).chain(after.map(|b| &b[..])));
                 }

@@ -1,4 +1,4 @@
-//! Two machines joined by byte pipes, and a variable called `time`.
+//! A test fixture that connects a client and a server state machine in memory, with simulated time.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -25,18 +25,18 @@ pub(crate) fn client_config() -> ClientConfig {
     }
 }
 
-/// A segment header that came by, and the length of the segment.
+/// The header and length of a transferred segment.
 pub(crate) type Seen = (SegmentHeader, usize);
 
 pub(crate) struct Pair {
     pub(crate) time: Instant,
     pub(crate) client: ClientConnection,
     pub(crate) server: ServerConnection,
-    /// Bytes that are handed over at once; 0 is all there are.
+    /// The number of bytes delivered at a time, or 0 for no limit.
     pub(crate) chop: usize,
-    /// Segments that went to the server.
+    /// The segments sent to the server.
     pub(crate) up: Vec<Seen>,
-    /// Segments that went to the client.
+    /// The segments sent to the client.
     pub(crate) down: Vec<Seen>,
 }
 
@@ -57,12 +57,12 @@ impl Pair {
         }
     }
 
-    /// A pair that is connected.
+    /// Creates a pair that has completed MQCONN.
     pub(crate) fn connected() -> Self {
         Self::new().connect(ChannelTerms::default())
     }
 
-    /// Goes through the start of the channel and MQCONN.
+    /// Runs the channel handshake and MQCONN.
     pub(crate) fn connect(mut self, terms: ChannelTerms) -> Self {
         self.drive();
         let Some(Event::ChannelRequested(_)) = self.server.poll_event() else {
@@ -78,7 +78,7 @@ impl Pair {
         self
     }
 
-    /// Moves bytes until none are left. Neither machine finds anything wrong.
+    /// Transfers bytes until neither end has output. Panics if either end fails.
     pub(crate) fn drive(&mut self) {
         self.try_drive().unwrap();
     }
@@ -101,7 +101,7 @@ impl Pair {
         }
     }
 
-    /// The call that the server has just got, and nothing else.
+    /// Returns the server's next event, which must be a call.
     pub(crate) fn called(&mut self) -> (CallId, Request) {
         match self.server.poll_event() {
             Some(Event::Call { conversation: 0, call, request }) => (call, request),
@@ -113,7 +113,8 @@ impl Pair {
         self.server.reply(self.time, call, reply).unwrap();
     }
 
-    /// One call and its reply: what the server was asked, and what the client was told.
+    /// Makes a call and replies to it. Returns the request that the server received and the reply that the
+    /// client received.
     pub(crate) fn round(&mut self, request: Request, reply: Reply) -> (Request, Reply) {
         let sent = self.client.call(self.time, request).unwrap();
         self.drive();
@@ -143,7 +144,7 @@ pub(crate) fn connect_reply() -> Reply {
     }
 }
 
-/// The segments of a piece of a stream that holds whole ones.
+/// Parses a byte stream that consists of complete segments.
 pub(crate) fn segments(mut bytes: &[u8]) -> Vec<Seen> {
     let mut seen = Vec::new();
     while !bytes.is_empty() {
@@ -154,12 +155,12 @@ pub(crate) fn segments(mut bytes: &[u8]) -> Vec<Seen> {
     seen
 }
 
-/// A segment as a client of ours would write it.
+/// Encodes a segment as this crate's client would.
 pub(crate) fn segment(segment_type: SegmentType, flags: u8, body: &Body) -> Vec<u8> {
     segment_with(SegmentHeader::new(SegmentKind::Tsh, segment_type), flags, body)
 }
 
-/// A segment with another header.
+/// Encodes a segment with a custom header.
 pub(crate) fn segment_with(header: SegmentHeader, flags: u8, body: &Body) -> Vec<u8> {
     let header = SegmentHeader { control_flags_1: ControlFlags1::from_bits_retain(flags), ..header };
     let mut bytes = BytesMut::new();

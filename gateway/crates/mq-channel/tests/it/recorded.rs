@@ -1,5 +1,5 @@
-//! What IBM MQ classes for Java sent, replayed into the server machine: the events are what the client meant, the
-//! answers have the form of those that it accepted.
+//! Replays recordings of IBM MQ classes for Java against the server. The events must match the client's
+//! calls, and the replies must have the same format as those that the client accepted.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -35,14 +35,15 @@ pub(crate) fn lines(file: &str) -> Vec<Line> {
         .collect()
 }
 
-/// Whole segments only: those above 3000 bytes are left out of the recordings, so the others of their calls are cut.
+/// Returns `true` unless the segment is part of a split call. The recordings omit segments above 3000 bytes,
+/// so split calls are incomplete.
 pub(crate) fn is_whole(bytes: &[u8]) -> bool {
     let (header, _) = SegmentHeader::peek(bytes, 40_000).unwrap().unwrap();
     !header.segment_type.is_call()
         || header.control_flags_1.contains(ControlFlags1::FIRST | ControlFlags1::LAST)
 }
 
-/// A short word for each event, and an answer to it.
+/// Returns a short description of a request, and a reply to it.
 pub(crate) fn say(request: &Request) -> (String, Reply) {
     let (cc, reason) = (CompCode::OK, Reason::NONE);
     match request {
@@ -94,7 +95,7 @@ pub(crate) fn say(request: &Request) -> (String, Reply) {
     }
 }
 
-/// The queue manager with which a recording was made: its level and coding are those of its answers.
+/// Returns a configuration with the FAP level and coding of the queue manager in a recording.
 pub(crate) fn recorded_config(file: &str) -> ServerConfig {
     let lines = lines(file);
     let answer = lines.iter().find(|line| !line.from_client).unwrap();
@@ -103,13 +104,14 @@ pub(crate) fn recorded_config(file: &str) -> ServerConfig {
     ServerConfig { fap_level_max: answer.bytes[32], coding, ..server_config() }
 }
 
-/// Feeds the client's side of a recording; gives the events as words, and the answer to each line.
+/// Replays the client's side of a recording. Returns descriptions of the events, and the server's replies by
+/// line number.
 fn replay(file: &str) -> (Vec<String>, Vec<(u64, Vec<u8>)>) {
     let now = Instant::now();
     let mut server = ServerConnection::new(Arc::new(recorded_config(file)), now);
     let (mut words, mut answers) = (Vec::new(), Vec::new());
     for line in lines(file).iter().filter(|line| line.from_client && is_whole(&line.bytes)) {
-        // In pieces, as a socket might.
+        // Deliver the segment in chunks, as a socket might.
         for piece in line.bytes.chunks(100) {
             server.handle_bytes(now, piece).unwrap_or_else(|error| panic!("line {}: {error}", line.n));
         }
@@ -156,7 +158,7 @@ fn the_events_are_what_the_client_meant() {
         "inquire [32, 31] 2 0",
         "close",
         "open  20",
-        // SPI QUERY is answered by the machine, SPI OPEN is an open.
+        // SPI QUERY is handled internally, and SPI OPEN appears as an ordinary open.
         "open DEV.QUEUE.1 2079",
         policy,
     ];
@@ -173,7 +175,7 @@ fn on_a_shared_socket_the_client_means_the_same() {
         assert_eq!(words[..2], ["channel DEV.APP.SVRCONN MQJB09040100", "connect QM1 base.Ping app "]);
         let end = ["commit", "back", "disconnect", "1 ended", "ended"];
         assert_eq!(words[words.len() - end.len()..], end, "{file}");
-        // The same program: what it opens, puts and gets is the same too.
+        // The recordings are of the same program, so its calls are the same too.
         let calls = |words: &[String], verb: &str| {
             words.iter().filter(|word| word.starts_with(verb)).cloned().collect::<Vec<_>>()
         };
@@ -195,7 +197,7 @@ fn compare_answers(file: &str) {
     let (_, answers) = replay(file);
     let mut compared = 0;
     for (n, answer) in answers {
-        // The accepted answer is the line after the request.
+        // The reply that the client accepted is on the line after the request.
         let Some(accepted) = recorded.iter().find(|line| line.n == n + 1 && !line.from_client) else {
             continue;
         };
@@ -210,7 +212,8 @@ fn compare_answers(file: &str) {
         };
         assert_eq!(place(&ours), place(&theirs), "{file} line {n}");
         assert_eq!(ours.control_flags_1, theirs.control_flags_1, "{file} line {n}");
-        // A get without message was answered by its header here; the probe had messages, or sent everything.
+        // MQGET replies differ in length. Here they are header-only failures, but the recorded server
+        // returned messages or full bodies.
         if theirs.segment_type != SegmentType::MQGET_REPLY {
             assert_eq!(our_length, length, "{file} line {n}: {}", theirs.segment_type);
         }

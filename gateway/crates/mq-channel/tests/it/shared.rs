@@ -1,4 +1,4 @@
-//! A shared socket: conversations that come and go and do not hold each other up, heartbeats, puts without answers.
+//! Tests of a shared socket: independent conversations, heartbeats and asynchronous puts.
 
 mod consumers;
 mod late;
@@ -20,24 +20,24 @@ use mq_wire::{
 
 use crate::pair::{connect_reply, segment_with, server_config};
 
-/// A client of several conversations, by hand.
+/// A server, driven by a hand-written client with several conversations.
 struct Socket {
     time: Instant,
     server: ServerConnection,
 }
 
-/// What the server sent: header and body.
+/// The header and body of a segment from the server.
 type Sent = (SegmentHeader, Body);
 
 impl Socket {
-    /// Connected in conversation 1.
+    /// Creates a socket on which conversation 1 is connected.
     fn connected(terms: ChannelTerms) -> Self {
         let mut socket = Self::identifying(terms);
         socket.connect(1);
         socket
     }
 
-    /// Agreed, and nothing more.
+    /// Creates a socket that has completed negotiation, but not MQCONN.
     fn identifying(terms: ChannelTerms) -> Self {
         let time = Instant::now();
         let mut socket = Self { time, server: ServerConnection::new(Arc::new(server_config()), time) };
@@ -95,7 +95,7 @@ impl Socket {
         self.try_call(conversation, segment_type, call).unwrap();
     }
 
-    /// What the owner is asked, of which conversation.
+    /// Returns the server's next event, which must be a call, with its conversation.
     fn asked(&mut self) -> (u32, CallId, Request) {
         match self.server.poll_event() {
             Some(Event::Call { conversation, call, request }) => (conversation, call, request),
@@ -107,7 +107,7 @@ impl Socket {
         self.server.reply(self.time, call, reply).unwrap();
     }
 
-    /// The next thing that was sent.
+    /// Returns the next segment that the server sent.
     fn sent(&mut self) -> Sent {
         let bytes = self.server.poll_output().expect("nothing was sent");
         let (header, length) = SegmentHeader::peek(&bytes, 1 << 20).unwrap().unwrap();
@@ -115,7 +115,7 @@ impl Socket {
         (header, Body::decode(&header, &bytes.slice(header.length()..), 14).unwrap())
     }
 
-    /// The next thing that was sent is the answer to a call of this conversation.
+    /// Returns the next segment, which must be a reply on `conversation`.
     fn answer(&mut self, conversation: u32) -> (SegmentType, CompCode, Reason, Call) {
         let (header, body) = self.sent();
         assert_eq!((header.kind, header.conversation_id), (SegmentKind::Tshm, conversation));
@@ -143,7 +143,7 @@ impl Socket {
         self.send(&segment_with(header, flags, &Body::SocketAction(body)))
     }
 
-    /// MQCONN, answered.
+    /// Sends MQCONN and replies to it.
     fn connect(&mut self, conversation: u32) {
         self.call(conversation, SegmentType::MQCONN, Call::Connect(Box::<ConnectBody>::default()));
         let (asked, call, request) = self.asked();
@@ -161,7 +161,7 @@ impl Socket {
         assert_eq!((answer.conversation_id, answer.action), (conversation, SocketActionType::STARTED));
     }
 
-    /// MQCMIT and its answer.
+    /// Sends MQCMIT and replies to it.
     fn commit(&mut self, conversation: u32) {
         self.call(conversation, SegmentType::MQCMIT, Call::Empty);
         let (asked, call, request) = self.asked();
@@ -170,7 +170,7 @@ impl Socket {
         assert_eq!(self.answer(conversation).0, SegmentType::MQCMIT_REPLY);
     }
 
-    /// A get that waits; it is not answered.
+    /// Starts a waiting get and leaves it pending.
     fn waiting_get(&mut self, conversation: u32) -> CallId {
         let gmo = Mqgmo { options: GetOptions::WAIT, wait_interval: -1, ..Mqgmo::default() };
         let body = GetBody { md: Mqmd::default(), gmo, buffer_length: 100 };
@@ -215,7 +215,7 @@ fn a_get_that_waits_holds_up_its_own_conversation_only() {
     assert_eq!(socket.answer(5).2, Reason::NO_MSG_AVAILABLE);
     socket.reply(waits, Reply::failed(Reason::GET_INHIBITED));
     assert_eq!(socket.answer(1).2, Reason::GET_INHIBITED);
-    // Its own is held to the protocol: there is one call at a time.
+    // A conversation still allows only one call at a time.
     socket.waiting_get(1);
     let error = socket.try_call(1, SegmentType::MQCMIT, Call::Empty).unwrap_err();
     let (segment, state) = (SegmentType::MQCMIT, "while a call is in progress");
@@ -273,7 +273,7 @@ fn conversations_end_one_by_one() {
     assert!(socket.is_silent(), "there is no answer");
     socket.reply(waits, Reply::failed(Reason::NO_MSG_AVAILABLE));
     assert!(socket.is_silent(), "nobody waits for it any more");
-    // Its number is free again.
+    // The conversation id can be reused.
     socket.start(3);
     socket.connect(3);
     assert!(socket.server.reply(socket.time, waits, Reply::DONE).is_err(), "that call is not of this one");
@@ -293,7 +293,7 @@ fn the_last_one_says_that_it_closes_the_socket() {
     assert_eq!(socket.server.poll_event(), Some(Event::Ended));
     assert!(socket.server.is_finished());
 
-    // One that does not say so has some time for another conversation.
+    // A client that does not announce the close has some time to start another conversation.
     let mut socket = Socket::connected(ChannelTerms::default());
     socket.action(1, SocketActionType::END).unwrap();
     assert_eq!(socket.server.poll_event(), Some(Event::ConversationEnded { conversation: 1 }));
@@ -353,23 +353,23 @@ fn heartbeats_concern_the_socket_as_a_whole() {
     let (answer, _) = socket.sent();
     assert_eq!((answer.kind, answer.segment_type), (SegmentKind::Tshc, SegmentType::HEARTBEAT));
     assert_eq!(answer.control_flags_1.bits(), 0x30);
-    // Without a conversation it has the same right to know.
+    // A socket without conversations also gets heartbeat responses.
     let mut alone = Socket::connected(ChannelTerms { heartbeat_s: 20, ..ChannelTerms::default() });
     alone.action(1, SocketActionType::END).unwrap();
     alone.send(&segment_with(header, 0x31, &Body::Status(None))).unwrap();
     assert_eq!(alone.sent().0.segment_type, SegmentType::HEARTBEAT);
-    // The client's comes after 20 seconds of silence, the server's some time after that.
+    // The client's heartbeat is due after 20 seconds of silence, and the server's 5 seconds later.
     assert_eq!(socket.server.poll_timeout(), Some(socket.time + Duration::from_secs(25)));
     socket.pass(25);
     socket.server.handle_timeout(socket.time).unwrap();
     let (asked, _) = socket.sent();
     assert_eq!((asked.kind, asked.control_flags_1.bits()), (SegmentKind::Tshc, 0x01));
-    // An answer, and all is well.
+    // A response resets the timer.
     socket.pass(1);
     socket.send(&segment_with(header, 0x30, &Body::Status(None))).unwrap();
     assert!(socket.is_silent(), "an answer is not answered");
     assert_eq!(socket.server.poll_timeout(), Some(socket.time + Duration::from_secs(25)));
-    // None, and the client is dead.
+    // Without a response, the connection times out.
     socket.pass(25);
     socket.server.handle_timeout(socket.time).unwrap();
     assert_eq!(socket.server.poll_timeout(), Some(socket.time + Duration::from_secs(20)));
@@ -389,7 +389,7 @@ fn idle_conversations_are_ended_by_the_disconnect_interval() {
     let mut socket = Socket::connected(terms);
     socket.start(3);
     socket.connect(3);
-    // One that waits is not idle.
+    // A conversation with a waiting get is not idle.
     let waits = socket.waiting_get(3);
     socket.pass(10);
     socket.server.handle_timeout(socket.time).unwrap();
@@ -466,7 +466,7 @@ fn puts_without_answers_are_counted() {
     socket.reply(call, Reply::failed(Reason::UNKNOWN_OBJECT_NAME));
     assert!(socket.is_silent());
 
-    // Once they are told, it begins anew.
+    // MQSTAT resets the counts after reporting them.
     for (cc, reason, counts) in
         [(CompCode::FAILED, Reason::Q_FULL, (1, 1, 3)), (CompCode::OK, Reason::NONE, (0, 0, 0))]
     {
@@ -548,7 +548,7 @@ fn a_unit_of_work_with_a_put_that_failed_cannot_be_committed() {
     assert_eq!((answered, cc, reason), (SegmentType::MQCMIT_REPLY, CompCode::WARNING, Reason::BACKED_OUT));
     socket.commit(1);
 
-    // Backed out by the program, all is well.
+    // An explicit backout succeeds and clears the failure.
     failing_put(&mut socket);
     socket.call(1, SegmentType::MQBACK, Call::Empty);
     let (_, call, request) = socket.asked();
@@ -557,7 +557,7 @@ fn a_unit_of_work_with_a_put_that_failed_cannot_be_committed() {
     assert_eq!(socket.answer(1).2, Reason::NONE);
     socket.commit(1);
 
-    // MQDISC would commit.
+    // MQDISC would commit, so a backout precedes it.
     failing_put(&mut socket);
     socket.call(1, SegmentType::MQDISC, Call::Empty);
     for expected in [Request::Back, Request::Disconnect] {
@@ -570,7 +570,7 @@ fn a_unit_of_work_with_a_put_that_failed_cannot_be_committed() {
     assert_eq!((answered, cc, reason), (SegmentType::MQDISC_REPLY, CompCode::WARNING, Reason::BACKED_OUT));
     assert!(socket.server.is_ended());
 
-    // Outside of a unit of work it is MQSTAT's alone.
+    // A failure outside a unit of work is reported only by MQSTAT.
     let mut socket = Socket::connected(ChannelTerms::default());
     socket.call(1, SegmentType::MQPUT, async_put(PutOptions::NO_SYNCPOINT, 3));
     let (_, call, _) = socket.asked();
@@ -668,7 +668,7 @@ fn a_queue_manager_that_stops_tells_the_gets_that_wait() {
     socket.call(3, SegmentType::MQCMIT, Call::Empty);
     socket.server.terminate();
     assert_eq!(socket.answer(1).2, Reason::Q_MGR_STOPPING);
-    // Of the commit nobody knows: its client finds the connection broken.
+    // The commit's outcome is unknown, so it gets no reply and the client sees a broken connection.
     let (status, body) = socket.sent();
     assert_eq!((status.kind, status.segment_type), (SegmentKind::Tshc, SegmentType::STATUS));
     assert!(matches!(body, Body::Status(Some(_))));

@@ -1,4 +1,4 @@
-//! Calls and replies longer than a segment.
+//! Tests of calls and replies that are longer than a segment.
 
 use bytes::Bytes;
 use mq_channel::{ChannelTerms, ClientEvent, ConnectionError, OwnerError, PeerError, Reply, Request};
@@ -18,7 +18,8 @@ fn put_reply() -> Reply {
     Reply::Put { cc: CompCode::OK, reason: Reason::NONE, md: Mqmd::default(), pmo: Mqpmo::default() }
 }
 
-/// FIRST on the first, LAST on the last, all but the last of the agreed length exactly.
+/// Asserts that FIRST and LAST mark the first and last segments, and that every segment except the last has
+/// exactly the negotiated size.
 fn assert_split(seen: &[Seen], segment_type: SegmentType, segment_bytes: usize) {
     let call: Vec<_> = seen.iter().filter(|(header, _)| header.segment_type == segment_type).collect();
     for (index, (header, length)) in call.iter().enumerate() {
@@ -33,7 +34,8 @@ fn assert_split(seen: &[Seen], segment_type: SegmentType, segment_bytes: usize) 
 
 #[test]
 fn messages_of_every_length_around_the_segment() {
-    // Structures before the data: 16 + 324 + 128 + 4 and 16 + 324 + 72 + 4.
+    // The structures before the data take 16 + 324 + 128 + 4 bytes in a put, and 16 + 324 + 72 + 4 in a get
+    // reply.
     for segment_bytes in [2048_u32, 4096, 32_748] {
         let room = segment_bytes as usize - 28;
         for length in
@@ -104,7 +106,7 @@ fn a_partly_received_put_announces_its_length_and_can_be_refused() {
 fn a_message_longer_than_the_channel_is_refused_by_the_server_too() {
     for length in [1001, 9000, 1_000_000] {
         let mut pair = Pair::connected();
-        // Another client, which has not agreed to the 1000 bytes, takes over the connection.
+        // Send from a client that has not negotiated the 1000-byte limit to a server that has.
         let terms = ChannelTerms { max_msg_length: 1000, heartbeat_s: 0, ..ChannelTerms::default() };
         let mut small = Pair::new().connect(terms);
         let mut refused = |request: Request| {

@@ -1,4 +1,4 @@
-//! How channels start, how clients say who they are, how both are refused, and how connections end.
+//! Tests of channel negotiation, authentication, refusal and disconnection.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -181,7 +181,7 @@ fn a_get_that_waits_when_the_queue_manager_ends_is_told() {
     assert!(pair.server.is_finished());
 }
 
-/// The server's answers to one hand-made proposal after the other, on a channel without sharing.
+/// Sends hand-built proposals to a server on an unshared channel, and returns its responses.
 fn negotiate(proposals: &[InitialData]) -> Result<Vec<InitialData>, ConnectionError> {
     negotiate_on(ChannelTerms { conversations: 0, ..ChannelTerms::default() }, proposals)
 }
@@ -212,7 +212,7 @@ fn negotiate_on(terms: ChannelTerms, proposals: &[InitialData]) -> Result<Vec<In
     Ok(answers)
 }
 
-/// What IBM's client proposes.
+/// Returns the first proposal of IBM's Java client.
 fn java() -> InitialData {
     InitialData {
         fap_level: 17,
@@ -259,7 +259,7 @@ fn sharing_is_agreed_with_all_that_belongs_to_it() {
         (0x40, 0x11),
         "no distribution lists, no XA"
     );
-    // The client's own algorithms, and random bytes of ours.
+    // The response has the client's algorithms and the server's random bytes.
     assert_eq!((first.password_algorithms, first.random), (algorithms, [0; 12]));
     let again = |change: fn(&mut InitialData)| {
         let mut second = first.clone();
@@ -268,13 +268,13 @@ fn sharing_is_agreed_with_all_that_belongs_to_it() {
     };
     let answer = again(|_| {}).unwrap();
     assert_eq!((answer.fap_level, answer.conv_per_socket, answer.err_flags_1.bits()), (14, 3, 0));
-    // A client may still take less, even no sharing at all.
+    // A client may still choose lower values, or no sharing at all.
     let alone = again(|id| (id.conv_per_socket, id.fap_level) = (0, 12)).unwrap();
     assert_eq!((alone.conv_per_socket, alone.cap_flags_3.bits()), (0, 0));
     assert_eq!(again(|id| id.conv_per_socket = 1).unwrap().conv_per_socket, 1);
     assert!(again(|id| id.conv_per_socket = 4).is_err());
     assert!(again(|id| id.fap_level = 15).is_err());
-    // With these it would read by REQUEST_MSGS.
+    // These values would make the client use REQUEST_MSGS.
     assert!(again(|id| id.fap_level = 12).is_err());
     assert!(again(|id| id.cap_flags_3 = CapFlags3::GEN_CONNTAG_CAP).is_err());
 }
@@ -319,7 +319,8 @@ fn a_sender_channel_is_told_that_the_type_is_wrong() {
     assert_eq!(negotiate(&[sender]), Err(ConnectionError::Peer(PeerError::NotAClient)));
 }
 
-/// A queue manager by hand: its answer to the proposal, then what the client sends next.
+/// Simulates a queue manager's response to the proposal. Returns the type and length of each segment that the
+/// client sends next.
 fn old_queue_manager(change: fn(&mut InitialData), flags: u8) -> Vec<(SegmentType, usize)> {
     let mut pair = Pair::new();
     let bytes = pair.client.poll_output().unwrap();
@@ -341,14 +342,14 @@ fn old_queue_manager(change: fn(&mut InitialData), flags: u8) -> Vec<(SegmentTyp
 #[test]
 fn the_client_goes_down_to_the_level_of_the_queue_manager() {
     let (id, uid, conn) = (SegmentType::INITIAL_DATA, SegmentType::USERID, SegmentType::MQCONN);
-    // Recorded lengths: initial data 128, 160, 208; MQCONN 260 and 332.
+    // The recorded lengths are 128, 160 and 208 for initial data, and 260 and 332 for MQCONN.
     let sent = old_queue_manager(|id| id.fap_level = 8, 0x02);
     assert_eq!(sent, [(id, 28 + 128), (uid, 28 + 132), (conn, 28 + 16 + 260)]);
     let sent = old_queue_manager(|id| id.fap_level = 9, 0x02);
     assert_eq!(sent, [(id, 28 + 160), (uid, 28 + 132), (conn, 28 + 16 + 260)]);
     let sent = old_queue_manager(|id| id.max_msg_size = 4_194_304, 0x02);
     assert_eq!(sent, [(id, 28 + 208), (uid, 28 + 132), (conn, 28 + 16 + 332)]);
-    // Consent at once: the proposal stands.
+    // If the first proposal is accepted, the client does not resend it.
     let sent = old_queue_manager(|_| {}, 0x00);
     assert_eq!(sent, [(uid, 28 + 132), (conn, 28 + 16 + 332)]);
 }

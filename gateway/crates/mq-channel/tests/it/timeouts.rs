@@ -1,4 +1,4 @@
-//! Half-open handshakes, stalled calls, heartbeats, silent peers.
+//! Tests of incomplete handshakes, stalled calls, heartbeats and silent peers.
 
 use bytes::Bytes;
 use mq_channel::{ChannelTerms, ClientEvent, ConnectionError, Event, Reply, Request};
@@ -113,7 +113,8 @@ fn heartbeats_flow_inside_a_waiting_get_and_nowhere_else() {
         let (answer, _) = pair.up.last().unwrap();
         assert_eq!((answer.segment_type, answer.control_flags_1.bits()), (SegmentType::HEARTBEAT, 0x30));
         assert_eq!(pair.server.poll_event(), None, "the answer is swallowed");
-        // Whatever came at the moment of sending is not yet an answer; a little later it is.
+        // Data received at the same instant as the heartbeat does not count as a response, so advance the
+        // time slightly.
         pair.server.handle_bytes(pair.time + std::time::Duration::from_millis(1), &[]).unwrap();
     }
     pair.reply(call, Reply::failed(Reason::NO_MSG_AVAILABLE));

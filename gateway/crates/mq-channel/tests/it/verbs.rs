@@ -1,4 +1,4 @@
-//! Every verb through both machines: the server is asked what the client said, the client told what the server said.
+//! Sends every MQI verb through the client and server, and checks that requests and replies arrive unchanged.
 
 use bytes::Bytes;
 use mq_channel::{
@@ -28,7 +28,7 @@ fn open_and_close() {
         if version >= 3 {
             resolved.resolved_q_name = "DEV.QUEUE.1".parse().unwrap();
         }
-        // The reply comes in the version of the request, whatever the queue manager gives.
+        // The reply uses the request's version, regardless of the version that the queue manager supplies.
         let given = Box::new(Mqod { version: 4, ..resolved.clone() });
         let defaults = OpenDefaults { persistence: Persistence::PERSISTENT, ..OpenDefaults::default() };
         let reply = Reply::Open { cc: OK.0, reason: OK.1, handle: 4, od: given, defaults };
@@ -48,11 +48,11 @@ fn a_failed_open_carries_the_whole_body() {
     let request = Request::Open { od: Box::new(od()), options: OpenOptions::BROWSE };
     let (_, told) = pair.round(request, Reply::failed(Reason::UNKNOWN_OBJECT_NAME));
     assert_eq!(told, Reply::failed(Reason::UNKNOWN_OBJECT_NAME));
-    // Header, API header, MQOD version 1, options, FOPA.
+    // The segment header, API header, MQOD version 1, options and FOPA.
     assert_eq!(pair.down.last().unwrap().1, 28 + 16 + 168 + 4 + 28);
 }
 
-/// SPI OPEN as JMS (88 bytes of LPOO) and base Java (32) send it, and its answers.
+/// Covers SPI OPEN as sent by JMS (an 88-byte LPOO) and by base Java (32 bytes).
 #[test]
 fn spi_open_is_an_open_and_answered_in_its_form() {
     for length in [Lpoo::LEAST, Lpoo::WHOLE] {
@@ -90,7 +90,7 @@ fn spi_open_is_an_open_and_answered_in_its_form() {
             let (segment, _) = SegmentHeader::peek(&bytes, 40_000).unwrap().unwrap();
             let Body::Call(api, Call::Spi(body)) = Body::decode(&segment, &bytes.slice(28..), 12).unwrap()
             else {
-                // A failure may be read as bytes; here it is whole.
+                // A failure may decode as opaque bytes, but this one has a complete body.
                 panic!("not an SPI reply");
             };
             assert_eq!(api.reason, if fails { Reason::UNKNOWN_OBJECT_NAME } else { Reason::NONE });
@@ -200,7 +200,7 @@ fn single_characters_are_converted_too() {
     let (cc, reason, data) = (OK.0, OK.1, Bytes::new());
     pair.reply(call, Reply::Get { cc, reason, md, gmo, total_length: 0, data });
     let bytes = pair.server.poll_output().unwrap();
-    // Behind header, API header, MQMD and the first version of MQGMO with MatchOptions.
+    // The offset after the segment header, API header, MQMD, MQGMO version 1 and MatchOptions.
     let at = 28 + 16 + 324 + 72 + 4;
     assert_eq!(bytes[at..at + 3], [0xC7, 0xD3, 0xC1]);
 

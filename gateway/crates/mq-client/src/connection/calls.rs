@@ -1,4 +1,5 @@
-//! One method for each verb. What cannot be carried as it is meant is refused before anything is sent.
+//! One method for each MQI verb. A call that cannot be transmitted faithfully is rejected before anything is
+//! sent.
 
 use std::time::Duration;
 
@@ -21,8 +22,8 @@ const STAT_ASYNC_ERROR: u32 = 0;
 /// MQRC_OUTCOME_PENDING.
 const OUTCOME_PENDING: Reason = Reason(2124);
 
-/// The buffer that a get of unknown length begins with, as IBM's client does: most messages fit, and no
-/// queue manager is asked to hold the longest message ready.
+/// The initial buffer size for a get of unknown length, as in IBM's client. Typical messages fit, and the
+/// queue manager need not allocate a buffer for the maximum length.
 const FIRST_BUFFER_BYTES: u32 = 4096;
 
 impl Connection {
@@ -37,15 +38,17 @@ impl Connection {
         }
     }
 
-    /// Closes a handle (MQCLOSE). A warning reports what was left unfinished, and the handle is closed regardless.
+    /// Closes a handle (MQCLOSE). A warning reports an incomplete group or message, but the handle is closed
+    /// regardless.
     pub async fn close(&mut self, handle: i32, options: CloseOptions) -> Result<Reason, ClientError> {
         self.call(Request::Close { handle, options }).await.map(|reply| reply.outcome().1)
     }
 
     /// Puts a message (MQPUT). The message is put even if there is a warning.
     ///
-    /// With `PutOptions::ASYNC_RESPONSE`, if the queue manager has agreed to it, the call does not wait for a response: see
-    /// [`Put::answered`]. Without that option it always waits, regardless of the queue's DEFPRESP.
+    /// With `PutOptions::ASYNC_RESPONSE`, if the queue manager has agreed to it, the call does not wait for a
+    /// response: see [`Put::answered`]. Without that option it always waits, regardless of the queue's
+    /// DEFPRESP.
     pub async fn put(&mut self, handle: i32, md: Mqmd, pmo: Mqpmo, data: Bytes) -> Result<Put, ClientError> {
         self.put_any(None, handle, md, pmo, data).await
     }
@@ -56,10 +59,12 @@ impl Connection {
         self.put_any(Some(Box::new(od)), 0, md, pmo, data).await
     }
 
-    /// Gets a message (MQGET). Returns `None` if no matching message is available within the wait (2033). `gmo` sets the wait
-    /// with `GetOptions::WAIT` and `wait_interval`, and the call waits at least that long for the response.
+    /// Gets a message (MQGET). Returns `None` if no matching message is available within the wait (2033).
+    /// `gmo` sets the wait with `GetOptions::WAIT` and `wait_interval`, and the call waits at least that long
+    /// for the response.
     ///
-    /// A message longer than `buffer_length` is an error and stays on its queue, unless `gmo` has `ACCEPT_TRUNCATED_MSG`.
+    /// A message longer than `buffer_length` is an error and stays on its queue, unless `gmo` has
+    /// `ACCEPT_TRUNCATED_MSG`.
     pub async fn get(
         &mut self,
         handle: i32,
@@ -73,11 +78,12 @@ impl Connection {
         self.got(reply)
     }
 
-    /// Sends `count` identical gets in one write, then reads their outcomes in order. `gmo` must not wait. A message may follow
-    /// an empty outcome. The outer error means that the connection broke.
+    /// Sends `count` identical gets in one write, then reads their results in order. `gmo` must not wait. A
+    /// get that finds no message may be followed by one that does. The outer error means that the connection
+    /// broke.
     ///
-    /// IBM does not document several open calls on a conversation, so a queue manager may close the channel. Keep `count` small
-    /// enough for the requests, about 600 bytes each, to fit the socket buffers.
+    /// IBM does not document concurrent calls on one conversation, so a queue manager may close the channel.
+    /// Keep `count` small enough for the requests, about 600 bytes each, to fit the socket buffers.
     pub async fn get_pipelined(
         &mut self,
         handle: i32,
@@ -92,15 +98,15 @@ impl Connection {
         Ok(replies.into_iter().map(|reply| self.got(reply)).collect())
     }
 
-    /// Gets a message of any length. Starts with a small buffer and retries with a larger one after 2080. The total wait does
-    /// not exceed that of `gmo`. If another application takes the message between attempts, the next one is returned. A browse
-    /// that fails with 2080 does not move the cursor.
+    /// Gets a message of any length. Starts with a small buffer and retries with a larger one after 2080. The
+    /// total wait does not exceed that of `gmo`. If another application takes the message between attempts,
+    /// the next one is returned. A browse that fails with 2080 does not move the cursor.
     pub async fn get_whole(&mut self, handle: i32, md: Mqmd, gmo: Mqgmo) -> Result<Option<Got>, ClientError> {
         self.get_growing(handle, md, gmo, FIRST_BUFFER_BYTES).await
     }
 
-    /// Like [`get_whole`](Self::get_whole), but starts with `buffer_length`. A caller that knows the usual length of its
-    /// messages saves the round trip of the retry.
+    /// Like [`get_whole`](Self::get_whole), but starts with `buffer_length`. A caller that knows the usual
+    /// length of its messages saves the round trip of the retry.
     pub async fn get_growing(
         &mut self,
         handle: i32,
@@ -132,7 +138,7 @@ impl Connection {
         selectors: Vec<Selector>,
         char_length: u32,
     ) -> Result<Inquired, ClientError> {
-        // MQIA_*: up to 2000; MQCA_*: above.
+        // Integer selectors (MQIA_*) are at most 2000, and character selectors (MQCA_*) are above that.
         let ints = selectors.iter().filter(|selector| selector.0 <= 2000).count();
         let int_count = u32::try_from(ints).unwrap_or(u32::MAX);
         match self.call(Request::Inquire { handle, selectors, int_count, char_length }).await? {
@@ -141,8 +147,8 @@ impl Connection {
         }
     }
 
-    /// Sets attributes (MQSET). Integers and characters are in selector order; characters are ISO 8859-1, with each attribute
-    /// at its fixed length. Returns the warning, or NONE.
+    /// Sets attributes (MQSET). Integers and characters are in selector order; characters are ISO 8859-1,
+    /// with each attribute at its fixed length. Returns the warning, or NONE.
     pub async fn set(
         &mut self,
         handle: i32,
@@ -163,7 +169,8 @@ impl Connection {
     }
 
     /// Commits the unit of work (MQCMIT). If the connection breaks during the call, the outcome is unknown
-    /// ([`ClientError::OutcomeUnknown`]). If the queue manager backs it out instead, the call fails with 2003.
+    /// ([`ClientError::OutcomeUnknown`]). If the queue manager backs it out instead, the call fails
+    /// with 2003.
     pub async fn commit(&mut self) -> Result<(), ClientError> {
         self.decide(Request::Commit).await
     }
@@ -190,7 +197,7 @@ impl Connection {
                 if reason != Reason::TRUNCATED_MSG_FAILED {
                     return Ok(Some(Got { reason, md, gmo, total_length, data }));
                 }
-                // A longer buffer would not help: no longer one is ever asked for.
+                // A larger buffer would not help, because buffer lengths are capped at the channel limit.
                 if total_length > self.terms.max_msg_length {
                     let (length, max) = (total_length as usize, self.terms.max_msg_length);
                     return Err(ClientError::TooLongForChannel { length, max });
@@ -204,8 +211,8 @@ impl Connection {
         }
     }
 
-    /// A call that ends a unit of work. Its warnings are about that unit of work: it was not done as asked (2003), or
-    /// nobody can say yet (2124).
+    /// Makes a call that ends the unit of work. Two warnings become errors: the work was backed out (2003),
+    /// or its outcome is pending (2124).
     async fn decide(&mut self, request: Request) -> Result<(), ClientError> {
         let call = request.name();
         match self.call(request).await?.outcome() {
@@ -228,7 +235,7 @@ impl Connection {
         let call = if od.is_some() { "MQPUT1" } else { "MQPUT" };
         let pmo = self.checked(call, check::pmo(pmo, self.terms.fap_level))?;
         if self.terms.unanswered_puts && check::may_be_unanswered(&md, &pmo) {
-            // Without ids of our own the caller would never learn them, so the answer is awaited.
+            // Without reserved ids, wait for the reply, because the caller could not learn the ids otherwise.
             if let Some((md, pmo)) = self.with_ids(&md, &pmo).await? {
                 let request = put_request(od.clone(), handle, md.clone(), pmo.clone(), data);
                 self.tell(call, request, pmo.options.contains(PutOptions::SYNCPOINT)).await?;
@@ -255,7 +262,8 @@ impl Connection {
         }
     }
 
-    /// Ids where the queue manager would make them, from those that it reserved for us; `None` if it reserves none.
+    /// Fills in the ids that the queue manager would generate, using reserved ids. Returns `None` if the
+    /// queue manager does not reserve any.
     async fn with_ids(&mut self, md: &Mqmd, pmo: &Mqpmo) -> Result<Option<(Mqmd, Mqpmo)>, ClientError> {
         let new_msg_id = pmo.options.contains(PutOptions::NEW_MSG_ID) || md.msg_id.is_none();
         let new_correl_id = pmo.options.contains(PutOptions::NEW_CORREL_ID);
@@ -263,7 +271,7 @@ impl Connection {
         if !self.ids.has(wanted) {
             match self.exchange("SPI RESERVE", Request::Reserve).await? {
                 ClientEvent::Reserved { ids, .. } => self.ids = ids.into(),
-                // Refused.
+                // The queue manager refused the reservation.
                 ClientEvent::Reply { .. } => return Ok(None),
                 _ => return Err(self.unexpected()),
             }
@@ -286,8 +294,8 @@ impl Connection {
     }
 }
 
-/// In a client's descriptor CCSID 0 means the client's character set. The queue manager would take its own, which may be
-/// EBCDIC.
+/// Replaces CCSID 0 with the client's character set, which is what it means in a client's descriptor. The
+/// queue manager would substitute its own, which may be EBCDIC.
 fn with_own_ccsid(md: Mqmd) -> Mqmd {
     if md.ccsid == Ccsid::Q_MGR { Mqmd { ccsid: Ccsid::LATIN_1, ..md } } else { md }
 }

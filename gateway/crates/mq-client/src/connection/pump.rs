@@ -1,4 +1,5 @@
-//! Bytes between socket and machine, one call at a time. What the calls mean is in `calls`.
+//! Transfers bytes between the socket and the state machine, one call at a time. The MQI verbs are in
+//! `calls`.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -11,11 +12,11 @@ use tokio::time;
 use super::Connection;
 use crate::error::{BreakCause, ClientError};
 
-/// How long the last words may take that nobody waits for.
+/// The time limit for flushing the final output when the connection closes.
 const LAST_WORDS_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Connection {
-    /// One call: what the queue manager answered unless that is a failure.
+    /// Makes a call and returns its reply. A failed completion code becomes an error.
     pub(super) async fn call(&mut self, request: Request) -> Result<Reply, ClientError> {
         let name = request.name();
         let event = self.exchange(name, request).await?;
@@ -63,7 +64,7 @@ impl Connection {
         }
     }
 
-    /// One call: the event that answers it.
+    /// Makes a call and returns the event that completes it.
     pub(super) async fn exchange(
         &mut self,
         call: &'static str,
@@ -72,7 +73,7 @@ impl Connection {
         self.begin(call).await?;
         let decides = matches!(request, Request::Commit | Request::Disconnect);
         self.machine.call(now(), request).map_err(|error| not_made(call, error))?;
-        // Until the answer is there: a future that is dropped leaves the connection so.
+        // Mark the connection unusable until the reply arrives, in case this future is dropped.
         self.usable = false;
         match self.next_event().await {
             Ok(event) => {
@@ -89,7 +90,7 @@ impl Connection {
         }
     }
 
-    /// A put that is not answered: it is done when all of it has been given to the socket, or is gathered.
+    /// Sends an asynchronous put. Returns once the put has been written to the socket or buffered.
     pub(super) async fn tell(
         &mut self,
         call: &'static str,
@@ -111,10 +112,11 @@ impl Connection {
         Ok(())
     }
 
-    /// Moves bytes until the machine has an event.
+    /// Reads and writes until the state machine has an event.
     pub(super) async fn next_event(&mut self) -> Result<ClientEvent, BreakCause> {
         loop {
-            // First what is known: a refusal counts even if the socket takes no last word from us.
+            // Check for events before writing, so that a refusal is reported even if the final write would
+            // fail.
             if let Some(event) = self.machine.poll_event() {
                 return Ok(event);
             }
@@ -124,8 +126,8 @@ impl Connection {
                 Some(read) => {
                     let length = read?;
                     if let Err(source) = self.received(length) {
-                        // The answer may have come before the end, and in the same bytes: it counts. The end is told
-                        // to the next call, which is not made.
+                        // The reply may have arrived in the same read as the close. Return the reply, and
+                        // report the close to the next call without sending that call.
                         let Some(event) = self.machine.poll_event() else { return Err(source) };
                         self.ended = Some(source);
                         return Ok(event);
@@ -135,8 +137,8 @@ impl Connection {
         }
     }
 
-    /// Sends what the machine still has to say and ends the stream. The result is known by now: what goes wrong here
-    /// matters to nobody, and takes no longer than a moment.
+    /// Flushes the remaining output and shuts down the stream, with a short timeout. Errors are only traced,
+    /// because the result is already known.
     pub(super) async fn flush_end(&mut self) {
         self.usable = false;
         let end = async {
@@ -150,14 +152,15 @@ impl Connection {
         }
     }
 
-    /// The machine checks that replies fit their requests; this is for what it would miss.
+    /// Marks the connection unusable after a reply that does not match its request. This is a fallback,
+    /// because the state machine already checks replies.
     pub(super) fn unexpected(&mut self) -> ClientError {
         self.usable = false;
         ClientError::Unusable
     }
 
-    /// Looks at what has come between two calls. If the queue manager has ended the connection, the call is not made,
-    /// and its caller is told so: that is more than is known about a call that breaks.
+    /// Processes input that arrived since the last call. If the queue manager has closed the connection,
+    /// fails without sending the call, so that the caller knows that it had no effect.
     async fn begin(&mut self, call: &'static str) -> Result<(), ClientError> {
         if !self.usable {
             return Err(ClientError::Unusable);
@@ -172,7 +175,7 @@ impl Connection {
         })
     }
 
-    /// Reads what is there, without waiting for more.
+    /// Reads and processes the available input without waiting.
     async fn take_what_came(&mut self) -> Result<(), BreakCause> {
         loop {
             let Some(length) = self.stream.read_now(&mut self.buffer).await? else { return Ok(()) };
@@ -180,7 +183,7 @@ impl Connection {
         }
     }
 
-    /// So many bytes are in the buffer; none is the end of the stream.
+    /// Processes `length` bytes from the read buffer. A length of 0 means the end of the stream.
     fn received(&mut self, length: usize) -> Result<(), BreakCause> {
         if length == 0 {
             self.machine.handle_end_of_stream()?;
@@ -189,7 +192,7 @@ impl Connection {
         Ok(self.machine.handle_bytes(now(), &self.buffer[..length])?)
     }
 
-    /// Sends all that there is; the machine says by when, else `patience`.
+    /// Writes all pending output. Uses the state machine's deadline, or `patience` if it has none.
     async fn send(&mut self, patience: Option<Instant>) -> Result<(), BreakCause> {
         let mut gathered = (!self.gathered.is_empty()).then(|| std::mem::take(&mut self.gathered).into());
         while let Some(bytes) = gathered.take().or_else(|| self.machine.poll_output()) {
@@ -202,7 +205,8 @@ impl Connection {
                 None => return Err(io::Error::from(io::ErrorKind::TimedOut).into()),
                 Some(Ok(())) => {}
                 Some(Err(error)) => {
-                    // A queue manager that ends the channel while we send has said why.
+                    // If the queue manager ended the channel during the write, report the status that it
+                    // sent.
                     self.take_what_came().await?;
                     return Err(error.into());
                 }
@@ -212,7 +216,7 @@ impl Connection {
     }
 }
 
-/// The machine did not take the call, so nothing was sent.
+/// Converts the error for a call that the state machine rejected, so nothing was sent.
 fn not_made(call: &'static str, error: OwnerError) -> ClientError {
     match error {
         OwnerError::MessageLength { length, max } => ClientError::TooLongForChannel { length, max },
@@ -220,7 +224,7 @@ fn not_made(call: &'static str, error: OwnerError) -> ClientError {
     }
 }
 
-/// The result, or `None` if it does not come in time.
+/// Awaits `future`, or returns `None` if `deadline` passes first.
 async fn within<T>(deadline: Option<Instant>, future: impl Future<Output = T>) -> Option<T> {
     match deadline {
         None => Some(future.await),
@@ -228,7 +232,7 @@ async fn within<T>(deadline: Option<Instant>, future: impl Future<Output = T>) -
     }
 }
 
-/// The runtime's clock, which tests can stop.
+/// Returns the time on the runtime's clock, which tests can pause.
 pub(super) fn now() -> Instant {
     time::Instant::now().into_std()
 }

@@ -1,4 +1,4 @@
-//! What a connection's bytes go through: a TCP socket, or whatever else carries them in order.
+//! The transport of a connection: TCP, TLS or any other ordered byte stream.
 
 use std::fmt::Debug;
 use std::future::poll_fn;
@@ -23,8 +23,9 @@ pub(super) enum Stream {
 }
 
 impl Stream {
-    /// Reads what is there, without waiting for more; zero is the end. A socket itself is asked: the runtime learns of what
-    /// came only when it next looks, and that may be after a commit was sent into a connection that had ended.
+    /// Reads the available input without waiting. `Some(0)` means the end of the stream. Queries the socket
+    /// directly, because the runtime's readiness can be stale, and a commit could then be sent on a
+    /// connection that has already closed.
     pub(super) async fn read_now(&mut self, buffer: &mut [u8]) -> io::Result<Option<usize>> {
         let mut buffer = ReadBuf::new(buffer);
         loop {
@@ -43,7 +44,8 @@ impl Stream {
             match poll_fn(|cx| Poll::Ready(self.transport().poll_read(cx, &mut buffer))).await {
                 Poll::Ready(read) => return read.map(|()| Some(buffer.filled().len())),
                 Poll::Pending if matches!(self, Self::Other(_)) => return Ok(None),
-                // A session ticket or part of a record, for example.
+                // The input was not application data, but for example a session ticket or a partial TLS
+                // record.
                 Poll::Pending => tokio::task::yield_now().await,
             }
         }

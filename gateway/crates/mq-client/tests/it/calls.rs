@@ -1,4 +1,4 @@
-//! Calls that do what they should.
+//! Tests of successful calls.
 
 use bytes::Bytes;
 use mq_client::{ClientError, Connection, Got, Opened};
@@ -56,7 +56,7 @@ async fn puts_gets_and_attributes() {
     assert_eq!(server.ended.recv().await, Some(true));
 }
 
-/// In pipes shorter than a segment.
+/// The in-memory pipe has a smaller buffer than one segment.
 #[tokio::test]
 async fn over_something_else_than_a_socket() {
     let mut server = Server::start(Behaviour::Good).await;

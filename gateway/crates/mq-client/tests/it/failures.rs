@@ -1,4 +1,4 @@
-//! Refusals, broken connections, silence: the reason code, and a sentence that says what to do.
+//! Refusals, broken connections and timeouts produce the correct reason code and an actionable message.
 
 use std::time::Duration;
 
@@ -69,7 +69,8 @@ async fn something_else_listens() {
         let mut buffer = [0; 1000];
         stream.read_exact(&mut buffer[..28]).await.unwrap();
         stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await.unwrap();
-        // Read the client's last word, so that the answer is not overtaken by a reset.
+        // Drain the client's output, so that closing the socket does not send a reset that overtakes the
+        // response.
         while stream.read(&mut buffer).await.is_ok_and(|length| length > 0) {}
     });
     let options = ConnectOptions::parse(&format!("A/TCP/127.0.0.1({port})")).unwrap();
@@ -137,6 +138,6 @@ async fn an_abandoned_call_makes_the_connection_unusable() {
     assert_eq!(error.reason(), Reason::CONNECTION_BROKEN);
     assert!(error.to_string().contains("cancelled"), "{error}");
     drop(connection);
-    // The server of these tests looks at its socket only between calls; it need not be waited for.
+    // The test server reads its socket only between calls, so it has not noticed the disconnect yet.
     assert!(server.ended.try_recv().is_err());
 }

@@ -1,4 +1,4 @@
-//! The client over loopback sockets, against a queue manager of a few lines.
+//! Tests of the client against a minimal queue manager, over loopback sockets.
 
 #![allow(
     clippy::unwrap_used,

@@ -1,4 +1,5 @@
-//! A queue manager of a few lines on mq-channel's server machine: queues in memory, one unit of work a connection.
+//! A minimal queue manager built on mq-channel's server, with in-memory queues and one unit of work per
+//! connection.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex};
@@ -20,22 +21,22 @@ pub(crate) struct Queues {
     put: Notify,
 }
 
-/// What a server does when something is asked.
+/// How the test server responds to calls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Behaviour {
-    /// As it should.
+    /// Replies to every call normally.
     Good,
-    /// Closes the socket instead of answering a call of this name.
+    /// Closes the socket instead of replying to the named call.
     HangUpAt(&'static str),
-    /// Never answers a call of this name.
+    /// Never replies to the named call.
     SilentAt(&'static str),
-    /// Sends a heartbeat in each MQGET, and answers only after the client's answer to that.
+    /// Sends a heartbeat during each MQGET, and replies only after the client has responded to it.
     HeartbeatFirst,
 }
 
 pub(crate) struct Server {
     pub(crate) port: u16,
-    /// One message for each connection that ended: whether in order.
+    /// Receives one value per closed connection: `true` if the client disconnected normally.
     pub(crate) ended: mpsc::UnboundedReceiver<bool>,
 }
 
@@ -71,7 +72,7 @@ struct Session {
     queues: Arc<Queues>,
     behaviour: Behaviour,
     machine: ServerConnection,
-    /// Queue of each handle, which is its place.
+    /// The name of each open queue, at index handle - 1.
     handles: Vec<String>,
     puts: Vec<(String, Message)>,
     gets: Vec<(String, Message)>,
@@ -84,7 +85,7 @@ impl Session {
         Self { stream, queues, behaviour, machine, handles: vec![], puts: vec![], gets: vec![] }
     }
 
-    /// Whether the client ended in order.
+    /// Serves the connection, and returns `true` if the client disconnected normally.
     async fn run(mut self) -> bool {
         let ended = self.conversation().await;
         self.back();
@@ -107,7 +108,7 @@ impl Session {
                             Behaviour::HangUpAt(name) if name == request.name() => return Ok(false),
                             Behaviour::SilentAt(name) if name == request.name() => continue,
                             Behaviour::HeartbeatFirst if request.name() == "MQGET" => {
-                                // As if the heartbeat interval were over.
+                                // Simulate the expiry of the heartbeat interval.
                                 self.machine
                                     .handle_timeout(Instant::now() + Duration::from_secs(300))
                                     .unwrap();

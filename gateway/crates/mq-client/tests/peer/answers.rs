@@ -1,5 +1,5 @@
-//! Bodies of calls and of replies, part by part, and the small comforts a script wants: a message descriptor with
-//! something in every field, its expectation, an object that opens.
+//! Helpers for test scripts: parsing of call bodies, a fully populated message descriptor, and standard
+//! replies to open, put and get.
 
 use crate::coding::Coding;
 use crate::conversation::{Call, Conversation};
@@ -7,7 +7,8 @@ use crate::layout::Fields;
 use crate::setting::QUEUE_MANAGER;
 use crate::structures::{FOPA, GMO, MD, OD, PMO, STS};
 
-/// A request's body, read from the front. Whatever is left at the end is a fault, the padding of a shared socket apart.
+/// A cursor over a request's body. Unread bytes at the end fail the test, except for the padding on a shared
+/// socket.
 pub(crate) struct Parts<'a> {
     rest: &'a [u8],
     coding: Coding,
@@ -61,7 +62,7 @@ impl<'a> Parts<'a> {
         part
     }
 
-    /// FOPA at the end of MQOPEN, which may be left out.
+    /// Reads the optional FOPA at the end of MQOPEN.
     pub(crate) fn fopa(&mut self) -> Option<Fields> {
         (self.rest.len() >= 28).then(|| self.structure(&FOPA))
     }
@@ -77,7 +78,7 @@ impl<'a> Parts<'a> {
     }
 }
 
-/// Selectors, integers and characters of MQINQ and MQSET.
+/// The selectors and the integer and character counts of MQINQ and MQSET.
 pub(crate) struct Attributes {
     pub(crate) selectors: Vec<u32>,
     pub(crate) integers: u32,
@@ -92,7 +93,7 @@ impl Parts<'_> {
 }
 
 impl Attributes {
-    /// The start of the reply: counts and selectors again.
+    /// Encodes the start of the reply, which echoes the counts and selectors.
     pub(crate) fn echo(&self, coding: Coding) -> Vec<u8> {
         let mut bytes = Vec::new();
         for number in [self.selectors.len() as u32, self.integers, self.chars] {
@@ -103,7 +104,8 @@ impl Attributes {
     }
 }
 
-/// A descriptor with a value of its own in every field, as a queue manager gives it to a get.
+/// Returns a message descriptor with a distinct value in every field, as a queue manager would return it from
+/// a get.
 pub(crate) fn full_md(version: u32) -> Fields {
     let md = Fields::new(version)
         .set("Report", 0x0100_0840)
@@ -140,7 +142,7 @@ pub(crate) fn full_md(version: u32) -> Fields {
 }
 
 impl Conversation {
-    /// Answers an MQOPEN well: the structures as received, names resolved, a handle.
+    /// Replies successfully to an MQOPEN, echoing its structures with resolved names and `handle`.
     pub(crate) async fn answer_open(&mut self, call: &Call, handle: u32) -> (Fields, u32) {
         let coding = self.coding();
         let mut parts = call.parts(self);
@@ -169,13 +171,13 @@ impl Conversation {
         (od, options)
     }
 
-    /// Opens the next object the client asks for, and says nothing about it.
+    /// Receives the next MQOPEN and accepts it without checking its contents.
     pub(crate) async fn opened(&mut self, handle: u32) -> (Fields, u32) {
         let call = self.call(0x83).await;
         self.answer_open(&call, handle).await
     }
 
-    /// Answers MQPUT or MQPUT1 (without the MQOD, which the caller gives): MQMD, MQPMO, length.
+    /// Replies to MQPUT or MQPUT1 with the MQMD, MQPMO and data length. For MQPUT1, the caller supplies `od`.
     pub(crate) async fn answer_put(
         &mut self,
         call: &Call,
@@ -194,7 +196,7 @@ impl Conversation {
         self.reply(call, codes, call.handle, &body).await;
     }
 
-    /// The body of an MQGET reply: `delivered` of the bytes of a message that is `length` long.
+    /// Encodes the body of an MQGET reply that returns the `delivered` bytes of a message of `length` bytes.
     pub(crate) fn got(&self, md: &Fields, gmo: &Fields, length: usize, delivered: &[u8]) -> Vec<u8> {
         let coding = self.coding();
         let mut body = MD.write(md, coding);
@@ -205,7 +207,7 @@ impl Conversation {
     }
 }
 
-/// What MQPUT and MQPUT1 bring after the MQOD.
+/// The body of an MQPUT, or of an MQPUT1 after its MQOD.
 #[derive(Debug)]
 pub(crate) struct Put {
     pub(crate) md: Fields,

@@ -1,5 +1,5 @@
-//! Asynchronous puts: not answered where SPIREQUEST was agreed, with ids from SPI RESERVE, and MQSTAT after them; answered
-//! everywhere else.
+//! Tests of asynchronous puts. If SPIREQUEST was negotiated, they get no reply, use ids from SPI RESERVE, and
+//! are reported by MQSTAT. Otherwise they get a normal reply.
 
 use bytes::Bytes;
 use mq_wire::{CompCode, CorrelId, MessageFlags, Mqmd, Mqpmo, MsgId, PutOptions, Reason};
@@ -18,7 +18,7 @@ fn pmo(options: PutOptions) -> Mqpmo {
     Mqpmo { options, ..Mqpmo::default() }
 }
 
-/// SPI RESERVE, answered with a grant.
+/// Receives an SPI RESERVE and grants the given ids.
 async fn reserved(peer: &mut Conversation, granted: u32, counter: u32, base: [u8; 24]) {
     let call = peer.call(0x8C).await;
     check_reserve(&call);
@@ -54,7 +54,7 @@ async fn puts_that_are_not_answered() {
         let mut base = [0x41; 24];
         base[21..].copy_from_slice(&[0x77, 0xFF, 0x00]);
         let script = async {
-            // Two are granted: the third put needs a new reservation.
+            // Grant only two ids, so that the third put needs a new reservation.
             reserved(&mut peer, 2, 22, base).await;
             for number in 0..4_u8 {
                 if number == 2 {
@@ -68,7 +68,7 @@ async fn puts_that_are_not_answered() {
                 assert_eq!(id[20], if number < 2 { 0x41 } else { 0x42 });
                 assert_eq!(put.md.bytes("CorrelId"), [0; 24]);
             }
-            // One that brings its own id, and one by MQPUT1 that wants a new CorrelId too.
+            // Expect a put with its own id, then an MQPUT1 that requests a new MsgId and CorrelId.
             let call = peer.call(0x86).await;
             assert_eq!(call.parts(&peer).put().md.bytes("MsgId"), [9; 24]);
             let call = peer.call(0x87).await;
@@ -79,7 +79,7 @@ async fn puts_that_are_not_answered() {
             assert_eq!((od.text("ObjectName"), put.pmo.number("Options")), ("ONE", ASYNC));
             assert_ne!(put.md.bytes("MsgId"), [9; 24], "a new one was asked for");
             assert_ne!(put.md.bytes("CorrelId"), [0; 24]);
-            // A put that wants its answer says so, and gets it.
+            // A synchronous put sets SYNC_RESPONSE and gets a reply.
             let call = peer.call(0x86).await;
             let put = call.parts(&peer).put();
             assert_eq!(put.pmo.number("Options"), SYNC | 0x4);
@@ -154,7 +154,8 @@ fn check_stat(puts: mq_client::AsyncPuts) {
     assert_eq!(managers, ["QM.A", "QM.B"]);
 }
 
-/// Where it was not agreed, or not offered, the option stays and the answer is awaited.
+/// If SPIREQUEST was not offered or not accepted, the option is sent unchanged and the client waits for the
+/// reply.
 #[tokio::test]
 async fn puts_that_are_answered_all_the_same() {
     let not_offered = |options: &mut mq_client::ConnectOptions| options.asynchronous_puts = false;
@@ -180,7 +181,8 @@ async fn puts_that_are_answered_all_the_same() {
     }
 }
 
-/// Neither ids that nobody reserves nor a group id that only the queue manager can make can be had without an answer.
+/// A put must wait for its reply if no ids can be reserved, or if the queue manager has to generate a group
+/// id.
 #[tokio::test]
 async fn puts_whose_ids_must_come_back_are_answered() {
     let (mut connection, mut peer) = connected(Setting::default().spi()).await;
@@ -215,7 +217,7 @@ async fn puts_whose_ids_must_come_back_are_answered() {
     tokio::join!(client, script);
 }
 
-/// A queue manager whose grant cannot be used has broken the protocol: ids made of it would not be unique.
+/// An unusable reservation is a protocol violation, because ids derived from it would not be unique.
 #[tokio::test]
 async fn grants_that_cannot_be_used() {
     for (granted, counter) in [(0, 22), (5, 0), (5, 24), (5, u32::MAX)] {
@@ -230,7 +232,7 @@ async fn grants_that_cannot_be_used() {
     }
 }
 
-/// Long ones go out in segments like others, and the next call follows them in order.
+/// Long asynchronous puts are split into segments as usual, and the next call follows them in order.
 #[tokio::test]
 async fn many_long_ones_in_a_row() {
     let (mut connection, mut peer) = connected(Setting::default().spi().transmission(2048)).await;

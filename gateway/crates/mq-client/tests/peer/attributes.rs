@@ -1,4 +1,5 @@
-//! MQINQ and MQSET: integers in either byte order, characters in each code page, counts that do not fit.
+//! Tests of MQINQ and MQSET: integers in both byte orders, characters in each code page, and mismatched
+//! counts.
 
 use mq_client::ClientError;
 use mq_wire::{OpenOptions, Reason, Selector};
@@ -36,7 +37,7 @@ async fn characters_of_every_code_page() {
                 );
                 assert_eq!((parts.number(), parts.text(64)), (1, "donnée {x}".to_owned()));
                 parts.end();
-                // Some send the request's body back.
+                // Some queue managers echo the request's body.
                 let body = call.body.clone();
                 peer.reply(&call, (0, 0), 2, &body).await;
             };
@@ -86,7 +87,7 @@ async fn warnings_come_with_what_there_is_and_errors_without() {
     }
 }
 
-/// Programs take values by their places: a reply with fewer is not handed to them.
+/// Applications access values by position, so a reply with different counts must not reach them.
 #[tokio::test]
 async fn a_reply_with_other_counts_breaks_the_connection() {
     for (integers, chars) in [(0, 48), (2, 48), (1, 47), (1, 0)] {

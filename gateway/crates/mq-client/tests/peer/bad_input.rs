@@ -1,6 +1,6 @@
-//! Every segment that a server sent in the recorded conversations (`tests/golden/wire`), whole, cut at every length and
-//! with bytes changed, to a client that waits for just that: it goes on, fails, or waits with a deadline; it never
-//! panics, and what it holds is bounded by what came.
+//! Feeds every server segment in `tests/golden/wire` to a client that expects it: intact, truncated at every
+//! length, and corrupted. The client must continue, fail, or wait with a deadline. It must never panic, and
+//! its memory must be bounded by its input.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -28,7 +28,7 @@ const FILES: [&str; 11] = [
     "jms-tsh",
 ];
 
-/// The segments of the servers, as they were recorded.
+/// Returns the server segments of all recordings.
 fn recorded() -> Vec<Vec<u8>> {
     let mut segments = Vec::new();
     for file in FILES {
@@ -44,7 +44,7 @@ fn recorded() -> Vec<Vec<u8>> {
     segments
 }
 
-/// A segment of a shared socket as it would be on one that is not: without the eight bytes of its conversation.
+/// Converts a TSHM segment to TSH by removing its eight bytes of conversation and request id.
 fn unshared(segment: &[u8]) -> Vec<u8> {
     if segment[..3] != *b"TSH" || segment[3] != b'M' {
         return segment.to_vec();
@@ -59,7 +59,7 @@ fn segment(segment_type: u8, cf1: u8, body: Vec<u8>) -> Vec<u8> {
     Segment { header: Header::Tsh, coding: LITTLE, segment_type, cf1, cf2: 0, encoding: 546, body }.bytes()
 }
 
-/// A client that waits for a segment of this type.
+/// Returns a client that is waiting for a segment of this type.
 fn waiting_for(segment_type: u8, now: Instant) -> ClientConnection {
     let config = ClientConfig {
         user: "app".to_owned(),
@@ -105,7 +105,8 @@ fn waiting_for(segment_type: u8, now: Instant) -> ClientConnection {
     client
 }
 
-/// Feeds the bytes, all at once and one by one at first; says whether something was understood.
+/// Feeds the first 40 bytes one at a time, and the rest at once. Returns `true` if the client produced an
+/// event.
 fn feed(segment_type: u8, bytes: &[u8], now: Instant) -> bool {
     let mut client = waiting_for(segment_type, now);
     let head = bytes.len().min(40);
@@ -126,7 +127,7 @@ fn feed(segment_type: u8, bytes: &[u8], now: Instant) -> bool {
         assert!(client.handle_bytes(now, bytes).is_ok() && client.poll_event().is_none());
         return false;
     }
-    // Whatever it waits for, it does not wait for ever; between two calls it waits for nothing.
+    // A waiting client must have a deadline. Between calls it needs none.
     match client.poll_timeout() {
         Some(at) => assert!(client.handle_timeout(at.max(now) + Duration::from_secs(1)).is_err()),
         None => assert!(understood || client.terms().is_some() || client.is_finished(), "it hangs"),
@@ -151,14 +152,14 @@ fn recorded_segments_whole_cut_and_changed() {
         fed += 1;
         understood += usize::from(feed(segment_type, &bytes, now));
         feed(segment_type, &original, now);
-        // Conversations repeat themselves: the same form need not be mangled a hundred times.
+        // The recordings are repetitive, so mutate each kind of segment only once.
         if !seen.insert((segment_type, bytes.len(), bytes[8])) {
             continue;
         }
-        // Behind the longest structures there is only data.
+        // Only message data follows the first 600 bytes, so truncate less often there.
         for length in (0..bytes.len().min(600)).chain((600..bytes.len()).step_by(29)) {
             feed(segment_type, &bytes[..length], now);
-            // The same with a header that says so.
+            // Repeat with the segment length adjusted to match.
             if length >= 28 {
                 let mut cut = bytes[..length].to_vec();
                 cut[4..8].copy_from_slice(&(length as u32).to_be_bytes());
@@ -168,7 +169,7 @@ fn recorded_segments_whole_cut_and_changed() {
         for _ in 0..100 {
             let mut changed = bytes.clone();
             for _ in 0..=next(3) {
-                // The front, where lengths, versions and counts are, more often than the rest.
+                // Favour the start of the segment, which holds the lengths, versions and counts.
                 let within = if next(2) == 0 { changed.len().min(80) } else { changed.len() };
                 let place = next(within);
                 changed[place] = [0x00, 0xFF, 0x7F, 0x80, next(256) as u8][next(5)];
@@ -181,7 +182,7 @@ fn recorded_segments_whole_cut_and_changed() {
     println!("{fed} segments, {understood} understood, {} forms changed and cut", seen.len());
 }
 
-/// A segment in every state it can meet.
+/// Feeds each kind of segment to a client in every state.
 #[test]
 fn recorded_segments_at_the_wrong_time() {
     let now = Instant::now();

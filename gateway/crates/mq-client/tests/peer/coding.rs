@@ -1,5 +1,5 @@
-//! How a peer writes numbers and characters: its byte order and its code page, written here a second
-//! time, by hand, so that a mistake in the codecs of the code under test is seen. What the bytes mean is in `layout`.
+//! Encodes numbers and characters in the peer's byte order and code page. This is an independent
+//! implementation, so that it exposes bugs in the codecs under test. The structure layouts are in `layout`.
 
 /// Byte order and CCSID of one end of a conversation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,7 +46,7 @@ impl Coding {
         self.ccsid == 500
     }
 
-    /// `text` in the code page, padded with its blank to `length`.
+    /// Encodes `text` in the code page, padded with blanks to `length`.
     pub(crate) fn chars(self, text: &str, length: usize) -> Vec<u8> {
         let mut bytes = Vec::new();
         for c in text.chars() {
@@ -62,7 +62,7 @@ impl Coding {
         bytes
     }
 
-    /// The text in a field, without the padding (zero bytes are padding too).
+    /// Decodes a text field and removes its padding of blanks or zero bytes.
     pub(crate) fn text(self, bytes: &[u8]) -> String {
         let mut text = String::new();
         let mut rest = bytes;
@@ -86,7 +86,7 @@ impl Coding {
         text.trim_end().to_owned()
     }
 
-    /// One letter outside ASCII, which every code page keeps at a place of its own.
+    /// Returns the encoding of `é`, a non-ASCII letter whose bytes depend on the code page.
     fn acute(self) -> &'static [u8] {
         match self.ccsid {
             819 => &[0xE9],

@@ -1,6 +1,5 @@
-//! The peer itself: accepts the client, plays the handshake and then lets a test read call after call
-//! and answer each as it likes. Everything the client must do whatever the test is about is asserted here: the order of
-//! the segments, their headers, lengths and flags.
+//! The scripted peer. It accepts the client, runs the handshake, and lets a test read and reply to each call.
+//! It also asserts the rules that apply in every test: segment order, headers, lengths and flags.
 
 use std::net::SocketAddr;
 
@@ -18,25 +17,25 @@ pub(crate) struct Peer {
     pub(crate) setting: Setting,
 }
 
-/// One client on its socket.
+/// The peer's side of one client connection.
 pub(crate) struct Conversation {
     pub(crate) socket: TcpStream,
     pub(crate) setting: Setting,
-    /// The first and the last initial data of the client.
+    /// The client's first initial data. `settled` holds its last.
     pub(crate) proposed: Fields,
     pub(crate) settled: Fields,
     pub(crate) user: Option<Fields>,
     /// User id and password of CONAUTH_INFO.
     pub(crate) credentials: Option<(String, String)>,
     pub(crate) shared: bool,
-    /// Segments of the last call and of the last reply.
+    /// The number of segments in the last call. `segments_out` is the number in the last reply.
     pub(crate) segments_in: usize,
     pub(crate) segments_out: usize,
     pub(crate) heartbeats_answered: usize,
     header: Header,
 }
 
-/// A call of the client: the whole logical body, its segments joined.
+/// A call from the client, reassembled from its segments.
 #[derive(Debug)]
 pub(crate) struct Call {
     pub(crate) segment_type: u8,
@@ -46,7 +45,7 @@ pub(crate) struct Call {
     header: Header,
 }
 
-/// The form of MQCONN that belongs to each level: body length, FCNO version.
+/// Returns the MQCONN body length and FCNO version for a FAP level.
 pub(crate) fn connect_form(fap: u32) -> (usize, Option<u32>) {
     match fap {
         0..=6 => (120, None),
@@ -66,14 +65,14 @@ impl Peer {
         self.listener.local_addr().unwrap()
     }
 
-    /// The socket of the next client, nothing read.
+    /// Accepts the next client without reading from it.
     pub(crate) async fn socket(&self) -> TcpStream {
         let (socket, _) = within(self.listener.accept()).await.unwrap();
         socket.set_nodelay(true).unwrap();
         socket
     }
 
-    /// The next client, connected: the handshake and MQCONN are over.
+    /// Accepts the next client, and completes the handshake and MQCONN.
     pub(crate) async fn connected(&self) -> Conversation {
         let mut conversation = self.greeted().await;
         let call = conversation.call(0x81).await;
@@ -82,14 +81,14 @@ impl Peer {
         conversation
     }
 
-    /// The next client after INITIAL_DATA, USERID and CONAUTH_INFO. MQCONN comes next.
+    /// Accepts the next client, and handles INITIAL_DATA, USERID and CONAUTH_INFO. MQCONN is next.
     pub(crate) async fn greeted(&self) -> Conversation {
         let mut conversation = self.negotiated().await;
         conversation.user_id().await;
         conversation
     }
 
-    /// The next client after both rounds of INITIAL_DATA.
+    /// Accepts the next client, and handles both rounds of INITIAL_DATA.
     pub(crate) async fn negotiated(&self) -> Conversation {
         let mut socket = self.socket().await;
         let first = Segment::read(&mut socket).await.expect("the client sends the first segment");
@@ -146,7 +145,7 @@ impl Conversation {
         self.settled.number("FapLevel")
     }
 
-    /// The next segment; everything about its header that never changes is checked.
+    /// Reads the next segment, and checks the invariants of its header.
     pub(crate) async fn segment(&mut self) -> Option<Segment> {
         let segment = Segment::read(&mut self.socket).await?;
         assert_eq!(segment.coding, self.coding(), "byte order and CCSID of the queue manager's first answer");
@@ -163,7 +162,8 @@ impl Conversation {
         Some(segment)
     }
 
-    /// USERID, and CONAUTH_INFO if it comes: that is seen by peeking, since MQCONN may follow at once.
+    /// Reads USERID and the optional CONAUTH_INFO. Peeks to detect the latter, because MQCONN may follow
+    /// immediately.
     pub(crate) async fn user_id(&mut self) {
         let segment = self.segment().await.expect("USERID after the initial data");
         assert_eq!((segment.segment_type, segment.cf1), (segment::USERID, 0x30));
@@ -191,14 +191,14 @@ impl Conversation {
         self.control(segment::STATUS, 0x00, &[]).await;
     }
 
-    /// The next call, which must be of this type.
+    /// Reads the next call, which must be of this type.
     pub(crate) async fn call(&mut self, segment_type: u8) -> Call {
         let call = self.any_call().await.unwrap_or_else(|| panic!("call {segment_type:02X}, not the end"));
         assert_eq!(call.segment_type, segment_type, "the call that comes next");
         call
     }
 
-    /// The next call, joined from its segments. A heartbeat in between is answered.
+    /// Reads and reassembles the next call. Responds to any socket heartbeats before it.
     pub(crate) async fn any_call(&mut self) -> Option<Call> {
         let first = loop {
             let segment = self.segment().await?;
@@ -241,14 +241,14 @@ impl Conversation {
         Some(Call { segment_type: first.segment_type, handle, body, coding, header })
     }
 
-    /// Answers `call` with a body, split over as many segments as the agreed maximum wants.
+    /// Replies to `call`, splitting the body at the negotiated segment size.
     pub(crate) async fn reply(&mut self, call: &Call, codes: (u32, u32), handle: u32, body: &[u8]) {
         for segment in self.reply_segments(call, codes, handle, body) {
             segment.write(&mut self.socket).await;
         }
     }
 
-    /// The segments of a reply, for tests that send only some of them.
+    /// Builds the segments of a reply, for tests that send only some of them.
     pub(crate) fn reply_segments(
         &mut self,
         call: &Call,
@@ -279,12 +279,12 @@ impl Conversation {
         parts.iter().enumerate().map(segment).collect()
     }
 
-    /// Answers with the API header alone.
+    /// Fails `call` with a reply that has only an API header.
     pub(crate) async fn fail(&mut self, call: &Call, reason: u32) {
         self.reply(call, (2, reason), call.handle, &[]).await;
     }
 
-    /// MQCONN as the agreed level wants it.
+    /// Asserts that MQCONN has the format of the negotiated FAP level.
     pub(crate) fn check_connect(&self, call: &Call) {
         let (length, version) = connect_form(self.fap());
         assert_eq!(call.body.len(), length, "MQCONN at FAP {}", self.fap());
@@ -296,7 +296,7 @@ impl Conversation {
         }
     }
 
-    /// The reply to MQCONN: the request with the name and the connection id filled in.
+    /// Replies to MQCONN by echoing the request with the queue manager name and connection id filled in.
     pub(crate) async fn answer_connect(&mut self, call: &Call, comp_code: u32, reason: u32) {
         let mut body = call.body.clone();
         body.resize(self.setting.connect_body.unwrap_or(body.len()), 0);
@@ -307,18 +307,18 @@ impl Conversation {
         self.reply(call, (comp_code, reason), 0, &body).await;
     }
 
-    /// A control segment in the header of this conversation.
+    /// Sends a control segment with this conversation's header.
     pub(crate) async fn control(&mut self, segment_type: u8, cf1: u8, body: &[u8]) {
         self.control_in(self.header, segment_type, cf1, body).await;
     }
 
-    /// A heartbeat in the header it belongs in: TSHC on a shared socket, else TSH.
+    /// Sends a heartbeat, in TSHC on a shared socket and in TSH otherwise.
     pub(crate) async fn heartbeat(&mut self, cf1: u8) {
         let header = if self.shared { Header::Tshc } else { Header::Tsh };
         self.control_in(header, segment::HEARTBEAT, cf1, &[]).await;
     }
 
-    /// Waits for the answer to a heartbeat of ours: FIRST and LAST without CONFIRM_REQUEST.
+    /// Waits for the response to a heartbeat, which must not have CONFIRM_REQUEST.
     pub(crate) async fn heartbeat_answer(&mut self) {
         let answer = self.segment().await.expect("the client answers the heartbeat");
         assert_eq!((answer.segment_type, answer.body.len()), (segment::HEARTBEAT, 0));
@@ -335,13 +335,13 @@ impl Conversation {
         segment.write(&mut self.socket).await;
     }
 
-    /// STATUS with a code, in the flags given.
+    /// Sends a STATUS with the given code and flags.
     pub(crate) async fn status(&mut self, code: u32, cf1: u8) {
         let body = [self.coding().u32(8), self.coding().u32(code)].concat();
         self.control(segment::STATUS, cf1, &body).await;
     }
 
-    /// MQDISC and what follows it, until the client closes.
+    /// Handles MQDISC and the closing segment, and waits for the client to close the socket.
     pub(crate) async fn disconnected(mut self) {
         let call = self.call(0x82).await;
         assert!(call.body.is_empty());
@@ -360,19 +360,19 @@ impl Conversation {
         self.ended().await;
     }
 
-    /// The client closes the socket and sends nothing more.
+    /// Asserts that the client closes the socket without sending anything more.
     pub(crate) async fn ended(mut self) {
         let more = Segment::read(&mut self.socket).await;
         assert_eq!(more, None, "nothing follows");
     }
 
-    /// Ends the connection from this side.
+    /// Closes the connection from the peer's side.
     pub(crate) async fn hang_up(mut self) {
         self.socket.shutdown().await.unwrap();
     }
 }
 
-/// The client's first segment: always TSH, whatever comes later.
+/// Checks the client's first segment, which always uses TSH.
 fn check_first(first: &Segment) {
     assert_eq!(first.header, Header::Tsh);
     assert_eq!(first.segment_type, segment::INITIAL_DATA);
@@ -395,7 +395,7 @@ fn check_first(first: &Segment) {
     }
 }
 
-/// What this queue manager can accept of a proposal, and whether it differs.
+/// Returns the response to a proposal, and whether it changes any value.
 fn answer(setting: &Setting, proposed: &Fields) -> (Fields, bool) {
     let number = |name| proposed.number(name);
     let fap = number("FapLevel").min(u32::from(setting.fap));
@@ -436,7 +436,7 @@ fn answer(setting: &Setting, proposed: &Fields) -> (Fields, bool) {
     (fields, changed)
 }
 
-/// The client's second initial data: the agreed values, nothing of its own any more.
+/// Checks that the client's second initial data adopts the values of the response.
 fn check_second(second: &Segment, setting: &Setting, answer: &Fields, header: Header) -> Fields {
     assert_eq!(second.header, header, "TSHM from the second initial data on, if shared");
     assert_eq!(second.segment_type, segment::INITIAL_DATA);

@@ -1,5 +1,5 @@
-//! The end of the connection in the middle of each call: before the answer, within it, by a STATUS, by another answer.
-//! Whatever it is, the call is told as broken, with 2009, and nothing can be done with the connection any more.
+//! Breaks the connection during each call: before the reply, in the middle of it, with a STATUS, or with an
+//! invalid reply. The call must fail with reason 2009, and the connection must become unusable.
 
 use std::time::Duration;
 
@@ -42,7 +42,7 @@ async fn call(connection: &mut Connection, kind: u8) -> Result<(), ClientError> 
     }
 }
 
-/// What a peer does instead of answering.
+/// The fault that the peer injects instead of replying.
 #[derive(Clone, Copy, Debug)]
 enum Instead {
     Nothing,
@@ -67,7 +67,7 @@ async fn every_call_and_every_end() {
     ];
     for (kind, name) in CALLS {
         for instead in ends {
-            // Calls whose good replies have no body cannot have it cut.
+            // A reply that normally has no body cannot be truncated.
             if matches!((kind, instead), (0x84 | 0x88 | 0x8A | 0x8B, Instead::CutBody)) {
                 continue;
             }
@@ -110,8 +110,8 @@ async fn every_call_and_every_end() {
     }
 }
 
-/// A queue manager that ends the channel while a long message is being sent has said why, and is heard if the system
-/// still hands it over.
+/// The queue manager ends the channel while a long message is being sent. Its status is reported only if the
+/// operating system still delivers it.
 #[tokio::test]
 async fn an_end_while_a_long_message_is_sent() {
     let (mut connection, mut peer) = connected(Setting::default().message(100 << 20)).await;
@@ -130,8 +130,8 @@ async fn an_end_while_a_long_message_is_sent() {
     assert!(!connection.is_usable());
 }
 
-/// A future that is dropped when the request is out for certain, since the peer has read it: the answer to it must never
-/// be taken for that to another call.
+/// Drops the future after the peer has read the request. The late reply must never be mistaken for the reply
+/// to another call.
 #[tokio::test]
 async fn every_call_given_up() {
     for (kind, name) in CALLS {
@@ -150,7 +150,7 @@ async fn every_call_given_up() {
     }
 }
 
-/// A queue manager that reads no more: a put that cannot even be sent does not wait for ever, answered or not.
+/// A put times out if the queue manager stops reading, whether or not the put expects a reply.
 #[tokio::test]
 async fn a_queue_manager_that_stops_reading() {
     for options in [PutOptions::empty(), PutOptions::ASYNC_RESPONSE] {

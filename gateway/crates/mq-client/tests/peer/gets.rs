@@ -1,4 +1,5 @@
-//! MQGET: matching, browsing with cursor, locks and marks, groups and segments, truncation and the growing buffer.
+//! Tests of MQGET: matching, browse cursors, locks and marks, groups and segments, truncation, and buffer
+//! growth.
 
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use crate::setting::Setting;
 
 const TOKEN: [u8; 16] = *b"\x01a token of 16b\xFF";
 
-/// What a queue manager gives back in the options, in this version.
+/// Fills in the output fields that a queue manager returns in this version of MQGMO.
 fn answered(gmo: &Fields) -> Fields {
     let gmo = gmo.clone().set("ResolvedQName", "BASE.QUEUE");
     let gmo = if gmo.version < 2 {
@@ -78,7 +79,7 @@ async fn every_field_in_every_version() {
     }
 }
 
-/// The options of one browse after the other, and what comes back: each option is one bit that must not get lost.
+/// Runs a sequence of browse calls, and checks that every option bit reaches the peer.
 #[tokio::test]
 async fn a_browse_with_cursor_lock_and_marks() {
     let (mut connection, mut peer) = connected(Setting::default().big()).await;
@@ -105,7 +106,7 @@ async fn a_browse_with_cursor_lock_and_marks() {
             let (md, gmo) = (parts.md(), parts.gmo());
             assert_eq!(gmo.number("Options"), bits);
             let body = peer.got(&md, &answered(&gmo), 1, b"x");
-            // A 2033 has no DataLength.
+            // A reply with reason 2033 has no DataLength.
             let end = if codes.0 == 2 { body.len() - 5 } else { body.len() };
             peer.reply(&call, codes, 2, &body[..end]).await;
         };
@@ -183,7 +184,8 @@ async fn truncation_accepted_and_refused() {
     }
 }
 
-/// A queue manager may pad what it cut, but never send more than there is room for without saying so.
+/// A queue manager may pad a truncated message, but must not exceed the buffer length without reporting
+/// truncation.
 #[tokio::test]
 async fn more_data_than_room_is_no_answer() {
     let (mut connection, mut peer) = connected(Setting::default()).await;
@@ -233,7 +235,8 @@ async fn errors_of_a_get() {
 async fn the_buffer_grows_to_the_message() {
     let (mut connection, mut peer) = connected(Setting::default()).await;
     let script = async {
-        // Two messages too long, the first taken by another program meanwhile, then one that fits.
+        // Two messages are too long, and another application takes the first in between. The third attempt
+        // succeeds.
         let mut intervals = Vec::new();
         for (buffer, total) in [(4096, 5000_usize), (5000, 9000), (9000, 9000)] {
             let call = peer.call(0x85).await;
@@ -261,7 +264,7 @@ async fn the_buffer_grows_to_the_message() {
 async fn a_growing_buffer_has_its_ends() {
     let (mut connection, mut peer) = connected(Setting::default().message(6000)).await;
     let gmo = || Mqgmo { options: GetOptions::WAIT, wait_interval: -1, ..Mqgmo::default() };
-    // Longer than the channel; a queue manager that contradicts itself; nothing any more.
+    // The cases are a message over the channel limit, a contradictory length, and no message.
     for (total, expected) in [(6001, Some(2218)), (4096, Some(2080)), (0, None)] {
         let script = async {
             let call = peer.call(0x85).await;
@@ -286,7 +289,7 @@ async fn a_growing_buffer_has_its_ends() {
 async fn a_get_that_is_given_up_leaves_no_usable_connection() {
     let (mut connection, mut peer) = connected(Setting::default()).await;
     let gmo = Mqgmo { options: GetOptions::WAIT, wait_interval: -1, ..Mqgmo::default() };
-    // It is dropped when the request is out for certain: the peer has read it.
+    // Drop the future after the peer has read the request.
     let call = tokio::select! {
         outcome = connection.get(2, Mqmd::default(), gmo, 10) => panic!("{outcome:?}"),
         call = peer.call(0x85) => call,

@@ -1,4 +1,5 @@
-//! Signs of life: answered whenever they come, asked for by nobody on an unshared socket, missed when they do not come.
+//! Tests of heartbeats and timeouts. The client responds to heartbeats at any time, never sends its own on an
+//! unshared socket, and times out a silent peer.
 
 use std::time::Duration;
 
@@ -24,7 +25,7 @@ async fn heartbeats_in_a_wait_are_answered() {
                 peer.heartbeat(0x01).await;
                 peer.heartbeat_answer().await;
             }
-            // One that asks for no answer gets none: the next segment is the next call.
+            // A heartbeat without CONFIRM_REQUEST gets no response, so the next segment is the next call.
             peer.heartbeat(0x30).await;
             let mut parts = call.parts(&peer);
             let (_, gmo) = (parts.md(), parts.gmo());
@@ -43,8 +44,8 @@ async fn heartbeats_in_a_wait_are_answered() {
     }
 }
 
-/// A queue manager should not, but one that comes between two calls does no harm: it is
-/// answered with the next of them, before or after the request.
+/// A queue manager should not send a heartbeat between calls. If it does, the client responds during the next
+/// call, before or after the request.
 #[tokio::test]
 async fn heartbeats_between_calls_do_no_harm() {
     let (mut connection, mut peer) = connected(Setting::default()).await;
@@ -81,7 +82,7 @@ async fn a_queue_manager_that_never_answers_is_given_up() {
         let (mut connection, mut peer) = connected_with(Setting::default(), change).await;
         let script = async {
             peer.call(kind).await;
-            // The client ends, with or without a last word, and the peer sees it.
+            // Read until the client closes, with or without a final STATUS.
             while peer.segment().await.is_some() {}
         };
         let client = async {

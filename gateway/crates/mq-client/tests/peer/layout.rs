@@ -1,5 +1,5 @@
-//! Reads and writes the fixed structures by tables of offsets. A structure is a bag of
-//! named fields here: a test names those it looks at, everything else is zero or blank.
+//! Reads and writes fixed structures using tables of offsets. A structure is a map of named fields. A test
+//! sets only those that it needs, and the rest are zero or blank.
 
 use std::collections::BTreeMap;
 
@@ -17,9 +17,10 @@ pub(crate) enum Kind {
 pub(crate) struct Layout {
     /// The structure identifier, four characters.
     pub(crate) id: &'static str,
-    /// Version and length of each form; one entry with version 0 when the structure has no Version field.
+    /// The length of each version. A structure without a Version field has one entry, with version 0.
     pub(crate) lengths: &'static [(u32, usize)],
-    /// Name, offset, type. The identifier at 0 and the version at 4 are not among them.
+    /// The name, offset and type of each field, except the identifier at offset 0 and the version at
+    /// offset 4.
     pub(crate) fields: &'static [(&'static str, usize, Kind)],
 }
 
@@ -94,8 +95,9 @@ impl<const N: usize> From<[u8; N]> for Value {
 }
 
 impl Layout {
-    /// The fields of the structure at the start of `bytes`, and its length there. The identifier is compared in the
-    /// code page of the conversation (ASCII for the protocol's own structures), and a version that the table does not have is a fault of the sender.
+    /// Reads the structure at the start of `bytes`, and returns its fields and length. The identifier must be
+    /// in the conversation's code page, or in ASCII for the protocol's own structures. Panics on an unknown
+    /// version.
     pub(crate) fn read(&self, bytes: &[u8], coding: Coding) -> (Fields, usize) {
         let is_of_protocol = ["ID", "UID", "CAUT", "FCNO", "FOPA"].contains(&self.id.trim_end());
         let of_id = if is_of_protocol { Coding { ccsid: 819, ..coding } } else { coding };
@@ -114,7 +116,7 @@ impl Layout {
         (self.read_cut(&bytes[..length], version, coding), length)
     }
 
-    /// Reads the fields that lie wholly in `bytes`: some structures are as long as the level says.
+    /// Reads the fields that fit completely in `bytes`, for structures whose length depends on the FAP level.
     pub(crate) fn read_cut(&self, bytes: &[u8], version: u32, coding: Coding) -> Fields {
         let mut fields = Fields::new(version);
         for (name, at, kind) in self.fields {
@@ -140,7 +142,7 @@ impl Layout {
         self.write_cut(fields, length, coding)
     }
 
-    /// Writes the first `length` bytes of the structure; a field the length cuts off is left out whole.
+    /// Writes the first `length` bytes of the structure, and omits any field that does not fit completely.
     pub(crate) fn write_cut(&self, fields: &Fields, length: usize, coding: Coding) -> Vec<u8> {
         let mut bytes = vec![0; length];
         bytes[..4].copy_from_slice(&coding.chars(self.id, 4));

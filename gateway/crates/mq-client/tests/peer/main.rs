@@ -1,7 +1,7 @@
-//! The client against a queue manager played by a script. The peer was written from public descriptions and from what was
-//! observed, not from the code under test: it has readers, writers, code pages and tables of offsets of its own, so
-//! that a mistake in the codecs shows. It asserts field by field what the client sends, and answers as a queue manager
-//! of any level, byte order and code page may, or badly, or not at all.
+//! Tests of the client against a scripted queue manager. The peer is based on public descriptions and
+//! observed behaviour, not on the code under test. It has its own readers, writers, code pages and offset
+//! tables, so that it exposes codec bugs. It checks every field that the client sends. It can reply in any
+//! FAP level, byte order and code page, reply incorrectly, or not reply at all.
 
 #![allow(
     clippy::unwrap_used,

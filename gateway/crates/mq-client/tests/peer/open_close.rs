@@ -1,5 +1,5 @@
-//! MQOPEN and MQCLOSE: every field of the descriptor in each version, resolved names, defaults, errors in each form that
-//! queue managers answer them in.
+//! Tests of MQOPEN and MQCLOSE: every descriptor field in each version, resolved names, defaults, and each
+//! format of error reply.
 
 use mq_client::ClientError;
 use mq_wire::{CloseOptions, Mqcharv, Mqod, ObjectType, OpenOptions, Persistence, Reason};
@@ -88,7 +88,7 @@ async fn what_cannot_be_carried_is_not_sent() {
     outcome.unwrap();
 }
 
-/// What a peer answers to an MQOPEN, and what the client makes of it.
+/// A failed MQOPEN reports its reason, regardless of the reply's body.
 #[tokio::test]
 async fn errors_in_every_form() {
     for setting in [Setting::default(), Setting::default().big().ccsid(500)] {
@@ -97,7 +97,7 @@ async fn errors_in_every_form() {
             for form in 0..4 {
                 let script = async {
                     let call = peer.call(0x83).await;
-                    // Whole, header alone, cut in the middle, and with rubbish.
+                    // The body is complete, absent, truncated or garbage.
                     let body = match form {
                         0 => call.body.clone(),
                         1 => Vec::new(),
@@ -121,7 +121,7 @@ async fn a_warning_opens_the_queue() {
     let (mut connection, mut peer) = connected(Setting::default()).await;
     let script = async {
         let call = peer.call(0x83).await;
-        // FOPA of 84 bytes, as a 9.1.2 queue manager answers, where 28 were sent.
+        // Reply with an 84-byte FOPA to a 28-byte one, as a 9.1.2 queue manager does.
         let mut body = call.body[..172].to_vec();
         let fopa = Fields::new(1).set("Length", 84).set("DefPersistence", 1).set("DefPutResponseType", 2);
         body.extend(FOPA.write(&fopa, peer.coding()));

@@ -1,4 +1,4 @@
-//! A client and the peer, brought together.
+//! Helpers that connect a client to the scripted peer.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use mq_wire::{ApplName, Mqod, OpenOptions};
 use crate::conversation::{Conversation, Peer};
 use crate::setting::{CHANNEL, Setting};
 
-/// How the client connects to `peer`, patient as a test is.
+/// Returns options for connecting to `peer`, with generous timeouts.
 pub(crate) fn options(peer: &Peer) -> ConnectOptions {
     let address = format!("{CHANNEL}/TCP/127.0.0.1({})", peer.address().port());
     ConnectOptions {
@@ -20,7 +20,7 @@ pub(crate) fn options(peer: &Peer) -> ConnectOptions {
     }
 }
 
-/// A client connected to a peer of this kind.
+/// Connects a client to a peer with the given settings.
 pub(crate) async fn connected(setting: Setting) -> (Connection, Conversation) {
     connected_with(setting, |_| {}).await
 }
@@ -36,7 +36,7 @@ pub(crate) async fn connected_with(
     (connection.unwrap(), conversation)
 }
 
-/// What a client is told that a peer treats like this: `script` gets the peer.
+/// Runs `script` as the peer, and returns the error with which the client fails to connect.
 pub(crate) async fn refused<F: Future<Output = ()>>(
     setting: Setting,
     change: impl FnOnce(&mut ConnectOptions),
@@ -49,12 +49,12 @@ pub(crate) async fn refused<F: Future<Output = ()>>(
     outcome.expect_err("the connection should be refused")
 }
 
-/// A queue by name.
+/// Returns an object descriptor for the named queue.
 pub(crate) fn queue(name: &str) -> Mqod {
     Mqod { object_name: name.parse().unwrap(), ..Mqod::default() }
 }
 
-/// A queue that is open under this handle.
+/// Opens a queue, to which the peer assigns `handle`.
 pub(crate) async fn open(connection: &mut Connection, peer: &mut Conversation, handle: u32) -> i32 {
     let all = OpenOptions::INPUT_SHARED | OpenOptions::OUTPUT | OpenOptions::BROWSE;
     let (opened, _) = tokio::join!(connection.open(queue("APP.QUEUE"), all), peer.opened(handle));

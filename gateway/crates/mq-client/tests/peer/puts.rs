@@ -1,4 +1,4 @@
-//! MQPUT and MQPUT1: all fields of the descriptor and the options in each version, groups and segments, context,
+//! Tests of MQPUT and MQPUT1: all descriptor and option fields in each version, groups and segments, context,
 //! warnings and errors.
 
 use bytes::Bytes;
@@ -13,7 +13,7 @@ use crate::layout::Fields;
 use crate::pair::{connected, open};
 use crate::setting::{QUEUE_MANAGER, Setting};
 
-/// A value of its own in every field.
+/// Returns a message descriptor with a distinct value in every field.
 pub(crate) fn whole_md(version: i32) -> Mqmd {
     Mqmd {
         version,
@@ -47,7 +47,7 @@ pub(crate) fn whole_md(version: i32) -> Mqmd {
     }
 }
 
-/// The same as the peer must see it.
+/// Asserts that the peer received the descriptor from `whole_md`.
 pub(crate) fn check_md(md: &Fields, version: u32) {
     assert_eq!(md.version, version);
     for (name, value) in [
@@ -88,7 +88,7 @@ pub(crate) fn check_md(md: &Fields, version: u32) {
     assert_eq!(rest, [3, 70_000, 0x1F, 100_000]);
 }
 
-/// What the peer answers with [`full_md`], as the program must see it.
+/// Asserts that the application received the descriptor from [`full_md`].
 pub(crate) fn check_full_md(md: &Mqmd, version: i32) {
     let mut expected = Mqmd {
         version,
@@ -205,14 +205,14 @@ async fn every_field_of_put1() {
     }
 }
 
-/// A group of three, the second message in two segments, put in logical order: the queue manager fills in group, number
-/// and offset, and the program gets them back.
+/// Puts a group of three messages in logical order, the second in two segments. The queue manager fills in
+/// the group id, sequence number and offset, and the application receives them.
 #[tokio::test]
 async fn a_group_with_segments_in_logical_order() {
     let (mut connection, mut peer) = connected(Setting::default().big()).await;
     let handle = open(&mut connection, &mut peer, 2).await;
     let group = b"made by the other end...";
-    // Flags of the message; number and offset that the queue manager makes of it.
+    // Each case has the message flags, and the sequence number and offset that the queue manager assigns.
     for (flags, number, offset) in [(0x08, 1, 0), (0x0A, 2, 0), (0x0E, 2, 5), (0x18, 3, 0)] {
         let md = Mqmd { version: 2, msg_flags: MessageFlags::from_bits_retain(flags), ..Mqmd::default() };
         let options = PutOptions::LOGICAL_ORDER | PutOptions::SYNCPOINT;

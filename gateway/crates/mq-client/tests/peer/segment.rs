@@ -1,4 +1,4 @@
-//! One segment on the socket: its header, read and written by hand.
+//! Reads and writes single segments, independently of the code under test.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use crate::coding::Coding;
 
-/// A test that hangs fails: nothing here takes the client that long.
+/// A generous timeout that turns a hang into a test failure.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 pub(crate) const INITIAL_DATA: u8 = 0x01;
@@ -55,7 +55,7 @@ impl Segment {
         bytes
     }
 
-    /// The next segment, or nothing when the client closed the connection between two segments.
+    /// Reads the next segment, or returns `None` if the client closed the connection between segments.
     pub(crate) async fn read(socket: &mut TcpStream) -> Option<Segment> {
         let mut start = [0; 8];
         let first = within(socket.read(&mut start[..1])).await;
@@ -121,7 +121,7 @@ impl Header {
     }
 }
 
-/// Waits for the socket, and fails the test rather than hanging it.
+/// Awaits socket I/O, and fails the test if it times out.
 pub(crate) async fn within<T>(work: impl Future<Output = T>) -> T {
     timeout(PATIENCE, work).await.expect("the client keeps the peer waiting")
 }

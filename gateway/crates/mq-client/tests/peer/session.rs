@@ -1,4 +1,4 @@
-//! One whole session against queue managers of every level, byte order, code page and size: each is a test of its own.
+//! Runs a complete session against each FAP level, byte order, code page and size limit, as separate tests.
 
 use bytes::Bytes;
 use mq_wire::{CloseOptions, GetOptions, Mqgmo, Mqmd, Mqpmo, OpenOptions, PutOptions, Reason, Selector};

@@ -1,5 +1,4 @@
-//! What kind of queue manager the peer plays: everything that the negotiation can settle one way or another, and the
-//! numbers it announces.
+//! The configuration of the scripted peer: its negotiable options and the limits that it announces.
 
 use crate::coding::Coding;
 
@@ -7,18 +6,18 @@ use crate::coding::Coding;
 pub(crate) struct Setting {
     pub(crate) coding: Coding,
     pub(crate) fap: u8,
-    /// SHARECNV of the channel; 0 is no sharing, plain TSH.
+    /// The channel's SHARECNV. 0 disables sharing, so plain TSH is used.
     pub(crate) conversations: u32,
-    /// SPIREQUEST agreed, so that asynchronous puts get no reply.
+    /// Whether the peer accepts SPIREQUEST, so that asynchronous puts get no reply.
     pub(crate) spi: bool,
     pub(crate) transmission_bytes_max: u32,
     pub(crate) message_bytes_max: u32,
     pub(crate) heartbeat_seconds: u32,
-    /// Does not ask for a second round: "your proposal stands".
+    /// Whether the peer accepts the first proposal without a second round.
     pub(crate) one_round: bool,
-    /// The MQCONN reply is this many bytes whatever the request had.
+    /// Overrides the length of the MQCONN reply's body, in bytes.
     pub(crate) connect_body: Option<usize>,
-    /// The first answer is this many bytes whatever the request had.
+    /// Overrides the length of the first negotiation response, in bytes.
     pub(crate) answer_bytes: Option<usize>,
 }
 
@@ -28,7 +27,7 @@ pub(crate) const QM_ID: &str = "QM.PEER_2026-01-02_03.04.05";
 pub(crate) const CONNECTION_ID: [u8; 24] = *b"AMQCQM.PEER     \x01\x02\x03\x04\x05\x06\x07\x08";
 
 impl Default for Setting {
-    /// A distributed queue manager with the usual defaults, but shape A.
+    /// Returns a distributed queue manager with the usual defaults, but without conversation sharing.
     fn default() -> Setting {
         Setting {
             coding: Coding { big: false, ccsid: 819 },

@@ -1,4 +1,4 @@
-//! Messages longer than a segment, both ways, at every length around the borders.
+//! Tests of messages longer than a segment, in both directions and at lengths around each segment boundary.
 
 use bytes::Bytes;
 use mq_client::{ClientError, Connection};
@@ -16,7 +16,8 @@ fn data(length: usize) -> Bytes {
     (0..length).map(|place| (place % 251) as u8).collect()
 }
 
-/// Header 28, API header 16, MQMD 324, MQPMO 128, DataLength 4; with MQGMO 72 instead.
+/// The segment header (28), API header (16), MQMD (324), MQPMO (128) and DataLength (4). A get reply has an
+/// MQGMO (72) instead of the MQPMO.
 const PUT_OVERHEAD: usize = 500;
 const GET_OVERHEAD: usize = 444;
 
@@ -79,14 +80,14 @@ async fn the_longest_message_that_was_agreed() {
     there_and_back(&mut connection, &mut peer, 4_194_304).await;
 }
 
-/// Where SPLIT_MESSAGE is refused a put of more than one segment is not even begun.
+/// If SPLIT_MESSAGE is refused, a put that needs several segments is rejected before anything is sent.
 #[tokio::test]
 async fn without_splitting_a_put_has_to_fit_one_segment() {
     let peer = Peer::listen(Setting::default()).await;
     let options = options(&peer);
     let script = async {
         let mut socket = peer.socket().await;
-        // The first round by hand, since the peer of the other tests never refuses this.
+        // Negotiate manually, because the scripted peer never refuses SPLIT_MESSAGE.
         let first = Segment::read(&mut socket).await.unwrap();
         let id = ID.read_cut(&first.body, 0, first.coding);
         let refused = id.set("CapFlags1", 0x22).set("ECapFlags1", 0x04);
@@ -119,7 +120,7 @@ async fn without_splitting_a_put_has_to_fit_one_segment() {
     tokio::join!(client, script);
 }
 
-/// Segments of a reply that do not fit together, or that promise too much.
+/// Covers reply segments that are inconsistent or exceed the limits.
 #[tokio::test]
 async fn replies_whose_segments_do_not_fit() {
     for fault in 0..6 {
@@ -136,7 +137,7 @@ async fn replies_whose_segments_do_not_fit() {
                 2 => segments[1].segment_type = 0x96,
                 3 => segments[1].header = Header::Tshm { conversation: 1, request: 0 },
                 4 => segments[1].body.extend([0; 100]),
-                // More and more, and never the last.
+                // Send many continuation segments, but never the last one.
                 _ => {
                     segments.truncate(2);
                     let more = segments[1].clone();
@@ -145,7 +146,7 @@ async fn replies_whose_segments_do_not_fit() {
             }
             for segment in segments {
                 use tokio::io::AsyncWriteExt;
-                // The client may have given up already.
+                // The client may have closed the connection already.
                 if peer.socket.write_all(&segment.bytes()).await.is_err() {
                     break;
                 }

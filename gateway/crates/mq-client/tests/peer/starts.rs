@@ -1,5 +1,5 @@
-//! How a channel starts, and every way in which it does not: each STATUS with its reason, refusals of MQCONN, passwords,
-//! negotiations that cannot end well, and the connection lost or silent at each step.
+//! Tests of the handshake and its failures: status codes, MQCONN refusals, passwords, failed negotiation, and
+//! a disconnect or timeout at each step.
 
 use std::time::Duration;
 
@@ -15,7 +15,8 @@ use crate::segment::{self, Header, Segment};
 use crate::setting::Setting;
 use crate::structures::{FCNO, ID};
 
-/// The reasons that IBM's Java client reports, except that 0x14 is 2035.
+/// Returns the reason code that IBM's Java client reports for a status code. The one difference is that 0x14
+/// maps to 2035.
 fn reason_of(code: u32) -> u32 {
     match code {
         0x01 => 2540,
@@ -45,7 +46,7 @@ async fn every_status_has_its_reason() {
                     body.resize(length as usize, 0);
                     let segment_type = segment::STATUS;
                     Segment { coding, segment_type, cf1: 0x0A, body, ..first }.write(&mut socket).await;
-                    // Some last word may come, then the end.
+                    // Read until the client closes, with or without a final STATUS.
                     while Segment::read(&mut socket).await.is_some() {}
                 },
             )
@@ -58,8 +59,7 @@ async fn every_status_has_its_reason() {
     }
 }
 
-/// A queue manager that refuses in the byte order of the client, after the second round, or after the
-/// password.
+/// The queue manager refuses after negotiation, after USERID, or after the password.
 #[tokio::test]
 async fn a_status_at_a_later_step() {
     for step in 0..3 {
@@ -110,7 +110,7 @@ async fn mqconn_refused_in_every_form() {
     }
 }
 
-/// Queue managers on z/OS answer MQCONN in EBCDIC and big-endian whatever the header says.
+/// Queue managers on z/OS reply to MQCONN in big-endian EBCDIC, regardless of what the header declares.
 #[tokio::test]
 async fn an_mqconn_reply_of_z_os() {
     let (header, truth) = (Coding { big: false, ccsid: 819 }, Coding { big: true, ccsid: 500 });
@@ -172,7 +172,7 @@ async fn user_and_password_in_clear() {
     }
 }
 
-/// Consent has the forms that IBM's Java client accepts; everything else is none.
+/// The client accepts the same acknowledgements as IBM's Java client, and no others.
 #[tokio::test]
 async fn consent_to_a_password_and_what_is_none() {
     for (cf1, good) in [(0x00, true), (0x30, true), (0x40, true), (0x02, false), (0x0A, false)] {
@@ -196,7 +196,7 @@ async fn consent_to_a_password_and_what_is_none() {
     }
 }
 
-/// Answers to the first initial data that no client can live with.
+/// Covers responses to the first proposal that no client can accept.
 #[tokio::test]
 async fn negotiations_that_cannot_end_well() {
     type Fault = fn(Fields) -> Fields;
@@ -232,7 +232,7 @@ async fn negotiations_that_cannot_end_well() {
     }
 }
 
-/// Higher values than were proposed are not taken over.
+/// The client does not adopt values that are higher than those it proposed.
 #[tokio::test]
 async fn an_answer_cannot_raise_what_was_proposed() {
     let peer = Peer::listen(Setting::default()).await;
@@ -264,7 +264,7 @@ async fn an_answer_cannot_raise_what_was_proposed() {
     tokio::join!(client, script);
 }
 
-/// Where in the handshake something happens.
+/// The point in the handshake at which a fault is injected.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Step {
     Accepted,
@@ -286,7 +286,7 @@ const STEPS: [Step; 7] = [
     Step::HalfConnected,
 ];
 
-/// Plays the handshake up to a step; gives back the socket, so that the caller keeps it or drops it.
+/// Runs the handshake up to `step`, and returns the socket for the test to keep or close.
 async fn up_to(step: Step, peer: &Peer) -> tokio::net::TcpStream {
     if step <= Step::HalfAnswered {
         let mut socket = peer.socket().await;
@@ -327,7 +327,7 @@ async fn the_connection_is_lost_at_every_step() {
             |peer| async move {
                 let mut socket = up_to(step, &peer).await;
                 socket.shutdown().await.unwrap();
-                // What is still under way is read, so that the end is not overtaken by a reset.
+                // Drain the client's output, so that a reset does not overtake the end of the stream.
                 while Segment::read(&mut socket).await.is_some() {}
             },
         )
@@ -351,7 +351,7 @@ async fn the_queue_manager_falls_silent_at_every_step() {
     }
 }
 
-/// Segments that make no sense where they come.
+/// Covers segment types that are invalid as a response to the first proposal.
 #[tokio::test]
 async fn the_wrong_segment_at_the_start() {
     for segment_type in [0x02, 0x04, 0x07, 0x08, 0x0D, 0x0F, 0x91, 0x95, 0xB1, 0xFF] {

@@ -1,9 +1,9 @@
-//! The tables of offsets: one structure each.
+//! The field offsets of each structure.
 
 use crate::layout::Kind::{Bytes, Chars, U8, U16, U32};
 use crate::layout::Layout;
 
-/// As long as the level says, so it is read and written cut.
+/// The initial data. Its length depends on the FAP level, so it is read and written truncated.
 pub(crate) const ID: Layout = Layout {
     id: "ID",
     lengths: &[(0, 240)],
@@ -40,7 +40,7 @@ pub(crate) const ID: Layout = Layout {
     ],
 };
 
-/// 28 bytes below FAP 5, else 132.
+/// The USERID body, which has 28 bytes below FAP 5 and 132 otherwise.
 pub(crate) const UID: Layout = Layout {
     id: "UID",
     lengths: &[(0, 132)],
@@ -54,7 +54,7 @@ pub(crate) const UID: Layout = Layout {
     ],
 };
 
-/// The fixed part. The strings follow.
+/// The fixed part of CONAUTH_INFO, which the user id and password follow.
 pub(crate) const CAUT: Layout = Layout {
     id: "CAUT",
     lengths: &[(0, 24)],
@@ -67,7 +67,7 @@ pub(crate) const CAUT: Layout = Layout {
     ],
 };
 
-/// MQCONN: the part after the 120 bytes of the oldest body.
+/// The part of MQCONN that follows the original 120-byte body.
 pub(crate) const FCNO: Layout = Layout {
     id: "FCNO",
     lengths: &[(1, 140), (2, 212), (3, 340), (4, 352)],
@@ -181,7 +181,7 @@ pub(crate) const GMO: Layout = Layout {
     ],
 };
 
-/// The form of 28 bytes.
+/// The 28-byte form of FOPA.
 pub(crate) const FOPA: Layout = Layout {
     id: "FOPA",
     lengths: &[(1, 28)],
@@ -194,7 +194,7 @@ pub(crate) const FOPA: Layout = Layout {
     ],
 };
 
-/// On the wire after the type.
+/// The MQSTS, which follows the status type in an MQSTAT body.
 pub(crate) const STS: Layout = Layout {
     id: "STAT",
     lengths: &[(1, 224), (2, 272)],

@@ -1,4 +1,4 @@
-//! MQCMIT, MQBACK and MQDISC: done, refused, backed out instead, and the connection lost at the worst moment.
+//! Tests of MQCMIT, MQBACK and MQDISC: success, failure, backout, and connection loss during a commit.
 
 use mq_client::ClientError;
 use mq_wire::{Mqmd, Mqpmo, Reason, StatusCode};
@@ -6,7 +6,7 @@ use mq_wire::{Mqmd, Mqpmo, Reason, StatusCode};
 use crate::pair::connected;
 use crate::setting::Setting;
 
-/// What a peer answers, and what the program must be told.
+/// Each case has the peer's completion and reason codes, and the result that the application must see.
 #[tokio::test]
 async fn outcomes() {
     let cases: [((u32, u32), Result<(), u32>); 7] = [
@@ -26,7 +26,7 @@ async fn outcomes() {
                     let call = peer.call(kind).await;
                     peer.reply(&call, codes, 0, &[]).await;
                 }
-                // Then the end, with or without a last word.
+                // Read until the client closes, with or without a final STATUS.
                 while peer.segment().await.is_some() {}
             };
             let client = async {
@@ -41,7 +41,7 @@ async fn outcomes() {
     }
 }
 
-/// How the connection is lost while a commit is open.
+/// How the connection is lost during a commit.
 #[derive(Clone, Copy, Debug)]
 enum Loss {
     End,
@@ -94,7 +94,7 @@ async fn a_commit_that_is_lost_is_in_doubt() {
     }
 }
 
-/// Not so a back-out: lost or done, it is the same.
+/// A lost backout has the same effect as a completed one, so its outcome is not reported as unknown.
 #[tokio::test]
 async fn a_back_out_that_is_lost_is_no_doubt_about_a_commit() {
     let (mut connection, mut peer) = connected(Setting::default()).await;
@@ -106,8 +106,8 @@ async fn a_back_out_that_is_lost_is_no_doubt_about_a_commit() {
     assert!(matches!(outcome.unwrap_err(), ClientError::Broken { call: "MQBACK", .. }));
 }
 
-/// The queue manager ends between two calls: if that is known by the time of the commit, it has certainly not been made.
-/// The end may be on its way still, so it takes more than one try at times.
+/// The queue manager closes the connection between calls. If the client detects that before the commit, the
+/// commit is not sent. The close may still be in transit, so the test retries.
 #[tokio::test]
 async fn a_commit_on_a_connection_that_has_ended_is_not_made() {
     for status in [None, Some(0x05)] {

@@ -1,4 +1,4 @@
-//! The answers of the owner in the form in which the client asked.
+//! Encodes the caller's replies in the format of the client's request.
 
 use bytes::{Bytes, BytesMut};
 use mq_wire::{
@@ -14,7 +14,7 @@ use crate::link::Message;
 use crate::reply::{AsyncPuts, OpenDefaults, Reply};
 
 impl Form {
-    /// The owner's reply in this form.
+    /// Encodes the caller's reply in this format.
     pub(crate) fn answer(self, reply: Reply, out: Coding) -> Result<Message, OwnerError> {
         let wrong = OwnerError::WrongReply(self.name);
         let (cc, reason) = reply.outcome();
@@ -92,7 +92,8 @@ impl Form {
         Ok(message_with(self.segment_type, cc, reason, handle, &body, payload, out))
     }
 
-    /// A failure: the API header alone, but a failed MQOPEN with its whole body (else the client says 2195).
+    /// Encodes a failure as an API header alone. A failed MQOPEN includes its whole body, because the client
+    /// otherwise reports reason 2195.
     pub(crate) fn failed(self, reason: Reason, out: Coding) -> Message {
         let call = match self.body {
             FormBody::Open(body) => {
@@ -108,7 +109,7 @@ impl Form {
         message(self.segment_type, reason, self.handle, &encode(&call, out), out)
     }
 
-    /// The answer to SPI QUERY.
+    /// Encodes the reply to SPI QUERY.
     pub(super) fn capabilities(self, out: Coding) -> Message {
         let body = match self.body {
             FormBody::SpiQuery(header, query) => encode(&spi_query(header, &query), out),
@@ -117,7 +118,7 @@ impl Form {
         message_with(self.segment_type, CompCode::OK, Reason::NONE, self.handle, &body, Bytes::new(), out)
     }
 
-    /// The answer to MQSTAT from what was counted.
+    /// Encodes the reply to MQSTAT from the recorded outcomes of asynchronous puts.
     pub(crate) fn counted(self, puts: &AsyncPuts, out: Coding) -> Message {
         let call = match self.body {
             FormBody::Stat(body) => stat_reply(*body, puts),
@@ -128,7 +129,7 @@ impl Form {
     }
 }
 
-/// The answer to SPI NOTIFY.
+/// Encodes the reply to SPI NOTIFY.
 pub(super) fn notified(header: SpiHeader, out: Coding) -> Message {
     let body = encode(&spi_reply(header, out, SpiNotify::encode_reply), out);
     message_with(SegmentType::SPI, CompCode::OK, Reason::NONE, 0, &body, Bytes::new(), out)
@@ -140,12 +141,12 @@ fn spi_reply(header: SpiHeader, out: Coding, write: impl FnOnce(&mut Writer<'_>)
     Call::Spi(Box::new(SpiBody { header, call: SpiCall::Opaque(bytes.freeze()) }))
 }
 
-/// A failure that is no more than an API header.
+/// Encodes a failure that consists of an API header only.
 pub(crate) fn refused(segment_type: SegmentType, handle: i32, reason: Reason, out: Coding) -> Message {
     message(segment_type, reason, handle, &[], out)
 }
 
-/// A failure with this body.
+/// Encodes a failure with the given body.
 pub(super) fn message(
     segment_type: SegmentType,
     reason: Reason,
@@ -165,7 +166,8 @@ fn message_with(
     data: Bytes,
     out: Coding,
 ) -> Message {
-    // Every call that comes here has a reply; the type itself would at least be refused by the client.
+    // Every call that reaches this point has a reply type. If not, the client would at least reject the
+    // fallback.
     let segment_type = segment_type.reply().unwrap_or(segment_type);
     let api = ApiHeader { reply_length: 0, comp_code, reason, object_handle };
     Message::new(segment_type, api, body, data, 0, out)
@@ -177,12 +179,13 @@ fn encode(call: &Call, out: Coding) -> Bytes {
     body.freeze()
 }
 
-/// A string of a request as the reply describes it. Replies carry no strings, and a client that finds a length reads past the end.
+/// Clears the length of a request's string for use in the reply. Replies carry no strings, and a client would
+/// read past the end if the length were set.
 fn without_text(string: mq_wire::Mqcharv) -> mq_wire::Mqcharv {
     mq_wire::Mqcharv { offset: if string.length == 0 { string.offset } else { 0 }, length: 0, ..string }
 }
 
-/// The owner's descriptor in the version that was asked.
+/// Converts the caller's object descriptor to the version that the request used.
 fn od_like(od: Mqod, asked: &Mqod) -> Mqod {
     Mqod {
         version: asked.version,
@@ -194,7 +197,7 @@ fn od_like(od: Mqod, asked: &Mqod) -> Mqod {
 }
 
 fn open_reply(body: OpenBody, od: Mqod, defaults: OpenDefaults) -> Call {
-    // Same length, never echoed: what the client's numbers mean in a reply is another thing.
+    // Keep the FOPA's length but do not echo its values, because they have a different meaning in a reply.
     let fopa = body.fopa.map(|asked| Fopa {
         def_persistence: defaults.persistence.0,
         def_put_response: defaults.put_response,
@@ -232,8 +235,8 @@ fn spi_open_reply(header: SpiHeader, asked: SpiOpen, od: Mqod, defaults: OpenDef
     Call::Spi(Box::new(SpiBody { header, call: SpiCall::Open(Box::new(open)) }))
 }
 
-/// The table of a 9.1.2 queue manager, which IBM's clients were tried with: entries left out change nothing, they ask
-/// all the same. Positions 9 and 10 are empty.
+/// Builds the capability table of a 9.1.2 queue manager, with which IBM's clients were tested. Omitting
+/// entries has no effect, because clients use those verbs anyway. Positions 9 and 10 are empty.
 fn spi_query(header: SpiHeader, asked: &SpiQuery) -> Call {
     const VERSIONS: [(u32, u32, u32, u32); 10] = [
         (1, 2, 2, 2),
@@ -274,7 +277,8 @@ fn put_reply(md: Mqmd, md_version: i32, pmo: Mqpmo, pmo_version: i32, data_lengt
     }
 }
 
-/// The options in the version that was asked. The states of group and segment are characters, though single ones.
+/// Converts the get options to the version that the request used. The group and segment status fields are
+/// single characters, so they are converted to the output code page.
 fn gmo_out(mut gmo: Mqgmo, version: i32, out: Coding) -> Mqgmo {
     gmo.version = version;
     for state in [&mut gmo.group_status, &mut gmo.segment_status, &mut gmo.segmentation] {
@@ -283,7 +287,8 @@ fn gmo_out(mut gmo: Mqgmo, version: i32, out: Coding) -> Mqgmo {
     gmo
 }
 
-/// As many integers and characters as the request says, even if fewer were asked by selectors.
+/// Builds an MQINQ reply with exactly as many integers and characters as the request specifies, even if its
+/// selectors need fewer.
 fn inquire_reply(asked: InquireBody, mut ints: Vec<i32>, mut chars: Vec<u8>, out: Coding) -> Call {
     ints.resize(asked.int_attr_count as usize, 0);
     chars.resize(asked.char_attr_length as usize, b' ');
@@ -291,11 +296,11 @@ fn inquire_reply(asked: InquireBody, mut ints: Vec<i32>, mut chars: Vec<u8>, out
     Call::Attributes(AttributesBody { selectors: asked.selectors, int_attrs: ints, char_attrs })
 }
 
-/// Ids that a client may make of one base: it counts in the last two of its 24 bytes, from 0, the lower byte first.
-/// They are a signed count to some.
+/// The maximum number of ids that a client may derive from one base. The client uses the last two of the 24
+/// bytes as a little-endian counter that starts at 0, and some clients treat it as signed.
 const RESERVED_IDS: u32 = 0x7FFF;
 
-/// Where the client counts, the first byte being 1: its lower byte is the last but one.
+/// The 1-based position of the counter's low byte, which is the second to last byte of the id.
 const RESERVED_COUNTER: u32 = 23;
 
 fn reserved(header: SpiHeader, wanted: u32, base: MsgId) -> Call {

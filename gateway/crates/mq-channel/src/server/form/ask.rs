@@ -1,4 +1,4 @@
-//! A call as a request of the owner, and what its answer needs of it: one function a call.
+//! Decodes each type of call into a request for the caller and the format of its reply.
 
 use bytes::Bytes;
 use mq_wire::{
@@ -16,15 +16,16 @@ use crate::negotiate::Agreed;
 use crate::request::{Connect, Request};
 use crate::server::Shared;
 
-/// More attributes than there are; a count from outside must not become an allocation.
+/// An upper bound on attribute counts, well above any valid one, so that an untrusted count cannot cause a
+/// large allocation.
 const ATTRIBUTES_MAX: u32 = 32_768;
 
-/// A call that was read.
+/// A parsed call.
 struct Read {
     request: Request,
     body: FormBody,
     silent: Option<Silent>,
-    /// Why it is no call of the owner's.
+    /// The reason for rejecting the call without passing it to the caller, if any.
     refusal: Option<Reason>,
     details: CallDetails,
 }
@@ -42,7 +43,8 @@ impl Read {
         Self { silent, ..self }
     }
 
-    /// Adds the selection string of an open. `from_od` returns the call's bytes from an offset that counts from the MQOD.
+    /// Adds the selection string of an open. `from_od` returns the call's bytes from an offset relative to
+    /// the MQOD.
     fn selecting(mut self, from_od: impl FnOnce(usize) -> Option<Bytes>) -> Self {
         let Request::Open { od, .. } = &self.request else { return self };
         let string = od.selection_string;
@@ -61,7 +63,7 @@ impl Read {
     }
 }
 
-/// Reads a call.
+/// Decodes a call.
 pub(crate) fn ask(
     arrived: &Arrived,
     api: ApiHeader,
@@ -110,7 +112,8 @@ pub(crate) fn ask(
             SegmentType::MQDISC => Read::of(Request::Disconnect, FormBody::Disconnect),
             _ => return Err(PeerError::Unknown(segment_type)),
         },
-        // MQSUB and MQSUBRQ; a type without a name has no reply that anybody would know.
+        // MQSUB and MQSUBRQ get an unsupported-function reply. An unknown type has no defined reply, so it is
+        // an error.
         Call::Opaque(_) if segment_type.name().is_some() => return Ok(Asked::Answered(not_served())),
         _ => return Err(PeerError::Unknown(segment_type)),
     };
@@ -175,7 +178,7 @@ fn get(handle: i32, body: GetBody, agreed: &Agreed) -> Read {
         unlocks: unlocks.then(|| Box::new((body.md.clone(), body.gmo.clone()))),
     };
     let refusal = i32::try_from(body.buffer_length).is_err().then_some(Reason::BUFFER_LENGTH_ERROR);
-    // More than the channel allows can never come: what is longer is truncated.
+    // No reply can exceed the channel limit, so longer messages are truncated.
     let buffer_length = body.buffer_length.min(agreed.max_msg_length);
     Read::of(Request::Get { handle, md: body.md, gmo: body.gmo, buffer_length }, form).refused(refusal)
 }
@@ -204,16 +207,16 @@ fn set(arrived: &Arrived, handle: i32, body: AttributesBody) -> Read {
 }
 
 fn stat(body: Box<StatBody>) -> Read {
-    // MQRC_STAT_TYPE_ERROR: only MQSTAT_TYPE_ASYNC_ERROR is a queue manager's to answer, reconnection is a client's own
-    // business.
+    // Only MQSTAT_TYPE_ASYNC_ERROR is served by a queue manager, and the client handles the reconnection
+    // types itself. Any other type fails with MQRC_STAT_TYPE_ERROR.
     let refusal = (body.stat_type != 0).then_some(Reason(2430));
     Read::of(Request::Stat { kind: body.stat_type }, FormBody::Stat(body)).refused(refusal)
 }
 
-/// Whose a verb of the SPI is.
+/// How an SPI verb is handled.
 enum Spi {
     Owner(Box<Read>),
-    /// QUERY.
+    /// SPI QUERY, which the connection handles itself.
     Machine(FormBody),
     Notify(SpiHeader, SpiNotify),
     NotServed,
@@ -259,12 +262,13 @@ fn rest(bytes: &Bytes, offset: usize) -> Option<Bytes> {
     (offset <= bytes.len()).then(|| bytes.slice(offset..))
 }
 
-/// Distribution lists are not served: a descriptor with records is not valid. Older versions have none.
+/// Rejects an object descriptor with records, because distribution lists are not supported. Version 1 has no
+/// records.
 fn no_list(od: &Mqod) -> Option<Reason> {
     refusal_of_records(od.version, od.recs_present, Reason::OD_ERROR)
 }
 
-/// The same of the put-message options.
+/// Rejects put options with records, because distribution lists are not supported.
 fn no_records(pmo: &Mqpmo) -> Option<Reason> {
     refusal_of_records(pmo.version, pmo.recs_present, Reason::PMO_ERROR)
 }
@@ -278,7 +282,7 @@ fn refusal_of_records(version: i32, records: i32, reason: Reason) -> Option<Reas
     }
 }
 
-/// A message longer than the channel allows, which the client did not find itself.
+/// Rejects a message that exceeds the channel limit, in case the client did not check it.
 fn too_long(length: usize, agreed: &Agreed) -> Option<Reason> {
     (length > agreed.max_msg_length as usize).then_some(Reason::MSG_TOO_BIG_FOR_CHANNEL)
 }

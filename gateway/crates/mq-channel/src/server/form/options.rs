@@ -1,18 +1,19 @@
-//! Options that only the channel sees: those of MQCONNX and of the SPI.
+//! Options that are handled by the channel and never reach the queue manager: those of MQCONNX and the SPI.
 
 use mq_wire::{ConnectOptions, Lpoo, OpenOptions, Reason};
 
-/// Connection tags serialize applications on z/OS only.
+/// The connection tag options, which serialize applications on z/OS only.
 const TAGS: ConnectOptions = ConnectOptions::SERIALIZE_CONN_TAG_Q_MGR
     .union(ConnectOptions::SERIALIZE_CONN_TAG_QSG)
     .union(ConnectOptions::RESTRICT_CONN_TAG_Q_MGR)
     .union(ConnectOptions::RESTRICT_CONN_TAG_QSG);
-/// MQCNO_CD_FOR_OUTPUT_ONLY and MQCNO_USE_CD_SELECTION, which the client handles, and the two MQCNO_ACTIVITY_TRACE options.
+/// Valid options that `ConnectOptions` has no names for: MQCNO_CD_FOR_OUTPUT_ONLY and MQCNO_USE_CD_SELECTION,
+/// which the client handles, and the two MQCNO_ACTIVITY_TRACE options.
 const VALID_WITHOUT_NAME: u32 = 0x8_0000 | 0x10_0000 | 0x800_0000 | 0x1000_0000;
-/// The bits of [`Lpoo::lpi_options`] that ask to save the identity, origin and user context.
+/// The bits of [`Lpoo::lpi_options`] that request saving the identity, origin and user context.
 const SAVE_CONTEXT: u32 = 0x1 | 0x2 | 0x4;
 
-/// Refuses connect options that are undefined, contradictory or not available here.
+/// Returns a reason code if the connect options are undefined, contradictory or unsupported.
 pub(super) fn connect_refusal(options: ConnectOptions) -> Option<Reason> {
     let contradictory = options
         .contains(ConnectOptions::ACCOUNTING_MQI_ENABLED | ConnectOptions::ACCOUNTING_MQI_DISABLED)
@@ -21,8 +22,8 @@ pub(super) fn connect_refusal(options: ConnectOptions) -> Option<Reason> {
     (undefined || contradictory || options.intersects(TAGS)).then_some(Reason::OPTIONS_ERROR)
 }
 
-/// The MQOPEN options that an SPI OPEN stands for. JMS consumers ask in the SPI's own options to save the context, which they
-/// pass on when they move a message to its backout queue.
+/// Returns the MQOPEN options that are equivalent to an SPI OPEN. JMS consumers use the SPI's own options to
+/// save the context, which they pass on when they move a message to its backout queue.
 pub(super) fn of_spi_open(lpoo: &Lpoo) -> OpenOptions {
     let input = OpenOptions::INPUT_AS_Q_DEF | OpenOptions::INPUT_SHARED | OpenOptions::INPUT_EXCLUSIVE;
     let mut options = lpoo.open_options;

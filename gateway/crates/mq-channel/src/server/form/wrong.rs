@@ -1,4 +1,4 @@
-//! Calls whose bodies cannot be read, and such as are too long: which reason the client is told.
+//! Chooses the reason codes for malformed and oversized calls.
 
 use mq_wire::{ApiHeader, Coding, DecodeError, Mqgmo, Mqmd, Mqod, Mqpmo, Mqsts, Reader, Reason, SegmentType};
 
@@ -7,8 +7,8 @@ use crate::event::CallDetails;
 use crate::link::{Arrived, Message};
 use crate::negotiate::Agreed;
 
-/// The reason for a body that cannot be read, after its structure or field; none where there is nothing to tell a
-/// program: then the channel is broken.
+/// Maps a decode error to a reason code, based on the structure and field. Returns `None` if no reason code
+/// applies, in which case the channel fails.
 pub(crate) fn reason_of(error: &DecodeError) -> Option<Reason> {
     Some(match (error.structure, error.field) {
         ("API", _) => return None,
@@ -27,20 +27,21 @@ pub(crate) fn reason_of(error: &DecodeError) -> Option<Reason> {
             Mqpmo::TITLE => Reason::PMO_ERROR,
             Mqgmo::TITLE => Reason::GMO_ERROR,
             Mqsts::TITLE => Reason::STS_ERROR,
-            // MQOPEN without options, SPI structures that are none.
+            // An MQOPEN without options, or an invalid SPI structure.
             _ => Reason::UNEXPECTED_ERROR,
         },
     })
 }
 
-/// The answer to an MQOPEN that could not be read: its own body, since a failed one must have one.
+/// Encodes the reply to a malformed MQOPEN. It echoes the request's body, because a failed MQOPEN must have
+/// one.
 pub(crate) fn refused_open(arrived: &Arrived, reason: Reason, out: Coding) -> Message {
     let body = arrived.body.get(ApiHeader::LENGTH..).unwrap_or_default();
     super::answer::message(SegmentType::MQOPEN, reason, 0, body, out)
 }
 
-/// A call of which only the beginning was kept, since it was longer than a message may be; none for one that has no
-/// message and is no MQI call then.
+/// Rejects a call of which only the beginning was kept. Returns `None` unless it is a put, because no other
+/// valid call can be that long.
 pub(crate) fn cut(arrived: &Arrived, reason: Reason, agreed: &Agreed, out: Coding) -> Option<Asked> {
     let segment_type = arrived.header.segment_type;
     let reader = &mut Reader::new(&arrived.body, arrived.header.coding());

@@ -1,4 +1,4 @@
-//! Two of our own ends.
+//! Tests of a sending end and a receiving end connected to each other.
 
 use std::time::Duration;
 
@@ -55,7 +55,7 @@ fn what_is_not_persistent_is_in_no_batch_where_both_are_fast() {
         pair.send(1, 1, b"kept");
         pair.sending.send_outside(pair.now, Bytes::from(wrapped(b"fast", false)));
         pair.talk();
-        // It overtakes the one that is held back.
+        // The fast message overtakes the persistent one, which is still held back.
         let Some(ReceivingEvent::Message(message)) = pair.receiving.poll_event() else { panic!("none") };
         assert_eq!((&message.data[..], message.in_batch), (&b"fast"[..], false));
         pair.sending.confirm(pair.now, None);
@@ -176,7 +176,7 @@ fn a_requester_is_sent_to_by_a_server() {
 #[test]
 fn a_requester_hears_that_a_sender_calls_back() {
     let now = std::time::Instant::now();
-    // With a word, and by the end of the stream alone.
+    // The sender signals the callback either with a STATUS or only by closing the stream.
     for with_word in [true, false] {
         let mut requester = Caller::new(terms("QM2"), false, now, PATIENCE);
         let mut sender = Called::new(now, PATIENCE);

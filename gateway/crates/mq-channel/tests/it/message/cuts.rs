@@ -1,5 +1,5 @@
-//! Anything in any order, with the link cut anywhere and either end starting anew from what it has on disk: each message is
-//! there once, in order.
+//! Randomized tests. The link breaks at arbitrary points and both ends restart from their durable state.
+//! Every message must be stored exactly once, in order.
 
 use std::time::Instant;
 
@@ -10,7 +10,7 @@ use mq_wire::Luwid;
 use super::pair::{open, terms};
 use super::partner::wrapped;
 
-/// A small generator (xorshift): the same seed gives the same course.
+/// A small deterministic random number generator (xorshift).
 struct Dice(u64);
 
 impl Dice {
@@ -26,17 +26,17 @@ impl Dice {
     }
 }
 
-/// What the sender has on disk.
+/// The sender's durable state.
 #[derive(Default)]
 struct Sender {
     queue: Vec<u32>,
     last: LastBatch,
-    /// The batch that may be in doubt, and how many messages it has.
+    /// The batch that may be in doubt, and its message count.
     doubt: Option<(LastBatch, usize)>,
     batches: u64,
 }
 
-/// What the receiver has on disk.
+/// The receiver's durable state.
 #[derive(Default)]
 struct Receiver {
     stored: Vec<u32>,
@@ -45,7 +45,7 @@ struct Receiver {
 
 const WRAP: u32 = 100;
 
-/// One connection, until it is cut or the queue is empty. Says whether it was.
+/// Runs one connection until it breaks or the queue is empty. Returns `true` if the queue was drained.
 fn connection(dice: &mut Dice, sender: &mut Sender, receiver: &mut Receiver, cuts: bool) -> bool {
     let now = Instant::now();
     let small = |name| super::MessageTerms { wrap: WRAP, ..terms(name) };
@@ -56,7 +56,7 @@ fn connection(dice: &mut Dice, sender: &mut Sender, receiver: &mut Receiver, cut
         sending.resolve(now, batch);
     }
     let mut batch: Vec<u32> = Vec::new();
-    // Steps until the cut; bytes are cut too.
+    // The number of steps until the link breaks. It can also break in the middle of a write.
     let mut left = if cuts { dice.below(40) } else { usize::MAX };
     loop {
         if left == 0 {
@@ -80,7 +80,7 @@ fn connection(dice: &mut Dice, sender: &mut Sender, receiver: &mut Receiver, cut
                     batch.push(u32::from_le_bytes(message.data[..4].try_into().unwrap()));
                 }
                 ReceivingEvent::Confirm(last) => {
-                    // One unit; a cut may come before and after it.
+                    // The commit is atomic, but the link may break before or after it.
                     if cuts && dice.below(8) == 0 {
                         return false;
                     }
@@ -105,15 +105,15 @@ fn connection(dice: &mut Dice, sender: &mut Sender, receiver: &mut Receiver, cut
             for number in &sender.queue[..count] {
                 sequence = next_sequence(sequence, WRAP);
                 let mut data = number.to_le_bytes().to_vec();
-                // Some are longer than a segment.
+                // Make some messages longer than a segment.
                 data.resize(4 + usize::from(dice.below(8) == 0) * 40_000, 0);
                 sending.send(now, luwid, sequence, Bytes::from(wrapped(&data, true)));
             }
-            // On disk before the question leaves.
+            // Record the batch as in doubt before sending the confirmation request.
             sender.doubt = Some((LastBatch { luwid, sequence }, count));
             sending.confirm(now, None);
         }
-        // Some bytes each way.
+        // Exchange the pending output in both directions.
         while let Some(bytes) = sending.poll_output() {
             let cut = cuts && dice.below(10) == 0;
             let length = if cut { dice.below(bytes.len()) } else { bytes.len() };
@@ -165,7 +165,7 @@ fn no_bytes_break_an_end() {
         for _ in 0..dice.below(12) {
             let mut segment = start[dice.below(start.len())].clone();
             for _ in 0..dice.below(4) {
-                // Of the header mostly, where the meaning is.
+                // Usually corrupt the header, which has the most effect on the protocol.
                 let whole = dice.below(3) == 0;
                 let at = dice.below(if whole { segment.len() } else { segment.len().min(60) });
                 segment[at] = dice.below(256) as u8;

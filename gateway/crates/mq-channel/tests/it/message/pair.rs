@@ -1,4 +1,4 @@
-//! Two ends that agree, and bytes that go between them.
+//! A test fixture that connects a sending end to a receiving end.
 
 use std::time::{Duration, Instant};
 
@@ -29,7 +29,7 @@ pub(super) fn terms(q_mgr: &str) -> MessageTerms {
     }
 }
 
-/// Both ends of an open channel: who calls, who is called.
+/// Runs the handshake, and returns the open channel of the calling end and of the responder.
 pub(super) fn open(
     now: Instant,
     caller: MessageTerms,
@@ -57,7 +57,7 @@ pub(super) fn open(
     panic!("they do not agree");
 }
 
-/// A sending end, a receiving end and the time.
+/// A sending end, a receiving end and the simulated time.
 pub(super) struct Pair {
     pub(super) now: Instant,
     pub(super) sending: SendingEnd,
@@ -76,7 +76,7 @@ impl Pair {
         Self { now, sending, receiving: ReceivingEnd::new(other, last, None).unwrap() }
     }
 
-    /// Bytes go both ways until there are none.
+    /// Transfers bytes in both directions until neither end has output.
     pub(super) fn talk(&mut self) {
         loop {
             let mut quiet = true;
@@ -98,7 +98,7 @@ impl Pair {
         self.sending.send(self.now, Luwid([luwid; 8]), sequence, Bytes::from(wrapped(data, true)));
     }
 
-    /// Messages that have come, and what else happened at the receiving end.
+    /// Returns the data of the received messages, and the receiving end's other events.
     pub(super) fn received(&mut self) -> (Vec<Vec<u8>>, Vec<ReceivingEvent>) {
         let (mut messages, mut others) = (Vec::new(), Vec::new());
         while let Some(event) = self.receiving.poll_event() {

@@ -1,8 +1,8 @@
-//! The other end as bytes: built byte by byte, with nothing of the code under test.
+//! Builds the peer's segments byte by byte, independently of the code under test.
 
 use std::path::PathBuf;
 
-/// A segment of the golden conversation.
+/// Returns segment `number`, counted from 1, of the golden transcript.
 pub(super) fn transcript(number: usize) -> Vec<u8> {
     let path =
         PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../tests/golden/wire/message-channel.jsonl");
@@ -21,7 +21,7 @@ pub(super) const STATUS: u8 = 5;
 pub(super) const PING: u8 = 7;
 pub(super) const HEARTBEAT: u8 = 9;
 
-/// A segment: little-endian, CCSID 437, as in the transcript.
+/// Builds a segment in little-endian and CCSID 437, as in the transcript.
 pub(super) fn segment(kind: u8, cf1: u8, luwid: [u8; 8], body: &[u8]) -> Vec<u8> {
     let mut out = b"TSH ".to_vec();
     out.extend((28 + body.len() as u32).to_be_bytes());
@@ -32,7 +32,7 @@ pub(super) fn segment(kind: u8, cf1: u8, luwid: [u8; 8], body: &[u8]) -> Vec<u8>
     out
 }
 
-/// STATUS with a code, and a value if there is one.
+/// Builds an error STATUS with a code and an optional value.
 pub(super) fn status(code: u32, value: Option<u32>) -> Vec<u8> {
     let mut body = if value.is_some() { 12_u32 } else { 8 }.to_le_bytes().to_vec();
     body.extend(code.to_le_bytes());
@@ -40,7 +40,7 @@ pub(super) fn status(code: u32, value: Option<u32>) -> Vec<u8> {
     segment(STATUS, 0x0A, [0; 8], &body)
 }
 
-/// The body of a message segment: MSH, then this part of the message.
+/// Builds the body of a message segment: an MSH followed by `part` of the message.
 pub(super) fn msh(sequence: u32, data_length: u32, number: u32, length: u32, part: &[u8]) -> Vec<u8> {
     let mut body = b"MSH ".to_vec();
     [sequence, data_length, number, length].iter().for_each(|field| body.extend(field.to_le_bytes()));
@@ -48,16 +48,17 @@ pub(super) fn msh(sequence: u32, data_length: u32, number: u32, length: u32, par
     body
 }
 
-/// MQXQH and data of the first message of the transcript, with other data, persistent or not.
+/// Returns `data` prefixed with the MQXQH of the transcript's first message, with the given persistence.
 pub(super) fn wrapped(data: &[u8], persistent: bool) -> Vec<u8> {
-    // Its persistence stands at 196 in the segment, the transmission header begins at 48 and is 428 bytes long.
+    // In the segment, the 428-byte transmission header starts at offset 48, and its persistence field is at
+    // offset 196.
     let mut message = transcript(3)[48..476].to_vec();
     message[196 - 48] = u8::from(persistent);
     message.extend(data);
     message
 }
 
-/// What was read, cut at the lengths that the segments say.
+/// Splits a byte stream into segments by their length fields.
 pub(super) fn segments(mut bytes: &[u8]) -> Vec<Vec<u8>> {
     let mut all = Vec::new();
     while !bytes.is_empty() {
@@ -68,7 +69,7 @@ pub(super) fn segments(mut bytes: &[u8]) -> Vec<Vec<u8>> {
     all
 }
 
-/// Type, first flags and body of a segment.
+/// Returns the type, ControlFlags1 and body of a segment.
 pub(super) fn parts(segment: &[u8]) -> (u8, u8, &[u8]) {
     (segment[9], segment[10], &segment[28..])
 }

@@ -1,4 +1,4 @@
-//! Each end against the golden conversation, byte for byte.
+//! Compares each end with the golden transcript, byte for byte.
 
 use std::time::Instant;
 
@@ -11,7 +11,7 @@ use mq_wire::{Ccsid, Luwid};
 use super::pair::{PATIENCE, terms};
 use super::partner::{INITIAL_DATA, parts, segments, transcript};
 
-/// A segment without the character set that its sender has: 437 there, 819 here.
+/// Clears a segment's CCSID, which is 437 in the transcript and 819 in this implementation.
 fn plain(segment: &[u8]) -> Vec<u8> {
     let mut segment = segment.to_vec();
     segment[24..26].fill(0);
@@ -28,11 +28,12 @@ fn a_receiver_hears_a_sender_and_answers_as_in_the_transcript() {
     assert_eq!((call.channel.to_string(), call.requests), ("QM1.TO.QM2".to_owned(), false));
     assert_eq!((call.partner.qmgr_name.to_string(), call.partner.ccsid), ("QM1".to_owned(), Ccsid(437)));
     called.accept(now, terms("QM2")).unwrap();
-    // Distribution lists, trace route and properties are not offered: so the answer asks for a second proposal.
+    // Distribution lists, trace route and properties are not supported, so the response requests a second
+    // proposal.
     let answer = called.poll_output().unwrap();
     let (kind, cf1, id) = parts(&answer);
     assert_eq!((kind, cf1, id.len()), (INITIAL_DATA, 0x02, 240));
-    // CapFlags2 and what is refused of it stand at 44, CapFlags3 at 132.
+    // CapFlags2 and its refused flags are at offset 44, and CapFlags3 and its refused flags at 132.
     assert_eq!((id[44], id[45], id[132], id[133]), (0x06, 0x81, 0, 0x05));
     assert!(!called.is_agreed());
     proposal[28 + 44] = 0x06;
@@ -73,7 +74,8 @@ fn a_sender_speaks_as_in_the_transcript() {
     let proposal = caller.poll_output().unwrap();
     let captured = transcript(1);
     assert_eq!(proposal.len(), captured.len());
-    // Header, level and flags; batch, segment, message, wrap and channel; queue manager, heartbeat, length.
+    // Compare the header; the level and flags; the limits and channel name; and the queue manager name,
+    // heartbeat and length.
     for (from, to) in [(0, 24), (28, 36), (36, 72), (76, 130), (130, 160), (236, 268)] {
         assert_eq!(proposal[from..to], captured[from..to], "bytes {from} to {to}");
     }
@@ -87,7 +89,7 @@ fn a_sender_speaks_as_in_the_transcript() {
         let data = Bytes::from(transcript(2 + sequence)[48..].to_vec());
         end.send(now, luwid, sequence as u32, data);
     }
-    // It may not be the last one.
+    // The second message is held back, because it may be the last of the batch.
     assert_eq!(plain(&end.poll_output().unwrap()), plain(&transcript(3)));
     assert!(!end.is_in_doubt());
     end.confirm(now, None);
@@ -123,7 +125,8 @@ fn what_our_ends_send_is_cut_at_the_agreed_length() {
     assert_eq!(lengths, [32_748, 32_748, 32_748, 100_000 - 3 * 32_700 + 48]);
     let flags: Vec<u8> = segments.iter().map(|segment| segment[10]).collect();
     assert_eq!(flags, [0x10, 0, 0, 0x21]);
-    // MSH: number of the message, bytes here, number of the segment, bytes in all.
+    // The MSH fields are the sequence number, the bytes in this segment, the segment number and the total
+    // length.
     let field = |segment: &[u8], at: usize| u32::from_le_bytes(segment[at..at + 4].try_into().unwrap());
     let numbers: Vec<_> = segments.iter().map(|s| [32, 36, 40, 44].map(|at| field(s, at))).collect();
     assert_eq!(numbers[1], [1, 32_700, 1, 100_000]);

@@ -1,4 +1,4 @@
-//! SECURITY segments that are cut short, repeated or out of their place.
+//! Tests of truncated, repeated and misplaced SECURITY segments.
 
 use std::time::Instant;
 
@@ -13,7 +13,7 @@ fn security(body: &[u8]) -> Vec<u8> {
     segment(6, 1, [0; 8], body)
 }
 
-/// Both ends, when each would take a security message.
+/// Returns both ends in the state in which they accept a security message.
 fn securing(now: Instant) -> (Caller, Called) {
     let mut caller = Caller::new(MessageTerms { secures: true, ..terms("QM1") }, true, now, PATIENCE);
     let mut called = Called::new(now, PATIENCE);

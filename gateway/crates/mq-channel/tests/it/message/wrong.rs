@@ -1,4 +1,4 @@
-//! What a partner can do wrong, and what it hears.
+//! Tests of protocol violations and variations by the peer, and of the responses to them.
 
 use std::time::Instant;
 
@@ -26,7 +26,7 @@ fn sender() -> SendingEnd {
     SendingEnd::new(opened).unwrap()
 }
 
-/// Code and value of the STATUS that the partner hears, which ends the channel.
+/// Returns the code and value of an error STATUS that ends the channel.
 fn told(bytes: &[u8]) -> (u32, Option<u32>) {
     let (kind, cf1, body) = parts(bytes);
     assert_eq!((kind, cf1), (STATUS, 0x0A));
@@ -71,15 +71,16 @@ fn messages_that_cannot_be_are_refused_with_their_own_code() {
     };
     let part = |cf1: u8, body: Vec<u8>| segment(MESSAGE, cf1, LUWID, &body);
     let first = part(0x10, msh(1, 100, 0, length, &data[..100]));
-    // Longer than agreed; longer and shorter than it says.
+    // A message that exceeds the negotiated limit, differs from its declared length or has an invalid segment
+    // number.
     check(&[part(0x10, msh(1, length, 0, 5_000_000, &data))], StatusCode::MESSAGE_LENGTH);
     check(&[part(0x30, msh(1, length, 0, length + 1, &data))], StatusCode::SEGMENT_NUMBER);
     check(&[first.clone(), part(0x20, msh(1, 9, 7, length, &data[100..]))], StatusCode::SEGMENT_NUMBER);
     check(&[first.clone(), part(0x20, msh(1, 9, 1, length, &data))], StatusCode::SEGMENT_NUMBER);
-    // A second first one, and a later one without a first.
+    // A repeated first segment, and a continuation without a first segment.
     check(&[first.clone(), first], StatusCode::PROTOCOL_SEGMENT);
     check(&[part(0x20, msh(1, 9, 1, length, &data[100..]))], StatusCode::PROTOCOL_SEGMENT);
-    // No transmission header, no segment header, a segment that is none, and one that is too long.
+    // A missing MQXQH, a missing MSH, an invalid segment header and an oversized segment.
     check(&[part(0x30, msh(1, 500, 0, 500, &[7; 500]))], StatusCode::PROTOCOL_INVALID_DATA);
     check(&[part(0x30, vec![7; 500])], StatusCode::PROTOCOL_INVALID_DATA);
     check(&[vec![7; 40]], StatusCode::PROTOCOL_ID);
@@ -148,7 +149,7 @@ fn an_error_that_says_nothing_of_the_batch_leaves_it_in_doubt() {
         let _ = end.handle_bytes(now, &status(code.0, None));
         assert_eq!(end.is_in_doubt(), doubt, "{code}");
     }
-    // Nor does anything of it answer the question what became of it.
+    // Such an error does not resolve a RESYNC either.
     let (mut end, now) = (sender(), Instant::now());
     end.resolve(now, LastBatch::default());
     end.handle_bytes(now, &status(StatusCode::CHANNEL_UNAVAILABLE.0, None)).unwrap_err();
@@ -204,7 +205,7 @@ fn confirming(now: Instant) -> SendingEnd {
     end
 }
 
-/// The owner ends at the error, and does not look for events.
+/// The caller stops at the error and does not poll for events.
 #[test]
 fn a_consent_in_one_read_with_an_error_leaves_the_batch_in_doubt() {
     let now = Instant::now();

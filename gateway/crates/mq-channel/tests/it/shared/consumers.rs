@@ -1,4 +1,4 @@
-//! REQUEST_MSGS: the races and violations that a real client shows only by chance, or never.
+//! Tests of REQUEST_MSGS races and protocol violations that a real client triggers rarely or never.
 
 use mq_channel::{CallDetails, ServerEvent};
 use mq_wire::{Persistence, encode_segment};
@@ -10,18 +10,18 @@ const SYNCPOINT: u32 = 0x2;
 const GET: u32 = 0x8;
 const LISTENER: u32 = 0x1;
 
-/// What the server sent to a consumer.
+/// A segment that the server sent to a consumer.
 #[derive(Debug, PartialEq)]
 enum Seen {
-    /// Handle and reason code.
+    /// An ASYNC_MESSAGE, with its handle and reason code.
     Message(u32, u32),
-    /// The code.
+    /// A NOTIFICATION, with its code.
     Notification(u32),
 }
 const CHECK_MSG: Seen = Seen::Notification(11);
 
 impl Socket {
-    /// Conversations 1 and 3; the first has the handles 1 and 2.
+    /// Creates a JMS socket with conversations 1 and 3. Conversation 1 has handles 1 and 2 open.
     fn for_jms() -> Self {
         let mut socket = Self::connected(ChannelTerms::default());
         socket.server = socket.server.with_jms();
@@ -47,7 +47,7 @@ impl Socket {
         self.send(&out).unwrap();
     }
 
-    /// Asks for one message, having seen so many.
+    /// Requests one message. `seen` is the global index of the last message that the client has seen.
     fn request(
         &mut self,
         conversation: u32,
@@ -64,7 +64,7 @@ impl Socket {
         self.words(1, SegmentType::NOTIFICATION, confirm, &[1, u32::MAX, 3, state]);
     }
 
-    /// The gets that the owner is asked for; other events are dropped.
+    /// Returns the gets that the server has issued, and discards all other events.
     fn gets(&mut self) -> Vec<(CallId, i32, CallDetails)> {
         let get = |event| match event {
             ServerEvent::Call { call, request: Request::Get { handle, .. }, details, .. } => {

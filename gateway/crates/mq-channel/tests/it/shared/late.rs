@@ -1,4 +1,4 @@
-//! What comes late or stays half done on a shared socket, and what is forgotten with a handle.
+//! Tests of late and incomplete input on a shared socket, and of cleanup when a handle is closed.
 
 use mq_wire::CloseBody;
 
@@ -14,7 +14,7 @@ fn a_conversation_that_is_not_connected_in_time_is_given_up_alone() {
     assert_eq!(socket.server.handle_timeout(at), Ok(()));
     assert_eq!(socket.server.poll_event(), Some(Event::ConversationEnded { conversation: 3 }));
     assert_eq!(socket.server.poll_timeout(), None);
-    // The client is late, and hears so; it says who it is before as if nothing was wrong.
+    // The client's late credentials are acknowledged as usual, and its MQCONN then fails.
     let caut = ConnAuth::new(Bytes::from_static(b"app"), Bytes::from_static(b"secret"), 14);
     socket.control(3, SegmentType::CONAUTH_INFO, &Body::ConnAuth(caut)).unwrap();
     assert_eq!(socket.sent().1, Body::Status(None));
@@ -25,7 +25,7 @@ fn a_conversation_that_is_not_connected_in_time_is_given_up_alone() {
         (SegmentType::MQCONN_REPLY, CompCode::FAILED, Reason::CONNECTION_BROKEN)
     );
     socket.action(3, SocketActionType::END).unwrap();
-    // The other one goes on, and there is room for a new one.
+    // The other conversation continues, and a new one can start.
     socket.reply(waits, Reply::failed(Reason::NO_MSG_AVAILABLE));
     assert_eq!(socket.answer(1).2, Reason::NO_MSG_AVAILABLE);
     socket.server.poll_event();
@@ -38,7 +38,7 @@ fn the_only_conversation_that_is_not_connected_in_time_ends_the_socket() {
     let mut socket = Socket::identifying(ChannelTerms { heartbeat_s: 0, ..ChannelTerms::default() });
     let at = socket.server.poll_timeout().unwrap();
     assert_eq!(socket.server.handle_timeout(at), Err(ConnectionError::Silent("before MQCONN")));
-    // Two that are both late have nobody to wait for either.
+    // The socket also closes if all of its conversations are late.
     let mut socket = Socket::identifying(ChannelTerms { heartbeat_s: 0, ..ChannelTerms::default() });
     socket.start(3);
     let at = socket.server.poll_timeout().unwrap();
