@@ -1,13 +1,14 @@
-//! The core: a single task that owns the queue manager, the device messages and the store, and applies every
+//! The core: a single task that owns the queue manager, the device store and the journal, and applies every
 //! command synchronously.
 //!
 //! ```text
-//!  lanes ──round──> apply ──> batch (gathering) ──submit──> committer ──> Announcer ──> whoever waits for a position
-//!                     └─────> effects ──────────────────────────────────> connections, in the order they were made
+//!  lanes ──round──> apply ──> open batch ──submit──> committer ──> notifier ──> tasks awaiting a position
+//!                     └─────> effects ────────────────────────────────────────> connections, in order
 //! ```
 //!
-//! The core submits its batch when the committer is idle or the batch is large, so group commits form without
-//! a timer. It never waits for a socket, an exit or a message body.
+//! The core submits its batch when the committer is idle or the batch is large, so group commits form
+//! naturally. A batch that no response depends on stays open for a few milliseconds. The core never waits for
+//! a socket, an exit or a message body.
 
 mod application;
 mod channels;

@@ -26,7 +26,7 @@ use crate::settings::{ByteOrder, QueueManager};
 
 pub(crate) use socket::{MqServer, serve};
 
-/// What the machines are told.
+/// Builds the configuration for the connections' protocol state machines.
 pub(crate) fn server_config(
     config: &QueueManager,
     qmgr_id: Chars<48>,
@@ -40,7 +40,7 @@ pub(crate) fn server_config(
     crate::system::random(&mut random)?;
     Ok(mq_channel::ServerConfig {
         coding: Coding { order, ..Coding::NATIVE },
-        // The configuration has no higher one than 14.
+        // The configuration allows at most 14.
         fap_level_max: u8::try_from(config.fap_level_max).unwrap_or(14),
         random,
         handshake_timeout,

@@ -35,36 +35,36 @@ use crate::source::{SourceControl, State, Wanted, rest, something_else};
 
 use put::{Counts, End, Put};
 
-/// Brings the entries of an outbox to its queue manager.
+/// Forwards the entries of an outbox to its queue manager.
 pub(crate) struct OutboxTask {
     core: CoreHandle,
     settings: Arc<RemoteSettings>,
-    /// Identity of the store.
+    /// The store's identity.
     store: [u8; 16],
     control: Arc<SourceControl>,
     bell: Arc<OutboxBell>,
-    /// Messages and bytes of a unit of work.
+    /// The maximum number of messages and bytes in a unit of work.
     limits: (usize, u64),
     stop: CancellationToken,
     backoff: Backoff,
     unit_limit: UnitLimit,
     open: Option<Open>,
-    /// Why the puts of a device wait, while others go on.
+    /// The reason why one device's puts are held back while others continue.
     held: Option<String>,
-    /// Number and counts of a batch whose MQCMIT has no known outcome.
+    /// The number and counts of a batch whose MQCMIT has no known outcome.
     in_doubt: Option<(u64, Counts)>,
 }
 
-/// What there is while it is connected.
+/// The state of an open connection.
 struct Open {
     link: Link,
     sync: SyncQueue,
     letters: Letters,
-    /// Cancelled when the state that was compared with the sync message is lost.
+    /// Cancelled when the core's generation ends, which invalidates the comparison with the sync message.
     generation_ended: CancellationToken,
 }
 
-/// Why it does not go on at once.
+/// The reason why the task stops forwarding batches.
 enum Pause {
     /// The core's generation has ended.
     Recovery,
@@ -134,7 +134,8 @@ impl OutboxTask {
             };
             let until = match pause {
                 Pause::Recovery => {
-                    // What is under way is not known to the next generation; its socket ends it.
+                    // The next generation has no record of the open unit of work, so close the socket to back
+                    // it out.
                     self.open = None;
                     continue;
                 }
@@ -161,7 +162,7 @@ impl OutboxTask {
     }
 
     async fn run_once(&mut self, wanted: &mut watch::Receiver<Wanted>) -> Pause {
-        // Without a core there is no service.
+        // The core has stopped, so the service is shutting down.
         let Ok(core) = self.core.newest().await else { return Pause::Stop(String::new()) };
         tokio::select! {
             biased;
@@ -170,7 +171,7 @@ impl OutboxTask {
         }
     }
 
-    /// Brings batch after batch until something is wrong or something else is wanted.
+    /// Forwards batches until an error or an operator interrupts.
     async fn batches(
         &mut self,
         core: &CoreHandle,
@@ -180,7 +181,7 @@ impl OutboxTask {
             if *wanted.borrow() != Wanted::Run {
                 return Ok(());
             }
-            // A queue manager that does not answer holds up no operator.
+            // An unresponsive queue manager must not block an operator's request.
             tokio::select! {
                 biased;
                 () = something_else(wanted) => return Ok(()),
@@ -211,7 +212,7 @@ impl OutboxTask {
         }
     }
 
-    /// Whether the queue manager is still there: nothing else would show that it went while nothing is put.
+    /// Checks that the queue manager is still reachable, which an idle outbox would not notice otherwise.
     async fn look(&mut self) -> Result<(), Pause> {
         let Some(Open { link, sync, .. }) = &mut self.open else { return Ok(()) };
         sync.depth(link).await.map(drop).map_err(|failed| Pause::Retry(failed.why().to_owned()))
@@ -230,7 +231,7 @@ impl OutboxTask {
     async fn bring(&mut self, core: &CoreHandle, batch: NextBatch) -> Result<Result<(), Failed>, Pause> {
         let Some(open) = &mut self.open else { return Ok(Err(Failed::Gone("no connection".to_owned()))) };
         let source = &self.settings.name;
-        // Lanes of which one has found no room: what is behind it waits.
+        // `held` has the lanes in which an entry was deferred, so that their later entries wait.
         let (mut done, mut held, mut counts) = (Vec::new(), BTreeSet::new(), Counts::default());
         let mut entries = batch.entries;
         match open.put_asynchronously(&self.settings, &self.control, &entries).await {
@@ -299,7 +300,7 @@ impl OutboxTask {
         open.letters.count_dropped(core).await?;
         match open.link.connection.commit().await.map_err(Failed::from) {
             Ok(()) => open.sync.committed(),
-            // Whatever the reason is, the sync message says on a new connection what became of it.
+            // Whatever the error, the sync message shows the outcome after reconnecting.
             Err(failed) => {
                 self.in_doubt = Some((batch.number, counts));
                 return Ok(Err(failed));
@@ -314,7 +315,7 @@ impl OutboxTask {
         Ok(Ok(()))
     }
 
-    /// Counts a batch that is committed.
+    /// Counts a committed batch.
     fn count(&self, number: u64, counts: &Counts) {
         self.control.edit(|report| {
             counts.tell(report);
@@ -322,7 +323,7 @@ impl OutboxTask {
         });
     }
 
-    /// Connects, and decides about the last batch.
+    /// Connects and resolves the last batch, unless already connected.
     async fn ready(&mut self, core: &CoreHandle) -> Result<(), Pause> {
         // A recovery during a pause may have lost the record of the last batch.
         if self
@@ -431,7 +432,7 @@ impl OutboxTask {
         core.durable(Some(needs)).await.map_err(|_| Pause::Recovery)
     }
 
-    /// The end of the connection: what is open is backed out, which MQDISC would commit.
+    /// Closes the connection. Backs out first, because MQDISC would commit an open unit of work.
     async fn close(&mut self) {
         let Some(Open { mut link, .. }) = self.open.take() else { return };
         if link.connection.is_usable() && link.connection.back().await.is_ok() {
@@ -440,17 +441,17 @@ impl OutboxTask {
     }
 }
 
-/// How often an idle connection is used.
+/// The interval at which an idle connection is probed.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
-/// How long the end of a connection may take.
+/// The timeout for MQDISC.
 const LAST_WORD_MAX: Duration = Duration::from_secs(5);
 
-/// The entry of a record.
+/// Reads an outbox entry from its record.
 async fn entry(body: BodyRef) -> Result<OutboxEntry, String> {
     let record = read(body).await.map_err(|error| error.to_string())?;
     let entry = OutboxEntry::from_record(&record.envelope, record.body).map_err(|error| error.to_string())?;
     let mut message = entry.message.with_file(record.file);
-    // A device that names no character set does not mean the queue manager's, which may be EBCDIC.
+    // Do not default to the queue manager's character set, which may be EBCDIC, if the device names none.
     if message.descriptor.ccsid == Ccsid::Q_MGR {
         let is_utf_8 = str::from_utf8(&message.payload).is_ok();
         message.descriptor.ccsid = if is_utf_8 { Ccsid::UTF_8 } else { Ccsid::LATIN_1 };
@@ -463,7 +464,8 @@ async fn hold(core: &CoreHandle, source: &str, id: Id) -> Result<(), Pause> {
     Ok(core.send(Lane::Complete, Command::Outbox { command }).await?)
 }
 
-/// What there can never be put ends on this side, or the reason why it has to wait.
+/// Asks the core to resolve an entry that can never be put remotely. The inner error is the reason why it
+/// must stay in the outbox.
 async fn end_here(
     core: &CoreHandle,
     source: &str,
@@ -481,7 +483,8 @@ async fn end_here(
 async fn end(core: &CoreHandle, source: &str, number: u64, ids: Vec<Id>) -> Result<(), Pause> {
     let source = source.to_owned();
     let end = |answer| Command::Outbox { command: OutboxCommand::End { source, number, ids, answer } };
-    // The next batch is noted behind it, and awaited before anything more is put.
+    // No need to wait for the disk here: the next batch is recorded after this, and is awaited before any
+    // further put.
     core.ask(Lane::Complete, end).await?;
     Ok(())
 }

@@ -27,10 +27,10 @@ pub(crate) use undelivered::Undelivered;
 /// The name of the source that drains the re-drive queue.
 pub(crate) const REDRIVE_SOURCE: &str = "(re-drive)";
 
-/// After how long what may pass is tried again, where nothing says otherwise.
+/// The default delay before a retry after a temporary error.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
-/// A reason code with its meaning.
+/// Formats a reason code with its meaning.
 fn explain(reason: Reason) -> String {
     format!("{reason}: {}", reason.meaning().unwrap_or("see the reason code"))
 }

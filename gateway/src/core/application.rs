@@ -15,20 +15,21 @@ use super::handle::{CoreHandle, Farewell};
 use super::lanes::Lane;
 use super::storage::bodies::Bodies;
 
-/// One call after the other. What ends with the core's generation fails with 2009 (CONNECTION_BROKEN), as for any
-/// client.
+/// An in-process MQ connection that makes one call at a time.
+///
+/// If the core's generation ends, calls fail with 2009 (CONNECTION_BROKEN), as they do for any other client.
 #[derive(Debug)]
 pub(crate) struct Application {
     core: Arc<CoreHandle>,
     bodies: Bodies,
     answers: mpsc::UnboundedReceiver<ToMq>,
     calls: u64,
-    /// What is open ends with this.
+    /// Closes the connection and its open queues on drop.
     _farewell: Farewell,
 }
 
 impl Application {
-    /// Connects, with all rights. While the store recovers, this waits.
+    /// Connects with administrator rights. Waits if the store is recovering.
     pub(crate) async fn connect(core: &CoreHandle, bodies: &Bodies, name: &str) -> Result<Self, Reason> {
         let core = Arc::new(core.newest().await.map_err(broken)?);
         let (out, answers) = mpsc::unbounded_channel();
@@ -46,7 +47,7 @@ impl Application {
         Ok(application)
     }
 
-    /// Opens a queue.
+    /// Opens a queue and returns its handle.
     pub(crate) async fn open(&mut self, queue: QName, options: OpenOptions) -> Result<i32, Reason> {
         let od = Mqod { object_name: queue.into(), ..Mqod::default() };
         match self.call(Verb::Open(Box::new(OpenRequest { od, options }))).await? {
@@ -55,7 +56,7 @@ impl Application {
         }
     }
 
-    /// Waits for the next message, and gets it outside of a unit of work; of a longer one only so much.
+    /// Waits for the next message and gets it outside syncpoint. The data is truncated to `bytes_max`.
     pub(crate) async fn get(&mut self, handle: i32, bytes_max: u32) -> Result<(Mqmd, Bytes), Reason> {
         let options = GetOptions::WAIT
             | GetOptions::NO_SYNCPOINT
@@ -78,7 +79,7 @@ impl Application {
         Ok((md, record.body.slice(..needed.min(record.body.len()))))
     }
 
-    /// Makes a call, and waits for the answer and for all that it depends on.
+    /// Makes a call and returns its response, once the writes that it depends on are durable.
     async fn call(&mut self, verb: Verb) -> Result<MqReply, Reason> {
         self.calls += 1;
         let command = Command::Mq { conn: self.core.conn(), call: CallId(self.calls), verb };
@@ -98,7 +99,7 @@ impl Application {
     }
 }
 
-/// MQWI_UNLIMITED
+/// The unlimited wait interval (MQWI_UNLIMITED).
 const WITHOUT_END: i32 = -1;
 
 fn broken<T>(_: T) -> Reason {

@@ -1,7 +1,7 @@
-//! Message channels in the core: what their tasks ask for, and messages for those that wait.
+//! Handles commands from message channel tasks, and passes new messages to waiting channels.
 //!
-//! A channel that has nothing to send has asked for the next messages already. It is given them in the turn in which they come,
-//! so that a message and the note of its batch are one write.
+//! An idle sending channel always has a request for messages outstanding. The request is fulfilled in the
+//! turn in which a message arrives, so that the message and the record of its channel batch share one write.
 
 use std::collections::{HashMap, VecDeque};
 use std::net::IpAddr;
@@ -22,92 +22,94 @@ use super::turn::{Core, Turn, reply};
 use crate::clock;
 use crate::report::{ChannelsReport, StatusReport};
 
-/// What the tasks of channels, and those who start them, ask for.
+/// A command from a channel task, or from the task that starts channels.
 #[derive(Debug)]
 pub(crate) enum ChannelCommand {
-    /// There are tasks: from now on channels are started.
+    /// Enables starting channels, once there is a task to run them.
     Serve,
-    /// A channel that was asked for begins.
+    /// Opens a channel whose start was requested.
     Open { run: ChannelRun, answer: oneshot::Sender<Result<(), Reason>> },
-    /// A partner calls: which channel is it?
+    /// Looks up the channel that an inbound partner connection requests.
     LookUp {
         call: Box<PartnerCall>,
         tls: Option<Arc<TlsSession>>,
         answer: oneshot::Sender<Result<CalledChannel, CallRefusal>>,
     },
-    /// A client asks for a channel that is not there: would it be defined?
+    /// Checks whether an unknown channel that a client requests would be auto-defined.
     LookUpModel {
         channel: ChannelName,
         address: IpAddr,
         exposed: bool,
         answer: oneshot::Sender<Option<AutoDefinition>>,
     },
-    /// CHADEXIT has had its say.
+    /// Completes an auto-definition with the verdict of CHADEXIT.
     Define {
         definition: Box<AutoDefinition>,
         verdict: Result<(), Reason>,
         answer: oneshot::Sender<Result<(), Reason>>,
     },
-    /// A partner that calls has passed the security exit.
+    /// Starts the channel for an inbound partner that has passed the security exit.
     Called { call: Box<PartnerCall>, tls: Option<Arc<TlsSession>>, answer: oneshot::Sender<CallOutcome> },
-    /// The partner was reached, at this address.
+    /// Records the address at which the partner was reached.
     Binds { run: ChannelRun, connection: String, tls: Option<Arc<TlsSession>> },
-    /// Both ends agree. The partner may be told where this end stands when that is on disk.
+    /// Records that negotiation is complete. The returned channel state may be sent to the partner once the
+    /// returned position is durable.
     Bound {
         run: ChannelRun,
         bound: ChannelBound,
         answer: oneshot::Sender<(Option<Result<Standing, QMgrName>>, Position)>,
     },
-    /// What became of the batch that was in doubt.
+    /// Records the outcome of the batch that was in doubt.
     Resolved { run: ChannelRun, committed: bool },
-    /// The next messages to send, when there are some; none when [`ChannelCommand::Wake`] says so.
+    /// Requests the next messages to send. Waits until there are some, or returns `None` after
+    /// [`ChannelCommand::Wake`].
     Next { run: ChannelRun, traffic: Traffic, answer: NextAnswer },
-    /// Whoever waits for the next messages does not want to wait any more.
+    /// Cancels a pending [`ChannelCommand::Next`].
     Wake { run: ChannelRun },
-    /// The partner is asked for the batch.
+    /// Records that the partner is being asked to confirm the batch.
     Asks { run: ChannelRun },
-    /// The partner has the batch.
+    /// The partner has committed the batch.
     Committed { run: ChannelRun },
-    /// The partner has nothing of the batch.
+    /// The partner has backed out the batch.
     BackedOut { run: ChannelRun },
-    /// A message cannot be sent.
+    /// Removes a message that cannot be sent from the transmission queue.
     SetAside {
         run: ChannelRun,
         id: Id,
         letter: Box<ChannelLetter>,
         answer: oneshot::Sender<(Disposed, Position)>,
     },
-    /// A message cannot even be read.
+    /// Leaves an unreadable message out of the batch.
     Skip { run: ChannelRun, id: Id, answer: oneshot::Sender<Position> },
-    /// Messages have come. If one is refused, it comes back with those behind it.
+    /// Puts received messages. If one is refused, it is returned with all messages after it.
     Put {
         run: ChannelRun,
         traffic: Traffic,
         messages: VecDeque<ChannelMessage>,
         answer: oneshot::Sender<Result<(), (Reason, VecDeque<ChannelMessage>)>>,
     },
-    /// A message will be tried again.
+    /// Marks the channel as PAUSED until it retries a message.
     Pause { run: ChannelRun },
-    /// A message that has come is not to be put.
+    /// Treats a received message as undeliverable.
     GiveUp {
         run: ChannelRun,
         message: Box<ChannelMessage>,
         reason: Reason,
         answer: oneshot::Sender<Disposed>,
     },
-    /// All of a batch has come.
+    /// Commits a batch that was received completely.
     Confirm {
         run: ChannelRun,
         last: LastBatch,
         answer: oneshot::Sender<(Result<ConfirmedBatch, Reason>, Position)>,
     },
-    /// The partner's operator has set the number of the next message.
+    /// Sets the next sequence number, after a RESET CHANNEL at the partner.
     Reset { run: ChannelRun, sequence: u32 },
-    /// The channel is over.
+    /// The channel has ended.
     Ended { run: ChannelRun, ending: ChannelEnding },
-    /// What is needed to look at the partner of a channel, and what is in doubt with it.
+    /// Requests the settings for contacting a channel's partner, and the batch that is in doubt, if any.
     Plan { name: Name, answer: oneshot::Sender<Result<(PingPlan, Option<DoubtReport>), Refusal>> },
-    /// An operator has decided about this batch.
+    /// Applies an operator's decision on a batch that is in doubt.
     Resolve {
         name: Name,
         doubt: DoubtReport,
@@ -116,38 +118,38 @@ pub(crate) enum ChannelCommand {
     },
 }
 
-/// What became of a message that was not delivered; none if its batch was lost already.
+/// The outcome for an undeliverable message, or `None` if its batch had already failed.
 pub(crate) type Disposed = Option<Result<Disposal, NowhereToGo>>;
 
-/// Where the next messages of a channel go.
+/// The reply channel for [`ChannelCommand::Next`].
 pub(crate) type NextAnswer = oneshot::Sender<Result<Option<NextMessages>, Reason>>;
 
-/// Messages of a batch.
+/// The next messages of a channel's batch.
 #[derive(Debug)]
 pub(crate) struct NextMessages {
     pub(crate) luwid: Luwid,
-    /// The number before that of the first message in the batch.
+    /// The sequence number that precedes the batch's first message.
     pub(crate) before: u32,
-    /// Each, and whether it is persistent.
+    /// The messages, each with whether it is persistent.
     pub(crate) messages: Vec<(LockedBody, bool)>,
-    /// There is nothing to add now.
+    /// Whether there is nothing more to add now, because the batch is full or the queue is empty.
     pub(crate) last: bool,
-    /// Nothing may be added.
+    /// Whether the batch is full.
     pub(crate) full: bool,
-    /// When this is on disk the partner may be asked for the batch.
+    /// The position that must be durable before the partner is asked to confirm the batch.
     pub(crate) needs: Position,
 }
 
-/// What the core asks of whoever starts channels.
+/// A request from the core to the task that starts channels.
 #[derive(Debug)]
 pub(crate) enum ToChannels {
-    /// Of the queue manager.
+    /// A request from the queue manager.
     Request(ChannelRequest),
-    /// PING CHANNEL: calls the partner, and answers the command.
+    /// Runs PING CHANNEL: contacts the partner, then responds to the command.
     Ping { name: Name, plan: PingPlan, bytes: usize, answer: oneshot::Sender<MqscResult>, result: MqscResult },
 }
 
-/// Channels that wait for messages.
+/// The channels that are waiting for messages.
 pub(super) type Waiting = HashMap<ChannelRun, NextAnswer>;
 
 impl Core {
@@ -233,7 +235,7 @@ impl Core {
         }
     }
 
-    /// Adds the channels to a status, and those that hold up messages to its problems.
+    /// Adds channel statistics to a status report, and lists the channels that hold up messages as problems.
     pub(super) fn report_channels(&self, report: &mut StatusReport) {
         const NAMED_MAX: usize = 10;
         let ChannelSummary { active, retrying, stopped, undelivered } = self.queue_manager.channel_summary();
@@ -260,7 +262,7 @@ impl Core {
         report.problems.extend(stopped.chain(retrying).take(NAMED_MAX));
     }
 
-    /// Messages for a channel now, or when there are some.
+    /// Fetches a channel's next messages, or keeps the request until some arrive.
     fn next_messages(&mut self, run: ChannelRun, answer: NextAnswer, turn: &mut Turn) {
         match self.queue_manager.channel_next(turn.qmgr_now(), run, &mut turn.batch) {
             Ok(Some(next)) => turn.channels.push((answer, next)),
@@ -271,7 +273,7 @@ impl Core {
         }
     }
 
-    /// Gives messages that have come in this turn to channels that wait for them.
+    /// Assigns messages that arrived in this turn to the channels that are waiting for them.
     pub(super) fn feed_channels(&mut self, turn: &mut Turn) {
         if self.channels.is_empty() {
             return;
@@ -283,7 +285,8 @@ impl Core {
         }
     }
 
-    /// The messages can be read now.
+    /// Sends the fetched messages to their channel tasks. The batch must have been submitted, so that the
+    /// bodies are readable.
     pub(super) fn give_to_channels(&self, given: Vec<(NextAnswer, ChannelBatch)>, needs: Position) {
         for (answer, next) in given {
             let ChannelBatch { luwid, before, messages, last, full } = next;

@@ -27,164 +27,166 @@ use crate::report::{Operation, OperationReport, StatusReport};
 /// A command to the core.
 #[derive(Debug)]
 pub(crate) enum Command {
-    /// An MQ client's connection asks to be served; its answers go to `out`.
+    /// Registers an MQ client connection, whose responses are sent to `out`.
     MqOpened { conn: ConnId, out: mpsc::UnboundedSender<ToMq> },
     /// The connection that was just opened uses TLS.
     MqSecured { conn: ConnId, session: Arc<qmgr::TlsSession> },
-    /// A call of an MQ client.
+    /// An MQI call from a client.
     Mq { conn: ConnId, call: CallId, verb: Verb },
-    /// What JMS adds to that.
+    /// A JMS extension to the MQI calls.
     Jms(super::JmsCommand),
-    /// A message that was given out has not the id that was asked for.
+    /// A retrieved message does not have the requested id.
     MqMismatched { conn: ConnId, call: CallId, found: Box<qmgr::Mismatch> },
-    /// The record of a message that a get has to know more of.
+    /// Returns the record that a get needs before it can complete.
     RecordRead { conn: ConnId, call: CallId, read: ReadRecord },
-    /// The record of a message that has expired.
+    /// Returns the record of an expired message.
     ExpiredRead { id: Id, read: ReadRecord },
-    /// A message that was got cannot be read: in the unit of work it is not to die.
+    /// A retrieved message is unreadable, so the commit must not delete it.
     MqUnreadable { conn: ConnId, ids: Vec<Id> },
-    /// The MQ client's socket is gone, or it ended in order.
+    /// The MQ client has disconnected, or its socket has closed.
     MqClosed { conn: ConnId },
-    /// What a channel allows.
+    /// Looks up the settings of a server-connection channel.
     Channel { channel: ChannelName, answer: oneshot::Sender<Option<ChannelTerms>> },
-    /// Of a message channel.
+    /// A command from a message channel.
     MessageChannel(ChannelCommand),
-    /// A device's connection asks to be served; what it is told goes to `out`.
-    /// Boxed: a channel keeps room for dozens of its items, also while its connection is idle.
+    /// Registers a device connection, whose output is sent to `out`. The items are boxed because an mpsc
+    /// channel allocates space for dozens of them, even while its connection is idle.
     DeviceOpened { conn: mqe::ConnId, out: mpsc::UnboundedSender<Box<ToDevice>> },
     /// A login, in any protocol.
     DeviceHello { conn: mqe::ConnId, login: Box<DeviceLogin> },
-    /// Of an MQTT or HTTP device.
+    /// A command for an MQTT or HTTP device.
     Hosted(super::HostedCommand),
-    /// A request of a device, all but its puts.
+    /// Any device request other than a put.
     Device { conn: mqe::ConnId, request: RequestId, frame: Frame },
-    /// Puts of a device that arrived: which are new, so that exits look at them, and whose they are.
+    /// Checks incoming puts against the put history. Returns the device's name for each new put, which must
+    /// then run through the exits.
     DevicePutsArrived {
         conn: mqe::ConnId,
         puts: Vec<(RequestId, Sequence)>,
         answer: oneshot::Sender<Vec<Option<DeviceName>>>,
     },
-    /// New puts of a device, behind the exits.
+    /// New puts from a device that have run through the exits.
     DevicePuts { conn: mqe::ConnId, puts: Vec<DevicePut> },
-    /// The device's socket is gone.
+    /// The device's socket has closed.
     DeviceClosed { conn: mqe::ConnId },
-    /// A message that a device refused for good, read.
+    /// Returns the record of a message that a device rejected permanently.
     Rejected { rejected: Box<RejectedMessage> },
-    /// A message for which something is owed, read.
+    /// Returns the record of a message that has a pending report.
     Owed { owed: Box<OwedRecord> },
-    /// Lock what comes next on a transmission queue.
+    /// Locks the next messages on a transmission queue.
     Lock {
         queue: QName,
-        /// And of all transmission queues with such names.
+        /// The name patterns of further transmission queues to lock from.
         further: Arc<[Pattern]>,
         holder: Holder,
         limits: BatchLimits,
         answer: oneshot::Sender<Result<Vec<LockedBody>, Reason>>,
     },
-    /// A listener, a service or a channel initiator runs, or has ended.
+    /// A listener, service or channel initiator has started or stopped.
     Runs { kind: ObjectKind, name: Name, process: Option<u32> },
-    /// Start what starts with the queue manager.
+    /// Starts the objects that are set to start with the queue manager.
     StartWithQueueManager,
-    /// Start the channel that a trigger message is for.
+    /// Starts the channel that a trigger message names.
     StartTriggered { message: Box<Mqtm>, answer: oneshot::Sender<Result<Name, NotTriggered>> },
-    /// Give back all that somebody has locked.
+    /// Releases all locks of `holder`.
     Unlock { holder: Holder },
-    /// Transfers locked messages in one unit, in order, up to the first that is refused. The rest stay locked.
+    /// Transfers locked messages in one unit, in order, up to the first that is refused. The rest stay
+    /// locked.
     HandOver { holder: Holder, deliveries: VecDeque<HandOver>, answer: oneshot::Sender<HandedOver> },
-    /// What the journal knows of a remote source.
+    /// Requests the stored state of a remote source.
     RemoteState { source: String, answer: oneshot::Sender<RemoteState> },
-    /// A remote source begins, with this number in its sync message.
+    /// Initialises a remote source's state with the batch number in its sync message.
     RemoteBegin { source: String, q_mgr_id: String, number: u64, answer: oneshot::Sender<Position> },
-    /// Write a batch of a remote source, durable and invisible.
+    /// Writes a remote source's batch as a prepared transaction: durable, but not yet visible.
     RemotePrepare { batch: Box<RemoteBatch>, answer: oneshot::Sender<PreparedOutcome> },
-    /// Make a batch visible, or undo it.
+    /// Commits or backs out a prepared batch.
     RemoteDecide { source: String, number: u64, committed: bool, answer: oneshot::Sender<Position> },
-    /// Of a link between gateways.
+    /// A command from a link between gateways.
     Peer(super::PeerCommand),
-    /// Of the task of an outbox.
+    /// A command from an outbox task.
     Outbox { command: OutboxCommand },
-    /// Go on with another configuration.
+    /// Applies a new configuration.
     Reconfigure {
         new: Box<super::Reconfiguration>,
         answer: oneshot::Sender<(Result<Vec<String>, String>, Position)>,
     },
-    /// Run commands of a script, up to one whose outcome ends it.
+    /// Runs a script's commands, and stops after the first outcome for which `ends` returns `true`.
     Script {
         commands: Vec<mqsc::Command>,
         ends: fn(&mqsc::Outcome) -> bool,
         answer: oneshot::Sender<(Vec<mqsc::Outcome>, Position)>,
     },
-    /// Run a command of an administrator.
+    /// Runs an MQSC command with administrator rights.
     Mqsc { command: Box<mqsc::Command>, answer: oneshot::Sender<MqscResult> },
-    /// Run a command of somebody who may do what the authority records say.
+    /// Runs an MQSC command as `user`, subject to the authority records.
     MqscAs { user: UserId, command: Box<mqsc::Command>, answer: oneshot::Sender<MqscResult> },
-    /// One step of a DISPLAY, with what its user may see; without one with everything.
+    /// Runs one step of a DISPLAY. If `user` is set, returns only the objects that the user may see.
     Show {
         display: Arc<Display>,
         user: Option<UserId>,
         after: Option<DisplayCursor>,
         answer: oneshot::Sender<Shown>,
     },
-    /// Lock what comes next on a queue, this once; without a queue the next commands in messages, and none while the command server
-    /// is stopped.
+    /// Locks the next messages on a queue, without watching it for arrivals. If `queue` is `None`, locks the
+    /// next command messages, or nothing while the command server is stopped.
     LockNext {
         queue: Option<QName>,
         holder: Holder,
         limits: BatchLimits,
         answer: oneshot::Sender<Result<Vec<LockedBody>, Reason>>,
     },
-    /// Take locked messages and put others instead, in one unit.
+    /// Deletes locked messages and puts others, in one unit.
     Exchange { exchange: Box<Exchange>, answer: oneshot::Sender<Result<Position, Reason>> },
-    /// What came of a job on entries that are not in memory.
+    /// The result of a job that loads offloaded queues.
     Cold(ColdDone),
-    /// A stored message cannot be read.
+    /// Reports that a stored message is unreadable.
     Damaged { id: Id, what: String },
-    /// The core's part of the status.
+    /// Requests the core's part of the status report.
     Status { answer: oneshot::Sender<StatusReport> },
-    /// Reads something from the core: see [`super::CoreHandle::query`].
+    /// Runs a read-only function on the core's state: see [`super::CoreHandle::query`].
     Query(Query),
-    /// A copy of the store as it is: its files can be had from the ticket, outside of the core.
+    /// Takes a snapshot of the store. The ticket provides its files outside the core.
     Snapshot { answer: oneshot::Sender<SnapshotTicket> },
-    /// An operator looks at devices or their messages.
+    /// An operator's query about devices or their messages.
     Inspect(super::Inspection),
     /// Records that the service has run since this time, and returns all such periods.
     RecordUptime { started_ms: u64, answer: oneshot::Sender<super::Uptime> },
-    /// Something that an operator wants done with devices; when the position is durable it is.
+    /// Runs an operator's operation on devices. It is complete once the returned position is durable.
     Operate { operation: Operation, answer: oneshot::Sender<Result<(OperationReport, Position), String>> },
-    /// What the next message on a queue would trigger.
+    /// Explains what the next message on a queue would trigger.
     ExplainTrigger { queue: QName, answer: oneshot::Sender<Result<TriggerExplanation, Reason>> },
-    /// The service stops: waiting gets and long polls end, nothing new begins.
+    /// Begins shutdown: ends waiting gets and long polls, and refuses new work.
     Quiesce,
-    /// The grace is over: every call of an MQ client that is still open ends, and so does every further one.
+    /// Ends the grace period: all outstanding and future MQ client calls fail.
     Stopping,
-    /// The last command: everything is handed over and durable, the store is closed.
+    /// The last command. The core submits its batch and exits, and the store is then synced and closed.
     Stop,
 }
 
-/// What a server-connection channel allows.
+/// The settings of a server-connection channel.
 #[derive(Debug, Clone)]
 pub(crate) struct ChannelTerms {
-    /// For its exits and KAINT.
+    /// All channel attributes, used for the exits and KAINT.
     pub(crate) attributes: mqsc::Attributes,
     pub(crate) max_msg_length: u32,
     pub(crate) heartbeat_s: u32,
-    /// SHARECNV.
+    /// The maximum number of conversations on one socket (SHARECNV).
     pub(crate) conversations: u32,
-    /// MAXINST, and MAXINSTC for one address.
+    /// The maximum number of instances (MAXINST). The next field is the limit for one address (MAXINSTC).
     pub(crate) instances_max: u32,
     pub(crate) instances_of_client_max: u32,
-    /// DISCINT; 0 is never.
+    /// The idle timeout (DISCINT), or 0 for none.
     pub(crate) idle_s: u32,
-    /// STOP CHANNEL: it takes nobody until it is started.
+    /// Whether STOP CHANNEL is in effect, so that connections are refused.
     pub(crate) stopped: bool,
-    /// CCSID of the queue manager.
+    /// The queue manager's CCSID.
     pub(crate) ccsid: Ccsid,
-    /// What a client waits for the answer to a wrong password (FAILDLAY).
+    /// The delay before the response to an incorrect password (FAILDLAY).
     pub(crate) fail_delay: Duration,
 }
 
 impl ChannelTerms {
-    /// The terms of a connection through the admin listener, which uses no channel definition.
+    /// Returns the settings for a connection through the admin listener, which uses no channel definition.
     pub(crate) fn for_admin() -> Self {
         Self {
             attributes: mqsc::Attributes::new(),
@@ -201,7 +203,7 @@ impl ChannelTerms {
     }
 }
 
-/// An answer to an MQ client. It leaves when `needs` is durable.
+/// A response to an MQ client. It must not be sent until `needs` is durable.
 #[derive(Debug)]
 pub(crate) struct ToMq {
     pub(crate) call: CallId,
@@ -209,77 +211,77 @@ pub(crate) struct ToMq {
     pub(crate) reply: MqReply,
 }
 
-/// What an MQ client is told.
+/// The content of a response to an MQ client.
 #[derive(Debug)]
 pub(crate) enum MqReply {
-    /// All there is to say.
+    /// A response that needs no read from the store.
     Plain(qmgr::Reply),
-    /// A message; its descriptor and data are to be read.
+    /// A retrieved message, whose descriptor and data must still be read.
     Got(Box<Got>, Records),
 }
 
-/// Something for a device. It leaves behind what was said before, when what it needs is durable.
+/// Output for a device. Items are sent in order, each once the position that it depends on is durable.
 #[derive(Debug)]
 pub(crate) enum ToDevice {
-    /// A frame.
+    /// A frame that needs no read from the store.
     Frame { needs: Option<Position>, request: RequestId, frame: Frame },
-    /// A message; envelope and payload are to be read.
+    /// A message, whose envelope and payload must still be read.
     Message { needs: Position, request: RequestId, head: MessageHead, body: BodyRef, bytes: u32 },
-    /// In place of WELCOME: a hosted session is open.
+    /// A hosted session has opened. Sent instead of WELCOME.
     Joined { needs: Option<Position>, joined: Box<mqe::area::Joined>, topics: Arc<super::TopicRules> },
-    /// The end of the connection.
+    /// Closes the connection.
     Close { why: ErrorCode },
 }
 
-/// A HELLO, with what the transport knows of who says it.
+/// A HELLO, with the transport's information about the sender.
 #[derive(Debug)]
 pub(crate) struct DeviceLogin {
     pub(crate) request: RequestId,
     pub(crate) id: mqe::DeviceId,
     pub(crate) hello: mqe::frame::Hello,
     pub(crate) caller: mqe::area::Caller,
-    /// The terms of a hosted session.
+    /// The parameters of a hosted session.
     pub(crate) join: Option<Box<mqe::area::Join>>,
 }
 
-/// What MQTT adds to a put.
+/// The MQTT-specific options of a put.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct PutTerms {
-    /// The QoS 2 packet id that it holds.
+    /// The put's claim on a QoS 2 packet id.
     pub(crate) claim: Option<(u16, mqe::area::Claim)>,
-    /// Correlation data to keep for its reply.
+    /// The correlation data to keep for the reply.
     pub(crate) correlation: Option<Bytes>,
-    /// For a device that cannot be told of a refusal: the dead letter to write instead.
+    /// The dead letter to write if the put is refused, for a device that cannot be notified of a refusal.
     pub(crate) letter: Option<Box<DevicePutBody>>,
-    /// Whether a put that is not permitted is refused without that dead letter.
+    /// Whether an unauthorised put is refused without a dead letter.
     pub(crate) no_letter_if_forbidden: bool,
     /// Whether a refusal ends the session, because the device's protocol has no other way to report it.
     pub(crate) refusal_closes: bool,
 }
 
-/// A put of a device that came through the exits.
+/// A device's put that has run through the exits.
 #[derive(Debug)]
 pub(crate) struct DevicePut {
     pub(crate) request: RequestId,
     pub(crate) sequence: Sequence,
     pub(crate) device: DeviceName,
-    /// What is put, or why it is refused.
+    /// The message to put, or the reason why it is refused.
     pub(crate) body: Result<DevicePutBody, Reason>,
     pub(crate) terms: PutTerms,
 }
 
-/// What a device puts, and where to.
+/// The message and destination of a device's put.
 #[derive(Debug, Clone)]
 pub(crate) struct DevicePutBody {
     pub(crate) queue: QName,
-    /// Blank: the embedded queue manager.
+    /// The destination queue manager. Blank means the embedded one.
     pub(crate) q_mgr: QMgrName,
-    /// The reply token that the message names, and the device's queue that it stands for.
+    /// The reply token in the message, and the device queue that it maps to.
     pub(crate) token: Option<(QName, QName)>,
     pub(crate) message: DeviceMessage,
 }
 
-/// A message that a device refused for good.
+/// A message that a device rejected permanently.
 #[derive(Debug)]
 pub(crate) struct RejectedMessage {
     pub(crate) device: DeviceName,
@@ -288,119 +290,118 @@ pub(crate) struct RejectedMessage {
     pub(crate) record: Record,
 }
 
-/// A locked message.
+/// A reference to the body of a locked message.
 #[derive(Debug)]
 pub(crate) struct LockedBody {
     pub(crate) body: BodyRef,
-    /// Bytes of its data.
+    /// The length of the data, in bytes.
     pub(crate) length: usize,
-    /// Wall clock milliseconds at which it expires; 0 is never.
+    /// The expiry time in wall-clock milliseconds, or 0 for none.
     pub(crate) expiry_ms: u64,
 }
 
-/// A message that a source has taken, and where it goes.
+/// A message from a source, with its destination.
 #[derive(Debug, Clone)]
 pub(crate) struct HandOver {
     pub(crate) key: TakenKey,
-    /// The message as it lay on the transmission queue, for a dead letter.
+    /// The message as it was on the transmission queue, for use in a dead letter.
     pub(crate) original: ExitMessage,
-    /// The file that holds the end of it, if one does.
+    /// The body file that holds the tail of the data, if any.
     pub(crate) file: Option<BodyFile>,
     pub(crate) delivery: Delivery,
 }
 
-/// Names a message while its source has it.
+/// Identifies a message while its source is processing it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct TakenKey(pub(crate) u64);
 
-/// Where a message goes.
+/// The destination of a message.
 #[derive(Debug, Clone)]
 pub(crate) enum Delivery {
-    /// To a device.
+    /// Stores the message for a device.
     Device { device: DeviceName, message: Box<DeviceMessage> },
-    /// To the park area, until the device is known.
+    /// Parks the message until the device is known.
     Park { device: DeviceName, message: Box<DeviceMessage>, why: String },
-    /// To the outbox of a source: a dead letter that is retried.
+    /// Adds a retried dead letter to a source's outbox.
     Outbox { source: String, message: Box<DeviceMessage> },
-    /// To a queue of the gateway itself, or to where a reply token leads.
+    /// Puts the message to one of the gateway's own queues, or to the target of a reply token.
     Queue { message: Box<DeviceMessage> },
-    /// Nowhere as it is: always refused, so that the undelivered rule decides.
+    /// The message has no valid destination. It is always refused, so that the undelivered rule decides.
     Undeliverable { reason: Reason, why: String },
-    /// To the dead-letter queue, as far as its report options do not say otherwise.
+    /// Puts the message to the dead-letter queue, unless its report options ask to discard it.
     DeadLetter(Reason),
-    /// Nowhere; the exception report that it asks for says why.
+    /// Discards the message. If it requests an exception report, the report carries this reason.
     Discard(Reason),
 }
 
-/// A dead letter before its header is made.
+/// The content of a dead letter, before its MQDLH is added.
 #[derive(Debug)]
 pub(crate) struct DeadLetter {
     pub(crate) reason: Reason,
-    /// The queue it was meant for.
+    /// The original destination queue.
     pub(crate) queue: QName,
-    /// The queue manager it was meant for.
+    /// The original destination queue manager.
     pub(crate) q_mgr: QMgrName,
     /// The message's own descriptor.
     pub(crate) md: Mqmd,
     pub(crate) body: Bytes,
-    /// The file that holds the end of it, if one does.
+    /// The body file that holds the tail of the data, if any.
     pub(crate) file: Option<BodyFile>,
 }
 
-/// What became of a batch.
+/// The result of transferring a batch.
 #[derive(Debug, Default)]
 pub(crate) struct HandedOver {
     pub(crate) moved: u64,
     pub(crate) parked: u64,
     pub(crate) dead_lettered: u64,
     pub(crate) discarded: u64,
-    /// What was refused, and still is where it was; in order.
+    /// The refused messages, in order. They remain on the transmission queue.
     pub(crate) refused: Vec<Refused>,
-    /// All that was not moved, in order: what was refused, and what waits behind it.
+    /// The messages that were not transferred, in order: the refused ones and those blocked by them.
     pub(crate) left: VecDeque<HandOver>,
-    /// When this is on disk, the rest has happened.
+    /// The position at which the transfers are durable.
     pub(crate) needs: Position,
 }
 
-/// A message that was not taken where it was to go.
+/// A message that its destination refused.
 #[derive(Debug, Clone)]
 pub(crate) struct Refused {
     pub(crate) key: TakenKey,
     pub(crate) reason: Reason,
     pub(crate) why: String,
-    /// It may be taken later without anybody doing anything.
+    /// Whether a retry may succeed without intervention.
     pub(crate) temporary: bool,
     pub(crate) by: RefusedBy,
 }
 
-/// Who refused it.
+/// The destination that refused a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RefusedBy {
-    /// The device's sub-queue, or a queue of the gateway.
+    /// The device's queue, or one of the gateway's own queues.
     Destination,
-    /// The park area.
     Park,
-    /// The dead-letter queue.
     DeadLetterQueue,
-    /// The reply-to queue and the dead-letter queue, which refused the exception report of a message that was to be discarded.
+    /// The reply-to queue and the dead-letter queue, which refused the exception report of a message that was
+    /// to be discarded.
     ReportQueues,
 }
 
-/// What became of a command of a script, and the position at which it is durable.
+/// The outcome of an MQSC command, and the position at which it is durable.
 #[derive(Debug)]
 pub(crate) struct MqscResult {
     pub(crate) outcome: mqsc::Outcome,
     pub(crate) needs: Option<Position>,
 }
 
-/// How much a batch may hold.
+/// The size limits of a batch.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct BatchLimits {
     pub(crate) messages_max: usize,
     pub(crate) bytes_max: usize,
 }
 
-/// A function that reads the core's state and sends its result itself.
+/// A function that reads the core's state and sends the result to its caller.
 pub(crate) struct Query(pub(super) Box<dyn FnOnce(&super::Core) + Send + Sync>);
 
 impl std::fmt::Debug for Query {

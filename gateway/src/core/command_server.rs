@@ -1,5 +1,5 @@
-//! What the command server and other tasks want of the queue manager beside single commands: a DISPLAY in steps, and units in
-//! which locked messages are taken and others are put.
+//! Multi-step operations for the command server and other tasks: scripts, a DISPLAY in steps, and units that
+//! replace locked messages with others.
 
 use std::sync::Arc;
 
@@ -13,34 +13,34 @@ use super::command::{DeadLetter, LockedBody};
 use super::turn::{Core, LockAnswer, Turn, reply};
 use crate::core::BatchLimits;
 
-/// Objects of a DISPLAY, and where it goes on.
+/// The result of one step of a DISPLAY.
 #[derive(Debug)]
 pub(crate) struct Shown {
     pub(crate) objects: Vec<DisplayedObject>,
-    /// None: that was all.
+    /// The cursor for the next step, or `None` after the last one.
     pub(crate) after: Option<DisplayCursor>,
-    /// When this is on disk, it may be told.
+    /// The position that must be durable before the result is sent.
     pub(crate) needs: Option<Position>,
 }
 
-/// Messages that go, and others that come instead: all of it or nothing.
+/// A set of locked messages to delete and new messages to put, atomically.
 #[derive(Debug)]
 pub(crate) struct Exchange {
-    /// Who has locked those that go.
+    /// The lock owner of the messages to delete.
     pub(crate) holder: Holder,
-    /// One that is not locked any more is passed over.
+    /// The messages to delete. Any that have lost their lock are skipped.
     pub(crate) taken: Vec<Id>,
     pub(crate) putter: Putter,
-    /// Whose message says where they go, if one does: that user must be allowed to put there.
+    /// The user whose message chose the destinations, if any. That user must be authorised to put there.
     pub(crate) asked_by: Option<UserId>,
-    /// Each with the file that holds the end of its data, if one does.
+    /// The messages to put, each with the body file that holds the tail of its data, if any.
     pub(crate) puts: Vec<(UnitPut, Option<BodyFile>)>,
-    /// Whether what its queue refuses becomes a dead letter, or the whole is refused.
+    /// Whether a refused put becomes a dead letter. Otherwise it fails the whole exchange.
     pub(crate) dead_letters: bool,
 }
 
 impl Core {
-    /// Locks the next messages of a queue, or the next commands.
+    /// Locks the next messages on `queue`, or the next command messages if it is `None`.
     pub(super) fn lock_next(
         &mut self,
         queue: Option<QName>,
@@ -58,7 +58,8 @@ impl Core {
         self.give_locked(locked, answer, turn);
     }
 
-    /// Answers from the open batch: who drains a queue does not wait for a sync between two of its own.
+    /// Responds with the locked messages. Bodies come from the open batch if necessary, so that a task
+    /// draining a queue does not wait for a sync between its batches.
     pub(super) fn give_locked(
         &self,
         locked: Result<Vec<qmgr::Locked>, Reason>,
@@ -66,7 +67,7 @@ impl Core {
         turn: &mut Turn,
     ) {
         match locked {
-            // Moved messages can be read when the batch is with the store.
+            // Messages relocated by compaction are readable only after the batch is submitted.
             Ok(locked) if turn.moved => turn.locked.push((answer, locked)),
             Ok(locked) => {
                 let body = |locked: qmgr::Locked| LockedBody {
@@ -83,7 +84,8 @@ impl Core {
         }
     }
 
-    /// What became of the commands that were run, and when that is on disk.
+    /// Runs commands until `ends` matches an outcome. Returns the outcomes and the position at which they are
+    /// durable.
     pub(super) fn script(
         &mut self,
         commands: &[mqsc::Command],
@@ -100,7 +102,7 @@ impl Core {
         (outcomes, self.position(turn))
     }
 
-    /// One step of a DISPLAY.
+    /// Runs one step of a DISPLAY.
     pub(super) fn show(
         &mut self,
         display: &Arc<Display>,
@@ -120,7 +122,8 @@ impl Core {
         reply(answer, Shown { objects, after, needs });
     }
 
-    /// Takes and puts in one unit. An error is that of the first put that was refused: then everything is as before.
+    /// Deletes and puts messages in one unit. On failure, returns the reason for the first refused put and
+    /// changes nothing.
     pub(super) fn exchange(&mut self, exchange: Exchange, turn: &mut Turn) -> Result<Position, Reason> {
         let Exchange { holder, taken, putter, asked_by, puts, dead_letters } = exchange;
         let unit = turn.batch.new_unit();

@@ -29,16 +29,16 @@ struct Written {
     unit: UnitId,
     commit: Commit,
     msg_id: MsgId,
-    /// A reply token that must be forgotten if the unit is dropped.
+    /// A newly added reply token, which must be removed if the unit is dropped.
     new_token: Option<QName>,
-    /// Why it is a dead letter.
+    /// The reason why the put became a dead letter, if it did.
     lettered: Option<Reason>,
-    /// The outbox entry for whose end the response waits, or why nothing was written.
+    /// The outbox entry that the response must wait for, if any, or the reason why nothing was written.
     outcome: Result<Option<Id>, Reason>,
 }
 
 impl Core {
-    /// A request of a device, all but its puts.
+    /// Handles any device request other than a put.
     pub(super) fn device_request(&mut self, conn: ConnId, request: RequestId, frame: Frame, turn: &mut Turn) {
         let now = turn.mqe_now();
         let (batch, out) = (&mut turn.batch, &mut turn.area);
@@ -60,13 +60,14 @@ impl Core {
             Frame::Defer { uid, delay_ms } => {
                 self.area.defer(now, conn, request, (uid, delay_ms), batch, out);
             }
-            // The machine answers PING, gives puts to the exits, and refuses what only a gateway may send.
+            // The connection's state machine handles PING, passes puts to the exits, and refuses frames that
+            // only a gateway may send.
             _ => {}
         }
     }
 
-    /// Puts that came through the exits, in the order of their sequences. One that finds no room holds all behind it
-    /// (exactly-once.md#device-to-mq; else the order is broken).
+    /// Applies puts that have run through the exits, in sequence order. After one gets BUSY, so do all later
+    /// ones, to preserve their order (exactly-once.md#device-to-mq).
     pub(super) fn device_puts(&mut self, conn: ConnId, puts: Vec<DevicePut>, turn: &mut Turn) {
         let mut held = false;
         for put in puts {
@@ -78,7 +79,7 @@ impl Core {
         }
     }
 
-    /// Decides a put; false if it found no room and nothing was decided.
+    /// Applies one put. Returns `false` if it was refused temporarily, and so is still undecided.
     fn device_put(&mut self, conn: ConnId, put: DevicePut, turn: &mut Turn) -> bool {
         let DevicePut { request, sequence, device, body, mut terms } = put;
         let mut written = self.write_or_dead_letter(device, body, &mut terms, true, turn);
@@ -93,7 +94,7 @@ impl Core {
                 self.note_refused_put(device, "a put", &written.msg_id, reason);
                 self.area.put_refused(conn, request, sequence, reason, &mut turn.batch, &mut turn.area);
                 if terms.refusal_closes {
-                    // The device will repeat this put for ever, and with it any later one that was taken.
+                    // The device will repeat this put forever, along with any later put that was accepted.
                     self.area.closed(conn);
                 }
                 return true;
@@ -123,8 +124,8 @@ impl Core {
         true
     }
 
-    /// Writes a put in a new unit. If it is refused and has a dead letter, writes that instead, unless the refusal is
-    /// temporary and the put `can_wait`.
+    /// Writes a put in a new unit. If it is refused and has a dead letter, writes that instead, unless the
+    /// refusal is temporary and the put `can_wait`.
     fn write_or_dead_letter(
         &mut self,
         device: DeviceName,
@@ -174,13 +175,14 @@ impl Core {
         self.drop_unit(written.unit, turn);
     }
 
-    /// Adds the device's id to its message if its class asks for that, replacing any value that the device has set.
+    /// Adds the device's id to its message if its class asks for that, replacing any value that the device
+    /// has set.
     fn add_sender(&self, device: DeviceName, message: &mut DeviceMessage) -> Result<(), Reason> {
         if !self.rules(&device).sender_property {
             return Ok(());
         }
         let id = self.area.id_of(&device).unwrap_or(device.into());
-        // The original headers would be passed on in place of the properties.
+        // Otherwise the original headers would be passed on instead of the properties.
         message.headers = None;
         message
             .properties
@@ -221,15 +223,17 @@ impl Core {
         Ok(DeadLetter { reason, queue, q_mgr, md, body, file: message.file })
     }
 
-    /// Tells the log, `trace` and `devices show`.
+    /// Records a refused put for the log, `trace` and `devices show`.
     fn note_refused_put(&mut self, device: DeviceName, what: &'static str, msg_id: &MsgId, reason: Reason) {
         tracing::info!(%device, %reason, "device put refused");
         self.area.note_put(&device, msg_id, Some(reason));
         self.inspector.refusals.note_of(device, what, &reason.to_string());
     }
 
-    /// Where a device's message goes: another device of this gateway, or wherever name resolution says. Gives the entry of
-    /// an outbox for whose end the answer waits, if it does. Sets `msg_id` if the queue manager generates one.
+    /// Routes a device's message to another device, an outbox or the embedded queue manager.
+    ///
+    /// Returns the outbox entry that the response must wait for, if any. Sets `msg_id` if the queue manager
+    /// generates one.
     fn device_message(
         &mut self,
         device: DeviceName,
@@ -240,7 +244,8 @@ impl Core {
     ) -> Result<Option<Id>, Reason> {
         let user = self.authorise_put(device, &body)?;
         let DevicePutBody { queue, q_mgr, message, .. } = body;
-        // A device that bears the name of this queue manager, of a source's or of the gateway takes none of their messages.
+        // A device that has the name of this queue manager, a source's queue manager or the gateway must not
+        // receive their messages.
         let is_gateway = self.wiring.names.contains(&q_mgr);
         let is_ours = q_mgr == self.queue_manager.name() || is_gateway;
         let is_named = !q_mgr.is_blank() && !is_ours;
@@ -259,7 +264,7 @@ impl Core {
             return Err(Reason::Q_MGR_QUIESCING);
         }
         if let Some(source) = default {
-            // A device that has not been heard of may be one by its name; any other name is MQ's to know.
+            // An unknown name that may enrol is treated as a device. MQ resolves any other name.
             if let Some(other) = other.filter(|_| is_device) {
                 return self.give_to_device(&other, message, unit, commit, turn).map(|()| None);
             }
@@ -269,11 +274,11 @@ impl Core {
         let is_ours = !is_named;
         message.check_properties_for_mq()?;
         let Some((md, payload)) = message.to_mq_with_properties(turn.now.wall_ms) else {
-            // Expired on its way: taken, and nothing to put.
+            // The message expired in transit, so accept it without a put.
             return Ok(None);
         };
         let putter = Putter {
-            // The authenticated name, never the device's word.
+            // Use the authenticated name, never one that the device supplied.
             user: Chars::cut(&device.to_string()),
             appl_name: ApplName::cut(&device.to_string()),
             appl_type: ApplType::USER,
@@ -288,7 +293,7 @@ impl Core {
                 *msg_id = put.md.msg_id;
                 Ok(None)
             }
-            // Not a queue manager that MQ knows: perhaps a device that has not been heard of.
+            // The name is not a known queue manager, but may be a device that is not enrolled yet.
             Err(Reason::UNKNOWN_REMOTE_Q_MGR) if !is_ours => match DeviceName::try_from(q_mgr) {
                 Ok(other) => self.give_to_device(&other, message, unit, commit, turn).map(|()| None),
                 Err(_) => Err(Reason::UNKNOWN_REMOTE_Q_MGR),
@@ -310,7 +315,8 @@ impl Core {
     ) -> Result<(), Reason> {
         match self.area.accept(turn.mqe_now(), other, &message, unit, &mut turn.batch) {
             Ok(Accepted::Stored(_) | Accepted::Expired) => Ok(()),
-            // A full device that never comes must not hold up the one that puts: as with messages from MQ.
+            // Dead-letter the message, as for messages from MQ, so that a full device that never connects
+            // cannot block the sender.
             Err(
                 undelivered @ (Undelivered::Full { .. }
                 | Undelivered::ClassFull { .. }
@@ -323,7 +329,7 @@ impl Core {
                     DeadLetter { reason: undelivered.reason(), queue, q_mgr, md, body, file: message.file };
                 self.put_dead_letter(dead, commit, turn)
             }
-            // Unknown only until the enrolment rate allows it.
+            // The device is unknown only until the enrolment rate limit admits it.
             Err(Undelivered::UnknownDevice { .. }) if self.area.may_enrol(other) => {
                 Err(Reason::Q_SPACE_NOT_AVAILABLE)
             }
@@ -331,7 +337,7 @@ impl Core {
         }
     }
 
-    /// The end of a unit that shall not become real.
+    /// Backs out a unit that will not be committed.
     pub(super) fn drop_unit(&mut self, unit: UnitId, turn: &mut Turn) {
         self.queue_manager.unit_dropped(unit, &mut turn.batch);
         let mut written = self.area.unit_dropped(unit);
@@ -341,7 +347,7 @@ impl Core {
         }
     }
 
-    /// A device refused a message for good: it is read outside of the core, and comes back as a command.
+    /// Spawns a job that reads a permanently rejected message and returns it to the core as a command.
     pub(super) fn dead_letter_later(&self, device: DeviceName, uid: Uid, body: BodyRef, reason: Reason) {
         let (sender, bodies) = (self.sender(), self.wiring.bodies.clone());
         self.wiring.tasks.spawn_job("reader of a rejected message", async move {
@@ -349,7 +355,7 @@ impl Core {
             match super::read(body).await {
                 Ok(record) => {
                     let rejected = Box::new(RejectedMessage { device, uid, reason, record });
-                    // If the service stops the device says its refusal again when it comes back.
+                    // If the service is stopping, the device repeats the rejection when it reconnects.
                     let _ = sender.send(Lane::Complete, Command::Rejected { rejected }).await;
                 }
                 Err(error) => tracing::error!(%device, %uid, %error, "cannot read a rejected message"),
@@ -357,7 +363,7 @@ impl Core {
         });
     }
 
-    /// The message that a device refused goes to the dead-letter queue, and ends there, in one unit.
+    /// Dead-letters a rejected message and deletes it from the device's queue, in one unit.
     pub(super) fn rejected(&mut self, rejected: RejectedMessage, turn: &mut Turn) {
         let RejectedMessage { device, uid, reason, record } = rejected;
         let Record { envelope, body, file, .. } = record;
@@ -371,12 +377,12 @@ impl Core {
         let unit = turn.batch.new_unit();
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
         let (queue, q_mgr) = message.address(&device);
-        // An expired one is dead-lettered all the same: the device has spoken.
+        // A rejected message is dead-lettered even if it has expired.
         let left = message.to_mq(turn.now.wall_ms).unwrap_or_else(|| message.descriptor.clone());
         let (md, body) = message.joined(left);
         let dead = DeadLetter { reason, queue, q_mgr, md, body, file };
         if let Err(reason) = self.dead_letter_of(&device, message.origin_qmgr, dead, &mut commit, turn) {
-            // It stays in doubt: the device repeats its refusal, and finds a dead-letter queue then, or not.
+            // The message stays in doubt, and this is retried when the device repeats the rejection.
             tracing::warn!(%device, %uid, %reason, "the dead-letter queue refused a rejected message");
             return self.drop_unit(unit, turn);
         }
@@ -388,7 +394,8 @@ impl Core {
     }
 }
 
-/// Whether the same put may be taken later: then the device keeps it, and order behind it (exactly-once.md#device-to-mq).
+/// Returns whether a refused put may succeed later. The device then keeps the put, and later ones wait for it
+/// (exactly-once.md#device-to-mq).
 pub(super) fn is_temporary(reason: Reason) -> bool {
     matches!(
         reason,
@@ -401,7 +408,8 @@ pub(super) fn is_temporary(reason: Reason) -> bool {
     )
 }
 
-/// After how long a device repeats a put that found no room: one to two seconds, so that not all come at once.
+/// Returns the retry delay after BUSY. It varies from one to two seconds, so that devices do not all retry at
+/// once.
 fn busy_retry_ms(conn: ConnId) -> u32 {
     1_000 + (conn.0 % 1_000) as u32
 }

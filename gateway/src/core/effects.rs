@@ -103,17 +103,17 @@ impl Core {
         waits.notify_one();
     }
 
-    /// Whoever runs things is gone only when the service ends.
+    /// Forwards a request to start or stop a listener or service. The send fails only during shutdown.
     fn run_request(&self, request: &RunRequest) {
         let _ = self.wiring.runs.send(request.clone());
     }
 
-    /// The same.
+    /// Forwards a request to the task that starts channels. The send fails only during shutdown.
     fn channel_request(&self, request: &ChannelRequest) {
         let _ = self.wiring.channels.send(ToChannels::Request(request.clone()));
     }
 
-    /// Lets the answers go of which all is on disk that they need.
+    /// Sends the waiting responses whose positions have become durable.
     pub(super) fn let_go(&mut self) {
         let durable = self.store.durable();
         if self.waiting.is_empty() || durable == self.let_go {
@@ -129,7 +129,7 @@ impl Core {
         }
     }
 
-    /// A connection that is gone tells the core so itself.
+    /// Sends a response. A failure is ignored, because a closed connection notifies the core separately.
     fn to_mq(&self, conn: ConnId, answer: ToMq) {
         if let Some(out) = self.mq.get(&conn) {
             let _ = out.send(answer);
@@ -142,7 +142,7 @@ impl Core {
                 if let Some(joined) = self.area.take_joined(conn) =>
             {
                 let topics = self.area.device_of(conn).map(|device| self.topic_rules(&device));
-                // A connection that has lost its session meanwhile is told so next.
+                // If the connection has lost its session in the meantime, the next effect reports that.
                 if let Some(topics) = topics {
                     self.to_device(conn, ToDevice::Joined { needs, joined: Box::new(joined), topics });
                 }
@@ -183,9 +183,10 @@ impl Core {
     }
 }
 
-/// One line for each 2035: who, what, which rule, and what would allow it.
+/// Logs one line for each 2035 (NOT_AUTHORIZED): the user, the request, the rule, and the command that would
+/// allow it.
 fn log_refused(refused: &Refused, audit: &Audit) {
-    // The command stands at the end, to be copied.
+    // The command comes last, so that it is easy to copy.
     if refused.only_warned {
         tracing::warn!("allowed because the record has WARN(YES): {refused}");
     } else {
@@ -196,7 +197,7 @@ fn log_refused(refused: &Refused, audit: &Audit) {
     }
 }
 
-/// Whether it is a put that its client does not wait for.
+/// Returns whether the call is an asynchronous put.
 pub(super) fn is_unawaited(verb: &Verb) -> bool {
     let options = match verb {
         Verb::Put(put) | Verb::PutFile(put, _) => put.pmo.options,

@@ -23,14 +23,14 @@ use super::turn::{Core, reply};
 use crate::audit::Audit;
 use crate::report::{Problem, RequestError};
 
-/// What belongs to one generation of the core's state.
+/// The shared state of one generation of the core.
 #[derive(Debug)]
 pub(crate) struct Generation {
     pub(super) lanes: LaneSender<Command>,
     pub(super) durable: Durable,
     /// Cancelled when the journal has failed.
     pub(super) ended: CancellationToken,
-    /// Names of long bodies carry the number of the start.
+    /// The body files. Their names include the store's start number, so they belong to one generation.
     pub(super) body_files: BodyFiles,
     pub(super) room: newest::Receiver<Room>,
     pub(super) services: bool,
@@ -38,7 +38,8 @@ pub(crate) struct Generation {
     pub(super) lease: Option<Arc<Lease>>,
 }
 
-/// A sender into the core. Each connection has its own, made with [`CoreHandle::connection`].
+/// A handle for sending commands to the core. Each connection has its own, created with
+/// [`CoreHandle::connection`].
 #[derive(Debug)]
 pub(crate) struct CoreHandle {
     generations: newest::Receiver<Arc<Generation>>,
@@ -55,8 +56,8 @@ impl CoreHandle {
         Self { generations, generation, lanes, conn: ConnId(0), conns: Arc::new(AtomicU64::new(1)) }
     }
 
-    /// A sender for another connection, with a number of its own: the order is kept per connection. It is of the
-    /// newest generation, which may have ended.
+    /// Returns a handle with a new connection id. Commands stay in order only within one connection. The
+    /// handle belongs to the latest generation, which may have ended.
     pub(crate) fn connection(&self) -> Self {
         let generation = Arc::clone(&self.generations.look());
         Self {
@@ -68,21 +69,21 @@ impl CoreHandle {
         }
     }
 
-    /// The same, but of a generation that lives: while the store recovers, this waits.
+    /// Like [`Self::connection`], but waits for a live generation if the store is recovering.
     pub(crate) async fn newest(&self) -> Result<Self, Stopped> {
         let lives = |newest: &Arc<Generation>| (!newest.ended.is_cancelled()).then_some(());
-        // Without a core there is no sender any more.
+        // The sender is dropped when the core exits.
         self.generations.wait(lives).await.map_err(|_| Stopped)?;
         let newest = self.connection();
-        // A recovery ends the generation before it closes the lanes; a stop only closes them.
-        // Callers that reconnect in a loop would spin on a stopped core.
+        // A recovery ends the generation before it closes the lanes, but a stop only closes them. Without
+        // this check, callers that reconnect in a loop would spin on a stopped core.
         if newest.lanes.is_closed() && !newest.generation.ended.is_cancelled() {
             return Err(Stopped);
         }
         Ok(newest)
     }
 
-    /// Returns when the journal has failed: what this connection had is void.
+    /// Waits until the journal fails, which invalidates all of this connection's state.
     pub(crate) async fn ended(&self) {
         self.generation.ended.cancelled().await;
     }
@@ -92,22 +93,21 @@ impl CoreHandle {
         self.generation.ended.child_token()
     }
 
-    /// Whether the store is being recovered.
+    /// Returns whether the store is being recovered.
     pub(crate) fn is_recovering(&self) -> bool {
         self.generations.look().ended.is_cancelled()
     }
 
-    /// The number of this connection; never given again while the process lives.
+    /// Returns this connection's id, which is unique within the process.
     pub(crate) fn conn(&self) -> ConnId {
         self.conn
     }
 
-    /// Sends a command.
     pub(crate) async fn send(&self, lane: Lane, command: Command) -> Result<(), Stopped> {
         self.lanes.send(lane, command).await
     }
 
-    /// Sends a command and awaits its answer.
+    /// Sends a command and waits for its response.
     pub(crate) async fn ask<T>(
         &self,
         lane: Lane,
@@ -118,7 +118,7 @@ impl CoreHandle {
         answered.await.map_err(|_| Stopped)
     }
 
-    /// Asks what changes nothing, of whatever generation lives: while the store recovers, this waits.
+    /// Sends a read-only command to the live generation. Waits and retries if the store is recovering.
     pub(crate) async fn inquire<T>(
         &self,
         command: impl Fn(oneshot::Sender<T>) -> Command,
@@ -132,7 +132,8 @@ impl CoreHandle {
         }
     }
 
-    /// Runs a function on the core's state, between two commands, and returns its result. The function must be quick.
+    /// Runs a function on the core's state, between two commands, and returns its result. The function must
+    /// be quick.
     pub(crate) async fn query<T: Send + 'static>(
         &self,
         read: impl Fn(&Core) -> T + Clone + Send + Sync + 'static,
@@ -144,21 +145,23 @@ impl CoreHandle {
         .await
     }
 
-    /// What a server-connection channel allows; none if there is no such channel.
+    /// Returns the settings of a server-connection channel, or `None` if there is no such channel.
     pub(crate) async fn channel(&self, channel: ChannelName) -> Result<Option<ChannelTerms>, Stopped> {
         self.ask(Lane::Control, |answer| Command::Channel { channel, answer }).await
     }
 
-    /// Returns once it is proved that this node still held the lease after this call began, and at once if the store is not
-    /// mirrored. A new connection to a queue manager or peer must not be used before that: it may be newer than the
-    /// connection of a node that has taken over.
+    /// Waits for proof that this node still held the lease after this call began. Returns immediately if the
+    /// store is not mirrored.
+    ///
+    /// A new connection to a queue manager or peer must not be used before that, because it may be newer than
+    /// the connection of a node that has taken over.
     pub(crate) async fn confirm_lease(&self) -> Result<(), Stopped> {
         let Some(lease) = self.generation.lease.clone() else { return Ok(()) };
         crate::system::blocking(move || lease.confirm().ok()).await.ok().flatten().ok_or(Stopped)
     }
 
-    /// Records which queue manager a source has reached, and confirms the lease. The inner error says why the source must
-    /// stop.
+    /// Records which queue manager a source has reached, and confirms the lease. The inner error is the
+    /// reason why the source must stop.
     pub(crate) async fn source_connected(
         &self,
         source: &str,
@@ -171,7 +174,7 @@ impl CoreHandle {
         self.ask(Lane::Control, |answer| Command::Outbox { command: connected(answer) }).await
     }
 
-    /// Returns when the position is on disk.
+    /// Waits until the position is durable.
     pub(crate) async fn durable(&self, position: Option<Position>) -> Result<(), NotDurable> {
         if position.is_none_or(|position| self.is_durable(position)) {
             return Ok(());
@@ -179,40 +182,39 @@ impl CoreHandle {
         self.generation.durable.wait(position).await
     }
 
-    /// Whether the position is on disk.
     pub(crate) fn is_durable(&self, position: Position) -> bool {
         self.generation.durable.is_durable(position)
     }
 
-    /// The audit trail.
     pub(crate) fn audit(&self) -> &Audit {
         &self.generation.audit
     }
 
-    /// The files of long bodies.
+    /// Returns the files that hold large bodies.
     pub(crate) fn body_files(&self) -> &BodyFiles {
         &self.generation.body_files
     }
 
-    /// Whether SERVICE objects start their programs.
+    /// Returns whether SERVICE objects start their programs.
     pub(crate) fn starts_services(&self) -> bool {
         self.generation.services
     }
 
-    /// Whether new messages are taken.
+    /// Returns whether there is enough disk space for new messages.
     pub(crate) fn room(&self) -> Room {
         *self.generation.room.look()
     }
 
-    /// Returns when new messages are taken again.
+    /// Waits until there is enough disk space for new messages.
     pub(crate) async fn enough_room(&self) -> Result<(), Stopped> {
-        // It goes with the generation.
+        // The sender is dropped when the generation ends.
         let enough = |room: &Room| (*room == Room::Enough).then_some(());
         self.generation.room.wait(enough).await.map_err(|_| Stopped)
     }
 }
 
-/// Tells the core that a connection is over: by [`Farewell::say`], or when its task panics.
+/// Notifies the core that a connection has closed: through [`Farewell::say`], or on drop, for example if its
+/// task panics.
 #[derive(Debug)]
 pub(crate) struct Farewell {
     core: Arc<CoreHandle>,
@@ -224,14 +226,14 @@ impl Farewell {
         Self { core, closed: Some(closed) }
     }
 
-    /// It has been told otherwise.
+    /// Disarms the guard, because the core has already been notified.
     pub(crate) fn said(mut self) {
         self.closed = None;
     }
 
     pub(crate) async fn say(mut self) {
         if let Some(closed) = self.closed.take() {
-            // If the core is gone, so is what it knew of the connection.
+            // A core that has stopped holds no state for the connection.
             let _ = self.core.send(Lane::Control, closed).await;
         }
     }
@@ -241,13 +243,13 @@ impl Drop for Farewell {
     fn drop(&mut self) {
         if let Some(closed) = self.closed.take() {
             let core = Arc::clone(&self.core);
-            // The same.
+            // A failure means that the core has stopped, so it can be ignored.
             tokio::spawn(async move { core.send(Lane::Control, closed).await });
         }
     }
 }
 
-/// How many connections of a kind there are, and were.
+/// Counts the current and total connections of one kind.
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionCount {
     now: AtomicU64,
@@ -255,25 +257,25 @@ pub(crate) struct ConnectionCount {
 }
 
 impl ConnectionCount {
-    /// Counts one until the guard is dropped.
+    /// Counts a connection until the returned guard is dropped.
     pub(crate) fn enter(self: &Arc<Self>) -> Counted {
         self.now.fetch_add(1, Ordering::Relaxed);
         self.total.fetch_add(1, Ordering::Relaxed);
         Counted(Arc::clone(self))
     }
 
-    /// How many there are.
+    /// Returns the number of open connections.
     pub(crate) fn now(&self) -> u64 {
         self.now.load(Ordering::Relaxed)
     }
 
-    /// How many there were since the start.
+    /// Returns the number of connections since startup.
     pub(crate) fn total(&self) -> u64 {
         self.total.load(Ordering::Relaxed)
     }
 }
 
-/// A connection that counts.
+/// Decrements the number of open connections on drop.
 #[derive(Debug)]
 pub(crate) struct Counted(Arc<ConnectionCount>);
 

@@ -12,18 +12,18 @@ use super::storage::bodies::Bodies;
 use super::turn::{Core, Turn, reply};
 use crate::system;
 
-/// A command of an MQ client's connection, or of a scan for it.
+/// A command from an MQ client connection, or from a selector scan for one.
 #[derive(Debug)]
 pub(crate) enum JmsCommand {
     /// The connection that was just opened is a conversation on this socket.
     Attached { conn: ConnId, socket: Arc<ClientSocket> },
     /// A call with a selector, a delivery delay or the rules of a consumer.
     Call { conn: ConnId, call: CallId, verb: Verb, extras: CallExtras },
-    /// Ends a get if it still waits.
+    /// Cancels a get if it is still waiting.
     CancelGet { conn: ConnId, call: CallId },
-    /// Ends the waiting gets of `target`.
+    /// Cancels the waiting gets of `target`.
     Interrupt { by: ConnId, target: ConnId, answer: oneshot::Sender<()> },
-    /// A scan has finished.
+    /// A selector scan has finished.
     Scanned(Scan),
 }
 
@@ -42,7 +42,7 @@ impl Core {
         }
     }
 
-    /// Starts the scans that gets wait for. All messages must have been submitted to the store.
+    /// Starts the scans that gets are waiting for. All messages must have been submitted to the store.
     pub(super) fn begin_scans(&mut self) {
         while let Some(mut scan) = self.queue_manager.next_scan() {
             let records =
@@ -50,7 +50,7 @@ impl Core {
             let (sender, bodies) = (self.sender(), self.wiring.bodies.clone());
             self.wiring.tasks.spawn_job("selector scan", async move {
                 if let Some(scan) = evaluate(scan, records, &bodies).await {
-                    // If the service stops, so do the gets.
+                    // If the service is stopping, the gets end anyway.
                     let _ = sender.send(Lane::Intake, Command::Jms(JmsCommand::Scanned(scan))).await;
                 }
             });
@@ -58,7 +58,8 @@ impl Core {
     }
 }
 
-/// Reads and evaluates one message at a time on the blocking pool, because neither the disk nor a selector has a small bound.
+/// Reads and evaluates one message at a time on the blocking pool, because both the read and the selector can
+/// be slow.
 async fn evaluate(mut scan: Scan, records: Vec<BodyRef>, bodies: &Bodies) -> Option<Scan> {
     let longest = scan.messages().iter().map(|message| message.body_length).max().unwrap_or_default();
     let _share = bodies.share(longest as usize).await;

@@ -8,38 +8,37 @@ use std::task::Poll;
 
 use tokio::sync::mpsc;
 
-/// Which lane a command takes by its kind.
+/// The input queue for a kind of command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Lane {
-    /// Stop, administration, ends of connections.
+    /// Shutdown, administration and disconnects.
     Control,
-    /// Confirm, commit, back-out: what makes room.
+    /// Commands that free resources: confirm, commit and back-out.
     Complete,
-    /// Put, get, open: what takes room.
+    /// Commands that use resources: put, get and open.
     Intake,
 }
 
-/// How many there are.
 const LANES: usize = 3;
 
-/// Commands that may wait in each lane before their senders wait.
+/// The capacity of each lane. Senders wait when it is full.
 const LANE_COMMANDS_MAX: [usize; LANES] = [256, 4096, 4096];
 
-/// Commands taken from each lane in one round: the fixed ratio.
+/// The maximum number of commands taken from each lane in one round, which sets the ratio between lanes.
 const LANE_COMMANDS_ROUND: [usize; LANES] = [32, 128, 64];
 
-/// The service is stopping: the core takes no more commands.
+/// The error returned once the core has stopped accepting commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the service is stopping")]
 pub(crate) struct Stopped;
 
-/// A command on its way, with the note that its connection has one waiting in that lane.
+/// A queued command, with the guard that counts it for its connection.
 struct Waiting<C> {
     command: C,
     note: Note,
 }
 
-/// Counts a command of a connection as waiting until the core has applied it.
+/// Counts a connection's command as queued until the core has applied it.
 struct Note {
     waiting: Arc<[AtomicU32; LANES]>,
     lane: usize,
@@ -51,25 +50,27 @@ impl Drop for Note {
     }
 }
 
-/// One connection's way into the core.
+/// The sending half of the lanes, for one connection.
 pub(crate) struct LaneSender<C> {
     senders: [mpsc::Sender<Waiting<C>>; LANES],
     waiting: Arc<[AtomicU32; LANES]>,
 }
 
 impl<C> LaneSender<C> {
-    /// Whether the core has stopped receiving.
+    /// Returns whether the core has stopped receiving.
     pub(crate) fn is_closed(&self) -> bool {
         self.senders[0].is_closed()
     }
 
-    /// A sender for another connection: the order is kept per connection only.
+    /// Returns a sender for another connection. Commands stay in order only within one connection.
     pub(crate) fn for_connection(&self) -> Self {
         Self { senders: self.senders.clone(), waiting: Arc::default() }
     }
 
-    /// Sends a command: by its lane, or by the one that holds commands of this connection. A faster one would
-    /// overtake them; and a slower one may be taken first too, when the faster is long.
+    /// Sends a command on `lane`, or on the lane that already holds commands from this connection.
+    ///
+    /// Using two lanes could reorder the commands: a faster lane overtakes, and so can a slower one when the
+    /// faster one has a backlog.
     pub(crate) async fn send(&self, lane: Lane, command: C) -> Result<(), Stopped> {
         let in_use = (0..LANES).find(|index| self.waiting[*index].load(Ordering::Acquire) > 0);
         let lane = in_use.unwrap_or(lane as usize);
@@ -85,14 +86,14 @@ impl<C> std::fmt::Debug for LaneSender<C> {
     }
 }
 
-/// The core's end of the lanes.
+/// The receiving half of the lanes.
 pub(crate) struct Lanes<C> {
     receivers: [mpsc::Receiver<Waiting<C>>; LANES],
-    /// The command that ended the wait, until the next round takes it.
+    /// The command that `ready` received, held until the next round.
     first: Option<Waiting<C>>,
 }
 
-/// A pair of ends.
+/// Creates the lanes, and returns their sending and receiving halves.
 pub(crate) fn lanes<C>() -> (LaneSender<C>, Lanes<C>) {
     let (control, control_rx) = mpsc::channel(LANE_COMMANDS_MAX[0]);
     let (complete, complete_rx) = mpsc::channel(LANE_COMMANDS_MAX[1]);
@@ -102,7 +103,7 @@ pub(crate) fn lanes<C>() -> (LaneSender<C>, Lanes<C>) {
 }
 
 impl<C> Lanes<C> {
-    /// Waits until a command is there. False when all senders are gone. Cancel safe.
+    /// Waits until a command is available. Returns `false` if all senders were dropped. Cancel safe.
     pub(crate) async fn ready(&mut self) -> bool {
         if self.first.is_some() {
             return true;
@@ -123,8 +124,8 @@ impl<C> Lanes<C> {
         self.first.is_some()
     }
 
-    /// One round: what waits, in the fixed ratio, each applied by `apply` before its connection counts as free.
-    /// Says how many there were.
+    /// Applies one round of queued commands in the fixed ratio, and returns their number. Each command counts
+    /// as queued for its connection until `apply` returns.
     pub(crate) fn round(&mut self, mut apply: impl FnMut(C)) -> usize {
         let mut taken = 0;
         let mut one = |Waiting { command, note }: Waiting<C>| {

@@ -1,5 +1,7 @@
-//! A value of which the newest counts. As `tokio::sync::watch`, but those who wait are woken in the order in which they
-//! came (`watch` spreads them over groups by chance), so that one seed of the simulation has one course.
+//! A watch channel with ordered wake-ups.
+//!
+//! Unlike `tokio::sync::watch`, which assigns waiters to groups at random, it wakes waiters in the order in
+//! which they began to wait. That keeps the simulation deterministic for a given seed.
 
 use std::fmt::Debug;
 use std::ops::Deref;
@@ -8,17 +10,17 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Notify;
 
-/// The end that changes the value. There is one; when it is gone, nothing changes any more.
+/// The only sender of a channel. Dropping it closes the channel.
 #[derive(Debug)]
 pub(crate) struct Sender<T>(Arc<Shared<T>>);
 
-/// An end that awaits changes.
+/// A receiver that can read the value and wait for changes.
 #[derive(Debug)]
 pub(crate) struct Receiver<T>(Arc<Shared<T>>);
 
 #[derive(Debug)]
 struct Shared<T> {
-    /// None: the sender is gone, and this was its last.
+    /// The latest value, and whether the sender was dropped.
     state: Mutex<State<T>>,
     changed: Notify,
 }
@@ -29,11 +31,11 @@ struct State<T> {
     is_over: bool,
 }
 
-/// The sender is gone: what is awaited will not come.
+/// The sender was dropped before the awaited value appeared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Over;
 
-/// A pair of ends.
+/// Creates a channel with an initial value.
 pub(crate) fn channel<T>(value: T) -> (Sender<T>, Receiver<T>) {
     let state = Mutex::new(State { value, is_over: false });
     let shared = Arc::new(Shared { state, changed: Notify::new() });
@@ -46,7 +48,7 @@ impl<T> Shared<T> {
     }
 }
 
-/// The value, held for a look.
+/// A borrow of the value. It holds the channel's lock.
 pub(crate) struct Held<'a, T>(MutexGuard<'a, State<T>>);
 
 impl<T> Deref for Held<'_, T> {
@@ -58,18 +60,18 @@ impl<T> Deref for Held<'_, T> {
 }
 
 impl<T> Sender<T> {
-    /// Changes the value, and wakes all who wait.
+    /// Modifies the value and wakes all waiters.
     pub(crate) fn change(&self, change: impl FnOnce(&mut T)) {
         change(&mut self.0.lock().value);
         self.0.changed.notify_waiters();
     }
 
-    /// The value.
+    /// Borrows the current value.
     pub(crate) fn look(&self) -> Held<'_, T> {
         Held(self.0.lock())
     }
 
-    /// Another end that awaits changes.
+    /// Creates another receiver.
     pub(crate) fn receiver(&self) -> Receiver<T> {
         Receiver(Arc::clone(&self.0))
     }
@@ -83,16 +85,16 @@ impl<T> Drop for Sender<T> {
 }
 
 impl<T> Receiver<T> {
-    /// The value.
+    /// Borrows the current value.
     pub(crate) fn look(&self) -> Held<'_, T> {
         Held(self.0.lock())
     }
 
-    /// Waits until the look at a value gives something. Cancel safe.
+    /// Waits until `look` returns `Some` for the current value. Cancel safe.
     pub(crate) async fn wait<R>(&self, look: impl Fn(&T) -> Option<R>) -> Result<R, Over> {
         loop {
             let mut changed = pin!(self.0.changed.notified());
-            // Before the look, so that no change is missed.
+            // Register before checking the value, so that no change is missed.
             changed.as_mut().enable();
             {
                 let state = self.0.lock();

@@ -1,4 +1,4 @@
-//! Operators' queries and operations, as the core runs them.
+//! The core's implementation of operator queries and operations.
 
 pub(super) mod diagnose;
 pub(super) mod exposure;

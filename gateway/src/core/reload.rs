@@ -1,4 +1,4 @@
-//! The core's part of a reload: other rules for devices, and the devices that the configuration lists. All of it or nothing.
+//! The core's part of a reload: applies new device rules and the configured device list, atomically.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,22 +12,24 @@ use super::turn::{Core, Turn};
 use crate::core::DeviceRights;
 use crate::report::RemoveMode;
 
-/// What is to hold from now on.
+/// The new configuration to apply.
 #[derive(Debug)]
 pub(crate) struct Reconfiguration {
     pub(crate) rules: FleetRules,
     pub(crate) rights: DeviceRights,
-    /// So that a recovery of the journal does not bring the old rules back.
+    /// The factory with the new settings, so that a journal recovery does not restore the old rules.
     pub(crate) machinery: Arc<dyn Machinery>,
     pub(crate) listed: BTreeSet<DeviceName>,
     pub(crate) listed_before: BTreeSet<DeviceName>,
-    /// How those go that are not listed any more. Without it none may: token and marks cannot be had back.
+    /// The removal mode for devices that were taken off the list. If `None`, removals are refused, because
+    /// tokens and marks cannot be restored.
     pub(crate) remove: Option<RemoveMode>,
     pub(crate) dry_run: bool,
 }
 
 impl Core {
-    /// A sentence for each device that comes or goes, or for each that is in the way.
+    /// Applies a configuration. Returns a sentence for each device added or removed, or for each problem that
+    /// prevents the reload.
     pub(super) fn reconfigure(
         &mut self,
         new: Reconfiguration,
@@ -86,7 +88,8 @@ impl Core {
         self.area.may_retire(device, mode.into(), false).map(drop).map_err(|refusal| refusal.to_string())
     }
 
-    /// A message to a class is for those who are its members now.
+    /// Refuses class changes while a message is being copied to a class, because the message is for the
+    /// current members.
     fn may_regroup(&self, new: &Classes) -> Result<(), String> {
         let old = self.area.classes();
         let [before, after] =
@@ -101,7 +104,8 @@ impl Core {
         }
     }
 
-    /// Not one that is going already, nor one that was moved: it may have yet to be redirected.
+    /// Returns whether taking a device off the list removes it. A device that is already being removed is
+    /// skipped, as is one that has moved and may still need a redirect.
     fn goes_if_unlisted(&self, device: &DeviceName) -> bool {
         self.area.device(device).is_some_and(|view| {
             !view.standing.access.is_retiring() && view.moving.is_none_or(|moving| moving.role != Role::Away)

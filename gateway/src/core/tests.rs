@@ -1,5 +1,5 @@
-//! The core without a runtime: commands in, state and effects out. What only one of the machines does is tested there;
-//! here is what must be one step over several.
+//! Tests of the core without a runtime: commands in, state and effects out. They cover steps that must be
+//! atomic across several state machines, each of which also has its own tests.
 
 mod cold;
 pub(crate) mod faulty;
@@ -47,7 +47,7 @@ fn name(text: &str) -> QMgrName {
     QMgrName::new(text).unwrap()
 }
 
-/// A queue manager with the developer defaults, and an area that takes devices named `DEV...`.
+/// Builds a queue manager with the developer defaults, and a device store that enrols devices named `DEV...`.
 #[derive(Debug, Clone, Copy)]
 struct TestMachinery {
     area: fn(&mut AreaSettings),
@@ -108,7 +108,7 @@ fn connect() -> Verb {
     }))
 }
 
-/// A core on a store in memory, and an application that is connected to it.
+/// A core on an in-memory store, with one connected application.
 struct Harness {
     core: Core,
     answers: mpsc::UnboundedReceiver<ToMq>,
@@ -130,7 +130,7 @@ impl Harness {
         harness
     }
 
-    /// One turn with one command; what it wrote into the journal.
+    /// Runs a turn with one command, and returns its journal operations.
     fn turn(&mut self, command: Command) -> Vec<Op> {
         let mut turn: Turn = self.core.begin();
         self.core.look_at_room();
@@ -149,7 +149,7 @@ impl Harness {
         }
     }
 
-    /// Puts a text to a queue at a queue manager.
+    /// Puts a text message to a queue at a queue manager.
     fn put(&mut self, queue: &str, q_mgr: &str, text: &str) {
         self.put_md(queue, q_mgr, Mqmd::default(), text);
     }
@@ -201,7 +201,8 @@ impl Harness {
         answered.try_recv().unwrap().unwrap()
     }
 
-    /// What the source makes of locked messages, with the destination rewritten as the shipped exit does.
+    /// Converts locked messages to transfers as a source would, and rewrites the destinations like the
+    /// shipped exit.
     fn deliveries(locked: &[LockedBody]) -> Vec<HandOver> {
         let deliver = |locked: &LockedBody| {
             let record = locked.body.read().unwrap();
@@ -231,8 +232,8 @@ impl Harness {
         (answered.try_recv().unwrap(), ops)
     }
 
-    /// The same; what is refused by its destination goes to the dead-letter queue, as the shipped rules want it in the
-    /// end. What then is left was refused there.
+    /// Like `hand_over`, but dead-letters messages that their destination refuses, as the shipped rules
+    /// eventually do. The transfer stops if the dead-letter queue refuses one.
     #[track_caller]
     fn hand_over_by_rule(&mut self, deliveries: Vec<HandOver>) -> HandedOver {
         let (mut done, _) = self.hand_over(deliveries);
@@ -260,7 +261,7 @@ impl Harness {
     }
 }
 
-/// The header of a dead letter.
+/// Decodes the header of a dead letter.
 fn dead_letter(record: &Record) -> Mqdlh {
     Mqdlh::decode(&mut Reader::new(&record.body, Coding::NATIVE)).unwrap()
 }
@@ -290,7 +291,7 @@ fn local_second_look_else_one_message_has_two_entries() {
     let mut harness = Harness::new();
     harness.put("ORDERS%DEV1", "GATE1", "one");
     let locked = harness.lock();
-    // The lock is given back while the exits are at work; somebody else takes the message.
+    // The lock is released while the exits run, and another application gets the message.
     harness.turn(Command::Unlock { holder: HOLDER });
     assert!(harness.get("GATE1").is_some());
     let (handed_over, ops) = harness.hand_over(Harness::deliveries(&locked));
@@ -348,7 +349,8 @@ fn an_exception_is_reported_and_the_message_is_discarded_if_that_is_wanted() {
     assert!(harness.get("DEV.QUEUE.1").is_none());
 }
 
-/// Reports of the gateway: when a message is stored for its device, and when it expires there.
+/// The gateway sends a COA when it stores a message for a device, and an expiry report when the message
+/// expires there.
 #[test]
 fn arrival_and_expiry_at_a_device_are_reported_to_the_sender() {
     let mut harness = Harness::new();
@@ -365,7 +367,7 @@ fn arrival_and_expiry_at_a_device_are_reported_to_the_sender() {
     let feedback =
         |record: &Record| Mqmd::decode(&mut Reader::new(&record.envelope, Coding::NATIVE)).unwrap().feedback;
     assert_eq!(feedback(&harness.get("DEV.QUEUE.1").unwrap()), mq_wire::Feedback::COA);
-    // Time passes: the area ends it, and owes the report.
+    // Advance the clock, so that the device store expires the message and has a pending report.
     let mut turn = harness.core.begin();
     turn.now.wall_ms += 60_000;
     turn.now.instant += std::time::Duration::from_secs(60);
@@ -404,7 +406,7 @@ fn a_reply_token_leads_to_the_queue_of_its_device() {
     assert_eq!(&harness.get("DEV.QUEUE.1").unwrap().body[..], b"for the gateway itself");
 }
 
-/// A queue of the gateway that leads back to it would make a message circle for ever.
+/// A gateway queue that resolves back to the gateway would make a message loop forever.
 #[test]
 fn a_queue_of_the_gateway_never_leads_out_again() {
     let mut harness = Harness::new();
@@ -458,13 +460,13 @@ fn nothing_passes_a_refused_message() {
     }
     harness.put("ORDERS%DEV2", "GATE1", "another");
     let locked = harness.lock();
-    // Three fit. The fourth is refused, and the fifth must not pass it.
+    // Three messages fit. The fourth is refused, and the fifth must not overtake it.
     let (handed_over, _) = harness.hand_over(Harness::deliveries(&locked));
     assert_eq!((handed_over.moved, handed_over.refused.len(), handed_over.left.len()), (3, 1, 3));
     let refused = &handed_over.refused[0];
     assert_eq!((refused.reason, refused.by), (Reason::Q_FULL, RefusedBy::Destination));
     assert_eq!(refused.key, handed_over.left[0].key);
-    // It goes elsewhere: then the fifth is decided.
+    // Once the fourth is dead-lettered, the fifth is decided.
     let mut left = handed_over.left;
     left[0].delivery = Delivery::DeadLetter(Reason::Q_FULL);
     let (handed_over, _) = harness.hand_over(left);
@@ -513,7 +515,7 @@ fn a_display_over_many_queues_is_made_in_steps() {
         harness.turn(Command::Show { display: Arc::clone(&display), user: None, after, answer });
         let shown = answered.try_recv().unwrap();
         lengths.push(shown.objects.len());
-        // As somebody from outside says it.
+        // Round-trip the cursor through text, as an external client would.
         after = shown.after.map(|after| after.to_string().parse().unwrap());
         if after.is_none() {
             break;
@@ -538,7 +540,7 @@ fn a_report_over_many_devices_is_made_in_steps() {
     let (answer, mut devices) = oneshot::channel();
     harness.turn(Command::Inspect(super::Inspection::Devices { list, answer }));
     assert!(status.try_recv().is_err());
-    // One goes that was counted: sums are of devices that are all there, or of none that is.
+    // Remove a device that was already counted. The scan must restart, so that its sums are consistent.
     let (mut turn, first) = (harness.core.begin(), DeviceName::new("LIST00000").unwrap());
     harness.core.area.remove_device(&first, &mut turn.batch, &mut turn.area).unwrap();
     harness.core.submit(turn);

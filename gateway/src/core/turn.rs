@@ -1,4 +1,4 @@
-//! One iteration of the core's event loop: receives pending commands, applies them, submits the batch and
+//! `Core` and its event loop. Each iteration, or *turn*, applies the pending commands, submits the batch and
 //! dispatches the responses.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -38,29 +38,30 @@ use crate::clock::{self, Moment};
 use crate::core::BatchLimits;
 use crate::net::DESCRIPTORS;
 
-/// Bytes at which a batch is handed over although the one before it is still being written.
+/// The size at which a batch is submitted even while the previous one is still being written.
 const BATCH_BYTES_FULL: usize = 1024 * 1024;
 
-/// Commands after which a turn ends although more wait, so that answers leave.
+/// The number of commands after which a turn ends even if more are queued, so that responses are sent.
 const TURN_COMMANDS_MAX: usize = 1024;
 
-/// Batches that may be with the committer: one is written while a full one waits.
+/// The maximum number of batches at the committer: one being written, and a full one waiting.
 const BATCHES_IN_FLIGHT_MAX: usize = 2;
 
-/// Damaged messages that status remembers.
+/// The maximum number of damaged messages kept for `status`.
 const DAMAGED_MAX: usize = 100;
 
-/// How long a batch gathers in which nothing is waited for: puts in units of work, non-persistent messages. Each sync
-/// costs about as much as twenty round trips, and who commits hands the batch over at once.
+/// The time for which a batch stays open if no response depends on it, as with puts under syncpoint and
+/// non-persistent messages. A sync costs about as much as twenty round trips. A commit submits the batch
+/// immediately.
 const GATHER: Duration = Duration::from_millis(3);
 
-/// How often the store may take a checkpoint.
+/// The interval for store maintenance, in which the store may take a checkpoint.
 const MAINTAIN_EVERY: Duration = Duration::from_secs(1);
 
-/// MQCHT_SVRCONN.
+/// The server-connection channel type (MQCHT_SVRCONN).
 const SVRCONN: i32 = 7;
 
-/// Queue manager, area and store, and whoever waits for their answers.
+/// The state of the core task: the queue manager, the device store, the journal and the connections to them.
 #[derive(Debug)]
 pub(crate) struct Core {
     pub(super) store: Box<dyn Store>,
@@ -70,17 +71,17 @@ pub(crate) struct Core {
     pub(super) remotes: Remotes,
     pub(super) outbox: Outbox,
     pub(super) targets: Targets,
-    /// Taken by [`Core::run`].
+    /// The receiving half of the lanes, until [`Core::run`] takes it.
     pub(super) lanes: Option<Lanes<Command>>,
     generation: Arc<Generation>,
     durable: Durable,
     pub(super) mq: HashMap<ConnId, mpsc::UnboundedSender<ToMq>>,
-    /// Answers that leave when what they need is on disk. They wait here, so that a connection is woken once for each,
-    /// and only for its own.
+    /// Responses that are waiting for their positions to become durable. Keeping them here wakes a connection
+    /// once for each response, and only for its own.
     pub(super) waiting: Vec<(ConnId, ToMq)>,
-    /// What was on disk when they were last looked at.
+    /// The durable position when `waiting` was last checked.
     pub(super) let_go: Position,
-    /// The last batch that is with the store.
+    /// The position of the last submitted batch.
     submitted: Position,
     pub(super) dropped_reports: DroppedReports,
     pub(super) devices: HashMap<mqe::ConnId, mpsc::UnboundedSender<Box<ToDevice>>>,
@@ -88,7 +89,7 @@ pub(crate) struct Core {
     last_write: LastWrite,
     pub(super) enrolment_times: EnrolmentTimes,
     uptime: Uptime,
-    /// What is on disk, and since when nothing more has reached it although batches were in flight.
+    /// The durable position, and the last time that it advanced or no batch was in flight.
     pub(super) synced: (Position, Instant),
     jumps_followed: u64,
     stopped: bool,
@@ -96,50 +97,52 @@ pub(crate) struct Core {
     pub(super) walks: Walks,
     pub(super) inspector: super::operator::inspect::Inspector,
     pub(super) cold: Cold,
-    /// Whether the store could serve loads when it was last asked.
+    /// Whether the store could serve loads at the last check.
     pub(super) index_is_ready: bool,
     pub(super) reads: Reads,
-    /// Why the dead-letter queue refused the last letter, for status; none if it took it.
+    /// The reason why the dead-letter queue refused the last dead letter, for `status`. `None` if it accepted
+    /// it.
     pub(super) letters_refused: Option<Reason>,
     /// The message whose pending report or dead letter was refused last, and why.
     pub(super) pending_refused: Option<(Id, Reason)>,
-    /// Message channels that wait for messages.
+    /// The message channels that are waiting for messages.
     pub(super) channels: channels::Waiting,
     pub(super) links: Links,
     pub(super) wiring: Wiring,
     pub(super) lasting: Lasting,
 }
 
-/// Where the answer to a lock goes.
+/// The reply channel for a lock request.
 pub(super) type LockAnswer = oneshot::Sender<Result<Vec<LockedBody>, Reason>>;
 
-/// Where the next batch of an outbox goes: number, entries with their lanes and whether devices wait for them, and when more
-/// is due.
+/// A pending response to an outbox task: the reply channel, the batch number, the entries (each with its lane
+/// and whether a device awaits it), and the time when held entries are due.
 pub(super) type OutboxAnswer =
     (oneshot::Sender<NextBatch>, u64, Vec<(Id, Place, u64, bool)>, Option<Instant>);
 
-/// What one turn makes: the batch, and what is to be said when it is handed over.
+/// The output of a turn: the open batch, and the responses to send when it is submitted.
 #[derive(Debug)]
 pub(super) struct Turn {
     pub(super) now: Moment,
     pub(super) batch: Batch,
     pub(super) mq: Vec<Effect>,
-    /// Of these so many do not leave at once.
+    /// The number of effects in `mq` that were already checked and must wait for the batch.
     looked_at: usize,
     pub(super) area: Vec<AreaEffect>,
-    /// Bodies that are wanted: they can be had when the batch is with the store.
+    /// Lock requests to respond to after the batch is submitted, when the bodies are readable.
     pub(super) locked: Vec<(LockAnswer, Vec<qmgr::Locked>)>,
-    /// The same, of message channels.
+    /// Messages to send to channel tasks after the batch is submitted.
     pub(super) channels: Vec<(channels::NextAnswer, qmgr::ChannelBatch)>,
-    /// The same, of entries of outboxes.
+    /// Entries to send to outbox tasks after the batch is submitted.
     pub(super) outbox: Vec<OutboxAnswer>,
-    /// Puts whose clients do not wait: what is answered next waits for the disk.
+    /// The asynchronous puts. Their responses are not held here, because the connection's next response waits
+    /// for the disk instead.
     pub(super) unawaited: HashSet<(ConnId, CallId)>,
-    /// When it began.
+    /// The time when the batch was opened.
     begun: Instant,
-    /// Something in it may be waited for, or counts on being written soon; else it may gather for a while.
+    /// Whether the batch must be submitted as soon as possible. Otherwise it may stay open for [`GATHER`].
     pub(super) hurry: bool,
-    /// Messages were moved in it: they can be read when it is with the store.
+    /// Whether compaction relocated messages in this batch. They are readable only after it is submitted.
     pub(super) moved: bool,
 }
 
@@ -154,12 +157,12 @@ impl Turn {
 }
 
 impl Core {
-    /// The first generation.
+    /// Creates the first generation.
     pub(super) fn new(made: Made, durable: Durable, wiring: Wiring) -> Self {
         Self::of_generation(made, durable, wiring, None)
     }
 
-    /// A generation, with what the one before has left.
+    /// Creates a generation, reusing the previous one's process state if there is one.
     pub(super) fn of_generation(
         made: Made,
         durable: Durable,
@@ -241,13 +244,13 @@ impl Core {
         }
     }
 
-    /// The way into the core for the tasks around it.
+    /// Returns a handle through which other tasks send commands.
     pub(crate) fn handle(&self) -> CoreHandle {
         CoreHandle::new(self.lasting.generations.receiver())
     }
 
-    /// Applies commands until the last one, or until the journal fails: then it says why. All that waits in the lanes
-    /// ends with this.
+    /// Applies commands until the core is stopped or the journal fails, and returns the error in that case.
+    /// Commands that are still queued are dropped.
     pub(super) async fn run(&mut self) -> Option<Arc<StoreError>> {
         let mut lanes = self.lanes.take()?;
         let announcer = Arc::clone(&self.wiring.announcer);
@@ -255,12 +258,13 @@ impl Core {
         let mut alarm = clock::Alarm::new();
         let mut turn: Option<Turn> = None;
         while !self.stopped {
-            // Where somebody waits, or the committer is at work, the end of the batch before is what is waited for.
+            // The timer is needed only if no response is pending and the committer is idle. Otherwise the end
+            // of the previous batch wakes the loop.
             let gathers = |turn: &&Turn| turn.mq.is_empty() && self.store.in_flight() == 0;
             let gather = turn.as_ref().filter(gathers).map(|turn| turn.begun + GATHER);
             let offload = self.next_offload().filter(|_| turn.is_none());
             let timeout = [self.next_timeout(), gather, offload].into_iter().flatten().min();
-            // A full batch waits for the committer: what comes meanwhile waits in the lanes.
+            // While a full batch waits for the committer, new commands stay in the lanes.
             let full = turn.as_ref().is_some_and(|turn| turn.batch.bytes() >= BATCH_BYTES_FULL);
             tokio::select! {
                 biased;
@@ -270,7 +274,7 @@ impl Core {
                 () = alarm.until(timeout) => {}
             }
             if let Some(error) = self.durable.failure() {
-                // Before the lanes end, so that whoever finds them closed knows why.
+                // Cancel before the lanes close, so that a task that finds them closed can see the cause.
                 self.generation.ended.cancel();
                 return Some(error);
             }
@@ -279,7 +283,7 @@ impl Core {
             current.now = clock::now();
             self.area.set_wall_clock(current.now.wall_ms);
             self.look_at_room();
-            // First in a new batch, so that it has its share however much waits.
+            // Compact first in a new batch, so that a backlog of commands cannot starve compaction.
             let compacted = fresh && announcer.take_turn_wanted();
             if compacted {
                 self.compact(&mut current);
@@ -295,7 +299,7 @@ impl Core {
             self.walk();
             let maintained = self.timeouts(&mut current);
             self.feed_channels(&mut current);
-            // Once a turn, so that commands are not held up.
+            // Compact at most once per turn, so that commands are not delayed.
             if !compacted
                 && current.batch.bytes() < BATCH_BYTES_FULL
                 && (maintained || announcer.take_turn_wanted())
@@ -306,7 +310,7 @@ impl Core {
                 self.lasting.apply_us.add((clock::now().instant - current.now.instant).as_micros() as u64);
             }
             turn = self.hand_over_batch(current);
-            // Behind the batch: while it is being written the answers are on their way.
+            // Respond after the submit, so that sending overlaps with the write.
             self.let_go();
         }
         if let Some(turn) = turn {
@@ -315,7 +319,7 @@ impl Core {
         None
     }
 
-    /// Closes the store in order. May block.
+    /// Closes the store cleanly. May block.
     pub(crate) fn close(mut self) -> anyhow::Result<()> {
         self.offload_all();
         self.record_history(1);
@@ -342,10 +346,11 @@ impl Core {
         }
     }
 
-    /// Hands the batch over if the committer is free for it, and somebody waits for it or it has gathered for a while;
-    /// else it goes on gathering.
+    /// Submits the batch if the committer can take it, and a response depends on it or it has been open long
+    /// enough. Otherwise returns the turn, so that it keeps filling.
     fn hand_over_batch(&mut self, mut turn: Turn) -> Option<Turn> {
-        // What depends on nothing leaves at once: a non-persistent put or get never waits for a neighbour's sync.
+        // Send responses that depend on no write immediately, so that a non-persistent put or get never waits
+        // for another client's sync.
         let Turn { mq, looked_at, batch, moved, .. } = &mut turn;
         if mq.len() > *looked_at {
             let new = mq.split_off(*looked_at);
@@ -398,7 +403,7 @@ impl Core {
                 length: locked.body_length as usize,
                 expiry_ms: locked.expiry_ms,
             });
-            // Whoever asked may be gone: the service stops, and the locks die with it.
+            // The requester may have exited during shutdown, which also ends its locks.
             reply(answer, Ok(bodies.collect()));
         }
         self.give_to_channels(channels, position);
@@ -413,7 +418,7 @@ impl Core {
         [self.queue_manager.poll_timeout(), self.area.poll_timeout(), maintain].into_iter().flatten().min()
     }
 
-    /// What is due by the clock; whether the store had its turn.
+    /// Runs the timers that are due. Returns whether store maintenance ran.
     fn timeouts(&mut self, turn: &mut Turn) -> bool {
         let now = turn.now.instant;
         let due = |timeout: Option<Instant>| timeout.is_some_and(|timeout| timeout <= now);
@@ -437,7 +442,8 @@ impl Core {
             }
             let followed = clock::jumps_followed();
             if std::mem::replace(&mut self.jumps_followed, followed) != followed {
-                // The area would pause its sweep for a jump that was just held back or accepted.
+                // Otherwise the device store would pause its sweep for a clock jump that was just held back
+                // or accepted.
                 self.area.handle_timeout(turn.mqe_now(), &mut turn.batch, &mut turn.area);
                 self.area.resume_sweep();
             }
@@ -448,7 +454,8 @@ impl Core {
     }
 
     pub(super) fn apply(&mut self, command: Command, turn: &mut Turn) {
-        // What sources, the command server and DISPLAY want is answered from the open batch, or waits for its position by itself.
+        // Commands from sources, the command server and DISPLAY are served from the open batch, or wait for
+        // their position themselves.
         turn.hurry |= !matches!(
             command,
             Command::Mq { .. }
@@ -474,7 +481,8 @@ impl Core {
                 let now = turn.qmgr_now();
                 self.queue_manager.unreadable(now, conn, ids, &mut turn.batch, &mut turn.mq);
             }
-            // The share of the budget ends here; of a report with data the batch has the bytes, and its own bound.
+            // The memory permit is released here. The data of a report is then in the batch, which has its
+            // own size limit.
             Command::RecordRead { conn, call, read } => {
                 let now = turn.qmgr_now();
                 self.reads.get_done();
@@ -542,7 +550,8 @@ impl Core {
                 let BatchLimits { messages_max, bytes_max } = limits;
                 let (now, queues) = (turn.qmgr_now(), &mut self.queue_manager);
                 let locked = if further.is_empty() {
-                    // Each time: the queue may have been defined, or defined again, since.
+                    // Watch on every call, because the queue may have been defined or redefined since the
+                    // last one.
                     queues.watch(&queue);
                     queues.lock_next(now, &queue, holder, messages_max, bytes_max)
                 } else {
@@ -594,7 +603,7 @@ impl Core {
                     (&*command, &result.outcome)
                     && let Some(plan) = self.queue_manager.ping_plan(*name)
                 {
-                    // The partner has the last word.
+                    // The final result depends on the partner's response.
                     let (name, bytes) = (*name, usize::try_from(*length).unwrap_or_default());
                     let ping = ToChannels::Ping { name, plan, bytes, answer, result };
                     drop(self.wiring.channels.send(ping));
@@ -627,7 +636,7 @@ impl Core {
             }
             Command::Query(query) => query.0(self),
             Command::Snapshot { answer } => {
-                // The checkpoint for it is taken where the store is looked after: now, not in a second.
+                // The snapshot's checkpoint is taken during maintenance, so make maintenance due now.
                 self.maintained = self.maintained.checked_sub(MAINTAIN_EVERY).unwrap_or(self.maintained);
                 reply(answer, self.store.snapshot());
             }
@@ -658,7 +667,8 @@ impl Core {
         }
     }
 
-    /// A stored message cannot be read. Told once: who asks for it again finds the same.
+    /// Records that a stored message is unreadable. It is logged only once, because every retry fails in the
+    /// same way.
     pub(super) fn damaged(&mut self, id: Id, what: String) {
         let damaged = &mut self.lasting.damaged;
         if damaged.len() < DAMAGED_MAX && !damaged.contains_key(&id) {
@@ -667,7 +677,8 @@ impl Core {
         }
     }
 
-    /// When this is on disk, so is all that was done so far. An empty batch is never written: nobody may wait for it.
+    /// Returns the position at which all changes so far are durable. An empty batch is never written, so its
+    /// own position must not be awaited.
     pub(super) fn position(&self, turn: &Turn) -> Position {
         if turn.batch.is_empty() { self.submitted } else { turn.batch.position() }
     }
@@ -681,10 +692,11 @@ impl Core {
     }
 }
 
-/// Answers a task. One that is gone, since its connection is or the service stops, needs no answer.
+/// Sends a response to a task. A dropped receiver is ignored, because it means a closed connection or a
+/// shutdown.
 pub(super) fn reply<T>(answer: oneshot::Sender<T>, value: T) {
     drop(answer.send(value));
 }
 
-/// MAXMSGL of a channel that names none: that of the queue manager.
+/// The MAXMSGL for a channel that does not set one, which is the queue manager's limit.
 pub(super) const MAX_MSG_LENGTH: u32 = 104_857_600;

@@ -12,41 +12,42 @@ use super::{Announcer, Bodies, Machinery, OutboxBell, ToChannels};
 use crate::audit::Audit;
 use crate::supervisor::Supervisor;
 
-/// What connects the core with what is around it.
+/// The handles and settings that connect the core to other tasks.
 #[derive(Debug)]
 pub(crate) struct Wiring {
-    /// The audit trail.
     pub(crate) audit: Audit,
-    /// What the store calls out.
+    /// Publishes the store's notifications.
     pub(crate) announcer: Arc<Announcer>,
-    /// Something has arrived on the gateway's transmission queue.
+    /// Notified when a message arrives on the gateway's transmission queue.
     pub(crate) arrived: Arc<Notify>,
-    /// A retried dead letter has arrived on the re-drive queue.
+    /// Notified when a retried dead letter arrives on the re-drive queue.
     pub(crate) redriven: Arc<Notify>,
     /// Supervises the core's helper tasks.
     pub(crate) tasks: Supervisor,
     /// Whether the gateway's transmission queue in the embedded queue manager is drained.
     pub(crate) local: bool,
-    /// A command has arrived in a message, or the command server is to start or to stop.
+    /// Notified when a command message arrives, or the command server must start or stop.
     pub(crate) commands: Arc<Notify>,
-    /// Listeners and services that are to start or to stop.
+    /// Requests to start or stop listeners and services.
     pub(crate) runs: mpsc::UnboundedSender<RunRequest>,
-    /// Message channels that are to start or to stop.
+    /// Requests to start or stop message channels.
     pub(crate) channels: mpsc::UnboundedSender<ToChannels>,
-    /// The budget for bodies that the core itself needs.
+    /// The memory budget for the core's own body reads.
     pub(crate) bodies: Bodies,
-    /// The names under which the gateway is addressed; the first is its own.
+    /// The names under which the gateway is addressed. The first is its primary name.
     pub(crate) names: Arc<[QMgrName]>,
-    /// What the tasks of the outboxes share with the core, by the names of their sources.
+    /// The state shared with each outbox task, by source name.
     pub(crate) outboxes: BTreeMap<String, Arc<OutboxBell>>,
-    /// Where puts of devices go that name no queue manager, or an unknown one; none is the embedded queue manager.
+    /// The source that takes device puts for a blank or unknown queue manager. `None` means the embedded
+    /// queue manager.
     pub(crate) device_puts: Option<String>,
-    /// Where devices may put.
+    /// The destinations that devices may put to.
     pub(crate) device_rights: crate::core::DeviceRights,
-    /// Whether the service has begun to serve, and does not stop yet: only then a failed journal is recovered.
+    /// Whether the service has started and is not yet stopping. A failed journal is recovered only in that
+    /// state.
     pub(crate) serving: Arc<AtomicBool>,
     /// The lease, if the store is mirrored.
     pub(crate) lease: Option<Arc<store::mirror::Lease>>,
-    /// Makes queue manager and area, again after a failure.
+    /// Rebuilds the state machines after a journal failure.
     pub(crate) machinery: Arc<dyn Machinery>,
 }

@@ -11,44 +11,45 @@ use store::Position;
 use super::convert::Kept;
 use crate::core::{Command, CoreHandle, Farewell};
 
-/// A conversation.
+/// The state of one conversation.
 #[derive(Debug)]
 pub(super) struct Conversation {
-    /// Its own way into the core: the order of its calls is kept there.
+    /// The conversation's own core handle, which keeps its calls in order.
     pub(super) core: Arc<CoreHandle>,
     farewell: Farewell,
-    /// Contexts of messages got with handles that were opened to save them. None: nothing was got yet.
+    /// The saved context of each handle opened with MQOO_SAVE_ALL_CONTEXT, or `None` before its first get.
     contexts: HashMap<i32, Option<Box<Context>>>,
-    /// Something was put or got in a unit of work that may be open: a stop in order leaves it the grace period.
+    /// Whether a unit of work may hold a put or get. A graceful stop then gives the conversation the grace
+    /// period.
     pub(super) in_unit: bool,
-    /// When this is on disk, so is what was put without an answer.
+    /// The position at which all asynchronous puts so far are durable.
     unanswered: Option<Position>,
 }
 
 impl Conversation {
-    /// A conversation with its own connection of the core.
+    /// Creates a conversation with its own core connection.
     pub(super) fn new(core: CoreHandle) -> Self {
         let core = Arc::new(core);
         let farewell = Farewell::new(Arc::clone(&core), Command::MqClosed { conn: core.conn() });
         Self { core, farewell, contexts: HashMap::new(), in_unit: false, unanswered: None }
     }
 
-    /// Its number in the core.
+    /// Returns the conversation's connection id in the core.
     pub(super) fn conn(&self) -> ConnId {
         self.core.conn()
     }
 
-    /// It is over: what it left open is backed out.
+    /// Closes the core connection, which backs out any open unit of work.
     pub(super) async fn end(self) {
         self.farewell.say().await;
     }
 
-    /// The context of the message last got with a handle.
+    /// Returns the context of the last message retrieved with a handle.
     pub(super) fn passed(&self, handle: i32) -> Option<Box<Context>> {
         self.contexts.get(&handle).cloned().flatten()
     }
 
-    /// A message was got with a handle.
+    /// Records that a message was retrieved with a handle.
     pub(super) fn got(&mut self, in_unit: bool, handle: i32, context: Box<Context>) {
         self.in_unit |= in_unit;
         if let Some(saved) = self.contexts.get_mut(&handle) {
@@ -56,13 +57,13 @@ impl Conversation {
         }
     }
 
-    /// A handle was opened or closed.
+    /// Updates the saved contexts when a handle is opened or closed.
     pub(super) fn handled(&mut self, kept: &Kept, reply: &qmgr::Reply) {
         match (kept, reply) {
             (Kept::Open { save_context: true }, qmgr::Reply::Opened(opened)) => {
                 self.contexts.insert(opened.handle, None);
             }
-            // A warning (2241, 2242) closes it as well.
+            // A warning (2241 or 2242) also closes the handle.
             (Kept::Close { handle }, qmgr::Reply::Plain { cc, .. }) if *cc != CompCode::FAILED => {
                 self.contexts.remove(handle);
             }
@@ -70,8 +71,9 @@ impl Conversation {
         }
     }
 
-    /// A call begins: whether what it puts or gets belongs to the unit of work, or may. That there is something in it
-    /// says the answer: who polls an empty queue has nothing to lose.
+    /// Records the start of a call, and returns whether its put or get may be under syncpoint. Only the
+    /// response marks the unit of work as open, because a client that polls an empty queue has nothing to
+    /// lose.
     pub(super) fn calls(&mut self, verb: &Verb) -> bool {
         match verb {
             Verb::Put(put) => put.pmo.options.contains(PutOptions::SYNCPOINT),
@@ -85,23 +87,23 @@ impl Conversation {
         }
     }
 
-    /// The answer to a put.
+    /// Records the response to a put.
     pub(super) fn put(&mut self, in_unit: bool, reply: &qmgr::Reply) {
         self.in_unit |= in_unit && matches!(reply, qmgr::Reply::Put(_));
     }
 
-    /// A put that the client does not wait for is done when this is on disk.
+    /// Records the position at which an asynchronous put is durable.
     pub(super) fn put_unanswered(&mut self, needs: Option<Position>) {
         self.unanswered = self.unanswered.max(needs);
     }
 
-    /// What has to be on disk before an answer leaves: what was put before without one, too.
+    /// Returns the position that a response must wait for, which includes earlier asynchronous puts.
     pub(super) fn needs(&self, needs: Option<Position>) -> Option<Position> {
         self.unanswered.max(needs)
     }
 }
 
-/// Gets that belong to the unit of work, or may.
+/// The options that may place a get under syncpoint.
 const IN_UNIT: GetOptions = GetOptions::SYNCPOINT.union(GetOptions::SYNCPOINT_IF_PERSISTENT);
 
 #[cfg(test)]
@@ -149,7 +151,7 @@ mod tests {
             let gmo = Mqgmo { options, ..Mqgmo::default() };
             Verb::Get(Box::new(qmgr::GetRequest::new(1, gmo, 10)))
         };
-        // Who polls an empty queue holds up no stop.
+        // A client that polls an empty queue does not delay a stop.
         assert!(conversation.calls(&get(GetOptions::SYNCPOINT)) && !conversation.in_unit);
         assert!(conversation.calls(&get(GetOptions::SYNCPOINT_IF_PERSISTENT)));
         assert!(!conversation.calls(&get(GetOptions::NO_SYNCPOINT)));

@@ -1,4 +1,5 @@
-//! Requests of the channel machine as verbs of the queue manager, and its replies as those of the machine.
+//! Converts the channel state machine's requests to queue manager verbs, and the queue manager's replies to
+//! channel replies.
 
 use std::time::Duration;
 
@@ -11,40 +12,38 @@ use mq_wire::{
 use qmgr::{Got, Verb};
 use store::Record;
 
-/// What a call leaves behind for its reply.
+/// An outstanding call.
 #[derive(Debug)]
 pub(super) struct Pending {
-    /// The machine's name for the call.
+    /// The channel state machine's id for the call.
     pub(super) call: channel::CallId,
-    /// The conversation it belongs to.
     pub(super) conversation: u32,
-    /// What the reply needs of the request.
     pub(super) kept: Kept,
-    /// What it puts or gets belongs to the unit of work, or may.
+    /// Whether the call's put or get may be under syncpoint.
     pub(super) in_unit: bool,
 }
 
-/// What the reply needs of the request.
+/// The parts of a request that are needed to build its reply.
 #[derive(Debug)]
 pub(super) enum Kept {
-    /// Nothing.
     Nothing,
-    /// MQCONN: the id that the connection has for its client, and how long a refusal waits.
+    /// MQCONN: the connection id to return to the client, and the delay before a refusal.
     Connect { connection_id: [u8; 24], fail_delay: Duration },
-    /// MQOPEN: whether contexts of this handle are to be kept.
+    /// MQOPEN: whether to save message contexts for this handle.
     Open { save_context: bool },
-    /// MQGET: to make the call again where the hash of an id was the same, and the id was not; and the form in which
-    /// the data is wanted, if it is to be converted.
+    /// MQGET: the request, for a retry after a hash collision on an id, and the target encoding and CCSID if
+    /// the data must be converted.
     Get { request: Box<qmgr::GetRequest>, wanted: Option<(Encoding, Ccsid)> },
-    /// MQCLOSE: the handle whose context is forgotten.
+    /// MQCLOSE: the handle whose saved context is dropped.
     Close { handle: i32 },
-    /// MQPUT1: the descriptor goes back.
+    /// MQPUT1: the object descriptor to return.
     Put1 { od: Box<Mqod> },
-    /// MQDISC: the connection ends with it.
+    /// MQDISC, which ends the connection.
     Disconnect,
 }
 
-/// The verb of a request, but for MQCONN (which needs to know the channel) and MQSTAT (which is not the core's).
+/// Converts a request to a verb. Refuses MQCONN, which needs the channel, and MQSTAT, which the core does not
+/// handle.
 pub(super) fn verb(
     request: channel::Request,
     passed: impl Fn(i32) -> Option<Box<qmgr::Context>>,
@@ -70,7 +69,7 @@ pub(super) fn verb(
             (Verb::Put1(Box::new(request)), Kept::Put1 { od })
         }
         Request::Get { handle, md, gmo, buffer_length } => {
-            // What version 1 does not have is as it is by default.
+            // A version 1 descriptor uses the defaults for the version 2 fields.
             let second = if md.version >= 2 { md.clone() } else { Mqmd::default() };
             let request = qmgr::GetRequest {
                 handle,
@@ -103,7 +102,7 @@ pub(super) fn verb(
     })
 }
 
-/// The data of a put.
+/// Returns the data of a put.
 pub(super) fn data(verb: &Verb) -> Option<&Bytes> {
     match verb {
         Verb::Put(put) => Some(&put.body),
@@ -112,7 +111,7 @@ pub(super) fn data(verb: &Verb) -> Option<&Bytes> {
     }
 }
 
-/// The machine's reply for a reply of the queue manager that needs nothing from the store.
+/// Converts a queue manager reply that needs no read from the store.
 pub(super) fn reply(reply: qmgr::Reply, kept: &Kept) -> channel::Reply {
     match reply {
         qmgr::Reply::Connected(connected) => channel::Reply::Connect {
@@ -149,17 +148,17 @@ pub(super) fn reply(reply: qmgr::Reply, kept: &Kept) -> channel::Reply {
         },
         qmgr::Reply::NotGot(not_got) => channel::Reply::failed(not_got.reason),
         qmgr::Reply::Plain { cc, reason } => match kept {
-            // MQGMO_UNLOCK: a get that was done, and brings nothing.
+            // With MQGMO_UNLOCK, a get succeeds without returning a message.
             Kept::Get { request, .. } if cc != CompCode::FAILED => nothing_got(request, cc, reason),
             _ => channel::Reply::Plain { cc, reason },
         },
         qmgr::Reply::Reserved { base } => channel::Reply::Reserved { base },
-        // A message that was found comes with its record: see `got`.
+        // A retrieved message needs its record, so the `deliver` module builds that reply.
         qmgr::Reply::Got(_) | qmgr::Reply::ReadFirst(_) => channel::Reply::failed(Reason::UNEXPECTED_ERROR),
     }
 }
 
-/// The reply to a get without a message: what was asked with goes back as it was.
+/// Builds the reply to a get that returns no message. It echoes the request's fields.
 fn nothing_got(request: &qmgr::GetRequest, cc: CompCode, reason: Reason) -> channel::Reply {
     let md = Mqmd {
         version: request.md_version,
@@ -174,7 +173,7 @@ fn nothing_got(request: &qmgr::GetRequest, cc: CompCode, reason: Reason) -> chan
     channel::Reply::Get { cc, reason, md, gmo, total_length: 0, data: Bytes::new() }
 }
 
-/// What a queue says about puts and gets; what is no queue says nothing of it.
+/// Returns a queue's defaults for puts and gets. Other objects use the standard defaults.
 fn open_defaults(queue: Option<qmgr::QueueDefaults>, options: OpenOptions) -> channel::OpenDefaults {
     let defaults = queue.map(|queue| channel::OpenDefaults {
         persistence: if queue.persistent { Persistence::PERSISTENT } else { Persistence::NOT_PERSISTENT },
@@ -182,7 +181,7 @@ fn open_defaults(queue: Option<qmgr::QueueDefaults>, options: OpenOptions) -> ch
         property_control: queue.property_control,
         ..channel::OpenDefaults::default()
     });
-    // MQREADA_DISABLED, MQREADA_YES and MQREADA_NO.
+    // The values are MQREADA_DISABLED (2), MQREADA_YES (1) and MQREADA_NO (0).
     let read_ahead = if options.contains(OpenOptions::NO_READ_AHEAD) {
         2
     } else {
@@ -191,7 +190,8 @@ fn open_defaults(queue: Option<qmgr::QueueDefaults>, options: OpenOptions) -> ch
     channel::OpenDefaults { read_ahead, ..defaults.unwrap_or_default() }
 }
 
-/// What the data of a put begins with: the properties, and whether they are such as PROPCTL(COMPAT) delivers.
+/// Inspects the properties at the start of a put's data. Returns their length, and whether PROPCTL(COMPAT)
+/// delivers them.
 fn properties(md: &Mqmd, data: &Bytes) -> Result<qmgr::Properties, Reason> {
     if md.format != FormatName::RF_HEADER_2 {
         return Ok(qmgr::Properties::default());
@@ -209,7 +209,7 @@ fn properties(md: &Mqmd, data: &Bytes) -> Result<qmgr::Properties, Reason> {
     Ok(qmgr::Properties { length, compatible })
 }
 
-/// The descriptor that was stored with a message, as it is now.
+/// Decodes a message's stored descriptor, and updates it with the current values from the get.
 pub(super) fn descriptor(got: &Got, record: &Record) -> Option<Mqmd> {
     let mut reader = mq_wire::Reader::new(&record.envelope, mq_wire::Coding::NATIVE);
     let mut md = Mqmd::decode(&mut reader).ok()?;

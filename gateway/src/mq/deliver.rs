@@ -19,28 +19,27 @@ use super::convert::{self, Kept};
 use crate::core::{Bodies, CoreHandle, MqReply, Records, Share};
 use crate::system;
 
-/// What became of an answer.
+/// The result of completing a response.
 #[expect(clippy::large_enum_variant, reason = "moved once or twice; a box would be one allocation a call")]
 #[derive(Debug)]
 pub(super) enum Delivered {
-    /// It can go to the client.
+    /// The reply is ready to send.
     Reply {
-        /// What it says.
         reply: Reply,
-        /// The context of the message, and the handle that it was got with.
+        /// The handle that retrieved the message, and the message's context.
         context: Option<(i32, Box<Context>)>,
-        /// Held until the bytes are with the socket.
+        /// The memory permit, held until the bytes are written to the socket.
         share: Option<Share>,
     },
-    /// It is not the message that was asked for: the core goes on behind it.
+    /// The message does not have the requested id, so the core must continue the search after it.
     Mismatched(Box<qmgr::Mismatch>),
     /// The message cannot be read.
     Damaged {
-        /// Which, with all that it consists of.
+        /// The ids of the message and all of its segments.
         ids: Vec<Id>,
-        /// Whether it was taken from its queue.
+        /// Whether the get removed the message from its queue.
         taken: bool,
-        /// What is wrong with it.
+        /// A description of the damage.
         what: String,
     },
     /// The journal failed.
@@ -48,13 +47,13 @@ pub(super) enum Delivered {
 }
 
 impl Delivered {
-    /// A reply and nothing else.
+    /// Wraps a reply that has no context or permit.
     pub(super) fn plain(reply: Reply) -> Self {
         Self::Reply { reply, context: None, share: None }
     }
 }
 
-/// Goes from answer to reply.
+/// Turns the core's response into the reply for the client.
 pub(super) async fn deliver(
     core: Arc<CoreHandle>,
     bodies: Bodies,
@@ -87,12 +86,12 @@ async fn message(
     kept: &Kept,
 ) -> Delivered {
     let Kept::Get { request, wanted } = kept else {
-        // Only a get is answered with a message.
+        // Only a get can return a message.
         return Delivered::plain(Reply::failed(Reason::UNEXPECTED_ERROR));
     };
     let needed = needed(&got, wanted.is_some());
     let bytes = records.bytes_up_to(needed, got.body_length as usize + got.skip as usize);
-    // What is converted is there twice for a while.
+    // Conversion briefly holds two copies of the data.
     let share = bodies.share(if wanted.is_some() { 2 * bytes } else { bytes }).await;
     let record = match records.read_up_to(needed).await {
         Ok(record) => record,
@@ -102,12 +101,12 @@ async fn message(
         return damaged(&got, &"cannot read the message descriptor");
     };
     if got.check.as_ref().is_some_and(|check| !check.fits(&md)) {
-        // The hash was the same and the id is not: the core goes on behind this message.
+        // The hash matched but the id does not, so the core continues the search after this message.
         let record = (record.envelope, record.body);
         let request = (**request).clone();
         return Delivered::Mismatched(Box::new(qmgr::Mismatch { got: *got, record, request }));
     }
-    // A message that was browsed, or stayed where it is, has passed no context on (MQOO_SAVE_ALL_CONTEXT).
+    // A message that was browsed or left on its queue saves no context (MQOO_SAVE_ALL_CONTEXT).
     let context = got.taken.then(|| (got.handle, Box::new(Context::of(&md))));
     let wanted = wanted.map(|(encoding, ccsid)| Wanted {
         encoding,
@@ -129,11 +128,12 @@ async fn message(
     }
 }
 
-/// Data up to this length is converted where it is, longer one beside: other sockets wait for the same thread.
+/// The maximum length converted inline. Longer data is converted on the blocking pool, because other sockets
+/// share this thread.
 const AT_ONCE_BYTES: usize = 1 << 20;
 
-/// How much of the data has to be read. Conversion and the search for properties want to see all of it; and so does the
-/// core of a message that was taken, if it has to be stored again since it is another than was asked for.
+/// Returns how much of the data must be read. Conversion and property removal need all of it. So does a
+/// removed message that may turn out to have another id, because the core must then store it again.
 fn needed(got: &Got, converts: bool) -> usize {
     let may_be_other = got.taken && got.check.is_some();
     if converts || got.skip > 0 || may_be_other { usize::MAX } else { got.deliver_length as usize }
@@ -144,7 +144,7 @@ fn damaged(got: &Got, what: &dyn std::fmt::Display) -> Delivered {
     Delivered::Damaged { ids, taken: got.taken, what: format!("message {}: {what}", got.id) }
 }
 
-/// The reply with the message in the form in which it is wanted.
+/// Builds the reply to a get, with the message in the requested form.
 fn reply(got: &Got, mut md: Mqmd, body: Bytes, wanted: Option<Wanted>, buffer_length: u32) -> Reply {
     let (mut of, mut data) = (Described::by(&md), body);
     if got.skip > 0 {
@@ -154,7 +154,7 @@ fn reply(got: &Got, mut md: Mqmd, body: Bytes, wanted: Option<Wanted>, buffer_le
     if let Some(wanted) = &wanted {
         let converted = mq_wire::convert_message(of, &data, wanted);
         (of, data) = (converted.described, converted.data);
-        // What does not fit matters more to the application than what it would look like.
+        // Truncation takes precedence over a conversion warning.
         if reason == Reason::NONE {
             reason = converted.warning;
         }
@@ -169,7 +169,7 @@ fn reply(got: &Got, mut md: Mqmd, body: Bytes, wanted: Option<Wanted>, buffer_le
     }
     of.describe_in(&mut md);
     let cc = if reason == Reason::NONE { got.cc } else { CompCode::WARNING };
-    // Of a message in several records not all may have been read.
+    // A message with several records may have been read only in part.
     let is_as_stored = wanted.is_none() && got.skip == 0;
     let data_length = u32::try_from(data.len()).unwrap_or(u32::MAX);
     let total_length = if is_as_stored { got.body_length } else { data_length };
@@ -178,7 +178,7 @@ fn reply(got: &Got, mut md: Mqmd, body: Bytes, wanted: Option<Wanted>, buffer_le
     Reply::Get { cc, reason, md, gmo: Mqgmo { returned_length, ..got.gmo.clone() }, total_length, data }
 }
 
-/// The data behind an MQMDE, which says what a descriptor of version 1 cannot.
+/// Prepends an MQMDE, which carries the fields that a version 1 descriptor lacks.
 fn extended(md: &Mqmd, of: Described, data: &[u8]) -> Bytes {
     let extension = Mqmde { encoding: of.encoding, ccsid: of.ccsid, format: of.format, ..Mqmde::of(md) };
     let mut out = BytesMut::with_capacity(Mqmde::length(2) + data.len());
@@ -195,7 +195,7 @@ mod tests {
     use super::*;
     use crate::core::tests::read_first::{got_in_segments, got_of};
 
-    /// A record that is damaged.
+    /// A record reader that always fails.
     #[derive(Debug)]
     struct Bad;
 
@@ -239,7 +239,7 @@ mod tests {
                 other => panic!("{other:?}"),
             }
         }
-        // What is converted is read as a whole.
+        // A message that needs conversion is read completely.
         let wanted = Some((Encoding::NATIVE, Ccsid::UTF_8));
         let damaged = delivered(GetOptions::BROWSE_FIRST, 2, wanted, 1).await;
         assert!(matches!(damaged, Delivered::Damaged { taken: false, .. }), "{damaged:?}");

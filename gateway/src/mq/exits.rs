@@ -1,5 +1,5 @@
-//! The exits of a server-connection channel, called where IBM's clients call theirs: the security exit before MQCONN, send and
-//! receive exits from the client's first call on.
+//! The exits of a server-connection channel. They run at the same points as those of IBM's clients: the
+//! security exit before MQCONN, and the send and receive exits from the client's first call onwards.
 
 use bytes::{Bytes, BytesMut};
 use mq_channel::{bypasses_client_exits, whole_segments};
@@ -11,9 +11,10 @@ use super::socket::Ended;
 #[derive(Debug)]
 pub(super) struct SocketExits {
     pub(super) exits: ChannelExits,
-    /// The beginning of a segment.
+    /// The received part of an incomplete segment.
     partial: BytesMut,
-    /// The client has made a call: its receive exits see all that comes from now on.
+    /// Whether the client has made a call. From then on, its receive exits process everything that it
+    /// receives.
     called: bool,
 }
 
@@ -22,12 +23,12 @@ impl SocketExits {
         Self { exits, partial: BytesMut::new(), called: false }
     }
 
-    /// Returns the bytes of the segment that is partly received.
+    /// Returns the number of buffered bytes of an incomplete segment.
     pub(super) fn buffered(&self) -> usize {
         self.partial.len()
     }
 
-    /// What the receive exits make of what was read.
+    /// Runs the receive exits on incoming bytes.
     pub(super) async fn received(&mut self, bytes: Bytes, segment_bytes_max: u32) -> Result<Bytes, Ended> {
         self.partial.unsplit(bytes.into());
         let mut segments = whole_segments(&mut self.partial)?.into_iter().peekable();
@@ -42,7 +43,7 @@ impl SocketExits {
         Ok(out.freeze())
     }
 
-    /// What the send exits make of all that the machine has to say.
+    /// Runs the send exits on the state machine's output.
     pub(super) async fn to_send(&self, mut said: BytesMut, segment_bytes_max: u32) -> Result<Bytes, Ended> {
         if !self.called {
             return Ok(said.freeze());

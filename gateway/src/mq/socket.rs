@@ -37,40 +37,40 @@ use crate::net::{
 use crate::telemetry;
 use crate::users::Users;
 
-/// What the connections of the MQ listener share.
+/// The state shared by all connections of the MQ listener.
 #[derive(Debug)]
 pub(crate) struct MqServer {
-    /// The way into the core.
     pub(crate) core: CoreHandle,
-    /// What the machines are told.
+    /// The configuration for the protocol state machines.
     pub(crate) config: Arc<ServerConfig>,
-    /// Reads bodies.
+    /// The memory budget for reading bodies.
     pub(crate) bodies: Bodies,
     pub(crate) incoming: IncomingBudget,
-    /// Who can log in.
+    /// The users that can log in.
     pub(crate) users: Arc<Users>,
-    /// Ends connections without a call in flight.
+    /// Closes the connections that have no call in flight.
     pub(crate) quiesce: CancellationToken,
-    /// Ends all connections.
+    /// Closes all connections.
     pub(crate) stop: CancellationToken,
-    /// For the counts in status.
+    /// The connection counts for `status`.
     pub(crate) count: Arc<ConnectionCount>,
-    /// A client that takes nothing for this long is cut.
+    /// The time after which a client that reads nothing is disconnected.
     pub(crate) write_stall: Duration,
-    /// Set if the listeners accept TLS.
+    /// The TLS acceptor, if the listeners accept TLS.
     pub(crate) tls: Option<mqe_tls::Acceptor>,
-    /// Other queue managers come to the same port.
+    /// The server for message channels, which other queue managers reach on the same port.
     pub(crate) channels: Arc<ChannelServer>,
 }
 
-/// While the queue manager quiesces, a socket on which nothing is under way is closed after this: in between its next
-/// call hears why.
+/// The time after which an idle socket is closed while the queue manager quiesces. A call made before then
+/// receives the quiescing reason code.
 const QUIESCE_IDLE: Duration = Duration::from_secs(1);
 
-// A put whose body goes into a file first must be open alone, or those behind it would overtake it.
+// A put whose body is first written to a file must be the only outstanding call, or later puts would overtake
+// it.
 const _: () = assert!(mq_channel::UNANSWERED_BYTES_MAX <= store::BODY_FILE_BYTES);
 
-/// Why a connection ended other than in order.
+/// The reason why a connection ended abnormally.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Ended {
     #[error("{0}")]
@@ -95,9 +95,9 @@ pub(super) enum Ended {
     Partner(Bytes),
 }
 
-/// Serves one client until it ends.
+/// Serves one client until it disconnects.
 pub(crate) async fn serve(server: Arc<MqServer>, accepted: Accepted) {
-    // Who comes while the store recovers waits. A core that has ended serves nobody.
+    // Wait for store recovery. If the core has stopped, close the connection.
     let Ok(core) = server.core.newest().await else { return };
     let core = Arc::new(core);
     let span = telemetry::mq_connection(core.conn(), accepted.peer);
@@ -114,7 +114,8 @@ pub(crate) async fn serve(server: Arc<MqServer>, accepted: Accepted) {
             let Some(Some(secured)) = secured.await else { return };
             pipe = secured;
         }
-        // The core never waits for a connection. The machine bounds the calls that are open, and so the answers that wait.
+        // The channel is unbounded because the core never waits for a connection. The state machine limits
+        // the outstanding calls, and thus the queued responses.
         let (out, answers) = mpsc::unbounded_channel();
         let machine = ServerConnection::new(Arc::clone(&server.config), clock::now().instant).with_jms();
         let mut socket = Socket {
@@ -147,13 +148,13 @@ pub(crate) async fn serve(server: Arc<MqServer>, accepted: Accepted) {
         };
         if let Err(Ended::Exit(_)) = outcome {
             socket.machine.close_with(StatusCode::CLOSED_BY_EXIT);
-            // The same exit may keep this from being said.
+            // The exit that closed the channel may block this write too.
             let _ = socket.flush().await;
         }
         let Socket { pipe, conversations, channel, exits, machine, works, upload, charges, .. } = socket;
         // Closing takes a while, and other connections may be waiting for this memory.
         drop((machine, works, upload, charges));
-        // First the core, so that units of work are backed out while the socket still drains.
+        // Notify the core first, so that units of work are backed out while the socket drains.
         for conversation in conversations.into_values() {
             conversation.end().await;
         }
@@ -165,7 +166,7 @@ pub(crate) async fn serve(server: Arc<MqServer>, accepted: Accepted) {
             Ok(()) => tracing::debug!("ended"),
             Err(Ended::Partner(_)) if let Some(limit) = over_limit => log_refusal(limit),
             Err(Ended::Partner(first)) => {
-                // Boxed, or the task of each client would have room for it.
+                // Box the future, or it would enlarge every client's task.
                 Box::pin(channels::serve(&server.channels, pipe, peer, exposed, first)).await;
                 return drop((permit, counted));
             }
@@ -203,46 +204,46 @@ fn log_refusal(limit: Limit) {
 
 struct Socket<'a> {
     server: &'a MqServer,
-    /// Of the generation that the socket belongs to.
+    /// A handle to the generation that the socket belongs to.
     core: &'a CoreHandle,
     peer: SocketAddr,
     pipe: Pipe,
     machine: ServerConnection,
     answers: mpsc::UnboundedReceiver<ToMq>,
-    /// Given to the core with each MQCONN.
+    /// The sender for `answers`, passed to the core with each MQCONN.
     out: mpsc::UnboundedSender<ToMq>,
     channel: Option<Channel>,
-    /// Few channels have any.
+    /// The channel's exits, boxed because few channels have any.
     exits: Option<Box<SocketExits>>,
-    /// What has come as long as it does not say who calls.
+    /// The initial bytes, buffered until they show whether the peer is a client or a queue manager.
     first: Option<BytesMut>,
     over_limit: Option<Limit>,
-    /// Whether it came through the admin listener: then it needs no channel, and has all permissions.
+    /// Whether the socket belongs to the admin listener, which needs no channel and grants all permissions.
     admin: bool,
-    /// Whether other machines can reach the listener.
+    /// Whether other hosts can reach the listener.
     exposed: bool,
     conversations: HashMap<u32, Conversation>,
-    /// What is open, by the number that the core has for it.
+    /// The outstanding calls, by their id in the core.
     pending: HashMap<CallId, Pending>,
     upload: Upload,
-    /// The long puts among the open calls.
+    /// The memory charges for the large puts among the outstanding calls.
     charges: Vec<(CallId, Charge)>,
     works: Works<Worked>,
     next_call: u64,
-    /// Since when nothing was answered.
+    /// The time of the last reply.
     quiet_since: Instant,
-    /// The client said that nothing comes any more.
+    /// Whether the client has ended the connection.
     ended: bool,
 }
 
-/// The channel that was accepted.
+/// The accepted channel.
 struct Channel {
     name: ChannelName,
-    /// FAILDLAY
+    /// The delay before the response to a failed login (FAILDLAY).
     fail_delay: Duration,
-    /// Whether its clients send passwords so that they can be read.
+    /// Whether the channel's clients send passwords in a readable form.
     reads_passwords: bool,
-    /// Of the queue manager.
+    /// The queue manager's CCSID.
     ccsid: mq_wire::Ccsid,
     instance: Instance,
     tls: Option<Arc<qmgr::TlsSession>>,
@@ -250,19 +251,19 @@ struct Channel {
     status: Arc<ClientSocket>,
 }
 
-/// What has been done beside.
+/// The result of a background operation.
 #[expect(clippy::large_enum_variant, reason = "moved once or twice; a box would be one allocation a call")]
 enum Worked {
-    /// An answer is ready.
+    /// A reply is ready.
     Delivered { id: CallId, pending: Pending, delivered: Delivered },
-    /// The end of a long message is in a file, so that the core can be asked to put it.
+    /// A large message's body was written to a file, so the put can be sent to the core.
     Written {
         id: CallId,
         verb: Box<Verb>,
         extras: Option<CallExtras>,
         file: Result<Option<BodyFile>, store::StoreError>,
     },
-    /// Who wants to connect is known.
+    /// The credentials of an MQCONN were checked.
     LoggedIn { id: CallId, connect: Box<mq_channel::Connect>, user: UserId, login: Login },
 }
 
@@ -313,7 +314,7 @@ impl Socket<'_> {
                             status.segments_received.store(self.machine.segments_received(), Ordering::Relaxed);
                         }
                         if let Err(error) = outcome {
-                            // The machine may have a last word for the peer.
+                            // The state machine may have a final message for the peer.
                             self.flush().await?;
                             return Err(error.into());
                         }
@@ -333,7 +334,7 @@ impl Socket<'_> {
                 },
                 () = alarm.until(timeout) => {
                     if self.upload.is_waiting() {
-                        // The client's answer to a heartbeat cannot be read now.
+                        // The client's heartbeat response cannot be read while reads are paused.
                         self.machine.handle_bytes(clock::now().instant, &[])?;
                     }
                     if let Err(error) = self.machine.handle_timeout(clock::now().instant) {
@@ -345,7 +346,7 @@ impl Socket<'_> {
         }
     }
 
-    /// Counts the buffered input, and returns whether more may be read now.
+    /// Accounts for the buffered input, and returns whether more may be read now.
     fn may_read(&mut self) -> bool {
         self.charges.retain(|(call, _)| self.pending.contains_key(call));
         let (received, expected) = self.machine.partial_input();
@@ -353,7 +354,7 @@ impl Socket<'_> {
         self.upload.may_read(Partial { received, expected }, self.machine.wants_input())
     }
 
-    /// The first segment says whether it is a client, or another queue manager.
+    /// Buffers the first segment until it shows whether the peer is a client or another queue manager.
     fn who_calls(&mut self, bytes: Bytes) -> Result<Option<Bytes>, Ended> {
         let Some(mut first) = self.first.take() else { return Ok(Some(bytes)) };
         first.extend_from_slice(&bytes);
@@ -367,7 +368,7 @@ impl Socket<'_> {
         }
     }
 
-    /// Whether nothing is under way.
+    /// Returns whether no call or unit of work is in progress.
     fn is_quiet(&self) -> bool {
         self.pending.is_empty() && !self.conversations.values().any(|conversation| conversation.in_unit)
     }
@@ -448,11 +449,11 @@ impl Socket<'_> {
         let id = CallId(self.next_call);
         self.next_call += 1;
         if let Request::Connect(connect) = request {
-            // A password takes its time.
+            // Checking a password is slow, so it runs in the background.
             let pending = Pending { call, conversation, kept: Kept::Nothing, in_unit: false };
             self.pending.insert(id, pending);
             let users = Arc::clone(&self.server.users);
-            // One that nobody can read says nothing.
+            // Ignore a password that is not in a readable form.
             let reads = self.channel.as_ref().is_some_and(|channel| channel.reads_passwords);
             self.works.push(async move {
                 let mut connect = connect;
@@ -470,12 +471,12 @@ impl Socket<'_> {
             });
             return Ok(());
         }
-        // The machine begins every conversation with MQCONN.
+        // The state machine begins every conversation with MQCONN.
         let Some(state) = self.conversations.get_mut(&conversation) else {
             return self.reply(call, Reply::failed(Reason::HCONN_ERROR));
         };
         if let Request::Stat { .. } = request {
-            // The machine has counted; what it counted is to be on disk.
+            // The state machine has the counts, but the puts that it counted must be durable first.
             let needs = state.needs(None);
             let reply =
                 core::MqReply::Plain(qmgr::Reply::Plain { cc: mq_wire::CompCode::OK, reason: Reason::NONE });
@@ -510,7 +511,7 @@ impl Socket<'_> {
         self.send(id, conversation, verb, extras).await
     }
 
-    /// Asks the core.
+    /// Sends a call to the core.
     async fn send(
         &mut self,
         id: CallId,
@@ -531,15 +532,16 @@ impl Socket<'_> {
         Ok(state.core.send(lane, command).await?)
     }
 
-    /// The core has answered.
+    /// Handles a response from the core.
     fn answer(&mut self, mut answer: ToMq) -> Result<(), Ended> {
-        // None: the conversation has ended meanwhile.
+        // The conversation may have ended in the meantime.
         let Some(pending) = self.pending.remove(&answer.call) else { return Ok(()) };
         let Some(state) = self.conversations.get_mut(&pending.conversation) else { return Ok(()) };
         if !self.machine.is_awaited(pending.call)
             && let core::MqReply::Plain(reply) = answer.reply
         {
-            // The client does not wait: what comes behind goes on, and is answered when this is on disk too.
+            // Complete an asynchronous put now, so that later calls can proceed. Their responses wait until
+            // this put is durable too.
             state.put_unanswered(answer.needs);
             state.put(pending.in_unit, &reply);
             return self.reply(pending.call, convert::reply(reply, &pending.kept));
@@ -549,18 +551,18 @@ impl Socket<'_> {
             state.handled(&pending.kept, reply);
             state.put(pending.in_unit, reply);
         }
-        // It stays open, and the conversation may still end before it is done.
+        // Keep the call outstanding, because the conversation may end before the reply is ready.
         let open = Pending { kept: Kept::Nothing, ..pending };
         self.pending.insert(answer.call, open);
         self.deliver(answer, pending);
         Ok(())
     }
 
-    /// Goes from answer to reply beside everything else.
+    /// Starts building the reply to a response in the background.
     fn deliver(&mut self, answer: ToMq, pending: Pending) {
         let Some(state) = self.conversations.get(&pending.conversation) else { return };
         let (core, bodies) = (Arc::clone(&state.core), self.server.bodies.clone());
-        // A call comes behind the channel.
+        // The default is never used, because calls arrive only after the channel is accepted.
         let ccsid = self.channel.as_ref().map_or(mq_wire::Ccsid::UTF_8, |channel| channel.ccsid);
         let ToMq { call: id, needs, reply } = answer;
         self.works.push(async move {
@@ -603,7 +605,7 @@ impl Socket<'_> {
                     tracing::trace!(conversation = pending.conversation, %cc, %reason, "answer");
                 }
                 self.reply(pending.call, reply)?;
-                // The share of the budget is held until the bytes are with the socket.
+                // Hold the memory permit until the bytes are written to the socket.
                 self.flush().await?;
                 drop(share);
                 Ok(())
@@ -621,9 +623,10 @@ impl Socket<'_> {
                     core.send(Lane::Control, Command::Damaged { id, what }).await?;
                 }
                 if taken {
-                    // Before the client's next call, which may be MQCMIT: it must not kill what nobody has seen. What
-                    // was got outside of a unit has died with the get, on disk too if it was persistent: the record
-                    // cannot be had any more, and the line above is all that is left of it.
+                    // Notify the core before the client's next call, because an MQCMIT must not delete a
+                    // message that was never delivered. A message retrieved outside syncpoint was already
+                    // deleted by the get, on disk too if it was persistent, so the log line above is its only
+                    // trace.
                     core.send(Lane::Complete, Command::MqUnreadable { conn, ids }).await?;
                 }
                 self.reply(pending.call, Reply::failed(Reason::OBJECT_DAMAGED))

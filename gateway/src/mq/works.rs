@@ -1,27 +1,25 @@
-//! Work that takes time (a disk, room in the budget), done beside everything else, so that one conversation does not
-//! hold up the others of its socket.
+//! Runs a socket's slow operations concurrently, such as waits for the disk or the memory budget, so that one
+//! conversation does not block the others.
 
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::Poll;
 
-/// Futures that are waited for together. There is at most one for each open call.
+/// A set of futures that are polled together. There is at most one for each outstanding call.
 pub(super) struct Works<T> {
     under_way: Vec<Pin<Box<dyn Future<Output = T> + Send>>>,
 }
 
 impl<T> Works<T> {
-    /// None.
     pub(super) fn new() -> Self {
         Self { under_way: Vec::new() }
     }
 
-    /// One more.
     pub(super) fn push(&mut self, work: impl Future<Output = T> + Send + 'static) {
         self.under_way.push(Box::pin(work));
     }
 
-    /// The next that is done; for ever if there is none. Cancel safe.
+    /// Waits for the next future to complete. Never returns if the set is empty. Cancel safe.
     pub(super) async fn next(&mut self) -> T {
         poll_fn(|cx| {
             for index in 0..self.under_way.len() {

@@ -1,7 +1,7 @@
 //! Puts a whole batch in one round trip, with asynchronous puts and MQSTAT.
 //!
-//! MQSTAT reports counts, not which put failed. Unless every put is accounted for, the unit of work is backed out and the
-//! caller repeats the batch with synchronous puts, which handle each refusal.
+//! MQSTAT reports counts, not which put failed. Unless every put is accounted for, the unit of work is backed
+//! out and the caller repeats the batch with synchronous puts, which handle each refusal.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::core::NextEntry;
 use crate::remote::{Failed, RemoteSettings};
 use crate::source::SourceControl;
 
-/// Bytes of puts that are sent in one write.
+/// The maximum number of bytes of puts sent in one write.
 const GATHERED_BYTES_MAX: usize = 64 * 1024;
 
 impl Open {
@@ -34,7 +34,7 @@ impl Open {
             let Ok(entry) = entry(next.body.clone()).await else { return Ok(false) };
             match (entry.kind, entry.message.to_mq_with_properties(clock::now().wall_ms)) {
                 (EntryKind::Put | EntryKind::Report, Some(message)) => messages.push((entry, message)),
-                // Dead letters and expired messages take more than a put.
+                // Dead letters and expired messages need more than a plain put.
                 _ => return Ok(false),
             }
         }
@@ -51,7 +51,7 @@ impl Open {
                 Err(failed) => return Err(failed),
             }
         }
-        // Also after a refusal: MQSTAT resets the counts for the next batch.
+        // Call MQSTAT even after a refusal, because it resets the counts for the next batch.
         let is_complete = match self.link.connection.stat().await.map_err(Failed::from) {
             Ok(puts) => {
                 !refused

@@ -13,27 +13,28 @@ use crate::remote::{Failed, Refusal, RemoteSettings, is_temporary, qmgr_now};
 use crate::report::SourceReport;
 use crate::settings::MessageContext;
 
-/// What became of an entry.
+/// The result of putting an entry.
 pub(super) enum Put {
-    /// It ends with the unit of work.
+    /// The entry is complete once the unit of work commits.
     Done(End),
-    /// There is no room for it now.
+    /// The entry was refused temporarily.
     Later(Reason),
-    /// Not even the dead-letter queue there takes it, or its device waits to hear that it is refused.
+    /// The entry was refused permanently: the remote dead-letter queue refused it too, or its device is
+    /// waiting for the outcome.
     Never(Reason, String),
 }
 
-/// How an entry ends.
+/// The final outcome for an entry.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum End {
     Put,
     DeadLettered,
-    /// By the report options of its message.
+    /// Discarded because of the message's report options.
     Discarded,
     Expired,
 }
 
-/// The ends of a batch.
+/// The number of each outcome in a batch.
 #[derive(Debug, Default)]
 pub(super) struct Counts {
     put: u64,
@@ -52,7 +53,7 @@ impl Counts {
         } += 1;
     }
 
-    /// Into what status says.
+    /// Adds the counts to a source's status report.
     pub(super) fn tell(&self, report: &mut SourceReport) {
         report.moved += self.put;
         report.dead_lettered += self.dead_lettered;
@@ -61,19 +62,20 @@ impl Counts {
     }
 }
 
-/// Counts what has ended on this side.
+/// Counts an entry that was resolved locally.
 pub(super) fn tell_ended(ended: EndedHere, report: &mut SourceReport) {
     match ended {
         EndedHere::DeadLettered => report.dead_lettered += 1,
         EndedHere::Parked => report.parked += 1,
         EndedHere::Discarded => report.discarded += 1,
-        // Its device counts it.
+        // A refusal is counted for its device instead.
         EndedHere::Refused | EndedHere::Gone => {}
     }
 }
 
 impl Open {
-    /// Puts an entry in the unit of work. Of one whose device waits no dead letter is made there: the device is told.
+    /// Puts an entry in the unit of work. If its device is waiting for the outcome, a refusal goes to the
+    /// device instead of the remote dead-letter queue.
     pub(super) async fn put(
         &mut self,
         settings: &RemoteSettings,
@@ -98,7 +100,7 @@ impl Open {
                 if matches!(report.md.feedback, Feedback::COA | Feedback::COD | Feedback::EXPIRATION) {
                     return self.report(report, End::Put).await;
                 }
-                // An exception report may be all that is left of its message, so it is never dropped.
+                // An exception report may be the only trace of its message, so it is never dropped.
                 return Ok(match self.letters.try_report(&mut self.link, &report).await? {
                     None => Put::Done(End::Put),
                     Some(Refusal { reason, .. }) if is_temporary(reason) => Put::Later(reason),
@@ -139,7 +141,7 @@ impl Open {
         })
     }
 
-    /// As if it had expired on a queue: there is nothing to put but the report that its originator wants of that.
+    /// Handles an expired entry as a queue would: puts only the expiry report, if one is requested.
     async fn expired(&mut self, entry: &OutboxEntry) -> Result<Put, Failed> {
         let md = Mqmd { expiry: EXPIRED, ..entry.message.descriptor.clone() };
         let (md, data) = entry.message.joined(md);
@@ -150,7 +152,7 @@ impl Open {
         }
     }
 
-    /// Puts a report with which an entry ends.
+    /// Puts the report that completes an entry.
     async fn report(&mut self, report: ReportMessage, end: End) -> Result<Put, Failed> {
         match self.letters.report(&mut self.link, report).await {
             Err(Failed::Refused(reason, _)) => Ok(Put::Later(reason)),
@@ -173,15 +175,15 @@ impl Open {
             (settings.context, entry.kind, &entry.device)
         {
             options |= PutOptions::SET_IDENTITY_CONTEXT;
-            // The authenticated name, never the device's word.
+            // Use the authenticated name, never one that the device supplied.
             md.user_identifier = Chars::cut(&device.to_string());
         }
         Ok(self.link.connection.put1(od, md, Mqpmo { options, ..Mqpmo::default() }, body).await?)
     }
 }
 
-/// Whether the dead-letter queue never takes a message: there is none, or the message is too long for it or for the channel.
-/// Anything else may pass.
+/// Returns whether a refusal by the dead-letter queue is permanent: the queue does not exist, the put is not
+/// authorised, or the message is too long for the queue or the channel.
 fn is_for_ever(reason: Reason) -> bool {
     matches!(
         reason,

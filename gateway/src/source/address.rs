@@ -9,18 +9,19 @@ use mqe_exits::ExitMessage;
 use crate::clock;
 use crate::core::{DeadLetter, Delivery, dead_letter, split};
 
-/// What addressing has to know.
+/// The settings needed to resolve a message's destination.
 #[derive(Debug, Clone)]
 pub(crate) struct Addressing {
     /// The queue manager that has the transmission queue.
     pub(crate) q_mgr: QMgrName,
-    /// The names under which the gateway is addressed; the first is its own.
+    /// The names under which the gateway is addressed. The first is its primary name.
     pub(crate) names: Arc<[QMgrName]>,
-    /// Whether groups and segments, which devices do not know, are undelivered.
+    /// Whether grouped and segmented messages, which devices do not support, are treated as undeliverable.
     pub(crate) refuses_segments: bool,
 }
 
-/// Where a message goes that came through the exits: queue and device are what its MQXQH says now.
+/// Resolves the destination of a message that has run through the exits, from the queue and device now in its
+/// MQXQH.
 pub(crate) fn delivery(
     message: ExitMessage,
     addressing: &Addressing,
@@ -43,7 +44,8 @@ pub(crate) fn delivery(
     xqh.msg_desc.expiry = new_expiry.unwrap_or(-1);
     let mut message = DeviceMessage::from_mq(queue, q_mgr, &xqh.msg_desc, payload, clock::now().wall_ms);
     if new_expiry.is_none() {
-        // The embedded descriptor has the lifetime at the time of the put, so the source's deadline applies instead.
+        // The embedded descriptor has the lifetime at the time of the put, so the source's deadline applies
+        // instead.
         message.expiry_ms = Some(expiry_ms).filter(|at| *at > 0);
     }
     let (via_queue, via_qmgr) = addressed_to(original);
@@ -60,7 +62,8 @@ pub(crate) fn delivery(
     }
 }
 
-/// Returns the expiry that an exit has set in the application's descriptor, or else in that of the transmission queue.
+/// Returns the expiry that an exit has set, if any. The application's descriptor takes precedence over the
+/// transmission queue's.
 fn changed_expiry(original: &ExitMessage, inner: i32, outer: i32) -> Option<i32> {
     // Only this field is decoded, because this runs for every message.
     const EXPIRY_OFFSET: usize = Mqxqh::MSG_DESC_OFFSET + 16;
@@ -73,7 +76,7 @@ fn changed_expiry(original: &ExitMessage, inner: i32, outer: i32) -> Option<i32>
     (outer != original.descriptor().expiry && outer != inner).then_some(outer)
 }
 
-/// Where the application sent it: for those who look for it.
+/// Returns the queue and queue manager that the application originally addressed.
 pub(crate) fn addressed_to(original: &ExitMessage) -> (QName, QMgrName) {
     // Only the names are decoded, because this runs for every message.
     let names = || {
@@ -85,7 +88,8 @@ pub(crate) fn addressed_to(original: &ExitMessage) -> (QName, QMgrName) {
     names().unwrap_or_else(|| (QName(Chars::cut(original.origin().source())), QMgrName::BLANK))
 }
 
-/// A message that is for no device, as one that can be parked: what is to be said of it later is in it.
+/// Converts a message that matches no device into one that can be parked. It keeps the original destination,
+/// for a later retry or dead letter.
 pub(crate) fn parked_whole(original: &ExitMessage, q_mgr: QMgrName) -> DeviceMessage {
     let DeadLetter { queue, q_mgr: dead_q_mgr, md, body, .. } = dead_letter(original, None, Reason::NONE);
     DeviceMessage::from_mq(queue, q_mgr, &md, body, clock::now().wall_ms).with_via(queue, dead_q_mgr)

@@ -12,25 +12,25 @@ use crate::clock;
 use crate::core::STALLED_AFTER;
 use crate::report::SourceReport;
 
-/// What a source is to do.
+/// The state that an operator has requested for a source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Wanted {
     /// Move messages.
     Run,
-    /// Move nothing. A connection on which nothing waits is kept.
+    /// Move no messages, but keep the connection unless a call is waiting on it.
     Pause,
-    /// Have no connection.
+    /// Disconnect.
     Stop,
 }
 
-/// What kind of task it is.
+/// The kind of task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SourceKind {
     /// The listener on a transmission queue of the embedded queue manager.
     Local,
     /// The listener on a transmission queue of another queue manager.
     Remote,
-    /// The outbox to another queue manager.
+    /// The outbox for another queue manager.
     Outbox,
 }
 
@@ -44,18 +44,18 @@ impl SourceKind {
     }
 }
 
-/// What a source does.
+/// The actual state of a source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum State {
-    /// It connects, or decides about its last batch.
+    /// The source is connecting, or resolving its last batch.
     Starting,
     Running,
-    /// Something is wrong that may pass: it tries again by itself.
+    /// A temporary error occurred, and the source retries automatically.
     Retrying,
     Stopping,
-    /// Somebody must start it again.
+    /// The source stays stopped until an operator starts it.
     Stopped,
-    /// An operator holds it up.
+    /// An operator has paused the source.
     Paused,
 }
 
@@ -72,13 +72,13 @@ impl State {
     }
 }
 
-/// Control and report of a source; shared by its task and the administration.
+/// The desired state and status report of a source, shared between its task and the admin API.
 #[derive(Debug)]
 pub(crate) struct SourceControl {
     kind: SourceKind,
     wanted: watch::Sender<Wanted>,
     report: Mutex<SourceReport>,
-    /// When its task last completed a step, and how long the next one may rightly wait.
+    /// The time of the task's last step, and how long its next step is allowed to wait for work.
     step: Mutex<(Instant, Duration)>,
     remote_dead_letters: AtomicU64,
 }
@@ -102,12 +102,14 @@ impl SourceControl {
         })
     }
 
-    /// Records that the task is alive, and that its next step may wait this long for work. An idle task calls it periodically.
+    /// Records that the task is alive, and that its next step may wait this long for work. An idle task calls
+    /// it periodically.
     pub(crate) fn stepped(&self, wait: Duration) {
         *self.step.lock().unwrap_or_else(PoisonError::into_inner) = (clock::now().instant, wait);
     }
 
-    /// How long the task has completed no step, if that is too long. States with a reason are reported by that reason.
+    /// Returns the time since the task's last step, if the task has stalled. A retrying, paused or stopped
+    /// task never counts as stalled, because its reason is reported instead.
     pub(crate) fn stalled_for(&self) -> Option<Duration> {
         let (at, wait) = *self.step.lock().unwrap_or_else(PoisonError::into_inner);
         let idle = clock::now().instant.saturating_duration_since(at);
@@ -116,7 +118,7 @@ impl SourceControl {
         (is_working && idle >= wait + STALLED_AFTER).then_some(idle)
     }
 
-    /// Counts a batch that is committed.
+    /// Counts a committed batch.
     pub(crate) fn count(&self, done: &crate::core::HandedOver) {
         if self.kind() == SourceKind::Remote {
             self.add_remote_dead_letters(done.dead_lettered);
@@ -129,7 +131,7 @@ impl SourceControl {
         });
     }
 
-    /// Counts dead letters that were committed in the other queue manager.
+    /// Counts dead letters that were committed in the remote queue manager.
     pub(crate) fn add_remote_dead_letters(&self, count: u64) {
         self.remote_dead_letters.fetch_add(count, Ordering::Relaxed);
     }
@@ -138,7 +140,8 @@ impl SourceControl {
         self.remote_dead_letters.load(Ordering::Relaxed)
     }
 
-    /// The source of retried dead letters is listed only once it has something to show.
+    /// Returns whether to list this source. The re-drive source is listed only once it has something to
+    /// report.
     fn is_listed(&self) -> bool {
         self.edit(|report| {
             let handled = report.moved + report.parked + report.dead_lettered + report.discarded;
@@ -154,17 +157,18 @@ impl SourceControl {
         self.edit(|report| report.name.clone())
     }
 
-    /// Whether it has stopped, by itself or not.
+    /// Returns whether the source has stopped, for any reason.
     pub(crate) fn is_stopped(&self) -> bool {
         self.edit(|report| report.state == State::Stopped.name())
     }
 
-    /// Tells when something else is wanted, or the same once more: a source that stopped by itself starts by that.
+    /// Subscribes to the desired state. Setting the same state again also notifies, which restarts a source
+    /// that stopped on an error.
     pub(crate) fn watch(&self) -> watch::Receiver<Wanted> {
         self.wanted.subscribe()
     }
 
-    /// An operator's word.
+    /// Sets the desired state.
     pub(crate) fn want(&self, wanted: Wanted) {
         self.wanted.send_replace(wanted);
     }
@@ -173,7 +177,7 @@ impl SourceControl {
         self.edit(|report| report.clone())
     }
 
-    /// What it is doing, why, and when it tries again. Logged when it is something else.
+    /// Sets the actual state, its reason and the time of the next retry. Changes are logged.
     pub(crate) fn set(&self, state: State, reason: Option<String>, next_try: Option<Instant>) {
         self.stepped(Duration::ZERO);
         let now = clock::now();
@@ -196,18 +200,18 @@ impl SourceControl {
         });
     }
 
-    /// It does so because somebody wanted it.
+    /// Sets a state that an operator requested.
     pub(crate) fn set_by_operator(&self, state: State) {
         self.set(state, Some("by an operator".to_owned()), None);
     }
 
-    /// Changes what the report says besides.
+    /// Calls `edit` with the locked report.
     pub(crate) fn edit<T>(&self, edit: impl FnOnce(&mut SourceReport) -> T) -> T {
         edit(&mut self.report.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
-/// Waits until a source goes on: its time has come, or something is wanted. False: the service stops.
+/// Waits until `until`, or until the desired state is set. Returns `false` if the service is stopping.
 pub(crate) async fn rest(
     until: Option<Instant>,
     wanted: &mut watch::Receiver<Wanted>,
@@ -216,15 +220,15 @@ pub(crate) async fn rest(
     tokio::select! {
         biased;
         () = stop.cancelled() => false,
-        // The control lives as long as its source.
+        // This cannot fail, because the control lives as long as its source.
         _ = wanted.changed() => true,
         () = clock::until(until) => true,
     }
 }
 
-/// Waits until something else is wanted than to run. One that runs is not disturbed by an operator who starts it once more.
+/// Waits until an operator requests a stop or a pause. A repeated start does not interrupt a running source.
 pub(crate) async fn something_else(wanted: &mut watch::Receiver<Wanted>) {
-    // The control lives as long as its source.
+    // This cannot fail, because the control lives as long as its source.
     let _ = wanted.wait_for(|wanted| *wanted != Wanted::Run).await;
 }
 
@@ -245,7 +249,7 @@ impl Sources {
         self.0.iter()
     }
 
-    /// The listener with this name and its outbox; all without a name.
+    /// Returns the source with this name and its outbox, or all of them if `name` is `None`.
     pub(crate) fn named<'a>(&'a self, name: Option<&'a str>) -> impl Iterator<Item = &'a Arc<SourceControl>> {
         self.all().filter(move |control| name.is_none_or(|name| control.name() == name))
     }

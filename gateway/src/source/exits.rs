@@ -11,28 +11,28 @@ use super::listener::{Pause, Taken};
 use crate::core::{Command, CoreHandle, Delivery, HandOver, Lane, OutboxCommand, has_same_end, write_long};
 use crate::report::ExitReport;
 
-/// What looks at the messages of a source.
+/// The exit chain of a source, with its addressing settings.
 #[derive(Debug)]
 pub(crate) struct Exits {
     pub(crate) chain: Arc<Chain>,
-    /// The names under which the gateway is addressed; the first is its own.
+    /// The names under which the gateway is addressed. The first is its primary name.
     pub(crate) names: Arc<[QMgrName]>,
-    /// Whether groups and segments are undelivered.
+    /// Whether grouped and segmented messages are treated as undeliverable.
     pub(crate) refuses_segments: bool,
     /// Whether the messages are retried dead letters, some of which are bound for an outbox.
     pub(crate) redrives: bool,
 }
 
-/// Where the messages of a piece go, as far as that can be said.
+/// The destinations of a chunk's messages, up to the first that could not be processed.
 #[derive(Debug, Default)]
 pub(super) struct Addressed {
     pub(super) deliveries: Vec<HandOver>,
-    /// Why the rest stays.
+    /// The reason why the remaining messages were not processed.
     pub(super) pause: Option<Pause>,
 }
 
 impl Exits {
-    /// Runs the exits on what was taken, and says where each message goes.
+    /// Runs the exits on the messages, and resolves the destination of each.
     pub(super) async fn run(&self, core: &CoreHandle, q_mgr: QMgrName, taken: Vec<Taken>) -> Addressed {
         let addressing =
             Addressing { q_mgr, names: Arc::clone(&self.names), refuses_segments: self.refuses_segments };
@@ -47,7 +47,7 @@ impl Exits {
             }
         }
         outboxes.resize(taken.len(), None);
-        // A device's put has passed the exits on its way into the outbox.
+        // Skip dead letters bound for an outbox, because a device's put has already run through the exits.
         let inbound = taken.iter().zip(&outboxes).filter(|(_, outbox)| outbox.is_none());
         let mut verdicts =
             self.chain.run(inbound.map(|(taken, _)| taken.message.clone()).collect()).await.into_iter();
@@ -94,7 +94,7 @@ impl Exits {
     }
 }
 
-/// The exits' part of the status.
+/// Returns the exits' part of the status report.
 pub(crate) fn exit_reports(chain: &Chain) -> Vec<ExitReport> {
     let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
     let report = |exit: mqe_exits::ExitStatus| ExitReport {

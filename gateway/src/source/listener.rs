@@ -31,7 +31,7 @@ use crate::clock;
 use crate::core::{BatchLimits, CoreHandle, HandOver, HandedOver, Stopped, TakenKey};
 
 impl BatchLimits {
-    /// What these leave for the rest of the batch.
+    /// Subtracts these messages from the limits, which leaves the allowance for the rest of the batch.
     fn take_off(&mut self, taken: &[Taken]) {
         self.messages_max = self.messages_max.saturating_sub(taken.len());
         let bytes: usize = taken.iter().map(|taken| taken.message.bytes().len()).sum();
@@ -43,87 +43,89 @@ impl BatchLimits {
     }
 }
 
-/// Why a source does not go on at once.
+/// The reason why a source stops moving batches.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Pause {
-    /// The core's generation has ended: all begins anew with the next one.
+    /// The core's generation has ended, so the source starts again with the next one.
     Recovery,
-    /// The service ends.
+    /// The service is shutting down.
     End,
-    /// An operator wants something else.
+    /// An operator has requested a stop or a pause.
     Wanted,
-    /// There is no room for new messages.
+    /// The disk is full.
     NoRoom,
-    /// Something is wrong that may pass.
+    /// A temporary error occurred. Retry after the delay.
     Retry { why: String, after: Duration },
-    /// An operator must look.
+    /// An error occurred that needs an operator.
     Stop(String),
 }
 
 impl From<Stopped> for Pause {
-    /// The lanes are closed: the generation has ended, or the service has.
+    /// Closed lanes mean that the generation has ended, or the service is stopping.
     fn from(_: Stopped) -> Self {
         Self::Recovery
     }
 }
 
-/// A message that a source has taken from its transmission queue.
+/// A message that a source has retrieved from its transmission queue.
 #[derive(Debug)]
 pub(crate) struct Taken {
     pub(crate) key: TakenKey,
-    /// Its descriptor, and bytes that begin with the MQXQH.
+    /// The descriptor, and the data, which begins with the MQXQH.
     pub(crate) message: ExitMessage,
-    /// The file of the store that holds the end of the bytes, if one does.
+    /// The body file that holds the tail of the data, if any.
     pub(crate) file: Option<BodyFile>,
-    /// Wall clock milliseconds at which it expires; 0 is never.
+    /// The expiry time in wall-clock milliseconds, or 0 for none.
     pub(crate) expiry_ms: u64,
 }
 
-/// Which piece of a batch is taken.
+/// Selects which chunk of a batch to fetch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Piece {
-    /// The first one, which is waited for: if that is dropped, nothing is lost.
+    /// The first chunk. Waits for a message, and loses nothing if the wait is cancelled.
     First,
-    /// The first one if there is one now.
+    /// The first chunk, without waiting.
     FirstNow,
-    /// The next one, if it can be had at once.
+    /// A further chunk, without waiting.
     Next,
 }
 
 /// A transmission queue that the listener drains.
 pub(crate) trait TransmissionQueue: Send {
-    /// Makes it ready: connects, and decides about the last batch. Called before anything is taken, and again after each
-    /// [`Pause`]; what is ready needs nothing.
+    /// Connects and resolves the last batch, unless the queue is already open. Called before any message is
+    /// fetched, and again after each [`Pause`].
     fn open(&mut self, core: &Arc<CoreHandle>) -> impl Future<Output = Result<(), Pause>> + Send;
 
-    /// A piece of the batch. An empty one says that there is nothing, or nothing more.
+    /// Fetches a chunk of the batch. An empty result means that no more messages are available.
     fn take(
         &mut self,
         piece: Piece,
         limits: BatchLimits,
     ) -> impl Future<Output = Result<Vec<Taken>, Pause>> + Send;
 
-    /// Moves the taken messages in one transaction. A local queue moves those ahead of the first refusal, and a remote one moves
-    /// none if any is refused. The caller replaces the refused deliveries and calls this again with what is left.
+    /// Transfers the fetched messages in one transaction. A local queue moves those ahead of the first
+    /// refusal, and a remote one moves none if any is refused. The caller replaces the refused deliveries and
+    /// calls this again with the remaining messages.
     fn hand_over(
         &mut self,
         deliveries: VecDeque<HandOver>,
     ) -> impl Future<Output = Result<HandedOver, Pause>> + Send;
 
-    /// The name of the queue manager.
+    /// Returns the name of the queue manager.
     fn q_mgr(&self) -> QMgrName;
 
-    /// Whether a batch is moved as a whole or not at all.
+    /// Returns whether a batch is moved only as a whole.
     fn is_all_or_nothing(&self) -> bool;
 
-    /// Gives back what was taken and not handed over. It comes again, in its order.
+    /// Releases the messages that were fetched but not transferred. They are fetched again later, in their
+    /// original order.
     fn give_back(&mut self) -> impl Future<Output = ()> + Send;
 
-    /// The end: whatever is open is backed out, never committed.
+    /// Closes the queue. An open unit of work is backed out, never committed.
     fn close(&mut self) -> impl Future<Output = ()> + Send;
 }
 
-/// A listener: what it drains, and what all of them have in common.
+/// The task that drains one transmission queue.
 pub(crate) struct Listener<Q> {
     pub(crate) core: CoreHandle,
     pub(crate) queue: Q,
@@ -134,7 +136,7 @@ pub(crate) struct Listener<Q> {
     pub(crate) stop: CancellationToken,
 }
 
-/// What status says while there is no room.
+/// The reason that `status` shows while the disk is full.
 const NO_ROOM: &str =
     "the disk is full; messages for devices stay on the transmission queue until space is freed";
 
@@ -162,7 +164,7 @@ impl<Q: TransmissionQueue> Listener<Q> {
             let until = match pause {
                 Pause::End => break,
                 Pause::Recovery => {
-                    // The locks and what was not on disk went with the generation.
+                    // The locks and the unsynced transfers were lost with the generation.
                     uncounted = Uncounted::default();
                     continue;
                 }
@@ -187,14 +189,14 @@ impl<Q: TransmissionQueue> Listener<Q> {
         self.queue.close().await;
     }
 
-    /// Moves batches, in one generation of the core, until something is wrong or something else is wanted.
+    /// Moves batches within one generation of the core, until an error or an operator interrupts.
     async fn run_once(&mut self, wanted: &mut watch::Receiver<Wanted>, uncounted: &mut Uncounted) -> Pause {
         let core = tokio::select! {
             biased;
             () = self.stop.cancelled() => return Pause::End,
             newest = self.core.newest() => newest,
         };
-        // Without a core there is no service.
+        // The core has stopped, so the service is shutting down.
         let Ok(core) = core else { return Pause::End };
         let core = Arc::new(core);
         let stop = self.stop.clone();
@@ -212,7 +214,7 @@ impl<Q: TransmissionQueue> Listener<Q> {
                 tokio::select! {
                     () = self.stop.cancelled() => return Pause::End,
                     _ = wanted.changed() => {}
-                    // Whatever ends the wait is looked at where the next batch begins.
+                    // The next batch checks why the wait ended.
                     _ = core.enough_room() => {}
                 }
             }
@@ -228,7 +230,7 @@ impl<Q: TransmissionQueue> Listener<Q> {
         wanted: &mut watch::Receiver<Wanted>,
         uncounted: &mut Uncounted,
     ) -> Pause {
-        // The next batch is to have no more messages: the one behind them is to be tried later.
+        // A lower limit for the next batch, so that it ends before a message that must be retried later.
         let mut next_max = None;
         loop {
             uncounted.settle(core, &self.control);
@@ -238,7 +240,8 @@ impl<Q: TransmissionQueue> Listener<Q> {
             if *wanted.borrow() != Wanted::Run {
                 return Pause::Wanted;
             }
-            // A queue manager that does not answer holds up no operator. What is half done goes with its socket.
+            // An unresponsive queue manager must not block an operator's request. Closing the socket discards
+            // any partial work.
             let opened = tokio::select! {
                 biased;
                 () = something_else(wanted) => return Pause::Wanted,
@@ -261,7 +264,7 @@ impl<Q: TransmissionQueue> Listener<Q> {
                 Err(pause) => return pause,
             };
             if pause.is_some() && self.queue.is_all_or_nothing() && !batch.is_empty() {
-                // What is before the one that stopped it goes alone first.
+                // Commit the messages ahead of the failed one as a smaller batch.
                 self.queue.give_back().await;
                 next_max = Some(batch.len());
                 continue;
@@ -286,7 +289,7 @@ impl<Q: TransmissionQueue> Listener<Q> {
         }
     }
 
-    /// Waits for the first piece of a batch. Meanwhile what becomes durable is counted.
+    /// Waits for the first chunk of a batch, and counts earlier batches as they become durable.
     async fn first_piece(
         &mut self,
         limits: BatchLimits,
@@ -299,7 +302,7 @@ impl<Q: TransmissionQueue> Listener<Q> {
             if !piece.is_empty() {
                 return Ok(piece);
             }
-            // Somebody has taken it off the queue, or its batch was found committed.
+            // The blocked message was removed from the queue, or its batch turned out to be committed.
             self.undelivered.moved_on();
             self.control.set(State::Running, None, None);
         }
@@ -309,7 +312,7 @@ impl<Q: TransmissionQueue> Listener<Q> {
                 biased;
                 () = something_else(wanted) => return Err(Pause::Wanted),
                 piece = &mut take => return piece,
-                // One that will not be on disk ends the generation.
+                // An error needs no handling here, because it ends the generation.
                 Ok(()) = core.durable(uncounted.last()), if uncounted.last().is_some() => {
                     uncounted.settle(core, &self.control);
                 }
@@ -317,8 +320,8 @@ impl<Q: TransmissionQueue> Listener<Q> {
         }
     }
 
-    /// Takes the rest of a batch, a piece while the exits see the one before. Gives what can be handed over, and why the
-    /// rest of the batch stays.
+    /// Fetches the rest of a batch, each chunk while the exits process the previous one. Returns the messages
+    /// to transfer, and the reason why any others were left.
     async fn addressed(
         &mut self,
         core: &CoreHandle,
@@ -336,7 +339,8 @@ impl<Q: TransmissionQueue> Listener<Q> {
                 seen.store(true, Ordering::Relaxed);
                 addressed
             };
-            // As much as comes meanwhile: a queue manager that waits for the exits after each piece does nothing for long.
+            // Keep fetching while the exits run, because waiting for them after each chunk would leave the
+            // queue manager idle.
             let next = async {
                 let mut next = Vec::new();
                 while !left.is_reached() && (next.is_empty() || !seen.load(Ordering::Relaxed)) {
@@ -359,7 +363,7 @@ impl<Q: TransmissionQueue> Listener<Q> {
         Ok((batch, None))
     }
 
-    /// Hands a batch over; what is refused goes where the rule says.
+    /// Transfers a batch, and applies the undelivered rule to refused messages.
     async fn move_batch(
         &mut self,
         mut batch: VecDeque<HandOver>,
@@ -387,24 +391,25 @@ impl<Q: TransmissionQueue> Listener<Q> {
     }
 }
 
-/// What became of a batch.
+/// The outcome of transferring a batch.
 enum Moved {
     All,
-    /// So many messages may go alone first; then this.
+    /// The first `first` messages can be moved as a smaller batch, and then `later` applies.
     After {
         first: usize,
         later: Pause,
     },
 }
 
-/// What was moved and status does not count yet: what is not on disk when the journal fails comes again.
+/// The counts of transferred batches that are not durable yet. `status` omits them, because a journal failure
+/// would transfer those messages again.
 #[derive(Default)]
 struct Uncounted {
     batches: VecDeque<HandedOver>,
 }
 
 impl Uncounted {
-    /// Remembers the counts; gives back the rest.
+    /// Stores the counts of a result, and returns the result.
     fn add(&mut self, mut handed_over: HandedOver) -> HandedOver {
         let left = std::mem::take(&mut handed_over.left);
         let refused = std::mem::take(&mut handed_over.refused);
@@ -419,7 +424,7 @@ impl Uncounted {
         HandedOver { left, refused, ..handed_over }
     }
 
-    /// Counts what is on disk.
+    /// Adds the counts of the durable batches to the source's report.
     fn settle(&mut self, core: &CoreHandle, control: &SourceControl) {
         while let Some(done) = self.batches.pop_front_if(|batch| core.is_durable(batch.needs)) {
             control.count(&done);

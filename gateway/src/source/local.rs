@@ -18,10 +18,10 @@ use crate::core::{
     BatchLimits, Bodies, Command, CoreHandle, HandOver, HandedOver, Lane, LockedBody, Share, TakenKey,
 };
 
-/// How often an idle source checks its queue, which shows that it is alive.
+/// The interval at which an idle source polls its queue, which shows that it is alive.
 const POLL_EVERY: Duration = Duration::from_secs(10);
 
-/// The transmission queue of the embedded queue manager.
+/// A transmission queue of the embedded queue manager.
 #[derive(Debug)]
 pub(crate) struct LocalQueue {
     q_mgr: QMgrName,
@@ -30,11 +30,11 @@ pub(crate) struct LocalQueue {
     origin: Origin,
     holder: Holder,
     bodies: Bodies,
-    /// Notified when something arrives on it.
+    /// Notified when a message arrives on the queue.
     arrived: Arc<Notify>,
     control: Arc<SourceControl>,
     core: Option<Arc<CoreHandle>>,
-    /// The budget's part that the batch has.
+    /// The memory permit for the current batch.
     share: Option<Share>,
 }
 
@@ -61,7 +61,7 @@ impl LocalQueue {
         let locked = self.core()?.ask(Lane::Intake, lock).await?;
         self.control.stepped(POLL_EVERY);
         if queue == crate::core::redrive_queue() && matches!(locked, Err(Reason::UNKNOWN_OBJECT_NAME)) {
-            // It is defined with its first message.
+            // The re-drive queue is defined with its first message.
             return Ok(Vec::new());
         }
         locked.map_err(|reason| Pause::Retry {
@@ -72,7 +72,7 @@ impl LocalQueue {
 
     async fn read(&mut self, locked: Vec<LockedBody>) -> Result<Vec<Taken>, Pause> {
         let core = Arc::clone(self.core()?);
-        // One share for all, until they are handed over.
+        // One permit covers the whole batch, until it is transferred.
         self.share = self.bodies.share(locked.iter().map(|locked| locked.length).sum()).await;
         let mut taken = Vec::with_capacity(locked.len());
         for locked in locked {
@@ -81,7 +81,7 @@ impl LocalQueue {
                 Ok((message, file)) => {
                     taken.push(Taken { key: TakenKey(id.as_u64()), message, file, expiry_ms });
                 }
-                // It stays locked, so that the others go on.
+                // The unreadable message stays locked, so that it does not block the others.
                 Err(why) => {
                     let what = format!("message {id} on {}: {why}", self.queue);
                     core.send(Lane::Control, Command::Damaged { id, what }).await?;
@@ -95,7 +95,7 @@ impl LocalQueue {
 impl TransmissionQueue for LocalQueue {
     async fn open(&mut self, core: &Arc<CoreHandle>) -> Result<(), Pause> {
         if !self.core.as_ref().is_some_and(|own| Arc::ptr_eq(own, core)) {
-            // Another generation: the locks of the one before are gone.
+            // This is a new generation, so the old locks are gone.
             self.share = None;
             self.core = Some(Arc::clone(core));
         }
@@ -104,7 +104,7 @@ impl TransmissionQueue for LocalQueue {
 
     async fn take(&mut self, piece: Piece, limits: BatchLimits) -> Result<Vec<Taken>, Pause> {
         if piece == Piece::Next {
-            // One command brings as much as a batch may have.
+            // The first lock command already fetched a whole batch.
             return Ok(Vec::new());
         }
         loop {
@@ -145,7 +145,8 @@ impl TransmissionQueue for LocalQueue {
     async fn give_back(&mut self) {
         self.share = None;
         if let Some(core) = &self.core {
-            // All of them: of a lock that was not waited for nobody knows. If the generation has ended, so have its locks.
+            // Unlock everything, because a cancelled lock request may have locked unknown messages. If the
+            // generation has ended, so have its locks.
             let _ = core.send(Lane::Complete, Command::Unlock { holder: self.holder }).await;
         }
     }
@@ -156,13 +157,13 @@ impl TransmissionQueue for LocalQueue {
     }
 }
 
-/// A locked message as the exits see it, and the file that holds the end of it, if one does.
+/// Reads a locked message for the exits. Also returns the body file that holds its tail, if any.
 async fn message(origin: Origin, locked: LockedBody) -> Result<(ExitMessage, Option<BodyFile>), String> {
     let expiry_ms = locked.expiry_ms;
     let record = crate::core::read(locked.body).await.map_err(|error| error.to_string())?;
     let mut descriptor = Mqmd::decode(&mut Reader::new(&record.envelope, Coding::NATIVE))
         .map_err(|error| format!("invalid message descriptor: {error}"))?;
-    // What is left of the expiry, as MQGET would return it.
+    // Use the remaining expiry, as MQGET would.
     if expiry_ms != 0 {
         descriptor.expiry = crate::clock::expiry_left(expiry_ms);
     }

@@ -38,40 +38,40 @@ use crate::remote::{
     supports_properties,
 };
 
-/// Messages that are taken before the exits see the first of them. Each piece wakes their threads, which costs as much as getting
-/// a few messages.
+/// The maximum number of messages fetched before the exits run. Each chunk wakes the exit threads, which
+/// costs as much as getting a few messages.
 const PIECE_MESSAGES_MAX: usize = 32;
 
-/// The transmission queue of another queue manager.
+/// A transmission queue of a remote queue manager.
 #[derive(Debug)]
 pub(crate) struct RemoteQueue {
     settings: Arc<RemoteSettings>,
-    /// Identity of the store.
+    /// The store's identity.
     store: [u8; 16],
     control: Arc<SourceControl>,
     origin: Origin,
     backoff: Backoff,
     unit_limit: UnitLimit,
     sizes: GetSizes,
-    /// The last piece ended at an empty queue, so the batch is complete.
+    /// Whether the last chunk ended at an empty queue, so that the batch is complete.
     drained: bool,
     core: Option<Arc<CoreHandle>>,
     open: Option<Open>,
     keys: u64,
-    /// Number and counts of a batch whose MQCMIT has no known outcome.
+    /// The number and counts of a batch whose MQCMIT has no known outcome.
     in_doubt: Option<(u64, HandedOver)>,
 }
 
-/// What there is while it is connected.
+/// The state of an open connection.
 #[derive(Debug)]
 struct Open {
     link: Link,
     queue: i32,
     sync: Option<SyncQueue>,
     letters: Letters,
-    /// Messages of the open unit of work.
+    /// The messages in the open unit of work.
     taken: Vec<(TakenKey, MsgId)>,
-    /// Of these, what was done in the unit of work already.
+    /// The messages whose dead letters or reports were already put in the unit of work.
     done: HashSet<TakenKey>,
 }
 
@@ -95,7 +95,7 @@ impl RemoteQueue {
         }
     }
 
-    /// The connection is no good any more.
+    /// Drops the connection after a failure, and returns a retry with back-off.
     fn lost(&mut self, failed: Failed) -> Pause {
         if let Some(open) = self.open.take() {
             self.unit_limit.failed(&self.settings.name, &failed, open.taken.len());
@@ -107,7 +107,7 @@ impl RemoteQueue {
         self.core.as_ref().ok_or(Pause::Recovery)
     }
 
-    /// One MQGET. None: there is nothing now.
+    /// Issues one MQGET. Returns `None` if no message can be added to the batch now.
     async fn get(&mut self, wait: Option<Duration>) -> Result<Option<Taken>, Pause> {
         let Some(open) = &mut self.open else {
             return Err(Pause::Retry { why: LOST.to_owned(), after: Duration::ZERO });
@@ -120,10 +120,11 @@ impl RemoteQueue {
         let got = match open.link.connection.get_growing(open.queue, md, gmo, self.sizes.buffer_bytes()).await
         {
             Ok(got) => got,
-            // What is before it goes alone: the next unit of work begins with it.
+            // Commit the earlier messages first, so that the next unit of work begins with the oversized one.
             Err(error) if is_too_long(&error) && !open.taken.is_empty() => return Ok(None),
             Err(error) if is_too_long(&error) => {
-                // Nothing but a message that was cut off could be had of it. A new connection has the channel's new length.
+                // The message could only be read truncated. Reconnect, to pick up any new length limit of the
+                // channel.
                 let (queue, address) = (self.settings.queue, &open.link.address);
                 let why = format!(
                     "cannot get the next message on {queue}, which blocks the queue: {error} \
@@ -134,7 +135,8 @@ impl RemoteQueue {
             Err(error) => return Err(self.lost(error.into())),
         };
         let Some(got) = got else {
-            // All is well, as after a commit. That it could connect says less: calls may be refused again and again.
+            // A successful get resets the back-off, as a commit does. Connecting is not enough, because calls
+            // may still be refused repeatedly.
             self.backoff.reset();
             return Ok(None);
         };
@@ -155,7 +157,7 @@ impl RemoteQueue {
             match outcome {
                 Ok(Some(got)) => piece.push(self.accept(got)),
                 Ok(None) => (end, empty) = (Pipelined::Drained, empty + 1),
-                // The message stays at the front, so the gets behind this one cannot overtake it.
+                // The message stays at the front of the queue, so later gets cannot overtake it.
                 Err(ClientError::TooLongForBuffer { .. }) => end = Pipelined::Blocked,
                 Err(error) if is_too_long(&error) => end = Pipelined::Blocked,
                 Err(error) => {
@@ -175,7 +177,7 @@ impl RemoteQueue {
         self.keys += 1;
         self.sizes.saw(got.total_length);
         self.open.iter_mut().for_each(|open| open.taken.push((key, got.md.msg_id)));
-        // What is left when it is got, which the queue manager has counted down.
+        // The queue manager returns the expiry that remains at the time of the get.
         let expiry_ms = u64::try_from(got.md.expiry)
             .ok()
             .map_or(0, |tenths| clock::now().wall_ms.saturating_add(tenths.saturating_mul(100)));
@@ -184,14 +186,15 @@ impl RemoteQueue {
     }
 }
 
-/// How a pipeline of gets ended.
+/// The result of a pipeline of gets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Pipelined {
     /// Every get returned a message.
     Full,
     /// The queue ran empty.
     Drained,
-    /// The next message needs a single get, which can enlarge its buffer or explain why the message is too long.
+    /// The next message needs a single get, which can enlarge its buffer or explain why the message is too
+    /// long.
     Blocked,
 }
 
@@ -211,7 +214,8 @@ fn get_options(link: &Link, wait: Option<Duration>) -> (Mqmd, Mqgmo) {
     (Mqmd { version: 2, ..Mqmd::default() }, gmo)
 }
 
-/// Whether a message is longer than the connection allows (2010, 2218; mq-client asks for no more than that itself).
+/// Returns whether the error means that a message exceeds the connection's length limit (2010 or 2218).
+/// `mq-client` never requests more than that limit.
 fn is_too_long(error: &ClientError) -> bool {
     let too_long = [Reason::MSG_TOO_BIG_FOR_CHANNEL, Reason::DATA_LENGTH_ERROR];
     !error.is_broken() && too_long.contains(&error.reason())
@@ -225,7 +229,7 @@ impl TransmissionQueue for RemoteQueue {
         if same && self.open.as_ref().is_some_and(|open| open.link.connection.is_usable()) {
             return Ok(());
         }
-        // Another generation knows nothing of an open unit of work: it is backed out with its socket.
+        // A new generation has no record of an open unit of work, so close the socket to back it out.
         self.open = None;
         self.core = Some(Arc::clone(core));
         self.control.set(State::Starting, None, None);
@@ -241,7 +245,8 @@ impl TransmissionQueue for RemoteQueue {
         let options = OpenOptions::INPUT_EXCLUSIVE | OpenOptions::BROWSE;
         let queue = match link.open(self.settings.queue, options).await {
             Ok(queue) => queue,
-            // An old connection, which the queue manager has not given up yet, or another gateway.
+            // The queue is held by an old connection that the queue manager has not closed yet, or by another
+            // gateway.
             Err(Failed::Refused(Reason::OBJECT_IN_USE, why)) => {
                 let why = format!(
                     "the transmission queue is in use, by another gateway or an older connection: {why}; on the queue manager, \
@@ -290,7 +295,7 @@ impl TransmissionQueue for RemoteQueue {
     }
 
     async fn hand_over(&mut self, deliveries: VecDeque<HandOver>) -> Result<HandedOver, Pause> {
-        // What the queue manager has to do comes first: it may refuse it.
+        // Put the remote dead letters first, because the queue manager may refuse them.
         match self.letters(&deliveries).await {
             Ok(refused) if refused.is_empty() => {}
             Ok(refused) => return Ok(HandedOver { refused, left: deliveries, ..HandedOver::default() }),
@@ -307,7 +312,7 @@ impl TransmissionQueue for RemoteQueue {
         if !prepared.handed_over.refused.is_empty() {
             return Ok(prepared.handed_over);
         }
-        // The batch is written while the sync message is replaced; MQCMIT waits for both.
+        // Write the batch and replace the sync message concurrently. MQCMIT waits for both.
         let number = prepared.number;
         let (durable, replaced) = tokio::join!(
             core.durable(Some(prepared.handed_over.needs)),
@@ -318,7 +323,7 @@ impl TransmissionQueue for RemoteQueue {
         }
         match replaced {
             Ok(true) => {}
-            // Somebody has taken the sync message away: nothing is known any more but what recovery finds.
+            // The sync message was removed, so only recovery can determine the state.
             Ok(false) => {
                 let why = "the sync message is missing; its queue may have been cleared".to_owned();
                 return Err(self.lost(Failed::Gone(why)));
@@ -341,7 +346,7 @@ impl TransmissionQueue for RemoteQueue {
                 self.control.edit(|report| report.batch = number);
                 Ok(prepared.handed_over)
             }
-            // Backed out instead, and said so: the messages come again.
+            // The queue manager reports a back-out, so the messages will be fetched again.
             Err(failed @ Failed::Unit(Reason::BACKED_OUT, _)) => {
                 self.unit_limit.failed(&self.settings.name, &failed, open.taken.len());
                 open.sync.iter_mut().for_each(SyncQueue::backed_out);
@@ -351,7 +356,7 @@ impl TransmissionQueue for RemoteQueue {
                 let why = format!("the unit of work was not committed: {}", failed.why());
                 Err(Pause::Retry { why, after: self.backoff.next() })
             }
-            // Any other reason does not prove that it was backed out: recovery looks at the sync message.
+            // No other reason proves a back-out, so recovery must check the sync message.
             Err(failed) => {
                 self.in_doubt = Some((number, prepared.handed_over));
                 Err(self.lost(failed))
@@ -371,7 +376,7 @@ impl TransmissionQueue for RemoteQueue {
     async fn give_back(&mut self) {
         let Some(open) = &mut self.open else { return };
         if !open.link.connection.is_usable() {
-            // A call was given up. With its socket the unit of work is backed out too, and a get that waits gets nothing more.
+            // A call was cancelled. Closing the socket backs out the unit of work, and ends any waiting get.
             self.open = None;
             return;
         }
@@ -388,7 +393,7 @@ impl TransmissionQueue for RemoteQueue {
     }
 
     async fn close(&mut self) {
-        // MQDISC would commit.
+        // Back out first, because MQDISC would commit.
         self.give_back().await;
         if let Some(Open { link, .. }) = self.open.take()
             && link.connection.is_usable()
@@ -400,7 +405,8 @@ impl TransmissionQueue for RemoteQueue {
 }
 
 impl RemoteQueue {
-    /// The last calls before MQCMIT: reports on arrival, and the sync message. False: that was not there.
+    /// Makes the last calls before MQCMIT: puts the arrival reports and replaces the sync message. Returns
+    /// `false` if the sync message was missing.
     async fn finish_unit(&mut self, number: u64, arrivals: Vec<ReportMessage>) -> Result<bool, Failed> {
         let Some(open) = &mut self.open else { return Err(Failed::Gone(LOST.to_owned())) };
         for report in arrivals {
@@ -423,7 +429,8 @@ impl RemoteQueue {
         Ok(())
     }
 
-    /// Dead letters and reports of exceptions, in the unit of work. What the queue manager does not take is refused.
+    /// Puts the batch's dead letters and exception reports in the unit of work. Returns the messages for
+    /// which the queue manager refused them.
     async fn letters(&mut self, deliveries: &VecDeque<HandOver>) -> Result<Vec<Refused>, Failed> {
         let Some(open) = &mut self.open else { return Err(Failed::Gone(LOST.to_owned())) };
         let mut refused = Vec::new();

@@ -21,20 +21,21 @@ use super::listener::Pause;
 use crate::clock;
 use crate::core::{Delivery, HandOver, Refused, RefusedBy, TakenKey};
 
-/// Waits for room on a dead-letter queue and in the park area: doubled each time up to the longest.
+/// The first retry delay when both the dead-letter queue and the park area refuse a message. It doubles with
+/// each attempt, up to `LONGEST_WAIT`.
 const FIRST_WAIT: Duration = Duration::from_secs(1);
 const LONGEST_WAIT: Duration = Duration::from_secs(300);
 
-/// The undelivered rule of a source, and what it knows of the messages that wait.
+/// A source's undelivered rule, with the retry state of its refused messages.
 #[derive(Debug)]
 pub(crate) struct Undelivered {
     rule: Arc<Rule>,
-    /// Under whose name messages are parked that are for no device.
+    /// The name under which messages that match no device are parked.
     gateway: DeviceName,
-    /// The messages that were refused since the last batch was moved, by MsgId, which survives a retry. A remote batch can have
-    /// several, and none may reset the count of another.
+    /// The messages refused since the last batch was moved, keyed by MsgId because that survives a retry. A
+    /// remote batch can have several, each with its own attempt count.
     stuck: HashMap<MsgId, Stuck>,
-    /// What has been tried with messages of this batch.
+    /// The fallbacks already tried for each message of the current batch.
     tried: HashMap<TakenKey, Tried>,
 }
 
@@ -46,9 +47,9 @@ struct Stuck {
 
 #[derive(Debug)]
 struct Tried {
-    /// Why it was not delivered in the first place.
+    /// The reason for the original refusal.
     reason: Reason,
-    /// What waits in the park area until its device is known.
+    /// The message to park until its device is known, if the device was unknown.
     parkable: Option<(DeviceName, Box<DeviceMessage>)>,
     park: bool,
     dead_letter: bool,
@@ -59,34 +60,37 @@ impl Undelivered {
         Self { rule, gateway, stuck: HashMap::new(), tried: HashMap::new() }
     }
 
-    /// Whether a message waits for its next try.
+    /// Returns whether a message is waiting for a retry.
     pub(super) fn is_waiting(&self) -> bool {
         !self.stuck.is_empty()
     }
 
-    /// A batch was moved as a whole.
+    /// Clears all retry state, once a whole batch has been moved.
     pub(super) fn moved_on(&mut self) {
         self.stuck.clear();
         self.tried.clear();
     }
 
-    /// A batch begins.
+    /// Clears the per-batch state at the start of a batch.
     pub(super) fn begin(&mut self) {
         self.tried.clear();
     }
 
-    /// Returns where a refused message goes instead, or why it waits and holds back all messages behind it.
+    /// Returns the alternative destination for a refused message, or the reason why it must wait and block
+    /// all later messages.
     pub(super) async fn decide(
         &mut self,
         source_q_mgr: QMgrName,
         handed: &HandOver,
         refused: &Refused,
     ) -> Result<Delivery, Pause> {
-        // Not the rule's concern: it goes on by itself, and whatever the rule chose would need room too.
+        // Bypass the rule for a full disk: the source resumes automatically, and any alternative would need
+        // space too.
         if refused.reason == Reason::STORAGE_MEDIUM_FULL {
             return Err(Pause::NoRoom);
         }
-        // Nor are these: they pass without anybody's help, and a dead letter would be for good.
+        // Bypass the rule for these too, because they clear without intervention and a dead letter would be
+        // permanent.
         if refused.reason == Reason::STORAGE_NOT_AVAILABLE
             || matches!(refused.by, RefusedBy::Park | RefusedBy::ReportQueues) && refused.temporary
         {
@@ -98,7 +102,8 @@ impl Undelivered {
         let tried = self.tried.entry(handed.key).or_insert_with(|| Tried {
             reason: refused.reason,
             parkable: match &handed.delivery {
-                // A device that is known and full, or takes nothing of its kind, would refuse it again.
+                // Park only for an unknown device. A known one that is full, or does not accept such
+                // messages, would refuse it again.
                 Delivery::Device { device, message } if refused.reason == Reason::UNKNOWN_REMOTE_Q_MGR => {
                     Some((*device, message.clone()))
                 }
@@ -158,7 +163,8 @@ impl Undelivered {
         }
     }
 
-    /// What the rule chose did not take it: the other one of park and dead-letter queue, or later.
+    /// Handles a refusal by the destination that the rule chose. Tries whichever of the park area and the
+    /// dead-letter queue is left, and then retries later.
     fn without_rule(
         &mut self,
         q_mgr: QMgrName,
@@ -188,13 +194,14 @@ impl Undelivered {
         }
     }
 
-    /// A message that is for no device, or that its device refuses, is parked under the gateway's own name.
+    /// Returns the name and message to park. A message that matches no device, or that its device refuses, is
+    /// parked under the gateway's own name.
     fn parkable(&self, q_mgr: QMgrName, handed: &HandOver) -> (DeviceName, Box<DeviceMessage>) {
         let kept = self.tried.get(&handed.key).and_then(|tried| tried.parkable.clone());
         kept.unwrap_or_else(|| (self.gateway, Box::new(address::parked_whole(&handed.original, q_mgr))))
     }
 
-    /// The number of this try, and how long the message has waited.
+    /// Counts an attempt, and returns its number and how long the message has waited.
     fn attempt(&mut self, id: MsgId) -> (u32, Duration) {
         let now = clock::now().instant;
         let stuck = self.stuck.entry(id).or_insert(Stuck { attempts: 0, since: now });

@@ -7,19 +7,19 @@ use store::BodyFile;
 
 use crate::core::DeadLetter;
 
-/// The dead letter of a message as it lay on the transmission queue. One without a readable
-/// header goes as it is.
+/// Builds the dead letter for a message from a transmission queue. If the MQXQH is unreadable, the whole
+/// message is kept.
 ///
-/// `file` holds the end of the message as it lay there.
+/// `file` holds the tail of the original message.
 pub(crate) fn dead_letter(original: &ExitMessage, file: Option<BodyFile>, reason: Reason) -> DeadLetter {
     match split(original.clone()) {
         Some((xqh, body)) => DeadLetter {
             reason,
-            // One that begins in the header was put with it: what is left of it is in no file.
+            // A file that starts inside the header is longer than the payload, so it cannot be reused.
             file: file.filter(|file| file.length() <= body.len() as u64),
             queue: xqh.remote_q_name,
             q_mgr: xqh.remote_q_mgr_name,
-            // The embedded descriptor has the expiry of the time of the put, the outer one what is left of it.
+            // The embedded descriptor has the expiry at put time. The outer one has the remaining expiry.
             md: Mqmd { expiry: original.descriptor().expiry, ..xqh.msg_desc },
             body,
         },
@@ -31,13 +31,15 @@ pub(crate) fn dead_letter(original: &ExitMessage, file: Option<BodyFile>, reason
     }
 }
 
-/// Header and payload. What an MQMDE says of group and segment goes into the descriptor.
+/// Splits a message into its MQXQH and payload. The group and segment fields of an MQMDE are merged into the
+/// descriptor.
 pub(crate) fn split(message: ExitMessage) -> Option<(Mqxqh, Bytes)> {
     let coding = message.coding();
     let (_, data) = message.into_parts();
     let mut reader = Reader::new(&data, coding);
     let mut xqh = Mqxqh::decode(&mut reader).ok()?;
-    // Names in another code page than the header's identifier are garbage. The dead letter then keeps the header.
+    // Names that use a different code page from the header's identifier decode as garbage. The dead letter
+    // then keeps the header.
     if !xqh.remote_q_name.trimmed().is_ascii() || !xqh.remote_q_mgr_name.trimmed().is_ascii() {
         return None;
     }

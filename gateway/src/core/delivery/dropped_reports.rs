@@ -14,7 +14,7 @@ pub(crate) struct DroppedReports {
     pub(crate) total: u64,
     pub(crate) since_start: u64,
     pub(crate) last: Option<DroppedReport>,
-    /// The embedded queue manager's own count, as far as it is included.
+    /// The part of the embedded queue manager's count that is already included in `total`.
     of_queue_manager: u64,
 }
 
@@ -34,7 +34,7 @@ impl DroppedReports {
         }
     }
 
-    /// Counts `count` reports, and logs those of them that are listed.
+    /// Counts `count` dropped reports, and logs those in `listed`.
     pub(in crate::core) fn add(&mut self, count: u64, listed: Vec<DroppedReport>, batch: &mut Batch) {
         for report in listed {
             tracing::warn!(%report, "report dropped: its reply-to queue and the dead-letter queue refused it");

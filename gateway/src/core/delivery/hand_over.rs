@@ -16,7 +16,7 @@ use super::owed::EXPIRED;
 use crate::core::command::{DeadLetter, Delivery, HandOver, HandedOver, Refused, RefusedBy, TakenKey};
 use crate::core::turn::{Core, Turn};
 
-/// Where a message went.
+/// The outcome for a transferred message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::core) enum Went {
     Moved,
@@ -26,13 +26,13 @@ pub(in crate::core) enum Went {
 }
 
 impl Went {
-    /// Of what becomes a dead letter, unless its own report options want it discarded.
+    /// Returns `DeadLettered`, or `Discarded` if the message's report options ask for that.
     pub(in crate::core) fn of_dead_letter(dead: &DeadLetter) -> Self {
         if dead.md.report.contains(ReportOptions::DISCARD_MSG) { Self::Discarded } else { Self::DeadLettered }
     }
 }
 
-/// Why a message was not taken.
+/// The reason why a message was refused.
 #[derive(Debug)]
 pub(in crate::core) struct Refusal {
     pub(in crate::core) reason: Reason,
@@ -52,7 +52,7 @@ impl Refusal {
         Self { reason, why, temporary: crate::core::devices::is_temporary(reason), by }
     }
 
-    /// It has no destination that could take it.
+    /// Returns the permanent refusal for a message that has no valid destination.
     pub(in crate::core) fn undeliverable(reason: Reason, why: &str) -> Self {
         Self { reason, why: why.to_owned(), temporary: false, by: RefusedBy::Destination }
     }
@@ -75,8 +75,8 @@ impl HandedOver {
 }
 
 impl Core {
-    /// Moves locked messages in order, up to the first that is refused. That one and all behind it stay locked, because nothing
-    /// may overtake a message whose outcome is undecided.
+    /// Transfers locked messages in order, up to the first that is refused. That message and all later ones
+    /// stay locked, because nothing may overtake a message whose outcome is undecided.
     pub(in crate::core) fn hand_over(
         &mut self,
         holder: Holder,
@@ -88,7 +88,8 @@ impl Core {
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
         while let Some(handed) = deliveries.front() {
             let id = Id::from_u64(handed.key.0);
-            // A message that has lost its lock may have been got by an application, and would exist twice.
+            // Skip a message that has lost its lock: an application may have retrieved it, so it would be
+            // duplicated.
             if self.queue_manager.is_locked(holder, id) {
                 match self.deliver(handed, unit, &mut commit, turn) {
                     Ok(went) => {
@@ -108,7 +109,7 @@ impl Core {
         HandedOver { left: deliveries, ..handed_over }
     }
 
-    /// What no device takes has its end in the history too.
+    /// Records a dead-lettered or discarded message in the message history.
     fn trace_undelivered(&mut self, handed: &HandOver, went: Went) {
         let (Delivery::DeadLetter(reason) | Delivery::Discard(reason)) = handed.delivery else { return };
         let happened = match went {
@@ -175,7 +176,7 @@ impl Core {
         }
         parked.map_err(|undelivered| {
             let refusal = Refusal::of(&undelivered, RefusedBy::Park);
-            // A name that may enrol itself is unknown only until the enrolment rate allows it.
+            // A name that may enrol itself is unknown only until the enrolment rate limit admits it.
             let enrols_later = self.area.device(device).is_none() && self.area.may_enrol(device);
             let is_full = matches!(undelivered, Undelivered::ParkFull { .. });
             Refusal { temporary: refusal.temporary || is_full && enrols_later, ..refusal }
@@ -199,8 +200,8 @@ impl Core {
         }
     }
 
-    /// Whether parking a message causes a report. One under the gateway's own name has not arrived: it gets its COA when it is put
-    /// again.
+    /// Returns whether parking a message generates a report. A message parked under the gateway's own name
+    /// has not arrived yet, so it gets its COA when it is put again.
     pub(in crate::core) fn is_reported(&self, parked_for: &DeviceName, accepted: &Accepted) -> bool {
         *accepted == Accepted::Expired || !self.is_own_name(parked_for)
     }
@@ -218,8 +219,9 @@ impl Core {
         }
     }
 
-    /// A message for the gateway itself: a reply token leads to a device, anything else is a queue of the embedded queue
-    /// manager. Never one that leads out again: it would come back here, and again.
+    /// Delivers a message addressed to the gateway itself: to a device if the queue is a reply token, and
+    /// otherwise to a local queue of the embedded queue manager. Remote queues are refused, because the
+    /// message could loop back here forever.
     fn own_queue(
         &mut self,
         message: &DeviceMessage,
@@ -254,12 +256,12 @@ impl Core {
             .map(|_| Went::Moved)
     }
 
-    /// The end of a unit that queue manager and area have written into.
+    /// Commits a unit, and notifies the queue manager, the device store and the outbox.
     pub(in crate::core) fn make_real(&mut self, mut commit: Commit, turn: &mut Turn) {
         let Some(unit) = commit.unit else { return };
         self.area.seal_unit(turn.mqe_now(), unit, &mut commit);
         if commit.kills.is_empty() && commit.changes.is_empty() {
-            // Nothing was written ahead either: every message brings a kill or a change.
+            // The unit has no message records either, because each message adds a deletion or a change.
             return;
         }
         turn.batch.commit(commit);
@@ -269,8 +271,8 @@ impl Core {
         self.ring(touched);
     }
 
-    /// Puts a dead letter in a unit, and the report that its originator wants of that (MQRO_EXCEPTION). With
-    /// MQRO_DISCARD_MSG there is no letter.
+    /// Puts a dead letter in a unit, with the exception report if one is requested (MQRO_EXCEPTION). With
+    /// MQRO_DISCARD_MSG, only the report is put.
     pub(in crate::core) fn put_dead_letter(
         &mut self,
         dead: DeadLetter,
@@ -282,7 +284,8 @@ impl Core {
         }
         let (md, body, feedback) = (dead.md.clone(), dead.body.clone(), Feedback(dead.reason.0));
         self.letter(dead, commit, turn)?;
-        // Behind the letter: one that is refused leaves the message where it is, and nothing to report.
+        // Put the report second: if the dead letter is refused, the message stays and there is nothing to
+        // report.
         let now = turn.qmgr_now();
         self.queue_manager.exception_report(now, &md, &body, feedback, commit, &mut turn.batch).map(drop)
     }
@@ -304,7 +307,8 @@ impl Core {
         )
     }
 
-    /// Puts just the letter; status says whether the dead-letter queue takes letters.
+    /// Puts a dead letter without a report, and records for `status` whether the dead-letter queue accepted
+    /// it.
     pub(in crate::core) fn letter(
         &mut self,
         dead: DeadLetter,
@@ -316,8 +320,8 @@ impl Core {
         outcome
     }
 
-    /// The letter: the descriptor is the message's own but for format, coding and context, which stay
-    /// the originator's.
+    /// Builds and puts the dead letter. It keeps the originator's descriptor and context, except for the
+    /// format and coding.
     fn try_dead_letter(
         &mut self,
         dead: DeadLetter,
@@ -335,8 +339,8 @@ impl Core {
     }
 }
 
-/// Returns the report that a message requests on being stored, or on having expired before that. With it come the message's
-/// descriptor, which has the remaining expiry, and its data.
+/// Returns the kind of report that a message requests on being stored, or on expiring before that. Also
+/// returns the message's descriptor, with the remaining expiry, and its data.
 pub(super) fn intake_report(
     accepted: &Accepted,
     message: &DeviceMessage,
@@ -353,7 +357,7 @@ pub(super) fn intake_report(
     })
 }
 
-/// The gateway itself: what it puts keeps the context of its originator.
+/// Returns the identity for the gateway's own puts, which keep the originator's context.
 pub(in crate::core) fn putter(rights: Rights) -> Putter {
     Putter {
         user: UserId::BLANK,
@@ -364,12 +368,13 @@ pub(in crate::core) fn putter(rights: Rights) -> Putter {
     }
 }
 
-/// Descriptor and data of a dead letter: the message's own but for format, coding and header.
+/// Returns the descriptor and data of a dead letter: the original message with an MQDLH prepended, and the
+/// format and coding set to match.
 pub(crate) fn dead_letter_message(dead: &DeadLetter, wall_ms: u64) -> (Mqmd, Bytes) {
     dead_letter_by(APPL_NAME, dead, wall_ms)
 }
 
-/// The same, put there by the program with this name.
+/// Like [`dead_letter_message`], with `appl_name` as the putting application.
 pub(crate) fn dead_letter_by(appl_name: &str, dead: &DeadLetter, wall_ms: u64) -> (Mqmd, Bytes) {
     let DeadLetter { reason, queue, q_mgr, md, body, .. } = dead;
     let (put_date, put_time) = qmgr::put_date_time(wall_ms);
@@ -391,7 +396,7 @@ pub(crate) fn dead_letter_by(appl_name: &str, dead: &DeadLetter, wall_ms: u64) -
     (md, with_header(&header, body))
 }
 
-/// What dead letters and reports say put them.
+/// The putting application's name in dead letters and reports.
 pub(crate) const APPL_NAME: &str = "mqe-gateway";
 
 fn with_header(header: &Mqdlh, body: &Bytes) -> Bytes {

@@ -3,7 +3,7 @@
 //!
 //! | key | value |
 //! |---|---|
-//! | `gN` source | the name of its queue manager |
+//! | `gN` source | the name of the source's queue manager |
 
 mod undelivered;
 
@@ -23,23 +23,23 @@ pub(crate) use undelivered::EndedHere;
 
 const NAME: &[u8] = b"gN";
 
-/// What the core and the task of an outbox share.
+/// The state shared between the core and an outbox task.
 #[derive(Debug, Default)]
 pub(crate) struct OutboxBell {
-    /// Rung when something is in it.
+    /// Notified when the outbox has new work.
     pub(crate) rung: Notify,
-    /// The source is stopped, and puts of devices are to be refused meanwhile.
+    /// Whether device puts are refused because the source is stopped.
     pub(crate) closed: AtomicBool,
-    /// Devices are answered when their puts are in the queue manager.
+    /// Whether the response to a device's put waits until the remote queue manager has the message.
     pub(crate) put_wait: bool,
-    /// The name that the configuration requires of the queue manager.
+    /// The queue manager name that the configuration requires, if any.
     pub(crate) q_mgr: Option<QMgrName>,
     /// Whether the source starts with the service.
     pub(crate) starts: bool,
 }
 
-/// Which queue manager each source leads to. What a source said last counts until it says something else, also over
-/// restarts; sources that are not configured any more lead nowhere.
+/// The queue manager name of each source. The last reported name is stored, so it survives restarts. Sources
+/// that were removed from the configuration are left out.
 #[derive(Debug, Default)]
 pub(crate) struct Targets(BTreeMap<String, QMgrName>);
 
@@ -53,44 +53,45 @@ impl Targets {
         Self(ours.collect())
     }
 
-    /// Without the sources that are not configured any more: nobody would empty their outboxes. A configured
-    /// queue manager name is known before the first connection.
+    /// Drops sources that are not configured, because no task would drain their outboxes. Adds configured
+    /// queue manager names, so that they are known before the first connection.
     pub(in crate::core) fn only(mut self, configured: &BTreeMap<String, Arc<OutboxBell>>) -> Self {
         self.0.retain(|source, _| configured.contains_key(source));
         self.0.extend(configured.iter().filter_map(|(source, bell)| Some((source.clone(), bell.q_mgr?))));
         self
     }
 
-    /// The source that leads to a queue manager. Of several it is always the same one, or a device's puts would
-    /// overtake each other.
+    /// Returns the source that connects to a queue manager. If there are several, the choice is stable, so
+    /// that a device's puts stay in order.
     pub(in crate::core) fn of(&self, q_mgr: &QMgrName) -> Option<&str> {
         self.0.iter().find(|(_, other)| *other == q_mgr).map(|(source, _)| source.as_str())
     }
 }
 
-/// What the task of an outbox asks.
+/// A command from an outbox task.
 #[derive(Debug)]
 pub(crate) enum OutboxCommand {
-    /// A source has connected to this queue manager. An error says why the source must stop.
+    /// A source has connected to this queue manager. An error is the reason why the source must stop.
     Connected {
         source: String,
         q_mgr: QMgrName,
         q_mgr_id: String,
         answer: oneshot::Sender<Result<(), String>>,
     },
-    /// The source that takes a retried dead letter for this queue manager, if any does.
+    /// Looks up the source that takes retried dead letters for this queue manager, if any.
     RedriveSource { q_mgr: QMgrName, answer: oneshot::Sender<Option<String>> },
-    /// What the journal knows of it.
+    /// Requests the outbox's stored state.
     State { source: String, answer: oneshot::Sender<TargetState> },
-    /// Why it may put nothing, if it holds entries from a backup.
+    /// Requests the reason why the outbox is blocked, if it holds entries from a backup.
     Restored { source: String, answer: oneshot::Sender<Option<String>> },
-    /// It goes on with this queue manager, from this number.
+    /// Sets the outbox's queue manager and the batch number to continue from.
     Begin { source: String, q_mgr_id: String, number: u64, answer: oneshot::Sender<Position> },
-    /// The next batch; nothing may be put before it is durable.
+    /// Requests the next batch. Nothing may be put until its position is durable.
     Next { source: String, messages_max: usize, bytes_max: u64, answer: oneshot::Sender<NextBatch> },
-    /// The batch was committed there with these entries.
+    /// The remote queue manager has committed the batch with these entries.
     End { source: String, number: u64, ids: Vec<Id>, answer: oneshot::Sender<Position> },
-    /// This entry can never be put there, for this reason: it ends here, or has to wait.
+    /// The remote queue manager can never accept this entry. It is resolved locally, or stays in the outbox
+    /// if that fails.
     Undelivered {
         source: String,
         id: Id,
@@ -98,37 +99,38 @@ pub(crate) enum OutboxCommand {
         entry: Box<OutboxEntry>,
         answer: oneshot::Sender<Result<EndedHere, Reason>>,
     },
-    /// The device of this entry is held back.
+    /// Holds back the puts of this entry's device.
     Hold { source: String, id: Id },
-    /// An operator says what became of the batch that was under way when the sync message was cleared, or of the entries
-    /// from a backup.
+    /// Applies an operator's decision on the batch that was in flight when the sync message was cleared, or
+    /// on the entries from a backup.
     Cleared { source: String, drained: bool, answer: oneshot::Sender<(usize, Position)> },
-    /// An operator says that the queue manager was replaced: nothing of the last batch with the old one can come again.
+    /// An operator has confirmed that the queue manager was replaced, so the last batch with the old one
+    /// cannot be redelivered.
     Replaced { source: String, answer: oneshot::Sender<Position> },
     /// Counts reports that a source or outbox drops in its open unit of work.
     ReportsDropped { reports: Vec<qmgr::DroppedReport>, answer: oneshot::Sender<Position> },
-    /// What waits in all of them.
+    /// Requests the depth of every outbox.
     Depths { answer: oneshot::Sender<Vec<(String, Depth)>> },
 }
 
-/// A batch of an outbox.
+/// A batch of outbox entries to put.
 #[derive(Debug)]
 pub(crate) struct NextBatch {
     pub(crate) number: u64,
     pub(crate) entries: Vec<NextEntry>,
     pub(crate) needs: Position,
-    /// When something that is held back may go on.
+    /// The time at which held entries may be retried.
     pub(crate) due: Option<std::time::Instant>,
 }
 
-/// An entry of a batch.
+/// An outbox entry in a batch.
 #[derive(Debug)]
 pub(crate) struct NextEntry {
     pub(crate) id: Id,
     pub(crate) body: BodyRef,
-    /// Those with the same one keep their order.
+    /// The ordering key. Entries in the same lane stay in order.
     pub(crate) lane: u64,
-    /// Its device waits for what becomes of it.
+    /// Whether the entry's device is waiting for the outcome.
     pub(crate) awaited: bool,
 }
 
@@ -169,7 +171,7 @@ impl Core {
                     self.outbox.next_batch(now, &source, messages_max, bytes_max, &mut commit);
                 let due = self.outbox.next_due(&source);
                 turn.batch.commit(commit);
-                // Entries of this very batch can be read when it is with the store.
+                // Entries written in the open batch are readable only after it is submitted.
                 let entries = entries.into_iter().map(|(id, place)| {
                     let lane = self.outbox.lane(&source, id).unwrap_or_default();
                     (id, place, lane, self.area.is_awaited(id))
@@ -218,13 +220,13 @@ impl Core {
         turn.batch.commit(commit);
     }
 
-    /// Returns the entries of an outbox that `sources start --outbox` decides about.
+    /// Returns the outbox entries that need an operator's decision through `sources start --outbox`.
     pub(crate) fn puts_in_doubt(&self, source: &str) -> Vec<Id> {
         let restored: Vec<Id> = self.outbox.restored(source).collect();
         if restored.is_empty() { self.outbox.state(source).in_flight } else { restored }
     }
 
-    /// Returns what to tell the operator if this outbox holds entries from a backup.
+    /// Returns a notice for the operator if this outbox holds entries from a backup.
     pub(in crate::core) fn restored_outbox(&self, source: &str) -> Option<String> {
         let count = self.outbox.restored(source).count();
         (count > 0).then(|| {
@@ -236,14 +238,14 @@ impl Core {
         })
     }
 
-    /// Entries that were put end, and devices hear of those that they wait for.
+    /// Deletes the entries that were put, and responds to the devices that are waiting for them.
     fn end_entries(&mut self, source: &str, number: u64, ids: &[Id], commit: &mut Commit, turn: &mut Turn) {
         if self.outbox.end(source, number, ids, commit) {
             self.area.entries_ended(ids, None, commit, &turn.batch, &mut turn.area);
         }
     }
 
-    /// Answers for batches whose entries are with the store.
+    /// Sends the requested batches to the outbox tasks. The store batch must have been submitted.
     pub(in crate::core) fn give_batches(
         &self,
         batches: Vec<crate::core::turn::OutboxAnswer>,
@@ -258,14 +260,14 @@ impl Core {
         }
     }
 
-    /// Wakes the tasks of these targets.
+    /// Wakes the outbox tasks of these targets.
     pub(in crate::core) fn ring(&self, targets: BTreeSet<String>) {
         for bell in targets.iter().filter_map(|target| self.wiring.outboxes.get(target)) {
             bell.rung.notify_one();
         }
     }
 
-    /// Another source that leads to a different queue manager of the same name.
+    /// Returns another source that connects to a different queue manager with the same name.
     fn namesake(&self, source: &str, q_mgr: QMgrName, q_mgr_id: &str) -> Option<&str> {
         let others = self.targets.0.iter().filter(|(other, name)| *other != source && **name == q_mgr);
         others.map(|(other, _)| other.as_str()).find(|other| {
@@ -274,8 +276,9 @@ impl Core {
         })
     }
 
-    /// Whether it cannot be told yet which queue manager a name means: a source that has never connected may turn out to have
-    /// it, or a source and the embedded queue manager both have it. `default` is the source that would get the message.
+    /// Returns whether a queue manager name cannot be resolved yet: a source that has never connected may
+    /// turn out to have it, or a source and the embedded queue manager both have it. `default` is the source
+    /// that would get the message.
     pub(in crate::core) fn is_ambiguous(&self, q_mgr: &QMgrName, default: Option<&str>) -> bool {
         if self.targets.of(q_mgr).is_some() {
             return self.wiring.local && *q_mgr == self.queue_manager.name();
@@ -286,8 +289,8 @@ impl Core {
         })
     }
 
-    /// The source whose outbox takes messages for this queue manager. If the embedded queue manager has the same name, the
-    /// source wins unless the embedded one is a source itself.
+    /// Returns the source whose outbox takes messages for this queue manager. If the embedded queue manager
+    /// has the same name, the source wins unless the embedded one is a source itself.
     pub(in crate::core) fn source_of(&self, q_mgr: &QMgrName) -> Option<String> {
         if q_mgr.is_blank() || self.wiring.local && *q_mgr == self.queue_manager.name() {
             return None;
@@ -295,7 +298,8 @@ impl Core {
         self.targets.of(q_mgr).map(str::to_owned)
     }
 
-    /// A put of a device for another queue manager. Gives the entry for whose end its answer waits, if it does.
+    /// Adds a device's put to an outbox. Returns the entry's id if the response must wait for the entry to
+    /// complete.
     pub(in crate::core) fn put_into_outbox(
         &mut self,
         source: &str,
@@ -308,7 +312,7 @@ impl Core {
         let bell = self.wiring.outboxes.get(source);
         let put_wait = bell.is_some_and(|bell| bell.put_wait);
         if bell.is_some_and(|bell| bell.closed.load(Ordering::Acquire)) {
-            // The device keeps it, and comes again.
+            // The device keeps the message and retries.
             return Err(Reason::Q_MGR_QUIESCING);
         }
         let entry = OutboxEntry { kind: EntryKind::Put, device: Some(*device), q_mgr, message };
@@ -316,7 +320,7 @@ impl Core {
         Ok(Some(id).filter(|_| put_wait))
     }
 
-    /// Enters something in a unit.
+    /// Adds an entry to an outbox, as part of a unit.
     pub(in crate::core) fn enter(
         &mut self,
         source: &str,

@@ -18,14 +18,14 @@ use crate::core::lanes::Lane;
 use crate::core::storage::bodies::Share;
 use crate::core::turn::{Core, Turn};
 
-/// A message for which something is owed, read.
+/// The record of a message that has a pending report.
 #[derive(Debug)]
 pub(crate) struct OwedRecord {
     id: Id,
     device: DeviceName,
     owed: Owed,
     record: Result<Record, StoreError>,
-    /// Its share of the budget, until the core has done with it.
+    /// The memory permit, held until the core has processed the record.
     _share: Option<Share>,
 }
 
@@ -41,23 +41,24 @@ impl OwedRecord {
     }
 }
 
-/// What is passed on of an expiry that is over, in tenths of a second: a minute, else the report would expire at once.
+/// The expiry passed on from a message that has already expired, in tenths of a second. It is one minute, so
+/// that the report does not expire immediately.
 pub(crate) const EXPIRED: i32 = 600;
 
 impl Core {
-    /// Reads a message for which something is owed.
+    /// Spawns a job that reads the message for a pending report.
     pub(in crate::core) fn owed_later(&self, id: Id, device: DeviceName, owed: Owed, body: BodyRef) {
         let (sender, bodies) = (self.sender(), self.wiring.bodies.clone());
         self.wiring.tasks.spawn_job("reader for a pending report", async move {
             let share = bodies.share(mqe::frame::FRAME_BYTES_MAX).await;
             let record = crate::core::read(body).await;
             let owed = Box::new(OwedRecord { id, device, owed, record, _share: share });
-            // If the service stops it is owed still at the next start.
+            // If the service is stopping, the report is still pending at the next start.
             let _ = sender.send(Lane::Complete, Command::Owed { owed }).await;
         });
     }
 
-    /// Pays what is owed, or says that it cannot be done now.
+    /// Sends a pending report, dead letter or retry. If that fails, it stays pending.
     pub(in crate::core) fn pay(&mut self, owed: OwedRecord, turn: &mut Turn) {
         let OwedRecord { id, device, owed, record, .. } = owed;
         let message = record.map_err(|error| error.to_string()).and_then(|record| {
@@ -137,14 +138,16 @@ impl Core {
         let (now, expiry) = (turn.qmgr_now(), md.expiry);
         match self.queue_manager.try_report_in_unit(now, kind, (&md, &data), expiry, commit, &mut turn.batch)
         {
-            // The report is all that will be left of a displaced message.
+            // The report is the only trace of a displaced message, so it must not be dropped.
             Some(reason) if is_temporary(reason) || owed == Owed::Displaced => Err(reason),
             _ => Ok(()),
         }
     }
 
-    /// A message that was for no device goes again where it was first put: through the queue manager that it came from, or for
-    /// which it was, and from its transmission queue through the exits. What is refused for good there is a dead letter.
+    /// Retries a message that matched no device, by putting it to its original destination.
+    ///
+    /// The put goes to the queue manager that the message came from or was addressed to, so the message
+    /// passes through the transmission queue and the exits again. A permanent refusal makes it a dead letter.
     fn put_again(
         &mut self,
         device: &DeviceName,
@@ -172,7 +175,7 @@ impl Core {
         }
     }
 
-    /// A dead letter that is decided later goes to the queue manager that its message came from.
+    /// Puts a dead letter for an already stored message to the queue manager that the message came from.
     pub(in crate::core) fn dead_letter_of(
         &mut self,
         device: &DeviceName,

@@ -1,8 +1,10 @@
-//! Lets dead-letter handlers reach the destinations that only the gateway knows: devices, and the queue managers of its sources.
+//! Lets dead-letter handlers reach the destinations that only the gateway knows: devices, and the queue
+//! managers of its sources.
 //!
-//! A handler retries a letter with an ordinary MQPUT1 that passes the letter's context. The embedded queue manager cannot resolve
-//! these destinations, so an administrator's put of that kind is diverted to one transmission queue. A source of its own drains
-//! that queue in every configuration, which keeps the retry exactly-once and the same for `re-drive` and `runmqdlq`.
+//! A handler retries a dead letter with an ordinary MQPUT1 that passes the message's context. The embedded
+//! queue manager cannot resolve these destinations, so an administrator's put of that kind is diverted to one
+//! transmission queue. A dedicated source drains that queue in every configuration, which keeps the retry
+//! exactly-once and the same for `re-drive` and `runmqdlq`.
 
 use mq_wire::{Chars, OpenOptions, PutOptions, QMgrName, QName, Reason};
 use mqe::outbox::{EntryKind, OutboxEntry};
@@ -15,13 +17,13 @@ use crate::core::turn::{Core, Turn};
 
 const QUEUE: &str = "SYSTEM.MQE.REDRIVE.QUEUE";
 
-/// The transmission queue of retried dead letters. It is defined when it is first needed.
+/// Returns the name of the transmission queue for retried dead letters. The queue is defined on first use.
 pub(crate) fn redrive_queue() -> QName {
     QName(Chars::cut(QUEUE))
 }
 
 impl Core {
-    /// Applies a call of an MQ client.
+    /// Applies an MQI call from a client.
     pub(in crate::core) fn mq_call(
         &mut self,
         conn: ConnId,
@@ -56,7 +58,7 @@ impl Core {
                  DESCR('Retried dead letters for devices and sources')"
             );
             if let Ok(define) = mqsc::read_command(&define) {
-                // If it fails, so does the put, with a reason code.
+                // If the definition fails, the put fails with a reason code.
                 manager.run(now, &define, &mut turn.batch, &mut turn.mq);
             }
         }
@@ -80,13 +82,14 @@ impl Core {
             .is_ok_and(|name| self.area.device(&name).is_some() || self.area.may_enrol(&name))
     }
 
-    /// The source whose outbox takes a retried letter for this queue manager; none if the letter is for a device.
+    /// Returns the source whose outbox takes a retried dead letter for this queue manager, or `None` if it is
+    /// for a device.
     pub(in crate::core) fn redrive_source(&self, q_mgr: QMgrName) -> Option<String> {
         let is_local = self.wiring.names.contains(&q_mgr) || self.is_device(q_mgr);
         self.source_of(&q_mgr).or_else(|| self.wiring.device_puts.clone().filter(|_| !is_local))
     }
 
-    /// Adds a retried letter to an outbox.
+    /// Adds a retried dead letter to an outbox.
     pub(in crate::core) fn redrive_to_outbox(
         &mut self,
         source: &str,
@@ -94,7 +97,8 @@ impl Core {
         unit: UnitId,
         turn: &mut Turn,
     ) -> Result<(), Reason> {
-        // The letter of a device's put has the device as its user, which `context = "set-identity"` passes on.
+        // The dead letter of a device's put has the device as its user, which `context = "set-identity"`
+        // passes on.
         let user = DeviceName::new(&message.descriptor.user_identifier.text()).ok();
         let device = user.filter(|user| self.area.device(user).is_some());
         let q_mgr =

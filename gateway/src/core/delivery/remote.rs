@@ -27,42 +27,43 @@ const PREFIX: &[u8] = b"gS";
 const VERSION: u8 = 1;
 const NOTE: u8 = b'R';
 
-/// What the journal knows of a source.
+/// The stored state of a remote source.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct RemoteState {
     /// The queue manager's identifier; empty until the first batch.
     pub(crate) q_mgr_id: String,
-    /// The last batch that is committed there.
+    /// The number of the last batch that the remote queue manager committed.
     pub(crate) committed: u64,
-    /// No lower number is ever used again.
+    /// The highest batch number used so far. Numbers are never reused.
     pub(crate) used: u64,
-    /// The batch that is not decided.
+    /// The batch that is prepared but not yet decided.
     pub(crate) prepared: Option<PreparedBatch>,
-    /// When this is on disk, all of it is.
+    /// The position at which this state is durable.
     pub(crate) needs: Option<Position>,
-    /// What devices refused of the batch under way, by message. It is counted when the batch is committed, and not stored.
+    /// The device refusals in the current batch, by message key. They are counted when the batch commits, and
+    /// are not stored.
     refusals: BTreeMap<u64, DeferredRefusals>,
 }
 
-/// A batch that is durable and invisible.
+/// A batch that is durable but not yet visible.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct PreparedBatch {
     pub(crate) number: u64,
     unit: UnitId,
-    /// Its messages on the transmission queue.
+    /// The ids of the batch's messages on the transmission queue.
     pub(crate) msg_ids: Vec<MsgId>,
 }
 
-/// What is to be prepared.
+/// A batch to prepare.
 #[derive(Debug)]
 pub(crate) struct RemoteBatch {
     pub(crate) source: String,
-    /// All of the unit of work, also those that the core has nothing to do with.
+    /// Every message in the unit of work, including those that the source handles itself.
     pub(crate) deliveries: VecDeque<HandOver>,
     pub(crate) msg_ids: Vec<MsgId>,
 }
 
-/// A batch that was prepared, or what was refused of it: then nothing was done.
+/// The result of preparing a batch. If any message was refused, nothing was written.
 #[derive(Debug)]
 pub(crate) struct PreparedOutcome {
     pub(crate) number: u64,
@@ -71,12 +72,13 @@ pub(crate) struct PreparedOutcome {
     pub(crate) reports: Vec<ReportMessage>,
 }
 
-/// What the journal knows of all sources.
+/// The stored state of all remote sources.
 #[derive(Debug, Default)]
 pub(crate) struct Remotes(BTreeMap<String, RemoteState>);
 
 impl Remotes {
-    /// From what was recovered; the area learns what had expired in the batches.
+    /// Rebuilds the state from the store, and passes the prepared batches' expired messages to the device
+    /// store.
     pub(in crate::core) fn recover(recovered: &Recovered, area: &mut Area) -> anyhow::Result<Self> {
         let mut remotes = Self::default();
         for (key, value) in &recovered.keyed {
@@ -144,12 +146,12 @@ fn read_note(note: &[u8]) -> Option<(String, u64, Vec<u32>, Vec<MsgId>)> {
 }
 
 impl Core {
-    /// What the journal knows of a source.
+    /// Returns the stored state of a source.
     pub(in crate::core) fn remote_state(&self, source: &str) -> RemoteState {
         self.remotes.0.get(source).cloned().unwrap_or_default()
     }
 
-    /// A source begins with a queue manager: the number in its sync message is this one.
+    /// Sets a source's queue manager, and the batch number found in its sync message.
     pub(in crate::core) fn remote_begin(
         &mut self,
         source: String,
@@ -166,7 +168,7 @@ impl Core {
         turn.batch.commit(commit);
     }
 
-    /// Writes a batch, invisible. If anything is refused nothing is written.
+    /// Writes a batch as a prepared transaction. If any message is refused, nothing is written.
     pub(in crate::core) fn remote_prepare(&mut self, batch: RemoteBatch, turn: &mut Turn) -> PreparedOutcome {
         let RemoteBatch { source, deliveries, msg_ids } = batch;
         let RemoteState { used, refusals: mut earlier, .. } = self.remote_state(&source);
@@ -176,7 +178,7 @@ impl Core {
         for handed in &deliveries {
             self.area.defer_refusals();
             let went = self.deliver_remote(handed, unit, &mut reports, turn);
-            // A refused batch is offered again with the same keys; one that was backed out has new keys.
+            // A refused batch is offered again with the same keys, but a backed-out batch gets new keys.
             let (TakenKey(key), now) = (handed.key, self.area.take_refusals());
             let refused = Some(now).filter(|now| *now != DeferredRefusals::default());
             refusals.extend(earlier.remove(&key).or(refused).map(|refused| (key, refused)));
@@ -231,7 +233,8 @@ impl Core {
                 ));
             }
             Delivery::Queue { message } => {
-                // A queue of the embedded queue manager would be in no unit with the other one's: only reply tokens lead on.
+                // Only reply tokens are accepted, because a put to the embedded queue manager could not share
+                // a unit of work with the remote one.
                 let Some((device, queue)) = self.tokens.find(&message.queue) else {
                     let what = "the gateway has no queue for messages of this source";
                     return Err(Refusal::by_reason(
@@ -243,7 +246,7 @@ impl Core {
                 let addressed = DeviceMessage { queue, ..(**message).clone() };
                 (self.area.accept(now, &device, &addressed, unit, &mut turn.batch), message)
             }
-            // These are done in the source's unit of work.
+            // The source handles these cases in its own unit of work.
             Delivery::DeadLetter(reason) => {
                 return Ok(Went::of_dead_letter(&crate::core::dead_letter(&handed.original, None, *reason)));
             }
@@ -257,7 +260,8 @@ impl Core {
         Ok(Went::Moved)
     }
 
-    /// The queue manager was replaced: a batch that is not decided becomes visible, since the old one gives it to nobody else.
+    /// Resets a source whose queue manager was replaced. A prepared batch is committed, because the old queue
+    /// manager will not deliver it again.
     pub(in crate::core) fn remote_replaced(&mut self, source: &str, turn: &mut Turn) {
         if let Some(PreparedBatch { number, .. }) = self.remote_state(source).prepared {
             self.remote_decide(source, number, true, turn);
@@ -266,7 +270,7 @@ impl Core {
         self.remote_begin(source.to_owned(), String::new(), number, turn);
     }
 
-    /// Decides about the batch with this number: it becomes visible, or never was. Nothing if it is decided.
+    /// Commits or backs out the prepared batch with this number. Does nothing if it is already decided.
     pub(in crate::core) fn remote_decide(
         &mut self,
         source: &str,
@@ -290,7 +294,7 @@ impl Core {
             let written = self.area.unit_dropped(unit);
             turn.batch.back_out(unit, written);
             let mut commit = Commit::default();
-            // The number is not used again, also after a restart.
+            // Store the number, so that it is not reused after a restart.
             self.remotes.set(source, &mut commit);
             turn.batch.commit(commit);
         }

@@ -16,15 +16,15 @@ use store::{Commit, Recovered};
 
 const PREFIX: &[u8] = b"gT";
 
-/// What a token begins with. None of the separators is in it, so that no exit takes it for `QUEUE%DEVICE`.
+/// The prefix of every token. It contains no separator, so that no exit mistakes a token for `QUEUE%DEVICE`.
 const MARK: &str = "REPLYTOKEN";
 
-/// Tokens that there may be: each costs about 200 bytes of memory.
+/// The maximum number of tokens. Each uses about 200 bytes of memory.
 const TOKENS_MAX: usize = 100_000;
 
-/// The token of a device's queue: always the same one, so that a repeated put needs no look at the table.
+/// Returns the token for a device's queue. It is deterministic, so that a repeated put needs no table lookup.
 pub(crate) fn reply_token(device: &DeviceName, queue: &QName) -> QName {
-    // FNV-1a, 128 bits; a collision is found where the table is written.
+    // 128-bit FNV-1a. Collisions are detected when the token is added to the table.
     let mut hash: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
     for byte in device.trimmed().iter().chain(b" ").chain(queue.trimmed()) {
         hash = (hash ^ u128::from(*byte)).wrapping_mul(0x0000_0000_0100_0000_0000_0000_0000_013B);
@@ -37,12 +37,12 @@ pub(crate) fn reply_token(device: &DeviceName, queue: &QName) -> QName {
     QName(Chars::cut(&text))
 }
 
-/// What the tokens stand for.
+/// Maps each reply token to its device and queue.
 #[derive(Debug, Default)]
 pub(crate) struct Tokens(HashMap<QName, (DeviceName, QName)>);
 
 impl Tokens {
-    /// Those of the keyed state; one that cannot be read leads nowhere, and is named in the log.
+    /// Loads the tokens from the key-value state. Unreadable ones are logged and skipped.
     pub(crate) fn recover(recovered: &Recovered) -> Self {
         let ours = recovered.keyed.iter().filter_map(|(key, value)| {
             let token = key.strip_prefix(PREFIX)?;
@@ -55,12 +55,13 @@ impl Tokens {
         Self(ours.collect())
     }
 
-    /// Whose queue it stands for.
+    /// Returns the device and queue that a token maps to.
     pub(in crate::core) fn find(&self, token: &QName) -> Option<(DeviceName, QName)> {
         self.0.get(token).copied()
     }
 
-    /// Makes a token mean something in the unit of the put that names it. `forget` takes it back, if that is dropped.
+    /// Adds a token in the unit of the put that uses it, and returns whether it is new. If the unit is
+    /// dropped, undo this with `forget`.
     pub(in crate::core) fn add(
         &mut self,
         token: QName,

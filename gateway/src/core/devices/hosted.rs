@@ -11,7 +11,7 @@ use super::is_temporary;
 use crate::core::command::DevicePut;
 use crate::core::turn::{Core, Turn, reply};
 
-/// A command about a hosted session. Without a session, answers are dropped.
+/// A command for a hosted session. If there is no session, the reply channel is dropped.
 #[derive(Debug)]
 pub(crate) enum HostedCommand {
     /// See [`mqe::area::Area::steps`].
@@ -20,15 +20,15 @@ pub(crate) enum HostedCommand {
     Reserve { conn: ConnId, answer: oneshot::Sender<(Incarnation, Position)> },
     /// See [`mqe::area::Area::number_puts`].
     NumberPuts { conn: ConnId, reserved: Option<Incarnation>, answer: oneshot::Sender<bool> },
-    /// A device was refused something outside the core; `devices show` reports it.
+    /// Records a refusal that happened outside the core, for `devices show`.
     Refused { device: DeviceName, what: &'static str, why: String },
-    /// Asks for wills that are due.
+    /// Requests the wills that are due.
     DueWills { answer: oneshot::Sender<Vec<(WillId, DeviceName, Put)>> },
-    /// Asks for the wills that must end before a device's new connection publishes.
+    /// Requests the wills that must be processed before a device's new connection publishes.
     OwedWills { device: DeviceName, answer: oneshot::Sender<Vec<(WillId, DeviceName, Put)>> },
-    /// A will that has been through the exits. Unless it `can_wait`, a full queue makes it a dead letter.
+    /// A will that has run through the exits. Unless `can_wait` is set, a full queue makes it a dead letter.
     Will { will: WillId, put: Box<DevicePut>, can_wait: bool },
-    /// QoS 0 publications that were answered BUSY, or would be. They are put or dead-lettered now.
+    /// QoS 0 publications that got BUSY, or would get it. They are put or dead-lettered now.
     Diverted { conn: ConnId, puts: Vec<DevicePut> },
     /// QoS 0 publications that were lost with their session.
     Dropped { device: DeviceName, count: u64 },
@@ -36,7 +36,7 @@ pub(crate) enum HostedCommand {
     FailedDelivery { device: DeviceName, uid: Uid },
     /// See [`mqe::area::Area::suspect`].
     Suspect { device: DeviceName, uids: Vec<Uid> },
-    /// Answers once the connection's earlier commands have been applied.
+    /// Responds once the connection's earlier commands have been applied.
     Barrier { answer: oneshot::Sender<()> },
 }
 
@@ -70,7 +70,7 @@ impl Core {
                 for put in puts {
                     match self.area.withdraw_put(conn, put.sequence) {
                         Some(true) => self.put_unacknowledged(put, None, false, turn),
-                        // It is in an outbox already.
+                        // The put is already in an outbox.
                         Some(false) => {}
                         None => self.drop_puts(put.device, 1, None, turn),
                     }
@@ -86,8 +86,9 @@ impl Core {
         }
     }
 
-    /// Puts a will or a QoS 0 publication, outside the put history. It is put, dead-lettered or counted as refused, and a will
-    /// is removed in the same unit. Only one that `can_wait` stays after a temporary refusal.
+    /// Puts a will or a QoS 0 publication, outside the put history. It is put, dead-lettered or counted as
+    /// refused, and a will is removed in the same unit. If `can_wait` is set, a temporary refusal leaves it
+    /// pending instead.
     fn put_unacknowledged(&mut self, put: DevicePut, will: Option<WillId>, can_wait: bool, turn: &mut Turn) {
         let DevicePut { device, mut body, mut terms, .. } = put;
         if self.store.room() == Room::Short {
@@ -112,7 +113,7 @@ impl Core {
         self.drop_puts(device, 1, will, turn);
     }
 
-    /// Counts puts that were neither put nor dead-lettered, and removes the will that one of them was.
+    /// Counts puts that were neither put nor dead-lettered, and removes `will` if there is one.
     fn drop_puts(&mut self, device: DeviceName, count: u64, will: Option<WillId>, turn: &mut Turn) {
         let mut commit = Commit::default();
         self.area.count_puts(&device, Counter::PutRefused, count, &mut commit);

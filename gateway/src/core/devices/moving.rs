@@ -1,4 +1,4 @@
-//! The core's part in moving devices: an operator's orders, and the rounds of the links between gateways.
+//! The core's part in moving devices: operator commands, and the request rounds on links between gateways.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -13,26 +13,26 @@ use tokio::sync::oneshot;
 use crate::core::turn::{Core, Turn, reply};
 use crate::report::ADOPT;
 
-/// Moves that do not go on which status names one by one.
+/// The maximum number of stalled moves that `status` lists.
 const PROBLEMS_MAX: usize = 10;
 
-/// Requests of one round.
+/// The requests of one round.
 type Round<B> = Vec<(DeviceName, Request<B>)>;
-/// Where something goes that may be sent when the position is durable.
+/// A reply channel for a value that may be sent once the accompanying position is durable.
 type WhenDurable<T> = oneshot::Sender<(T, Position)>;
 
-/// Of the tasks of links between gateways.
+/// A command from the task of a link between gateways.
 #[derive(Debug)]
 pub(crate) enum PeerCommand {
-    /// Answered when there is something to say to that gateway.
+    /// Responds when there are requests to send to the peer.
     Wait { peer: QMgrName, answer: oneshot::Sender<()> },
-    /// The next round for it.
+    /// Requests the next round to send to the peer.
     Next { peer: QMgrName, answer: WhenDurable<Round<BodyRef>> },
-    /// What it has answered.
+    /// The peer's responses to a round.
     Answered { peer: QMgrName, answers: Vec<(DeviceName, Answer)> },
-    /// The link to it is gone.
+    /// The link to the peer has closed.
     Ended { peer: QMgrName, trouble: Option<String> },
-    /// A round from it. A link that is fenced gets no answer.
+    /// A round of requests from the peer. A fenced link gets no response.
     Requests {
         peer: QMgrName,
         link: ConnId,
@@ -41,7 +41,7 @@ pub(crate) enum PeerCommand {
     },
 }
 
-/// Links that wait for work, or for the batch to be handed over.
+/// The links that are waiting for work, or for the batch to be submitted.
 #[derive(Debug, Default)]
 pub(in crate::core) struct Links {
     idle: BTreeMap<QMgrName, oneshot::Sender<()>>,
@@ -80,7 +80,8 @@ impl Core {
         }
     }
 
-    /// The batch is with the store, and this is the newest position. That happens at least once a second.
+    /// Wakes links that have work, and sends the pending responses. Called after each submit, so at least
+    /// once a second, with the latest position.
     pub(in crate::core) fn give_to_links(&mut self, now: Instant, newest: Position) {
         let has_work = |peer: &QMgrName, _: &mut _| self.area.peer_due(*peer).is_some_and(|at| at <= now);
         self.links.idle.extract_if(.., has_work).for_each(|(_, answer)| reply(answer, ()));
@@ -139,7 +140,7 @@ impl Core {
         Ok(vec![format!("the move of device {device} is being abandoned")])
     }
 
-    /// For status.
+    /// Returns the stalled moves as problems for `status`.
     pub(in crate::core) fn move_problems(&self) -> impl Iterator<Item = String> {
         self.area.troubled_moves().take(PROBLEMS_MAX).map(|(device, view)| {
             let (state, why) = (view.role.name(), view.trouble.unwrap_or_default());

@@ -1,4 +1,4 @@
-//! The registry of devices: logins and rights, and what an operator does with credentials and states.
+//! The device registry: logins, permissions, and operator changes to credentials and states.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::report::{
     ClassReport, DeviceIdentity, DeviceToken, Intake, Problem, RemoveMode, long_name_warning,
 };
 
-/// A sentence for each thing that was done, or why nothing was.
+/// A sentence for each completed action, or the reason why nothing was done.
 type Done = Result<Vec<String>, String>;
 type Tokens = Vec<(DeviceId, TokenDigest)>;
 
@@ -33,7 +33,8 @@ impl Core {
             let may_put = |(will, _): &(Put, u32)| {
                 self.rules(&device).may_put(&will.queue, self.at(will.queue_manager))
             };
-            // A will for `QUEUE%DEVICE` is checked only when it is due, because the exits resolve its destination.
+            // A will for `QUEUE%DEVICE` is checked only when it is due, because the exits resolve its
+            // destination.
             let will =
                 will.filter(|(will, _)| !will.queue.to_string().contains(self.rules(&device).separator));
             if let Some(Err(why)) = will.map(may_put) {
@@ -60,7 +61,7 @@ impl Core {
         Arc::clone(&self.rules(device).topics)
     }
 
-    /// Returns the device that an operator means by its id or its MQ name.
+    /// Resolves a device id or MQ name that an operator entered.
     pub(in crate::core) fn device_named(&self, text: &str) -> Result<DeviceName, String> {
         let id = parse_id(text)?;
         match self.area.id_of(&id.name()) {
@@ -87,7 +88,7 @@ impl Core {
         })
     }
 
-    /// Where an MQ application puts messages for a device.
+    /// Returns the address to which an MQ application puts messages for a device.
     fn mq_address(&self, device: &DeviceName) -> String {
         let gateway = self.wiring.names.first().copied().unwrap_or(QMgrName::BLANK);
         let separator = self.rules(device).separator;
@@ -98,7 +99,7 @@ impl Core {
         }
     }
 
-    /// Binds a device to an id, and returns remarks on its MQ address.
+    /// Binds a device to an id, and returns notes on its MQ address for the operator.
     fn bind(&mut self, id: DeviceId, turn: &mut Turn) -> Result<String, String> {
         self.area.bind_id(id, &mut turn.batch).map_err(said)?;
         let name = id.name();
@@ -107,7 +108,8 @@ impl Core {
         Ok(address.into_iter().chain(warning).collect())
     }
 
-    /// As whom a device makes this put, if it may. Asked behind the exits, so about where the message really goes.
+    /// Checks that a device may make this put, and returns the user to put as. Called after the exits, so
+    /// that it checks the final destination.
     pub(in crate::core) fn authorise_put(
         &self,
         device: DeviceName,
@@ -129,11 +131,11 @@ impl Core {
         Reason::NOT_AUTHORIZED
     }
 
-    /// Passes on what the area has decided by itself.
+    /// Logs and audits the notices that the device store has generated.
     pub(in crate::core) fn tell_notices(&mut self) {
         for notice in self.area.take_notices() {
             if notice.kind == NoticeKind::LoginRefused {
-                // It says more than the device was told.
+                // The notice has more detail than the response to the device.
                 self.inspector.refusals.note(notice.device, &notice.text);
             }
             self.tell(&notice);
@@ -161,7 +163,7 @@ impl Core {
         Ok(())
     }
 
-    /// Returns the name under which a device could be added.
+    /// Checks that a device can be added, and returns its name.
     pub(in crate::core) fn check_addition(&self, text: &str) -> Result<DeviceName, String> {
         let device = self.device_named(text)?;
         self.may_be_device(&device)?;
@@ -187,7 +189,8 @@ impl Core {
         })
     }
 
-    /// Checks a list of first tokens. Repeating a token is not an error, so that an interrupted list can be sent again.
+    /// Checks a list of initial tokens. Repeating a token is not an error, so that an interrupted list can be
+    /// sent again.
     pub(in crate::core) fn check_enrolment(&self, devices: &[DeviceToken]) -> Result<Tokens, String> {
         let tokens = self.read_tokens(devices)?;
         for (id, token) in &tokens {
@@ -199,7 +202,7 @@ impl Core {
                         "device {device} already has a token; use `devices rotate` to replace it"
                     ));
                 }
-                // Else an old list would bring a stolen token back.
+                // Otherwise an old list could reinstate a stolen token.
                 Ok(Credential::Revoked) => {
                     return Err(format!(
                         "device {device} is revoked; use `devices rotate` to issue a new token"
@@ -223,7 +226,7 @@ impl Core {
         self.set_tokens(&tokens, true, "is enrolled", turn)
     }
 
-    /// All of them or none.
+    /// Rotates the tokens of all of the devices or none.
     pub(in crate::core) fn rotate_tokens(
         &mut self,
         devices: &[DeviceToken],
@@ -251,7 +254,7 @@ impl Core {
         Ok(vec![format!("device {device} is revoked")])
     }
 
-    /// Disables a device, or without `disabled` enables it.
+    /// Disables a device, or enables it if `disabled` is `None`.
     pub(in crate::core) fn switch_device(
         &mut self,
         device: &str,

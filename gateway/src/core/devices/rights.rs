@@ -1,5 +1,6 @@
-//! Where a device may put, and where it may have replies and reports sent. These rules hold for every
-//! destination; the embedded queue manager then also asks its authority records.
+//! The destinations to which a device may put, and may direct replies and reports.
+//!
+//! These rules apply to every destination. The embedded queue manager also checks its authority records.
 
 use std::sync::Arc;
 
@@ -12,15 +13,15 @@ use crate::settings::{Config, Destinations, Devices, Route, TopicStyle};
 /// The rights of all devices.
 #[derive(Debug)]
 pub(crate) struct DeviceRights {
-    /// In the order of the classes.
+    /// The rules of each class, in configuration order.
     classes: Vec<Rules>,
     default: Rules,
 }
 
-/// The rights of the devices of a class.
+/// The rights of the devices in one class.
 #[derive(Debug)]
 pub(crate) struct Rules {
-    /// As whom they act in the embedded queue manager.
+    /// The user that the devices act as in the embedded queue manager.
     pub(crate) user: UserId,
     may_put: Vec<Destinations>,
     may_reply_to: Vec<Destinations>,
@@ -30,7 +31,7 @@ pub(crate) struct Rules {
     pub(crate) topics: Arc<TopicRules>,
 }
 
-/// The MQTT settings of a class. A connection keeps those with which it began.
+/// The MQTT settings of a class. A connection keeps the settings that it started with.
 #[derive(Debug)]
 pub(crate) struct TopicRules {
     pub(crate) style: TopicStyle,
@@ -54,14 +55,14 @@ impl TopicRules {
     }
 }
 
-/// Where a queue is.
+/// The kind of queue manager that a destination names.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum At {
-    /// At the embedded queue manager, or that of a source; the name may be blank.
+    /// The embedded queue manager, or that of a source. The name may be blank.
     Home(QMgrName),
-    /// At the gateway, where the name of a queue can hold that of a device.
+    /// The gateway, where a queue name can include a device name.
     Gateway(QMgrName),
-    /// At a device, or at a queue manager further away.
+    /// A device, or any other queue manager.
     Other(QMgrName),
 }
 
@@ -88,12 +89,12 @@ impl DeviceRights {
 }
 
 impl Rules {
-    /// Whether a device may put there; else why not.
+    /// Checks that a device may put to this queue.
     pub(crate) fn may_put(&self, queue: &QName, at: At) -> Result<(), String> {
         self.allows(&self.may_put, "may_put", &queue.to_string(), at)
     }
 
-    /// Whether it may name that as its reply-to queue. Its own queues it always may.
+    /// Checks that a device may use this reply-to queue. Its own queues are always allowed.
     pub(crate) fn may_reply_to(&self, device: &DeviceName, queue: &QName, at: At) -> Result<(), String> {
         if queue.is_blank() {
             return Ok(());
@@ -124,7 +125,7 @@ impl Rules {
         let why = if queue.starts_with("SYSTEM.") {
             "devices cannot use SYSTEM queues".to_owned()
         } else if is_class(q_mgr) || parts.is_some_and(|(_, device)| is_class(device)) {
-            // At whatever queue manager: an alias or another gateway would make the copies.
+            // Refuse this at any queue manager, because an alias or another gateway would make the copies.
             "a device cannot address a whole class".to_owned()
         } else if patterns.iter().any(fits) {
             return Ok(());

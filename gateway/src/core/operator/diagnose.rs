@@ -1,4 +1,4 @@
-//! Why a device gets nothing, as far as the core knows. What is wrong with a source is added by the service.
+//! Explains why a device receives no messages, from the core's state. The service adds problems with sources.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -10,15 +10,16 @@ use super::status::{device_report, time};
 use crate::core::turn::Core;
 use crate::report::{DeviceDiagnosis, Problem};
 
-/// Names whose last refusal is remembered: anybody can claim any name.
+/// The maximum number of names whose last refusal is kept. It is bounded because a client can claim any name.
 const REFUSALS_MAX: usize = 4_096;
 
-/// What each device was last refused, and why.
+/// The most recent refusal for each device.
 #[derive(Debug, Default)]
 pub(in crate::core) struct Refusals {
     last: BTreeMap<DeviceName, Option<(u64, &'static str, String)>>,
     order: VecDeque<DeviceName>,
-    /// Devices that logged in with a store which the gateway does not accept. Only known devices come so far.
+    /// The devices that logged in with a store that the gateway does not accept. Only known devices reach
+    /// that check.
     need_reset: BTreeSet<DeviceName>,
 }
 
@@ -38,7 +39,7 @@ impl Refusals {
         }
     }
 
-    /// What came of a HELLO on a connection.
+    /// Records the outcome of a HELLO on a connection.
     pub(in crate::core) fn note_answer(
         &mut self,
         device: DeviceName,
@@ -48,7 +49,7 @@ impl Refusals {
         for effect in effects {
             match effect {
                 AreaEffect::Frame { conn, frame: Frame::Redirect { .. }, .. } if *conn == of => {
-                    // The ERROR behind it is no refusal.
+                    // The ERROR frame that follows a redirect is not a refusal.
                     self.last.get_mut(&device).map(Option::take);
                     return;
                 }
@@ -67,12 +68,12 @@ impl Refusals {
         }
     }
 
-    /// Notes that a device needs no reset any more.
+    /// Records that a device does not need a reset.
     pub(in crate::core) fn settled(&mut self, device: &DeviceName) {
         self.need_reset.remove(device);
     }
 
-    /// Returns the line of `status` about devices that stay locked out until an operator acts.
+    /// Returns the `status` line about devices that stay locked out until an operator acts.
     pub(in crate::core) fn problem(&self) -> Option<String> {
         const NAMED_MAX: usize = 20;
         let names: Vec<String> = self.need_reset.iter().take(NAMED_MAX).map(ToString::to_string).collect();
@@ -104,7 +105,7 @@ impl Core {
                 Role::Away => format!("it has moved to gateway {}; query that gateway", moving.peer),
                 _ => format!("delivery resumes when its move to or from gateway {} finishes", moving.peer),
             });
-            // It must log in here to be redirected.
+            // The device must log in here to be redirected, so refusals still matter.
             why.extend(self.inspector.refusals.of(name));
             return Ok(DeviceDiagnosis { device: device_report(view), why });
         }
@@ -122,7 +123,7 @@ impl Core {
             why.push("its token is revoked; run `devices rotate` to issue a new one".to_owned());
         }
         let refused = self.inspector.refusals.of(name);
-        // One that was refused has the right name and address.
+        // A refusal shows that the device has the right name and address.
         let missing_token = self.missing_token(name);
         let is_explained = (refused.is_some() && view.last_seen_ms.is_none()) || missing_token.is_some();
         why.extend(missing_token.into_iter().chain(refused));
@@ -161,7 +162,7 @@ impl Core {
         Ok(DeviceDiagnosis { device: device_report(view), why })
     }
 
-    /// That a name is no device, with all that is known of it.
+    /// Returns the error for an unknown device, with any hints that apply to the name.
     pub(in crate::core) fn no_device(&self, name: &DeviceName) -> Problem {
         if self.is_own_name(name) {
             let parked = self.parked_for_no_device().map_or_else(String::new, |parked| format!("; {parked}"));

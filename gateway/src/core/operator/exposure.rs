@@ -1,4 +1,5 @@
-//! Developer objects on a listener that other machines can reach: one warning for `check`, `status` and the log.
+//! The warning about developer objects on a listener that other hosts can reach. `check`, `status` and the
+//! log all use it.
 
 use mq_wire::{ChannelName, Chars};
 
@@ -20,7 +21,8 @@ pub(crate) fn developer_warning(channels: &[&str]) -> Option<String> {
 }
 
 impl Core {
-    /// Looks at the objects and not at `dev_objects`: they stay when that is turned off.
+    /// Returns the warning if it applies. Checks the objects rather than `dev_objects`, because they remain
+    /// when that is turned off.
     pub(crate) fn developer_warning(&self) -> Option<String> {
         let is_exposed = |name: &&str| {
             self.queue_manager.channel(&ChannelName(Chars::cut(name))).is_some()

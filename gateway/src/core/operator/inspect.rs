@@ -1,4 +1,4 @@
-//! An operator looks at the messages of a device, or ends some. Bodies are read by whoever asks (`service/watch.rs`).
+//! Lets an operator inspect or delete a device's messages. The requesting task reads the bodies.
 
 use std::time::{Duration, Instant};
 
@@ -13,31 +13,32 @@ use super::walk::Walk;
 use crate::core::turn::{Core, Turn, reply};
 use crate::report::Problem;
 
-/// How long entries are waited for that are not in memory.
+/// The maximum time to wait for an offloaded queue to load.
 const LOAD_TIME_MAX: Duration = Duration::from_secs(10);
-/// Devices looked at in one step of a search.
+/// The maximum number of devices checked in one step of a search.
 const STEP_DEVICES_MAX: usize = 4_000;
 
 type Answer<T> = oneshot::Sender<Result<T, Problem>>;
 
-/// What an operator asks about devices.
+/// An operator's query about devices.
 #[derive(Debug)]
 pub(crate) enum Inspection {
-    /// One page of the device list.
+    /// Builds one page of the device list.
     Devices { list: Box<Listing>, answer: oneshot::Sender<Box<Listing>> },
-    /// It waits until the device's entries are in memory.
+    /// Lists or removes a device's messages. Waits until its queue is loaded.
     Entries { device: Holder, work: EntryWork },
-    /// Offers a search the stored history.
+    /// Runs a search over the stored history.
     History { search: HistorySearch, answer: oneshot::Sender<HistorySearch> },
-    /// The events that the search has found, and how far the history reaches.
+    /// Finishes a search, and returns its events and the time range that the history covers.
     Trace { search: HistorySearch, answer: oneshot::Sender<TraceResult> },
     /// Starts a search of the queue index for a message.
     SearchIndex { sought: Sought, answer: oneshot::Sender<Option<Lookup>> },
-    /// The device of the live message among the results of that search.
+    /// Returns the device of the live message among the results of an index search.
     IndexedHolder { candidates: Candidates, answer: oneshot::Sender<Option<DeviceName>> },
-    /// A step of the search for a message: the last name that was looked at, and whether it has it.
+    /// Runs one step of the search for a message. Returns the last device checked, and whether it has the
+    /// message.
     Holder { sought: Sought, after: Option<DeviceName>, answer: oneshot::Sender<Option<(DeviceName, bool)>> },
-    /// The position that the answers so far depend on.
+    /// Requests the position that the responses so far depend on.
     Position { answer: oneshot::Sender<Position> },
 }
 
@@ -46,13 +47,13 @@ pub(crate) enum Inspection {
 pub(crate) struct TraceResult {
     /// The newest events, oldest first.
     pub(crate) events: Vec<Traced>,
-    /// The number of all matching events of each kind.
+    /// The total number of matching events of each kind.
     pub(crate) totals: Vec<(Happened, u64)>,
     pub(crate) since_ms: u64,
     pub(crate) events_max: usize,
 }
 
-/// Whose messages are inspected.
+/// The owner of the inspected messages.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Holder {
     Device(DeviceName),
@@ -60,18 +61,18 @@ pub(crate) enum Holder {
     Parked(DeviceName),
 }
 
-/// What needs all entries of a device.
+/// An operation that needs a device's whole queue in memory.
 #[derive(Debug)]
 pub(crate) enum EntryWork {
-    /// So many messages with the lowest ids from this one on.
+    /// Lists the `count` messages with the lowest ids, starting at `from`.
     List { from: Id, count: usize, answer: Answer<Vec<Found>> },
-    /// One message, by its id or uid.
+    /// Looks up one message by its id or uid.
     One { name: String, answer: Answer<Vec<Found>> },
     /// Removes one message, by its id or uid.
     Remove { name: String, force: bool, dry_run: bool, answer: Answer<String> },
 }
 
-/// A message that can be read.
+/// A message's details, with a reference to its body.
 #[derive(Debug)]
 pub(crate) struct Found {
     pub(crate) view: MessageView,
@@ -79,11 +80,11 @@ pub(crate) struct Found {
     pub(crate) body: BodyRef,
 }
 
-/// What the core keeps for operators.
+/// The core's state for operator queries.
 #[derive(Debug, Default)]
 pub(in crate::core) struct Inspector {
     loading: Vec<(Holder, EntryWork, Instant)>,
-    /// Their bodies can be had when the batch is with the store.
+    /// The results to send after the batch is submitted, when their bodies are readable.
     found: Vec<(Answer<Vec<Found>>, Vec<MessageView>)>,
     pub(in crate::core) refusals: Refusals,
 }
@@ -124,7 +125,7 @@ impl Core {
         }
     }
 
-    /// Starts a search for a message, or else for a device if that exists.
+    /// Starts a history search for a message, or otherwise for a device if that exists.
     pub(crate) fn begin_trace(
         &self,
         message: Option<Sought>,
@@ -133,7 +134,8 @@ impl Core {
         message.map(|sought| self.area.search_message(sought)).or_else(|| self.area.search_device(&device?))
     }
 
-    /// Does what has its entries now: at once, since they may leave memory again.
+    /// Runs the pending operations whose queues are loaded. They must run immediately, because a queue may be
+    /// offloaded again.
     pub(in crate::core) fn inspect_loaded(&mut self, turn: &mut Turn) {
         for (holder, work, until) in std::mem::take(&mut self.inspector.loading) {
             let (Holder::Device(device) | Holder::Parked(device)) = holder;
@@ -182,7 +184,7 @@ impl Core {
         }
     }
 
-    /// The batch is with the store.
+    /// Sends the results of inspections. The batch must have been submitted.
     pub(in crate::core) fn give_inspected(&mut self) {
         for (answer, views) in self.inspector.found.drain(..) {
             let found = |view: MessageView| Found {
@@ -215,7 +217,8 @@ impl Core {
 
     fn lowest(&self, device: &DeviceName, from: Id, count: usize) -> Vec<MessageView> {
         let mut taken = [0; 10];
-        // Those that wait come by priority, and within it by id.
+        // Waiting messages are ordered by priority and then id, so only the first `count` of each priority
+        // can qualify.
         let may_be_among = |view: &MessageView| {
             let waits = matches!(view.state, MessageState::Waiting | MessageState::Deferred);
             let taken = &mut taken[usize::from(view.priority.min(9))];

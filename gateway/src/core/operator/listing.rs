@@ -1,4 +1,5 @@
-//! One page of a list of devices. However many there are, it holds a page: the best so far, behind a cursor.
+//! Builds one page of a device list. Memory use is bounded by the page size, because only the best matches
+//! after the cursor are kept.
 
 use std::collections::BTreeMap;
 
@@ -11,10 +12,10 @@ use crate::report::{DeviceOrder, DeviceQuery, DeviceReport, NEVER_SEEN, Page};
 const PAGE_DEVICES: usize = 1_000;
 const PAGE_DEVICES_MAX: usize = 10_000;
 
-/// A place in the order: a rank, and among equals the name.
+/// The sort key: a rank, with the name as the tie-breaker.
 type Key = (u64, DeviceName);
 
-/// A page in the making.
+/// A page of devices under construction.
 #[derive(Debug, Clone)]
 pub(crate) struct Listing {
     query: DeviceQuery,
@@ -40,17 +41,18 @@ impl Listing {
         Ok(Self { query, now_ms, after, limit, best: BTreeMap::new(), more: false })
     }
 
-    /// No device up to this name is on the page.
+    /// Returns the name after which the scan can start, if the list is sorted by name.
     pub(in crate::core) fn begins_behind(&self) -> Option<DeviceName> {
         self.after.filter(|_| self.query.sort == DeviceOrder::Name).map(|(_, name)| name)
     }
 
-    /// Whether no later name can be on it.
+    /// Returns whether the scan can stop, because no later name can be on the page.
     pub(in crate::core) fn is_complete(&self) -> bool {
         self.more && self.query.sort == DeviceOrder::Name
     }
 
-    /// Returns the time before which a device that has never connected must have been created, if there is such a filter.
+    /// Returns the latest creation time at which a device that has never connected passes the `unseen_for_s`
+    /// filter, if that filter is set.
     pub(in crate::core) fn created_before_ms(&self) -> Option<u64> {
         let least_s = self.query.unseen_for_s.filter(|seconds| ![0, NEVER_SEEN].contains(seconds))?;
         Some(self.now_ms.saturating_sub(least_s.saturating_mul(1_000)))
@@ -62,7 +64,7 @@ impl Listing {
             DeviceOrder::Waiting => u64::MAX - (view.waiting + view.in_doubt) as u64,
             DeviceOrder::Bytes => u64::MAX - view.bytes,
             DeviceOrder::Oldest => view.oldest_ms.unwrap_or(u64::MAX),
-            // Their time goes on from page to page.
+            // Use a fixed rank for connected devices, whose last-seen time changes between pages.
             DeviceOrder::LastSeen if view.session.is_some() => u64::MAX,
             DeviceOrder::LastSeen => view.last_seen_ms.unwrap_or(0),
         };
@@ -78,7 +80,7 @@ impl Listing {
         self.best.insert(key, view);
     }
 
-    /// For whoever asked to call: making the reports is no work for the core.
+    /// Converts the listing to a page. The requesting task calls this, to keep the work out of the core.
     pub(crate) fn page(self) -> Page<DeviceReport> {
         let next =
             self.best.keys().next_back().filter(|_| self.more).map(|(rank, name)| format!("{rank}:{name}"));
@@ -92,7 +94,8 @@ impl Listing {
             && connected.is_none_or(|connected| connected == view.session.is_some())
             && older_than_s.is_none_or(|least| view.oldest_ms.is_some_and(|at_ms| age_s(at_ms) >= least))
             && unseen_for_s.is_none_or(|least| {
-                // Such lists are used to remove devices: not those that another gateway sees, or whose time is not known.
+                // This filter selects devices for removal, so exclude those that move between gateways, or
+                // whose last-seen time is unknown.
                 view.moving.is_none()
                     && view.last_seen_ms.map_or(view.incarnation.0 == 0, |at_ms| age_s(at_ms) >= least)
             })

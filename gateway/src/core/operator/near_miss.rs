@@ -1,4 +1,4 @@
-//! Finds the name that was meant when another differs from it only in letter case.
+//! Suggests an existing object name that differs from the given one only in letter case.
 
 use mqsc::{Kinds, Name};
 

@@ -1,4 +1,4 @@
-//! What an operator does with devices and parked messages, and the core's part of `route`.
+//! Operator operations on devices and parked messages, and the core's part of `route`.
 
 use mq_wire::{QMgrName, QName, Reason};
 use mqe::DeviceName;
@@ -9,7 +9,7 @@ use store::Id;
 use crate::core::turn::{Core, Turn};
 use crate::report::{Operation, OperationReport, ParkAct, ParkedReport};
 
-/// Parked messages that one command ends.
+/// The maximum number of parked messages that one command purges or retries.
 pub(super) const PURGE_MAX: u64 = 10_000;
 
 impl Core {
@@ -23,7 +23,7 @@ impl Core {
         self.area.parked().map(report).collect()
     }
 
-    /// Does something with devices. What is about tasks is done there.
+    /// Applies an operation on devices. Operations that concern other tasks are handled outside the core.
     pub(in crate::core) fn operate(
         &mut self,
         operation: &Operation,
@@ -97,7 +97,7 @@ impl Core {
         self.refuse_entry(source, id, Reason::OBJECT_DAMAGED, turn);
         self.ring([source.to_owned()].into());
         let told = device.map_or_else(String::new, |device| format!("; device {device} will be notified"));
-        // What is lost stays in the log.
+        // Keep a record of the loss in the log.
         tracing::warn!(source, %id, ?device, why, "outbox entry dropped; its message is lost");
         Ok(format!("entry {id} of the outbox for {source} was dropped and its message is lost{told}"))
     }
@@ -133,12 +133,13 @@ impl Core {
         }
     }
 
-    /// Under its first name is parked what is for no device.
+    /// Returns whether this is one of the gateway's names. Messages that match no device are parked under the
+    /// first of them.
     pub(in crate::core) fn is_own_name(&self, device: &DeviceName) -> bool {
         self.wiring.names.contains(&device.queue_manager())
     }
 
-    /// What would become of a message for a device.
+    /// Describes what would happen to a message for a device.
     pub(crate) fn device_route(&self, device: &DeviceName) -> String {
         if device.is_class() {
             return match self.area.classes().addressed(device).and_then(|at| self.area.class_usage().nth(at))
@@ -165,7 +166,7 @@ impl Core {
         }
     }
 
-    /// Where a queue of the gateway itself leads.
+    /// Describes what would happen to a message for one of the gateway's own queues.
     pub(crate) fn own_queue_route(&self, queue: &QName) -> String {
         if let Some((device, queue)) = self.tokens.find(queue) {
             return format!("the address is a reply token for queue {queue} of device {device}");

@@ -1,4 +1,5 @@
-//! Dry runs of operations on devices and messages. They borrow the core immutably, and use the checks of the real operation.
+//! Dry runs of operations on devices and messages. They borrow the core immutably, and use the checks of the
+//! real operation.
 
 use mq_wire::QMgrName;
 use mqe::DeviceName;

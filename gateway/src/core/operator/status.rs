@@ -1,4 +1,4 @@
-//! The core's part of the reports.
+//! The core's part of the status and health reports.
 
 use jiff::Timestamp;
 use mqe::area::{Counter, Credential, DeviceView};
@@ -11,7 +11,7 @@ use crate::report::{
     AreaReport, ChannelHealth, DeviceReport, MoveReport, QueueReport, StatusReport, StoreReport,
 };
 
-/// A source, outbox or channel that completes no step for this long is reported as stalled.
+/// The time without progress after which a source, outbox or channel is reported as stalled.
 pub(crate) const STALLED_AFTER: std::time::Duration = std::time::Duration::from_secs(30);
 
 /// The core's part of the health report.
@@ -19,7 +19,8 @@ pub(crate) const STALLED_AFTER: std::time::Duration = std::time::Duration::from_
 pub(crate) struct CoreHealth {
     pub(crate) channels: Vec<ChannelHealth>,
     pub(crate) dead_letter_queue: Option<String>,
-    /// The entries in each outbox, including those of sources that are no longer configured.
+    /// The number of entries in each outbox, including the outboxes of sources that were removed from the
+    /// configuration.
     pub(crate) outboxes: Vec<(String, u64)>,
     pub(crate) index: crate::report::IndexReport,
     pub(crate) dropped_reports: DroppedReports,
@@ -68,7 +69,7 @@ impl Core {
         ))
     }
 
-    /// With what was found at the devices.
+    /// Builds the status report, given the totals over all devices.
     pub(in crate::core) fn status(&self, area: AreaReport) -> StatusReport {
         let shown = |view: &qmgr::QueueView| view.depth > 0 || view.open_input > 0 || view.open_output > 0;
         let queues = self.queue_manager.queues().filter(shown).map(|view| QueueReport {
@@ -150,7 +151,7 @@ impl Core {
         report
     }
 
-    /// The report with what memory has of the devices' messages.
+    /// Adds the device store's memory, offloading and park statistics to a report.
     pub(in crate::core) fn with_memory(&self, area: AreaReport) -> AreaReport {
         let ColdCounts { evictions, loads, rebuilds } = self.lasting.cold;
         AreaReport {
@@ -179,13 +180,13 @@ impl Core {
     }
 }
 
-/// What to do without room.
+/// The problem that `status` reports when the disk is full.
 const NO_ROOM: &str =
     "the disk is full and new messages are refused; free disk space, or drain queues and devices";
 const AT_LIMIT: &str = "the store has reached [ha] bytes_max, so new messages are refused while delivery continues: drain or \
      purge messages, or raise the limit";
 
-/// A wall clock time for people.
+/// Formats a wall-clock time for display.
 pub(in crate::core) fn time(wall_ms: u64) -> String {
     let time = i64::try_from(wall_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
     time.map_or_else(|| "at an unknown time".to_owned(), |time| format!("{time:.0}"))

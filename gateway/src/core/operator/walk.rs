@@ -1,4 +1,5 @@
-//! Reports that look at all devices: in steps, so that a hundred thousand of them do not hold up what else waits.
+//! Reports that scan all devices. They run in steps, so that a hundred thousand devices do not delay other
+//! commands.
 
 use std::collections::VecDeque;
 
@@ -10,15 +11,16 @@ use super::listing::Listing;
 use crate::core::turn::{Core, reply};
 use crate::report::{AreaReport, StatusReport};
 
-/// Devices looked at in one step.
+/// The maximum number of devices visited in one step.
 const STEP_DEVICES_MAX: usize = 1_000;
-/// Sums over all devices are made again so often, if counts have moved meanwhile.
+/// The maximum number of attempts to sum over all devices. A scan restarts if counters are transferred while
+/// it runs.
 const AGAIN_MAX: u32 = 10;
 
-/// A report in the making.
+/// A scan in progress.
 #[derive(Debug)]
 pub(in crate::core) struct Walk {
-    /// The last device that was looked at.
+    /// The last device visited.
     after: Option<DeviceName>,
     what: What,
 }
@@ -31,14 +33,14 @@ enum What {
 
 #[derive(Debug, Default)]
 struct Totals {
-    /// The figures that are plain sums or maximums.
+    /// The statistics that are plain sums or maximums.
     area: AreaReport,
     backlog: store::Histogram,
-    /// In the order of [`Counter::ALL`].
+    /// The sum of each counter, in the order of [`Counter::ALL`].
     ends: Vec<u64>,
-    /// [`mqe::area::Area::counter_moves`] at the beginning.
+    /// The value of [`mqe::area::Area::counter_moves`] when the scan began.
     moves: u64,
-    /// How often it has begun.
+    /// The number of this attempt, starting at 1.
     begun: u32,
 }
 
@@ -65,11 +67,11 @@ impl Walk {
     }
 }
 
-/// The reports in the making, in the order in which they were asked for.
+/// The scans in progress, in request order.
 pub(in crate::core) type Walks = VecDeque<Walk>;
 
 impl Core {
-    /// Begins a report; it is answered at once where there is little to look at.
+    /// Queues a scan. If no other is in progress, runs its first step, which completes a small scan.
     pub(in crate::core) fn begin_walk(&mut self, walk: Walk) {
         self.walks.push_back(walk);
         if self.walks.len() == 1 {
@@ -77,9 +79,9 @@ impl Core {
         }
     }
 
-    /// One step of the oldest report.
+    /// Runs one step of the oldest scan.
     pub(in crate::core) fn walk(&mut self) {
-        // Anybody may ask for metrics and hang up.
+        // Drop abandoned scans, because any client can request metrics and disconnect.
         self.walks.retain(Walk::is_awaited);
         let Some(walk) = self.walks.pop_front() else { return };
         if let Some(rest) = self.walk_devices(walk) {
@@ -87,7 +89,7 @@ impl Core {
         }
     }
 
-    /// Gives back what has not come to its end.
+    /// Visits the next devices. Returns the scan if it is not finished.
     fn walk_devices(&self, mut walk: Walk) -> Option<Walk> {
         if let (None, What::Status { totals, .. }) = (walk.after, &mut walk.what) {
             totals.moves = self.area.counter_moves();
@@ -127,7 +129,8 @@ impl Core {
             return Some(walk);
         }
         match walk.what {
-            // A counter that goes back, or counts something twice for a moment, is wrong for ever where rates are made of it.
+            // Restart, because a counter that drops or briefly counts twice permanently distorts the rates
+            // derived from it.
             What::Status { totals, answer }
                 if totals.moves != self.area.counter_moves() && totals.begun < AGAIN_MAX =>
             {
@@ -135,7 +138,7 @@ impl Core {
                 return Some(Walk { after: None, what });
             }
             What::Status { mut totals, answer } => {
-                // Ends of messages for devices that are not known are ends too.
+                // Include the outcomes of messages for unknown devices.
                 let unknown = self.area.unknown_counters();
                 for (sum, counter) in totals.ends.iter_mut().zip(Counter::ALL) {
                     *sum += unknown.get(*counter);
@@ -151,7 +154,7 @@ impl Core {
 impl From<Totals> for AreaReport {
     fn from(totals: Totals) -> Self {
         let Totals { area, ends, backlog, .. } = totals;
-        // Without devices nothing can have ended, but in the park area.
+        // Without devices, only parked messages can have been counted.
         let none = area.devices == 0 && ends.iter().all(|sum| *sum == 0);
         let ends = Counter::ALL.iter().map(|counter| counter.name().to_owned()).zip(ends);
         let ends = if none { Default::default() } else { ends.collect() };

@@ -1,4 +1,5 @@
-//! Bodies outside of the core: reading of stored ones under a global budget of bytes in flight, and files of long ones.
+//! Body I/O outside the core: reads stored bodies under a global memory budget, and writes large bodies to
+//! files.
 
 use std::sync::Arc;
 
@@ -10,21 +11,21 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::core::handle::CoreHandle;
 use crate::system;
 
-/// The budget counts in units of this many bytes.
+/// The number of bytes that one semaphore permit represents.
 const UNIT_BYTES: usize = 1024;
 
-/// The longest body that is a short one; less where the budget is small.
+/// The maximum size of a short body. The limit is lower if the budget is small.
 const SHORT_BYTES_MAX: usize = 64 * 1024;
-/// The part of the budget that short bodies have for themselves, and the part of that which one of them has at most.
+/// Short bodies get `1 / SHORT_PART` of the budget, and each of them at most `1 / SHORT_PART` of that.
 const SHORT_PART: u32 = 8;
 
-/// The budget; clones share one.
+/// The memory budget for bodies in flight. Clones share one budget.
 ///
-/// Short bodies have an eighth of it for themselves: peers that ask for long messages and take them slowly, or not at all,
-/// hold up each other until they are cut, and nobody else.
+/// An eighth is reserved for short bodies. Peers that request long messages and read them slowly, or not at
+/// all, therefore delay only each other until they are disconnected.
 ///
-/// Who waits for a share holds none: two that each hold one and wait for more would wait for ever. What needs several
-/// bodies at once asks for their sum, or takes further shares with [`Bodies::try_share`] only.
+/// A task must not wait for a permit while it holds one, because two such tasks could deadlock. To hold
+/// several bodies, request their total size, or take further permits only with [`Bodies::try_share`].
 #[derive(Debug, Clone)]
 pub(crate) struct Bodies {
     long: Pot,
@@ -38,14 +39,14 @@ struct Pot {
     units: u32,
 }
 
-/// A share of the budget, given back when it is dropped: after the bytes went to their peer.
+/// A reservation from the budget, released on drop. Hold it until the bytes have been sent to the peer.
 #[derive(Debug)]
 pub(crate) struct Share {
     _units: OwnedSemaphorePermit,
 }
 
 impl Bodies {
-    /// A budget for all readers together.
+    /// Creates the budget that all readers share.
     pub(crate) fn new(in_flight_bytes_max: u64) -> Self {
         let most = (Semaphore::MAX_PERMITS as u64).min(u64::from(u32::MAX));
         let units = (in_flight_bytes_max / UNIT_BYTES as u64).clamp(1, most) as u32;
@@ -59,15 +60,15 @@ impl Bodies {
         if bytes <= self.short_bytes { &self.short } else { &self.long }
     }
 
-    /// Waits until so many bytes have room. More than there ever is takes all of it.
+    /// Waits until `bytes` can be reserved. A request that exceeds the budget reserves all of it.
     pub(crate) async fn share(&self, bytes: usize) -> Option<Share> {
-        // The semaphore is never closed: there always is one in the end.
+        // The semaphore is never closed, so this always succeeds eventually.
         let pot = self.pot(bytes);
         let units = Arc::clone(&pot.budget).acquire_many_owned(pot.units_of(bytes)).await.ok()?;
         Some(Share { _units: units })
     }
 
-    /// A further share, if there is room now.
+    /// Reserves `bytes` if they are available now.
     pub(crate) fn try_share(&self, bytes: usize) -> Option<Share> {
         let pot = self.pot(bytes);
         let units = Arc::clone(&pot.budget).try_acquire_many_owned(pot.units_of(bytes)).ok()?;
@@ -81,9 +82,9 @@ impl Pot {
     }
 }
 
-/// Reads a record, on the blocking pool where it is not in memory. The caller holds a share for it.
+/// Reads a record, on the blocking pool if it is not in memory. The caller must hold a permit for it.
 pub(crate) async fn read(body: BodyRef) -> Result<Record, StoreError> {
-    // The way to another thread and back costs many times the read.
+    // Try inline first, because a thread switch costs many times more than the read.
     if let Some(record) = body.try_read() {
         return Ok(record);
     }
@@ -92,34 +93,35 @@ pub(crate) async fn read(body: BodyRef) -> Result<Record, StoreError> {
     })
 }
 
-/// The records of one message: descriptor and data are in the first, more data in the others.
+/// The records of one message. The first holds the descriptor and data, and the others hold further data.
 #[derive(Debug)]
 pub(crate) struct Records {
     pub(crate) first: BodyRef,
-    /// Each with the bytes of its data.
+    /// The further records, each with its data length in bytes.
     pub(crate) rest: Vec<(BodyRef, u32)>,
 }
 
 impl Records {
-    /// Those of a message, each as it is found.
+    /// Looks up the records of a message with `find`.
     pub(crate) fn of(first: (Id, Place), parts: &[Part], find: impl Fn(Id, Place) -> BodyRef) -> Self {
         let rest = parts.iter().map(|part| (find(part.id, part.place), part.body_length)).collect();
         Self { first: find(first.0, first.1), rest }
     }
 
-    /// Bytes of data that [`Records::read_up_to`] reads, of so many in all.
+    /// Returns the number of data bytes that [`Records::read_up_to`] reads from a message of `all` bytes.
     pub(crate) fn bytes_up_to(&self, needed: usize, all: usize) -> usize {
         let rest: usize = self.rest.iter().map(|(_, bytes)| *bytes as usize).sum();
         let first = all.saturating_sub(rest);
         first + self.lengths_up_to(needed, first).sum::<usize>()
     }
 
-    /// Reads all of them, the data one behind the other.
+    /// Reads all records and concatenates their data.
     pub(crate) async fn read(self) -> Result<Record, StoreError> {
         self.read_up_to(usize::MAX).await
     }
 
-    /// Reads as many of them as hold so many bytes of data, or all if they hold less.
+    /// Reads as many records as it takes to get `needed` bytes of data, or all of them if the message is
+    /// shorter.
     pub(crate) async fn read_up_to(self, needed: usize) -> Result<Record, StoreError> {
         let record = read(self.first.clone()).await?;
         let first = record.body.len();
@@ -136,7 +138,7 @@ impl Records {
         Ok(Record { body: body.freeze(), file: None, ..record })
     }
 
-    /// The lengths of those behind the first that are needed.
+    /// Returns the lengths of the records after the first that it takes to reach `needed` bytes.
     fn lengths_up_to(&self, needed: usize, first: usize) -> impl Iterator<Item = usize> + use<'_> {
         let mut before = first;
         self.rest.iter().map(|(_, bytes)| *bytes as usize).take_while(move |bytes| {
@@ -147,8 +149,8 @@ impl Records {
     }
 }
 
-/// Writes a long body into a file, before the command that puts it (store.md#bodies). None where it is short; or where
-/// there is no room, since the core refuses it then.
+/// Writes a large body to a file, before the command that puts it (store.md#bodies). Returns `None` if the
+/// body is small, or if the disk is full, because the core then refuses the put.
 pub(crate) async fn write_long(core: &CoreHandle, body: &Bytes) -> Result<Option<BodyFile>, StoreError> {
     if body.len() <= BODY_FILE_BYTES || core.room() == Room::Short {
         return Ok(None);
@@ -162,8 +164,8 @@ pub(crate) async fn write_long(core: &CoreHandle, body: &Bytes) -> Result<Option
         .map(Some)
 }
 
-/// Whether `body` ends with what the file holds, which is the end of `original`: then a record of it can name the file
-/// again.
+/// Returns whether `body` ends with the file's content, which is the tail of `original`. If so, a record for
+/// `body` can reuse the file.
 pub(crate) fn has_same_end(body: &[u8], original: &[u8], file: &BodyFile) -> bool {
     let Ok(length) = usize::try_from(file.length()) else { return false };
     let (Some(at), Some(original_at)) = (body.len().checked_sub(length), original.len().checked_sub(length))
@@ -171,7 +173,7 @@ pub(crate) fn has_same_end(body: &[u8], original: &[u8], file: &BodyFile) -> boo
         return false;
     };
     let (body, original) = (&body[at..], &original[original_at..]);
-    // Where no exit has changed anything it is the same memory: then there is nothing to compare.
+    // If no exit changed the data, both slices are the same memory and need no comparison.
     std::ptr::eq(body, original) || body == original
 }
 

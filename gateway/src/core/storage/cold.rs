@@ -1,7 +1,9 @@
-//! Offloads the queues of offline devices to the store's index, and loads them again (store.md#the-queue-index).
+//! Offloads the queues of offline devices to the store's index, and loads them again
+//! (store.md#the-queue-index).
 //!
-//! Both start right after a batch is submitted, when the store and the area agree on every message. Reads run on the
-//! blocking pool and return as a command. One job reads sled and another the journal, so that nobody waits behind a long scan.
+//! Both start right after a batch is submitted, when the store and the device store agree on every message.
+//! Reads run on the blocking pool and return as a command. One job reads sled and another the journal, so
+//! that a long scan does not delay index lookups.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
@@ -16,30 +18,30 @@ use crate::core::lanes::Lane;
 use crate::core::turn::{Core, Turn};
 use crate::system;
 
-/// Devices in one job.
+/// The maximum number of devices in one job.
 const JOB_DEVICES_MAX: usize = 64;
-/// Devices whose entries cannot be loaded, as status remembers them.
+/// The maximum number of load failures kept for `status`.
 const LOST_MAX: usize = 100;
 
-/// Entries to load.
+/// A request to load a device's queue.
 #[derive(Debug, Clone)]
 pub(crate) struct Load {
     number: u32,
     last: store::Id,
-    /// Messages that have ended and are still in the store.
+    /// The messages that are complete, but are still in the store.
     ended: Vec<store::Id>,
 }
 
 /// The result of a job.
 #[derive(Debug)]
 pub(crate) enum ColdDone {
-    /// What the index has for each device; none if it is missing or damaged.
+    /// The index entries for each device, or `None` if they are missing or damaged.
     LookedUp(Vec<(Load, Option<Candidates>)>),
-    /// What a scan of the journal found.
+    /// The messages that a journal scan found.
     Scanned(Load, Result<Vec<RecoveredMessage>, StoreError>),
 }
 
-/// The loads of one generation.
+/// The pending and running loads of one generation.
 #[derive(Debug, Default)]
 pub(in crate::core) struct Cold {
     to_look_up: VecDeque<Load>,
@@ -47,29 +49,29 @@ pub(in crate::core) struct Cold {
     is_looking_up: bool,
     is_scanning: bool,
     jobs: TaskTracker,
-    /// Devices whose entries cannot be loaded, and why.
+    /// The devices whose queues cannot be loaded, with the reason.
     lost: BTreeMap<u32, String>,
 }
 
-/// Counts since the start of the process.
+/// Offloading statistics since the process started.
 #[derive(Debug, Default, Clone, Copy)]
 pub(in crate::core) struct ColdCounts {
-    /// Times that a device's entries left memory.
+    /// The number of times that a device's queue was offloaded.
     pub(in crate::core) evictions: u64,
-    /// Times that they were loaded.
+    /// The number of times that a queue was loaded.
     pub(in crate::core) loads: u64,
-    /// Loads that had to scan the journal.
+    /// The number of loads that had to scan the journal.
     pub(in crate::core) rebuilds: u64,
 }
 
 impl Cold {
-    /// Returns when no job uses the index any more. Only after the lanes have ended.
+    /// Waits until no job is using the index. Call this only after the lanes have closed.
     pub(in crate::core) async fn end(&self) {
         self.jobs.close();
         self.jobs.wait().await;
     }
 
-    /// Problems for status.
+    /// Returns the load failures as problems for `status`.
     pub(in crate::core) fn problems(&self) -> impl Iterator<Item = String> {
         self.lost.values().map(|what| {
             format!(
@@ -80,8 +82,8 @@ impl Cold {
     }
 }
 
-/// Takes the summaries that a start has found. The messages of devices that the area must examine are added to `recovered`
-/// instead. Blocks.
+/// Takes the queue summaries found at startup. For devices that the device store must examine, adds the
+/// messages to `recovered` instead. Blocks.
 pub(super) fn take_summaries(
     store: &mut dyn Store,
     recovered: &mut Recovered,
@@ -104,12 +106,14 @@ pub(super) fn take_summaries(
 }
 
 impl Core {
-    /// When the core must take a turn to offload. While the index is not ready, the turn for maintenance is enough.
+    /// Returns the time at which the core must wake to offload. While the index is not ready, the periodic
+    /// maintenance turn is enough.
     pub(in crate::core) fn next_offload(&self) -> Option<Instant> {
         self.area.next_offload().filter(|_| self.index_is_ready)
     }
 
-    /// Starts the loads that the area has asked for, and offloads what is due. All changes must have been submitted.
+    /// Starts the loads that the device store has requested, and offloads the queues that are due. All
+    /// changes must have been submitted.
     pub(in crate::core) fn tend_queues(&mut self, now: Moment) {
         while let Some(work) = self.area.poll_cold() {
             if let ColdWork::Load { number, last, ended, .. } = work {
@@ -147,7 +151,7 @@ impl Core {
         }
     }
 
-    /// Takes up the result of a job.
+    /// Applies the result of a job.
     pub(in crate::core) fn cold_done(&mut self, done: ColdDone, turn: &mut Turn) {
         // The next job starts when this turn is submitted.
         turn.hurry = true;
@@ -210,7 +214,8 @@ impl Core {
         });
     }
 
-    /// Runs `work` on the blocking pool and turns its result into a command. The result is none if it panicked.
+    /// Runs `work` on the blocking pool and turns its result into a command. The result is `None` if it
+    /// panicked.
     fn job<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -219,7 +224,7 @@ impl Core {
         let sender = self.sender();
         self.cold.jobs.spawn(async move {
             let worked = system::blocking(work).await.ok();
-            // If the generation has ended, so has the area that asked.
+            // If the generation has ended, the result is not needed.
             let _ = sender.send(Lane::Control, Command::Cold(done(worked))).await;
         });
     }

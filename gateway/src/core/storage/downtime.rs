@@ -1,7 +1,7 @@
-//! Logs how long the store was not written, and what expires because of it.
+//! Logs how long the store was not written, and how many messages expire as a result.
 //!
-//! A start under a wrong clock cannot be told from a start after a long outage, so nothing is held back; the log line is what
-//! lets an operator explain missing messages.
+//! A start with an incorrect clock is indistinguishable from a start after a long outage, so expiry is not
+//! delayed. The log line lets an operator explain the missing messages.
 //!
 //! | key | value |
 //! |---|---|
@@ -12,12 +12,12 @@ use store::{Batch, Commit, OwnerId, Recovered, Summary};
 use crate::core::operator::status::time;
 
 const KEY: &[u8] = b"gW";
-/// The time is stored at most this often, and only with other changes.
+/// The minimum interval between stored times. The time is written only together with other changes.
 const SAVE_EVERY_MS: u64 = 60_000;
-/// Shorter gaps are not logged.
+/// The minimum gap that is logged.
 const GAP_MS_MIN: u64 = 3_600_000;
 
-/// When the time was last stored.
+/// The most recently stored write time, in wall-clock milliseconds.
 #[derive(Debug)]
 pub(in crate::core) struct LastWrite(u64);
 

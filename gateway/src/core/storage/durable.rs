@@ -12,10 +12,10 @@ use tokio::sync::Notify;
 
 use crate::core::newest;
 
-/// What the committer has said last.
+/// The latest state that the committer reported.
 #[derive(Debug, Clone, Default)]
 struct State {
-    /// How far the start before this one was on disk when it ended.
+    /// The final durable position of the previous run.
     before: Position,
     durable: Position,
     failed: Option<Arc<StoreError>>,
@@ -27,18 +27,19 @@ impl State {
     }
 }
 
-/// The store's end; see [`Durable`]. It lives as long as the store, over recoveries.
+/// Receives the store's notifications and publishes them to each [`Durable`]. It lives as long as the store,
+/// across recoveries.
 #[derive(Debug)]
 pub(crate) struct Announcer {
-    /// The channel of the start in force.
+    /// The channel of the current run.
     state: Mutex<newest::Sender<State>>,
-    /// Wakes the core: what it has gathered meanwhile can go.
+    /// Wakes the core, so that it can submit the batch that it has collected in the meantime.
     core: Notify,
     turn_wanted: AtomicBool,
 }
 
 impl Announcer {
-    /// With the positions of the first start.
+    /// Creates a notifier, and the receiver for the store's first run.
     pub(crate) fn new() -> (Arc<Self>, Durable) {
         let (sender, receiver) = newest::channel(State::default());
         let announcer =
@@ -46,8 +47,8 @@ impl Announcer {
         (Arc::new(announcer), Durable { state: receiver })
     }
 
-    /// The start in force is over, and another one begins: its positions. Whoever still waits for one of before is
-    /// told that it will not come.
+    /// Ends the current run, and returns the receiver for the next. Tasks that are still waiting for a
+    /// position of the old run get an error.
     pub(crate) fn next_start(&self) -> Durable {
         let mut current = self.lock();
         let before = current.look().durable;
@@ -59,12 +60,12 @@ impl Announcer {
         Durable { state: receiver }
     }
 
-    /// Returns when the store has said something since the last time.
+    /// Waits until the store has sent a notification since the last call.
     pub(crate) async fn said(&self) {
         self.core.notified().await;
     }
 
-    /// Whether the store has asked for a turn since the last time.
+    /// Returns whether the store has requested a turn since the last call.
     pub(crate) fn take_turn_wanted(&self) -> bool {
         self.turn_wanted.swap(false, Ordering::AcqRel)
     }
@@ -93,18 +94,18 @@ impl Watch for Announcer {
     }
 }
 
-/// Awaits positions of one start.
+/// Waits for positions of one run of the store to become durable.
 #[derive(Debug, Clone)]
 pub(crate) struct Durable {
     state: newest::Receiver<State>,
 }
 
-/// The journal has failed, or is gone: what was waited for must not be answered.
+/// The journal failed or closed before the position was durable, so the response must not be sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct NotDurable;
 
 impl Durable {
-    /// Returns when the position is on disk. An answer that cannot be given because the disk failed is never given.
+    /// Waits until the position is durable. Returns an error if the journal fails first.
     pub(crate) async fn wait(&self, position: Option<Position>) -> Result<(), NotDurable> {
         let Some(position) = position else { return Ok(()) };
         let look = |state: &State| match state.is_durable(position) {
@@ -114,12 +115,11 @@ impl Durable {
         self.state.wait(look).await.unwrap_or(Err(NotDurable))
     }
 
-    /// Whether the position is on disk already.
     pub(crate) fn is_durable(&self, position: Position) -> bool {
         self.state.look().is_durable(position)
     }
 
-    /// Why the journal failed, if it did.
+    /// Returns the error that stopped the journal, if any.
     pub(crate) fn failure(&self) -> Option<Arc<StoreError>> {
         self.state.look().failed.clone()
     }

@@ -1,4 +1,5 @@
-//! When devices were created. Their numbers ascend, so a few marks date all of them, and a device is never dated too early.
+//! Tracks approximately when devices were created. Device numbers ascend, so a few marks date all of them. An
+//! estimate is never earlier than the actual time.
 //!
 //! | key | value |
 //! |---|---|
@@ -9,7 +10,7 @@ use store::{Batch, Recovered};
 use super::pairs;
 
 const KEY: &[u8] = b"gE";
-/// An age is too low by at most this fraction of it.
+/// An age is underestimated by at most `1 / AGE_PARTS` of its value.
 const AGE_PARTS: u64 = 32;
 
 #[derive(Debug, Default)]
@@ -20,7 +21,7 @@ impl EnrolmentTimes {
         Self(pairs::recover(recovered, KEY))
     }
 
-    /// Dates the devices that were created since the last call, in the batch that creates them.
+    /// Records the creation time of the devices added since the last call, in the batch that creates them.
     pub(in crate::core) fn record(&mut self, next_number: u32, now_ms: u64, batch: &mut Batch) {
         if self.0.last().map_or(1, |[below, _]| *below) < next_number.into() {
             self.add(next_number, now_ms);
@@ -28,7 +29,7 @@ impl EnrolmentTimes {
         }
     }
 
-    /// Returns the number below which all devices existed at this time.
+    /// Returns a device number such that all lower-numbered devices existed at this time.
     pub(in crate::core) fn existed_below(&self, at_ms: u64) -> u64 {
         self.0.iter().take_while(|[_, marked_ms]| *marked_ms <= at_ms).last().map_or(0, |[below, _]| *below)
     }
@@ -38,7 +39,7 @@ impl EnrolmentTimes {
         let marked_ms = now_ms.next_multiple_of(1_000);
         self.0.pop_if(|[_, last_ms]| *last_ms == marked_ms);
         self.0.push([next_number.into(), marked_ms]);
-        // Without a mark, the devices since the mark before it get the time of the mark after it.
+        // Thin out the marks. When one is removed, its devices get the time of the next mark.
         let mut at = 1;
         while let Some([[_, before_ms], _, [_, after_ms]]) = self.0.get(at - 1..).and_then(<[_]>::first_chunk)
         {

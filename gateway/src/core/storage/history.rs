@@ -1,6 +1,7 @@
-//! Writes the area's events to the message history, and searches it, on a thread of its own (store.md#message-history).
+//! Writes the device store's events to the message history, and searches it, on a dedicated thread
+//! (store.md#message-history).
 //!
-//! The core never waits for that thread. If it falls behind, events are dropped and counted.
+//! The core never waits for that thread. If the thread cannot keep up, events are dropped and counted.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
@@ -17,9 +18,9 @@ use crate::clock;
 use crate::core::turn::{Core, reply};
 use crate::settings::Config;
 
-/// Events are handed over in parts of this size, or else once a second.
+/// Events are sent to the thread in chunks of this size, or at least once a second.
 pub(in crate::core) const PART_EVENTS: usize = 32_768;
-/// Parts that may wait for the thread.
+/// The maximum number of chunks queued for the thread.
 const PARTS_MAX: usize = 16;
 const PRUNE_EVERY: Duration = Duration::from_secs(60);
 
@@ -35,7 +36,7 @@ struct Figures {
     dropped: AtomicU64,
 }
 
-/// The core's end of the thread.
+/// The core's handle to the history thread.
 #[derive(Debug)]
 pub(crate) struct Recorder {
     work: SyncSender<Work>,
@@ -55,7 +56,7 @@ impl Recorder {
         Ok(Self { work, thread, figures })
     }
 
-    /// Returns what the history holds, and how many events were dropped.
+    /// Returns the history's statistics, and the number of dropped events.
     pub(in crate::core) fn figures(&self) -> (HistoryStat, u64) {
         let stat = *self.figures.stat.lock().unwrap_or_else(PoisonError::into_inner);
         (stat, self.figures.dropped.load(Ordering::Relaxed))
@@ -100,14 +101,15 @@ fn serve(mut history: History, queue: &Receiver<Work>, figures: &Figures) {
 }
 
 impl Core {
-    /// Keeps the history on disk from now on, unless the configuration turns that off.
+    /// Starts recording the history on disk, unless the configuration disables that.
     pub(crate) fn keep_history(&mut self, config: &Config) -> std::io::Result<()> {
         let is_wanted = config.store.history_bytes_max > 0 && config.admin.trace_events_max > 0;
         self.lasting.history = is_wanted.then(|| Recorder::start(config)).transpose()?;
         Ok(())
     }
 
-    /// Hands the buffered events to the thread if there are at least `count`. On a full disk they stay in memory.
+    /// Sends the buffered events to the thread if there are at least `count`. On a full disk they stay in
+    /// memory.
     pub(in crate::core) fn record_history(&mut self, count: usize) {
         let Some(recorder) = self.lasting.history.as_ref().filter(|_| self.store.room() == Room::Enough)
         else {
@@ -120,7 +122,7 @@ impl Core {
         }
     }
 
-    /// Offers a search all events so far. The answer is dropped if the thread is too far behind.
+    /// Runs a search over all events so far. The reply channel is dropped if the thread's queue is full.
     pub(in crate::core) fn search_history(
         &mut self,
         search: HistorySearch,

@@ -1,4 +1,5 @@
-//! What a store is given once, at its first start, and keeps: its identity, the queue manager's id, the key of hashes.
+//! The values that a store generates at its first start: its identity, the queue manager's id and the hash
+//! key.
 
 use std::path::Path;
 
@@ -8,26 +9,26 @@ use store::{Batch, Commit, Recovered};
 
 use crate::clock::Moment;
 
-/// Keyed state of the gateway itself begins with `g`.
+/// The gateway's own keys in the key-value state begin with `g`.
 const IDENTITY: &[u8] = b"gidentity";
 const QMGR_ID: &[u8] = b"gqmid";
 const HASH_KEY: &[u8] = b"ghash";
-/// How the id of a queue manager says when it was made, behind the name.
+/// The format of the creation time that follows the name in a queue manager's id.
 const MADE: &str = "_YYYY-MM-DD_hh.mm.ss";
 
-/// What a store is given once.
+/// The identifiers that a store generates at its first start.
 #[derive(Debug, Clone)]
 pub(crate) struct Identity {
-    /// Names the store in uids (exactly-once.md#general-rules).
+    /// Identifies the store in uids (exactly-once.md#general-rules).
     pub(crate) store: [u8; 16],
-    /// QMID of the queue manager: its name and when it was made.
+    /// The queue manager's QMID: its name and creation time.
     pub(crate) qmgr_id: Chars<48>,
-    /// Key of the hashes of MsgId and CorrelId.
+    /// The key for hashing MsgId and CorrelId.
     pub(crate) hash_key: [u64; 2],
 }
 
 impl Identity {
-    /// The identity that was recovered, or a new one that is written into the batch.
+    /// Returns the recovered identity, or generates a new one and adds it to the batch.
     pub(crate) fn recover(
         recovered: &Recovered,
         name: QMgrName,
@@ -56,9 +57,9 @@ impl Identity {
                 hash_key: [word(0..8)?, word(8..16)?],
             };
             if recovered.restored {
-                // What was handed out after the backup was made is not known here, and its numbers come again: uids
-                // of the new store must not be taken for those (exactly-once.md#general-rules). The area keeps the old identity for the
-                // messages of older starts; the queue manager stays the same one.
+                // Ids issued after the backup are unknown here and will be reused, so a new identity keeps
+                // the new uids distinct (exactly-once.md#general-rules). The device store keeps the old
+                // identity for older messages, and the queue manager's id does not change.
                 identity.store = random()?;
                 tracing::warn!("starting from a restored backup; the store has a new identity");
                 let mut commit = Commit::default();
@@ -92,8 +93,8 @@ impl Identity {
         store::tools::value_of(data, HASH_KEY).ok()?
     }
 
-    /// The name of the queue manager in a data directory that nobody uses, as its id has it: long names are cut off
-    /// there, and then it is not known. Reads the whole store.
+    /// Returns the queue manager name from the id in a stopped store, or `None` if a long name made the id
+    /// overflow. Reads the whole store.
     pub(crate) fn queue_manager_in(data: &Path) -> Option<String> {
         let id = store::tools::value_of(data, QMGR_ID).ok()??;
         let id = String::from_utf8(id).ok()?;
@@ -119,7 +120,7 @@ mod tests {
 
     use super::*;
 
-    /// A start: identity and area, and what the area then names its messages.
+    /// Simulates a start: recovers the identity and the device store, and adds one message.
     fn start(store: &mut MemStore, recovered: &Recovered) -> (Identity, Area) {
         let (now, name) = (crate::clock::now(), QMgrName::new("GATE1").unwrap());
         let mut batch = store.begin();
@@ -165,7 +166,7 @@ mod tests {
         assert_ne!(restored.store, first.store);
         assert_eq!((restored.qmgr_id, restored.hash_key), (first.qmgr_id, first.hash_key));
         assert_eq!(identities(&area), [first.store, first.store, restored.store]);
-        // The next start is none of a restored backup, and stays with what was given.
+        // The next start is not a restore, so it keeps the new identity.
         let (mut store, recovered) = store.restart();
         let (after, area) = start(&mut store, &recovered);
         assert_eq!(after.store, restored.store);

@@ -1,6 +1,8 @@
-//! Records that the queue manager has to see before it goes on: of messages that are got or have expired, on which a
-//! report is wanted. They are read beside the core, a few at a time and under the budget of bodies, and come back as
-//! commands with their share of it. The others wait as ids: a thousand long messages may expire at once.
+//! Reads the records that the queue manager needs to build reports on retrieved or expired messages.
+//!
+//! The reads run outside the core, a few at a time and under the body memory budget. Each record returns as a
+//! command, together with its permit. Queued reads hold only ids, because a thousand large messages may
+//! expire at once.
 
 use std::collections::VecDeque;
 
@@ -13,22 +15,21 @@ use crate::core::command::Command;
 use crate::core::lanes::Lane;
 use crate::core::turn::Core;
 
-/// Gets whose records are read at the same time: a client waits for each.
+/// The maximum number of concurrent reads for gets. A client is waiting for each.
 const GETS_MAX: usize = 16;
 
-/// Expired messages that are read at the same time: nobody waits for them.
+/// The maximum number of concurrent reads of expired messages. No client is waiting for them.
 const EXPIRED_MAX: usize = 4;
 
-/// A record that was read, if it can be, and the share of the budget that it has until the core has taken it.
+/// The result of a read, with the memory permit that is held until the core has processed it.
 #[derive(Debug)]
 pub(crate) struct ReadRecord {
-    /// Envelope and body.
+    /// The envelope and body, or `None` if the record is unreadable.
     pub(crate) record: Option<(Bytes, Bytes)>,
-    /// Its share.
     pub(crate) share: Option<Share>,
 }
 
-/// What is to be read.
+/// The queued and running reads.
 #[derive(Debug)]
 pub(in crate::core) struct Reads {
     gets: Line<(ConnId, CallId, Vec<Id>)>,
@@ -36,34 +37,33 @@ pub(in crate::core) struct Reads {
 }
 
 impl Reads {
-    /// Nothing.
     pub(in crate::core) fn new() -> Self {
         Self { gets: Line::new(GETS_MAX), expired: Line::new(EXPIRED_MAX) }
     }
 
-    /// What a get has to know of its message.
+    /// Queues a read of the message that a get needs.
     pub(in crate::core) fn get(&mut self, conn: ConnId, call: CallId, first: &ReadFirst) {
         let ids = std::iter::once(first.id).chain(first.parts.iter().map(|part| part.id));
         self.gets.waiting.push_back((conn, call, ids.collect()));
     }
 
-    /// A message that has expired.
+    /// Queues a read of an expired message.
     pub(in crate::core) fn expired(&mut self, id: Id) {
         self.expired.waiting.push_back(id);
     }
 
-    /// The core has the record of a get.
+    /// Records that a read for a get has finished.
     pub(in crate::core) fn get_done(&mut self) {
         self.gets.done();
     }
 
-    /// The core has the record of an expired message.
+    /// Records that a read of an expired message has finished.
     pub(in crate::core) fn expired_done(&mut self) {
         self.expired.done();
     }
 }
 
-/// Some are under way, the others wait.
+/// A queue of reads with a concurrency limit.
 #[derive(Debug)]
 struct Line<T> {
     under_way: usize,
@@ -88,14 +88,15 @@ impl<T> Line<T> {
 }
 
 impl Core {
-    /// Begins to read as much as may be under way. All batches that say where messages lie are with the store.
+    /// Starts as many queued reads as the limits allow. Any batch that relocates messages must have been
+    /// submitted.
     pub(in crate::core) fn begin_reads(&mut self) {
         while let Some((conn, call, ids)) = self.reads.gets.next() {
             match self.records(&ids) {
                 Some((records, bytes)) => {
                     self.read_later(records, bytes, move |read| Command::RecordRead { conn, call, read });
                 }
-                // The connection is gone, and the message back at its place.
+                // The connection has closed, and the message is back on its queue.
                 None => self.reads.get_done(),
             }
         }
@@ -109,7 +110,7 @@ impl Core {
         }
     }
 
-    /// The records of a message where they lie now, and the bytes of their data.
+    /// Returns a message's records at their current locations, and their total data length.
     fn records(&self, ids: &[Id]) -> Option<(Records, usize)> {
         let mut found = ids.iter().map(|id| {
             let (place, bytes) = self.queue_manager.lies(*id)?;
@@ -133,7 +134,8 @@ impl Core {
             let record = records.read().await;
             let record = record.inspect_err(|error| tracing::error!(%error, "cannot read a message")).ok();
             let record = record.map(|record| (record.envelope, record.body));
-            // If the service stops the connection is lost, and what has expired does so again.
+            // If the service is stopping, the connection closes anyway, and an expired message expires again
+            // after the restart.
             let _ = sender.send(Lane::Complete, command(ReadRecord { record, share })).await;
         });
     }

@@ -1,8 +1,10 @@
-//! What a start makes of a store, and the recovery in a process that has served (store.md#start-and-recovery).
+//! Builds the core's state from the store, at startup and in an in-process recovery
+//! (store.md#start-and-recovery).
 //!
-//! When a write or a sync fails, memory is ahead of the disk. Nobody is answered, all connections are dropped, and
-//! queue manager and area are made anew of what the store says is real: a new generation. Listeners, exits and
-//! administration stay. Where that fails too, or in a start, the process ends: only the next one may decide again.
+//! When a write or a sync fails, memory is ahead of the disk. No pending response is sent, all connections
+//! are dropped, and a new generation is rebuilt from the committed state. Listeners, exits and administration
+//! keep running. If the recovery fails too, or the failure happens during startup, the process exits and
+//! leaves recovery to the next one.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -35,17 +37,18 @@ use crate::core::turn::Core;
 use crate::core::wiring::Wiring;
 use crate::system;
 
-/// Time between the beginnings of two recoveries: a disk that fails again at once must not keep the process busy with
-/// nothing else.
+/// The minimum interval between recoveries, so that a disk that fails again immediately cannot cause a busy
+/// loop.
 const RECOVERY_EVERY: Duration = Duration::from_secs(1);
 
-/// Makes queue manager and area of what a store holds, with the same settings at each start and each recovery.
+/// Builds the core's state machines from a store's content, with the same settings at startup and in each
+/// recovery.
 pub(crate) trait Machinery: Debug + Send + Sync {
-    /// What must be written for it goes into the batch.
+    /// Builds the state machines, and adds any writes that they need to the batch.
     fn machines(&self, recovered: &Recovered, now: Moment, batch: &mut Batch) -> anyhow::Result<Machines>;
 }
 
-/// What the core owns beside the store.
+/// The state machines that the core owns, and the store's identity.
 #[derive(Debug)]
 pub(crate) struct Machines {
     pub(crate) queue_manager: QueueManager,
@@ -54,7 +57,8 @@ pub(crate) struct Machines {
     pub(crate) identity: Identity,
 }
 
-/// A store with what was made of it; nothing may be served before `first` is durable (store.md#start-and-recovery).
+/// A store and the state rebuilt from it. Nothing may be served before `first` is durable
+/// (store.md#start-and-recovery).
 #[derive(Debug)]
 pub(in crate::core) struct Made {
     pub(in crate::core) store: Box<dyn Store>,
@@ -70,9 +74,11 @@ pub(in crate::core) struct Made {
 }
 
 impl Machines {
-    /// A salvaged store has given its messages new ids: puts that wait for entries by their old ones would wait for ever. They
-    /// count as taken, since what was saved goes on to its queue manager; what was lost is in the salvage's list. Refused, most
-    /// of them would be put once more.
+    /// Completes device puts that are waiting for outbox entries that do not exist.
+    ///
+    /// A salvage gives messages new ids, so puts that wait for the old ids would wait forever. They count as
+    /// accepted, because saved entries still reach their queue manager, and the salvage lists the lost ones.
+    /// Refusing them would duplicate most of them.
     fn end_lost_waits(&mut self, batch: &mut Batch) {
         let Self { area, outbox, .. } = self;
         let lost: Vec<Id> = area.awaited_entries().filter(|id| !outbox.has(*id)).collect();
@@ -85,15 +91,15 @@ impl Machines {
              treating them as accepted"
         );
         let mut commit = Commit::default();
-        // Nobody is connected yet.
+        // No device is connected yet, so the effects can be dropped.
         area.entries_ended(&lost, None, &mut commit, batch, &mut Vec::new());
         batch.commit(commit);
     }
 }
 
 impl Made {
-    /// Makes the machines and hands their first batch over. Takes its time where there is much: not for a runtime's
-    /// thread.
+    /// Rebuilds the state and submits its first batch. This can be slow for a large store, so do not call it
+    /// on a runtime thread.
     pub(in crate::core) fn of(
         mut store: Box<dyn Store>,
         mut recovered: Recovered,
@@ -128,8 +134,8 @@ impl Made {
         })
     }
 
-    /// Announces how far the start is on disk, and awaits its first batch. The committer tells only of what comes: a
-    /// start that has nothing to write would wait for ever.
+    /// Publishes the store's current durable position, and waits for the first batch. The committer reports
+    /// only new writes, so a start with nothing to write would otherwise wait forever.
     fn durable<'a>(
         &self,
         wiring: &'a Wiring,
@@ -147,29 +153,29 @@ impl Made {
     }
 }
 
-/// What stays when the core's state is made anew.
+/// The state that survives a recovery.
 #[derive(Debug)]
 pub(in crate::core) struct Lasting {
-    /// The newest generation, for those who come.
+    /// The latest generation, for new connections.
     pub(in crate::core) generations: newest::Sender<Arc<Generation>>,
     pub(in crate::core) started: Instant,
-    /// Why the last message was parked under the gateway's own name.
+    /// The reason why the last message was parked under the gateway's own name.
     pub(in crate::core) parked_why: Option<String>,
-    /// Messages that cannot be read, for status.
+    /// The unreadable messages, for `status`.
     pub(in crate::core) damaged: BTreeMap<Id, String>,
     pub(in crate::core) recoveries: Recoveries,
     pub(in crate::core) cold: ColdCounts,
-    /// None if the history is kept only in memory.
+    /// The history recorder, or `None` if the history is kept only in memory.
     pub(in crate::core) history: Option<Recorder>,
-    /// How long turns took in which commands were applied.
+    /// The durations of the turns that applied commands, in microseconds.
     pub(in crate::core) apply_us: store::Histogram,
 }
 
-/// The recoveries of this process, for status.
+/// The recoveries of this process, for `status`.
 #[derive(Debug, Default)]
 pub(in crate::core) struct Recoveries {
     pub(in crate::core) count: u64,
-    /// Why the last one, and when on the wall clock.
+    /// The cause and wall-clock time of the last recovery.
     pub(in crate::core) last: Option<(Arc<StoreError>, u64)>,
     began: Option<Instant>,
 }
@@ -183,7 +189,7 @@ impl Recoveries {
 }
 
 impl Core {
-    /// The core at the start of the process, ready to serve.
+    /// Creates the core at startup, ready to serve.
     pub(crate) async fn start(
         store: Box<dyn Store>,
         recovered: Recovered,
@@ -196,7 +202,8 @@ impl Core {
         Ok((Self::new(made, durable, wiring), identity))
     }
 
-    /// Serves until the last command, over recoveries.
+    /// Runs until [`Command::Stop`](crate::core::Command::Stop), and recovers from journal failures on the
+    /// way.
     pub(crate) async fn serve(mut self) -> anyhow::Result<Self> {
         while let Some(error) = self.run().await {
             self = self.recover(error).await?;
@@ -205,7 +212,7 @@ impl Core {
         Ok(self)
     }
 
-    /// The next generation, after the journal has failed.
+    /// Builds the next generation after a journal failure.
     async fn recover(self, error: Arc<StoreError>) -> anyhow::Result<Self> {
         // A mirrored store is recovered by a takeover.
         let is_mirrored = self.wiring.lease.as_ref().inspect(|lease| lease.abandon(&error)).is_some();
@@ -214,16 +221,17 @@ impl Core {
             anyhow::bail!("cannot write the journal; only durable data was acknowledged: {error}");
         }
         tracing::error!(%error, "cannot write the journal; dropping all connections and recovering the store");
-        // What else there was goes here: the ways to connections, and whatever of theirs was waiting.
+        // The remaining fields are discarded, including the senders to connections and their pending
+        // responses.
         let Self { store, queue_manager, area, wiring, mut lasting, cold, .. } = self;
-        // Files of the index are opened anew.
+        // Wait for the load jobs, because the recovery reopens the index files.
         cold.end().await;
         lasting.recoveries.begin().await;
         wait_for_descriptors(store.stat().segments).await;
         let durable = wiring.announcer.next_start();
         let machinery = Arc::clone(&wiring.machinery);
         let recover = move || {
-            // First the old ones, so that there is memory for the new.
+            // Drop the old state first, to free memory for the new state.
             drop((queue_manager, area));
             let mut store = store;
             let recovered = store.recover()?;
@@ -239,8 +247,8 @@ impl Core {
     }
 }
 
-/// Waits, for a minute at most, until the store's files can all be opened again. The connections that were just dropped may
-/// still hold descriptors, and other processes may have filled the system's file table.
+/// Waits, for a minute at most, until the store's files can all be opened again. The connections that were
+/// just dropped may still hold descriptors, and other processes may have filled the system's file table.
 async fn wait_for_descriptors(segments: u64) {
     const SPARE: u64 = 8;
     for attempt in 0..60 {

@@ -1,4 +1,4 @@
-//! Room and compaction as the core sees them: whether new messages are taken, and what moved to another place.
+//! Tracks free disk space, and applies the relocations that compaction makes.
 
 use mqe::outbox::is_outbox;
 use store::{Moved, OwnerId, Room};
@@ -6,11 +6,11 @@ use store::{Moved, OwnerId, Room};
 use crate::core::newest;
 use crate::core::turn::{Core, Turn};
 
-/// Owners with this bit are the area's, or with the next one too the outbox's; the others are the queue manager's
-/// (architecture.md, keys and owners).
+/// The owner bit for the device store. If the next bit is also set, the owner is an outbox. Owners without it
+/// belong to the queue manager (architecture.md#store-keys-and-owners).
 const OF_AREA: u64 = 1 << 63;
 
-/// Whether there is room, as the tasks around the core see it.
+/// The disk space state, as published to other tasks.
 #[derive(Debug)]
 pub(in crate::core) struct Space {
     room: newest::Sender<Room>,
@@ -33,7 +33,8 @@ impl Space {
 }
 
 impl Core {
-    /// Tells queue manager and area when there is no room for new messages any more, or again.
+    /// Notifies the queue manager, the device store and other tasks when the disk fills up or has space
+    /// again.
     pub(in crate::core) fn look_at_room(&mut self) {
         let room = self.store.room();
         if room == self.space.room() {
@@ -55,7 +56,7 @@ impl Core {
         self.space.room.change(|known| *known = room);
     }
 
-    /// Tells the device store how many bytes are stored, if that is due. No batch may be open.
+    /// Updates the device store's count of stored bytes, if that is due. No batch may be open.
     pub(in crate::core) fn measure_stored_bytes(&mut self) {
         if std::mem::take(&mut self.space.needs_measuring) {
             let stat = self.store.stat();
@@ -63,12 +64,13 @@ impl Core {
         }
     }
 
-    /// Adds what compaction has read to the batch.
+    /// Adds the records that compaction has read to the batch.
     pub(in crate::core) fn compact(&mut self, turn: &mut Turn) {
         let (queue_manager, area, outbox) = (&mut self.queue_manager, &mut self.area, &mut self.outbox);
         let mut dispatch = |moved: &Moved| match moved.owner {
             owner if is_outbox(owner) => outbox.moved(moved),
-            // The store itself finds an offloaded message at its new place, unless a load has already looked.
+            // The store tracks the new location of an offloaded message, unless a load has already read the
+            // old one.
             OwnerId(owner) if owner & OF_AREA != 0 => area.moved(moved) || !area.is_loading(moved.owner),
             _ => queue_manager.moved(moved),
         };

@@ -1,4 +1,5 @@
-//! The periods in which the service ran with retirement configured, so that frequent restarts do not postpone it for ever.
+//! Records the periods in which the service ran with device retirement configured, so that frequent restarts
+//! do not postpone retirement forever.
 //!
 //! | key | value |
 //! |---|---|
@@ -15,7 +16,8 @@ const PERIODS_MAX: usize = 128;
 pub(crate) struct Uptime(Vec<[u64; 2]>);
 
 impl Uptime {
-    /// Reads the periods. A restored store starts without any, because devices may have connected since its backup.
+    /// Reads the periods. A restored store starts without any, because devices may have connected since its
+    /// backup.
     pub(in crate::core) fn recover(recovered: &Recovered, batch: &mut Batch) -> Self {
         let mut periods = pairs::recover(recovered, KEY);
         if recovered.restored && !periods.is_empty() {
@@ -31,17 +33,17 @@ impl Uptime {
         pairs::save(&self.0, KEY, batch);
     }
 
-    /// Returns for how many milliseconds the service has run since this time, or somewhat less.
+    /// Returns the service's running time since `at_ms`, in milliseconds. It may be an underestimate.
     pub(crate) fn since(&self, at_ms: u64) -> u64 {
         self.0.iter().map(|[start_ms, end_ms]| end_ms.saturating_sub(at_ms.max(*start_ms))).sum()
     }
 
     fn add(&mut self, started_ms: u64, now_ms: u64) {
-        // This also drops periods that a clock set back has left in the future.
+        // This also drops periods that are in the future because the clock was set back.
         self.0.retain(|[_, end_ms]| *end_ms < started_ms);
         self.0.push([started_ms, now_ms]);
         if self.0.len() > PERIODS_MAX {
-            // Moving a period earlier can only shorten the result for any time.
+            // Merge the two oldest periods. Moving a period earlier can only lower the result of `since`.
             let [start_ms, end_ms] = self.0.remove(1);
             self.0[0][1] += end_ms.saturating_sub(start_ms);
         }

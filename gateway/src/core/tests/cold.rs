@@ -1,4 +1,5 @@
-//! With a memory budget of nothing, the queues of offline devices are offloaded at once. They come back complete and in order.
+//! Tests of offloading. With a memory budget of zero, the queues of offline devices are offloaded
+//! immediately, and must load again complete and in order.
 
 use std::path::Path;
 use std::time::Duration;
@@ -16,7 +17,7 @@ use crate::core::lanes::Lane;
 use crate::core::tests::faulty::{Disk, Faulty};
 use crate::report::StatusReport;
 
-/// Far more than anything here takes.
+/// A timeout far above the time that any step here takes.
 const LONG: Duration = Duration::from_secs(60);
 
 const NO_MEMORY: TestMachinery = TestMachinery {
@@ -26,7 +27,7 @@ const NO_MEMORY: TestMachinery = TestMachinery {
     },
 };
 
-/// A core that serves, and where its devices' entries go.
+/// A running core that offloads its devices' queues.
 struct Cold {
     root: CoreHandle,
     core: JoinHandle<anyhow::Result<Core>>,
@@ -53,7 +54,7 @@ impl Cold {
         Self::start(Box::new(journal), recovered, announcer, durable).await
     }
 
-    /// On a store that fails and has no index, so that loads scan it.
+    /// Starts on a faulty store without an index, so that loads scan the store.
     async fn on_faulty() -> (Self, Arc<Disk>) {
         let (announcer, durable) = Announcer::new();
         let (store, recovered, disk) = Faulty::new(Arc::clone(&announcer));
@@ -70,7 +71,7 @@ impl Cold {
         self.root.inquire(|answer| Command::Status { answer }).await.unwrap()
     }
 
-    /// Waits until so many devices are not in memory, and nothing is.
+    /// Waits until `devices` devices are offloaded and no entries remain in memory.
     async fn evicted(&self, devices: u64) -> StatusReport {
         let evicted = async {
             loop {
@@ -83,7 +84,7 @@ impl Cold {
         tokio::time::timeout(LONG, evicted).await.expect("they stay in memory")
     }
 
-    /// A message for each of these devices, with the next numbers, over the transmission queue.
+    /// Sends each device one sequentially numbered message, through the transmission queue.
     async fn tell(&mut self, devices: impl IntoIterator<Item = u32>) {
         let mut app = App::connect(&self.root).await.unwrap();
         for device in devices {
@@ -128,7 +129,7 @@ struct Dev {
 }
 
 impl Dev {
-    /// Or what it was told instead.
+    /// Logs in and resumes, or returns the error code of the refusal.
     async fn connect(root: &CoreHandle, device: u32) -> Result<Self, ErrorCode> {
         let core = root.newest().await.unwrap();
         let (out, answers) = mpsc::unbounded_channel();
@@ -168,7 +169,7 @@ impl Dev {
         answer
     }
 
-    /// Takes and confirms all that there is: the numbers, in the order in which they came.
+    /// Gets and confirms all waiting messages, and returns their numbers in delivery order.
     async fn take_all(&mut self) -> Vec<u64> {
         let mut taken = Vec::new();
         loop {
@@ -219,7 +220,7 @@ async fn who_comes_gets_everything_once_and_in_order() {
     }
     let status = cold.evicted(5).await;
     assert_eq!((status.area.messages, status.area.index_bytes_max, status.area.loads), (15, 0, 0));
-    // Behind what is not in memory, and then not in memory either.
+    // New messages are appended to the offloaded queue, and are then offloaded too.
     cold.tell([2, 2]).await;
     cold.evicted(5).await;
     assert_eq!(take_all(&cold, 1).await, [0, 5, 10]);
@@ -249,7 +250,7 @@ async fn a_recovery_in_between_changes_nothing() {
     cold.tell(1..=3).await;
     cold.tell([1, 2]).await;
     let before = cold.evicted(3).await.area.evictions;
-    // One has come when the disk fails.
+    // One device is connected when the disk fails.
     let first = Dev::connect(&cold.root, 1).await.unwrap();
     disk.fail_next();
     let mut app = App::connect(&cold.root).await.unwrap();
@@ -294,7 +295,7 @@ async fn who_cannot_be_found_waits_and_others_go_on() {
         "{problems:?}"
     );
     assert_eq!(take_all(&cold, 2).await, [0; 0], "other devices are served");
-    // What comes for it waits behind them.
+    // A new message waits after those that cannot be loaded.
     cold.tell([1]).await;
     disk.forget(false);
     assert_eq!(take_all(&cold, 1).await, [0, 2]);
@@ -303,7 +304,7 @@ async fn who_cannot_be_found_waits_and_others_go_on() {
     cold.close().await;
 }
 
-/// A power cut can lose the note that a device was loaded, while its mark is durable.
+/// A power cut can lose the index's record that a device was loaded, while the device's mark is durable.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_message_in_doubt_stays_so_although_the_index_has_a_summary_of_it() {
     let directory = tempfile::tempdir().unwrap();

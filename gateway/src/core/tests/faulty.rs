@@ -1,5 +1,5 @@
-//! A store for tests that fails at the batch it is told to. Its disk is another store in memory, which holds what was
-//! synced, and from which recoveries and restarts begin.
+//! A test store that fails at chosen batches. Its disk is a second in-memory store, which holds the synced
+//! data that recoveries and restarts begin from.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,14 +14,14 @@ use tokio::sync::Notify;
 
 use crate::core::storage::durable::Announcer;
 
-/// The core's end.
+/// The store as the core sees it.
 #[derive(Debug)]
 pub(crate) struct Faulty {
     inner: MemStore,
     disk: Arc<Disk>,
 }
 
-/// The test's end, which does the committer's work too: see [`Disk::run`].
+/// The test's handle to the simulated disk. It also acts as the committer: see [`Disk::run`].
 #[derive(Debug)]
 pub(crate) struct Disk {
     state: Mutex<State>,
@@ -30,10 +30,10 @@ pub(crate) struct Disk {
 
 #[derive(Debug)]
 struct State {
-    /// Of the process in which it is.
+    /// The notifier of the process that currently uses the disk.
     announcer: Arc<Announcer>,
     pending: VecDeque<(Position, Vec<Op>)>,
-    /// Batches that were synced or failed, ever.
+    /// The total number of batches that were synced or failed.
     batches: u64,
     fail_at: BTreeSet<u64>,
     held: bool,
@@ -43,7 +43,7 @@ struct State {
     room: Room,
     to_move: Vec<Moved>,
     let_go: Vec<bool>,
-    /// What was synced.
+    /// The synced data.
     synced: MemStore,
     /// The operations synced since a test last took them, if it records them.
     recorded: Option<Vec<Op>>,
@@ -56,7 +56,7 @@ impl Faulty {
         (faulty, recovered, disk)
     }
 
-    /// The start of a process on a disk: what an earlier one had not synced is gone.
+    /// Starts a process on an existing disk. Batches that the previous process had not synced are lost.
     pub(crate) fn start(disk: &Arc<Disk>, announcer: Arc<Announcer>) -> (Self, Recovered) {
         let mut state = disk.state();
         state.announcer = announcer;
@@ -66,7 +66,7 @@ impl Faulty {
 }
 
 impl Disk {
-    /// An empty one.
+    /// Creates an empty disk.
     pub(crate) fn new(announcer: Arc<Announcer>) -> Self {
         let state = State {
             announcer,
@@ -86,7 +86,7 @@ impl Disk {
         Self { state: Mutex::new(state), work: Notify::new() }
     }
 
-    /// Syncs what is submitted, batch after batch, and lets others run in between.
+    /// Syncs submitted batches one at a time, and yields between them.
     pub(crate) async fn run(self: Arc<Self>) {
         loop {
             self.submitted().await;
@@ -96,33 +96,33 @@ impl Disk {
         }
     }
 
-    /// The batches with these numbers, counted from the first of the process, fail.
+    /// Makes the batches with these numbers fail. Numbering starts at 1, with the disk's first batch.
     pub(crate) fn fail_at(&self, batches: impl IntoIterator<Item = u64>) {
         self.state().fail_at.extend(batches);
     }
 
-    /// The next batch fails.
+    /// Makes the next batch fail.
     pub(crate) fn fail_next(&self) {
         let next = self.batches() + 1;
         self.fail_at([next]);
     }
 
-    /// Says this in the committer's place.
+    /// Reports an error as the committer would.
     pub(crate) fn fail_with(&self, error: StoreError) {
         self.announcer().failed(error);
     }
 
-    /// The next recovery fails.
+    /// Makes the next recovery fail.
     pub(crate) fn fail_recovery(&self) {
         self.state().recovery_fails = true;
     }
 
-    /// Whether it says of every owner that it has no messages.
+    /// Sets whether scans of the store find no messages for any owner.
     pub(crate) fn forget(&self, forgetful: bool) {
         self.state().forgetful = forgetful;
     }
 
-    /// Syncs nothing until told otherwise.
+    /// Suspends or resumes syncing.
     pub(crate) fn hold(&self, held: bool) {
         self.state().held = held;
         self.work.notify_one();
@@ -132,7 +132,7 @@ impl Disk {
         self.state().held
     }
 
-    /// Whether a batch is waiting to be synced.
+    /// Returns whether a batch is waiting to be synced.
     pub(crate) fn has_pending(&self) -> bool {
         !self.state().pending.is_empty()
     }
@@ -150,23 +150,23 @@ impl Disk {
         self.state().room == Room::Short
     }
 
-    /// The next turn finds this moved.
+    /// Makes compaction report this relocation in the next turn.
     pub(crate) fn move_message(&self, moved: Moved) {
         self.state().to_move.push(moved);
         self.announcer().turn_wanted();
     }
 
-    /// What the owners said to what was moved.
+    /// Returns the owners' responses to the relocations so far.
     pub(crate) fn let_go(&self) -> Vec<bool> {
         self.state().let_go.clone()
     }
 
-    /// The live messages on disk.
+    /// Returns the live messages on disk.
     pub(crate) fn messages(&self) -> Vec<RecoveredMessage> {
         self.recovered().messages
     }
 
-    /// The body of a message that was on disk, ever.
+    /// Returns the body of any message that was ever synced.
     pub(crate) fn body_of(&self, id: Id) -> Option<Bytes> {
         self.state().synced.body(id, Place::default()).read().ok().map(|record| record.body)
     }
@@ -180,22 +180,23 @@ impl Disk {
         self.state().recorded.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
-    /// Returns when something was submitted, or may have been.
+    /// Waits until a batch is submitted. May wake spuriously.
     pub(crate) async fn submitted(&self) {
         self.work.notified().await;
     }
 
-    /// Whether it has failed, and nothing has recovered since.
+    /// Returns whether the disk has failed and was not recovered since.
     pub(crate) fn has_failed(&self) -> bool {
         self.state().failed
     }
 
-    /// What a start would find.
+    /// Returns the state that a restart would recover.
     pub(crate) fn recovered(&self) -> Recovered {
         self.state().synced.recovered()
     }
 
-    /// The process is gone: of what it had submitted, so many batches were written all the same, and it was not told.
+    /// Simulates a crash. The first `written` pending batches reach the disk without a notification, and the
+    /// rest are lost.
     pub(crate) fn crash(&self, written: usize) {
         let mut state = self.state();
         let written = written.min(state.pending.len());
@@ -204,7 +205,7 @@ impl Disk {
         state.pending.clear();
     }
 
-    /// Syncs the next batch that was submitted, if there is one, and says so.
+    /// Syncs or fails the next pending batch, and notifies the core. Returns whether a batch was processed.
     pub(crate) fn sync(&self) -> bool {
         let (outcome, announcer) = {
             let mut state = self.state();
@@ -329,7 +330,7 @@ impl Store for Faulty {
     }
 
     fn close(self: Box<Self>) -> Result<(), StoreError> {
-        // As the journal does: what was submitted is written first, or it says why not.
+        // Like the journal, write the submitted batches first, or return the error.
         while self.disk.sync() {}
         if self.disk.state().failed { Err(io_error()) } else { Ok(()) }
     }

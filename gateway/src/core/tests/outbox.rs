@@ -1,5 +1,6 @@
-//! Puts of a device to another queue manager that are answered when they are there, on a store that fails at each batch in
-//! turn: each is there once and in order, and the device hears "taken" of none that is not (exactly-once.md#device-to-mq).
+//! Tests of `put_wait` puts to a remote queue manager, on a store that fails at each batch in turn. Every put
+//! must arrive once and in order, and is acknowledged only after it has arrived
+//! (exactly-once.md#device-to-mq).
 
 use std::collections::BTreeMap;
 
@@ -19,7 +20,7 @@ use crate::core::{DevicePut, DevicePutBody, EndedHere, NextEntry, OutboxCommand,
 const SOURCE: &str = "hq";
 const PUTS: u64 = 6;
 
-/// The other queue manager: what was put, and its sync message.
+/// A model of the remote queue manager: the messages put, and the sync message.
 #[derive(Default)]
 struct Hq {
     queue: Vec<String>,
@@ -27,8 +28,8 @@ struct Hq {
 }
 
 impl Hq {
-    /// One connection of the outbox's task: decides about the last batch, then brings what there is, two at a time. It may be
-    /// cut behind MQCMIT.
+    /// Simulates one connection of the outbox task: resolves the last batch, then forwards the entries two at
+    /// a time. If `cut` is set, disconnects right after MQCMIT.
     async fn connection(&mut self, root: &CoreHandle, cut: bool) -> Result<(), Gone> {
         let core = root.newest().await?;
         let source = || SOURCE.to_owned();
@@ -130,7 +131,7 @@ impl Link {
 }
 
 impl Device {
-    /// Connects, and puts again all that was not answered, the lowest first.
+    /// Connects and resends all unacknowledged puts, lowest sequence first.
     async fn connect(&mut self, root: &CoreHandle) -> Result<Link, Gone> {
         let core = root.newest().await?;
         let conn = mqe::ConnId(core.conn().0);
@@ -145,13 +146,13 @@ impl Device {
         for sequence in (1..=PUTS).filter(|sequence| !self.decided.contains_key(sequence)) {
             put(&link, sequence).await?;
         }
-        // Behind them in the lane: they have come to the core.
+        // This command follows the puts in the lane, so its response shows that the core has applied them.
         let depths = |answer| Command::Outbox { command: OutboxCommand::Depths { answer } };
         link.core.ask(Lane::Intake, depths).await?;
         Ok(link)
     }
 
-    /// Hears what is said, until nothing is left to be heard.
+    /// Receives responses until every put has one.
     async fn hear(&mut self, link: &mut Link) -> Result<(), Gone> {
         while self.decided.len() < PUTS as usize {
             match link.frame().await? {
@@ -164,7 +165,7 @@ impl Device {
     }
 }
 
-/// What the task of a connection does with PUT, with exits that change nothing.
+/// Sends a PUT to the core as a connection task would, with exits that change nothing.
 async fn put(link: &Link, sequence: u64) -> Result<(), Gone> {
     let (conn, request, sequence) = (link.conn, RequestId(10 + sequence as u32), Sequence(sequence));
     let puts = vec![(request, sequence)];
@@ -177,15 +178,16 @@ async fn put(link: &Link, sequence: u64) -> Result<(), Gone> {
     Ok(link.core.send(Lane::Intake, Command::DevicePuts { conn, puts }).await?)
 }
 
-/// Plays until each put has its answer, over whatever breaks: by turns MQCMIT is cut off, with the device, and all goes well.
+/// Runs until every put has a response, across any failures. Rounds alternate between a normal run and one in
+/// which both connections break after MQCMIT.
 async fn play(root: &CoreHandle) -> (Hq, Device) {
     let (mut hq, mut device) = (Hq::default(), Device::default());
-    // The name of its queue manager is known from then on.
+    // Connect once, so that the queue manager's name is known.
     while hq.connection(root, false).await.is_err() {}
     for round in 0..100 {
         let Ok(mut link) = device.connect(root).await else { continue };
         if round % 2 == 0 {
-            // What breaks is seen in the next round.
+            // The next round detects any failure.
             let _ = hq.connection(root, true).await;
             continue;
         }
@@ -230,7 +232,7 @@ async fn row_a_put_that_waits_is_there_once_and_answered_then_wherever_the_journ
     }
 }
 
-/// Else its device would wait for ever: the messages of a salvaged store have new ids.
+/// Otherwise the device would wait forever, because the messages of a salvaged store have new ids.
 #[test]
 fn a_put_whose_entry_is_not_known_any_more_counts_as_taken() {
     let (mut store, recovered) = MemStore::new(None);
@@ -251,7 +253,7 @@ fn a_put_whose_entry_is_not_known_any_more_counts_as_taken() {
     assert_eq!(area.device(&device).unwrap().counters.get(Counter::PutTaken), 1);
 }
 
-/// An entry for DEV1 in the outbox.
+/// Adds an outbox entry for DEV1.
 fn entered(harness: &mut Harness, md: Mqmd) -> Id {
     let core = &mut harness.core;
     let mut turn = core.begin();
@@ -261,14 +263,14 @@ fn entered(harness: &mut Harness, md: Mqmd) -> Id {
     let entry = OutboxEntry { kind: EntryKind::Put, device: Some(device), q_mgr: QMgrName::BLANK, message };
     let id = core.enter(SOURCE, Some(&device), &entry, unit, &mut turn).unwrap();
     let mut commit = Commit { unit: Some(unit), ..Commit::default() };
-    // What stands for the mark.
+    // Simulates the put history update, so that the unit is not empty.
     commit.set(b"x".to_vec(), b"".to_vec());
     core.make_real(commit, &mut turn);
     core.submit(turn);
     id
 }
 
-/// It is told that it can never be put.
+/// Reports to the core that an entry can never be put.
 fn undelivered(harness: &mut Harness, id: Id) -> (Result<EndedHere, Reason>, Vec<Op>) {
     let core = &mut harness.core;
     let place = core.outbox.next_batch(now(), SOURCE, 1, 1 << 20, &mut Commit::default()).1[0].1;
@@ -302,7 +304,7 @@ fn what_can_never_be_put_becomes_a_dead_letter_in_the_unit_of_its_end() {
         (Reason::MSG_TOO_BIG_FOR_CHANNEL, "ORDERS".into())
     );
     assert_eq!(harness.core.outbox.depth(SOURCE).messages, 0);
-    // Its report options are heard.
+    // The message's report options are honoured.
     let discard = Mqmd { report: ReportOptions::DISCARD_MSG, ..Mqmd::default() };
     let id = entered(&mut harness, discard);
     assert_eq!(undelivered(&mut harness, id).0, Ok(EndedHere::Discarded));

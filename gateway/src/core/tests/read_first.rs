@@ -1,4 +1,4 @@
-//! Records that are read before the core goes on: how much of them is in memory at once.
+//! Tests that reading records for reports keeps memory use bounded.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::core::storage::bodies::Records;
 use crate::core::storage::read_first::ReadRecord;
 
 const BODY_BYTES: usize = 400 * 1024;
-/// Of [`wiring`].
+/// The body memory budget that [`wiring`] sets.
 const BUDGET_BYTES: usize = 1 << 20;
 
 impl Harness {
@@ -52,7 +52,7 @@ impl Harness {
         }
     }
 
-    /// So much later.
+    /// Advances the clock and runs the queue manager's timers.
     fn pass(&mut self, time: Duration) {
         let mut turn = self.core.begin();
         turn.now.instant += time;
@@ -62,7 +62,7 @@ impl Harness {
     }
 }
 
-/// What has come back to the core.
+/// Waits for finished reads, and returns their commands.
 async fn read_back(lanes: &mut Lanes<Command>) -> Vec<Command> {
     let mut commands = Vec::new();
     assert!(lanes.ready().await);
@@ -96,7 +96,7 @@ async fn many_long_messages_expire_at_once_under_the_budget() {
     harness.pass(Duration::from_secs(60));
     let mut reported = 0;
     while reported < MESSAGES {
-        // As many come as have room, however long the core takes no notice of them.
+        // Only as many reads finish as fit the budget, however long the core ignores them.
         let mut held = read_back(&mut lanes).await;
         for _ in 0..100 {
             tokio::task::yield_now().await;
@@ -191,12 +191,12 @@ fn what_cannot_be_read_does_not_die_with_the_unit_of_work() {
     let again = harness.got().0;
     assert_eq!((again.id, again.backout_count), (bad.id, 0));
     assert_ne!(again.id, good.id);
-    // Outside of a unit it is dead: nothing comes back.
+    // A message retrieved outside syncpoint is already deleted, so it is not restored.
     harness.turn(Command::MqUnreadable { conn: APPLICATION, ids: vec![bad.id] });
     assert_eq!(harness.depth("DEV.QUEUE.1"), 0);
 }
 
-/// [`got_of`] the segments `one`, `two!` and `three`.
+/// Calls [`got_of`] with the segments `one`, `two!` and `three`.
 pub(crate) fn got_in_segments(
     options: GetOptions,
     room: u32,
@@ -204,7 +204,8 @@ pub(crate) fn got_in_segments(
     got_of(&["one", "two!", "three"], options, room)
 }
 
-/// A get of a whole message, browsed or taken, of text that was put in these segments; and the core.
+/// Puts text in these segments, then browses or gets the complete message. Returns a core handle, the request
+/// and its result.
 pub(crate) fn got_of(
     parts: &[&str],
     options: GetOptions,

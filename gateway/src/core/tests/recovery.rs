@@ -1,4 +1,5 @@
-//! The journal fails under a core that serves: whatever was acknowledged is there, once, and the service goes on.
+//! Tests of journal failures under a running core. Acknowledged messages must survive exactly once, and the
+//! service must continue.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use crate::core::handle::CoreHandle;
 use crate::core::lanes::{Lane, Stopped};
 use crate::core::tests::faulty::{Disk, Faulty};
 
-/// A core that serves, on a store that fails.
+/// A running core on a faulty store.
 pub(super) struct Live {
     pub(super) root: CoreHandle,
     pub(super) disk: Arc<Disk>,
@@ -41,7 +42,7 @@ impl Live {
         self.core.await.unwrap().unwrap()
     }
 
-    /// Why the core ended.
+    /// Waits for the core to fail, and returns its error.
     async fn failed(self) -> String {
         format!("{:#}", self.core.await.unwrap().unwrap_err())
     }
@@ -54,7 +55,7 @@ pub(super) struct App {
     calls: u64,
 }
 
-/// The connection was dropped, or what it waited for will not be.
+/// The connection was dropped, or its response will never be durable.
 #[derive(Debug, PartialEq)]
 pub(super) struct Gone;
 
@@ -120,7 +121,7 @@ impl App {
     }
 }
 
-/// A persistent put whose body is that number.
+/// Builds a persistent put whose body is `number`.
 fn put(queue: &str, number: u64, options: PutOptions) -> Verb {
     let od = Mqod { object_name: ObjectName(Chars::cut(queue)), ..Mqod::default() };
     let pmo = Mqpmo { options, ..Mqpmo::default() };
@@ -136,17 +137,17 @@ fn put(queue: &str, number: u64, options: PutOptions) -> Verb {
     }))
 }
 
-/// What an application was told of each of its messages.
+/// The acknowledgements that an application received for its messages.
 #[derive(Default)]
 struct Told {
     tried: u64,
     put: BTreeSet<u64>,
-    /// By body: how often its get was committed, and whether a commit of it was not answered.
+    /// For each body, the number of committed gets, and whether a commit had no response.
     got: BTreeMap<u64, (u32, bool)>,
 }
 
-/// Puts messages, alone and in units of two, then gets them all, each in a unit of work; goes on from where it stood
-/// whenever its connection is dropped.
+/// Puts messages, singly and in units of two, then gets each in its own unit of work. Reconnects and
+/// continues whenever the connection is dropped.
 async fn application(root: &CoreHandle, disk: &Disk) -> Told {
     let mut told = Told::default();
     let mut next = 0;
@@ -216,7 +217,7 @@ async fn an_application_loses_nothing_and_gets_nothing_twice_wherever_the_journa
         }
         assert_eq!(live.disk.messages(), [], "failure at {fail_at}");
         if live.disk.batches() < fail_at {
-            // What gathers in a batch is a matter of time: this time there were fewer.
+            // Batching depends on timing, and this run had too few batches to reach the failure.
             live.end().await;
             continue;
         }
@@ -234,13 +235,13 @@ async fn what_a_dropped_connection_left_is_not_applied_after_the_recovery() {
     let old = live.root.newest().await.unwrap();
     live.disk.hold(true);
     live.disk.fail_next();
-    // One is being written, the next one waits for it.
+    // The first put is being written, and the second waits for it.
     app.send(put("DEV.QUEUE.1", 1, PutOptions::NO_SYNCPOINT)).await.unwrap();
     app.send(put("DEV.QUEUE.1", 2, PutOptions::NO_SYNCPOINT)).await.unwrap();
     live.status().await;
     live.disk.hold(false);
     assert_eq!(app.answer().await.map(drop), Err(Gone));
-    // Until here nothing else ran: this is in the lanes when they end, or finds them closed.
+    // No other task has run yet, so this command is either queued when the lanes close, or finds them closed.
     let left = app.send(put("DEV.QUEUE.1", 3, PutOptions::NO_SYNCPOINT)).await;
     let newest = live.root.newest().await.unwrap();
     assert!(left.is_err() || newest.conn() > old.conn());
@@ -271,7 +272,7 @@ async fn what_is_not_persistent_waits_for_no_disk() {
         app.send(Verb::Get(Box::new(qmgr::GetRequest::new(handle, gmo, 10)))).await.unwrap();
         let answer = app.answers.recv().await.unwrap();
         let MqReply::Got(_, records) = answer.reply else { panic!("{answer:?}") };
-        // Its body is to be had although it is in no batch that the store has.
+        // The body is readable although its batch was not submitted.
         assert_eq!((answer.needs, records.first.is_cached()), (None, true));
         assert_eq!(records.first.read().unwrap().body[..], number.to_be_bytes());
     }

@@ -54,7 +54,8 @@ impl Socket<'_> {
         let instance = match self.server.channels.clients.enter(name, self.peer.ip(), all_max, client_max) {
             Ok(instance) => instance,
             Err(full) => {
-                // MQRC 2537 to the client; 2025 would be about connections of the queue manager.
+                // The client gets MQRC 2537. MQRC 2025 would refer to the queue manager's connection limit
+                // instead.
                 tracing::warn!(peer = %self.peer, channel = %name, "refused: {full}");
                 return Ok(self.machine.channel_refused(StatusCode::CHANNEL_UNAVAILABLE)?);
             }
@@ -65,7 +66,7 @@ impl Socket<'_> {
             self.server.channels.exits.start(context, channels::named_exits(&view.attributes)).await?;
         self.exits = (!exits.is_empty()).then(|| Box::new(SocketExits::new(exits)));
         self.server.users.refresh();
-        // Readable passwords limit the protocol level, so they are only asked for if there are users.
+        // Readable passwords limit the protocol level, so they are requested only if there are users.
         let reads_passwords = !self.admin && !self.server.users.is_empty();
         let (fail_delay, ccsid) = (view.fail_delay, view.ccsid);
         let mut status = ClientSocket::default();
@@ -86,7 +87,7 @@ impl Socket<'_> {
         Ok(())
     }
 
-    /// MQCONN: the core knows who may.
+    /// Sends an MQCONN to the core, which authorises it.
     pub(super) async fn connect(
         &mut self,
         id: CallId,
@@ -94,12 +95,12 @@ impl Socket<'_> {
         user: UserId,
         login: Login,
     ) -> Result<(), Ended> {
-        // It may have ended meanwhile.
+        // The conversation may have ended in the meantime.
         let Some(Pending { call, conversation, .. }) = self.pending.remove(&id) else { return Ok(()) };
         let Some(Channel { name, fail_delay, tls, status, .. }) = &self.channel else {
             return self.reply(call, Reply::failed(Reason::UNKNOWN_CHANNEL_NAME));
         };
-        // Guesses take their time (FAILDLAY).
+        // Delay the response to a failed login, to slow down password guessing (FAILDLAY).
         let guessed = matches!(login, Login::Wrong | Login::Unknown);
         let fail_delay = if guessed { *fail_delay } else { Duration::ZERO };
         let exit_user = match &self.exits {
@@ -109,7 +110,7 @@ impl Socket<'_> {
         let arrival =
             Arrival { channel: *name, address: self.peer.ip(), login, exposed: self.exposed, exit_user };
         let verb = Verb::Connect(Box::new(qmgr::Connect {
-            // A star before the name: any queue manager will do.
+            // A name that begins with `*` matches any queue manager.
             q_mgr: match connect.qmgr_name.trimmed().first() {
                 Some(b'*') => QMgrName::BLANK,
                 _ => connect.qmgr_name,
@@ -138,7 +139,7 @@ impl Socket<'_> {
         self.send(id, conversation, verb, None).await
     }
 
-    /// `AMQC`, the queue manager's name, and the number of the connection.
+    /// Builds a connection id from `AMQC`, the queue manager's name and the connection number.
     pub(super) fn connection_id(&self, conn: qmgr::ConnId) -> [u8; 24] {
         let mut id = [0; 24];
         id[..4].copy_from_slice(b"AMQC");

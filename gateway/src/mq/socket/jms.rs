@@ -9,7 +9,8 @@ use qmgr::{CallExtras, ConnId, MessageSelector};
 use super::{Ended, Socket};
 use crate::core::{Command, JmsCommand, Lane};
 
-/// Converts the details of a call, if it has any. An invalid selector is logged, because the client only gets the reason code.
+/// Converts the details of a call, if it has any. An invalid selector is logged, because the client only gets
+/// the reason code.
 pub(super) fn extras(details: CallDetails) -> Result<Option<CallExtras>, Reason> {
     if details == CallDetails::default() {
         return Ok(None);
@@ -35,7 +36,8 @@ impl Socket<'_> {
         Ok(())
     }
 
-    /// Waits for the core, so that the client is not answered while the interrupt could still hit a later get.
+    /// Interrupts another connection's waiting gets. Waits for the core, so that the client gets no response
+    /// while the interrupt could still hit a later get.
     pub(super) async fn interrupt(
         &mut self,
         conversation: u32,

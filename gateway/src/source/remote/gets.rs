@@ -1,25 +1,27 @@
-//! Sizes a remote source's MQGETs from what earlier ones returned: the buffer length, and how many are pipelined.
+//! Sizes a remote source's MQGETs from earlier results: the buffer length, and the number of gets to
+//! pipeline.
 
-/// The initial and smallest buffer.
+/// The initial and minimum buffer length.
 const BUFFER_BYTES_MIN: u32 = 4096;
-/// The buffer shrinks to the longest message of each run of this many.
+/// The number of messages after which the buffer shrinks to the longest of them.
 const MESSAGES_BEFORE_SHRINKING: u32 = 200;
-/// The requests of a pipeline must fit the socket buffers, because no reply is read until all are written.
+/// The maximum number of pipelined gets. The requests must fit the socket buffers, because no reply is read
+/// until all are written.
 const WINDOW_MAX: usize = 64;
-/// Commits after which pipelining is tried again, in case the error had another cause.
+/// The number of commits after which pipelining is tried again, in case the error had another cause.
 const COMMITS_BEFORE_PIPELINING: u32 = 1000;
 
 /// The buffer length and the pipeline window of one source. Survives reconnects.
 #[derive(Debug)]
 pub(super) struct GetSizes {
     buffer_bytes: u32,
-    /// The longest message of the current run, and the length of the run.
+    /// The greatest length and the number of the messages seen since the buffer last shrank.
     recent: (u32, u32),
     pipelines: bool,
-    /// Commits to go until the fallback to single gets ends.
+    /// The number of commits until the fallback to single gets ends.
     fallback_commits: u32,
     window: usize,
-    /// Every get of the last pipeline returned a message.
+    /// Whether every get of the last pipeline returned a message.
     has_backlog: bool,
 }
 
@@ -39,8 +41,8 @@ impl GetSizes {
         self.buffer_bytes
     }
 
-    /// Returns how many gets to send at once, so that their messages fit both limits. Below two, use a single get. At the start
-    /// of a batch (`is_first`) a pipeline pays only if messages are likely to be waiting.
+    /// Returns how many gets to send at once, so that their messages fit both limits. Below two, use a single
+    /// get. At the start of a batch (`is_first`), a pipeline helps only if messages are likely to be waiting.
     pub(super) fn window(&self, is_first: bool, messages_max: usize, bytes_max: usize) -> usize {
         if !self.pipelines || self.fallback_commits > 0 || is_first && !self.has_backlog {
             return 1;

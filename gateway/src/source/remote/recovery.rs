@@ -19,7 +19,7 @@ use crate::core::{Command, CoreHandle, Lane, RemoteState};
 use crate::remote::{Failed, Found, Link, SyncDirection, SyncKey, SyncQueue};
 
 impl RemoteQueue {
-    /// Decides about the last batch, and gives the sync queue with its message.
+    /// Resolves the last batch, and returns the open sync queue if the source has one.
     pub(super) async fn recover(
         &mut self,
         core: &Arc<CoreHandle>,
@@ -28,7 +28,7 @@ impl RemoteQueue {
     ) -> Result<Option<SyncQueue>, Pause> {
         let source = self.settings.name.clone();
         let state = core.ask(Lane::Control, |answer| Command::RemoteState { source, answer }).await?;
-        // What the journal says must be so after any crash from here on.
+        // Act only on state that is durable, so that it still holds after a crash.
         core.durable(state.needs).await.map_err(|_| Pause::Recovery)?;
         let RemoteState { q_mgr_id, .. } = &state;
         if !q_mgr_id.is_empty() && *q_mgr_id != link.q_mgr_id {
@@ -75,7 +75,8 @@ impl RemoteQueue {
                 return Err(Pause::Retry { why, after: self.backoff.next() });
             }
             Found::None => {
-                // The first time; or it was cleared, and the messages themselves must tell.
+                // This is the first connection, or the sync queue was cleared and the message ids must
+                // decide.
                 if !q_mgr_id.is_empty() || state.prepared.is_some() {
                     tracing::warn!(
                         source = self.settings.name,
@@ -118,7 +119,7 @@ impl RemoteQueue {
                 self.decide(core, dropped, false).await?;
             }
             if state.q_mgr_id.is_empty() {
-                // Written in a start that did not get any further.
+                // An earlier start wrote the sync message, but did not record the queue manager.
                 self.begin(core, link, number).await?;
             }
             Ok(())
@@ -131,8 +132,8 @@ impl RemoteQueue {
         }
     }
 
-    /// Without a sync message: MQ has committed if none of the batch's messages is there any more. Gives the
-    /// number of the last batch that is committed.
+    /// Resolves the last batch without a sync message: MQ has committed it if none of its messages is still
+    /// on the queue. Returns the number of the last committed batch.
     async fn look_up(
         &mut self,
         core: &CoreHandle,
@@ -155,7 +156,7 @@ impl RemoteQueue {
         Ok(batch.number)
     }
 
-    /// Notes with which queue manager the source goes on, and from which number.
+    /// Durably records the source's queue manager and the batch number to continue from.
     async fn begin(&self, core: &CoreHandle, link: &Link, number: u64) -> Result<(), Pause> {
         let (source, q_mgr_id) = (self.settings.name.clone(), link.q_mgr_id.clone());
         let begin = |answer| Command::RemoteBegin { source, q_mgr_id, number, answer };
@@ -164,7 +165,7 @@ impl RemoteQueue {
     }
 }
 
-/// A sync message with the number of the last committed batch, in a unit of work of its own.
+/// Writes a new sync message with the number of the last committed batch, in its own unit of work.
 async fn write_anew(sync: &mut SyncQueue, link: &mut Link, number: u64) -> Result<(), Failed> {
     sync.replace(link, number, &[]).await?;
     link.connection.commit().await?;
@@ -172,7 +173,8 @@ async fn write_anew(sync: &mut SyncQueue, link: &mut Link, number: u64) -> Resul
     Ok(())
 }
 
-/// Whether a message is on the transmission queue: one that another unit of work holds cannot be, under the exclusive open.
+/// Returns whether a message is on the transmission queue. The exclusive open ensures that no other unit of
+/// work holds it.
 async fn is_there(link: &mut Link, queue: i32, id: MsgId) -> Result<bool, Failed> {
     let options = GetOptions::BROWSE_FIRST | GetOptions::ACCEPT_TRUNCATED_MSG | GetOptions::FAIL_IF_QUIESCING;
     let gmo = Mqgmo { version: 2, options, match_options: MatchOptions::MSG_ID, ..Mqgmo::default() };

@@ -18,20 +18,21 @@ use super::super::owed::EXPIRED;
 use crate::core::command::DeadLetter;
 use crate::core::turn::{Core, Turn};
 
-/// How an entry has ended that could not be put.
+/// The local outcome for an outbox entry that could not be put.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum EndedHere {
-    /// Its device was told.
+    /// The refusal was reported to the waiting device.
     Refused,
     Discarded,
     DeadLettered,
     Parked,
-    /// Before: an operator has dropped it.
+    /// An operator had already dropped the entry.
     Gone,
 }
 
 impl Core {
-    /// Ends an entry that can never be put, for this reason; or says why it has to wait here.
+    /// Resolves an entry that can never be put because of `reason`. An error is the reason why the entry must
+    /// stay in the outbox.
     pub(super) fn undelivered(
         &mut self,
         source: &str,
@@ -62,7 +63,7 @@ impl Core {
         }
     }
 
-    /// An entry ends without having been put, and its device hears of that, if it waits.
+    /// Deletes an entry that was not put, and sends the refusal to its device if that is waiting.
     pub(in crate::core) fn refuse_entry(&mut self, source: &str, id: Id, reason: Reason, turn: &mut Turn) {
         let mut commit = Commit::default();
         self.outbox.remove(source, id, &mut commit);
@@ -79,7 +80,7 @@ impl Core {
         turn: &mut Turn,
     ) -> Result<EndedHere, Reason> {
         let OutboxEntry { kind, q_mgr, message, device } = entry;
-        // As the header of a dead letter there would have named it.
+        // Use the values that a dead-letter header at the remote queue manager would have had.
         let (reason, queue, q_mgr) = match kind {
             EntryKind::DeadLetter(reason) => (reason, message.via_queue, message.via_qmgr),
             _ if q_mgr.is_blank() => (reason, message.queue, self.targets.name_of(source)),
@@ -101,12 +102,12 @@ impl Core {
                 }
             }
         };
-        // Behind it: where it has to wait there is nothing to report.
+        // Put the report last, because there is nothing to report if the entry has to stay.
         self.report_exception(source, device, (&md, &body), Feedback(reason.0), commit, turn)?;
         Ok(ended)
     }
 
-    /// Under the gateway's own name, like what comes from a source and is for no device.
+    /// Parks a message under the gateway's own name, like a source's message that matches no device.
     fn park_here(
         &mut self,
         message: DeviceMessage,
@@ -122,7 +123,8 @@ impl Core {
             .map_err(|refusal| refusal.reason)
     }
 
-    /// The report that the originator wants: by the way that leads to its reply-to queue.
+    /// Puts the exception report that the originator requests, locally or through the outbox, depending on
+    /// the reply-to queue manager.
     fn report_exception(
         &mut self,
         source: &str,
@@ -153,7 +155,7 @@ impl Core {
 }
 
 impl super::Targets {
-    /// The name of the queue manager that a source leads to.
+    /// Returns the name of a source's queue manager.
     fn name_of(&self, source: &str) -> QMgrName {
         self.0.get(source).copied().unwrap_or_default()
     }
