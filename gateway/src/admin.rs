@@ -1,4 +1,5 @@
-//! The admin API: health checks, metrics, reports and operations over HTTP, and the web console on top of them.
+//! The admin API: health checks, metrics, reports and operations over HTTP, and the web console on top of
+//! them.
 //!
 //! The listener limits connections, request size and request time. It gets its data from an [`AdminBackend`].
 
@@ -54,7 +55,7 @@ pub(crate) const MQ_UPGRADE: (&str, &str) = ("/mq", "mq-client");
 /// The request header that identifies the operator for the audit trail.
 pub const OPERATOR_HEADER: &str = "Mqe-Operator";
 
-/// The service behind the admin API.
+/// The service that handles the admin API's requests.
 #[async_trait]
 pub trait AdminBackend: std::any::Any + Send + Sync {
     /// Returns whether recovery has finished and all listeners are accepting connections.
@@ -67,11 +68,12 @@ pub trait AdminBackend: std::any::Any + Send + Sync {
     fn audit(&self) -> Audit;
     /// Returns the service status.
     async fn status(&self) -> StatusReport;
-    /// Returns the service status and the measurements behind its problems.
+    /// Returns the service status and the measurements from which its problems are derived.
     async fn status_and_health(&self) -> (StatusReport, HealthReport) {
         (self.status().await, HealthReport::default())
     }
-    /// Serves an authenticated operator's connection as an MQ client with every permission. The default closes it.
+    /// Serves an authenticated operator's connection as an MQ client with every permission. The default
+    /// closes it.
     fn serve_mq(&self, _stream: tokio::net::TcpStream, _peer: std::net::SocketAddr) {}
     /// Like [`serve_mq`](Self::serve_mq), for a connection over TLS.
     fn serve_mq_over_tls(&self, _stream: mqe_tls::Stream, _peer: std::net::SocketAddr) {}
@@ -110,7 +112,8 @@ pub trait AdminBackend: std::any::Any + Send + Sync {
     #[doc(hidden)]
     fn serve_mq_locally(&self, _stream: tokio::net::UnixStream) {}
 
-    // The listener calls the following forms. Unlike those above, they can report that the service is unavailable.
+    // The listener calls the `try_` variants below. Unlike the methods above, they can report that the
+    // service is unavailable.
 
     #[doc(hidden)]
     async fn try_status(&self) -> Result<(StatusReport, HealthReport), Problem> {
@@ -148,7 +151,8 @@ pub trait AdminBackend: std::any::Any + Send + Sync {
     async fn try_operate(&self, operation: Operation) -> Result<OperationReport, Problem> {
         Ok(self.operate(operation).await?)
     }
-    /// Like [`trace`](Self::trace), with the number of events of each kind, including those that are not listed.
+    /// Like [`trace`](Self::trace), with the number of events of each kind, including those that are not
+    /// listed.
     #[doc(hidden)]
     async fn trace_with_totals(&self, id: &str) -> Result<(TraceReport, BTreeMap<String, u64>), Problem> {
         Ok((self.trace(id).await?, BTreeMap::new()))

@@ -19,22 +19,22 @@ use serde_json::{Value, json};
 use crate::report::Problem;
 use crate::{clock, system};
 
-/// What operators did.
+/// The file that records operator actions.
 const ACTS_FILE: &str = "audit.jsonl";
-/// Who was let in or refused.
+/// The file that records accepted and refused logins.
 const ACCESS_FILE: &str = "audit-access.jsonl";
-/// Full files that are kept of each: `.1` is the newest.
+/// The number of rotated files that are kept for each audit file. `.1` is the newest.
 const OLD_FILES: u32 = 7;
-/// Lines that wait for the disk; further ones are only counted.
+/// The maximum size of the access lines that are buffered for writing. Further lines are dropped and counted.
 const WAITING_BYTES_MAX: usize = 4 << 20;
-/// Text under a key with one of these in its name is never written.
+/// String values are redacted if their key contains one of these words.
 const SECRET_WORDS: [&str; 4] = ["token", "password", "secret", "credential"];
 
 /// A handle to the audit trail. Clones share the trail, and the default value discards all events.
 #[derive(Debug, Clone, Default)]
 pub struct Audit(Option<Arc<Trail>>);
 
-/// A line, without its time.
+/// An audit line, without its timestamp.
 #[derive(Debug, Clone, Serialize)]
 pub(crate) struct Entry {
     act: String,
@@ -51,12 +51,12 @@ pub(crate) struct Entry {
 /// The actor of an audited event.
 #[derive(Debug, Clone, Serialize)]
 pub struct Who {
-    /// `admin-api`, `console`, `command-server`, `data-directory`, `mq` or `device`.
+    /// The interface used: `admin-api`, `console`, `command-server`, `data-directory`, `mq` or `device`.
     pub(crate) via: &'static str,
     /// The named operator whose token was presented.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) operator: Option<String>,
-    /// A user or a device. Behind the admin listener it is only what the client claims.
+    /// The user or device name. For admin requests, this is only the unverified name that the client claims.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) name: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -74,10 +74,10 @@ struct Trail {
 
 #[derive(Debug, Default)]
 struct State {
-    /// Lines of the access file; while there are any, somebody is on the way to write them.
+    /// The buffered lines for the access file. While this is not empty, a task is scheduled to write them.
     waiting: String,
     left_out: u64,
-    /// Why the last write failed.
+    /// The error of the last write, if it failed.
     failure: Option<String>,
 }
 
@@ -86,20 +86,21 @@ impl Who {
         Self { via, operator: None, name: Some(name.to_string()), address: None }
     }
 
-    /// Whoever runs this process on a data directory.
+    /// Returns the user who runs this process directly on a data directory.
     pub(crate) fn this_process() -> Self {
         Self::named("data-directory", login_name())
     }
 }
 
-/// The person behind this process, as far as its environment says.
+/// Returns the login name of the user who runs this process, according to its environment, or else the user
+/// id.
 pub(crate) fn login_name() -> String {
     let name = ["SUDO_USER", "USER", "LOGNAME"].into_iter().find_map(|key| std::env::var(key).ok());
     name.filter(|name| !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_graphic()))
         .unwrap_or_else(|| format!("uid:{}", rustix::process::getuid().as_raw()))
 }
 
-/// Returns an operation as the trail has it.
+/// Splits an operation into the action name and the details that the audit trail records.
 pub(crate) fn act_and_details(operation: &crate::report::Operation) -> (String, Value) {
     let mut details = json!(operation);
     let act = details.as_object_mut().and_then(|details| details.remove("do")).unwrap_or_default();
@@ -107,18 +108,18 @@ pub(crate) fn act_and_details(operation: &crate::report::Operation) -> (String, 
 }
 
 impl Entry {
-    /// Something that was done.
+    /// Creates an entry with the outcome `done`. Secrets in `details` are redacted.
     pub(crate) fn new(who: Who, act: &str, mut details: Value) -> Self {
         hide_secrets(&mut details, false);
         Self { act: act.to_owned(), outcome: "done", who, details, reason: None, result: Value::Null }
     }
 
-    /// It is about to be done.
+    /// Marks an action that was requested and is about to be performed.
     pub(crate) fn asked(self) -> Self {
         Self { outcome: "asked", ..self }
     }
 
-    /// It was not done.
+    /// Marks an action that was refused.
     pub(crate) fn refused(self, reason: impl ToString) -> Self {
         Self { outcome: "refused", reason: Some(reason.to_string()), ..self }
     }
@@ -137,7 +138,7 @@ impl Entry {
         entry.with_result(json!(outcome.as_ref().ok()))
     }
 
-    /// Done or refused, as this says.
+    /// Marks the entry as refused if `outcome` is an error.
     pub(crate) fn ended<T, E: std::fmt::Display>(self, outcome: &Result<T, E>) -> Self {
         match outcome {
             Ok(_) => self,
@@ -145,7 +146,8 @@ impl Entry {
         }
     }
 
-    /// The second line of an act, with what was answered. Long lists stand in the first alone.
+    /// Adds the result to an action's second line. Lists with more than one item are removed from the
+    /// details, because the first line has them.
     pub(crate) fn with_result(mut self, mut result: Value) -> Self {
         hide_secrets(&mut result, false);
         if let Some(details) = self.details.as_object_mut() {
@@ -162,7 +164,7 @@ impl Entry {
             entry: &'a Entry,
         }
         let time = Timestamp::from_millisecond(clock::now().wall_ms.cast_signed()).unwrap_or_default();
-        // Texts and JSON values always have a JSON form.
+        // Serializing strings and JSON values cannot fail.
         serde_json::to_string(&Line { time: format!("{time:.3}"), entry: self }).unwrap_or_default() + "\n"
     }
 }
@@ -174,39 +176,42 @@ impl Audit {
         Self(Some(Arc::new(Trail { directory: directory.to_owned(), file_bytes_max, state, writing })))
     }
 
-    /// Records an act before and after its work. The first line is synced, so that no crash leaves an act without one.
+    /// Records an action before and after running `work`. The first line is synced, so that a crash cannot
+    /// leave an action unrecorded.
     pub(crate) async fn perform<T: Serialize>(
         &self,
         entry: Entry,
         work: impl Future<Output = Result<T, Problem>>,
     ) -> Result<T, Problem> {
-        // A full disk must not keep an operator from making room: the line is in the log then.
+        // Ignore a write error, because a full disk must not stop an operator from freeing space. The line is
+        // then in the log.
         let _ = self.record(entry.clone().asked()).await;
         let outcome = work.await;
         self.record_unsynced(entry.performed(&outcome)).await;
         outcome
     }
 
-    /// Writes an operator's act and syncs it. If that fails, the line is in the log.
+    /// Writes and syncs an operator action. If that fails, the line is logged instead.
     pub(crate) async fn record(&self, entry: Entry) -> io::Result<()> {
         let audit = self.clone();
         system::blocking(move || audit.record_blocking(&entry)).await?
     }
 
-    /// The same, outside of a runtime.
+    /// Like `record`, but blocks, for use outside an async runtime.
     pub(crate) fn record_blocking(&self, entry: &Entry) -> io::Result<()> {
         self.0.as_ref().map_or(Ok(()), |trail| trail.write_act(entry, true))
     }
 
-    /// Writes an operator's act without a sync: it survives a kill, and may not survive a loss of power.
+    /// Writes an operator action without syncing. The line survives a process crash, but may not survive a
+    /// power loss.
     pub(crate) async fn record_unsynced(&self, entry: Entry) {
         if let Some(trail) = self.0.clone() {
-            // A failure is in the log and in status.
+            // A failure is logged, and reported in the status.
             let _ = system::blocking(move || trail.write_act(&entry, false)).await;
         }
     }
 
-    /// Notes that somebody was let in or refused. Never waits, so the core may call it.
+    /// Records an accepted or refused login. Never blocks on I/O, so the core may call it.
     pub(crate) fn access(&self, entry: &Entry) {
         let Some(trail) = &self.0 else { return };
         let mut state = locked(&trail.state);
@@ -221,7 +226,7 @@ impl Audit {
         state.waiting.push_str(&entry.line());
     }
 
-    /// What is wrong with it, for status.
+    /// Returns a problem for the status report if the last write failed.
     pub(crate) fn problem(&self) -> Option<String> {
         let failure = locked(&self.0.as_ref()?.state).failure.clone()?;
         Some(format!(
@@ -268,7 +273,7 @@ impl Trail {
         let (length, mut last) = (file.metadata()?.len(), [b'\n']);
         file.read_at(&mut last, length.saturating_sub(1))?;
         if last != [b'\n'] {
-            // A full disk has cut a line off: it shall not take the next one with it.
+            // A full disk truncated the last line. Terminate it, so that it does not corrupt the next one.
             file.write_all(b"\n")?;
         }
         file.write_all(lines.as_bytes())?;

@@ -1,4 +1,4 @@
-//! The only place where the system's clocks are read. Everything else gets the time as a parameter.
+//! The only module that reads the system's clocks. All other code takes the time as a parameter.
 
 mod guard;
 
@@ -11,19 +11,20 @@ use tokio::time::Sleep;
 
 use guard::{Change, Guard, Jump};
 
-/// Set in the service only: commands and simulations use the clock as it is.
+/// The clock-jump guard. It is set only in the service; commands and simulations use the system clock
+/// directly.
 static GUARD: OnceLock<Shared> = OnceLock::new();
 
 struct Shared {
     guard: Mutex<Guard>,
     started: Instant,
-    /// The system clock minus the time since `started`, as last trusted; [`JUMPED`] during a jump. Readings that agree with it
-    /// need no lock.
+    /// The last trusted value of the system clock minus the time since `started`, or [`JUMPED`] during a
+    /// jump. Readings that agree with this offset need no lock.
     offset_ms: AtomicI64,
 }
 
 const JUMPED: i64 = i64::MIN;
-/// Readings further from the offset than this go through the guard.
+/// The maximum drift from the trusted offset. A reading that drifts further is checked by the guard.
 const DRIFT_MS_MAX: u64 = 1_000;
 
 impl Shared {
@@ -36,10 +37,10 @@ impl Shared {
     }
 }
 
-/// A moment on both clocks.
+/// A point in time on both the wall clock and the monotonic clock.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Moment {
-    /// Milliseconds since 1970, for put times and expiry.
+    /// Milliseconds since the Unix epoch, for put times and expiry.
     pub(crate) wall_ms: u64,
     /// The monotonic clock, for everything else.
     pub(crate) instant: Instant,
@@ -57,7 +58,7 @@ impl From<Moment> for qmgr::Now {
     }
 }
 
-/// Waits for a moment, or for ever.
+/// Sleeps until `moment`, or forever if it is `None`.
 pub(crate) async fn until(moment: Option<Instant>) {
     match moment {
         Some(moment) => tokio::time::sleep_until(moment.into()).await,
@@ -65,8 +66,10 @@ pub(crate) async fn until(moment: Option<Instant>) {
     }
 }
 
-/// Waits again and again, for moments that mostly only move on: the timer is set anew when it is to end earlier, or has
-/// ended. So it may end before its time, and whoever waits looks at the clock.
+/// A reusable timer for deadlines that mostly move later.
+///
+/// The timer is reset only if the deadline moves earlier, or after it has fired. It may therefore fire early,
+/// so the caller must check the clock.
 #[derive(Debug)]
 pub(crate) struct Alarm {
     sleep: Pin<Box<Sleep>>,
@@ -78,7 +81,7 @@ impl Alarm {
         Self { sleep: Box::pin(tokio::time::sleep(Duration::ZERO)), at: None }
     }
 
-    /// As [`until`], or earlier. Cancel safe.
+    /// Like [`until`], but may return early. Cancel safe.
     pub(crate) async fn until(&mut self, moment: Option<Instant>) {
         let Some(moment) = moment else { return std::future::pending().await };
         if self.at.is_none_or(|at| moment < at) {
@@ -86,12 +89,12 @@ impl Alarm {
             self.at = Some(moment);
         }
         self.sleep.as_mut().await;
-        // Over: the next one is set anew.
+        // The timer has fired, so the next call must reset it.
         self.at = None;
     }
 }
 
-/// Reads both clocks. In the service the wall-clock time ignores a recent jump: see [`guard`].
+/// Reads both clocks. In the service, the wall-clock time ignores a recent jump (see [`guard`]).
 pub(crate) fn now() -> Moment {
     let moment = system_now();
     let differs = |shared: &&Shared| {
@@ -99,7 +102,7 @@ pub(crate) fn now() -> Moment {
     };
     let Some(shared) = GUARD.get().filter(differs) else { return moment };
     let mut guard = shared.guard();
-    // Again under the lock, so that the guard sees the readings in order.
+    // Read the clocks again under the lock, so that the guard sees the readings in order.
     let moment @ Moment { instant, .. } = system_now();
     let (wall_ms, change) = guard.read(moment.wall_ms, instant);
     shared
@@ -120,7 +123,7 @@ pub(crate) fn now() -> Moment {
     Moment { wall_ms, instant }
 }
 
-/// Makes [`now`] ignore jumps of the system clock from here on.
+/// Makes subsequent calls to [`now`] ignore jumps of the system clock.
 pub(crate) fn guard_against_jumps() {
     let Moment { wall_ms, instant } = now();
     GUARD.get_or_init(|| Shared {
@@ -130,26 +133,26 @@ pub(crate) fn guard_against_jumps() {
     });
 }
 
-/// The jump that is being ignored, if any.
+/// Returns the jump that is being ignored, if any.
 pub(crate) fn jump() -> Option<Jump> {
     now();
     GUARD.get()?.guard().jump
 }
 
-/// Follows the jump that is being ignored, and returns it.
+/// Accepts the jump that is being ignored, and returns it.
 pub(crate) fn accept_jump() -> Option<Jump> {
     let at = now().instant;
     GUARD.get()?.guard().accept(at)
 }
 
-/// How many jumps were followed since the start.
+/// Returns the number of jumps that were accepted since startup.
 pub(crate) fn jumps_followed() -> u64 {
     GUARD.get().map_or(0, |shared| shared.guard().followed)
 }
 
 fn system_now() -> Moment {
     let wall_ms = u64::try_from(since_1970().as_millis()).unwrap_or(u64::MAX);
-    // The runtime's clock, which tests can stop.
+    // Use tokio's clock, because tests can pause it.
     Moment { wall_ms, instant: tokio::time::Instant::now().into_std() }
 }
 
@@ -158,7 +161,8 @@ fn since_1970() -> Duration {
     if let Some(since) = crate::tests::simulation::since_1970() {
         return since;
     }
-    // A wall clock before 1970 is a machine without a clock: messages then carry that date, nothing else depends on it.
+    // A time before 1970 means that the host has no working clock. Messages are then dated 1970, and nothing
+    // else is affected.
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 

@@ -1,16 +1,16 @@
-//! Dead letters tried again, by rules: for `runmqdlq`, which reads a table of them, and for `re-drive`, which
-//! makes one of its arguments.
+//! The rule-based dead-letter handler. `runmqdlq` reads the rules from a table, and `re-drive` builds a table
+//! from its arguments.
 //!
-//! | module | what |
+//! | Module | Job |
 //! |---|---|
-//! | `lines` | from lines to entries: comments, continuation |
-//! | `words` | from an entry to keywords and values |
-//! | `table` | from those to control data and rules; all that is wrong with them |
-//! | `pattern` | which letters a rule is for |
-//! | `rule` | what is done with a letter |
-//! | `browse` | lists and decodes letters for the admin API |
-//! | `forecast` | whether a put would succeed, for dry runs |
-//! | `handler` | passes over the queue: tries, waits, units of work |
+//! | `lines` | Joins lines into entries, handling comments and continuation |
+//! | `words` | Splits an entry into keywords and values |
+//! | `table` | Parses keywords into control data and rules, and collects all errors |
+//! | `pattern` | Matches dead letters against a rule's patterns |
+//! | `rule` | The action that a rule takes |
+//! | `browse` | Lists and decodes dead letters for the admin API |
+//! | `forecast` | Predicts whether a put would succeed, for dry runs |
+//! | `handler` | Scans the queue, and manages retries, waits and units of work |
 
 mod browse;
 mod forecast;
@@ -35,7 +35,7 @@ use handler::Handler;
 pub(crate) use handler::{Settings, Totals};
 pub(crate) use table::Table;
 
-/// Handles the letters of a queue, or of the queue manager's dead-letter queue.
+/// Runs the handler on `queue`, or on the queue manager's dead-letter queue by default.
 pub(crate) async fn work(
     mut connection: Connection,
     queue: Option<QName>,
@@ -60,7 +60,7 @@ pub(crate) async fn work(
     Ok(totals)
 }
 
-/// DEADQ of the queue manager, as it is now.
+/// Inquires the queue manager's current DEADQ.
 pub(crate) async fn dead_letter_queue(connection: &mut Connection) -> Result<Option<QName>, ClientError> {
     let od = Mqod { object_type: ObjectType::Q_MGR, ..Mqod::default() };
     let opened = connection.open(od, OpenOptions::INQUIRE | OpenOptions::FAIL_IF_QUIESCING).await?;

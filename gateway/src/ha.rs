@@ -1,5 +1,5 @@
-//! What the service and the commands share of high availability: the connection to the database, and the files that
-//! are kept there besides the store (mirror.md).
+//! High-availability code shared by the service and the commands: the database connection, and the files that
+//! the database holds in addition to the store (see mirror.md).
 
 pub(crate) mod accounts;
 mod digests;
@@ -42,7 +42,8 @@ pub(crate) fn database_with(config: &Config, connector: Option<Connector>) -> an
         gateway: config.gateway.name.to_string(),
         node: node_name(config),
         is_replicated_externally: ha.replication == Replication::External,
-        // The holder gives up after half the lease time, which leaves room to repeat a step on a new connection.
+        // The lease holder steps down after half the lease time, so this leaves time to retry a step on a new
+        // connection.
         timeout: ha.lease() / 4,
     };
     Ok(Database::new(options).context("cannot start the database client")?.with_connector(connector))

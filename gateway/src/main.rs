@@ -1,12 +1,12 @@
-//! The `mqe-gateway` program: the gateway with the shipped exits. A program with exits of its own looks the same and
-//! adds them to the builder.
+//! The `mqe-gateway` program: the gateway with the shipped exits. A program with custom exits is the same,
+//! except that it registers them with the builder.
 
 use std::process::ExitCode;
 
 use mqe_gateway::Gateway;
 
-/// Gives memory back to the system after a start has read a large store (architecture.md). A program of one's own may
-/// name it too.
+/// jemalloc returns memory to the system after startup has read a large store. A custom program can use it
+/// too.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 

@@ -80,14 +80,14 @@ use crate::settings::{Config, SourceSection};
 use crate::supervisor::Supervisor;
 use crate::users::Users;
 
-/// Runs the service until a signal ends it, or it cannot go on. A node of a mirrored gateway applies `check` to its
-/// configuration, so that a standby does not find an error only when it takes over.
+/// Runs the service until a signal stops it or it fails. A node of a mirrored gateway validates its
+/// configuration with `check` first, so that a standby does not discover an error only when it takes over.
 pub(crate) fn run(config: Config, invocation: Invocation, check: node::Check) -> anyhow::Result<()> {
     if config.ha.is_on() {
         return node::run(config, invocation, check);
     }
     runtime()?.block_on(async {
-        // First of all, so that a stop that comes during the start is one in order too.
+        // Install the signal handlers first, so that a signal during startup also causes an orderly shutdown.
         let mut signals = Signals::listen()?;
         prepare_process(&config);
         serve(Arc::new(config), invocation, &mut signals, None).await.map(drop)
@@ -101,15 +101,15 @@ fn runtime() -> anyhow::Result<Runtime> {
     runtime.context("cannot start the runtime")
 }
 
-/// Why the service has ended without an error.
+/// The reason why the service exited without an error.
 enum Ended {
-    /// A signal has stopped it.
+    /// A signal stopped the service.
     Stopped,
-    /// Its term as the active node is over.
+    /// The node's term as the active node ended.
     SteppedDown,
 }
 
-/// Opens the store and serves it, alone or for one term as the active node.
+/// Opens the store and runs the service, either standalone or for one term as the active node.
 async fn serve(
     config: Arc<Config>,
     invocation: Invocation,
@@ -163,7 +163,7 @@ async fn serve(
             failed = &mut core_task => return Err(service.fail(failed).await),
             failed = tasks.failure() => {
                 service.end(Duration::ZERO).await;
-                // Tasks also return when the core has failed, and its error is the cause then.
+                // Tasks also return when the core fails. In that case, report the core's error as the cause.
                 close(core_task).await?;
                 return Err(failed.into());
             }
@@ -190,7 +190,8 @@ async fn serve(
     Ok(ended)
 }
 
-/// Closes the store after a signal to stop. A node stops even if it has lost the lease meanwhile.
+/// Closes the store after a stop signal. A node only logs a failure, so that it stops even if it has lost the
+/// lease meanwhile.
 async fn close_finally(
     core_task: JoinHandle<anyhow::Result<Core>>,
     term: Option<&Term>,
@@ -202,7 +203,8 @@ async fn close_finally(
     Ok(Ended::Stopped)
 }
 
-/// Guards the clock and sets up the budget of file descriptors. Logs if that is below the configured limits.
+/// Enables the clock-jump guard and sets up the file descriptor budget. Logs if the budget is below the
+/// configured connection limits.
 fn prepare_process(config: &Config) {
     clock::guard_against_jumps();
     let configured =
@@ -218,7 +220,7 @@ fn prepare_process(config: &Config) {
     }
 }
 
-/// The exits of the configuration.
+/// Starts the configured exit chain.
 pub(crate) async fn start_chain(config: &Config, registry: &Registry) -> anyhow::Result<Chain> {
     let builder = Chain::builder(registry, config.chain())
         .gateway_names(config.gateway_names().to_vec())
@@ -228,20 +230,20 @@ pub(crate) async fn start_chain(config: &Config, registry: &Registry) -> anyhow:
     builder.start().await.context("cannot start the exits")
 }
 
-/// What decides about messages that cannot be delivered.
+/// Builds the configured rule for messages that cannot be delivered.
 pub(crate) fn undelivered_rule(config: &Config, registry: &Registry) -> anyhow::Result<Rule> {
     let gateway = &config.gateway;
     let limit = Duration::from_millis(gateway.undelivered_limit_ms.into());
     registry.rule(&gateway.undelivered, &gateway.undelivered_data, limit).context("invalid undelivered rule")
 }
 
-/// Threads of the runtime at least: one that is busy must not hold up all connections.
+/// The minimum number of runtime threads, so that one busy thread cannot block all connections.
 const WORKERS_MIN: usize = 2;
 
-/// How long the answers to calls that a stop ends may take to their clients.
+/// How long shutdown waits for clients to receive the responses to the calls that it interrupts.
 const LAST_WORDS: Duration = Duration::from_millis(500);
 
-/// What the tasks around the core need of it.
+/// The handles to the core that the service's other tasks need.
 pub(crate) struct Parts {
     core: CoreHandle,
     identity: Identity,
@@ -258,7 +260,7 @@ pub(crate) struct Parts {
     node: Option<Arc<node::NodeState>>,
 }
 
-/// The core with what the data directory holds, and the parts that others need.
+/// Opens the store and starts the core on it. Returns the core and the handles that other tasks need.
 async fn start_core(
     config: &Arc<Config>,
     exits: ExitNames,
@@ -341,7 +343,7 @@ pub(crate) async fn core_on(
     Ok((core, parts))
 }
 
-/// The tasks around the core.
+/// The running service: all the tasks other than the core.
 pub(crate) struct Service {
     core: CoreHandle,
     mq: Arc<MqServer>,
@@ -351,16 +353,16 @@ pub(crate) struct Service {
     source_tasks: SourceTasks,
     command_server: Option<CommandServer>,
     run_requests: Option<mpsc::UnboundedReceiver<RunRequest>>,
-    /// Programs of services that end with the queue manager.
+    /// The number of running SERVICE programs that stop with the queue manager.
     programs: Arc<ConnectionCount>,
     channels: Option<Starter>,
     chain: Arc<Chain>,
     certificates: Arc<Certificates>,
-    /// Stops accepting and the listener on the transmission queue.
+    /// Cancelled first at shutdown. Stops accepting new work and draining the transmission queue.
     intake: CancellationToken,
-    /// Ends connections, those with a call in flight too.
+    /// Closes all connections, including those with a call in progress.
     connections: CancellationToken,
-    /// Ends the administration, last.
+    /// Stops the admin API. Cancelled last.
     last: CancellationToken,
     tasks: Supervisor,
     names: (String, String),
@@ -503,7 +505,7 @@ impl Service {
         })
     }
 
-    /// Scripts first, then everything that may be reached from outside.
+    /// Applies the MQSC scripts, then starts everything that is reachable from outside.
     pub(crate) async fn start(&mut self, config: &Config) -> anyhow::Result<()> {
         let connections = Arc::new(Semaphore::new(config.limits.mq_connections_max as usize));
         if let Some(requests) = self.run_requests.take() {
@@ -513,7 +515,8 @@ impl Service {
         if let Some(starter) = self.channels.take() {
             self.tasks.spawn("channel starter", starter.run());
         }
-        // Before the scripts: what they stop must have been started.
+        // Start the objects that start with the queue manager before the scripts run, because a script may
+        // stop them.
         let started = self.core.send(Lane::Control, Command::StartWithQueueManager).await;
         started.map_err(|_| anyhow::anyhow!("the core stopped"))?;
         scripts::apply(&self.core, &config.queue_manager).await?;
@@ -530,7 +533,8 @@ impl Service {
         self.tasks.spawn("certificate watcher", Arc::clone(&self.certificates).poll(self.intake.clone()));
         let mq = Arc::clone(&self.mq);
         let serve = move |accepted| mq::serve(Arc::clone(&mq), accepted);
-        // Who comes while the queue manager quiesces is told so in reply to MQCONN.
+        // Keep accepting while the queue manager quiesces, so that new clients get the reason in response to
+        // MQCONN.
         let stop = self.connections.clone();
         let accept =
             net::accept((sockets.mq, net::Use::Mq), connections, self.tasks.tracker.clone(), stop, serve);
@@ -539,13 +543,13 @@ impl Service {
         sockets.admin.map_or(Ok(()), |listener| self.start_admin(config, listener, token))
     }
 
-    /// For those who look into the data directory.
+    /// Returns the contents of the endpoints file.
     fn endpoints(&self) -> Endpoints {
         let (queue_manager, gateway) = self.names.clone();
         Endpoints { queue_manager, gateway, stage: Stage::Running, listeners: self.backend.listeners.clone() }
     }
 
-    /// Whether it serves: only then a failed journal is recovered.
+    /// Sets whether the service is serving. A failed journal is recovered only while it is.
     pub(crate) fn serving(&self, serving: bool) {
         self.backend.serving.store(serving, Ordering::Release);
     }
@@ -556,7 +560,7 @@ impl Service {
         (self.backend.clone(), self.tasks.clone())
     }
 
-    /// The line that scripts wait for.
+    /// Marks the service as ready, notifies systemd, and prints the `ready` line that scripts wait for.
     fn say_ready(&self, directory: &Path) {
         self.serving(true);
         systemd::ready();
@@ -568,7 +572,7 @@ impl Service {
         print_line(&start, &self.backend.listeners, &self.optional_listeners, directory);
     }
 
-    /// Starting the exits may take seconds.
+    /// Reloads the configuration in a separate task, because starting the exits may take seconds.
     fn reload_in_background(&self) {
         let reloader = Arc::clone(&self.backend.reloader);
         self.tasks.spawn_job("reload", async move {
@@ -578,7 +582,8 @@ impl Service {
         });
     }
 
-    /// Returns why the core has ended. A node that goes on as a standby stops its programs first.
+    /// Returns the error that stopped the core. A node steps down first, so that its programs stop before it
+    /// continues as a standby.
     async fn fail(self, ended: Result<anyhow::Result<Core>, tokio::task::JoinError>) -> anyhow::Error {
         if self.backend.node.is_some() {
             self.step_down().await;
@@ -586,19 +591,21 @@ impl Service {
         core_ended(ended)
     }
 
-    /// Ends without telling clients that the queue manager is stopping, so that they reconnect to the next node.
+    /// Shuts down without notifying clients that the queue manager is stopping, so that they reconnect to the
+    /// next node.
     async fn step_down(self) {
         self.connections.cancel();
         self.end(Duration::ZERO).await;
     }
 
-    /// Ends in order: no new connections, what is in flight until the grace is over, then all others.
+    /// Shuts down gracefully: refuses new connections, waits up to `grace` for work in progress, then closes
+    /// the remaining connections.
     async fn end(self, grace: Duration) {
         self.serving(false);
         self.intake.cancel();
         tell(&self.core, Command::Quiesce).await;
         self.tasks.tracker.close();
-        // The administration stays for a stop that takes long; it is not waited for.
+        // Admin connections are not waited for. The admin API stays available during a slow shutdown.
         let quiet = async || {
             while self.mq.count.now() + self.devices.count.now() + self.programs.now() > 0 {
                 tokio::time::sleep(Duration::from_millis(5)).await;
@@ -610,7 +617,7 @@ impl Service {
                 devices = self.devices.count.now(),
                 "grace period expired; closing the remaining connections"
             );
-            // Those who still wait hear why (2162), as far as they listen.
+            // Fail the calls that are still waiting with reason 2162, and give clients a moment to read that.
             tell(&self.core, Command::Stopping).await;
             let _ = tokio::time::timeout(LAST_WORDS, quiet()).await;
         }
@@ -636,14 +643,16 @@ fn print_line(start: &str, Listeners { mq, devices, admin }: &Listeners, optiona
     let _ = std::thread::Builder::new().spawn(move || io::stdout().write_all(line.as_bytes()));
 }
 
-/// Sends a shutdown command. A core that has ended takes no commands, and needs none. One that recovers is waited for.
+/// Sends a shutdown command. Waits for a core that is recovering, and does nothing if the core has already
+/// stopped.
 async fn tell(core: &CoreHandle, command: Command) {
     if let Ok(core) = core.newest().await {
         let _ = core.send(Lane::Control, command).await;
     }
 }
 
-/// Says how far it is, unless the next start has said something since `before`: at the end the directory is free already.
+/// Records a shutdown stage in the endpoints file, if the file is still at stage `before`. The data directory
+/// is already unlocked at the end of a shutdown, so a new process may have rewritten the file.
 fn say_stage(directory: &Path, before: Stage, endpoints: &Endpoints) {
     let expected = Endpoints { stage: before, ..endpoints.clone() };
     if admin::read_endpoints(directory).is_ok_and(|there| there == expected)
@@ -653,7 +662,7 @@ fn say_stage(directory: &Path, before: Stage, endpoints: &Endpoints) {
     }
 }
 
-/// Waits for the core's last step, and closes the store.
+/// Waits for the core task to finish, and closes the store.
 async fn close(core_task: JoinHandle<anyhow::Result<Core>>) -> anyhow::Result<()> {
     let core = core_task.await.context("the core stopped unexpectedly")??;
     tokio::task::spawn_blocking(move || core.close()).await.context("cannot close the store")?

@@ -1,5 +1,5 @@
-//! What a standby node answers on the MQ and device listeners. It has no core, and tells every caller, in the caller's
-//! protocol, to try another node.
+//! A standby node's responses on the MQ and device listeners. A standby has no core, so it refuses every
+//! client in the client's own protocol and directs it to another node.
 
 #[cfg(test)]
 mod tests;
@@ -24,14 +24,15 @@ use crate::settings::Config;
 use crate::{clock, device, mq};
 
 const REASON: &str = "this node is a standby; connect to the active node";
-/// When a device without another address should try again.
+/// The retry delay for a device that has no other address to try.
 const RETRY_AFTER_SECONDS: u32 = 1;
-/// Connections at a time on each listener. More are closed at once, which also sends a caller to its next address.
+/// The maximum number of concurrent connections on each listener. Further ones are closed immediately, which
+/// also makes the client try its next address.
 const CONNECTIONS_MAX: usize = 1024;
-/// The most that is read in search of a caller's first message.
+/// The maximum number of bytes that are read while waiting for a client's first message.
 const GREETING_BYTES_MAX: usize = 64 << 10;
 
-/// The listeners on which a standby refuses callers.
+/// The listeners on which a standby refuses clients.
 #[derive(Debug)]
 pub(crate) struct Listeners {
     pub(crate) mq: Listener,
@@ -48,7 +49,8 @@ enum Protocol {
     Http,
 }
 
-/// Refuses all callers until `stop` is cancelled. On return, the listeners and all their connections are closed.
+/// Refuses all clients until `stop` is cancelled. On return, the listeners and all their connections are
+/// closed.
 pub(crate) async fn refuse(
     config: &Config,
     listeners: Listeners,
@@ -85,7 +87,8 @@ pub(crate) async fn refuse(
     Ok(())
 }
 
-/// A caller without TLS is answered in the clear even if the listener requires TLS: the refusal is no secret.
+/// Sends the refusal on one connection. A client without TLS gets it in plain text even if the listener
+/// requires TLS, because the refusal is not secret.
 async fn answer(
     mut pipe: Pipe,
     protocol: Protocol,
@@ -109,7 +112,7 @@ async fn answer(
     Ok(())
 }
 
-/// Reads until `refusal` has an answer to everything that has arrived.
+/// Reads until `refusal` returns a response for the bytes received so far.
 async fn read_until(pipe: &mut Pipe, refusal: impl Fn(&[u8]) -> Option<Bytes>) -> io::Result<Bytes> {
     let mut greeting = BytesMut::new();
     while greeting.len() <= GREETING_BYTES_MAX {
@@ -121,7 +124,8 @@ async fn read_until(pipe: &mut Pipe, refusal: impl Fn(&[u8]) -> Option<Bytes>) -
     Err(io::Error::other("the first message is too long"))
 }
 
-/// Answers the initial data of a client or a channel partner. Malformed data gets the active node's answer.
+/// Returns the response to the initial data of a client or a channel partner, or `None` if more data is
+/// needed. Malformed data gets the same response as on the active node.
 fn mq_refusal(config: &Arc<ServerConfig>, greeting: &[u8]) -> Option<Bytes> {
     let now = clock::now().instant;
     let output: Vec<Bytes> = match FirstSegment::of(greeting) {
@@ -147,12 +151,12 @@ fn mq_refusal(config: &Arc<ServerConfig>, greeting: &[u8]) -> Option<Bytes> {
     Some(output.concat().into())
 }
 
-/// Devices and peers take an ERROR as the answer to their first frame.
+/// Returns an ERROR frame, which devices and peers accept as the response to their first frame.
 fn native_refusal() -> Bytes {
     Frame::error(ErrorCode::LATER, RETRY_AFTER_SECONDS * 1_000, REASON).to_bytes(RequestId(0))
 }
 
-/// Answers any request, a WebSocket upgrade included, once its head has arrived.
+/// Returns a 503 response for any request, including a WebSocket upgrade, once its head is complete.
 fn http_refusal(request: &[u8]) -> Option<Bytes> {
     request.windows(4).find(|end| end == b"\r\n\r\n")?;
     let body = serde_json::json!({ "error": REASON }).to_string();

@@ -1,7 +1,8 @@
-//! Supervision of the service's tasks: if one of them panics or returns early, the service stops with an error.
+//! Supervises the service's tasks. If one of them panics or returns early, the service stops with an error.
 //!
-//! A failed task is not restarted in place. It may have left locks or a unit of work behind, and the store's recovery at the next
-//! start is the one tested way to clean those up. Connections are not supervised: a panic closes that connection only.
+//! A failed task is not restarted. It may have left locks or an open unit of work, and store recovery at the
+//! next start is the only tested way to clean those up. Connections are not supervised: a panic closes only
+//! that connection.
 
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
@@ -12,15 +13,15 @@ use tokio_util::task::TaskTracker;
 /// Starts tasks and reports the first that fails.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Supervisor {
-    /// All tasks of the service, for an orderly stop.
+    /// Tracks all tasks of the service, for an orderly shutdown.
     pub(crate) tracker: TaskTracker,
-    /// Cancelled when the service begins to stop. From then on tasks may return.
+    /// Cancelled when the service begins to stop. After that, tasks may return.
     pub(crate) stopping: CancellationToken,
     failure: Arc<OnceLock<TaskFailed>>,
     failed: CancellationToken,
 }
 
-/// Why the service cannot continue.
+/// A task failure that stops the service.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error(
     "the task \"{task}\" {what}; the service exits so that it can be restarted, and stored messages are safe"
@@ -51,12 +52,13 @@ impl Supervisor {
         ));
     }
 
-    /// Starts a task that may return at any time, but whose work would be left undone by a panic.
+    /// Starts a task that may return at any time. A panic is still a failure, because it would leave the
+    /// task's work unfinished.
     pub(crate) fn spawn_job(&self, name: &str, task: impl Future<Output = ()> + Send + 'static) {
         self.tracker.spawn(self.watch(name.to_owned(), || true, task));
     }
 
-    /// Returns when a task has failed.
+    /// Waits until a task fails.
     pub(crate) async fn failure(&self) -> TaskFailed {
         self.failed.cancelled().await;
         match self.failure.get() {
@@ -65,7 +67,8 @@ impl Supervisor {
         }
     }
 
-    /// The result is boxed so that tokio's task code is compiled once, not once per caller.
+    /// Wraps a task so that a panic or an early return is reported. The future is boxed so that tokio's task
+    /// code is compiled once, not once per caller.
     fn watch(
         &self,
         name: String,
@@ -83,7 +86,7 @@ impl Supervisor {
     }
 }
 
-/// Lives as long as its task, and so sees it unwind.
+/// A guard that lives as long as its task, and reports a failure if a panic drops it.
 struct Watch {
     supervisor: Supervisor,
     name: String,

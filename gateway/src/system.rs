@@ -1,10 +1,10 @@
-//! What is asked of the machine beside clock and sockets: random bits, and threads that may block.
+//! Operating system services other than clocks and sockets: random bytes, and threads for blocking work.
 
 use std::io;
 
 use tokio::task::JoinError;
 
-/// Fills with bits that nobody can foresee.
+/// Fills `bytes` with cryptographically secure random data.
 pub(crate) fn random(bytes: &mut [u8]) -> io::Result<()> {
     #[cfg(test)]
     if crate::tests::simulation::random(bytes) {
@@ -15,13 +15,13 @@ pub(crate) fn random(bytes: &mut [u8]) -> io::Result<()> {
     })
 }
 
-/// Does what may block, beside the runtime's threads.
+/// Runs `work` on the blocking thread pool.
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, JoinError> {
     #[cfg(test)]
     if turmoil::in_simulation() {
-        // In its turn, so that one seed has one course.
+        // Run it as an ordinary task, so that the simulation stays deterministic for a given seed.
         return tokio::spawn(async { work() }).await;
     }
     tokio::task::spawn_blocking(work).await

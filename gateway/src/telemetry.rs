@@ -19,7 +19,7 @@ use rate_limit::RateLimit;
 
 use crate::settings::{Log, LogFormat};
 
-/// The log of a long-running command.
+/// The buffered output and rate limiter of a long-running command.
 static BUFFERED: OnceLock<(Output, RateLimit)> = OnceLock::new();
 
 /// Sets up a log that writes each line directly to standard error. `RUST_LOG` overrides the configured level.
@@ -27,7 +27,8 @@ pub fn init(log: &Log) -> anyhow::Result<()> {
     install(log, stderr, None)
 }
 
-/// Sets up a log that never blocks its callers and limits repeated lines. Call [`flush`] before the process exits.
+/// Sets up a log that never blocks its callers and limits repeated lines. Call [`flush`] before the process
+/// exits.
 pub(crate) fn init_buffered(log: &Log) -> anyhow::Result<()> {
     let (output, limit) = BUFFERED.get_or_init(|| (Output::new(stderr()), RateLimit::default()));
     install(log, output.writer(), Some(limit.clone()))?;
@@ -37,7 +38,7 @@ pub(crate) fn init_buffered(log: &Log) -> anyhow::Result<()> {
             limit.end_interval();
         }
     })?;
-    // The default hook writes to standard error itself, and a panicking exit must not block on it.
+    // Replace the default hook, which writes directly to standard error and could block a panicking exit.
     std::panic::set_hook(Box::new(|panic| {
         let backtrace = std::backtrace::Backtrace::capture();
         let captured = backtrace.status() == std::backtrace::BacktraceStatus::Captured;
@@ -50,7 +51,8 @@ pub(crate) fn init_buffered(log: &Log) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Writes a line to standard error, after what was logged so far. Never panics, and never blocks a long-running command.
+/// Writes a line to standard error, after the lines already logged. Never panics, and never blocks a
+/// long-running command.
 pub(crate) fn print_error(line: std::fmt::Arguments<'_>) {
     let line = format!("{}\n", user_input::escape_lines(&line.to_string()));
     // There is nowhere left to report a failure.
@@ -68,7 +70,7 @@ pub(crate) fn flush() {
     }
 }
 
-/// The number of lines that could not be written, and of those that the rate limit suppressed.
+/// Returns the number of lines that could not be written, and the number that the rate limit suppressed.
 pub(crate) fn lost_lines() -> (u64, u64) {
     BUFFERED.get().map_or((0, 0), |(output, limit)| (output.dropped_lines(), limit.suppressed_lines()))
 }
@@ -82,7 +84,7 @@ where
             .map_err(|error| anyhow::anyhow!("invalid RUST_LOG={directives:?}: {error}"))?,
         _ => EnvFilter::try_new(log.level.as_str())?,
     };
-    // Whoever turns on debugging needs every line.
+    // Disable the rate limit at the debug and trace levels, where every line is needed.
     let limit = limit.filter(|_| filter.max_level_hint().is_some_and(|level| level <= LevelFilter::INFO));
     let lines = tracing_subscriber::fmt::layer().with_writer(writer).log_internal_errors(false);
     let lines = match log.format {
@@ -107,12 +109,12 @@ fn field(
     writer.write_str(&user_input::escape(&format!("{value:?}")))
 }
 
-/// The span of an MQ client's connection.
+/// Returns the span for an MQ client's connection.
 pub(crate) fn mq_connection(conn: qmgr::ConnId, peer: std::net::SocketAddr) -> tracing::Span {
     tracing::info_span!("mq", conn = conn.0, %peer)
 }
 
-/// The span of a device's connection.
+/// Returns the span for a device's connection.
 pub(crate) fn device_connection(conn: mqe::ConnId, peer: std::net::SocketAddr) -> tracing::Span {
     tracing::info_span!("device", conn = conn.0, %peer)
 }

@@ -1,10 +1,13 @@
-//! Users of the queue manager, with their groups and passwords: a file in the data directory, which `mqe-gateway users` changes.
-//! What they may do is the queue manager's (`qmgr`, `authority`); it asks for groups here, and never sees a password.
+//! The queue manager's users, with their groups and passwords. They are stored in a file in the data
+//! directory, which `mqe-gateway users` edits.
 //!
-//! | module | what |
+//! Authorization is done by the queue manager (`qmgr::authority`), which looks up groups here and never sees
+//! a password.
+//!
+//! | Module | Job |
 //! |---|---|
-//! | `file` | the file: read, and changed as a whole |
-//! | `hash` | argon2 |
+//! | `file` | Reads and atomically replaces the users file |
+//! | `hash` | Hashes passwords with Argon2 |
 
 mod file;
 mod hash;
@@ -29,31 +32,33 @@ pub(crate) use file::{USERS_FILE, User, UserTable, change, read, rewrite};
 
 use crate::system;
 
-/// Passwords that are checked at the same time: each takes [`hash::MEMORY_KIB_MAX`] at most, and a core.
+/// The maximum number of concurrent password checks. Each uses one CPU core and up to
+/// [`hash::MEMORY_KIB_MAX`] of memory.
 const CHECKS_MAX: usize = 2;
 
-/// The users as a running service knows them. It looks at the file whenever somebody connects.
+/// A running service's view of the users. The file is checked for changes whenever a client connects.
 pub(crate) struct Users {
     file: PathBuf,
     known: Mutex<Known>,
-    /// Another number whenever the file was another one.
+    /// Incremented whenever the file is reloaded.
     version: AtomicU64,
     checks: Semaphore,
-    /// Two secrets for digests of passwords that were right.
+    /// Two random keys for the digests of verified passwords.
     secrets: [RandomState; 2],
 }
 
 #[derive(Default)]
 struct Known {
     users: Arc<UserTable>,
-    /// What the file was when it was read.
+    /// The file's identity when it was last read.
     stamp: Option<Stamp>,
-    /// Of each user the password that was right, as a digest under the secrets of this process. So thousands who come back after an
-    /// outage cost one check of argon2 for each user, and not for each connection.
+    /// A digest of each user's last verified password, keyed with this process's secrets. When thousands of
+    /// clients reconnect after an outage, Argon2 then runs once per user instead of once per connection.
     right: HashMap<String, [u64; 2]>,
 }
 
-/// Tells whether a file is another one: it is always replaced as a whole.
+/// Identifies a version of the file by inode, modification time and length. This is sufficient because the
+/// file is always replaced as a whole.
 type Stamp = (u64, i64, i64, u64);
 
 fn stamp(metadata: &Metadata) -> Stamp {
@@ -61,7 +66,7 @@ fn stamp(metadata: &Metadata) -> Stamp {
 }
 
 impl Users {
-    /// The users of a data directory; without a file there are none.
+    /// Loads the users of a data directory. There are none if the file is missing.
     pub(crate) fn open(directory: &Path) -> anyhow::Result<Self> {
         let users = Self {
             file: directory.join(USERS_FILE),
@@ -74,12 +79,12 @@ impl Users {
         Ok(users)
     }
 
-    /// Whether there is none.
+    /// Returns `true` if no users are defined.
     pub(crate) fn is_empty(&self) -> bool {
         self.known().users.is_empty()
     }
 
-    /// Reads the file if it has changed. One that cannot be read leaves everything as it was.
+    /// Reloads the file if it has changed. If it cannot be read, the previous users are kept.
     pub(crate) fn refresh(&self) {
         if let Err(error) = self.look() {
             tracing::error!("keeping the previous users: {error:#}");
@@ -96,7 +101,7 @@ impl Users {
         if known.stamp == found {
             return Ok(());
         }
-        // Once for each file, whatever is in it: an error is told once.
+        // Update the stamp first, so that an invalid file is reported only once.
         known.stamp = found;
         known.users = Arc::new(file::read_file(&self.file)?);
         known.right.clear();
@@ -105,12 +110,12 @@ impl Users {
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {
-        // Every change of it is whole.
+        // Poisoning is harmless, because no update leaves the state inconsistent.
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Who a client is, by its own word or by its password. A name that is not defined as it is written counts in small letters, as
-    /// those of other systems come in capitals.
+    /// Identifies a client by its claimed name, and verifies its password if it sent one. A name that is not
+    /// defined as written is converted to lower case, because other systems send names in upper case.
     pub(crate) async fn log_in(self: Arc<Self>, user: &str, password: Option<Password>) -> (UserId, Login) {
         self.refresh();
         let users = Arc::clone(&self.known().users);
@@ -125,10 +130,10 @@ impl Users {
         if digest.is_some() && self.known().right.get(&name) == digest.as_ref() {
             return (id, Login::Right);
         }
-        // Whoever waits here is one of `mq_connections_max`. The semaphore is never closed.
+        // The number of waiters is bounded by `mq_connections_max`. The semaphore is never closed.
         let Ok(_permit) = self.checks.acquire().await else { return (id, Login::Wrong) };
         let is_defined = defined.is_some();
-        // Who is not defined takes as long, so that time does not tell names.
+        // Verify a dummy hash for an unknown user, so that timing does not reveal which names exist.
         let against = defined.unwrap_or_else(|| hash::NOBODY.to_owned());
         let right = system::blocking(move || hash::is_right(&against, password.as_bytes())).await;
         match (is_defined, right.unwrap_or(false)) {
@@ -136,7 +141,7 @@ impl Users {
             (true, false) => (id, Login::Wrong),
             (true, true) => {
                 let mut known = self.known();
-                // Unless the file has changed meanwhile.
+                // Cache the result only if the file has not changed meanwhile.
                 if let Some(digest) = digest.filter(|_| Arc::ptr_eq(&known.users, &users)) {
                     known.right.insert(name, digest);
                 }
@@ -196,7 +201,7 @@ mod tests {
             Ok(())
         })
         .unwrap();
-        // The file is read again without a word.
+        // The file is reloaded automatically.
         let before = users.version();
         for _ in 0..2 {
             assert_eq!(log_in(&users, "ann", Some("right")).await, is("ann", Login::Right));
@@ -214,7 +219,7 @@ mod tests {
         assert_eq!(log_in(&users, "ann", Some("right")).await, is("ann", Login::Wrong));
         assert_eq!(log_in(&users, "ann", Some("new")).await, is("ann", Login::Right));
         assert_eq!(users.groups(&UserId::cut("ann")), [""; 0]);
-        // A file that cannot be read changes nothing.
+        // An invalid file leaves the users unchanged.
         std::fs::write(folder.path().join(USERS_FILE), "[ann\n").unwrap();
         assert_eq!(log_in(&users, "ann", Some("new")).await, is("ann", Login::Right));
     }

@@ -22,15 +22,15 @@ use crate::system;
 const VIA: &str = "admin-api";
 /// Routes that need no token.
 const OPEN: [&str; 4] = ["/healthz", "/readyz", "/metrics", "/openapi.json"];
-/// Characters of a claimed name that reach the audit trail.
+/// The maximum number of characters of a claimed operator name that are recorded in the audit trail.
 const NAME_CHARS_MAX: usize = 64;
 
-/// The owner of a request's token. The data directory's own token has no name.
+/// The operator that a request's token belongs to. The data directory's admin token has no name.
 #[derive(Debug, Clone)]
 pub(super) struct Bearer {
     pub(super) name: Option<String>,
     pub(super) role: Role,
-    /// The interface, for the audit trail.
+    /// The interface that the request arrived through, for the audit trail.
     via: &'static str,
 }
 
@@ -80,12 +80,15 @@ pub(super) fn bearer_token(headers: &HeaderMap) -> Option<&[u8]> {
     scheme.eq_ignore_ascii_case(b"bearer ").then_some(token)
 }
 
-/// Reads the operators for each request, so a removal takes effect at once. While their file is invalid, none is admitted.
+/// Returns the operator that the token `guess` belongs to.
+///
+/// The operators file is read for each request, so a removal takes effect immediately. While the file is
+/// invalid, all operator tokens are refused.
 pub(super) async fn identify(shared: &Shared, guess: &[u8], via: &'static str) -> Option<Bearer> {
     identify_among(&shared.token, shared.operators.clone(), guess, via).await
 }
 
-/// Like [`identify`], for a data directory's own token and the operators in `operators`.
+/// Like [`identify`], but takes the admin token and the directory of the operators file explicitly.
 pub(super) async fn identify_among(
     token: &str,
     operators: Option<PathBuf>,

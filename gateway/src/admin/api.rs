@@ -1,5 +1,5 @@
-//! A router and its OpenAPI description, made together from the types of the handlers: neither can have what the other lacks. Which
-//! routes there are is for `routes`.
+//! Builds a router and its OpenAPI description together from the handlers' types, so that the two always
+//! match. The routes themselves are declared in `routes`.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use super::{API, AdminBackend, OPERATOR_HEADER, Problem};
 use crate::audit::Who;
 use crate::report::problem;
 
-/// What a handler has beside its arguments.
+/// The context of a request, which is passed to a handler along with its arguments.
 pub(crate) struct Call {
     pub(crate) backend: Arc<dyn AdminBackend>,
     pub(super) who: Who,
@@ -30,7 +30,7 @@ pub(crate) struct Call {
 #[serde(deny_unknown_fields)]
 pub(crate) struct Nothing {}
 
-/// The routes so far.
+/// A builder for the router and its OpenAPI document.
 pub(crate) struct Api {
     router: Router<Arc<Shared>>,
     paths: Value,
@@ -44,14 +44,14 @@ impl Api {
         Self { router: Router::new(), paths: json!({}), schemas: settings.into_generator() }
     }
 
-    /// Text outside of the versioned API, which needs no token.
+    /// Adds an unversioned GET route that returns text and needs no token.
     pub(super) fn open(&mut self, path: &str, summary: &str, kind: &str, route: MethodRouter<Arc<Shared>>) {
         let mut operation = operation(path.trim_matches('/'), summary, kind, json!({ "type": "string" }));
         operation["security"] = json!([]);
         self.add("get", path, operation, route);
     }
 
-    /// A question, with parameters in the path (`P`) and in the query (`Q`).
+    /// Adds a read-only GET route with path parameters `P` and query parameters `Q`.
     pub(crate) fn get<P, Q, A, F>(
         &mut self,
         path: &str,
@@ -80,7 +80,8 @@ impl Api {
         self.add("get", &format!("{API}{path}"), operation, route);
     }
 
-    /// An act, which needs the admin role. It is finished, and written into the audit trail, also if whoever asked hangs up.
+    /// Adds a POST route that requires the admin role. The handler runs to completion, and is audited, even
+    /// if the client disconnects.
     pub(crate) fn post<B, A, F>(
         &mut self,
         path: &str,
@@ -100,7 +101,7 @@ impl Api {
             "required": true,
             "content": { "application/json": { "schema": self.schemas.subschema_for::<B>() } },
         });
-        // The handler of MQSC decides by the command.
+        // The MQSC handler checks the role itself, because the required role depends on the command.
         let needs_admin = (path != MQSC).then_some(id);
         let route = post(move |State(shared): State<Arc<Shared>>, request: Request| async move {
             let call = Call::new(&shared, &request);
@@ -113,7 +114,7 @@ impl Api {
         self.add("post", &format!("{API}{path}"), operation, route.layer(DefaultBodyLimit::max(bytes_max)));
     }
 
-    /// The router, and the OpenAPI document.
+    /// Returns the router and the OpenAPI document.
     pub(super) fn finish(mut self) -> (Router<Arc<Shared>>, Value) {
         let description = format!(
             "Within {API}, fields, routes and operations are only ever added; clients should ignore \
@@ -144,7 +145,7 @@ impl Api {
         self.router = std::mem::take(&mut self.router).route(path, route);
     }
 
-    /// One for each field.
+    /// Returns one OpenAPI parameter for each field of `T`.
     fn parameters<T: JsonSchema>(&mut self, place: &str) -> Vec<Value> {
         let schema = T::json_schema(&mut self.schemas).to_value();
         let is_required =

@@ -1,7 +1,7 @@
 //! The web console: HTML pages over the admin API.
 //!
-//! Every page and action is an in-process request to the API's router with the operator's identity, so roles and
-//! the audit trail are the API's. Pages are rendered on the server; the only script refreshes them.
+//! Every page and action is an in-process request to the API's router with the operator's identity, so roles
+//! and the audit trail are the API's. Pages are rendered on the server; the only script refreshes them.
 
 mod action;
 mod api_client;
@@ -53,7 +53,7 @@ const SECURITY_HEADERS: [(&str, &str); 5] = [
     ("cache-control", "no-store"),
 ];
 
-/// Name, media type and content.
+/// The static assets, as (name, media type, content).
 const ASSETS: [(&str, &str, &str); 3] = [
     ("console.css", "text/css; charset=utf-8", include_str!("console/assets/console.css")),
     ("console.js", "text/javascript; charset=utf-8", include_str!("console/assets/console.js")),
@@ -77,7 +77,8 @@ struct Visit {
     api: ApiClient,
 }
 
-/// The console's routes. `api` is the admin API without authentication; `port` and `is_tls` describe the listener.
+/// Returns the console's router. `api` is the admin API without authentication; `port` and `is_tls` describe
+/// the listener.
 pub(super) fn router(
     shared: &Arc<Shared>,
     api: Router,
@@ -102,7 +103,8 @@ pub(super) fn router(
         .with_state(Arc::new(console))
 }
 
-/// The console of a standby: one page with the roles of the nodes, which `/readyz` shows without a token too.
+/// Returns the console of a standby node: a single page with the roles of the nodes. It needs no token,
+/// because `/readyz` exposes the same information.
 pub(super) fn standby_router<S: Clone + Send + Sync + 'static>(
     report: impl Fn() -> HaReport + Clone + Send + Sync + 'static,
 ) -> Router<S> {
@@ -150,7 +152,7 @@ async fn show(
     };
     let query = fields(query.as_bytes());
     let data = pages::data(&page, &query, &visit.api, &console.history).await;
-    // A background refresh does not show notices, so it must not use them up.
+    // A background refresh does not show notices, so it must not consume them.
     let notice = if headers.contains_key("mqe-refresh") { None } else { visit.session.take_notice() };
     let data = data.map(|mut data| {
         (data["query"], data["notice"]) = (json!(query), json!(notice));
@@ -197,7 +199,8 @@ async fn submit(
 }
 
 impl Console {
-    /// Checks the session's token for each request, so that removing an operator ends their sessions.
+    /// Authenticates a request by its session cookie. The session's token is checked each time, so that
+    /// removing an operator ends their sessions.
     async fn visit(&self, headers: &HeaderMap, peer: SocketAddr) -> Option<Visit> {
         let session = self.sessions.find(headers)?;
         let bearer = identify(&self.shared, session.token.as_bytes(), VIA).await?;
@@ -244,7 +247,7 @@ impl Console {
     }
 }
 
-/// Leaves out empty fields, which browsers send for unused inputs.
+/// Parses a URL-encoded query or form. Omits empty fields, which browsers send for unused inputs.
 fn fields(encoded: &[u8]) -> Fields {
     let mut fields: Fields = serde_urlencoded::from_bytes(encoded).unwrap_or_default();
     fields.retain(|_, value| !value.trim().is_empty());

@@ -1,5 +1,5 @@
-//! `endpoints.json` in the data directory: the real addresses of the listeners, for the commands, whose
-//! they are, and how the service that wrote it ended.
+//! The `endpoints.json` file in the data directory. It records the bound listener addresses, which commands
+//! use to find the service, along with the service's names and its last lifecycle stage.
 
 use std::io;
 use std::path::Path;
@@ -54,7 +54,7 @@ pub fn write_endpoints(data: &Path, endpoints: &Endpoints) -> io::Result<()> {
     }
     let unfinished = data.join("endpoints.json.new");
     let written = match std::fs::write(&unfinished, &text) {
-        // On a full disk the old file still has a block of its own.
+        // The disk is full, so overwrite the old file in place: it already has a block allocated.
         Err(error) if error.kind() == io::ErrorKind::StorageFull => {
             let _ = std::fs::remove_file(&unfinished);
             std::fs::OpenOptions::new().write(true).open(&path).and_then(|mut file| {

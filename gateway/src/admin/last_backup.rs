@@ -7,7 +7,8 @@ use store::tools::LAST_BACKUP_FILE;
 use crate::report::LastBackup;
 use crate::users::rewrite;
 
-/// Returns the record. A damaged one counts as none, which raises the alert until the next backup replaces it.
+/// Reads the record. A damaged record is treated as missing, which raises the backup alert until the next
+/// backup replaces it.
 pub(crate) fn read(directory: &Path) -> Option<LastBackup> {
     let text = user_input::read(&directory.join(LAST_BACKUP_FILE), user_input::Kind::ACCOUNTS).ok()?;
     serde_json::from_str(&text)
@@ -15,7 +16,7 @@ pub(crate) fn read(directory: &Path) -> Option<LastBackup> {
         .filter(|last: &LastBackup| crate::report::human::time(last.time_ms).is_some())
 }
 
-/// Replaces the record, durably.
+/// Replaces the record durably.
 pub(crate) fn write(directory: &Path, backup: &LastBackup) -> anyhow::Result<()> {
     rewrite(directory, LAST_BACKUP_FILE, || Ok((serde_json::to_string(backup)? + "\n", ())))
 }

@@ -1,4 +1,5 @@
-//! A status report as OpenMetrics text. One table; no label has as many values as there are devices.
+//! Encodes a status report as OpenMetrics text. The metrics are defined in tables. No label has one value per
+//! device, which keeps the cardinality low.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -16,10 +17,11 @@ use crate::report::{
     NodeRole, SourceReport, StatusReport,
 };
 
-/// What OpenMetrics asks for.
+/// The content type that OpenMetrics requires.
 pub(super) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// Name, kind, help, and its value in a report. The unit is the end of the name; seconds are given in microseconds.
+/// A metric's name, type and help text, and the function that reads its value from a report. The name's
+/// suffix is the unit. For a `_seconds` metric, the function returns microseconds.
 type Metric<T> = (&'static str, Kind, &'static str, fn(&T) -> u64);
 
 const METRICS: &[Metric<StatusReport>] = &[
@@ -211,7 +213,7 @@ const HEALTH: &[Metric<HealthReport>] = &[
     ("mqe_tls_handshakes_failed", Counter, "TLS handshakes that failed.", |h| h.tls_handshakes_failed),
 ];
 
-/// Only where the store is mirrored. They are all that a standby has.
+/// High-availability metrics, exported only if the store is mirrored. A standby exports no others.
 const HA: &[Metric<HaReport>] = &[
     ("mqe_ha_active", Gauge, "1 on the active node, 0 on a standby.", |ha| {
         (ha.own.role == NodeRole::Active).into()
@@ -226,7 +228,7 @@ const HA: &[Metric<HaReport>] = &[
     }),
 ];
 
-/// Of each certificate file, with the label `file`.
+/// Metrics for each certificate file, with the label `file`.
 const CERTIFICATES: &[Metric<CertificateHealth>] = &[
     ("mqe_certificate_expiry_timestamp_seconds", Gauge, "When the certificate expires, as Unix time.", |c| {
         c.expires_s * 1_000_000
@@ -236,7 +238,7 @@ const CERTIFICATES: &[Metric<CertificateHealth>] = &[
     }),
 ];
 
-/// Of each message channel, with the label `channel`.
+/// Metrics for each message channel, with the label `channel`.
 const CHANNELS: &[Metric<ChannelHealth>] = &[
     ("mqe_channel_messages_waiting", Gauge, "Messages on the channel's transmission queue.", |c| c.waiting),
     ("mqe_channel_stalled", Gauge, "1 if the channel has messages but is not transferring them.", |c| {
@@ -244,7 +246,7 @@ const CHANNELS: &[Metric<ChannelHealth>] = &[
     }),
 ];
 
-/// Of each source and each outbox, with labels `source` and `kind` (local, remote, outbox).
+/// Metrics for each source and outbox, with the labels `source` and `kind` (local, remote, outbox).
 const SOURCES: &[Metric<SourceReport>] = &[
     ("mqe_source_running", Gauge, "1 if the source is running.", |s| u64::from(s.state == "RUNNING")),
     ("mqe_source_retrying", Gauge, "1 if the source is waiting to retry.", |s| {
@@ -270,14 +272,14 @@ const SOURCES: &[Metric<SourceReport>] = &[
     ("mqe_source_messages_waiting_bytes", Gauge, "Bytes waiting in the outbox.", |s| s.waiting_bytes),
 ];
 
-/// Of each class of devices, with the label `class`.
+/// Metrics for each device class, with the label `class`.
 const CLASSES: &[Metric<ClassReport>] = &[
     ("mqe_class_devices", Gauge, "Members of the class.", |c| c.devices),
     ("mqe_class_messages", Gauge, "Messages for members of the class.", |c| c.messages),
     ("mqe_class_messages_bytes", Gauge, "Bytes of messages for members of the class.", |c| c.bytes),
 ];
 
-/// Of each exit of the chain, with the label `exit`.
+/// Metrics for each exit in the chain, with the label `exit`.
 const EXITS: &[Metric<ExitReport>] = &[
     ("mqe_exit_calls", Counter, "Messages processed by the exit.", |e| e.calls),
     ("mqe_exit_refused", Counter, "Messages refused by the exit.", |e| e.refused),
@@ -287,7 +289,7 @@ const EXITS: &[Metric<ExitReport>] = &[
     ("mqe_exit_call_longest_seconds", Gauge, "Maximum duration of an exit call.", |e| e.max_us),
 ];
 
-/// Name, help, and its value in a report: shares, 0 to 1.
+/// A ratio's name and help text, and the function that reads its value (0 to 1) from a report.
 type Share = (&'static str, &'static str, fn(&StatusReport) -> f64);
 
 const SHARES: &[Share] = &[
@@ -298,7 +300,8 @@ const SHARES: &[Share] = &[
     ("mqe_store_moved_ratio", "Fraction of written bytes that compaction wrote.", |r| r.store.moved_share),
 ];
 
-/// Name, help, units of the values in one of the metric's, the exponents of two that have a bucket, and its value.
+/// A histogram's name, help text, scale (report units per metric unit), the powers of two that get a bucket,
+/// and the function that reads it from a report.
 type Distribution =
     (&'static str, &'static str, f64, RangeInclusive<usize>, fn(&StatusReport) -> &HistogramReport);
 
@@ -317,7 +320,7 @@ const DISTRIBUTIONS: &[Distribution] = &[
     }),
 ];
 
-/// Name, help, and counts by the label `kind`.
+/// A counter family's name and help text, and the function that reads its counts by the label `kind`.
 type ByKind = (&'static str, &'static str, fn(&StatusReport) -> &BTreeMap<String, u64>);
 
 const BY_KIND: &[ByKind] = &[
@@ -331,21 +334,22 @@ const BY_KIND: &[ByKind] = &[
 
 static UNITS: [(&str, Unit); 2] = [("_seconds", Unit::Seconds), ("_bytes", Unit::Bytes)];
 
-/// The report as text.
+/// Encodes the reports as OpenMetrics text.
 pub(super) fn text(mut report: StatusReport, health: HealthReport) -> String {
-    // A rate misses the first events of a series that did not begin at zero.
+    // Export every counter from the start, because `rate()` misses the first events of a series that does not
+    // begin at zero.
     for counter in mqe::area::Counter::ALL {
         report.area.ends.entry(counter.name().to_owned()).or_default();
     }
     encode(Figures(report, health))
 }
 
-/// The metrics of a standby as text.
+/// Encodes the metrics of a standby as OpenMetrics text.
 pub(super) fn standby_text(report: HaReport) -> String {
     encode(Roles(report))
 }
 
-/// Returns the response with `open_metrics` in the format that the request accepts.
+/// Builds the HTTP response, converting `open_metrics` to the format that the request accepts.
 pub(super) fn response(headers: &HeaderMap, open_metrics: String) -> Response {
     let accept = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
     let (content_type, text) = negotiate(accept, open_metrics);
@@ -355,15 +359,16 @@ pub(super) fn response(headers: &HeaderMap, open_metrics: String) -> Response {
 fn encode(collector: impl Collector) -> String {
     let (mut registry, mut out) = (Registry::default(), String::new());
     registry.register_collector(Box::new(collector));
-    // A String takes everything that is written to it.
+    // Writing to a `String` cannot fail.
     let _ = text::encode(&mut out, &registry);
     out
 }
 
 /// Returns the content type and text for a client's `Accept` header. The samples are the same in every case.
 ///
-/// OpenMetrics describes a counter under its name without `_total`, and Prometheus's text format with it. A client that
-/// asks for neither gets counters without a type, which is valid in both.
+/// OpenMetrics describes a counter under its name without `_total`, whereas Prometheus's text format includes
+/// the suffix. A client that accepts neither format explicitly gets untyped counters, which are valid in
+/// both.
 pub(super) fn negotiate(accept: &str, open_metrics: String) -> (&'static str, String) {
     if accept.contains("application/openmetrics-text") {
         return (CONTENT_TYPE, open_metrics);
@@ -399,7 +404,7 @@ impl Collector for Figures {
     fn encode(&self, mut out: DescriptorEncoder) -> fmt::Result {
         let (report, out) = (&self.0, &mut out);
         let names = [("version", &report.version), ("gateway", &report.gateway)];
-        // A gauge, because the type `info` is an error in Prometheus's own text format.
+        // Exported as a gauge, because Prometheus's text format rejects the type `info`.
         let mut family = head("mqe_build_info", Gauge, "Version and identity of the service.", out)?;
         family.encode_family(&names)?.encode_gauge(&1_i64)?;
         once(METRICS, report, out)?;
@@ -421,7 +426,7 @@ impl Collector for Figures {
         each(&[state], &health.channels, out, |c| vec![("channel", &c.name), ("state", &c.state)])?;
         each(EXITS, &report.exits, out, |e| vec![("exit", &e.name)])?;
         each(CLASSES, &report.area.classes, out, |c| vec![("class", &c.name)])?;
-        // No histogram: the buckets of one may never fall.
+        // Exported as gauges, because these counts can decrease and a histogram's buckets must not.
         let help = "Devices with at least the given number of messages.";
         let mut family = head("mqe_devices_with_backlog", Gauge, help, out)?;
         for exponent in [4, 8, 12, 16] {
@@ -460,14 +465,14 @@ fn sample(name: &str, kind: Kind, value: u64, mut out: MetricEncoder) -> fmt::Re
     }
 }
 
-/// A table's metrics, without labels.
+/// Encodes every metric in `table`, without labels.
 fn once<T>(table: &[Metric<T>], of: &T, out: &mut DescriptorEncoder) -> fmt::Result {
     table.iter().try_for_each(|(name, kind, help, value)| {
         sample(name, *kind, value(of), head(name, *kind, help, out)?)
     })
 }
 
-/// A table's metrics of each of several.
+/// Encodes every metric in `table` for each item, with that item's labels.
 fn each<T>(
     table: &[Metric<T>],
     of: &[T],
@@ -491,7 +496,8 @@ fn histogram(
     let HistogramReport { count, sum, buckets, .. } = value(report);
     let (mut shown, mut counted) = (Vec::new(), 0);
     for exponent in exponents.clone() {
-        // A bucket has what is below its bound, OpenMetrics asks for what is not above: the values are whole numbers.
+        // The report's bucket bounds are exclusive, but those of OpenMetrics are inclusive. The values are
+        // integers, so subtract one from the bound.
         let below: u64 = buckets.iter().take(exponent + 1).sum();
         shown.push((((1u64 << exponent) - 1) as f64 / units, below - counted));
         counted = below;

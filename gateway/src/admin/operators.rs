@@ -1,4 +1,5 @@
-//! Named operators of the admin API. `operators.toml` holds each one's role and the SHA-256 digest of a random token.
+//! Named operators of the admin API. `operators.toml` holds each one's role and the SHA-256 digest of a
+//! random token.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -13,7 +14,7 @@ use crate::users::rewrite;
 
 const HEAD: &str = "# Operators of the admin API, managed by `mqe-gateway operators`. Changes apply to the next request.\n\n";
 
-/// What an operator may do.
+/// An operator's permission level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Role {
@@ -24,7 +25,7 @@ pub(crate) enum Role {
 }
 
 impl<'de> Deserialize<'de> for Role {
-    /// Accepts any letter case, and `_` or nothing for `-`.
+    /// Accepts any letter case, and accepts `_` or no separator in place of `-`.
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         match String::deserialize(deserializer)?.to_ascii_lowercase().trim() {
             "admin" => Ok(Self::Admin),
@@ -41,7 +42,7 @@ struct Record {
     token_sha256: String,
 }
 
-/// The contents of the file, by name.
+/// The contents of the operators file, keyed by operator name.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Operators(BTreeMap<String, Record>);
 
@@ -54,7 +55,7 @@ impl Operators {
             text => text.with_context(|| format!("cannot read {}", file.display()))?,
         };
         let advice = "repair the file, or remove it and add the operators again";
-        // The parser's message may quote a line, in which someone may have pasted a token.
+        // Do not show the parser's message, because it may quote a line that contains a pasted token.
         let mut operators: Self = toml::from_str(&text).map_err(|error| {
             let before = error.span().map_or(0, |span| span.start);
             let line = 1 + text.bytes().take(before).filter(|byte| *byte == b'\n').count();
@@ -74,7 +75,7 @@ impl Operators {
         Ok(operators)
     }
 
-    /// Applies a change to the file, atomically.
+    /// Applies a change to the file atomically.
     pub(crate) fn change<T>(
         directory: &Path,
         change: impl FnOnce(&mut Self) -> anyhow::Result<T>,
@@ -97,7 +98,7 @@ impl Operators {
         Ok(token)
     }
 
-    /// Returns whether the operator existed.
+    /// Removes an operator, and returns whether it existed.
     pub(crate) fn remove(&mut self, name: &str) -> bool {
         self.0.remove(name).is_some()
     }
@@ -106,7 +107,7 @@ impl Operators {
         self.0.iter().map(|(name, record)| (name.as_str(), record.role))
     }
 
-    /// Returns the operator who has this token.
+    /// Returns the name and role of the operator that this token belongs to.
     pub(super) fn find(&self, token: &[u8]) -> Option<(&str, Role)> {
         let digest = digest(token);
         let mut records = self.0.iter();
@@ -115,7 +116,7 @@ impl Operators {
     }
 }
 
-/// A token has 256 random bits, so it needs neither a salt nor a slow hash.
+/// Hashes a token. A token has 256 random bits, so it needs neither a salt nor a slow hash.
 fn digest(token: &[u8]) -> String {
     hex::encode(Sha256::digest(token))
 }

@@ -1,4 +1,4 @@
-//! What can be asked, and by whom.
+//! The admin API's routes and their handlers.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -26,31 +26,32 @@ use crate::report::{
     MqscAnswer, MqscRequest, Operation, OperationReport, Page, RouteReport, TriggerReport,
 };
 
-/// A command of MQSC has at most 32,768 characters, each of which may take six bytes in JSON.
+/// The maximum size of an MQSC request. A command has at most 32,768 characters, each of which may take six
+/// bytes in JSON.
 const COMMAND_BYTES_MAX: usize = 6 * 32_768 + 1024;
 
-/// A path and little more.
+/// The maximum size of a backup request, which holds little more than a path.
 const REQUEST_BYTES_MAX: usize = 16 * 1024;
 
-/// An operation may list devices by the thousand.
+/// The maximum size of an operation, which may list thousands of devices.
 pub(crate) const OPERATION_BYTES_MAX: usize = 4 << 20;
 
 pub(super) const MQSC: &str = "/mqsc";
 
-/// It has no time limit: it is the copying of the whole store.
+/// The backup route. It is exempt from the request timeout, because it copies the whole store.
 const BACKUP: &str = "/store/backup";
 
-/// What each request needs.
+/// The state that all requests share.
 pub(crate) struct Shared {
     pub(super) token: String,
-    /// The data directory whose named operators are admitted too.
+    /// The data directory whose named operators are accepted in addition to `token`.
     pub(super) operators: Option<PathBuf>,
     pub(super) backend: Arc<dyn AdminBackend>,
     pub(super) request_time_max: Duration,
     pub(super) tracker: TaskTracker,
 }
 
-/// The API without authentication: a request must already carry its bearer.
+/// Returns the API's router without authentication. Each request must already carry its `Bearer` extension.
 pub(super) fn router(shared: &Arc<Shared>, more: MoreRoutes) -> Router {
     let (router, description) = api(more).finish();
     router
@@ -64,7 +65,7 @@ pub(super) fn router(shared: &Arc<Shared>, more: MoreRoutes) -> Router {
         .with_state(Arc::clone(shared))
 }
 
-/// Health checks and metrics only.
+/// Returns a router that serves only health checks and metrics.
 pub(super) fn monitoring_router(shared: Arc<Shared>) -> Router {
     let mut api = Api::new();
     monitoring(&mut api);
@@ -73,13 +74,13 @@ pub(super) fn monitoring_router(shared: Arc<Shared>) -> Router {
     router.layer(from_fn_with_state(Arc::clone(&shared), limit_time)).with_state(shared)
 }
 
-/// The description of all routes.
+/// Returns the OpenAPI description of all routes.
 #[cfg(test)]
 pub(crate) fn openapi(more: MoreRoutes) -> Value {
     api(more).finish().1
 }
 
-/// Adds the routes that need more of the service than [`AdminBackend`] offers.
+/// A function that adds the routes that need more access to the service than [`AdminBackend`] provides.
 pub(crate) type MoreRoutes = fn(&mut Api);
 
 fn monitoring(api: &mut Api) {
@@ -201,7 +202,8 @@ async fn metrics_text(State(shared): State<Arc<Shared>>, headers: HeaderMap) -> 
     Ok(metrics::response(&headers, metrics::text(report, health)))
 }
 
-/// Turns the connection into that of an MQ client with every permission, for tools that have an admin token.
+/// Upgrades the connection to an MQ client connection with every permission, for tools that have an admin
+/// token.
 async fn upgrade_to_mq(State(shared): State<Arc<Shared>>, mut request: Request) -> Result<Response, Problem> {
     const ACT: &str = "connect-as-mq-client";
     let call = Call::new(&shared, &request);
@@ -211,7 +213,7 @@ async fn upgrade_to_mq(State(shared): State<Arc<Shared>>, mut request: Request) 
     if request.headers().get(header::UPGRADE).is_none_or(|asked| asked != protocol) {
         return Err(Problem::malformed(format!("send `Upgrade: {protocol}`")));
     }
-    // Like any operation, it continues if the trail cannot be written: the line is then in the log.
+    // As for any operation, continue if the audit trail cannot be written. The entry is then in the log.
     let _ = shared.backend.audit().record(Entry::new(call.who, ACT, Value::Null)).await;
     let (upgrade, backend) = (hyper::upgrade::on(&mut request), Arc::clone(&shared.backend));
     shared.tracker.spawn(async move {
@@ -251,7 +253,8 @@ async fn message(call: Call, of: OfMessage, _: Nothing) -> Result<MessageContent
     .await
 }
 
-/// Reads a message's content, which needs the admin role and is returned only once the audit trail has the read.
+/// Reads a message's content. This requires the admin role, and the content is returned only after the read
+/// is recorded in the audit trail.
 pub(crate) async fn audited_read<T>(
     call: &Call,
     mut details: Value,
@@ -291,7 +294,7 @@ async fn definitions(call: Call, _: Nothing, of: Objects) -> Result<String, Prob
 }
 
 async fn mqsc(call: Call, request: MqscRequest) -> Result<MqscAnswer, Problem> {
-    // The backend explains a command that cannot be parsed.
+    // A command that cannot be parsed is passed on, so that the backend reports the syntax error.
     if mqsc::read_command(&request.command).is_ok_and(|command| !matches!(command, mqsc::Command::Display(_)))
     {
         call.require_admin("mqsc")?;
@@ -308,7 +311,7 @@ async fn operate(call: Call, operation: Operation) -> Result<OperationReport, Pr
     audited(&call, &act, details, call.backend.try_operate(operation)).await
 }
 
-/// Performs an operator's act, and records it in the audit trail.
+/// Performs an operator's action, and records it in the audit trail.
 pub(crate) async fn audited<T: serde::Serialize>(
     call: &Call,
     act: &str,

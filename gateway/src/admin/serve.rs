@@ -1,4 +1,5 @@
-//! Accepts connections and serves them within bounds: their number, the size and time of a request's head.
+//! Accepts and serves admin connections. Limits the number of connections, and the size and read time of
+//! request headers.
 
 use std::io;
 use std::net::SocketAddr;
@@ -26,18 +27,20 @@ use super::socket::LocalPeer;
 use super::{AdminBackend, AdminSocket, Problem, console};
 use crate::settings::Admin;
 
-/// Header fields of a request at most.
+/// The maximum number of header fields in a request.
 const HEADERS_MAX: usize = 32;
-/// Bytes of a request's head at most; a connection has one buffer of that size. hyper asks for 8 KiB at least.
+/// The maximum size of a request head, which is also the size of each connection's buffer. hyper requires at
+/// least 8 KiB.
 const HEAD_BYTES_MAX: usize = 16 << 10;
-/// Until a request's head must be there, from the end of the request before.
+/// The time limit for receiving a request head, measured from the end of the previous request.
 const HEAD_TIME_MAX: Duration = Duration::from_secs(10);
-/// How long a stop waits for requests that are being answered.
+/// How long shutdown waits for requests in progress.
 const STOP_TIME_MAX: Duration = Duration::from_secs(2);
-/// Pause after an accept that failed, as it does when the process has no file handle left.
+/// The delay after a failed accept, such as when the process has run out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Concurrent connections to the admin socket. They are counted apart, so that the network cannot use them up.
+/// The maximum number of concurrent connections to the admin socket. They are counted separately, so that
+/// network clients cannot exhaust them.
 const LOCAL_CONNECTIONS_MAX: usize = 8;
 
 /// The configurable limits of the admin listener.
@@ -87,10 +90,10 @@ pub async fn serve_bounded(
     Ok(())
 }
 
-/// Who may use the admin listener, and how they reach it.
+/// The credentials that the admin listener accepts, and the interfaces that it offers.
 pub(crate) struct Access {
     pub(crate) token: String,
-    /// The data directory whose named operators are admitted too.
+    /// The data directory whose named operators are accepted in addition to `token`.
     pub(crate) operators: Option<PathBuf>,
     pub(crate) tls: Option<Acceptor>,
     pub(crate) socket: Option<AdminSocket>,
@@ -98,7 +101,7 @@ pub(crate) struct Access {
     pub(crate) console: bool,
 }
 
-/// Like [`serve_bounded`], with the backend's own routes.
+/// Like [`serve_bounded`], but with configurable access and the backend's additional routes.
 pub(crate) async fn serve_with(
     listener: TcpListener,
     Access { token, operators, tls, socket, console }: Access,
@@ -218,7 +221,8 @@ async fn serve_socket(
         };
         return serve_connection(socket, peer, Router::new().fallback(refuse), stop).await;
     }
-    // Without it, the response to the first request may wait for the acknowledgement of the handshake.
+    // Without `TCP_NODELAY`, the response to the first request may wait for the acknowledgement of the
+    // handshake.
     let _ = socket.set_nodelay(true);
     match stop.run_until_cancelled(acceptor.accept(socket, HEAD_TIME_MAX)).await {
         Some(Ok(stream)) => serve_connection(stream, peer, router, stop).await,

@@ -20,12 +20,13 @@ pub(crate) struct AdminSocket {
     inode: u64,
 }
 
-/// The user at the other end of a connection to the socket.
+/// The user id of the peer on an admin socket connection, if known.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LocalPeer(pub(super) Option<u32>);
 
 impl AdminSocket {
-    /// Listens in a data directory whose lock the caller holds, so that an existing socket can only be a stale one.
+    /// Binds the socket in a data directory. The caller must hold the directory's lock, so an existing socket
+    /// can only be stale.
     pub(crate) fn bind(directory: &Path) -> io::Result<Self> {
         let path = directory.join(ADMIN_SOCKET);
         let bind = || {
@@ -49,9 +50,9 @@ impl AdminSocket {
 
 impl Drop for AdminSocket {
     fn drop(&mut self) {
-        // The next service may have replaced it already.
+        // A newer service process may have replaced the socket already.
         if fs::metadata(&self.path).is_ok_and(|file| file.ino() == self.inode) {
-            // A socket that remains is harmless: it refuses connections, and the next start replaces it.
+            // A leftover socket is harmless: it refuses connections, and the next start replaces it.
             let _ = fs::remove_file(&self.path);
         }
     }

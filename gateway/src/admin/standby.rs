@@ -17,11 +17,11 @@ use super::access::{bearer_token, identify_among};
 use super::{API, AdminSocket, Problem, console, metrics, serve};
 use crate::report::HaReport;
 
-/// What a standby's admin listener needs.
+/// The configuration and state of a standby's admin listener.
 pub(crate) struct StandbyAdmin {
     pub(crate) report: Box<dyn Fn() -> HaReport + Send + Sync>,
     pub(crate) token: String,
-    /// The data directory, whose operators are admitted too.
+    /// The data directory whose named operators are accepted in addition to `token`.
     pub(crate) directory: PathBuf,
     pub(crate) has_console: bool,
     pub(crate) connections_max: usize,
@@ -70,7 +70,8 @@ fn monitoring() -> Router<Arc<StandbyAdmin>> {
         .fallback(not_ready)
 }
 
-/// The nodes' problems may name hosts and roles, so only operators get them.
+/// Returns 503 with the node's role. The nodes' problems may name hosts and roles, so only authenticated
+/// operators see them.
 async fn not_ready(State(admin): Standby, headers: HeaderMap) -> Problem {
     let report = (admin.report)();
     let mut parts = vec![format!("not ready: {report}")];

@@ -1,4 +1,4 @@
-//! The listener over loopback, with a service that is none.
+//! Tests of the admin listener over loopback, with a fake backend.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -126,12 +126,12 @@ impl Running {
         Self { address, backend, stop, task }
     }
 
-    /// The whole answer to a request with this line and these header lines.
+    /// Sends a request with this request line and these header lines, and returns the whole response.
     async fn ask(&self, request: &str, headers: &str) -> String {
         self.ask_with(request, headers, "").await
     }
 
-    /// The same, with a body.
+    /// Like `ask`, but with a request body.
     async fn ask_with(&self, request: &str, headers: &str, body: &str) -> String {
         let mut stream = TcpStream::connect(self.address).await.unwrap();
         let text = format!("{request} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n{headers}\r\n{body}");
@@ -252,7 +252,7 @@ async fn connections_beyond_the_bound_wait() {
     ask_alive(&mut holder).await;
     let second = Arc::clone(&running);
     let waiter = tokio::spawn(async move { second.ask("GET /healthz", "").await });
-    // Each answer is a chance for the second connection to be served beside the first.
+    // Each round trip gives the server a chance to serve the second connection while the first is still open.
     for _ in 0..50 {
         ask_alive(&mut holder).await;
         assert!(!waiter.is_finished(), "served beside the first");
@@ -262,7 +262,7 @@ async fn connections_beyond_the_bound_wait() {
     Arc::into_inner(running).unwrap().end().await;
 }
 
-/// A request on a connection that stays.
+/// Sends a health check on a keep-alive connection, and reads the response.
 async fn ask_alive(stream: &mut TcpStream) {
     stream.write_all(b"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
     let mut answer = Vec::new();

@@ -1,4 +1,5 @@
-//! The token that everything but health and metrics needs: a file that only the service's user can read.
+//! The admin token, which every route except health checks and metrics requires. It is stored in a file that
+//! only the service's user can read.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
@@ -10,7 +11,7 @@ use user_input::ReadError;
 /// The name of the admin token file in the data directory.
 pub const TOKEN_FILE: &str = "admin.token";
 
-/// Random bytes in a token.
+/// The number of random bytes in a token.
 const TOKEN_BYTES: usize = 32;
 
 /// Returns the data directory's admin token, generating one if the file is missing or damaged.
@@ -69,7 +70,7 @@ pub(super) fn new_token() -> io::Result<String> {
 
 fn make_token(data: &Path) -> io::Result<String> {
     let token = new_token()?;
-    // Written aside, so that a kill never leaves an empty token behind.
+    // Write to a temporary file first, so that a crash never leaves an empty token file.
     let unfinished = data.join("admin.token.new");
     match fs::remove_file(&unfinished) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -82,7 +83,7 @@ fn make_token(data: &Path) -> io::Result<String> {
     Ok(token)
 }
 
-/// Compares without telling by its time how much of the guess is right.
+/// Compares tokens in constant time, so that timing does not reveal how much of the guess is correct.
 pub(super) fn same_token(guess: &[u8], token: &[u8]) -> bool {
     subtle::ConstantTimeEq::ct_eq(guess, token).into()
 }

@@ -1,5 +1,8 @@
-//! Finds in an audit trail the decisions about access that were made after a backup, so that a restored store can follow
-//! them. The trail holds no tokens or passwords: what was locked out can be locked out again, and the rest is only named.
+//! Extracts from an audit trail the access decisions that were made after a backup, so that they can be
+//! replayed on a restored store.
+//!
+//! The trail holds no tokens or passwords. Lockouts can be replayed, but new credentials can only be listed
+//! for the operator.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -17,10 +20,10 @@ use user_input::Kind;
 use super::{ACTS_FILE, OLD_FILES};
 use crate::report::{Intake, LastBackup, Operation};
 
-/// The act with which a restore begins the trail of a new data directory.
+/// The action that a restore records first in the audit trail of the new data directory.
 pub(crate) const RESTORE: &str = "restore";
 
-/// The acts of an audit trail that were not refused, oldest first.
+/// The actions in an audit trail that were not refused, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct History {
     acts: Vec<Line>,
@@ -32,7 +35,7 @@ pub(crate) struct History {
     pub(crate) span: (Timestamp, Timestamp),
     /// The backups that succeeded.
     pub(crate) backups: Vec<LastBackup>,
-    /// The operations of an earlier replay that no start has applied yet.
+    /// The operations from an earlier replay that are still waiting to be applied at startup.
     pending: Vec<Operation>,
     /// The text of each file, oldest first.
     texts: Vec<String>,
@@ -51,26 +54,27 @@ struct Line {
     result: Value,
 }
 
-/// What a restored store must do to follow the trail, and what is left to the operator.
+/// The changes to apply to a restored store, and the ones that the operator must handle manually.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Plan {
-    /// For the devices.
+    /// The operations to apply to devices.
     pub(crate) operations: Vec<Operation>,
-    /// The new groups of users, or `None` for users that were removed.
+    /// Each changed user's new groups, or `None` if the user was removed.
     pub(crate) users: BTreeMap<String, Option<BTreeSet<String>>>,
-    /// Operators that were removed. One that was added again is among them, because the backup has the old token.
+    /// Operators that were removed. This includes those that were added again, because the backup has their
+    /// old token.
     pub(crate) removed_operators: BTreeSet<String>,
     /// Devices that were enrolled after the backup.
     pub(crate) to_enrol: Vec<String>,
-    /// Devices that got another token after the backup.
+    /// Devices that were issued a new token after the backup.
     pub(crate) to_rotate: Vec<String>,
-    /// Users that were added or got another password.
+    /// Users that were added, or whose password changed.
     pub(crate) passwords: BTreeSet<String>,
     /// Devices that were moved to another gateway.
     pub(crate) moved: BTreeSet<String>,
-    /// MQSC commands that changed rights.
+    /// MQSC commands that changed authorizations (CHLAUTH and AUTHREC).
     pub(crate) rights: Vec<String>,
-    /// Other MQSC commands that changed something.
+    /// Other MQSC commands that changed definitions.
     pub(crate) definitions: Vec<String>,
     /// Operators that were added.
     pub(crate) added_operators: BTreeSet<String>,
@@ -78,27 +82,28 @@ pub(crate) struct Plan {
     pub(crate) not_repeated: Vec<String>,
     /// The operations that a running service refused, with its reasons.
     pub(crate) not_applied: Vec<String>,
-    /// Why the plan may be incomplete.
+    /// Reasons why the plan may be incomplete.
     pub(crate) warnings: Vec<String>,
 }
 
-/// The sum of the acts on one device.
+/// The net effect of the recorded actions on one device.
 #[derive(Debug, Default)]
 struct Device {
-    /// The token in the backup must not work any more.
+    /// Whether the token in the backup must be revoked.
     is_locked_out: bool,
     is_removed: bool,
     is_enrolled: bool,
     has_new_token: bool,
-    /// The last `enable` (`None`) or `disable`.
+    /// The last `enable` (`Some(None)`) or `disable` (`Some(Some(intake))`), if any.
     access: Option<Option<Intake>>,
-    /// The last `pause` (true) or `resume`.
+    /// Whether the last `pause` or `resume` was a pause, if there was one.
     is_paused: Option<bool>,
     is_added: bool,
 }
 
 impl History {
-    /// Reads the trail of a data directory, or a copy of its file, with the rotated files in the same directory.
+    /// Reads the trail of a data directory, or a copy of its file, with the rotated files in the same
+    /// directory.
     pub(crate) fn read(path: &Path) -> anyhow::Result<Self> {
         let current = if path.is_dir() { path.join(ACTS_FILE) } else { path.to_owned() };
         let rotated =
@@ -107,7 +112,7 @@ impl History {
         let mut history = Self { is_rotated: files.len() == OLD_FILES as usize, ..Self::default() };
         files.extend(Some(current).filter(|file| !path.is_dir() || file.exists()));
         if path.is_dir() {
-            // A damaged file is no reason to refuse the restore that replaces its directory.
+            // A damaged replay file must not block the restore that replaces its directory.
             match pending(path) {
                 Ok(operations) => history.pending = operations.unwrap_or_default(),
                 Err(_) => history.unreadable.push(path.join(REPLAY_FILE).display().to_string()),
@@ -117,7 +122,7 @@ impl History {
         for file in &files {
             let failed = || format!("cannot read {}", file.display());
             let mut bytes = user_input::read_bytes(file, Kind::AUDIT).with_context(failed)?;
-            // A crash can leave zeros in a file, which must cost only their own line.
+            // A crash can leave zero bytes in a file. Replace them, so that only their own line is lost.
             if bytes.starts_with(b"{\"") {
                 bytes.iter_mut().filter(|byte| **byte == 0).for_each(|byte| *byte = b'?');
             }
@@ -153,7 +158,8 @@ impl History {
         Ok(history)
     }
 
-    /// Writes the trail into a restored data directory as its rotated files, so that a later replay sees all of it.
+    /// Writes the trail into a restored data directory as its rotated files, so that a later replay sees all
+    /// of it.
     pub(crate) fn continue_in(&self, directory: &Path) -> anyhow::Result<()> {
         for (number, text) in (1..=OLD_FILES).zip(self.texts.iter().rev()) {
             let path = directory.join(format!("{ACTS_FILE}.{number}"));
@@ -164,7 +170,7 @@ impl History {
         Ok(File::open(directory)?.sync_all()?)
     }
 
-    /// Describes what was read, and how much of it is from this time on.
+    /// Describes the time span that was read, and how many entries are at or after `since`.
     pub(crate) fn describe(&self, since: Timestamp) -> String {
         let ((first, last), later) = (self.span, self.acts.iter().filter(|line| line.time >= since).count());
         format!(
@@ -172,13 +178,14 @@ impl History {
         )
     }
 
-    /// An act has an `asked` line with all details, then one with its outcome. One that lacks the second may have been done.
+    /// Adds a line to the history. An action has an `asked` line with all its details, followed by a line
+    /// with its outcome. An action without the second line may have been applied, so it is kept.
     fn add(&mut self, mut line: Line) {
         let result = line.result.take();
         if line.act == "backup" {
             self.backups.extend(LastBackup::deserialize(result));
         }
-        // Acts overlap only as far as there are connections to the admin listener.
+        // The number of concurrent actions is bounded by the number of connections to the admin listener.
         const OVERLAP_MAX: usize = 1_000;
         let begins = |earlier: &Line| {
             let is_same = |(key, value): (&String, &Value)| earlier.details[key] == *value;
@@ -194,7 +201,7 @@ impl History {
         }
     }
 
-    /// Sums up the acts from this time on.
+    /// Builds the replay plan from the actions at or after `since`.
     pub(crate) fn since(&self, since: Timestamp) -> Plan {
         let (mut plan, mut devices) = (Plan::default(), BTreeMap::<String, Device>::new());
         let pending: Vec<_> = self.pending.iter().map(super::act_and_details).collect();
@@ -234,7 +241,7 @@ impl History {
     }
 }
 
-/// Operators can name one device by its id or by its MQ name.
+/// Normalizes a device name, because operators can refer to a device by its id or by its MQ name.
 fn mq_name(device: &str) -> String {
     mqe::DeviceId::new(device).map_or_else(|_| device.to_owned(), |id| id.name().to_string())
 }
@@ -247,7 +254,7 @@ impl Plan {
                 self.passwords.remove(&text("user"));
                 self.users.insert(text("user"), None);
             }
-            // One that was removed and added again stays removed: the backup has the old password.
+            // A user who was removed and added again stays removed, because the backup has the old password.
             "set-groups" if self.users.get(&text("user")) != Some(&None) => {
                 let groups = BTreeSet::deserialize(&details["groups"]).unwrap_or_default();
                 self.users.insert(text("user"), Some(groups));
@@ -294,7 +301,7 @@ impl Device {
             "disable-device" => {
                 self.access = Some(Some(Intake::deserialize(&details["intake"]).unwrap_or_default()));
             }
-            // It also calls off a removal that is under way.
+            // Enabling a device also cancels a removal in progress.
             "enable-device" => (self.is_removed, self.access) = (false, Some(None)),
             _ => {}
         }
@@ -306,7 +313,8 @@ impl Device {
         if self.is_removed {
             return plan.operations.push(Operation::RevokeDevice { device: name });
         }
-        // A name that the backup does not know could otherwise come back through onboarding.
+        // Add a restricted device first. If the backup does not contain it, it could otherwise regain access
+        // through onboarding.
         let is_restricted =
             self.is_locked_out || matches!(self.access, Some(Some(_))) || self.is_paused == Some(true);
         if is_restricted || self.is_added && !plan.moved.contains(&name) {
@@ -342,13 +350,14 @@ pub(crate) fn device_of(operation: &Operation) -> &str {
     }
 }
 
-/// Returns whether a refused operation was unnecessary, given the HTTP status of a lookup of its device. A plan does not know
-/// which devices the backup has, so it may add one that exists, or revoke one that does not.
+/// Returns whether a refused operation was unnecessary, given the HTTP status of a lookup of its device. A
+/// plan does not know which devices the backup has, so it may add one that exists, or revoke one that does
+/// not.
 pub(crate) fn was_unnecessary(operation: &Operation, lookup_status: u16) -> bool {
     lookup_status == if matches!(operation, Operation::AddDevice { .. }) { 200 } else { 404 }
 }
 
-/// Returns the operations that wait for the next start of this data directory.
+/// Returns the operations that are deferred to the next start of the service in this data directory.
 pub(crate) fn pending(directory: &Path) -> anyhow::Result<Option<Vec<Operation>>> {
     let file = directory.join(REPLAY_FILE);
     let read = match fs::read(&file) {
@@ -359,12 +368,12 @@ pub(crate) fn pending(directory: &Path) -> anyhow::Result<Option<Vec<Operation>>
         .with_context(|| format!("cannot read {}: remove it and run `store replay` again", file.display()))
 }
 
-/// Adds operations for the next start, durably.
+/// Durably appends operations to apply at the next start.
 pub(crate) fn defer(directory: &Path, operations: &[Operation]) -> anyhow::Result<()> {
     replace(directory, &[&pending(directory)?.unwrap_or_default(), operations].concat())
 }
 
-/// Replaces the operations for the next start, durably. Without any, the file is removed.
+/// Durably replaces the operations to apply at the next start. If there are none, removes the file.
 pub(crate) fn replace(directory: &Path, operations: &[Operation]) -> anyhow::Result<()> {
     let (file, unfinished) = (directory.join(REPLAY_FILE), directory.join(format!("{REPLAY_FILE}.new")));
     let write = || {
@@ -391,7 +400,7 @@ mod tests {
 
     use super::*;
 
-    /// Returns the plan from second 10 on for lines of second, act, outcome and device.
+    /// Returns the plan from second 10 onwards, given lines of (second, action, outcome, device).
     fn plan(lines: &[(i64, &str, &str, &str)]) -> Plan {
         let mut history = History::default();
         for (second, act, outcome, device) in lines {

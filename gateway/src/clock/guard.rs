@@ -1,22 +1,23 @@
-//! Protects stored messages from a wall clock that jumps.
+//! Protects stored messages from wall-clock jumps.
 //!
-//! Expiry, age limits and park time all compare wall-clock times, and what they remove is gone for good. When the system clock
-//! jumps against the monotonic clock, the service keeps counting from the time before the jump. It follows the system clock
-//! again when that returns, when an operator accepts it, or after [`HOLD`].
+//! Expiry, age limits and park time all compare wall-clock times, and delete messages permanently. When the
+//! system clock jumps relative to the monotonic clock, the service keeps counting from the time before the
+//! jump. It uses the system clock again when the jump is reverted, when an operator accepts it, or after
+//! [`HOLD`].
 
 use std::time::{Duration, Instant};
 
-/// A smaller difference between the two clocks is followed immediately.
+/// The threshold for a jump. A smaller difference between the two clocks is accepted immediately.
 const JUMP_MS_MIN: u64 = 60_000;
 /// How long a jump is ignored without an operator's decision.
 const HOLD: Duration = Duration::from_secs(600);
 
-/// A jump of the system clock that the service does not follow yet.
+/// A jump of the system clock that the service has not accepted yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Jump {
-    /// Positive if the system clock is ahead.
+    /// The size of the jump, which is positive if the system clock is ahead.
     pub(crate) by_ms: i64,
-    /// When the service will follow it.
+    /// The time at which the service accepts the jump automatically.
     pub(crate) until: Instant,
 }
 
@@ -25,11 +26,11 @@ pub(super) struct Guard {
     /// The last trusted reading of the system clock, and when it was taken.
     trusted: (u64, Instant),
     pub(super) jump: Option<Jump>,
-    /// Jumps that were followed.
+    /// The number of jumps that were accepted.
     pub(super) followed: u64,
 }
 
-/// What a reading changed, for the log.
+/// A state change caused by a clock reading, for logging.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Change {
     Jumped(i64),
@@ -57,7 +58,7 @@ impl Guard {
                 self.followed += 1;
                 Some(Change::Followed(by_ms))
             }
-            // A further jump gets the whole time again.
+            // A new jump restarts the hold period.
             _ => {
                 self.jump = Some(Jump { by_ms, until: now + HOLD });
                 return (expected_ms, Some(Change::Jumped(by_ms)));
@@ -67,7 +68,7 @@ impl Guard {
         (system_ms, change)
     }
 
-    /// Follows the pending jump from the next reading on, and returns it.
+    /// Accepts the pending jump as of the next reading, and returns it.
     pub(super) fn accept(&mut self, now: Instant) -> Option<Jump> {
         let jump = self.jump.as_mut()?;
         jump.until = now;
@@ -82,7 +83,7 @@ mod tests {
     const START: u64 = 1_800_000_000_000;
     const MONTH: i64 = 30 * 86_400_000;
 
-    /// Reads at these seconds with the system clock off by so much; returns how far off the result is.
+    /// Feeds the guard readings of (second, system clock error in ms), and returns the error of each result.
     fn offsets(readings: &[(u64, i64)]) -> Vec<i64> {
         let start = crate::clock::now().instant;
         let mut guard = Guard::new(START, start);

@@ -8,7 +8,7 @@ use super::rule::Letter;
 use crate::message_dump::{Message, text};
 use crate::report::{DeadLetter, DeadLetterContent, Page};
 
-/// Bytes of a letter that are read for display.
+/// The maximum number of bytes of a dead letter that are read for display.
 const CONTENT_BYTES_MAX: u32 = 64 << 10;
 
 /// A browse cursor on a dead-letter queue.
@@ -25,7 +25,7 @@ impl Browser {
         Ok(Self { connection, handle })
     }
 
-    /// Returns up to `limit` letters after the first `skip`.
+    /// Returns up to `limit` dead letters after the first `skip`.
     pub(crate) async fn page(&mut self, skip: usize, limit: usize) -> Result<Page<DeadLetter>, ClientError> {
         let (mut items, mut position) = (Vec::new(), 0);
         while let Some(got) = self.next(MsgId::NONE, Mqdlh::length(1) as u32).await? {
@@ -40,9 +40,9 @@ impl Browser {
         Ok(Page { items, next: None })
     }
 
-    /// Returns the first letter with this id.
+    /// Returns the first dead letter with this message id.
     pub(crate) async fn find(&mut self, id: MsgId) -> Result<Option<DeadLetterContent>, ClientError> {
-        // An id of zeros matches every message.
+        // Compare the id again, because an all-zero id matches every message in an MQGET.
         while let Some(got) = self.next(id, CONTENT_BYTES_MAX).await? {
             if got.md.msg_id == id {
                 let (message, mut decoded) = (Message::browsed(1, &got, None), Vec::new());

@@ -1,12 +1,12 @@
-//! Predicts, without putting anything, whether a queue manager would accept a message: it opens the destination as the put would,
-//! and inquires about the queue that this resolves to.
+//! Predicts whether a queue manager would accept a message, without putting it. Opens the destination as a
+//! put would, and inquires about the queue that it resolves to.
 
 use std::collections::HashMap;
 
 use mq_client::{ClientError, Connection};
 use mq_wire::{CloseOptions, Mqod, ObjectName, OpenOptions, QMgrName, Reason, Selector};
 
-/// The room that is left on each queue after the puts predicted so far.
+/// The remaining capacity of each queue after the puts predicted so far.
 #[derive(Debug, Default)]
 pub(super) struct Forecast(HashMap<ObjectName, Room>);
 
@@ -18,7 +18,7 @@ struct Room {
 }
 
 impl Forecast {
-    /// Returns why a put of `length` bytes would be refused, if it would.
+    /// Returns the reason why a put of `length` bytes would be refused, or `None` if it would succeed.
     pub(super) async fn put(
         &mut self,
         connection: &mut Connection,
@@ -74,7 +74,7 @@ impl Forecast {
             None => match inquire(connection, queue).await {
                 Ok(room) => room.unwrap_or(unknown),
                 Err(error) if error.is_broken() => return Err(error),
-                // The permission to put does not include that to inquire.
+                // The user may be authorized to put but not to inquire.
                 Err(_) => unknown,
             },
         };
@@ -94,7 +94,7 @@ async fn inquire(connection: &mut Connection, queue: ObjectName) -> Result<Optio
     let found = connection.inquire(handle, selectors.to_vec(), 0).await;
     connection.close(handle, CloseOptions::empty()).await?;
     let [inhibit, depth_max, depth, length_max] = found?.ints[..] else { return Ok(None) };
-    // An attribute that this type of queue lacks is -1.
+    // MQINQ returns -1 for an attribute that does not apply to the queue's type.
     let messages = if depth_max < 0 { i64::MAX } else { i64::from(depth_max) - i64::from(depth) };
     Ok(Some(Room {
         inhibited: inhibit == 1,

@@ -1,7 +1,9 @@
-//! The handler at work: it looks at each letter on the queue, tries the first rule that fits, and comes back for those that failed.
+//! The dead-letter handler's main loop. It browses each message on the queue, applies the first matching
+//! rule, and retries the failures in later passes.
 //!
-//! A letter is taken and put in one unit of work, so a crash neither loses nor doubles it. Letters that go through share a unit;
-//! if one of them fails, all of it is undone and done again one by one, and only what failed by itself counts as a try.
+//! The get and the put of a dead letter are in one unit of work, so a crash neither loses nor duplicates it.
+//! Several dead letters share a unit. If one of them fails, the unit is backed out and its messages are
+//! retried one at a time. Only a failure in a unit of its own counts as an attempt.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io::Write;
@@ -19,74 +21,77 @@ use super::table::{Table, Wait};
 use crate::clock;
 use crate::remote::supports_properties;
 
-/// Letters in one unit of work.
+/// The maximum number of dead letters in one unit of work.
 const UNIT_LETTERS_MAX: usize = 50;
-/// How often a letter may come back to the queue before it is left there: two rules, or two queue managers, send it round.
+/// The number of times that a dead letter may return to the queue before it is left there. This breaks loops
+/// between two rules or two queue managers.
 const RETURNS_MAX: u32 = 10;
-/// Letters that are remembered for that.
+/// The maximum number of dead letters that are tracked for loop detection.
 const RETURNED_MAX: usize = 100_000;
 
-/// What is to be done.
+/// The options for one run of the handler.
 #[derive(Debug)]
 pub(crate) struct Settings {
     pub(crate) table: Table,
-    /// Only say what would be done.
+    /// Whether to only report what would be done.
     pub(crate) dry_run: bool,
-    /// Whether this is `re-drive`, which has no rules file to quote and handles only the letters that are there when it starts.
+    /// Whether this is `re-drive`, which has no rules file to quote and handles only the dead letters that
+    /// are on the queue when it starts.
     pub(crate) is_re_drive: bool,
-    /// Handle only the letter with this id.
+    /// If set, only the dead letter with this id is handled.
     pub(crate) only: Option<MsgId>,
-    /// Letters a second.
+    /// The maximum number of dead letters per second.
     pub(crate) rate_max: Option<u32>,
 }
 
-/// What became of the letters.
+/// The number of dead letters with each outcome.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Totals {
     pub(crate) put: u64,
     pub(crate) discarded: u64,
-    /// Those that are still there when it ends: ignored, without a rule, failed for good.
+    /// The dead letters that remain on the queue at the end, because they were ignored, matched no rule or
+    /// failed permanently.
     pub(crate) left: u64,
 }
 
-/// Letters for which the same would be done.
+/// A group of dead letters with the same predicted outcome.
 #[derive(Debug, Default)]
 struct Foreseen {
     count: u64,
-    /// When the first of them died: `YYYYMMDD`, `HHMMSSTH`.
+    /// When the oldest of the group was dead-lettered, as (`YYYYMMDD`, `HHMMSSTH`).
     oldest: Option<(String, String)>,
 }
 
-/// A letter of this queue.
+/// Identifies a dead letter on the queue.
 type Key = (MsgId, CorrelId, MsgToken);
 
 fn key(got: &Got) -> Key {
     (got.md.msg_id, got.md.correl_id, got.gmo.msg_token)
 }
 
-/// What is known of a letter that is still there.
+/// The handler's state for a dead letter that is still on the queue.
 #[derive(Debug, Clone, Copy, Default)]
 struct Record {
-    /// The rule that is tried, and how often it was.
+    /// The index of the current rule. `tries` counts the attempts with that rule.
     rule: usize,
     tries: u32,
-    /// The pass in which it was last tried.
+    /// The pass of the last attempt.
     tried_in: u64,
-    /// The pass in which it was last seen.
+    /// The last pass that browsed this dead letter.
     seen_in: u64,
-    /// Nothing more is done with it.
+    /// Whether the dead letter is left on the queue with no further attempts.
     settled: bool,
 }
 
-/// What a letter came to.
+/// How the scan continues after handling a dead letter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
     Next,
-    /// Others were undone with it: from the first one again.
+    /// Other dead letters were backed out with this one, so restart from the head of the queue.
     Again,
 }
 
-/// A handler on its connection.
+/// A dead-letter handler and its connection.
 #[derive(Debug)]
 pub(crate) struct Handler<W> {
     connection: Connection,
@@ -94,30 +99,33 @@ pub(crate) struct Handler<W> {
     handle: i32,
     settings: Settings,
     records: HashMap<Key, Record>,
-    /// For `re-drive`: the letters that were on the queue at the start.
+    /// For `re-drive`, the dead letters that were on the queue at the start.
     initial: Option<HashSet<Key>>,
-    /// Whether a letter was put for a device or another queue manager, which accepts or refuses it only later.
+    /// Whether a dead letter was put to a device or another queue manager, which accepts or refuses it only
+    /// later.
     resubmitted: bool,
-    /// How often letters were put, by what they are.
+    /// The number of committed puts of each message, keyed by a digest of its id, put time and data. Used to
+    /// detect loops.
     returned: HashMap<u64, u32>,
-    /// Those that the open unit has put: a put that fails or is undone is no round.
+    /// The digests of the messages put in the open unit of work. They count towards `returned` only if the
+    /// unit commits.
     going: Vec<u64>,
     pass: u64,
-    /// One letter a unit, until the one has been found that failed.
+    /// Whether to use one unit of work per dead letter, until the one that failed is found.
     one_by_one: bool,
-    /// A letter waits for its next rule: there is another look at the queue at once.
+    /// Whether a dead letter is waiting for its next rule, so that the queue is scanned again immediately.
     more: bool,
-    /// Letters in the open unit: how many were put, and how many discarded.
+    /// The number of dead letters (put, discarded) in the open unit of work.
     unit: (u64, u64),
     totals: Totals,
-    /// For a dry run: what would become of how many, for which queue and reason.
+    /// For a dry run, the predicted outcomes, grouped by reason, destination and action.
     foreseen: BTreeMap<(Reason, String, String), Foreseen>,
     forecast: Forecast,
     out: W,
 }
 
 impl<W: Write> Handler<W> {
-    /// Opens the queue.
+    /// Opens the queue and creates a handler for it.
     pub(crate) async fn open(
         mut connection: Connection,
         queue: QName,
@@ -150,10 +158,11 @@ impl<W: Write> Handler<W> {
         })
     }
 
-    /// Works until its table says that it ends.
+    /// Runs until the table's WAIT setting ends the handler.
     pub(crate) async fn run(mut self) -> Result<Totals, HandlerError> {
         if self.settings.is_re_drive && !self.settings.dry_run {
-            // A letter that is refused again returns with a new token, and must not be retried in the same run.
+            // A dead letter that is refused again returns with a new token, and must not be retried in the
+            // same run.
             let mut initial = HashSet::new();
             while let Some(got) = self.look(initial.is_empty(), Duration::ZERO).await? {
                 initial.insert(key(&got));
@@ -169,7 +178,7 @@ impl<W: Write> Handler<W> {
             first = false;
             if got.is_none() {
                 if self.unit != (0, 0) {
-                    // What it puts may come back.
+                    // Commit and keep browsing, because the messages that were put may return to this queue.
                     self.commit().await?;
                     continue;
                 }
@@ -181,7 +190,7 @@ impl<W: Write> Handler<W> {
                     return self.end();
                 };
                 got = match self.look(false, wait).await {
-                    // How a handler that is a SERVICE ends.
+                    // A handler that runs as a SERVICE object exits when the queue manager quiesces.
                     Err(error) if error.reason() == Reason::Q_MGR_QUIESCING => return self.end(),
                     got => got?,
                 };
@@ -201,7 +210,7 @@ impl<W: Write> Handler<W> {
         }
     }
 
-    /// How long to wait for another letter; none: it is over.
+    /// Returns how long to wait for another dead letter, or `None` if the handler should exit.
     fn wait(&self, now: Instant, worked: Instant, next_pass: Instant) -> Option<Duration> {
         let to_pass = next_pass.saturating_duration_since(now).max(Duration::from_millis(1));
         let is_pending = self.records.values().any(|record| !record.settled);
@@ -215,14 +224,15 @@ impl<W: Write> Handler<W> {
         }
     }
 
-    /// Letters that have gone, by whomever, need not be remembered.
+    /// Starts a new pass, and forgets the dead letters that are gone from the queue.
     fn begin_pass(&mut self) {
         let ended = self.pass;
         self.records.retain(|_, record| record.seen_in == ended);
         self.pass += 1;
     }
 
-    /// Returns the get option that keeps a dead letter's properties with its data, whatever the queue's `PROPCTL`.
+    /// Returns the get option that keeps a dead letter's properties with its data, whatever the queue's
+    /// `PROPCTL`.
     fn properties(&self) -> GetOptions {
         if supports_properties(&self.connection) {
             GetOptions::PROPERTIES_FORCE_MQRFH2
@@ -231,7 +241,7 @@ impl<W: Write> Handler<W> {
         }
     }
 
-    /// The next letter, which stays; of its data no more than the header.
+    /// Browses the first or next dead letter. Reads only the dead-letter header of its data.
     async fn look(&mut self, first: bool, wait: Duration) -> Result<Option<Got>, ClientError> {
         let place = if first { GetOptions::BROWSE_FIRST } else { GetOptions::BROWSE_NEXT };
         let waits = if wait.is_zero() { GetOptions::empty() } else { GetOptions::WAIT };
@@ -272,7 +282,8 @@ impl<W: Write> Handler<W> {
         Ok(Step::Next)
     }
 
-    /// Describes what a real run would do with a letter, of whose data `unread` bytes were not browsed.
+    /// Describes what an actual run would do with a dead letter. `unread` is the number of data bytes that
+    /// were not browsed.
     async fn predict(&mut self, letter: &Letter, unread: usize) -> Result<String, ClientError> {
         let mut refusal = None;
         let rules: Vec<_> =
@@ -302,7 +313,7 @@ impl<W: Write> Handler<W> {
         Ok(format!("left on the queue: {}", refusal.as_deref().unwrap_or("no rule matches")))
     }
 
-    /// Refuses a put to the queue that is being handled.
+    /// Returns an error message if the put targets the handler's own input queue.
     fn loops(&self, put: &Put) -> Option<String> {
         (self.is_local(put.q_mgr) && put.queue == self.queue)
             .then(|| format!("{} is the handler's own input queue", put.queue))
@@ -312,7 +323,7 @@ impl<W: Write> Handler<W> {
         q_mgr.0.trimmed().is_empty() || q_mgr == self.connection.qmgr_name()
     }
 
-    /// Tries the rule that is next for a letter.
+    /// Applies the next matching rule to a dead letter.
     async fn decide(&mut self, key: Key, mut record: Record, letter: Letter) -> Result<Step, HandlerError> {
         let rules = &self.settings.table.rules;
         let next = rules.iter().enumerate().skip(record.rule).find(|(_, rule)| rule.fits(&letter));
@@ -373,7 +384,7 @@ impl<W: Write> Handler<W> {
             )?;
         }
         if record.tries >= rule.tries {
-            // The next rule has its turn at once.
+            // The attempts are exhausted, so try the next rule immediately.
             record = Record { rule: at + 1, seen_in: self.pass, ..Record::default() };
             self.more = true;
         }
@@ -381,13 +392,14 @@ impl<W: Write> Handler<W> {
         Ok(Step::Next)
     }
 
-    /// Leaves a letter on the queue for good.
+    /// Leaves a dead letter on the queue permanently.
     fn settle(&mut self, key: Key, record: Record) -> Step {
         self.records.insert(key, Record { settled: true, ..record });
         Step::Next
     }
 
-    /// Takes the letter that was looked at, all of it; none: somebody else has it.
+    /// Gets the whole message under the browse cursor, under syncpoint. Returns `None` if another application
+    /// has removed it.
     async fn take(&mut self) -> Result<Option<Got>, ClientError> {
         let options = GetOptions::MSG_UNDER_CURSOR
             | GetOptions::SYNCPOINT
@@ -400,7 +412,7 @@ impl<W: Write> Handler<W> {
         }
     }
 
-    /// Puts it with the context that it has; why not, if that is refused.
+    /// Puts the message with its original context. Returns the reason if the put is refused.
     async fn put(&mut self, put: Put, as_user: bool) -> Result<Option<String>, ClientError> {
         if let Some(why) = self.loops(&put) {
             return Ok(Some(why));
@@ -443,7 +455,7 @@ impl<W: Write> Handler<W> {
         Ok(())
     }
 
-    /// Not faster than it may.
+    /// Sleeps to enforce the rate limit.
     async fn pace(&self) {
         if let Some(rate) = self.settings.rate_max {
             tokio::time::sleep(Duration::from_secs(1) / rate.max(1)).await;
@@ -485,19 +497,20 @@ impl<W: Write> Handler<W> {
     }
 }
 
-/// With version 1 a letter in a group would come with an MQMDE in front of its dead-letter header.
+/// Returns a version 2 descriptor that matches any message. With version 1, a message in a group would have
+/// an MQMDE before its dead-letter header.
 fn any_letter() -> Mqmd {
     Mqmd { version: 2, ..Mqmd::default() }
 }
 
-/// The reason of a dead letter can also be a feedback code.
+/// Returns the name and meaning of a dead letter's reason, which can also be a feedback code.
 pub(super) fn name_and_meaning(reason: Reason) -> (&'static str, &'static str) {
     let feedback = Feedback(reason.0);
     let meaning = reason.meaning().or(feedback.meaning()).unwrap_or("application-defined reason");
     (reason.name().or(feedback.name()).unwrap_or_default(), meaning)
 }
 
-/// What to do before letters are tried again.
+/// Returns advice on what to fix before retrying dead letters with this reason.
 pub(super) fn remedy(reason: Reason) -> &'static str {
     match reason {
         Reason::Q_FULL => "drain the queue or device, or raise its limit (MAXDEPTH)",
@@ -520,7 +533,8 @@ pub(super) fn remedy(reason: Reason) -> &'static str {
     }
 }
 
-/// `2026-12-24 20:15 GMT`, where the header has date and time as it should.
+/// Formats a dead-letter header's date and time like `2026-12-24 20:15 GMT`. Malformed values are shown
+/// verbatim.
 pub(super) fn since(died: Option<&(String, String)>) -> String {
     let Some((date, time)) = died else { return String::new() };
     match (date.get(..4), date.get(4..6), date.get(6..8), time.get(..2), time.get(2..4)) {
@@ -531,13 +545,13 @@ pub(super) fn since(died: Option<&(String, String)>) -> String {
     }
 }
 
-/// Why a handler ends before its time.
+/// An error that stops the handler early.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HandlerError {
-    /// What was not committed is on its queue.
+    /// An MQ call failed. Uncommitted dead letters remain on the queue.
     #[error(transparent)]
     Client(#[from] ClientError),
-    /// Nobody reads what it says.
+    /// The report could not be written, for example to a closed pipe.
     #[error("cannot write the report: {0}")]
     Output(#[from] std::io::Error),
 }

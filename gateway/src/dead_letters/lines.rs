@@ -1,6 +1,6 @@
-//! From lines to entries: comments, continuation by `+` and `-`.
+//! Joins the lines of a rules table into entries, handling comments and continuation with `+` and `-`.
 
-/// A place in a rules table; both are counted from 1.
+/// A position in a rules table. Lines and columns are numbered from 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Place {
     pub(crate) line: u32,
@@ -11,12 +11,12 @@ pub(crate) struct Place {
 #[derive(Debug, Default)]
 pub(super) struct Entry {
     pub(super) text: Vec<char>,
-    /// Where in `text` a piece of a line begins, and the place of its first character.
+    /// For each joined line, its start index in `text` and the position of its first character.
     pieces: Vec<(usize, Place)>,
 }
 
 impl Entry {
-    /// Where the character at an index stands in the table.
+    /// Returns the position in the table of the character at `index`.
     pub(super) fn place(&self, index: usize) -> Place {
         let piece = self.pieces[..self.pieces.partition_point(|(start, _)| *start <= index)].last();
         let (start, place) = piece.copied().unwrap_or((index, Place { line: 1, column: 1 }));
@@ -24,7 +24,7 @@ impl Entry {
     }
 }
 
-/// The entries of a table.
+/// Splits a table into entries.
 pub(super) fn entries(table: &str) -> Vec<Entry> {
     let mut entries = Vec::new();
     let mut open: Option<(Entry, char)> = None;

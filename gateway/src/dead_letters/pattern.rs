@@ -1,14 +1,15 @@
-//! Which letters a rule is for: patterns on fields of the descriptor and of the dead-letter header.
+//! The patterns that select dead letters for a rule, by fields of the message descriptor and the dead-letter
+//! header.
 
 use mq_wire::{ApplType, Feedback, MsgType, Persistence, Reason};
 
 use super::rule::Letter;
 use super::words::{Value, Word};
 
-/// The largest number of a pattern.
+/// The largest number that a pattern may contain.
 const NUMBER_MAX: i32 = 999_999_999;
 
-/// What a pattern is on.
+/// The field that a pattern applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Field {
     ApplIdentityData,
@@ -27,7 +28,7 @@ pub(super) enum Field {
 }
 
 impl Field {
-    /// The keywords, with how many characters each field has; a number has none.
+    /// Each field's keyword and its length in characters. Numeric fields have length 0.
     pub(super) const ALL: [(&'static str, Self, usize); 13] = [
         ("APPLIDAT", Self::ApplIdentityData, 32),
         ("APPLNAME", Self::ApplName, 28),
@@ -44,7 +45,7 @@ impl Field {
         ("USERID", Self::UserIdentifier, 12),
     ];
 
-    /// The number that a name of the manuals stands for.
+    /// Returns the value of a named MQ constant, if it is valid for this field.
     fn constant(self, name: &str) -> Option<i32> {
         fn find<T: Copy>(all: &[T], name: &str, of: fn(T) -> (Option<&'static str>, i32)) -> Option<i32> {
             all.iter().map(|code| of(*code)).find(|(known, _)| *known == Some(name)).map(|(_, number)| number)
@@ -52,7 +53,7 @@ impl Field {
         let reason = || Reason::from_name(name).filter(|_| name.starts_with("MQRC")).map(|reason| reason.0);
         let feedback = || find(Feedback::ALL, name, |code| (code.name(), code.0));
         match self {
-            // Each may hold what the other names.
+            // Both fields can hold either a reason code or a feedback code.
             Self::Reason | Self::Feedback => reason().or_else(feedback),
             Self::MsgType => find(MsgType::ALL, name, |code| (code.name(), code.0)),
             Self::Persistence => find(Persistence::ALL, name, |code| (code.name(), code.0)),
@@ -62,12 +63,12 @@ impl Field {
     }
 }
 
-/// What a field must be like.
+/// The value that a field must match.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Pattern {
     Any,
     Number(i32),
-    /// With `?` and `*`.
+    /// Text that may contain the wildcards `?` and `*`.
     Text(Vec<char>),
 }
 
@@ -99,7 +100,7 @@ impl Pattern {
         Ok(Self::Text(value.text.trim_end().chars().collect()))
     }
 
-    /// Whether a letter fits.
+    /// Returns whether the dead letter's field matches this pattern.
     pub(super) fn fits(&self, field: Field, letter: &Letter) -> bool {
         match self {
             Self::Any => true,
@@ -132,7 +133,7 @@ fn number_pattern(text: &str, field: Field) -> Result<Pattern, String> {
     Ok(Pattern::Number(number))
 }
 
-/// Without quotation marks a value has the characters of names, and those in `more`.
+/// Checks that an unquoted value contains only MQ name characters and the given extra characters.
 pub(super) fn text_allowed(value: &Value, more: &str) -> Result<(), String> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "./_%".contains(c) || more.contains(c);
     match value.text.chars().find(|c| !value.quoted && !is_allowed(*c)) {
@@ -144,7 +145,8 @@ pub(super) fn text_allowed(value: &Value, more: &str) -> Result<(), String> {
     }
 }
 
-/// `?` is one character, `*` any number of them. In time that grows with the product of both lengths at most.
+/// Matches `text` against a pattern in which `?` is one character and `*` is any number of them. The
+/// worst-case time is proportional to the product of the two lengths.
 fn matches(pattern: &[char], text: &[char]) -> bool {
     let pattern = wildcard::WildcardBuilder::new(pattern).without_escape().build();
     pattern.is_ok_and(|pattern| pattern.is_match(text))

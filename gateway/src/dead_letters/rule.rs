@@ -1,4 +1,4 @@
-//! A letter, and what a rule does with it.
+//! Dead letters, and the rules that act on them.
 
 use std::fmt;
 
@@ -12,13 +12,13 @@ use super::pattern::{Field, Pattern};
 pub(super) struct Letter {
     pub(super) md: Mqmd,
     pub(super) header: Mqdlh,
-    /// With the header.
+    /// The message data, including the dead-letter header.
     pub(super) data: Bytes,
     header_length: usize,
 }
 
 impl Letter {
-    /// None: it is no dead letter.
+    /// Parses the dead-letter header. Returns `None` if the message has no valid one.
     pub(super) fn of(md: Mqmd, data: Bytes) -> Option<Self> {
         if md.format != FormatName::DEAD_LETTER_HEADER {
             return None;
@@ -29,7 +29,7 @@ impl Letter {
         Some(Self { md, header, data, header_length })
     }
 
-    /// The message as it was before it died.
+    /// Returns the message as it was before it was dead-lettered.
     pub(super) fn original(&self) -> (Mqmd, Bytes) {
         let Mqdlh { format, encoding, ccsid, .. } = self.header;
         (Mqmd { format, encoding, ccsid, ..self.md.clone() }, self.data.slice(self.header_length..))
@@ -61,7 +61,7 @@ impl Letter {
     }
 }
 
-/// A name of FWDQ or FWDQM.
+/// The value of FWDQ or FWDQM.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Target<T> {
     Named(T),
@@ -81,35 +81,35 @@ impl<T> Target<T> {
     }
 }
 
-/// What is done.
+/// A rule's ACTION.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Action {
     Discard,
     Ignore,
-    /// It is put where it should have gone.
+    /// Puts the message to its original destination.
     Retry,
     Forward {
         queue: Target<QName>,
-        /// Blank: the queue manager that is connected.
+        /// Blank means the connected queue manager.
         q_mgr: Target<QMgrName>,
-        /// Whether the dead-letter header stays.
+        /// Whether the dead-letter header is kept.
         header: bool,
     },
 }
 
-/// A rule.
+/// A rule of the table: its patterns, and the action for matching dead letters.
 #[derive(Debug, Clone)]
 pub(super) struct Rule {
     pub(super) line: u32,
     pub(super) patterns: Vec<(Field, Pattern)>,
     pub(super) action: Action,
-    /// How often it is tried with a message.
+    /// The maximum number of attempts for each message.
     pub(super) tries: u32,
-    /// PUTAUT(CTX): with the rights of the user who put the message.
+    /// Whether to put with the authority of the user who put the original message: PUTAUT(CTX).
     pub(super) as_user: bool,
 }
 
-/// Where a message goes.
+/// A message to put, and its destination.
 #[derive(Debug, PartialEq)]
 pub(super) struct Put {
     pub(super) queue: QName,
@@ -119,7 +119,7 @@ pub(super) struct Put {
 }
 
 impl Put {
-    /// The object to open. With `as_user` it names the letter's user as the alternate user.
+    /// Returns the object descriptor to open. With `as_user`, the message's user is the alternate user.
     pub(super) fn descriptor(&self, as_user: bool) -> Mqod {
         let mut od =
             Mqod { object_name: self.queue.into(), object_q_mgr_name: self.q_mgr, ..Mqod::default() };
@@ -135,7 +135,7 @@ impl Rule {
         self.patterns.iter().all(|(field, pattern)| pattern.fits(*field, letter))
     }
 
-    /// What it puts; nothing where it only takes the message away, or leaves it.
+    /// Returns the put that this rule makes for a dead letter, or `None` if the rule discards or ignores it.
     pub(super) fn put(&self, letter: &Letter) -> Result<Option<Put>, &'static str> {
         let original = || letter.original();
         let (queue, q_mgr, (md, data)) = match &self.action {

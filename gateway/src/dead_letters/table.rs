@@ -1,4 +1,4 @@
-//! A rules table: control data and rules, or all that is wrong with it.
+//! Parses a rules table into control data and rules, and collects all of its errors.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::settings::suggestion;
 const NUMBER_MAX: u32 = 999_999_999;
 const CONTROL: [&str; 4] = ["INPUTQ", "INPUTQM", "RETRYINT", "WAIT"];
 const ACTIONS: [&str; 6] = ["ACTION", "FWDQ", "FWDQM", "HEADER", "PUTAUT", "RETRY"];
-/// Words that people write, and what they mean.
+/// Common wrong keywords, each with the correction to suggest.
 const MEANT: [(&str, &str); 6] = [
     ("DROP", "ACTION(DISCARD)"),
     ("DELETE", "ACTION(DISCARD)"),
@@ -24,21 +24,21 @@ const MEANT: [(&str, &str); 6] = [
     ("FWD", "ACTION(FWD) FWDQ(...)"),
 ];
 
-/// When the handler ends.
+/// The WAIT setting, which determines when the handler exits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Wait {
-    /// Never by itself.
+    /// The handler waits for new messages indefinitely.
     Forever,
-    /// When there is nothing that it could still do: after so long.
+    /// The handler exits once it has been idle for this long and has no retries pending.
     For(Duration),
 }
 
-/// The control entry.
+/// The control data, from the table's first entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Control {
     pub(crate) queue: Option<QName>,
     pub(crate) q_mgr: Option<QMgrName>,
-    /// Between passes over messages that failed.
+    /// The interval between passes that retry failed messages (RETRYINT).
     pub(crate) retry_after: Duration,
     pub(crate) wait: Wait,
 }
@@ -49,7 +49,7 @@ impl Default for Control {
     }
 }
 
-/// A rules table.
+/// A parsed rules table.
 #[derive(Debug)]
 pub(crate) struct Table {
     pub(crate) control: Control,
@@ -57,7 +57,7 @@ pub(crate) struct Table {
 }
 
 impl Table {
-    /// The table of a re-drive: one attempt for each letter that matches `patterns`.
+    /// Builds the table for a re-drive, which makes one attempt for each dead letter that matches `patterns`.
     pub(crate) fn for_re_drive(patterns: &str) -> Result<Self, String> {
         let rules = format!("WAIT(NO)\n{} ACTION(RETRY)\n", patterns.replace(['\n', '\r'], " "));
         Self::read(&rules).map_err(|mistakes| {
@@ -65,7 +65,7 @@ impl Table {
         })
     }
 
-    /// Reads a table to its end; one mistake, and none of it is used.
+    /// Parses a table, and returns all of its errors. A single error invalidates the whole table.
     pub(crate) fn read(text: &str) -> Result<Self, Vec<Mistake>> {
         let (mut control, mut rules, mut mistakes) = (Control::default(), Vec::new(), Vec::new());
         for (entry, number) in entries(text).iter().zip(0..) {
@@ -92,7 +92,7 @@ fn is_control(word: &Word) -> bool {
     CONTROL.contains(&word.keyword.as_str())
 }
 
-/// A keyword that comes twice; the first one counts until it is put right.
+/// Returns an error for each occurrence of a keyword after its first.
 fn given_twice(words: &[Word]) -> impl Iterator<Item = Mistake> {
     let mut seen = BTreeSet::new();
     words.iter().filter(move |word| !seen.insert(&word.keyword)).map(|word| word.mistake("specified twice"))
@@ -140,7 +140,7 @@ fn set_control(control: &mut Control, word: &Word) -> Result<(), String> {
     Ok(())
 }
 
-/// A name, or blank for none.
+/// Parses an object name. Returns `None` if it is blank.
 fn name<T, E: std::fmt::Display>(value: &Value, new: fn(&str) -> Result<T, E>) -> Result<Option<T>, String> {
     let text = value.text.trim_end();
     if text.is_empty() {
@@ -231,7 +231,7 @@ fn read_rule(begin: Place, words: &[Word]) -> Result<Rule, Vec<Mistake>> {
     Ok(Rule { line: begin.line, patterns, action, tries, as_user })
 }
 
-/// Whether it is the first of two words.
+/// Parses a choice between two values, and returns `true` for the first.
 fn choice(text: &str, [first, second]: [&str; 2]) -> Result<bool, String> {
     let is_known = text == first || text == second;
     is_known.then_some(text == first).ok_or_else(|| format!("{text}: expected {first} or {second}"))

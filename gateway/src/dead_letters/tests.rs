@@ -1,4 +1,4 @@
-//! The tables of `tests/cases/dlq-rules` against their `expected.json`.
+//! Checks the rules tables in `tests/cases/dlq-rules` against `expected.json`.
 
 use std::path::PathBuf;
 
@@ -103,13 +103,13 @@ fn rule(rule: &Rule) -> Value {
     value
 }
 
-/// Which rules fit a message, in their order; after IGNORE there is none.
+/// Checks which rules match each of the case's sample messages, and in which order.
 fn tried(file: &str, table: &Table, expected: &Value) {
     for case in expected["tries"].as_array().into_iter().flatten() {
         let letter = letter(&case["message"]);
         let fit: Vec<usize> =
             (1..).zip(&table.rules).filter(|(_, rule)| rule.fits(&letter)).map(|(at, _)| at).collect();
-        // What is behind IGNORE is in the file for readers.
+        // The expected list includes the rules after an IGNORE, although the handler never reaches them.
         assert_eq!(json!(fit), case["rules"], "{file}: {case}");
     }
 }

@@ -1,12 +1,12 @@
-//! From an entry to keywords, each with its value.
+//! Splits an entry into keywords and their values.
 
 use super::lines::{Entry, Place};
 
-/// Something that is wrong with a table.
+/// An error in a rules table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Mistake {
     pub(crate) place: Place,
-    /// The keyword at fault, if one is.
+    /// The keyword that caused the error, if any.
     pub(crate) word: Option<String>,
     pub(crate) why: String,
 }
@@ -25,15 +25,15 @@ impl std::fmt::Display for Mistake {
 #[derive(Debug)]
 pub(super) struct Word {
     pub(super) place: Place,
-    /// In capitals.
+    /// The keyword in upper case.
     pub(super) keyword: String,
     pub(super) value: Option<Value>,
 }
 
-/// What stands in parentheses.
+/// The parenthesized value of a keyword.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Value {
-    /// In capitals, unless it was quoted.
+    /// The text, converted to upper case unless it was quoted.
     pub(super) text: String,
     pub(super) quoted: bool,
 }
@@ -44,7 +44,7 @@ impl Word {
     }
 }
 
-/// The keywords of an entry; after something that cannot be read, nothing more of it is.
+/// Parses the keywords of an entry. Stops at the first syntax error.
 pub(super) fn words(entry: &Entry) -> Result<Vec<Word>, Mistake> {
     let text = &entry.text;
     let mut words = Vec::new();
@@ -77,7 +77,8 @@ fn count(text: &[char], is_one: impl Fn(char) -> bool) -> usize {
     text.iter().take_while(|c| is_one(**c)).count()
 }
 
-/// The value behind an opening parenthesis, and how many characters it takes with the closing one.
+/// Parses the value after an opening parenthesis. Also returns the number of characters consumed, including
+/// the closing parenthesis.
 fn value(text: &[char]) -> Result<(Option<Value>, usize), &'static str> {
     const OPEN: &str = "unclosed parenthesis";
     let mut at = count(text, char::is_whitespace);
@@ -109,7 +110,7 @@ fn value(text: &[char]) -> Result<(Option<Value>, usize), &'static str> {
     match text.get(at) {
         Some(')') => Ok((Some(Value { text: value, quoted }).filter(|value| !value.text.is_empty()), at + 1)),
         Some('(') | None => Err(OPEN),
-        // `DESTQ(A ACTION(IGNORE)`: another keyword, so the parenthesis is what is missing.
+        // In `DESTQ(A ACTION(IGNORE)`, another keyword follows, so report the missing parenthesis.
         Some(_) if text[at..].iter().find(|c| matches!(c, '(' | ')')) != Some(&')') => Err(OPEN),
         Some(_) => Err("a value that contains spaces or quotes must be quoted"),
     }

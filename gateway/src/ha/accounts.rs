@@ -1,4 +1,5 @@
-//! The users and the operators of a mirrored gateway. The database holds their two files, and each node a copy.
+//! The users and operators files of a mirrored gateway. The database holds the authoritative files, and each
+//! node has a copy.
 
 use std::path::Path;
 
@@ -12,12 +13,13 @@ use crate::users::rewrite;
 
 const FILES: [&str; 2] = [USERS_FILE, OPERATORS_FILE];
 
-/// A directory that joins a mirror has other accounts than the database.
+/// The accounts of a directory that is joining a mirror differ from those in the database.
 #[derive(Debug, thiserror::Error)]
 #[error("{0} differs from the copy in the database, which all nodes use; move it away")]
 pub(crate) struct Conflict(String);
 
-/// Gives the database the files of a directory that joins a mirror, unless it has others.
+/// Uploads the account files of a directory that is joining a mirror. Fails with `Conflict` if the database
+/// has different ones.
 pub(crate) fn join(database: &Database, directory: &Path) -> anyhow::Result<()> {
     for name in FILES {
         if let Some(text) = read(directory, name)?
@@ -40,8 +42,8 @@ pub(crate) fn upload(database: &Database, directory: &Path) -> anyhow::Result<()
     Ok(())
 }
 
-/// Updates a directory's copies. Before one is replaced, `is_current` must confirm that the database has not been rolled
-/// back, because the copy would then be the better one.
+/// Updates a directory's copies from the database. Before a copy is replaced, `is_current` must confirm that
+/// the database has not been rolled back, because the local copy would then be newer.
 pub(crate) fn download(
     database: &Database,
     directory: &Path,
@@ -51,7 +53,7 @@ pub(crate) fn download(
         let shared = database.shared_file(name)?;
         let local = read(directory, name).unwrap_or(Some(String::new()));
         if shared.unwrap_or_default() != local.unwrap_or_default() && is_current() {
-            // It is read again under the file's lock, so that an older version cannot replace a newer one.
+            // Fetch the file again under its lock, so that an older version cannot replace a newer one.
             rewrite(directory, name, || Ok((database.shared_file(name)?.unwrap_or_default(), ())))?;
             tracing::info!(file = name, "updated from the database");
         }
@@ -59,8 +61,8 @@ pub(crate) fn download(
     Ok(())
 }
 
-/// Lets a command read or change the accounts in the directory that it is given. For a mirrored gateway that is a
-/// temporary copy, and the changes are durable in the database when this returns.
+/// Runs `work` on the directory that holds the account files. For a mirrored gateway, this is a temporary
+/// copy, and any changes are durable in the database when this returns.
 pub(crate) fn with_files<T>(
     config: &Config,
     directory: &Path,
@@ -72,7 +74,7 @@ pub(crate) fn with_files<T>(
     }
     let database = super::database(config).with_context(|| format!("{} is mirrored", directory.display()))?;
     if !is_replica && !database.exists()? {
-        // The first node to start takes them along.
+        // The mirror does not exist yet. The first node to start uploads these files.
         return work(directory);
     }
     let copy = tempfile::Builder::new().prefix("mqe-accounts-").tempdir()?;

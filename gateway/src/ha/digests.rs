@@ -1,4 +1,5 @@
-//! Digests of what an operator deploys to each node, so that `ha status` can show a node that differs.
+//! Digests of the configuration that an operator deploys to each node, so that `ha status` can show a node
+//! that differs.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -7,8 +8,8 @@ use sha2::{Digest, Sha256};
 
 use crate::settings::{Config, settings_of};
 
-/// Returns a short digest of each part. What may differ between nodes is left out: listen addresses, paths, resource
-/// limits and their own certificates.
+/// Returns a short digest of each part of the configuration. Omits settings that may differ between nodes:
+/// listen addresses, paths, resource limits and each node's own certificates.
 pub(crate) fn digests(config: &Config, admin_token: &str) -> BTreeMap<String, String> {
     let sections = [
         vec![settings_of(&config.queue_manager), settings_of(&config.gateway), settings_of(&config.park)],
@@ -37,7 +38,7 @@ fn of_files<'a>(files: impl IntoIterator<Item = &'a PathBuf>) -> String {
     digest(files.into_iter().map(|file| std::fs::read::<&Path>(file).unwrap_or_default()))
 }
 
-/// It has 32 bits, which shows a difference but does not identify a secret.
+/// Returns a 32-bit digest, which is enough to detect a difference but too short to identify a secret.
 fn digest(parts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> String {
     let hasher =
         parts.into_iter().fold(Sha256::new(), |hasher, part| hasher.chain_update(Sha256::digest(part)));

@@ -26,15 +26,15 @@ pub(crate) struct DeadLetter {
     pub(crate) reason: Option<i32>,
     /// The name of that code.
     pub(crate) reason_name: &'static str,
-    /// What the code means.
+    /// The meaning of the code.
     pub(crate) meaning: &'static str,
-    /// What to do before a re-drive.
+    /// The suggested fix to apply before a re-drive.
     pub(crate) remedy: &'static str,
     /// The queue that the message was for.
     pub(crate) queue: String,
     /// The queue manager or device that the message was for.
     pub(crate) q_mgr: String,
-    /// When it was put on the dead-letter queue.
+    /// When the message was put on the dead-letter queue.
     pub(crate) since: String,
 }
 

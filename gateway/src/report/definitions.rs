@@ -1,4 +1,4 @@
-//! Selects the objects of a dump by type and name.
+//! Selects the objects to export by type and name.
 
 use mq_wire::{Chars, QName};
 use mqsc::{Kinds, ObjectKind, Pattern, Space};

@@ -26,32 +26,32 @@ pub struct HaReport {
 pub struct NodeReport {
     /// The node's name.
     pub node: String,
-    /// Its role.
+    /// The node's role.
     pub role: NodeRole,
-    /// The epoch that it has last seen. It rises with each takeover.
+    /// The latest lease epoch that the node has seen. It increases with each takeover.
     pub epoch: u64,
-    /// The last step of the mirror that it has seen.
+    /// The latest mirror step that the node has seen.
     pub seq: u64,
-    /// Bytes that it had still to fetch when it last looked at the database; 0 on the active node.
+    /// Bytes that the node still had to fetch when it last checked the database; 0 on the active node.
     pub lag_bytes: u64,
-    /// Why it cannot follow, take over or write.
+    /// Why the node cannot follow, take over or write.
     pub problem: Option<String>,
-    /// The version of its program.
+    /// The node's program version.
     pub version: String,
-    /// Digests of what must be deployed alike to all nodes.
+    /// Digests of the configuration that must be identical on all nodes.
     pub digests: BTreeMap<String, String>,
     /// The gateway's last successful backup, as far as this node knows.
     pub last_backup: Option<LastBackup>,
 }
 
-/// Whether a node serves.
+/// The role of a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum NodeRole {
-    /// It holds the lease.
+    /// The node holds the lease.
     Active,
-    /// It follows the database, and refuses clients.
+    /// The node follows the database, and refuses clients.
     #[default]
     Standby,
 }
@@ -71,7 +71,7 @@ pub(crate) struct FullStatus {
     /// The roles of the nodes, if the store is mirrored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) ha: Option<HaReport>,
-    /// The memory of messages that are being received.
+    /// Memory used by messages that are being received.
     #[serde(default)]
     pub(crate) incoming: super::IncomingReport,
 }
@@ -123,7 +123,7 @@ impl fmt::Display for NodeReport {
     }
 }
 
-/// Roles and lags in one line. It leaves out problems, so it may be shown without a token.
+/// Formats the roles and lags on one line. Problems are omitted, so the line may be shown without a token.
 impl fmt::Display for HaReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.own)?;

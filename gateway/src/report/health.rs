@@ -1,4 +1,4 @@
-//! The measurements behind the problems that `status` lists.
+//! The measurements from which `status` derives its list of problems.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -14,7 +14,8 @@ pub struct HealthReport {
     pub channels: Vec<ChannelHealth>,
     /// Messages on the dead-letter queue of the embedded queue manager.
     pub dead_letters: u64,
-    /// Reports that neither their reply-to queue nor a dead-letter queue accepted, since the data directory was created.
+    /// Reports that neither their reply-to queue nor a dead-letter queue accepted, since the data directory
+    /// was created.
     pub reports_dropped: u64,
     /// Messages on a gateway queue, or in an outbox, that nothing drains.
     pub undrained_messages: u64,
@@ -36,31 +37,31 @@ pub struct HealthReport {
     pub certificates: Vec<CertificateHealth>,
     /// Full TLS handshakes on the MQ and device listeners.
     pub tls_handshakes_full: u64,
-    /// TLS handshakes there that resumed a session.
+    /// TLS handshakes on the MQ and device listeners that resumed a session.
     pub tls_handshakes_resumed: u64,
-    /// TLS handshakes there that failed.
+    /// TLS handshakes on the MQ and device listeners that failed.
     pub tls_handshakes_failed: u64,
-    /// The memory of messages that are being received.
+    /// Memory used by messages that are being received.
     pub incoming: IncomingReport,
     /// Every open listener.
     pub listening: Vec<ListenerReport>,
     /// The last successful backup, if one is known.
     pub last_backup: Option<LastBackup>,
-    /// What sled holds.
+    /// Statistics of the queue index and the message history.
     pub index: super::IndexReport,
     /// The roles of the nodes, if the store is mirrored.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ha: Option<super::HaReport>,
 }
 
-/// The use of `[limits] incoming_bytes_max`.
+/// Usage of the `[limits] incoming_bytes_max` budget.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct IncomingReport {
     /// Bytes of messages that are partly received, or complete and not stored yet.
     pub bytes: u64,
-    /// The budget for them.
+    /// The memory budget, in bytes.
     pub bytes_max: u64,
     /// Connections that are not being read because their message does not fit.
     pub waiting: u64,
@@ -74,11 +75,12 @@ pub struct IncomingReport {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct ListenerReport {
-    /// `mq`, `devices`, `mqtt`, `http`, `admin`, `admin-socket`, `monitoring`, or `LISTENER(NAME)` for an MQSC object.
+    /// `mq`, `devices`, `mqtt`, `http`, `admin`, `admin-socket`, `monitoring`, or `LISTENER(NAME)` for an
+    /// MQSC object.
     pub name: String,
-    /// Its address, or the path of the socket.
+    /// The listen address, or the path of the socket.
     pub address: String,
-    /// Whether it uses TLS.
+    /// Whether the listener uses TLS.
     pub tls: ListenerTls,
 }
 
@@ -87,13 +89,13 @@ pub struct ListenerReport {
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum ListenerTls {
-    /// It accepts only plain connections.
+    /// Only plain connections are accepted.
     Off,
-    /// Each MQ channel decides.
+    /// Each MQ channel's definition determines whether TLS is used.
     Optional,
-    /// It accepts only TLS.
+    /// Only TLS connections are accepted.
     Required,
-    /// It accepts only TLS with a client certificate.
+    /// Only TLS connections with a client certificate are accepted.
     Mutual,
 }
 
@@ -110,7 +112,8 @@ pub struct LastBackup {
     pub node: Option<String>,
 }
 
-/// The certificate that limits the life of a file: the first of a chain to expire, or the last of a CA bundle.
+/// The certificate that determines when a file expires: the earliest to expire in a chain, or the latest in a
+/// CA bundle.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct CertificateHealth {
@@ -118,9 +121,9 @@ pub struct CertificateHealth {
     pub file: String,
     /// The certificate's subject.
     pub subject: String,
-    /// The end of its validity, in seconds since the Unix epoch.
+    /// The certificate's expiry time, in seconds since the Unix epoch.
     pub expires_s: u64,
-    /// Whether that is less than 30 days away.
+    /// Whether the certificate expires in less than 30 days.
     pub expiring: bool,
 }
 
@@ -132,7 +135,7 @@ pub struct StalledSource {
     pub name: String,
     /// `local`, `remote` or `outbox`.
     pub kind: String,
-    /// Seconds since it last completed a step.
+    /// Seconds since the source last completed a step.
     pub seconds: u64,
 }
 
@@ -142,10 +145,10 @@ pub struct StalledSource {
 pub struct ChannelHealth {
     /// The name of the channel.
     pub name: String,
-    /// Its status as DISPLAY CHSTATUS shows it, or INACTIVE.
+    /// The channel's status as DISPLAY CHSTATUS shows it, or INACTIVE.
     pub state: String,
-    /// Messages on its transmission queue.
+    /// Messages on the channel's transmission queue.
     pub waiting: u64,
-    /// Whether it has messages to move and makes no progress.
+    /// Whether the channel has messages to transfer but makes no progress.
     pub stalled: bool,
 }

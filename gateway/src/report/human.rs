@@ -1,8 +1,8 @@
-//! Times and sizes as the command line and the console show them.
+//! Formats times and sizes for the command line and the console.
 
 use jiff::Timestamp;
 
-/// How long ago something was, in its two largest units.
+/// Formats the time elapsed since `at_ms`, using its two largest units.
 pub(crate) fn age(at_ms: u64, now_ms: u64) -> String {
     match now_ms.saturating_sub(at_ms) / 1_000 {
         s @ ..60 => format!("{s}s"),
@@ -12,12 +12,12 @@ pub(crate) fn age(at_ms: u64, now_ms: u64) -> String {
     }
 }
 
-/// A time to the second, and how long ago it was.
+/// Formats a time to the second, followed by its age.
 pub(crate) fn time_and_age(at_ms: u64, now_ms: u64) -> String {
     format!("{:.0} ({} ago)", time(at_ms).unwrap_or_default(), age(at_ms, now_ms))
 }
 
-/// Milliseconds since 1970 as a time; none if that is none.
+/// Converts Unix milliseconds to a timestamp. Returns `None` if they are out of range.
 pub(crate) fn time(ms: u64) -> Option<Timestamp> {
     Timestamp::from_millisecond(i64::try_from(ms).ok()?).ok()
 }
@@ -27,7 +27,7 @@ pub(crate) fn date_time(ms: u64) -> String {
     time(ms).map_or_else(String::new, |at| at.strftime("%Y-%m-%d %H:%M:%S").to_string())
 }
 
-/// A number of bytes for people.
+/// Formats a byte count with binary units.
 pub(crate) fn bytes(count: u64) -> String {
     const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
     let mut unit = 0;

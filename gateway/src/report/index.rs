@@ -1,17 +1,17 @@
-//! What sled holds: the queue index and the message history.
+//! Statistics of the queue index and the message history.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use store::IndexStat;
 
-/// The response to `GET /v1/store/index`. Counts of events begin when the store is opened.
+/// The response to `GET /v1/store/index`. Counters start when the store is opened.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct IndexReport {
-    /// Entries in sled, one for each message or key. Those of deleted ones count until they are merged away.
+    /// Entries in sled, one for each message or key. Deleted entries are counted until a merge removes them.
     pub entries: u64,
-    /// The sorted runs that hold them. Loading a device's queue reads from each.
+    /// Sorted runs that hold the entries. Loading a device's queue reads from every run.
     pub runs: u64,
     /// Bytes of the packed entries.
     pub content_bytes: u64,
@@ -27,7 +27,7 @@ pub struct IndexReport {
     pub flushes: u64,
     /// Times that the index was built from the journal.
     pub rebuilds: u64,
-    /// Whether the start used the index that it found.
+    /// Whether the existing index was reused at startup.
     pub reused: bool,
     /// Whether the last attempt to write or rebuild the index failed.
     pub failing: bool,

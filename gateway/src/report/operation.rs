@@ -1,7 +1,8 @@
-//! What an operator asks of a running service over the admin listener, and the answers.
+//! The operations that an operator can request through the admin API, and their responses.
 //!
-//! These types and their comments are `openapi.json`: `MQE_UPDATE=1 cargo test -p mqe-gateway --lib references` writes it anew. A field
-//! with a secret has `token`, `password`, `secret` or `credential` in its name: that keeps it out of the audit trail.
+//! `openapi.json` is generated from these types and their comments. Regenerate it with
+//! `MQE_UPDATE=1 cargo test -p mqe-gateway --lib references`. A field that holds a secret must have `token`,
+//! `password`, `secret` or `credential` in its name, which keeps it out of the audit trail.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -141,8 +142,8 @@ pub enum Operation {
     MoveDevice {
         /// Device name.
         device: String,
-        /// Name of the destination peer, or `@here` to adopt a device whose move cannot finish because the other
-        /// gateway is lost.
+        /// Name of the destination peer, or `@here` to adopt a device whose move cannot finish because the
+        /// other gateway is lost.
         to: String,
     },
     /// Cancels an unfinished move.

@@ -1,4 +1,4 @@
-//! Why a request has no answer, as problem details (RFC 9457).
+//! The admin API's error responses, as problem details (RFC 9457).
 
 use axum::Json;
 use axum::http::{StatusCode, header};
@@ -68,7 +68,8 @@ impl From<RequestError> for Problem {
     }
 }
 
-/// Finds the reason code in a sentence, where it reads `2085 (MQRC_UNKNOWN_OBJECT_NAME)`. The backend's errors are text.
+/// Extracts the reason code from an error message that contains text such as
+/// `2085 (MQRC_UNKNOWN_OBJECT_NAME)`. The backend's errors are plain strings.
 fn reason_in(detail: &str) -> Option<i32> {
     detail.split_once(" (MQRC_")?.0.rsplit(' ').next()?.parse().ok()
 }

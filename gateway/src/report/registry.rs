@@ -1,4 +1,4 @@
-//! The words of operations on the registry of devices, and what is reported of classes.
+//! Parameter types for operations on the device registry, and the report of a device class.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -74,23 +74,24 @@ pub struct ClassReport {
     pub fanning_out: u64,
 }
 
-/// What a device is called, and how it is reached.
+/// A device's names, MQ address and protocol.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct DeviceIdentity {
-    /// The id with which it logs in.
+    /// The id that the device logs in with.
     pub id: String,
-    /// Its name in MQ, which has `_` for each `-` and `:` of the id.
+    /// The device's MQ name, which has `_` for each `-` and `:` in the id.
     pub name: String,
-    /// The queue and queue manager to which applications put its messages, with QUEUE for the queue at the device.
+    /// The queue and queue manager to which applications put the device's messages. QUEUE stands for the
+    /// queue at the device.
     pub mq_address: String,
-    /// `native`, `mqtt` or `http`, unless it has never connected.
+    /// `native`, `mqtt` or `http`; absent if the device has never connected.
     pub protocol: Option<String>,
 }
 
 /// Returns a warning if a device's name leaves little or no space for the queue in an address.
 pub(crate) fn long_name_warning(name: &str) -> Option<String> {
-    /// The length of an MQ queue name.
+    /// The maximum length of an MQ queue name.
     const ADDRESS_BYTES: usize = 48;
     const QUEUE_BYTES_MIN: usize = 12;
     match ADDRESS_BYTES.saturating_sub(name.len() + 1) {

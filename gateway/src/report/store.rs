@@ -1,4 +1,4 @@
-//! The store's figures as they are reported, and its backups.
+//! The store statistics and backup types of the admin API.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -155,7 +155,7 @@ impl From<store::tools::BackupReport> for BackupReport {
     }
 }
 
-/// As [`Stat::bytes_by_kind`] has them.
+/// The names of the record kinds, in the order of [`Stat::bytes_by_kind`].
 pub(crate) const RECORD_KINDS: [&str; 6] = ["message", "keyed", "commit", "back-out", "prepare", "moved"];
 
 impl From<Stat> for StoreReport {
@@ -163,7 +163,7 @@ impl From<Stat> for StoreReport {
         let records: u64 = stat.by_segment.iter().map(|segment| u64::from(segment.records)).sum();
         let live: u64 = stat.by_segment.iter().map(|segment| u64::from(segment.live)).sum();
         let share = |part: u64, whole: u64| if whole == 0 { 0.0 } else { part as f64 / whole as f64 };
-        // An empty segment has nothing that could be dead.
+        // Skip empty segments, whose live fraction is undefined.
         let with_records = stat.by_segment.iter().filter(|segment| segment.records > 0);
         let lowest =
             with_records.map(|segment| share(segment.live.into(), segment.records.into())).reduce(f64::min);

@@ -1,4 +1,4 @@
-//! Questions about devices and their messages, and the answers. Times are milliseconds since 1970.
+//! Queries about devices and their messages, and their responses. Times are in Unix milliseconds.
 
 use std::collections::BTreeMap;
 
@@ -24,8 +24,8 @@ pub struct DeviceQuery {
     pub waiting: bool,
     /// Only devices with a message at least this many seconds old.
     pub older_than_s: Option<u64>,
-    /// Only devices not seen for this many seconds, counted from their enrolment if they have never connected. The
-    /// largest value selects all that have never connected. Excludes moving and moved devices.
+    /// Only devices not seen for this many seconds, counted from their enrolment if they have never
+    /// connected. The largest value selects all that have never connected. Excludes moving and moved devices.
     pub unseen_for_s: Option<u64>,
     /// Sort order.
     pub sort: DeviceOrder,

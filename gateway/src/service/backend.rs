@@ -1,4 +1,5 @@
-//! What the admin listener asks: most is for the core, the rest is counted around it.
+//! The admin API's backend. Most requests are forwarded to the core; the remaining statistics come from the
+//! other tasks.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -32,10 +33,10 @@ use crate::report::{
 use crate::source::{self, Sources};
 use crate::supervisor::Supervisor;
 
-/// Who answers.
+/// The service's implementation of `AdminBackend`.
 pub(super) struct Backend {
     pub(super) core: CoreHandle,
-    /// From `ready` until the stop begins.
+    /// True from the `ready` line until shutdown begins.
     pub(super) serving: Arc<AtomicBool>,
     /// Set if the store is mirrored.
     pub(super) node: Option<Arc<NodeState>>,
@@ -48,7 +49,7 @@ pub(super) struct Backend {
     pub(super) tasks: Supervisor,
     pub(super) chain: Arc<Chain>,
     pub(super) directory: PathBuf,
-    /// Identifies the store's own backups.
+    /// The store's origin id, which identifies its own backups.
     pub(super) origin: Vec<u8>,
     /// Held while a backup is being made.
     pub(super) backup: Arc<Mutex<()>>,
@@ -67,7 +68,7 @@ impl Backend {
     }
 }
 
-/// Returns a problem for each file of accounts that has become invalid since the start.
+/// Returns a problem for each account file that has become invalid since startup.
 fn account_problems(directory: &Path) -> Vec<String> {
     let operators =
         Operators::read(directory).err().map(|error| format!("operators cannot log in: {error:#}"));
@@ -134,7 +135,7 @@ impl AdminBackend for Backend {
     }
 
     fn serve_mq(&self, stream: tokio::net::TcpStream, peer: std::net::SocketAddr) {
-        // Without it the calls are slower, but they work.
+        // Ignore an error, because calls are only slower without `TCP_NODELAY`.
         let _ = stream.set_nodelay(true);
         self.serve_operator(Stream::Tcp(stream), peer);
     }
@@ -158,12 +159,13 @@ impl AdminBackend for Backend {
             return Err(BackupError::Relative { to });
         }
         let busy = Arc::clone(&self.backup).try_lock_owned().map_err(|_| BackupError::Busy)?;
-        // Before the snapshot: whatever the audit trail dates earlier must be in the backup.
+        // Read the time before taking the snapshot, so that every action with an earlier audit timestamp is
+        // in the backup.
         let (directory, time_ms) = (self.directory.clone(), clock::now().wall_ms);
         let ticket = self.core.inquire(|answer| Command::Snapshot { answer }).await;
         let ticket = ticket.map_err(|_| BackupError::Stopped)?;
         let (node, origin) = (self.ha().map(|ha| ha.own.node), self.origin.clone());
-        // Whoever asked may go meanwhile: the copy is finished all the same.
+        // The copy runs to completion even if the client disconnects.
         let copied = tokio::task::spawn_blocking(move || {
             let snapshot = Snapshot::of(ticket, &directory, time_ms)?;
             let copied = backup_target::refuse_foreign_target(&directory, &request, || Some(origin))
@@ -251,7 +253,8 @@ impl AdminBackend for Backend {
         Ok(operate::operate(self, operation).await?)
     }
 
-    // The trait requires the following forms, which lose the kind of an error. The listener does not call them.
+    // The trait requires the following methods, which discard the kind of error. The listener does not call
+    // them.
 
     async fn status(&self) -> StatusReport {
         self.status_and_health().await.0

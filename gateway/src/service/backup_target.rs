@@ -1,4 +1,4 @@
-//! Protects a backup from being replaced by that of another store.
+//! Prevents a backup from being overwritten by the backup of another store.
 
 use std::path::Path;
 
@@ -8,9 +8,10 @@ use crate::admin::last_backup;
 use crate::core::Identity;
 use crate::report::BackupRequest;
 
-/// Refuses to update the backup of another store. After a lost disk, a new and empty one would otherwise replace it.
+/// Refuses to update a backup that belongs to another store. Otherwise, after a disk is lost, the new empty
+/// store would overwrite it.
 ///
-/// Finding the owner of a backup reads all of it, so the target of the last backup is taken on trust.
+/// Finding a backup's owner requires reading all of it, so the target of the last backup is not checked.
 pub(crate) fn refuse_foreign_target(
     directory: &Path,
     BackupRequest { to, incremental }: &BackupRequest,

@@ -1,12 +1,13 @@
-//! The command server: commands that come as messages (PCF) are done one after the other, and answered to the
-//! reply-to queue. What a message says is for `mqsc::pcf`, what becomes of the command for the queue manager.
+//! The command server. It executes PCF command messages one at a time, and puts the responses to the reply-to
+//! queue. `mqsc::pcf` parses the messages, and the queue manager executes the commands.
 //!
 //! ```text
-//! lock ──> read ──> no request, nobody to answer ─────────────────────────────> dead letter
-//!                └> done, and on disk ──> answers are put, and the command taken, in one unit
+//! lock ──> read ──> not a request, or no reply-to queue ──> dead letter
+//!                └> execute and sync ──> put the responses and delete the command, in one unit
 //! ```
 //!
-//! So a command is answered once; one that a crash cuts off in between comes again, if its message was persistent.
+//! Each command therefore gets its final response once. If a crash interrupts a command, it is executed
+//! again, provided that its message was persistent.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,26 +34,26 @@ use crate::core::{
     TakenKey, read,
 };
 
-/// The holder of its locks.
+/// The owner of the command server's message locks.
 const HOLDER: Holder = Holder(2);
-/// Commands that are read together.
+/// The limits on one batch of commands.
 const LIMITS: BatchLimits = BatchLimits { messages_max: 16, bytes_max: 1 << 20 };
-/// Bytes of a command. The longest are lists of names.
+/// The maximum size of a command. The largest commands are lists of names.
 const COMMAND_BYTES_MAX: usize = 4 << 20;
-/// Answers that are put together, so that applications have their turn between them.
+/// The maximum number of responses that are put at once, so that applications are served in between.
 const ANSWERS_MAX: usize = 64;
-/// After how long a command queue that cannot be read is tried again, where nobody says that it can.
+/// The delay before retrying an unreadable command queue, unless a notification arrives first.
 const RETRY: Duration = Duration::from_secs(5);
-/// How long answers wait for room on their queue: whoever asked is reading them.
+/// How long to wait for space on a full reply-to queue, which the requester should be draining.
 const ROOM_WAIT_MAX: Duration = Duration::from_secs(10);
 const ROOM_LOOK: Duration = Duration::from_millis(20);
-/// How answers are laid out: their getters convert them as they want.
+/// The encoding of responses. The applications that get them can request conversion.
 const CODING: Coding = Coding { ccsid: Ccsid::UTF_8, ..Coding::NATIVE };
 
 pub(crate) struct CommandServer {
     pub(crate) core: CoreHandle,
     pub(crate) bodies: Bodies,
-    /// Notified when a command arrives, and when the command server is to start.
+    /// Notified when a command arrives, and when the command server should start.
     pub(crate) arrived: Arc<Notify>,
     pub(crate) certificates: Arc<crate::net::Certificates>,
     pub(crate) stop: CancellationToken,
@@ -75,14 +76,14 @@ impl CommandServer {
                 core = self.core.newest() => core,
             };
             let Ok(core) = core else { return };
-            // With its generation everything ends that it had begun.
+            // If the core's generation has ended, its locks are gone too, so there is nothing to unlock.
             if self.serve(&core).await.is_ok() {
                 let _ = core.send(Lane::Complete, Command::Unlock { holder: HOLDER }).await;
             }
         }
     }
 
-    /// Until the service stops, between two commands.
+    /// Executes commands until the service stops. Stops only between commands.
     async fn serve(&self, core: &CoreHandle) -> Result<(), Stopped> {
         loop {
             let next = |answer| Command::LockNext { queue: None, holder: HOLDER, limits: LIMITS, answer };
@@ -122,7 +123,7 @@ impl CommandServer {
         };
         let request = match request {
             Ok(request) => request,
-            // It stays locked, so that the others go on.
+            // Leave the message locked, so that the commands after it can proceed.
             Err(why) => {
                 let what = format!("message {id} on the command queue: {why}");
                 return core.send(Lane::Control, Command::Damaged { id, what }).await;
@@ -157,7 +158,7 @@ impl CommandServer {
             let mut steps = Steps::new(core, display, None).seen_by(user);
             while let Some(objects) = steps.next().await? {
                 if !replies.some(answers.found(&objects)).await? {
-                    // Nobody reads them.
+                    // The reply-to queue refuses responses, so abandon the DISPLAY.
                     return replies.last(Vec::new()).await;
                 }
             }
@@ -178,7 +179,8 @@ impl CommandServer {
         replies.last(answers.end(&outcome)).await
     }
 
-    /// What nobody can be told about.
+    /// Moves a message that cannot be replied to onto the dead-letter queue. Discards it if that queue
+    /// refuses it.
     async fn dead_letter(&self, core: &CoreHandle, request: Request, reason: Reason) -> Result<(), Stopped> {
         let Request { id, md, body, file } = request;
         tracing::warn!(%reason, user = %md.user_identifier, "message on the command queue is not a command; moving it to the dead-letter queue");
@@ -199,7 +201,7 @@ impl CommandServer {
 }
 
 impl Request {
-    /// What it says, or the answers to what is wrong with it.
+    /// Parses the command. On failure, returns the error responses to send.
     fn command(&self) -> Result<(MqscCommand, Answers), Vec<Message>> {
         let (of, data) = mq_wire::without_properties(Described::by(&self.md), &self.body);
         let refused = |reason| {
@@ -221,7 +223,8 @@ impl Request {
         }
     }
 
-    /// The descriptor of an answer (IBM MQ, "Message descriptor for a response").
+    /// Returns the descriptor for a response (see "Message descriptor for a response" in the IBM MQ
+    /// documentation).
     fn reply_md(&self) -> Mqmd {
         let md = &self.md;
         let passes = |option| md.report.contains(option);
@@ -246,7 +249,7 @@ impl Request {
     }
 }
 
-/// The way back to whoever asked.
+/// Sends the responses to one request.
 struct Replies<'a> {
     core: &'a CoreHandle,
     request: &'a Request,
@@ -254,7 +257,7 @@ struct Replies<'a> {
 }
 
 impl Replies<'_> {
-    /// Answers that others will follow. Whether they were taken.
+    /// Puts responses that are not the last ones. Returns whether the reply-to queue accepted them.
     async fn some(&self, answers: Vec<Message>) -> Result<bool, Stopped> {
         for answers in answers.chunks(ANSWERS_MAX) {
             if !self.put(answers, false).await? {
@@ -264,15 +267,15 @@ impl Replies<'_> {
         Ok(true)
     }
 
-    /// The last answers: with them the command leaves its queue.
+    /// Puts the final responses, and deletes the command from its queue in the same unit.
     async fn last(&self, mut answers: Vec<Message>) -> Result<(), Stopped> {
         let last = answers.split_off(answers.len().saturating_sub(ANSWERS_MAX));
         let last = if self.some(answers).await? { last } else { Vec::new() };
         self.put(&last, true).await.map(drop)
     }
 
-    /// Puts answers; where their queue is full, when there is room. What its queue does not take becomes a dead letter, and is the
-    /// last one that is tried.
+    /// Puts responses, waiting for space if the reply-to queue is full. If the queue refuses them,
+    /// dead-letters the first one, drops the rest and returns `false`.
     async fn put(&self, answers: &[Message], is_last: bool) -> Result<bool, Stopped> {
         let (queue, q_mgr) = (self.request.md.reply_to_q, self.request.md.reply_to_q_mgr);
         let put = |answer: &Message| {
@@ -290,10 +293,10 @@ impl Replies<'_> {
                 }
                 Err(reason) => {
                     tracing::warn!(%reason, %queue, %q_mgr, "the reply-to queue refused a command response");
-                    // The dead-letter queue may refuse it as well.
+                    // The dead-letter queue may refuse the response too.
                     let first = puts.into_iter().take(1).collect();
                     if self.exchange(taken.clone(), first, true).await?.is_err() {
-                        // Without an answer the exchange cannot be refused.
+                        // An exchange without puts cannot be refused.
                         let _ = self.exchange(taken, Vec::new(), true).await?;
                     }
                     return Ok(false);

@@ -1,4 +1,5 @@
-//! Commands of MQSC for whoever brings them: the admin listener, the command server, a stopped queue manager's directory.
+//! Executes MQSC commands for the admin API, for the command server, and on the data directory of a stopped
+//! queue manager.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,16 +19,16 @@ use crate::core::{Command, CoreHandle, Lane, MqscResult, Shown, Stopped};
 use crate::net::Certificates;
 use crate::report::{MqscAnswer, MqscRequest, Page, Problem, RequestError};
 
-/// Bytes of text at which an answer ends, and whoever asked goes on from there.
+/// The size at which a response is cut short. The client then continues from a cursor.
 const TEXT_BYTES: usize = 64 * 1024;
-/// Objects of a DISPLAY that are gathered for one wait for the disk.
+/// The number of DISPLAY objects that are collected per wait for durability.
 const GATHERED_OBJECTS: usize = 64;
-/// Objects at which a page of [`display`] ends.
+/// The number of objects at which a page of [`display`] ends.
 const PAGE_OBJECTS: usize = 128;
-/// Objects that are printed before other tasks have their turn.
+/// The number of objects that are formatted before yielding to other tasks.
 const PRINTED_OBJECTS_MAX: usize = 4;
 
-/// Does a command, and says what runmqsc shows. Nothing is told before it is on disk.
+/// Executes a command, and returns the output that runmqsc shows. Returns only once the result is durable.
 pub(crate) async fn run(
     core: &CoreHandle,
     certificates: &Arc<Certificates>,
@@ -83,7 +84,8 @@ pub(crate) async fn run(
     Ok(MqscAnswer { text, failed, after: None })
 }
 
-/// Checks the list of `allow-partners` when it is defined, and not only when a partner is turned away by it.
+/// Validates the `allow-partners` list when it is defined, so that an error does not first appear when a
+/// partner is refused.
 pub(super) fn wrong_exit_data(command: &MqscCommand) -> Option<Mistake> {
     let (MqscCommand::Define(Define { attributes, .. }) | MqscCommand::Alter(Alter { attributes, .. })) =
         command
@@ -123,8 +125,8 @@ pub(super) async fn display(
     Ok(Page { items, next: steps.after().map(|after| after.to_string()) })
 }
 
-/// Does a command that is no DISPLAY, with the rights of its user; without one it is an administrator's. When this returns it is on
-/// disk.
+/// Executes and audits any command except DISPLAY, with the authority of `user`, or as an administrator if
+/// there is none. The change is durable when this returns.
 pub(crate) async fn execute(
     core: &CoreHandle,
     certificates: &Arc<Certificates>,
@@ -149,7 +151,8 @@ pub(crate) async fn execute(
         outcome = Outcome::Failed(Refusal::State { name, message: mqsc::Amq::KEY_REPOSITORY_ERROR, why });
     }
     let why = || mqsc::print_outcome(&outcome).trim().to_owned();
-    // Without a sync: scripts have thousands of commands, and each waits for the journal already.
+    // The audit entry is not synced, because scripts have thousands of commands and each already waits for
+    // the journal.
     match outcome {
         Outcome::Failed(_) if user.is_some() => core.audit().access(&entry.refused(why())),
         Outcome::Failed(_) => core.audit().record_unsynced(entry.refused(why())).await,
@@ -158,7 +161,7 @@ pub(crate) async fn execute(
     Ok(outcome)
 }
 
-/// The same without a line in the audit trail.
+/// Like `execute`, but without an audit entry or a certificate reload.
 pub(super) async fn apply(
     core: &CoreHandle,
     command: MqscCommand,
@@ -180,34 +183,34 @@ pub(super) async fn apply(
     }
 }
 
-/// A DISPLAY in steps: however many objects there are, applications have their turn, and memory holds few of them.
+/// A DISPLAY that runs in steps, so that it neither blocks applications nor holds many objects in memory.
 pub(crate) struct Steps<'a> {
     core: &'a CoreHandle,
     display: Arc<Display>,
-    /// Who sees it; none is an administrator.
+    /// The user whose authority limits the result, or `None` for an administrator.
     user: Option<UserId>,
-    /// Where it goes on; none at the end.
+    /// The cursor for the next step. The outer `None` means that the DISPLAY is finished.
     next: Option<Option<DisplayCursor>>,
     found: bool,
 }
 
 impl<'a> Steps<'a> {
-    /// From the beginning, or behind what was found before.
+    /// Starts a DISPLAY at the beginning, or after the cursor `after`.
     pub(crate) fn new(core: &'a CoreHandle, display: Display, after: Option<DisplayCursor>) -> Self {
         Self { core, display: Arc::new(display), user: None, found: after.is_some(), next: Some(after) }
     }
 
-    /// Only with what this user may see.
+    /// Limits the result to the objects that `user` may display.
     pub(crate) fn seen_by(self, user: UserId) -> Self {
         Self { user: Some(user), ..self }
     }
 
-    /// Where it goes on, if it does.
+    /// Returns the cursor from which to continue, if there is one.
     fn after(&self) -> Option<DisplayCursor> {
         self.next.flatten()
     }
 
-    /// Some more objects, perhaps none; nothing at the end.
+    /// Returns the next batch of objects, which may be empty, or `None` at the end.
     pub(crate) async fn next(&mut self) -> Result<Option<Vec<DisplayedObject>>, Stopped> {
         if self.next.is_none() {
             return Ok(None);
@@ -228,7 +231,7 @@ impl<'a> Steps<'a> {
         Ok(Some(objects))
     }
 
-    /// What became of it: a failure if nothing was found.
+    /// Returns the command's outcome, which is a failure if no object was found.
     pub(crate) fn outcome(&self) -> Outcome {
         match self.found {
             true => Outcome::Displayed(Vec::new()),
@@ -237,14 +240,15 @@ impl<'a> Steps<'a> {
     }
 }
 
-/// Between the steps of a long DISPLAY. The thread yields too: Linux likes to queue a thread that it wakes behind the one that
-/// runs, although another core is idle, and a put then waits for a millisecond of DISPLAY.
+/// Yields between the steps of a long DISPLAY. The thread yields as well as the task, because Linux often
+/// queues a woken thread on the CPU of the running one even if another CPU is idle. A put would then wait
+/// about a millisecond for the DISPLAY.
 async fn give_way() {
     std::thread::yield_now();
     tokio::task::yield_now().await;
 }
 
-/// Definitions of all objects of these kinds and names, as commands that make them again.
+/// Returns the MQSC commands that recreate all objects with these kinds and names.
 pub(crate) async fn definitions(
     core: &CoreHandle,
     kinds: Kinds,
@@ -256,7 +260,7 @@ pub(crate) async fn definitions(
         while let Some(objects) = steps.next().await? {
             for object in objects {
                 let attributes: Attributes = object.attributes.into_iter().collect();
-                // It goes with whoever made it.
+                // Skip temporary dynamic queues, which are deleted when their creator closes them.
                 if object.kind == ObjectKind::LocalQueue
                     && attributes.is(Attribute::DEFTYPE, Keyword::TEMPDYN)
                 {
@@ -269,7 +273,7 @@ pub(crate) async fn definitions(
     Ok(text)
 }
 
-/// What of the command is kept and has no effect.
+/// Returns a note about the parts of the command that are accepted but have no effect.
 pub(crate) fn remark(core: &CoreHandle, command: &MqscCommand) -> String {
     let why = |effect: Effect| match effect {
         Effect::Never => Some("this MQ feature is not supported"),
@@ -280,7 +284,7 @@ pub(crate) fn remark(core: &CoreHandle, command: &MqscCommand) -> String {
         Effect::IfAllowed | Effect::Now => None,
     };
     if matches!(command, MqscCommand::NoEffect { .. }) {
-        // Its answer says so itself.
+        // The command's own response already reports that it has no effect.
         return String::new();
     }
     if let Some(why) = why(command.effect()) {

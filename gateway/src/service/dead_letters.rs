@@ -1,5 +1,5 @@
-//! Admin routes that list, show and re-drive dead letters. They run the code of `amqsbcg` and `re-drive` as an MQ
-//! client within the service.
+//! Admin routes that list, show and re-drive dead letters. They run the code of `amqsbcg` and `re-drive` as
+//! an MQ client within the service.
 
 use std::io::{self, Write};
 use std::net::Ipv4Addr;
@@ -20,7 +20,7 @@ use crate::report::{
 const PAGE_LETTERS: usize = 100;
 const PAGE_LETTERS_MAX: usize = 1_000;
 const REQUEST_BYTES_MAX: usize = 16 << 10;
-/// Lines of a re-drive's report that are returned, besides the totals.
+/// The maximum number of report lines that a re-drive returns, not counting the totals.
 const REPORT_LINES_MAX: usize = 200;
 
 pub(super) fn routes(api: &mut Api) {
@@ -70,7 +70,7 @@ async fn re_drive(call: Call, request: ReDriveRequest) -> Result<OperationReport
         let (connection, queue) = connect(&call, request.queue.as_deref()).await?;
         let mut report = Report::default();
         if let Err(error) = work(connection, Some(queue), settings, &mut report).await {
-            // Letters are committed in batches, so a run that has started may have moved some.
+            // Dead letters are committed in batches, so a run that has started may already have moved some.
             let is_unknown =
                 !report.lines.is_empty() || error.downcast_ref().is_some_and(ClientError::is_broken);
             let why = format!("{error:#}");
@@ -106,13 +106,14 @@ async fn connect(call: &Call, queue: Option<&str>) -> Result<(Connection, QName)
     Ok((connection, queue.ok_or_else(none)?))
 }
 
-/// Both ends of a loopback connection, and the client's address. The MQ server takes only TCP sockets.
+/// Returns both ends of a loopback connection, and the client's address. `serve_mq` accepts only TCP sockets.
 async fn socket_pair() -> io::Result<(TcpStream, TcpStream, std::net::SocketAddr)> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     let client = TcpStream::connect(listener.local_addr()?).await?;
     client.set_nodelay(true)?;
     loop {
-        // Another local process that connects first must not get the permissions.
+        // Check the peer, so that another local process that connects first does not get the admin
+        // permissions.
         let (server, peer) = listener.accept().await?;
         if peer == client.local_addr()? {
             return Ok((client, server, peer));
@@ -133,7 +134,7 @@ fn refused(error: ClientError) -> Problem {
     }
 }
 
-/// Keeps the first lines of a re-drive's report and the last, which has the totals.
+/// Collects the first lines of a re-drive's report, and its last line, which has the totals.
 #[derive(Default)]
 struct Report {
     lines: Vec<String>,

@@ -1,4 +1,5 @@
-//! Finds what keeps messages from moving although nothing has reported an error, and words it for `status`.
+//! Detects conditions that stop messages from moving without causing an error, and describes them for
+//! `status`.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -13,25 +14,25 @@ use crate::settings::Config;
 use crate::source::{SourceKind, Sources};
 use crate::{clock, telemetry};
 
-/// How long a counter that has risen stays a problem.
+/// How long an increase of a counter is reported as a problem.
 const RECENT: Duration = Duration::from_secs(300);
-/// Channels in the report and the metrics.
+/// The maximum number of channels in the report and the metrics.
 const CHANNELS_MAX: usize = 200;
-/// Problems of one kind that are listed.
+/// The maximum number of listed problems of each kind.
 const LISTED_MAX: usize = 10;
 
 #[derive(Debug)]
 pub(super) struct Health {
     sources: Arc<Sources>,
     certificates: Arc<Certificates>,
-    /// Whether the local source runs.
+    /// Whether the local source is enabled.
     local: bool,
-    /// The queues that it reads if it does.
+    /// The main transmission queue that the local source drains. `further` matches its other queues.
     transmission_queue: String,
     further: Arc<[Pattern]>,
-    /// The queues to which the gateway's names lead.
+    /// The queues that the gateway's names resolve to.
     gateway_queues: Vec<String>,
-    /// Each counter's last value, and when that was first seen.
+    /// Each counter's latest value, and when that value was first seen.
     counters: Mutex<BTreeMap<String, (u64, Instant)>>,
 }
 
@@ -87,7 +88,7 @@ impl Health {
             ));
             report.stalled_sources.push(StalledSource { name, kind: kind.to_owned(), seconds });
         }
-        // The core reports these two states, with their details.
+        // The core already reports these two states, in more detail.
         let is_reported = |state: &str| matches!(state, "RETRYING" | "STOPPED");
         let stalled =
             report.channels.iter().filter(|channel| channel.stalled && !is_reported(&channel.state));
@@ -221,7 +222,7 @@ impl Health {
         let mut findings = self.certificates.findings();
         findings.retain(|finding| finding.severity != mqe_tls::Severity::Note);
         for mqe_tls::Expiry { file, certificate, .. } in self.certificates.expiries() {
-            // An expired file is reported once, below.
+            // Drop the findings for an expired file, because its expiry is reported below.
             findings.retain(|finding| finding.file != file || certificate.not_after >= now_s);
             let (file, left_s) = (file.display().to_string(), certificate.not_after - now_s);
             let expiring = left_s < mqe_tls::EXPIRY_WARNING_DAYS * 86_400;
@@ -241,7 +242,7 @@ impl Health {
         problems.extend(findings.iter().map(ToString::to_string));
     }
 
-    /// Whether a counter was seen to rise within [`RECENT`].
+    /// Returns whether a counter was seen to increase within the last [`RECENT`].
     fn has_risen(&self, counter: &str, value: u64) -> bool {
         let now = clock::now().instant;
         let mut counters = self.counters.lock().unwrap_or_else(PoisonError::into_inner);

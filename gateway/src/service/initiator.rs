@@ -1,5 +1,5 @@
-//! A channel initiator: it reads an initiation queue, and starts the channel that each trigger message is for.
-//! Which one that is, and whether it may start, the queue manager says.
+//! The channel initiator. It reads an initiation queue, and starts the channel for each trigger message. The
+//! queue manager determines which channel that is and whether it may start.
 
 use bytes::Bytes;
 use mq_wire::{Coding, FormatName, Mqmd, Mqtm, OpenOptions, QName, Reader, Reason};
@@ -8,12 +8,12 @@ use tokio_util::sync::CancellationToken;
 use crate::core::{Application, Bodies, Command, CoreHandle, Lane};
 use crate::remote::{Backoff, is_shutdown};
 
-/// As it shows itself.
+/// The application name that the initiator connects with.
 const APPL_NAME: &str = "runmqchi";
-/// More than a trigger message has.
+/// The buffer size for a get, which is larger than any trigger message.
 const BYTES_MAX: u32 = 4096;
 
-/// A channel initiator.
+/// A channel initiator for one initiation queue.
 pub(super) struct Initiator {
     pub(super) core: CoreHandle,
     pub(super) bodies: Bodies,
@@ -22,7 +22,8 @@ pub(super) struct Initiator {
 }
 
 impl Initiator {
-    /// Reads until it is stopped or the queue manager ends; what keeps it from reading may pass.
+    /// Reads the queue until the initiator or the queue manager stops. Other errors may be temporary, so they
+    /// are retried with backoff.
     pub(super) async fn run(self) {
         let mut backoff = Backoff::new(APPL_NAME, &[0; 16]);
         loop {

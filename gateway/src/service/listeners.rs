@@ -14,11 +14,12 @@ use crate::net::{self, DESCRIPTORS};
 use crate::report::{ListenerReport, ListenerTls};
 use crate::settings::Config;
 
-/// The listeners that are open.
+/// The list of open listeners.
 #[derive(Debug, Default)]
 pub(super) struct OpenListeners {
     all: Mutex<Vec<ListenerReport>>,
-    /// Set if local commands depend on the certificate, because there is no admin socket.
+    /// A problem to report if the admin socket could not be opened, so that local commands depend on the
+    /// admin certificate.
     pub(super) problem: OnceLock<String>,
 }
 
@@ -31,7 +32,7 @@ impl OpenListeners {
         self.all().retain(|listener| listener.name != name);
     }
 
-    /// Returns the configured listeners, followed by the MQSC objects.
+    /// Returns the configured listeners, followed by the MQSC LISTENER objects.
     pub(super) fn report(&self) -> Vec<ListenerReport> {
         let mut all = self.all().clone();
         all.sort_by_key(|listener| listener.name.contains('('));
@@ -83,7 +84,8 @@ impl Service {
             ))),
             Err(_) => {}
         }
-        // A takeover reads the configuration again, but keeps the listeners and [ha] as they were.
+        // A takeover rereads the configuration, but keeps the listeners and `[ha]`. Check whether the file
+        // has changes that need a restart.
         if self.backend.node.is_some() {
             self.backend.reloader.compare_with_file(config);
         }
@@ -133,7 +135,8 @@ pub(super) fn admin_bounds(config: &Config) -> AdminBounds {
 
 pub(super) fn listen_for_monitoring(config: &Config) -> anyhow::Result<Option<TcpListener>> {
     let Some(address) = config.admin.monitoring_listen else { return Ok(None) };
-    // The error of `listen` would suggest a command-line option that this listener lacks.
+    // Discard the error from `listen`, because it suggests a command-line option that this listener does not
+    // have.
     let listener = net::listen("monitoring", address).ok().with_context(|| {
         format!("[admin] monitoring_listen: cannot listen on {address}; it is in use, or not an address of this machine")
     })?;

@@ -1,4 +1,4 @@
-//! What the core makes its machines of, at the start and after each recovery.
+//! Builds the core's state machines, at startup and after each recovery.
 
 use std::sync::Arc;
 
@@ -14,10 +14,10 @@ use crate::device;
 use crate::settings::{Config, SourceSection};
 use crate::users::Users;
 
-/// Queue manager and area as the configuration wants them.
+/// Builds the queue manager, the device store and the outbox from the configuration.
 #[derive(Debug, Clone)]
 pub(super) struct FromConfig {
-    /// Read once: a recovery of the journal does not depend on the files of the keys.
+    /// The device rules. They are read once, so that a journal recovery does not depend on the key files.
     pub(super) rules: FleetRules,
     pub(super) config: Arc<Config>,
     pub(super) exits: ExitNames,

@@ -1,4 +1,5 @@
-//! MOVE QLOCAL: the messages of a queue go to another one, in order and as they are. The queue manager has said that it may be.
+//! MOVE QLOCAL: moves a queue's messages to another queue, in order and unchanged. The queue manager has
+//! already validated the command.
 
 use mq_wire::{ApplName, ApplType, Coding, Mqmd, QMgrName, QName, Reader, Reason, UserId};
 use mqsc::{Name, Outcome, Refusal};
@@ -6,12 +7,12 @@ use qmgr::{Holder, PutContext, Putter, Rights, UnitPut};
 
 use crate::core::{APPL_NAME, BatchLimits, Command, CoreHandle, Exchange, Lane, LockedBody, Stopped, read};
 
-/// The holder of its locks.
+/// The owner of the move's message locks.
 const HOLDER: Holder = Holder(3);
-/// What moves in one unit.
+/// The limits on one unit of work.
 const LIMITS: BatchLimits = BatchLimits { messages_max: 256, bytes_max: 4 << 20 };
 
-/// Moves what there is. A message that the other queue does not take ends it: those before it have moved.
+/// Moves all available messages. Stops if the target queue refuses a batch; earlier batches stay moved.
 pub(super) async fn move_messages(
     core: &CoreHandle,
     from: Name,
@@ -69,7 +70,7 @@ async fn exchange(locked: Vec<LockedBody>, queue: QName) -> Result<Exchange, Str
         let mut md = Mqmd::decode(&mut Reader::new(&record.envelope, Coding::NATIVE))
             .map_err(|error| error.to_string())?;
         if expiry_ms > 0 {
-            // What is left of it, in tenths of a second.
+            // The remaining lifetime, in tenths of a second.
             let left = expiry_ms.saturating_sub(crate::clock::now().wall_ms) / 100;
             md.expiry = i32::try_from(left.max(1)).unwrap_or(i32::MAX);
         }

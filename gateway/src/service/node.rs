@@ -1,7 +1,8 @@
-//! A node of a mirrored gateway: it is a standby, takes over, serves for as long as it holds the lease, and is a standby
-//! again (mirror.md).
+//! The lifecycle of a node of a mirrored gateway. It starts as a standby, takes over, serves while it holds
+//! the lease, and then returns to standby (see mirror.md).
 //!
-//! Each term as the active node has a runtime of its own. Shutting it down ends every task and connection of that term.
+//! Each term as the active node has its own runtime. Shutting that runtime down ends every task and
+//! connection of the term.
 
 mod chores;
 mod state;
@@ -25,10 +26,10 @@ use crate::net::Certificates;
 use crate::settings::Config;
 use crate::{standby, system};
 
-/// Refuses a configuration with which the node could not serve.
+/// A function that rejects a configuration with which the node could not serve.
 pub(crate) type Check = fn(&Config, &mqe_exits::Registry) -> anyhow::Result<()>;
 
-/// What the service needs to run as the active node.
+/// The resources for one term as the active node.
 pub(super) struct Term {
     pub(super) active: Active,
     pub(super) state: Arc<NodeState>,
@@ -36,7 +37,7 @@ pub(super) struct Term {
 }
 
 impl Term {
-    /// Returns when the lease has ended, or an operator wants it handed over.
+    /// Waits until the lease has ended, or an operator requests a switchover.
     pub(super) async fn over(&self) {
         let lease = self.active.lease();
         while lease.end().is_none() && !lease.is_wanted_elsewhere() {
@@ -45,7 +46,7 @@ impl Term {
     }
 }
 
-/// Runs the node until a signal ends it, or only an operator can help it.
+/// Runs the node until a signal stops it, or an error occurs that needs an operator.
 pub(super) fn run(config: Config, invocation: Invocation, check: Check) -> anyhow::Result<()> {
     let runtime = super::runtime()?;
     let _context = runtime.enter();
@@ -72,7 +73,8 @@ pub(super) fn run(config: Config, invocation: Invocation, check: Check) -> anyho
             lease.abandon(failure);
         }
         let end = lease.end();
-        // A lease that has expired is left as it is, because the database is unlikely to answer.
+        // Do not release a lease that was fenced or has expired. After an expiry, the database is unlikely to
+        // respond.
         if !matches!(end, Some(LeaseEnd::Fenced | LeaseEnd::Expired(_)))
             && let Err(error) = lease.release()
         {
@@ -100,7 +102,8 @@ fn serve(term: &Term, signals: &mut Signals) -> anyhow::Result<Ended> {
     ended
 }
 
-/// Follows the database and refuses clients. Returns the lease once it has been taken, or none after a signal to stop.
+/// Follows the database and refuses clients. Returns the lease after a takeover, or `None` after a stop
+/// signal.
 async fn stand_by(
     mut watcher: Watcher,
     state: &Arc<NodeState>,
@@ -145,13 +148,13 @@ async fn stand_by(
         super::say_stage(directory, Stage::Running, &Endpoints { stage: Stage::Ended, ..endpoints });
     }
     if let Ok(Some(active)) = taken {
-        // If this fails, the lease expires.
+        // If the release fails, the lease expires anyway.
         let _ = system::blocking(move || active.lease().release()).await;
     }
     Ok((watcher, None))
 }
 
-/// Announces the standby, and answers on all its listeners until `stop` is cancelled.
+/// Announces the standby, and serves its listeners until `stop` is cancelled.
 async fn refuse_clients(
     state: &Arc<NodeState>,
     sockets: Sockets,

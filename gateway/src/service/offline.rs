@@ -1,4 +1,5 @@
-//! The queue manager of a data directory whose service does not run: for commands that need nobody to serve.
+//! Opens the queue manager of a data directory whose service is not running, for commands that need no
+//! listeners.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +19,8 @@ use crate::core::{Command, Core, Lane, Stopped};
 use crate::report::{MqscAnswer, MqscRequest, RequestError, RouteReport};
 use crate::settings::Config;
 
-/// Returns a function that opens the journal with the index of the devices' queues, on the mirror if there is one.
+/// Returns a function that opens the journal with the index of the devices' queues, on the mirror if there is
+/// one.
 pub(super) fn open_indexed(
     config: &Config,
     active: Option<Active>,
@@ -32,7 +34,7 @@ pub(super) fn open_indexed(
 
 type Opened = Result<(Journal, Recovered), StoreError>;
 
-/// A queue manager that nobody can reach but who opened it.
+/// A queue manager without listeners, which only the command that opened it can use.
 pub(crate) struct Offline {
     config: Arc<Config>,
     runtime: Runtime,
@@ -41,13 +43,14 @@ pub(crate) struct Offline {
 }
 
 impl Offline {
-    /// Opens the directory: nobody else can while it is open. Blocks.
+    /// Opens the data directory exclusively. Blocks.
     pub(crate) fn open(config: Config) -> anyhow::Result<Self> {
         let open = open_indexed(&config, None);
         Self::open_with(config, open)
     }
 
-    /// The same for a command that only reads: no file of the store changes, not even after a crash.
+    /// Like `open`, but for a read-only command. No store file is modified, even if the store needs crash
+    /// recovery.
     pub(crate) fn open_unchanged(config: Config) -> anyhow::Result<Self> {
         Self::open_with(config, Journal::open_unchanged)
     }
@@ -63,17 +66,17 @@ impl Offline {
         Ok(Self { config, runtime, parts, task })
     }
 
-    /// Does a command of MQSC. Blocks.
+    /// Executes an MQSC command. Blocks.
     pub(crate) fn mqsc(&self, request: &MqscRequest) -> Result<MqscAnswer, RequestError> {
         self.runtime.block_on(commands::run(&self.parts.core, &Arc::default(), request, Who::this_process()))
     }
 
-    /// Definitions as commands. Blocks.
+    /// Exports the matching object definitions as MQSC commands. Blocks.
     pub(crate) fn definitions(&self, kinds: Kinds, pattern: Pattern) -> Result<String, Stopped> {
         self.runtime.block_on(commands::definitions(&self.parts.core, kinds, pattern))
     }
 
-    /// Where a message would go, with the exits of the configuration. Blocks.
+    /// Returns how a message would be routed with the configured exits. Blocks.
     pub(crate) fn route(&self, registry: &Registry, queue: &str, q_mgr: &str) -> anyhow::Result<RouteReport> {
         self.runtime.block_on(async {
             let chain = Arc::new(start_chain(&self.config, registry).await?);
@@ -82,11 +85,11 @@ impl Offline {
         })
     }
 
-    /// The end, in order. Blocks.
+    /// Stops the core and closes the store cleanly. Blocks.
     pub(crate) fn close(self) -> anyhow::Result<()> {
         let Self { runtime, parts, task, .. } = self;
         let closed = runtime.block_on(async {
-            // One that has ended by itself needs no word.
+            // Sending fails only if the core has already stopped.
             let _ = parts.core.send(Lane::Control, Command::Stop).await;
             drop(parts);
             close(task).await

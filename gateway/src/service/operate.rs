@@ -1,4 +1,5 @@
-//! What an operator does with the tasks of the service: sources, outboxes, exits. The rest is the core's.
+//! Operations on the service's tasks: sources, outboxes and exits. Other operations are forwarded to the
+//! core.
 
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use crate::core::{Command, Lane, OutboxCommand};
 use crate::report::{ClearedOutbox, Operation, OperationReport, RequestError, SourceAct};
 use crate::source::{SourceControl, SourceKind, Wanted};
 
-/// Does it; an error says what to do instead.
+/// Performs an operation. An error includes a suggested fix.
 pub(super) async fn operate(
     backend: &Backend,
     operation: Operation,
@@ -25,7 +26,7 @@ pub(super) async fn operate(
         }
         Operation::Reload { remove, dry_run } => {
             let reloader = Arc::clone(&backend.reloader);
-            // A task, so that it is not left half done when whoever asked goes away.
+            // Run in a separate task, so that the reload completes even if the client disconnects.
             let reloaded = tokio::spawn(async move { reloader.reload(remove, dry_run).await }).await;
             let done = reloaded.map_err(|panic| RequestError::Unavailable(panic.to_string()))??;
             Ok(OperationReport { done })
@@ -49,7 +50,7 @@ pub(super) async fn operate(
     }
 }
 
-/// Returns what an operation would do, or why it would be refused, and changes nothing.
+/// Returns the predicted result of an operation, or the reason it would be refused. Changes nothing.
 pub(super) async fn predict(
     backend: &Backend,
     operation: Operation,
@@ -103,7 +104,8 @@ async fn source(
     let mut done = Vec::new();
     if new_queue_manager || outbox.is_some() {
         let name = name.ok_or_else(|| "specify a source name".to_owned())?;
-        // A sync message of the outbox that was cleared stops the outbox alone.
+        // A cleared outbox sync message stops only the outbox, so only the outbox has to be stopped to
+        // resolve it.
         let concerned =
             |kind: SourceKind| kind == SourceKind::Outbox || new_queue_manager && kind == SourceKind::Remote;
         let runs = |control: &&Arc<SourceControl>| concerned(control.kind()) && !control.is_stopped();

@@ -1,6 +1,8 @@
-//! Programs of SERVICE objects, from START SERVICE to their end. They run as the user of the service, so a setting allows them.
+//! Runs the programs of SERVICE objects, from START SERVICE until they exit. They run as the gateway's user,
+//! so they must be enabled in the configuration.
 //!
-//! No shell is involved. Inserts (`+QMNAME+`) are filled in behind the words of a command line, so that none falls apart.
+//! No shell is involved. Inserts such as `+QMNAME+` are expanded after the command line is split into words,
+//! so a value with spaces remains one argument.
 
 use std::fs::File;
 use std::io;
@@ -19,26 +21,26 @@ use tokio_util::sync::CancellationToken;
 use crate::core::ConnectionCount;
 use crate::words::words;
 
-/// So long a program has for its end; then it is killed.
+/// How long a program has to exit before it is killed.
 const ENDS_WITHIN: Duration = Duration::from_secs(10);
 
-/// What starts programs.
+/// Starts and monitors the programs of SERVICE objects.
 pub(super) struct Programs {
     pub(super) surroundings: Arc<Surroundings>,
-    /// Those that end with the queue manager: it waits for them.
+    /// The number of running programs that stop with the queue manager. Shutdown waits for them.
     pub(super) count: Arc<ConnectionCount>,
     pub(super) tasks: crate::supervisor::Supervisor,
-    /// The queue manager begins to end.
+    /// Cancelled when the queue manager begins to shut down.
     pub(super) quiesce: CancellationToken,
-    /// It ends now.
+    /// Cancelled when the queue manager must stop immediately.
     pub(super) stop: CancellationToken,
-    /// Hears of each that has ended.
+    /// Receives the name of each SERVTYPE(SERVER) service whose program has exited.
     pub(super) ended: mpsc::UnboundedSender<Name>,
 }
 
 impl Programs {
-    /// Starts the program of a service: SERVTYPE(SERVER) gives its process and what asks it to end, SERVTYPE(COMMAND) nothing,
-    /// since nobody keeps account of those.
+    /// Starts a service's program. For SERVTYPE(SERVER), returns its process id and a token that stops it.
+    /// For SERVTYPE(COMMAND), returns `None`, because those programs are not tracked.
     pub(super) fn start(
         &self,
         name: Name,
@@ -74,7 +76,7 @@ impl Programs {
             program.watch(ends_too).await;
             drop(counted);
             if is_server {
-                // Nobody hears it when the service has ended.
+                // The receiver is gone if the gateway has shut down.
                 let _ = ended.send(name);
             }
         });
@@ -82,21 +84,21 @@ impl Programs {
     }
 }
 
-/// A program that runs.
+/// A running program.
 struct Program {
     child: Child,
     name: Name,
     process: u32,
     attributes: Attributes,
     surroundings: Arc<Surroundings>,
-    /// By STOP SERVICE.
+    /// Cancelled by STOP SERVICE.
     asked: CancellationToken,
     quiesce: CancellationToken,
     stop: CancellationToken,
 }
 
 impl Program {
-    /// Until it has ended, or has outlived the queue manager.
+    /// Waits until the program exits, or until the queue manager stops and leaves it running.
     async fn watch(mut self, ends_too: bool) {
         let (name, process) = (self.name, self.process);
         let ended = tokio::select! {
@@ -120,7 +122,8 @@ impl Program {
         }
     }
 
-    /// Asks it to end: by STOPCMD, or by a signal where there is none. What does not hear is killed.
+    /// Stops the program with STOPCMD, or with SIGTERM if there is none. Kills it if it does not exit in
+    /// time.
     async fn end(&mut self) -> io::Result<ExitStatus> {
         let stop = (Attribute::STOPCMD, Attribute::STOPARG);
         let command = self.surroundings.command(&self.attributes, stop, Some(self.process));
@@ -145,23 +148,24 @@ impl Program {
         self.child.wait().await
     }
 
-    /// To the program and all that it has started.
+    /// Sends a signal to the program's whole process group.
     fn signal(&self, signal: Signal) {
         if let Some(group) = i32::try_from(self.process).ok().and_then(Pid::from_raw) {
-            // It may have ended just now.
+            // The program may have just exited.
             let _ = kill_process_group(group, signal);
         }
     }
 }
 
-/// What inserts stand for, and what programs find in their environment.
+/// The values of the inserts, and the environment variables for programs.
 #[derive(Debug)]
 pub(super) struct Surroundings {
     q_mgr: String,
     data: PathBuf,
-    /// Where this program lies.
+    /// The path of the gateway's executable.
     executable: PathBuf,
-    /// MQSERVER: so that programs on mq-client or IBM's libraries find this queue manager.
+    /// The value of MQSERVER, with which programs that use mq-client or IBM's libraries find this queue
+    /// manager.
     server: String,
     is_tool: fn(&str) -> bool,
 }
@@ -183,7 +187,8 @@ impl Surroundings {
         })
     }
 
-    /// The program and the arguments that two attributes name; none where the first is blank.
+    /// Builds the command from a program attribute and an arguments attribute. Returns `None` if the program
+    /// is blank.
     fn command(
         &self,
         attributes: &Attributes,
@@ -208,13 +213,14 @@ impl Surroundings {
             }
         };
         command.stdout(output(Attribute::STDOUT)?.map_or_else(Stdio::null, Stdio::from));
-        // Without a file it comes to the log of the queue manager: there somebody looks for it.
+        // Without a STDERR file, the output goes to the gateway's log, where an operator would expect it.
         command.stderr(output(Attribute::STDERR)?.map_or_else(Stdio::inherit, Stdio::from));
         Ok(Some(command))
     }
 
-    /// A program of IBM MQ that is not there, and that this one has too, is this one: so `+MQ_INSTALL_PATH+/bin/runmqtrm` works
-    /// as it is.
+    /// Builds the command for a program path. If the path does not exist but names an IBM MQ tool that the
+    /// gateway implements, runs the gateway's executable instead, so that `+MQ_INSTALL_PATH+/bin/runmqtrm`
+    /// works unchanged.
     fn program(&self, file: &str) -> Command {
         let path = Path::new(file);
         let tool = path.file_name().and_then(|name| name.to_str()).filter(|name| (self.is_tool)(name));
@@ -286,7 +292,7 @@ mod tests {
                 "+OTHER+",
             ],
         );
-        // Not there, but a command of this program.
+        // The path does not exist, but the gateway implements this tool.
         check("/opt/mqm/bin/runmqtrm", "-m +QMNAME+", &["/opt/mqe/bin/mqe-gateway", "-m", "QM1"]);
     }
 

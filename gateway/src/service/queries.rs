@@ -1,5 +1,5 @@
-//! Admin routes that use the service directly. Add a new query here: its route, parameters and response type need no other
-//! file, and [`CoreHandle::query`](crate::core::CoreHandle::query) reads the core's state.
+//! Admin routes that use the service directly. Add new queries here: their route, parameters and response
+//! type need no other file, and [`CoreHandle::query`](crate::core::CoreHandle::query) reads the core's state.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::report::{
     Operation, OperationReport, Page, Problem,
 };
 
-/// Bytes of a request without parameters.
+/// The maximum size of a request without parameters.
 const EMPTY_BYTES_MAX: usize = 1_024;
 
 pub(crate) fn routes(api: &mut Api) {
@@ -26,7 +26,7 @@ pub(crate) fn routes(api: &mut Api) {
     api.get("/store/index", "store-index", "Get what sled holds", index);
     api.get("/devices/{device}/identity", "device-identity", "Get a device's id and MQ address", identity);
     api.post("/clock/accept", "accept-clock", "Accept a system clock jump", EMPTY_BYTES_MAX, accept_clock);
-    // A route of its own: a service that does not know it must not perform the operation instead.
+    // A dry run has its own route, so that an older service rejects it instead of performing the operation.
     api.post(
         "/operate/dry-run",
         "predict",

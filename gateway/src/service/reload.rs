@@ -1,5 +1,5 @@
-//! The configuration file is read again while the service runs. Whatever can be refused is tried before anything changes. Which
-//! keys are followed is said by `Config::reloaded`.
+//! Reloads the configuration file while the service runs. Every step that can fail is tried before anything
+//! changes. `Config::reloaded` defines which keys take effect.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -20,14 +20,14 @@ use crate::remote::RemoteSettings;
 use crate::report::{Problem, RemoveMode, RequestError};
 use crate::settings::{Config, Overrides};
 
-/// How the service was started.
+/// The arguments and exit registry with which the service was started.
 #[derive(Clone)]
 pub(crate) struct Invocation {
-    /// The configuration that was read; none if there was no file.
+    /// The path of the configuration file, or `None` if there is none.
     pub(crate) file: Option<PathBuf>,
     pub(crate) overrides: Overrides,
     pub(crate) registry: Arc<Registry>,
-    /// Whether this program has a command with the name of this IBM MQ tool.
+    /// Returns whether this program implements the IBM MQ tool with the given name.
     pub(crate) is_tool: fn(&str) -> bool,
 }
 
@@ -36,9 +36,9 @@ pub(super) struct Reloader {
     pub(super) core: CoreHandle,
     pub(super) chain: Arc<Chain>,
     pub(super) certificates: Arc<Certificates>,
-    /// Held for the length of a reload.
+    /// The configuration in effect. It is locked for the duration of a reload.
     pub(super) in_force: Mutex<FromConfig>,
-    /// Wakes the retirement of devices when the configuration in force has changed.
+    /// Wakes the device retirement task when the configuration has changed.
     pub(super) changed: Notify,
     /// The changes that the last reload could not apply.
     pub(super) needs_restart: tokio::sync::watch::Sender<Vec<String>>,
@@ -48,12 +48,13 @@ pub(super) struct Reloader {
 enum Extent {
     DryRun,
     Changes,
-    /// Also exits that are as they were and have no data.
+    /// Applies the changes, and also restarts the exits even if they are unchanged and have no data.
     ChangesAndExits,
 }
 
 impl Reloader {
-    /// Says what has changed, and what needs a restart.
+    /// Reloads the configuration. Returns lines that describe the changes, including those that need a
+    /// restart.
     pub(super) async fn reload(
         &self,
         remove: Option<RemoveMode>,
@@ -63,7 +64,7 @@ impl Reloader {
         self.follow(remove, extent).await.map_err(request_error)
     }
 
-    /// SIGHUP.
+    /// Handles SIGHUP by reloading the configuration and restarting the exits.
     pub(super) async fn hang_up(&self) {
         let outcome =
             self.follow(None, Extent::ChangesAndExits).await.map_err(request_error).map_err(Problem::from);
@@ -78,7 +79,7 @@ impl Reloader {
         }
     }
 
-    /// Starts the exits of the file anew, and leaves the rest of it alone.
+    /// Restarts the exits from the configuration file, and ignores the rest of the file.
     pub(super) async fn exits(&self) -> anyhow::Result<String> {
         let mut in_force = self.in_force.lock().await;
         let config = Config { exits: self.read()?.exits, ..Config::clone(&in_force.config) };
@@ -92,7 +93,8 @@ impl Reloader {
     async fn follow(&self, remove: Option<RemoveMode>, extent: Extent) -> anyhow::Result<Vec<String>> {
         let mut in_force = self.in_force.lock().await;
         let dry_run = extent == Extent::DryRun;
-        // First: a revocation must not wait for a mistake elsewhere to be fixed.
+        // Reload the certificates first, so that an error elsewhere in the configuration cannot delay a
+        // revocation.
         let certificates = match dry_run {
             true => self.certificates.check_reload().await.map(|()| Vec::new())?,
             false => self.certificates.reload().await?,
@@ -106,7 +108,8 @@ impl Reloader {
                  require_token = true"
             );
         }
-        // These files are read for each connection. An error in one shows here, and not only at the next connection.
+        // These files are read for each connection. Check them now, so that an error does not first appear at
+        // the next connection.
         device::peers(&wanted)?;
         Certificates::load(&wanted)?;
         for source in &wanted.sources {
@@ -123,7 +126,7 @@ impl Reloader {
             done.push("the enrolment keys have changed".to_owned());
         }
         let mut chain = None;
-        // The data of an exit may name a file, which only a new start reads again.
+        // An exit's data may name a file, which is reread only when the exit restarts.
         let has_data = config.exits.iter().any(|exit| !exit.data.is_empty());
         if extent == Extent::ChangesAndExits || config.exits != in_force.config.exits || has_data {
             chain = Some(start_chain(&config, &self.invocation.registry).await?);
@@ -154,13 +157,14 @@ impl Reloader {
         Ok(done)
     }
 
-    /// Records where the file differs from a configuration that a takeover has just put in force.
+    /// Records the differences between the file and the configuration that a takeover has just applied.
     pub(super) fn compare_with_file(&self, in_force: &Config) {
         self.needs_restart
             .send_replace(self.read().map(|wanted| in_force.changes(&wanted)).unwrap_or_default());
     }
 
-    /// Returns the problem for `status` while a restart is pending. It omits the values, which may be confidential.
+    /// Returns the problem for `status` while a restart is pending. It omits the values, which may be
+    /// confidential.
     pub(super) fn problem(&self) -> Option<String> {
         let changes = self.needs_restart.borrow();
         let keys: Vec<_> = changes.iter().filter_map(|line| line.split(": ").next()).collect();
@@ -172,7 +176,7 @@ impl Reloader {
         Ok(Config::load(self.invocation.file.as_deref(), &self.invocation.overrides)?)
     }
 
-    /// The core's part; on disk when this returns.
+    /// Applies the core's part of a reload. The change is durable when this returns.
     async fn reconfigure(
         &self,
         old: &Config,
@@ -205,12 +209,13 @@ impl Reloader {
     }
 }
 
-/// Any error other than the core's is found before the configuration changes.
+/// Converts a reload error. An error that is not from the core is a refusal, because it occurs before the
+/// configuration changes.
 fn request_error(error: anyhow::Error) -> RequestError {
     error.downcast().unwrap_or_else(|error| RequestError::Refused(format!("{error:#}")))
 }
 
-/// A class that only inherits its key adds none.
+/// Returns the enrolment keys of all classes. An inherited key is listed only once.
 fn enrolment_keys(classes: &Classes) -> Vec<TokenDigest> {
     let default = classes.default.enrolment_key;
     let own = classes.named.iter().map(|class| class.policy.enrolment_key).filter(|key| *key != default);

@@ -11,12 +11,13 @@ use crate::core::{Command, Lane, Uptime};
 use crate::report::{DeviceQuery, DeviceReport, Operation, RemoveMode};
 use crate::settings::Config;
 
-/// The longest time between two checks.
+/// The maximum interval between checks.
 const PERIOD_MAX: Duration = Duration::from_secs(600);
-/// Time that passed during an outage counts only once the service has run this long, or for the limit if that is shorter.
+/// The grace period after startup, capped at the retirement limit. Until it has passed, the gateway's own
+/// downtime does not count towards a device's absence.
 const GRACE_SECONDS_MAX: u64 = 24 * 60 * 60;
 
-/// Runs until it is dropped.
+/// Periodically retires devices, until the future is dropped.
 pub(super) async fn run(backend: Arc<Backend>) {
     let started_ms = clock::now().wall_ms;
     loop {
@@ -48,7 +49,7 @@ async fn retire_unseen(
     loop {
         let page = backend.devices(query.clone()).await?;
         for listed in page.items.iter().filter(|device| is_due(device)) {
-            // It may have connected while the devices before it were removed.
+            // Check again, because the device may have connected while earlier devices were being removed.
             if backend.device(&listed.name).await.is_ok_and(|now| is_due(&now.device)) {
                 retire(backend, listed.name.clone()).await;
             }
@@ -60,8 +61,9 @@ async fn retire_unseen(
     }
 }
 
-/// Removal frees a name, so a device that an operator has paused, locked out or listed is never due. Nor is one that has never
-/// connected: it may still be in its box.
+/// Returns whether a device is due for retirement. Removal frees its name, so a device that an operator has
+/// paused, locked out or listed is never due. A device that has never connected is also exempt, because it
+/// may not have been installed yet.
 fn is_due(device: &DeviceReport, backend: &Backend, config: &Config, uptime: &Uptime) -> bool {
     let class = config.classes.iter().find(|class| Some(&class.name) == device.class.as_ref());
     let limit_s = u64::from(class.map_or(&config.devices, |class| &class.devices).retire_after_seconds);

@@ -1,4 +1,5 @@
-//! `route`: a dry run of a message's way. Name resolution by the embedded queue manager, the exits as they are, the device.
+//! The `route` command: a dry run of a message through name resolution in the embedded queue manager, the
+//! current exits, and the device lookup.
 
 use std::sync::Arc;
 
@@ -13,17 +14,17 @@ use crate::report::{RequestError, RouteReport};
 use crate::settings::Config;
 use crate::source::{Addressing, delivery};
 
-/// What ways depend on.
+/// The context that is needed to explain a route.
 #[derive(Debug)]
 pub(super) struct Ways {
     core: CoreHandle,
     chain: Arc<Chain>,
     names: Arc<[QMgrName]>,
-    /// The embedded queue manager.
+    /// The name of the embedded queue manager.
     q_mgr: QMgrName,
-    /// The gateway's transmission queue in it.
+    /// The gateway's transmission queue in the embedded queue manager.
     queue: QName,
-    /// And further ones that it drains.
+    /// The patterns of additional transmission queues that the gateway drains.
     further: Arc<[Pattern]>,
 }
 
@@ -39,12 +40,12 @@ impl Ways {
         }
     }
 
-    /// Whether the gateway drains this transmission queue of the embedded queue manager.
+    /// Returns whether the gateway drains this transmission queue of the embedded queue manager.
     fn drains(&self, queue: QName) -> bool {
         queue == self.queue || self.further.iter().any(|pattern| pattern.matches(Name::from(queue)))
     }
 
-    /// Says each step, and where a message would end.
+    /// Describes each routing step, and the message's final destination.
     pub(super) async fn explain(&self, queue: &str, q_mgr: &str) -> Result<RouteReport, RequestError> {
         let queue = QName::new(queue).map_err(|error| format!("invalid queue name {queue:?}: {error}"))?;
         let q_mgr = match q_mgr.trim() {
@@ -62,11 +63,12 @@ impl Ways {
                 ));
                 (queue, q_mgr)
             }
-            // As a message that a remote queue manager has put on the gateway's transmission queue there.
+            // Treat it as a message that a remote queue manager has put on its own transmission queue for the
+            // gateway.
             RouteOutcome::Refused(_) if self.names.contains(&q_mgr) => (queue, q_mgr),
             outcome => return Ok(RouteReport { steps, ends: outcome.to_string() }),
         };
-        // As one that is put now: exits may look at that.
+        // Use the current put time, because exits may inspect it.
         let (put_date, put_time) = qmgr::put_date_time(clock::now().wall_ms);
         let header = Mqxqh {
             remote_q_name: queue,

@@ -1,5 +1,5 @@
-//! What runs as the queue manager's objects say: listeners, programs of services, channel initiators. It starts and stops them
-//! when the queue manager asks for it, and says what became of that.
+//! Runs the queue manager's listeners, service programs and channel initiators. Starts and stops them at the
+//! queue manager's request, and reports their state back.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -24,27 +24,27 @@ use crate::supervisor::Supervisor;
 /// The port of a listener with PORT(0).
 const PORT: u16 = 1414;
 
-/// Starts and stops what the queue manager asks for.
+/// The task that starts and stops objects at the queue manager's request.
 pub(crate) struct Runs {
     pub(crate) core: CoreHandle,
     pub(crate) requests: mpsc::UnboundedReceiver<RunRequest>,
     pub(crate) mq: Arc<MqServer>,
-    /// Connections of all MQ listeners.
+    /// The connection limit that all MQ listeners share.
     pub(crate) connections: Arc<Semaphore>,
     pub(crate) tasks: Supervisor,
     pub(crate) stop: CancellationToken,
     pub(crate) running: BTreeMap<(ObjectKind, Name), Running>,
     pub(super) listening: Arc<OpenListeners>,
-    /// Starts those of services.
+    /// Starts the programs of SERVICE objects.
     pub(super) programs: Programs,
-    /// Services whose programs have ended.
+    /// Receives the names of services whose programs have exited.
     pub(crate) ended: mpsc::UnboundedReceiver<Name>,
 }
 
-/// Something that runs.
+/// A running listener, service program or channel initiator.
 pub(crate) struct Running {
     process: u32,
-    /// Ends it.
+    /// Stops the object when it is cancelled.
     stop: CancellationToken,
 }
 
@@ -95,7 +95,8 @@ impl Runs {
                 core = self.core.newest() => core,
             };
             let Ok(core) = core else { return };
-            // A queue manager that was recovered does not know what runs.
+            // After a recovery, the queue manager does not know which objects are running, so report them
+            // again.
             for (&(kind, name), running) in &self.running {
                 tell(&core, kind, name, Some(running.process)).await;
             }
@@ -140,7 +141,7 @@ impl Runs {
         if let Some(running) = self.running.get(&key) {
             running.stop.cancel();
             if kind == ObjectKind::Service {
-                // It says itself when its program has ended.
+                // The service is reported as stopped once its program has exited.
                 return;
             }
             self.running.remove(&key);
@@ -179,13 +180,13 @@ impl Runs {
     }
 }
 
-/// Says that it runs in this process, or has ended.
+/// Reports the id of the process that runs an object, or `None` if the object has stopped.
 async fn tell(core: &CoreHandle, kind: ObjectKind, name: Name, process: Option<u32>) {
-    // A core that has ended knows nothing any more; the next one is told in `run`.
+    // Ignore a core that has stopped. `run` reports the state to the next generation.
     let _ = core.send(Lane::Control, Command::Runs { kind, name, process }).await;
 }
 
-/// IPADDR and PORT: any address of the machine, port 1414, where nothing is said.
+/// Parses IPADDR and PORT. The defaults are all local addresses and port 1414.
 fn listener_address(attributes: &Attributes) -> Result<SocketAddr, String> {
     let text = attributes.text(Attribute::IPADDR).unwrap_or_default();
     let ip = match text {

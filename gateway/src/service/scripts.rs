@@ -1,4 +1,5 @@
-//! MQSC scripts at the start: all are read and checked first, then applied in the order given.
+//! Applies the MQSC startup scripts. All scripts are read and checked first, and then applied in the
+//! configured order.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -12,13 +13,13 @@ use super::commands;
 use crate::core::{Command, CoreHandle, Lane};
 use crate::settings::QueueManager;
 
-/// Commands that go to the core together.
+/// The maximum number of commands that are sent to the core at once.
 const STEP_COMMANDS_MAX: usize = 256;
-/// Bounds the memory for a script of many short commands.
+/// The maximum number of commands in a script, which bounds memory use when they are short.
 const COMMANDS_MAX: u32 = 500_000;
 
-/// Applies the scripts. An error anywhere: nothing is applied. An object that exists already is a warning; another
-/// failure ends the start unless `mqsc_continue` is set.
+/// Applies the scripts. If any of them has a syntax error, none is applied. An object that already exists
+/// causes a warning; any other failure aborts startup unless `mqsc_continue` is set.
 pub(crate) async fn apply(core: &CoreHandle, config: &QueueManager) -> anyhow::Result<()> {
     let (mut scripts, mut mistakes) = (Vec::new(), Capped::default());
     for file in &config.mqsc {
@@ -38,8 +39,8 @@ pub(crate) async fn apply(core: &CoreHandle, config: &QueueManager) -> anyhow::R
     Ok(())
 }
 
-/// Passes each command of a startup script to `each`. A YAML wrapper, such as a ConfigMap, gets one error instead of one for each
-/// of its lines.
+/// Passes each command of a startup script to `each`. A YAML wrapper, such as a ConfigMap, gets one error
+/// instead of one for each of its lines.
 pub(crate) fn read(
     file: &Path,
     queue_manager: QMgrName,
@@ -71,7 +72,8 @@ pub(crate) fn read(
     Ok(())
 }
 
-/// Returns whether a file that starts with this line is YAML, or none if the line is blank or a YAML comment.
+/// Returns whether a file that starts with this line is YAML, or `None` if the line is blank or a YAML
+/// comment.
 pub(crate) fn starts_yaml(line: &str) -> Option<bool> {
     let word = line.split_whitespace().next().filter(|word| !word.starts_with('#'))?;
     Some(word == "---" || (word.ends_with(':') && word.starts_with(char::is_alphabetic)))
@@ -80,7 +82,7 @@ pub(crate) fn starts_yaml(line: &str) -> Option<bool> {
 async fn run(core: &CoreHandle, script: Script, go_on: bool) -> anyhow::Result<()> {
     let (mut done, mut warned, mut needs) = (0, 0, None);
     let ends = if go_on { |_: &Outcome| false } else { is_error };
-    // Checked above: every command of the script could be read.
+    // `apply` has checked that every command in the script parses.
     let read =
         script.commands.into_iter().filter_map(|located| Some((located.place.line, located.command.ok()?)));
     let mut left = read.take_while(|(_, command)| *command != MqscCommand::End).peekable();
@@ -93,7 +95,8 @@ async fn run(core: &CoreHandle, script: Script, go_on: bool) -> anyhow::Result<(
                 let (lines, commands) = together.take(STEP_COMMANDS_MAX).unzip();
                 let (outcomes, position) =
                     core.ask(Lane::Control, |answer| Command::Script { commands, ends, answer }).await?;
-                // One wait for all: a script of twenty thousand definitions is not twenty thousand syncs.
+                // Wait for durability only once, at the end, so that a long script does not need one sync per
+                // command.
                 needs = Some(position);
                 (lines, outcomes)
             };
@@ -122,14 +125,15 @@ async fn run(core: &CoreHandle, script: Script, go_on: bool) -> anyhow::Result<(
     Ok(())
 }
 
-/// Whether it is more than a step of the queue manager.
+/// Returns whether a command needs more than one step in the core, and so cannot be batched.
 fn goes_alone(command: &MqscCommand) -> bool {
     matches!(command, MqscCommand::Move { .. } | MqscCommand::PingChannel { .. })
 }
 
 fn is_error(outcome: &Outcome) -> bool {
     match outcome {
-        // What a script that is applied again and again meets: it is so already.
+        // These failures are expected when a script is reapplied, because the object is already in the
+        // requested state.
         Outcome::Failed(Refusal::Exists { .. } | Refusal::State { .. }) => false,
         other => matches!(other, Outcome::Failed(_)),
     }

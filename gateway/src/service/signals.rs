@@ -1,9 +1,9 @@
-//! What the system, or somebody at it, asks of a service that runs.
+//! The Unix signals that stop or reload the service.
 
 use anyhow::Context;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// SIGTERM, SIGINT and SIGHUP.
+/// Listeners for SIGTERM, SIGINT and SIGHUP.
 pub(super) struct Signals {
     terminate: Signal,
     interrupt: Signal,
@@ -19,7 +19,7 @@ impl Signals {
         })
     }
 
-    /// What is asked next.
+    /// Waits for the next signal.
     pub(super) async fn next(&mut self) -> Asked {
         tokio::select! {
             _ = self.terminate.recv() => Asked::End,
@@ -28,7 +28,7 @@ impl Signals {
         }
     }
 
-    /// Returns when the service shall stop.
+    /// Waits for a stop signal, ignoring SIGHUP.
     pub(super) async fn end(&mut self) {
         while self.next().await == Asked::Reload {
             tracing::warn!("SIGHUP ignored: the configuration cannot be reloaded at this stage");
@@ -36,7 +36,7 @@ impl Signals {
     }
 }
 
-/// What a signal asks for.
+/// The action that a signal requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Asked {
     End,

@@ -10,17 +10,18 @@ use crate::net;
 use crate::report::Listeners;
 use crate::settings::Config;
 
-/// Where the service can be reached.
+/// The service's listening sockets.
 pub(crate) struct Sockets {
     pub(crate) mq: net::Listener,
     pub(crate) devices: net::Listener,
     pub(crate) mqtt: Option<net::Listener>,
     pub(crate) http: Option<net::Listener>,
-    /// A simulation has none.
+    /// `None` in a simulation.
     pub(crate) admin: Option<TcpListener>,
 }
 
-/// Listening sockets that outlast a change of role, so that a node keeps its ports and refuses no connection meanwhile.
+/// Listening sockets that stay open across role changes, so that a node keeps its ports and refuses no
+/// connection during a change.
 pub(super) struct KeptSockets {
     mq: std::net::TcpListener,
     devices: std::net::TcpListener,
@@ -41,7 +42,7 @@ impl KeptSockets {
         })
     }
 
-    /// Returns handles on the same sockets for the current runtime.
+    /// Duplicates the sockets for use in the current runtime.
     pub(super) fn duplicate(&self) -> anyhow::Result<Sockets> {
         let handle = |socket: &std::net::TcpListener| TcpListener::from_std(socket.try_clone()?);
         let listener = |socket| handle(socket).map(net::Listener::Tcp);
@@ -60,7 +61,7 @@ impl Sockets {
         KeptSockets::bind(config)?.duplicate()
     }
 
-    /// The listeners that are off by default, as the `ready` line shows them.
+    /// Formats the addresses of the optional listeners (MQTT and HTTP) for the `ready` line.
     pub(super) fn optional_addresses(&self) -> io::Result<String> {
         let listeners = [("mqtt", &self.mqtt), ("http", &self.http)].into_iter();
         let open = listeners.filter_map(|(name, listener)| Some((name, listener.as_ref()?)));

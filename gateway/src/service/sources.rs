@@ -1,4 +1,5 @@
-//! Builds and starts the tasks that move messages: a listener for each transmission queue, and an outbox for each remote source.
+//! Builds and starts the tasks that move messages: a listener for each transmission queue, and an outbox for
+//! each remote source.
 
 use std::sync::Arc;
 
@@ -18,11 +19,11 @@ use crate::source::{
 };
 use crate::supervisor::Supervisor;
 
-/// The holders of the two local listeners' locks.
+/// The lock owners of the two local listeners.
 const LOCAL_HOLDER: Holder = Holder(1);
 const REDRIVE_HOLDER: Holder = Holder(4);
 
-/// The tasks, before they are started.
+/// The source and outbox tasks, built but not yet started.
 #[derive(Default)]
 pub(super) struct SourceTasks {
     locals: Vec<Listener<LocalQueue>>,

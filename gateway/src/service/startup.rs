@@ -1,4 +1,5 @@
-//! The last steps of a start before the listeners accept: operations that a restore has left, and warnings.
+//! The last startup steps before the listeners accept connections: applying the operations that a restore
+//! deferred, and logging warnings.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -20,7 +21,7 @@ pub(super) async fn before_serving(core: &CoreHandle, directory: &Path) -> anyho
     Ok(())
 }
 
-/// Returns the problem for `status` if the start could not apply all operations of `store replay`.
+/// Returns the problem for `status` if startup could not apply all operations of `store replay`.
 pub(super) fn replay_problem(directory: &Path) -> Option<String> {
     let file = directory.join(REPLAY_FILE);
     file.exists().then(|| {
@@ -32,8 +33,8 @@ pub(super) fn replay_problem(directory: &Path) -> Option<String> {
     })
 }
 
-/// Applies the operations of `store replay`. Their file keeps only the devices for which one failed: a later start must not
-/// revoke another device's token that was issued since.
+/// Applies the operations of `store replay`. Only the operations of devices with a failure stay in the file,
+/// so that a later start does not revoke a token that was issued to another device in the meantime.
 async fn apply_replay(core: &CoreHandle, directory: &Path) -> anyhow::Result<()> {
     let Some(mut operations) = replay::pending(directory)? else { return Ok(()) };
     let (mut needs, mut failed) = (None, BTreeSet::new());

@@ -1,4 +1,4 @@
-//! Tells systemd about readiness, reloads and shutdown, and feeds its watchdog. Without systemd this does nothing.
+//! Notifies systemd of readiness, reloads and shutdown, and feeds its watchdog. Does nothing without systemd.
 
 use sd_notify::NotifyState;
 
@@ -8,7 +8,7 @@ pub(super) fn ready() {
     notify(&[NotifyState::Ready]);
 }
 
-/// [`ready`] must follow.
+/// Reports that a reload has started. The caller must call [`ready`] when it has finished.
 pub(super) fn reloading() {
     if let Ok(now) = NotifyState::monotonic_usec_now() {
         notify(&[NotifyState::Reloading, now]);
@@ -19,7 +19,8 @@ pub(super) fn stopping() {
     notify(&[NotifyState::Stopping]);
 }
 
-/// Feeds the watchdog while the core answers. A recovery counts as alive: a restart would only begin it again.
+/// Feeds the watchdog while the core responds. A recovery counts as alive, because a restart would only begin
+/// it again.
 pub(super) async fn feed_watchdog(core: CoreHandle) {
     let Some(limit) = sd_notify::watchdog_enabled() else { return std::future::pending().await };
     let period = limit / 4;
@@ -32,7 +33,7 @@ pub(super) async fn feed_watchdog(core: CoreHandle) {
     }
 }
 
-/// Feeds the watchdog of a standby or a takeover, which have no core to ask.
+/// Feeds the watchdog while the node is a standby or is taking over, when there is no core to query.
 pub(super) async fn feed_watchdog_unless(is_serving: impl Fn() -> bool) {
     let Some(limit) = sd_notify::watchdog_enabled() else { return };
     loop {

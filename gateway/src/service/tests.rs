@@ -1,5 +1,5 @@
-//! The service in this process, over sockets, on a store that fails: the applications' and the devices' own libraries
-//! are at the other ends.
+//! Tests of an in-process service on a store with injected failures. The real MQ client and device libraries
+//! connect to it over sockets.
 
 mod channels;
 mod command_server;
@@ -27,10 +27,10 @@ use crate::admin::AdminBackend;
 use crate::core::tests::faulty::{Disk, Faulty};
 use crate::report::StatusReport;
 
-/// Until something that must happen has happened; far more than it takes.
+/// A generous timeout for events that must happen.
 const LONG: Duration = Duration::from_secs(60);
 
-/// A service, but for signals and the line `ready`.
+/// A running service, without signal handling or the `ready` line.
 struct Running {
     service: Service,
     core_task: JoinHandle<anyhow::Result<Core>>,
@@ -43,14 +43,14 @@ impl Running {
         Self::start_with(|_, _| {}).await
     }
 
-    /// With another configuration; the folder is the service's.
+    /// Starts a service with a modified configuration. `change` also receives the data directory.
     async fn start_with(change: impl FnOnce(&mut Config, &Path)) -> Self {
         let (announcer, durable) = Announcer::new();
         let (store, recovered, disk) = Faulty::new(Arc::clone(&announcer));
         Self::start_on(store, recovered, disk, (announcer, durable), change).await
     }
 
-    /// On a disk that another one has left.
+    /// Starts a service on the disk of an earlier one.
     async fn start_again(disk: Arc<Disk>, change: impl FnOnce(&mut Config, &Path)) -> Self {
         let (announcer, durable) = Announcer::new();
         let (store, recovered) = Faulty::start(&disk, Arc::clone(&announcer));
@@ -112,9 +112,10 @@ impl Running {
 
     async fn end(self) {
         self.service.end(Duration::ZERO).await;
-        // A planned failure that the work did not reach may meet the batches of the stop, where nothing is recovered.
+        // An injected failure that the test did not reach may hit a batch during shutdown, when there is no
+        // recovery.
         if let Err(error) = close(self.core_task).await {
-            // The very last one, with when devices were seen, fails in the close.
+            // The final batch, which records when devices were last seen, fails during the close.
             let planned = ["cannot write the journal", "cannot sync journal"];
             assert!(planned.iter().any(|text| error.to_string().starts_with(text)), "{error}");
         }
@@ -122,7 +123,8 @@ impl Running {
     }
 }
 
-/// Puts a persistent message, again and again until it is acknowledged, each time with another text. The last one.
+/// Puts a persistent message, retrying with a different text until a put is acknowledged. Returns the
+/// acknowledged text.
 async fn put(running: &Running, queue: &str, q_mgr: &str, tried: &mut u32) -> String {
     loop {
         *tried += 1;
@@ -130,7 +132,7 @@ async fn put(running: &Running, queue: &str, q_mgr: &str, tried: &mut u32) -> St
         let (od, md, pmo) = put_for(queue, q_mgr, PutOptions::NO_SYNCPOINT);
         let Ok(mut connection) = Connection::connect(&running.mq()).await else { continue };
         if connection.put1(od, md, pmo, Bytes::from(text.clone())).await.is_ok() {
-            // A break from here on changes nothing.
+            // The put is acknowledged, so a broken connection does not matter any more.
             let _ = connection.disconnect().await;
             return text;
         }
@@ -147,7 +149,7 @@ fn put_for(queue: &str, q_mgr: &str, options: PutOptions) -> (Mqod, Mqmd, Mqpmo)
     (od, md, Mqpmo { options, ..Mqpmo::default() })
 }
 
-/// Everything on a queue, which stays there; from the beginning where the connection is dropped.
+/// Browses all messages on a queue. Restarts from the beginning if the connection is dropped.
 async fn browse_all(running: &Running, queue: &str) -> Vec<String> {
     loop {
         if let Ok(found) = try_browse(running, queue).await {
@@ -169,7 +171,8 @@ async fn try_browse(running: &Running, queue: &str) -> Result<Vec<String>, Clien
     Ok(found)
 }
 
-/// Two messages go to a device that answers each: through put, hand-over, hand-out, confirm, and the device's puts.
+/// Sends two messages to a device that replies to each. This covers put, transfer, delivery, confirmation and
+/// device puts. Returns the acknowledged texts, the received texts and the replies.
 async fn there_and_back(running: &Running, name: &str) -> (Vec<String>, Vec<String>, Vec<String>) {
     let mut tried = 0;
     let mut acknowledged = Vec::new();
@@ -196,7 +199,7 @@ async fn there_and_back(running: &Running, name: &str) -> (Vec<String>, Vec<Stri
     }
     assert_eq!(device.flush(LONG).await.unwrap().open, 0);
     assert!(device.settle(LONG).await.unwrap());
-    // What was put and not acknowledged may come too, behind the others or between them.
+    // Puts that were not acknowledged may also be delivered, after or between the others.
     while let Some(received) = device.try_next() {
         came.push(String::from_utf8(received.message.payload.to_vec()).unwrap());
     }
@@ -212,7 +215,7 @@ async fn a_message_for_a_device_and_its_answer_exist_once_wherever_the_journal_f
     there_and_back(&running, "DEV1").await;
     let total = running.disk.batches();
     running.end().await;
-    // Under load, more of the steps share a batch.
+    // Under load, more steps share a batch, so this is only a lower bound.
     assert!(total >= begun + 5, "{begun} {total}");
     let mut recovered = 0;
     for fail_at in begun + 1..=total {
@@ -235,11 +238,12 @@ async fn a_message_for_a_device_and_its_answer_exist_once_wherever_the_journal_f
         assert_eq!(report.area.in_doubt, 0, "failure at {fail_at}");
         running.end().await;
     }
-    // How many batches there are depends on what goes together: the last ones may not be reached.
+    // The number of batches depends on how writes are grouped, so the last failure points may not be reached.
     assert!(recovered >= (total - begun) * 2 / 3, "{recovered} of {}", total - begun);
 }
 
-/// A device refuses a message for good; it is read, and goes to the dead-letter queue.
+/// Has a device reject a message permanently, which sends it to the dead-letter queue. Returns the rejected
+/// texts and the dead letters.
 async fn refused(running: &Running) -> (Vec<String>, Vec<String>) {
     let mut tried = 0;
     let acknowledged = put(running, "ORDERS%DEV1", "GATE1", &mut tried).await;
@@ -255,7 +259,7 @@ async fn refused(running: &Running) -> (Vec<String>, Vec<String>) {
         let text = String::from_utf8(received.message.payload.to_vec()).unwrap();
         match device.reject(received.uid, mq_wire::Reason::FORMAT_ERROR).await {
             Ok(()) => refused.push(text),
-            // The connection broke before that was said: it comes again.
+            // The connection broke before the rejection was sent, so the message is redelivered.
             Err(sim::DeviceError::TooLate) => {}
             Err(error) => panic!("{error}"),
         }
@@ -277,7 +281,7 @@ async fn a_refused_message_is_one_dead_letter_wherever_the_journal_fails() {
         let running = Running::start().await;
         running.disk.fail_at([fail_at]);
         let (refused, letters) = refused(&running).await;
-        // A put that was not acknowledged may be there too.
+        // A put that was not acknowledged may have been stored too.
         for text in &refused {
             let found = letters.iter().filter(|letter| letter.ends_with(text.as_str())).count();
             assert_eq!(found, 1, "{text}, failure at {fail_at}: {letters:?}");
@@ -317,7 +321,7 @@ async fn a_fleet_with_answers_over_several_failures() {
 async fn the_listener_waits_for_room_and_goes_on_by_itself() {
     let running = Running::start().await;
     let waiting = async || running.service.backend.device("DEV1").await.ok().map(|found| found.device);
-    // Put while there is room, and on the transmission queue when there is none any more.
+    // Put while there is free space, and commit to the transmission queue after the disk has filled.
     let mut connection = Connection::connect(&running.mq()).await.unwrap();
     let (od, md, pmo) = put_for("ORDERS%DEV1", "GATE1", PutOptions::SYNCPOINT);
     connection.put1(od, md, pmo, Bytes::from_static(b"one")).await.unwrap();
@@ -336,7 +340,7 @@ async fn the_listener_waits_for_room_and_goes_on_by_itself() {
     running.end().await;
 }
 
-/// Asks until it is so.
+/// Polls until the condition is true.
 async fn until(is_so: impl AsyncFn() -> bool) {
     let ask = async {
         while !is_so().await {

@@ -1,4 +1,4 @@
-//! `explain-trigger`: the queue manager's explanation as a report.
+//! The `explain-trigger` command: converts the queue manager's explanation into a report.
 
 use mq_wire::QName;
 use qmgr::{ConditionFound, TriggerRecord};
@@ -7,7 +7,7 @@ use super::backend::Backend;
 use crate::core::Command;
 use crate::report::{Problem, TriggerConditionReport, TriggerPastReport, TriggerReport};
 
-/// Why the next message on a queue would start something, or would not.
+/// Explains whether the next message on a queue would fire its trigger.
 pub(super) async fn explain(backend: &Backend, queue: &str) -> Result<TriggerReport, Problem> {
     let name = QName::new(queue).map_err(|error| format!("invalid queue name {queue:?}: {error}"))?;
     let ask = |answer| Command::ExplainTrigger { queue: name, answer };

@@ -1,4 +1,5 @@
-//! Devices and their messages for operators: the core finds them, and bodies are read here.
+//! Operator queries about devices and their messages. The core finds the messages, and this module reads
+//! their bodies.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU16;
@@ -21,11 +22,11 @@ use crate::report::{
 use crate::{clock, system};
 
 const PAGE_MESSAGES_MAX: usize = 1_000;
-/// A page ends when so much was read for it: a record is read and checked as a whole.
+/// The number of bytes read after which a page ends. Listing a message reads and verifies its whole record.
 const PAGE_BYTES_MAX: u64 = 64 << 20;
 
 pub(super) async fn devices(core: &CoreHandle, query: DeviceQuery) -> Result<Page<DeviceReport>, Problem> {
-    // Patterns apply to the names that ids map to.
+    // Patterns are matched against MQ names, so map the pattern in the same way as a device id.
     let query = DeviceQuery { name: query.name.map(|pattern| pattern.replace(['-', ':'], "_")), ..query };
     let list = Box::new(Listing::new(query, clock::now().wall_ms).map_err(Problem::malformed)?);
     let ask = |answer| Command::Inspect(Inspection::Devices { list: list.clone(), answer });
@@ -54,7 +55,7 @@ pub(super) async fn messages(
         }
         let (report, _) = describe(found).await;
         (last, bytes) = (Some(report.id.clone()), bytes + u64::from(report.bytes));
-        // What cannot be read may be of any queue.
+        // Always list an unreadable message, because its queue is unknown.
         if query.queue.is_none() || report.queue.is_none() || query.queue == report.queue {
             items.push(report);
         }
@@ -105,7 +106,7 @@ pub(super) async fn trace(
     name: &str,
 ) -> Result<(TraceReport, BTreeMap<String, u64>), Problem> {
     let sought = name.parse().ok().map(Sought::Id).or_else(|| Uid::from_text(name).map(Sought::Uid));
-    // JMS writes a MsgId so.
+    // JMS prefixes a MsgId with `ID:`.
     let sought = sought.or_else(|| MsgId::from_hex(name.trim_start_matches("ID:")).map(Sought::MsgId));
     let device = DeviceId::new(name).ok().map(|id| id.name());
     let search = core.query(move |core| core.begin_trace(sought, device)).await?.ok_or_else(|| {
@@ -139,7 +140,7 @@ pub(super) async fn trace(
     ))
 }
 
-/// Finds the device that has a message: in memory, or else in the queue index.
+/// Finds the device that holds a message. Searches memory first, and then the queue index.
 async fn holder(core: &CoreHandle, sought: Sought) -> Result<Option<DeviceName>, Stopped> {
     let mut after = None;
     while let Some((name, has_it)) =
@@ -197,7 +198,7 @@ async fn entries<T>(
     durably(core, |answer| Inspection::Entries { device, work: work(answer) }).await?
 }
 
-/// An answer, when what it says is on disk.
+/// Runs an inspection, and returns its result once the state that it reflects is durable.
 async fn durably<T>(
     core: &CoreHandle,
     inspection: impl FnOnce(oneshot::Sender<T>) -> Inspection,
@@ -209,8 +210,9 @@ async fn durably<T>(
     Ok(answer)
 }
 
-/// Reads one message. It takes no share of the budget for bodies: an operator must be able to look when slow readers have all of it,
-/// and the admin listener has few connections.
+/// Reads one message and builds its report. This bypasses the memory budget for bodies, so that an operator
+/// can inspect messages even when slow readers hold all of it. The admin listener has few connections, which
+/// bounds the memory used.
 async fn describe(Found { view, arrived_ms, body }: Found) -> (MessageReport, Result<DeviceMessage, String>) {
     let message = match read(body).await {
         Ok(record) => {

@@ -1,4 +1,4 @@
-//! Each protocol's refusal, with and without TLS, and the limits on callers that misbehave.
+//! Tests of each protocol's refusal, with and without TLS, and of the limits on misbehaving clients.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -59,11 +59,12 @@ impl Standby {
         [Self::start("", None), Self::start(&config, Some(connector))]
     }
 
-    /// Sends a request, and returns all that comes back.
+    /// Sends a request, and returns the whole response.
     async fn ask(&self, address: SocketAddr, request: &[u8]) -> Vec<u8> {
         async fn exchange(mut stream: impl AsyncRead + AsyncWrite + Unpin, request: &[u8]) -> Vec<u8> {
             let mut answer = Vec::new();
-            // In pieces, which the standby has to join. It may hang up before the last.
+            // Send small pieces, which the standby has to reassemble. It may close the connection before the
+            // last one.
             for piece in request.chunks(7) {
                 let _ = stream.write_all(piece).await;
                 let _ = stream.flush().await;

@@ -1,4 +1,5 @@
-//! Diagnostic output that never blocks or fails: a thread writes it, and lines that cannot be written are dropped and counted.
+//! Diagnostic output that never blocks or fails: a thread writes it, and lines that cannot be written are
+//! dropped and counted.
 
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -7,9 +8,9 @@ use std::time::Duration;
 
 use tracing_appender::non_blocking::{NonBlocking, NonBlockingBuilder, WorkerGuard};
 
-/// Lines that may wait for a slow reader.
+/// The maximum number of lines that are buffered for a slow reader.
 const BUFFERED_LINES_MAX: usize = 8_192;
-/// How long an exiting process waits for them.
+/// How long an exiting process waits for buffered lines to be written.
 const CLOSE_TIME_MAX: Duration = Duration::from_millis(1_500);
 
 /// A destination for diagnostic lines. Each write to [`Output::writer`] is one line.
@@ -35,7 +36,7 @@ impl Output {
         self.writer.clone()
     }
 
-    /// Lines lost to a full buffer or a failed write.
+    /// Returns the number of lines lost to a full buffer or a failed write.
     pub(crate) fn dropped_lines(&self) -> u64 {
         self.writer.error_counter().dropped_lines() as u64 + self.failed.load(Ordering::Relaxed)
     }
@@ -44,7 +45,8 @@ impl Output {
     pub(crate) fn close(&self) {
         let guard = self.guard.lock().unwrap_or_else(PoisonError::into_inner).take();
         let (done, closed) = mpsc::channel::<()>();
-        // With a full buffer the guard prints to standard output, which may be the same stalled pipe.
+        // Drop the guard on another thread. If the buffer is full, it prints to standard output, which may be
+        // the same stalled pipe.
         let _ = std::thread::Builder::new().spawn(move || drop((guard, done)));
         let _ = closed.recv_timeout(CLOSE_TIME_MAX);
     }

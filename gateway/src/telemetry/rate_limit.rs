@@ -1,6 +1,6 @@
-//! Limits how often each log statement is written, so that no peer can choose the volume of the log.
+//! Limits how often each log statement is written, so that a peer cannot flood the log.
 //!
-//! The limit is per call site and applies to every statement: a new one needs no code of its own to be covered.
+//! The limit is per call site, and applies to every statement automatically.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,14 +12,15 @@ use tracing::field::Field;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::layer::{Context, Layer};
 
-/// Lines that one statement may write in an [`INTERVAL`].
+/// The maximum number of lines that one statement may write per [`INTERVAL`].
 const LINES_MAX: u64 = 20;
 pub(super) const INTERVAL: Duration = Duration::from_secs(10);
 
-/// Statements with a field of this name are exempt: they report a line of an MQSC script, or one that the audit trail lacks.
+/// Statements with a field of this name are exempt, because they report a line of an MQSC script, or a line
+/// that could not be written to the audit trail.
 const EXEMPT_FIELD: &str = "line";
 
-/// The `audit` exit logs one line for each message, on request.
+/// The target of the `audit` exit. It is exempt because the operator has asked for one line per message.
 const EXEMPT_TARGET: &str = "audit";
 
 #[derive(Debug, Clone, Default)]
@@ -36,7 +37,7 @@ struct Statement {
 }
 
 impl RateLimit {
-    /// Lines suppressed since the start.
+    /// Returns the number of lines suppressed since startup.
     pub(super) fn suppressed_lines(&self) -> u64 {
         self.suppressed.load(Ordering::Relaxed)
     }

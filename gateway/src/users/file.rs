@@ -1,4 +1,5 @@
-//! The file of users: TOML, one section a user. It is replaced as a whole, by one program at a time, and only its owner can read it.
+//! The users file: TOML with one table per user. It is replaced atomically, by one process at a time, and
+//! only its owner can read it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -16,41 +17,41 @@ use super::hash;
 const HEAD: &str =
     "# Queue manager users, managed by `mqe-gateway users`. Changes apply to new connections.\n\n";
 
-/// By name.
+/// The users, keyed by name.
 pub(crate) type UserTable = BTreeMap<String, User>;
 
-/// A user.
+/// A user's entry in the file.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct User {
-    /// What argon2 has made of it.
+    /// The Argon2 hash of the password.
     pub(super) password: String,
-    /// Members of `mqm` are administrators.
+    /// The user's groups. Members of `mqm` are administrators.
     #[serde(default)]
     pub(crate) groups: BTreeSet<String>,
 }
 
 impl User {
-    /// A user with this password.
+    /// Creates a user, hashing the password.
     pub(crate) fn new(password: &[u8], groups: BTreeSet<String>) -> anyhow::Result<Self> {
         Ok(Self { password: hash::of(password)?, groups })
     }
 
-    /// Another password.
+    /// Replaces the password hash.
     pub(crate) fn set_password(&mut self, password: &[u8]) -> anyhow::Result<()> {
         self.password = hash::of(password)?;
         Ok(())
     }
 }
 
-/// Not even the hash is for logs.
+/// Omits the password hash, which must not appear in logs.
 impl fmt::Debug for User {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("User").field("groups", &self.groups).finish_non_exhaustive()
     }
 }
 
-/// The users of a data directory.
+/// Reads the users of a data directory.
 pub(crate) fn read(directory: &Path) -> anyhow::Result<UserTable> {
     read_file(&directory.join(USERS_FILE))
 }
@@ -61,11 +62,11 @@ pub(super) fn read_file(file: &Path) -> anyhow::Result<UserTable> {
         Err(error) if error.is_not_found() => return Ok(UserTable::new()),
         text => text.with_context(|| format!("cannot read the users in {shown}"))?,
     };
-    // The text of the line could have a hash in it.
+    // Do not quote the offending line, because it could contain a hash.
     let users: UserTable = toml::from_str(&text).map_err(|error| {
         let line =
             error.span().map_or(1, |span| 1 + text[..span.start.min(text.len())].matches('\n').count());
-        // So could the message about a value of the wrong type, which repeats the value.
+        // The message for a value of the wrong type repeats that value, so keep only its "expected" part.
         let message = error.message();
         let message = message.rsplit_once(", expected ").filter(|_| message.starts_with("invalid ")).map_or_else(
             || message.to_owned(),
@@ -81,7 +82,7 @@ pub(super) fn read_file(file: &Path) -> anyhow::Result<UserTable> {
     Ok(users)
 }
 
-/// Changes the users, if `change` says so; the service need not run.
+/// Applies `change` to the users file, and saves the result if it succeeds. The service need not be running.
 pub(crate) fn change(
     directory: &Path,
     change: impl FnOnce(&mut UserTable) -> anyhow::Result<()>,
@@ -93,13 +94,14 @@ pub(crate) fn change(
     })
 }
 
-/// Atomically replaces a private file of the data directory with the text from `make`, which runs under a lock.
+/// Atomically replaces a private file of the data directory with the text from `make`, which runs under a
+/// lock.
 pub(crate) fn rewrite<T>(
     directory: &Path,
     name: &str,
     make: impl FnOnce() -> anyhow::Result<(String, T)>,
 ) -> anyhow::Result<T> {
-    // Users can be there before the first start.
+    // Create the directory, because users can be added before the first start.
     fs::DirBuilder::new()
         .recursive(true)
         .mode(0o700)
@@ -108,7 +110,8 @@ pub(crate) fn rewrite<T>(
     let unfinished = directory.join(format!("{name}.new"));
     let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&unfinished);
     let mut file = file.with_context(|| format!("cannot write {}", unfinished.display()))?;
-    // Whoever else changes them waits, and then finds that its file has become the real one.
+    // A concurrent writer waits for this lock, and then finds that the file it opened has been renamed into
+    // place.
     file.lock()?;
     if !is_still_there(&file, &unfinished) {
         anyhow::bail!("{name} was changed concurrently; try again");
@@ -161,7 +164,7 @@ mod tests {
             let error = format!("{:#}", read(folder.path()).unwrap_err());
             assert!(error.contains(part) && !error.contains("$argon2"), "{error}");
         }
-        // What fails changes nothing.
+        // A failed change leaves the file untouched.
         fs::write(&file, &text).unwrap();
         assert!(change(folder.path(), |_| anyhow::bail!("no")).is_err());
         assert_eq!(fs::read_to_string(&file).unwrap(), text);

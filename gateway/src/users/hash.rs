@@ -1,19 +1,20 @@
-//! Passwords as argon2 leaves them (RFC 9106, in the PHC string format).
+//! Password hashing with Argon2 (RFC 9106), in the PHC string format.
 
 use anyhow::Context;
 use argon2::password_hash::phc::PasswordHash;
 use argon2::{Argon2, Params, PasswordHasher, PasswordVerifier};
 
-/// What the check of one password may take, whoever wrote the file. What is written here takes 19 MiB and two passes, argon2's default
-/// and the first recommendation of OWASP's password storage cheat sheet.
+/// The maximum memory that verifying one hash may use, whichever program wrote the file. New hashes use 19
+/// MiB and two passes, which is the `argon2` crate's default and the first recommendation of OWASP's password
+/// storage cheat sheet.
 pub(super) const MEMORY_KIB_MAX: u32 = 64 * 1024;
 const PASSES_MAX: u32 = 10;
 
-/// A hash that no password has.
+/// A well-formed hash that matches no password.
 pub(super) const NOBODY: &str =
     "$argon2id$v=19$m=19456,t=2,p=1$AAAAAAAAAAAAAAAAAAAAAA$AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
 
-/// What is kept of a password.
+/// Hashes a password with a random salt.
 pub(super) fn of(password: &[u8]) -> anyhow::Result<String> {
     let mut salt = [0; 16];
     crate::system::random(&mut salt)?;
@@ -21,12 +22,12 @@ pub(super) fn of(password: &[u8]) -> anyhow::Result<String> {
     Ok(hash.map_err(|error| anyhow::anyhow!("argon2: {error}"))?.to_string())
 }
 
-/// Whether it was made of this password. Takes some ten milliseconds.
+/// Returns whether `password` matches `hash`. Takes tens of milliseconds.
 pub(super) fn is_right(hash: &str, password: &[u8]) -> bool {
     PasswordHash::new(hash).is_ok_and(|hash| Argon2::default().verify_password(password, &hash).is_ok())
 }
 
-/// Whether it can be checked within the bounds.
+/// Checks that a hash is valid and that its cost parameters are within the limits.
 pub(super) fn check(hash: &str) -> anyhow::Result<()> {
     let hash = PasswordHash::new(hash).ok().context("not an argon2 hash")?;
     let params = Params::try_from(&hash).ok().context("not an argon2 hash")?;

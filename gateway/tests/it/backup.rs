@@ -1,4 +1,4 @@
-//! A backup of a running service, brought up to date, restored, and started.
+//! Backs up a running service, updates the backup, restores it and starts the restored store.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -9,7 +9,7 @@ use crate::running::Running;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_mqe-gateway");
 
-/// The service, and where it listens.
+/// The service process and its listen addresses.
 struct Service {
     _running: Running,
     data: PathBuf,
@@ -43,7 +43,7 @@ impl Service {
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
-    /// Status and text of the answer to a request for a backup.
+    /// Requests a backup, and returns the response's status and body.
     #[expect(clippy::unwrap_used, reason = "without an answer there is nothing to test")]
     fn backup(&self, to: &Path, incremental: bool) -> (u16, String) {
         let token = std::fs::read_to_string(self.data.join("admin.token")).unwrap();
@@ -89,7 +89,7 @@ fn a_backup_of_a_running_service_is_restored_to_what_was_acknowledged_before_it(
     assert_eq!(status, 500, "{text}");
     assert!(text.contains("inside the data directory"), "{text}");
 
-    // What is put behind it is not in it.
+    // Messages put after the backup are not in it.
     service.tool(&put, &lines(40, 50));
     drop(service);
     store::tools::restore(&backup, &restored).unwrap();

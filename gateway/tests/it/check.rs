@@ -1,10 +1,10 @@
-//! `mqe-gateway check` and `init` as processes: what they print, where, and how they end.
+//! Tests of the output and exit status of `mqe-gateway check` and `init`.
 
 use std::fs;
 use std::path::Path;
 use std::process::{Command, Output};
 
-/// Runs the program in a folder, without what the environment of the tests says.
+/// Runs the program in `folder`, without the gateway's environment variables.
 #[expect(clippy::unwrap_used, reason = "without the program there is nothing to test")]
 fn program(folder: &Path, args: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_mqe-gateway"))

@@ -1,5 +1,5 @@
-//! The service as a process with next to no memory for the index of what waits for devices: everything that was
-//! acknowledged comes to every device once and in order, over a kill and a start.
+//! Runs the service with almost no memory for the device message index. Every acknowledged message must reach
+//! its device once and in order, even across a kill and restart.
 
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
@@ -13,13 +13,13 @@ use mq_wire::{Chars, Mqmd, Mqod, Mqpmo, ObjectName, Persistence, PutOptions, QMg
 use crate::running::Running;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_mqe-gateway");
-/// Far more than anything here takes.
+/// A generous timeout.
 const LONG: Duration = Duration::from_secs(120);
 const DEVICES: u64 = 300;
-/// Room for a few of them.
+/// Enough for only a few devices.
 const INDEX_BYTES_MAX: u64 = 2_000;
 
-/// The service, and where it listens.
+/// The service process and its listen addresses.
 struct Service {
     _running: Running,
     mq: ConnectOptions,
@@ -37,7 +37,7 @@ impl Service {
         Self { _running: running, mq, devices: word("devices") }
     }
 
-    /// A message for each device: its body is the number of the round.
+    /// Puts one message for each device, with the round number as its body.
     #[expect(clippy::unwrap_used, reason = "without the messages there is nothing to test")]
     async fn tell_all(&self, round: u64) {
         let mut connection = Connection::connect(&self.mq).await.unwrap();
@@ -55,7 +55,7 @@ impl Service {
         connection.disconnect().await.unwrap();
     }
 
-    /// What came to a device before there was nothing more, and was confirmed.
+    /// Receives and confirms all of a device's messages, and returns their round numbers.
     #[expect(clippy::unwrap_used, reason = "without the messages there is nothing to test")]
     async fn take_all(&self, device: u64) -> Vec<u64> {
         let options = DeviceOptions::new(self.devices.clone(), name(device).parse().unwrap());
@@ -71,7 +71,7 @@ impl Service {
         taken
     }
 
-    /// Waits until the area's report is as wanted.
+    /// Polls `status` until the device store's statistics satisfy the predicate.
     #[expect(clippy::unwrap_used, reason = "without the figures there is nothing to test")]
     async fn until(&self, folder: &Path, wanted: impl Fn(&dyn Fn(&str) -> u64) -> bool) -> serde_json::Value {
         let mut report = serde_json::Value::Null;
@@ -124,7 +124,7 @@ async fn devices_that_left_memory_get_everything_over_a_kill() {
     service.tell_all(0).await;
     service.tell_all(1).await;
     service.until(folder, away(2 * DEVICES)).await;
-    // Behind what is away.
+    // Append to the offloaded queues, which must not load them.
     service.tell_all(2).await;
     let report = service.until(folder, away(3 * DEVICES)).await;
     assert_eq!(report["area"]["loads"], 0);

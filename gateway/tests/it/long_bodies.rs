@@ -1,4 +1,4 @@
-//! Messages longer than 1 MiB lie in files of their own, one for each however far they go.
+//! Tests that a message larger than 1 MiB is stored in a single body file, wherever it is routed.
 
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
@@ -11,10 +11,10 @@ use mqe::DeviceMessage;
 use crate::running::Running;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_mqe-gateway");
-/// Far more than anything here takes.
+/// A generous timeout.
 const LONG: Duration = Duration::from_secs(60);
 
-/// The service, and where it listens.
+/// The service process and its listen addresses.
 struct Service {
     _running: Running,
     mq: String,
@@ -46,7 +46,7 @@ impl Service {
         output
     }
 
-    /// A figure of the store.
+    /// Returns one of the store's statistics.
     #[expect(clippy::unwrap_used, reason = "without the figure there is nothing to test")]
     async fn figure(&self, folder: &Path, name: &str) -> u64 {
         let output = self.tool(folder, &["status", "--json"]).await;
@@ -86,7 +86,8 @@ async fn a_long_message_lies_in_one_file_on_its_way_to_a_device_and_back() {
     assert_eq!(service.figure(folder, "body_bytes").await, 3_000_000);
     assert!(service.figure(folder, "written_bytes").await < 500_000, "no record repeats it");
 
-    // The gateway has no such queue: the dead letter has a header, and the same file.
+    // This queue does not exist, so the message becomes a dead letter, which adds a header but keeps the same
+    // body file.
     service.tool(folder, &["amqsput", "NOWHERE", "GATE1", "--persistent", "--file", "down"]).await;
 
     drop(service);

@@ -1,4 +1,5 @@
-//! The service as a process, and the tools against it: what is put comes out again, also after a kill.
+//! Runs the command-line tools against a service process. Messages that are put must be retrievable, even
+//! after a kill.
 
 use std::io::Write;
 use std::path::Path;
@@ -8,7 +9,7 @@ use crate::running::Running;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_mqe-gateway");
 
-/// The service, and where it listens.
+/// The service process and its listen address.
 struct Service {
     _running: Running,
     mq: String,
@@ -23,7 +24,7 @@ impl Service {
         Self { _running: running, mq: format!("DEV.APP.SVRCONN/TCP/{host}({port})") }
     }
 
-    /// A tool with that input.
+    /// Runs a tool with `input` on its standard input.
     #[expect(clippy::unwrap_used, reason = "without the tool there is nothing to test")]
     fn tool(&self, folder: &Path, args: &[&str], input: &str) -> Output {
         let mut child = Command::new(PROGRAM)
@@ -37,12 +38,12 @@ impl Service {
             .stderr(Stdio::piped())
             .spawn()
             .unwrap();
-        // A tool that ends at once does not read.
+        // A tool that exits immediately does not read its input.
         let _ = child.stdin.take().unwrap().write_all(input.as_bytes());
         child.wait_with_output().unwrap()
     }
 
-    /// What a tool that must succeed prints.
+    /// Runs a tool that must succeed, and returns its output.
     fn print(&self, folder: &Path, args: &[&str], input: &str) -> String {
         let output = self.tool(folder, args, input);
         let errors = String::from_utf8_lossy(&output.stderr);
@@ -104,7 +105,8 @@ fn a_message_for_a_device_is_seen_in_status() {
     let service = Service::start(folder);
     let put = service.print(folder, &["amqsput", "ORDERS%DEV00042", "GATE1", "--persistent"], "hello\n");
     assert_eq!(put, "put 1 message to ORDERS%DEV00042 at GATE1\n");
-    // The gateway moves it by itself, and soon: asking is the condition, its number of times the deadline.
+    // The gateway transfers the message asynchronously, so poll for it. The number of attempts serves as the
+    // deadline.
     let seen = (0..200).any(|_| {
         let output = service.tool(folder, &["devices", "show", "DEV00042", "--json"], "");
         let report: Option<serde_json::Value> = serde_json::from_slice(&output.stdout).ok();

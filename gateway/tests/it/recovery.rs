@@ -1,6 +1,7 @@
-//! The service as a process whose disk fails: it goes on in the same process, and what was acknowledged is there once.
+//! Runs the service on a failing disk. It must recover within the same process, and keep each acknowledged
+//! message exactly once.
 //!
-//! The failure is real: files may not grow beyond a limit that the shell sets, so a write of the journal fails.
+//! The failure is not simulated: the shell limits the file size, so a journal write fails.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read};
@@ -9,17 +10,18 @@ use std::process::{Child, Command, Output, Stdio};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_mqe-gateway");
 
-/// 8 MiB in blocks of 512 bytes, as POSIX counts for `ulimit`: a segment of the journal wants more.
+/// 8 MiB in the 512-byte blocks that POSIX `ulimit` uses. A journal segment grows larger than this.
 const FILE_BLOCKS_MAX: u32 = 16_384;
 
-/// A running service; it is killed when the test ends, whatever happens.
+/// A running service, which is killed on drop.
 struct Service {
     child: Child,
     mq: String,
 }
 
 impl Service {
-    /// With a limit for its files. The signal for going beyond is ignored, so that the write fails.
+    /// Starts the service with a file size limit. SIGXFSZ is ignored, so that exceeding the limit fails the
+    /// write.
     #[expect(clippy::unwrap_used, reason = "without the service there is nothing to test")]
     fn start(folder: &Path) -> Self {
         let script = format!(
@@ -56,7 +58,7 @@ impl Service {
             .unwrap()
     }
 
-    /// The ids of the messages that a tool tells of, one JSON object a line.
+    /// Runs a tool that prints one JSON object per line, and returns the message ids.
     #[expect(clippy::unwrap_used, reason = "without the ids there is nothing to test")]
     fn ids(&self, folder: &Path, args: &[&str]) -> Vec<String> {
         let output = self.tool(folder, args);
@@ -78,7 +80,7 @@ impl Service {
 
 impl Drop for Service {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -91,7 +93,7 @@ fn a_journal_that_cannot_grow_is_recovered_in_the_process() {
     let mut service = Service::start(folder);
     std::fs::write(folder.join("data"), vec![b'x'; 500_000]).unwrap();
     let mut acknowledged = BTreeSet::new();
-    // Each segment takes some of them, and each recovery begins a new one.
+    // Each segment holds several of these messages, and each recovery starts a new segment.
     let put = ["amqsput", "DEV.QUEUE.1", "--persistent", "--file", "data", "--count", "10", "--json"];
     for _ in 0..20 {
         acknowledged.extend(service.ids(folder, &put));
@@ -113,7 +115,7 @@ fn a_journal_that_cannot_grow_is_recovered_in_the_process() {
         "commands are done as before"
     );
 
-    // It was one process, and ready once.
+    // The original process is still running, and printed `ready` only once.
     assert!(service.child.try_wait().unwrap().is_none());
     let mut more = String::new();
     service.child.kill().unwrap();

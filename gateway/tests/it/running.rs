@@ -1,4 +1,5 @@
-//! The service as a process, for the tests of this package: started, awaited until it is ready, killed in the end.
+//! Runs the service as a process for this package's tests: starts it, waits until it is ready, and kills it
+//! on drop.
 
 use std::ffi::OsStr;
 use std::io::{BufRead, BufReader};
@@ -6,15 +7,15 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
 
-/// Until `ready`; a debug build on a busy machine needs seconds.
+/// The timeout for the `ready` line. A debug build on a busy host needs several seconds.
 const READY_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// A running service; it is killed when the test ends, whatever happens.
+/// A running service, which is killed on drop.
 pub(crate) struct Running(Child);
 
 impl Running {
-    /// Starts `run` with any ports and further arguments, as the command is. Gives the words of its `ready` line, by their
-    /// names.
+    /// Starts `command` with `run`, ephemeral ports and any extra arguments. Also returns a function that
+    /// looks up a field of the `ready` line by name.
     #[expect(clippy::unwrap_used, reason = "without the service there is nothing to test")]
     pub(crate) fn start(command: &mut Command, more: &[&OsStr]) -> (Self, impl Fn(&str) -> String + use<>) {
         let any = "127.0.0.1:0";
@@ -26,13 +27,13 @@ impl Running {
             .spawn()
             .unwrap();
         let mut out = BufReader::new(child.stdout.take().unwrap());
-        // From here on it is killed if it does not get ready.
+        // Create the guard now, so that the process is killed if it never becomes ready.
         let running = Self(child);
         let (sender, receiver) = mpsc::channel();
         std::thread::spawn(move || {
             let mut line = String::new();
             let read = out.read_line(&mut line).map(|_| line);
-            // A test that has given up does not listen any more.
+            // The receiver is gone if the test has timed out.
             let _ = sender.send(read);
         });
         let line = receiver.recv_timeout(READY_TIME_MAX).unwrap().unwrap();
@@ -47,7 +48,7 @@ impl Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }

@@ -1,5 +1,5 @@
-//! A shared socket against the service: conversations are connections of their own, and nobody holds up another. The
-//! client is one by hand, since ours does not share.
+//! Tests of conversations that share a socket. Each must act as a separate connection, and none may block
+//! another. The client is hand-written, because `mq-client` does not share sockets.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -18,10 +18,10 @@ use mq_wire::{
 use crate::running::Running;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_mqe-gateway");
-/// Until what is awaited has come; generous, because a debug build on a busy machine is slow.
+/// The timeout for expected events. It is generous because a debug build on a busy host is slow.
 const TIME_MAX: Duration = Duration::from_secs(60);
 
-/// The service, and where it listens.
+/// The service process and its listen address.
 struct Service {
     _running: Running,
     mq: String,
@@ -44,7 +44,7 @@ struct Socket {
 
 #[expect(clippy::unwrap_used, clippy::panic, reason = "in a test that is a failure like any other")]
 impl Socket {
-    /// Agreed, and connected in conversation 1.
+    /// Negotiates the channel, and connects conversation 1.
     fn connect(service: &Service) -> Self {
         let stream = TcpStream::connect(&service.mq).unwrap();
         stream.set_read_timeout(Some(TIME_MAX)).unwrap();
@@ -76,7 +76,7 @@ impl Socket {
         assert_eq!(api.reason, Reason::NONE);
     }
 
-    /// Another conversation.
+    /// Starts and connects another conversation.
     fn start(&mut self, conversation: u32) {
         let action = SocketAction {
             conversation_id: conversation,
@@ -118,7 +118,7 @@ impl Socket {
         }
     }
 
-    /// The next answer, which is one of this conversation.
+    /// Reads the next response, which must belong to this conversation.
     fn answer(&mut self, conversation: u32) -> (ApiHeader, Call) {
         let (header, body) = self.receive();
         assert_eq!(header.conversation_id, conversation, "{body:?}");
@@ -200,15 +200,15 @@ fn what_a_conversation_leaves_open_is_backed_out_and_its_handles_are_its_own() {
     let (api, _) = socket.round(3, SegmentType::MQPUT, out, put(PutOptions::SYNCPOINT, b"one"));
     assert_eq!(api.reason, Reason::NONE);
     assert_eq!(socket.depth(1, watcher), 1, "it is there, though nobody can get it");
-    // Another's handle is none.
+    // Another conversation's handle is invalid.
     let (api, _) = socket.round(1, SegmentType::MQPUT, out + 1, put(PutOptions::SYNCPOINT, b"two"));
     assert_eq!(api.reason, Reason::HOBJ_ERROR);
     let end = SocketAction { conversation_id: 3, action: SocketActionType::END, ..SocketAction::default() };
     socket.send(SegmentKind::Tshc, 0, SegmentType::SOCKET_ACTION, &Body::SocketAction(end));
-    // The end goes before what comes behind it on the socket.
+    // The end of a conversation is processed before later calls on the socket.
     assert_eq!(socket.depth(1, watcher), 0);
 
-    // A lost socket ends all of them.
+    // Losing the socket ends all its conversations.
     socket.start(3);
     for conversation in [1, 3] {
         let handle = socket.open(conversation, "DEV.QUEUE.1");
@@ -234,7 +234,7 @@ fn puts_without_answers_are_there_when_the_next_call_is_answered() {
     for _ in 0..500 {
         socket.call(1, SegmentType::MQPUT, queue, put(PutOptions::ASYNC_RESPONSE, b"x"));
     }
-    // One that fails: there is no such handle.
+    // This put fails, because the handle does not exist.
     socket.call(1, SegmentType::MQPUT, 77, put(PutOptions::ASYNC_RESPONSE, b"x"));
     assert_eq!(socket.depth(1, queue), 500);
     let stat = Call::Stat(Box::new(StatBody { stat_type: 0, sts: Mqsts::default() }));
@@ -251,7 +251,7 @@ fn a_client_that_stops_reading_is_cut_off_and_nobody_waits_for_it() {
     let mut stuck = Socket::connect(&service);
     let mut other = Socket::connect(&service);
     let handle = other.open(1, "DEV.QUEUE.2");
-    // It asks for a sign of life again and again, and reads none.
+    // Keep requesting heartbeats without reading the responses.
     let asks = SegmentHeader {
         control_flags_1: ControlFlags1::CONFIRM_REQUEST,
         ..SegmentHeader::new(SegmentKind::Tshc, SegmentType::HEARTBEAT)
@@ -266,7 +266,7 @@ fn a_client_that_stops_reading_is_cut_off_and_nobody_waits_for_it() {
     while !cut && begun.elapsed() < TIME_MAX {
         cut = match stuck.stream.write_all(&beats) {
             Ok(()) => false,
-            // Its own end is full too: it waits for the service to give it up.
+            // The client's send buffer is full too, so keep trying until the service disconnects it.
             Err(error) => {
                 !matches!(error.kind(), std::io::ErrorKind::WouldBlock | std::io::ErrorKind::TimedOut)
             }

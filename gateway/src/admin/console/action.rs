@@ -1,4 +1,5 @@
-//! The console's actions: the API request behind each button, and the question that a destructive one asks first.
+//! The console's actions: the API request that each button sends, and the confirmation that destructive
+//! actions require.
 
 use mq_wire::QName;
 use mqe::DeviceId;
@@ -12,7 +13,7 @@ use crate::admin::Problem;
 use crate::admin::token::new_token;
 use crate::report::SourceAct;
 
-/// A submitted form. The names are those of the API's operations where there is one.
+/// A submitted form. Variants are named after the corresponding API operation, if there is one.
 #[derive(Deserialize)]
 #[serde(tag = "do", rename_all = "kebab-case")]
 enum Action {
@@ -54,15 +55,15 @@ enum QueueChange {
     StopGets,
 }
 
-/// What follows a submitted form.
+/// The result of submitting a form.
 pub(super) enum Step {
-    /// The context of the confirmation page.
+    /// The action needs confirmation. Holds the template context of the confirmation page.
     Confirm(Value),
-    /// The outcome, and the page that shows it.
+    /// The action was performed. Holds the outcome, and the page that shows it.
     Done { notice: Value, next: String },
 }
 
-/// An API request and its surroundings.
+/// The API request for an action, with its confirmation prompt and the page to show afterwards.
 struct Plan {
     path: &'static str,
     body: Value,
@@ -83,7 +84,7 @@ impl Plan {
     }
 }
 
-/// Performs the form's action, or returns the question that has to be confirmed first.
+/// Performs the form's action, or returns the confirmation page if it has not been confirmed yet.
 pub(super) async fn take(form: &Fields, api: &ApiClient) -> Result<Step, Problem> {
     let action = Action::deserialize(json!(form)).map_err(|error| Problem::malformed(error.to_string()))?;
     let Plan { path, body, next, question, token } = plan(&action, &form["do"])?;
@@ -201,7 +202,7 @@ fn plan(action: &Action, operation: &str) -> Result<Plan, Problem> {
     })
 }
 
-/// The lines of a dry run, for the actions that have one.
+/// Returns the lines that preview an action's effect on the confirmation page, or null if it has no preview.
 async fn preview(action: &Action, mut body: Value, api: &ApiClient) -> Result<Value, Problem> {
     Ok(match action {
         Action::ReDrive { .. } => {
@@ -234,7 +235,7 @@ fn mq_name(device: &str) -> Result<String, Problem> {
     Ok(id.name().to_string())
 }
 
-/// An object name for an MQSC command. A valid name has no quotes or wildcards.
+/// Validates and quotes an object name for an MQSC command. A valid name has no quotes or wildcards.
 fn quoted(name: &str) -> Result<String, Problem> {
     QName::new(name).map(|name| format!("'{name}'")).map_err(|error| Problem::malformed(error.to_string()))
 }

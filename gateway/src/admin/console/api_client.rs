@@ -28,7 +28,8 @@ impl ApiClient {
         self.bearer.role == Role::Admin
     }
 
-    /// Gets the route with these path segments. Query parameters with an empty value are left out.
+    /// Sends a GET request to the route with these path segments. Query parameters with an empty value are
+    /// omitted.
     pub(super) async fn get(&self, path: &[&str], query: &[(&str, &str)]) -> Result<Value, Problem> {
         let path: String = path.iter().map(|segment| format!("/{}", encode(segment))).collect();
         let given = query.iter().filter(|(_, value)| !value.is_empty());

@@ -2,14 +2,14 @@
 
 use plotters::prelude::*;
 
-/// Seconds before now, which are negative, and values.
+/// The points of a line, as (time, value). The time is in seconds relative to now, so it is zero or negative.
 pub(super) type Series = Vec<(f64, f64)>;
 
 const SIZE: (u32, u32) = (400, 190);
 /// The style sheet selects lines by these colours, to give them the theme's colours and dash patterns.
 const COLOURS: [RGBColor; 3] = [BLUE, GREEN, RED];
 
-/// Returns `None` until there are two points to connect.
+/// Renders a line chart. Returns `None` until there are two points to connect.
 pub(super) fn lines(series: &[Series]) -> Option<String> {
     series.first()?.get(1)?;
     let points = || series.iter().flatten();

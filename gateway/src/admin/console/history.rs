@@ -1,4 +1,4 @@
-//! Recent samples of the service's counters, from which the overview has its rates and charts.
+//! Recent samples of the service's counters, from which the overview page computes its rates and charts.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -14,7 +14,7 @@ use crate::clock;
 use crate::report::StatusReport;
 
 const INTERVAL: Duration = Duration::from_secs(5);
-/// A quarter of an hour.
+/// The maximum number of samples, which covers 15 minutes.
 const SAMPLES_MAX: usize = 181;
 
 #[derive(Debug, Clone, Copy)]
@@ -50,7 +50,7 @@ pub(super) struct History {
 }
 
 impl History {
-    /// Takes samples until it is dropped.
+    /// Takes samples until the future is dropped.
     pub(super) async fn record(self: Arc<Self>, backend: Arc<dyn AdminBackend>) {
         let mut ticks = tokio::time::interval(INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -66,12 +66,12 @@ impl History {
         }
     }
 
-    /// The gateway's name.
+    /// Returns the gateway's name.
     pub(super) fn gateway(&self) -> String {
         lock(&self.gateway).clone()
     }
 
-    /// The latest rates, and the charts as SVG.
+    /// Returns the latest rates, and the charts as SVG.
     pub(super) fn summary(&self) -> Value {
         let samples = Vec::from(lock(&self.samples).clone());
         let Some(last) = samples.last() else { return json!({ "rates": {}, "charts": {} }) };
@@ -79,7 +79,7 @@ impl History {
         let level = |value: fn(&Sample) -> u64| -> Series {
             samples.iter().map(|sample| (age(sample), value(sample) as f64)).collect()
         };
-        // A counter falls when the exits restart.
+        // The subtraction saturates because the exit counters reset when the exits restart.
         let rate = |count: fn(&Sample) -> u64| -> Series {
             let per_second = |old: &Sample, new: &Sample| {
                 count(new).saturating_sub(count(old)) as f64 / (age(new) - age(old)).max(0.001)

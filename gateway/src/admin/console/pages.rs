@@ -12,12 +12,13 @@ use crate::message_dump::{as_text, dump::dump};
 use crate::report::MessageContent;
 
 const PAGE_ROWS: &str = "50";
-/// Messages on a device's page, few enough to leave its history within reach.
+/// The number of messages listed on a device's page. It is small so that the device's history is visible
+/// without much scrolling.
 const DEVICE_ROWS: &str = "15";
-/// Bytes of a message's data that are shown.
+/// The maximum number of bytes of message data that are shown.
 const CONTENT_BYTES_MAX: usize = 64 << 10;
 
-/// Returns whether a link is a relative one to a page, and so safe to redirect to.
+/// Returns whether `link` is a relative link to a console page, and therefore a safe redirect target.
 pub(super) fn is_page(link: &str) -> bool {
     let name = link.split('?').next().unwrap_or_default();
     let is_name = !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-');
@@ -98,18 +99,19 @@ pub(super) async fn data(
     })
 }
 
-/// A part of a page that shows its own error, so that the rest of the page stays usable.
+/// Converts a result into a page section that shows its own error, so that the rest of the page stays usable.
 fn section(result: Result<Value, Problem>) -> Value {
     result.unwrap_or_else(|problem| json!({ "error": problem.detail }))
 }
 
-/// A search without `*` finds the text anywhere in a name. A device's MQ name has `_` for the `-` and `:` of its id.
+/// Converts a search term into a device name pattern. A term without `*` matches anywhere in a name. A
+/// device's MQ name has `_` in place of the `-` and `:` in its id.
 fn device_pattern(search: &str) -> String {
     let name = search.replace(['-', ':'], "_");
     if name.is_empty() || name.contains('*') { name } else { format!("*{name}*") }
 }
 
-/// The generic MQSC name of the objects that begin with the typed text.
+/// Returns the generic MQSC name that matches the objects whose names begin with `typed`.
 fn name_prefix(typed: &str) -> Result<String, Problem> {
     let prefix = typed.trim_end_matches('*');
     if prefix.len() < 48 && prefix.bytes().all(mq_wire::is_name_byte) {

@@ -12,13 +12,13 @@ use crate::admin::token::new_token;
 use crate::clock;
 
 const LIFETIME: Duration = Duration::from_secs(12 * 60 * 60);
-/// A further login with the same token ends its oldest session.
+/// The maximum number of sessions per token. A further login ends the token's oldest session.
 const SESSIONS_PER_TOKEN_MAX: usize = 20;
 
 pub(super) struct Session {
     /// The operator's token, which is never sent back to the browser.
     pub(super) token: String,
-    /// The value that every form must carry.
+    /// The CSRF token that every form must carry.
     pub(super) csrf: String,
     ends: Instant,
     /// The outcome of the last action, until a page has shown it.
@@ -47,7 +47,7 @@ impl Sessions {
         Self { cookie_name: format!("mqe_console_{port}"), is_tls, by_id: Mutex::default() }
     }
 
-    /// Returns the `Set-Cookie` value of a new session.
+    /// Starts a session, and returns its `Set-Cookie` value.
     pub(super) fn begin(&self, token: &str) -> io::Result<String> {
         let (id, csrf, now) = (new_token()?, new_token()?, clock::now().instant);
         let mut sessions = lock(&self.by_id);
@@ -69,13 +69,14 @@ impl Sessions {
         session.filter(|session| session.ends > clock::now().instant)
     }
 
-    /// Returns the `Set-Cookie` value that deletes the cookie.
+    /// Ends the request's session, and returns the `Set-Cookie` value that deletes the cookie.
     pub(super) fn end(&self, headers: &HeaderMap) -> String {
         lock(&self.by_id).remove(self.id(headers).unwrap_or_default());
         self.cookie("") + "; Max-Age=0"
     }
 
-    /// Without a `Path`, the cookie applies to the console's directory, also behind a proxy that adds a prefix.
+    /// Formats the session cookie. It has no `Path`, so it applies to the console's directory even behind a
+    /// proxy that adds a prefix.
     fn cookie(&self, id: &str) -> String {
         let secure = if self.is_tls { "; Secure" } else { "" };
         format!("{}={id}; HttpOnly; SameSite=Strict{secure}", self.cookie_name)
@@ -89,7 +90,7 @@ impl Sessions {
     }
 }
 
-/// Returns false if a browser says that another site or port sent the request.
+/// Returns `false` if the browser's headers show that another site or port sent the request.
 pub(super) fn is_same_origin(headers: &HeaderMap) -> bool {
     let text = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
     match (text("sec-fetch-site"), text("origin")) {

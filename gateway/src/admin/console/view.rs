@@ -1,4 +1,5 @@
-//! Renders the embedded templates. Every value is escaped as HTML, except the charts that this program draws.
+//! Renders the embedded templates. Every value is HTML-escaped, except the SVG charts that the console
+//! generates.
 
 use axum::http::StatusCode;
 use axum::response::{Html, IntoResponse, Response};
@@ -57,7 +58,7 @@ impl View {
         environment.add_filter("reason", |code: i32| mq_wire::Reason(code).to_string());
         environment.add_filter("visible", |text: &str| user_input::escape(text).into_owned());
         environment.add_filter("url", encode);
-        // The query of the current page with one field replaced.
+        // Returns the current page's query string with one field replaced and the paging cursor removed.
         environment.add_filter("with", |Serde(mut query): Serde<Fields>, name: String, value: String| {
             query.remove("after");
             query.insert(name, value);
@@ -77,7 +78,7 @@ impl View {
     }
 }
 
-/// Groups the digits of a count.
+/// Formats a count with thousands separators.
 fn number(count: u64) -> String {
     match count {
         ..1_000 => count.to_string(),

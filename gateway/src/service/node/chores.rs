@@ -1,5 +1,7 @@
-//! A node's background work, on a connection of its own so that it never delays a step: it exchanges reports with the
-//! other nodes and, while active, updates the accounts and deletes the content of removed files.
+//! A node's background maintenance. It exchanges reports with the other nodes and, on the active node,
+//! updates the accounts and deletes the content of removed files.
+//!
+//! It has its own database connection, so that it never delays a write to the mirror.
 
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -14,10 +16,10 @@ use crate::ha::{self, accounts};
 use crate::report::NodeReport;
 use crate::{admin, clock};
 
-/// The digests need the configuration and its files read again, so they are computed only in one round of this many.
+/// The number of rounds between digest updates, which have to reread the configuration and its files.
 const DIGEST_ROUNDS: u64 = 60;
 
-/// Stops the thread when it is dropped.
+/// A handle that stops the maintenance thread when it is dropped.
 pub(super) struct Chores(Option<(mpsc::Sender<()>, JoinHandle<()>)>);
 
 pub(super) fn start(state: Arc<NodeState>) -> anyhow::Result<Chores> {
@@ -28,7 +30,7 @@ pub(super) fn start(state: Arc<NodeState>) -> anyhow::Result<Chores> {
             if number.is_multiple_of(DIGEST_ROUNDS) {
                 update_digests(&state);
             }
-            // The watcher or the lease reports a database that fails.
+            // Log at debug level only, because the watcher or the lease already reports database failures.
             let outcome = round(&state, &database).inspect_err(|error| tracing::debug!("{error:#}"));
             is_connected = outcome.is_ok();
             if stopped.recv_timeout(state.lease_time() / 10) != Err(RecvTimeoutError::Timeout) {
@@ -36,7 +38,7 @@ pub(super) fn start(state: Arc<NodeState>) -> anyhow::Result<Chores> {
             }
         }
         if is_connected {
-            // If this fails, the report shows its age.
+            // If this fails, the other nodes can tell from the report's age that it is stale.
             let _ = database.leave();
         }
     };
@@ -70,7 +72,7 @@ fn round(state: &NodeState, database: &Database) -> anyhow::Result<()> {
     let recent = rows.iter().flatten().filter(|row| row.age < state.lease_time());
     let others = recent.filter_map(|row| serde_json::from_str(&row.report).ok()).collect();
     state.edit(|report| report.others = others);
-    // Each node keeps the newest record, so that a takeover does not forget the backup.
+    // Each node keeps the newest backup record, so that it survives a takeover.
     let reports = rows?.into_iter().filter_map(|row| serde_json::from_str::<NodeReport>(&row.report).ok());
     let newer = own.last_backup.map_or(0, |own| own.time_ms + 1)..=clock::now().wall_ms;
     let backups =

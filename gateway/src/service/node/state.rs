@@ -1,4 +1,4 @@
-//! What the threads of a node share: its configuration, its role, and what it knows about the other nodes.
+//! The state that a node's threads share: its configuration, its role, and the other nodes' reports.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -16,7 +16,7 @@ pub(in crate::service) struct NodeState {
     pub(super) invocation: Invocation,
     check: Check,
     lease_time: Duration,
-    /// The certificates for the database, which outlast a term.
+    /// The TLS connector for the database, which is kept across terms.
     connector: Option<mqe_tls::Connector>,
     current: Mutex<Current>,
 }
@@ -52,12 +52,13 @@ impl NodeState {
         Arc::clone(&self.lock().config)
     }
 
-    /// Refuses a configuration with which this node could not serve.
+    /// Rejects a configuration with which this node could not serve.
     pub(super) fn check(&self, config: &Config) -> anyhow::Result<()> {
         (self.check)(config, &self.invocation.registry)
     }
 
-    /// Returns the configuration that a takeover would use now. The listeners, the directory and `[ha]` need a restart.
+    /// Loads the configuration that a takeover would use now. Changes to the listeners, the directory and
+    /// `[ha]` need a restart, so their old values are kept.
     pub(super) fn wanted_config(&self) -> anyhow::Result<Config> {
         let Invocation { file, overrides, .. } = &self.invocation;
         let (old, mut new) = (self.config(), Config::load(file.as_deref(), overrides)?);
@@ -72,7 +73,8 @@ impl NodeState {
         Ok(new)
     }
 
-    /// Reads the configuration again, as a restart would. An invalid one must not prevent a takeover.
+    /// Rereads the configuration, as a restart would. If it is invalid, keeps the previous one, so that a
+    /// takeover remains possible.
     pub(super) fn reload(&self) {
         match self.wanted_config().and_then(|config| self.check(&config).map(|()| config)) {
             Ok(config) => {
@@ -91,7 +93,7 @@ impl NodeState {
         self.lease_time
     }
 
-    /// How often a standby reads the head, and the active node looks at its lease.
+    /// Returns how often a standby reads the mirror's head, and how often the active node checks its lease.
     pub(super) fn poll_period(&self) -> Duration {
         (self.lease_time / 100).max(Duration::from_millis(25))
     }
@@ -136,7 +138,8 @@ impl NodeState {
             report.own =
                 NodeReport { role: NodeRole::Active, epoch, seq, lag_bytes: 0, problem, ..report.own };
         }
-        // A node that has lost the lease may not have been able to say so.
+        // Drop reports from the active nodes of older epochs. A node that lost the lease may have been unable
+        // to update its report.
         let epoch = report.own.epoch;
         report.others.retain(|other| other.role == NodeRole::Standby || other.epoch >= epoch);
         report

@@ -1,4 +1,5 @@
-//! The work of a standby: it follows the database, and decides when to take the lease. All of it blocks.
+//! A standby's main loop, which follows the database and decides when to take the lease. All of its functions
+//! block.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -16,16 +17,17 @@ pub(super) struct Watcher {
     state: Arc<NodeState>,
     database: Arc<Database>,
     replica: Option<Replica>,
-    /// The head, and since when it has been read unchanged.
+    /// The last head that was read, and the time since which it has not changed.
     unchanged: Option<(Head, Instant)>,
-    /// After a failure of its own disk, a node lets the others go first.
+    /// The earliest time for a takeover. After a local disk failure, a node waits so that other nodes can
+    /// take over first.
     not_before: Instant,
     accounts_read_at: Option<Instant>,
-    /// Why a takeover would have to wait for the database.
+    /// The database problem that would delay a takeover, if any.
     obstacle: Option<String>,
 }
 
-/// The configuration does not fit the accounts in the database.
+/// The configuration is invalid with the accounts in the database.
 #[derive(Debug, thiserror::Error)]
 #[error("{0:#}")]
 struct Unfit(anyhow::Error);
@@ -47,7 +49,7 @@ impl Watcher {
         Ok(watcher)
     }
 
-    /// Locks the data directory, again if it has been removed or replaced.
+    /// Opens and locks the data directory. Reopens it if it has been removed or replaced.
     pub(super) fn open_directory(&mut self) -> anyhow::Result<&mut Replica> {
         let directory = &self.state.config().store.directory;
         let replica = match self.replica.take().filter(Replica::is_in_place) {
@@ -68,7 +70,8 @@ impl Watcher {
         }
     }
 
-    /// Returns the lease once it has been taken, or none when `stop` is cancelled. Temporary errors are retried.
+    /// Follows the database until this node takes the lease, and returns the lease. Returns `None` when
+    /// `stop` is cancelled. Temporary errors are retried.
     pub(super) fn follow_until_takeover(
         &mut self,
         stop: &CancellationToken,
@@ -124,7 +127,7 @@ impl Watcher {
         let directory = &config.store.directory;
         if !is_replica(directory) {
             database.create(State::Live)?;
-            // Another gateway's schema, or an import, must not get this directory's accounts.
+            // Do not upload this directory's accounts to another gateway's schema, or during an import.
             if database.head()?.state == State::Live {
                 accounts::join(&database, directory)?;
                 accounts::download(&database, directory, &|| true)?;
@@ -151,7 +154,8 @@ impl Watcher {
         let (config, database) = (self.state.config(), self.database.as_ref());
         let is_current = || database.head().is_ok_and(|head| head.seq >= seen.seq);
         accounts::download(database, &config.store.directory, &is_current)?;
-        // Whether the MQ listener may be exposed depends on the users, which a new node has only now.
+        // Check the configuration again. Whether the MQ listener may be exposed depends on the users, which a
+        // new node has only just downloaded.
         if self.accounts_read_at.replace(clock::now().instant).is_none() {
             self.state.check(&config).map_err(Unfit)?;
         }

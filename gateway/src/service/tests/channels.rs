@@ -1,4 +1,4 @@
-//! Message channels with a disk that is held, and with a partner that stalls.
+//! Tests of message channels with disk syncs suspended, and with a stalled partner.
 
 use mq_channel::message::{Call, Called, Caller, LastBatch, MessageTerms, SendingEnd, SendingEvent};
 use mq_wire::{Ccsid, Coding, Luwid, Mqxqh, Writer};
@@ -24,7 +24,7 @@ fn terms() -> MessageTerms {
     }
 }
 
-/// The answer of the core, which does not wait for the disk.
+/// Runs an MQSC command directly in the core, without waiting for durability.
 async fn mqsc(running: &Running, text: &str) -> String {
     let command = Box::new(mqsc::read_command(text).unwrap());
     let result = running.service.core.ask(Lane::Control, |answer| Command::Mqsc { command, answer }).await;
@@ -35,14 +35,14 @@ async fn read(pipe: &mut Pipe) -> Bytes {
     tokio::time::timeout(LONG, pipe.read()).await.unwrap().unwrap().unwrap()
 }
 
-/// A sender that has called.
+/// The sending end of a channel that is connected to the service.
 struct Sender {
     pipe: Pipe,
     end: SendingEnd,
 }
 
 impl Sender {
-    /// Calls, and asks about a batch.
+    /// Connects, and asks the receiver whether `batch` was committed.
     async fn ask(running: &Running, batch: LastBatch) -> Self {
         let now = clock::now().instant;
         let mut pipe = net::dial(running.service.backend.listeners.mq.parse().unwrap(), &[]).await.unwrap();
@@ -61,7 +61,7 @@ impl Sender {
         Self { pipe, end }
     }
 
-    /// None if the connection ends first.
+    /// Returns the next event, or `None` if the connection closes first.
     async fn answer(&mut self) -> Option<SendingEvent> {
         loop {
             let bytes = tokio::time::timeout(LONG, self.pipe.read()).await.unwrap().ok()??;
@@ -96,7 +96,7 @@ async fn row_a_partner_hears_of_the_last_batch_when_it_is_on_disk() {
 
     let mut second = Sender::ask(&running, batch).await;
     shows(" STATUS(RUNNING)").await;
-    // Its call ends the second one, so that all that was said to that one can be read.
+    // The third connection closes the second, so that everything that was sent to the second can be read.
     let mut third = Sender::ask(&running, batch).await;
     assert_eq!((first.answer().await, second.answer().await), (None, None));
     running.disk.hold(false);
@@ -129,7 +129,7 @@ async fn a_receiver_that_takes_nothing_keeps_nobody_else_from_long_messages() {
     }
     called.accept(now, terms()).unwrap();
     pipe.write_from(|| called.poll_output(), LONG).await.unwrap();
-    // More than the buffers of a socket take.
+    // The message is larger than the socket buffers.
     let (od, md, pmo) = put_for("ORDERS", "QM2", PutOptions::NO_SYNCPOINT);
     let md = Mqmd { persistence: Persistence::NOT_PERSISTENT, ..md };
     let mut app = Connection::connect(&running.mq()).await.unwrap();

@@ -1,4 +1,4 @@
-//! Commands in messages, asked and answered over a client's connection.
+//! Tests of PCF commands and their responses over a client connection.
 
 use mq_wire::pcf::{CommandId, Control, Header, Message, Parameter, ParameterId as P, ParameterValue};
 use mq_wire::{Ccsid, Coding, CompCode, CorrelId, Encoding, FormatName, MatchOptions, MsgType, Reason};
@@ -9,7 +9,7 @@ use crate::report::MqscRequest;
 
 const CODING: Coding = Coding { ccsid: Ccsid::UTF_8, ..Coding::NATIVE };
 
-/// A program of an administrator.
+/// An administration client.
 struct Administrator {
     connection: Connection,
     answers: i32,
@@ -103,7 +103,7 @@ async fn commands_in_messages_are_done_and_answered() {
     let mut admin = Administrator::connect(&running).await;
     admin.is_served().await;
 
-    // More objects than one step looks at, and than one unit answers.
+    // Define more objects than one DISPLAY step scans, and more than one unit of responses holds.
     for number in 0..1_100 {
         let define = mqsc::read_command(&format!("define qlocal(many.{number:04}) maxdepth({number})"));
         let (command, answer) = (Box::new(define.unwrap()), tokio::sync::oneshot::channel().0);
@@ -115,7 +115,7 @@ async fn commands_in_messages_are_done_and_answered() {
     let numbers: Vec<i32> = all.iter().map(|answer| answer.header.msg_seq_number).collect();
     assert_eq!(numbers, (1..=1_101).collect::<Vec<_>>());
     assert_eq!(all[77].value(P(15)), Some(&ParameterValue::Int(77)));
-    // The same in pieces, each of which says where the next one begins.
+    // Page through the same objects with MQSC. Each response has the cursor for the next.
     let (mut request, mut shown, mut pieces) = (MqscRequest::from("display qlocal(many.*) all"), 0, 0);
     loop {
         let answer = commands::run(
@@ -138,7 +138,7 @@ async fn commands_in_messages_are_done_and_answered() {
         matches!(names[0].value(P::CACF_Q_NAMES), Some(ParameterValue::TextList { texts, .. }) if texts.len() == 1_101)
     );
 
-    // What moves keeps its order and its descriptor.
+    // Moved messages keep their order and their descriptor.
     let mut put = async |text: &str| {
         let od = Mqod { object_name: name("MANY.0005"), ..Mqod::default() };
         let pmo = Mqpmo { options: PutOptions::NO_SYNCPOINT, ..Mqpmo::default() };
@@ -157,7 +157,7 @@ async fn commands_in_messages_are_done_and_answered() {
     let refused = admin.mqsc("move qlocal(many.0006) toqlocal(dev.queue.1)").await;
     assert!(refused.starts_with("AMQ8143E"), "{refused}");
 
-    // Stopped, it leaves what comes; started, it goes on with that.
+    // A stopped command server leaves commands on the queue, and executes them when it is started again.
     let stopped = admin.mqsc("stop cmdserv").await;
     assert!(stopped.starts_with("AMQ5025I"), "{stopped}");
     let ping = Message { header: Header::command(CommandId::PING_Q_MGR), parameters: Vec::new() };
@@ -203,7 +203,7 @@ async fn nonsense_is_answered_or_dead_lettered_and_ends_nothing() {
     let text = Mqmd { format: FormatName::STRING, ..admin.request() };
     let asked = admin.put(text, &b"dis qmgr"[..]).await;
     refused(admin.answers(asked).await, Reason::CCF_MD_FORMAT_ERROR);
-    // Each byte of a command that could mean anything, changed: every one is answered.
+    // Corrupt every third byte of a command in turn. Each corrupted command must get a response.
     let inquire = Message {
         header: Header::command(CommandId::INQUIRE_Q),
         parameters: vec![Parameter::text(P::CA_Q_NAME, "DEV.*"), Parameter::ints(P::IACF_Q_ATTRS, [3, 15])],
@@ -216,10 +216,10 @@ async fn nonsense_is_answered_or_dead_lettered_and_ends_nothing() {
         assert!(!admin.answers(asked).await.is_empty(), "byte {at}");
     }
 
-    // Nobody can be told.
+    // A datagram cannot be replied to.
     let datagram = Mqmd { msg_type: MsgType::DATAGRAM, ..admin.request() };
     admin.put(datagram, ping.clone()).await;
-    // An answer goes to the command queue itself, and is no request there.
+    // The response is put to the command queue itself, where it is not a request.
     let to_itself = Mqmd { reply_to_q: QName(Chars::cut("SYSTEM.ADMIN.COMMAND.QUEUE")), ..admin.request() };
     admin.put(to_itself, ping.clone()).await;
     let to_nowhere = Mqmd { reply_to_q: QName(Chars::cut("NO.SUCH.QUEUE")), ..admin.request() };

@@ -1,5 +1,5 @@
-//! No response leaves before what it states is durable. A kill of the real process usually comes too late to show that, so these
-//! tests hold the disk.
+//! Tests that no response is sent before the state that it reports is durable. Killing a real process is
+//! usually too late to detect a violation, so these tests suspend disk syncs instead.
 
 mod partners;
 
@@ -12,10 +12,10 @@ use crate::audit::Who;
 use crate::core::Application;
 use crate::report::{MessageQuery, Operation};
 
-/// A 3.1.1 CONNECT of DEV1 with a persistent session.
+/// An MQTT 3.1.1 CONNECT packet for DEV1, with a persistent session.
 const CONNECT: &[u8] = b"\x10\x10\0\x04MQTT\x04\0\0\0\0\x04DEV1";
 
-/// Runs `work` while the disk syncs nothing, and requires that it finishes only after the disk has resumed.
+/// Runs `work` with disk syncs suspended, and asserts that it finishes only after they resume.
 async fn after_sync<T>(running: &Running, what: &str, work: impl Future<Output = T>) -> T {
     poll(async || !running.disk.has_pending()).await;
     running.disk.hold(true);
@@ -28,8 +28,9 @@ async fn after_sync<T>(running: &Running, what: &str, work: impl Future<Output =
     tokio::time::timeout(LONG, work).await.expect(what)
 }
 
-/// Runs `work` while the disk syncs a batch only when nothing else can proceed. Returns what is on disk when it finishes.
-/// Work that writes several batches needs this, because the core submits none while an earlier one is pending.
+/// Runs `work`, syncing a batch only when nothing else can proceed. Returns the disk's contents when the work
+/// finishes. Work that writes several batches needs this, because the core submits no batch while an earlier
+/// one is pending.
 async fn on_disk_after(running: &Running, work: impl Future<Output = ()>) -> Recovered {
     running.disk.hold(true);
     let steps = async {
@@ -48,10 +49,11 @@ async fn on_disk_after(running: &Running, work: impl Future<Output = ()>) -> Rec
     running.disk.recovered()
 }
 
-/// Waits until a batch is pending, and then lets everything run that does not need it. Returning too early can only hide a fault.
+/// Waits until a batch is pending, then runs all tasks that do not depend on it. Returning too early can only
+/// hide a bug, not cause a false failure.
 async fn until_blocked(running: &Running) {
     poll(async || running.disk.has_pending()).await;
-    // All tasks share this thread, so each round lets every ready one take a step.
+    // All tasks share this thread, so each round lets every ready task take a step.
     for _ in 0..300 {
         running.service.core.query(|_| ()).await.unwrap();
         tokio::task::spawn_blocking(|| ()).await.unwrap();
@@ -68,7 +70,8 @@ async fn poll(condition: impl AsyncFn() -> bool) {
     tokio::time::timeout(LONG, polling).await.expect("the condition is met");
 }
 
-/// Returns a free address, and a socket that keeps others from getting it. It does not listen, so a service can bind it too.
+/// Returns a free address, and a socket that reserves it. The socket does not listen, so a service can still
+/// bind the address.
 fn reserve_address() -> (SocketAddr, TcpSocket) {
     let reserved = TcpSocket::new_v4().unwrap();
     reserved.set_reuseaddr(true).unwrap();
@@ -76,7 +79,7 @@ fn reserve_address() -> (SocketAddr, TcpSocket) {
     (reserved.local_addr().unwrap(), reserved)
 }
 
-/// Starts a service with one more listener, and returns its address.
+/// Starts a service with an additional listener, and returns that listener's address.
 async fn start_listening(set: impl FnOnce(&mut Config, SocketAddr)) -> (Running, SocketAddr) {
     let (address, _reserved) = reserve_address();
     (Running::start_with(|config, _| set(config, address)).await, address)
@@ -104,22 +107,22 @@ async fn start_put(device: &Device) {
     device.answer(&[], vec![put]).await.unwrap();
 }
 
-/// Puts a message for DEV1, and waits until the device has it on disk.
+/// Puts a message for DEV1, and waits until it is durable in the device's queue.
 async fn put_for_device(running: &Running) {
     let before = running.status().await.area.messages;
     put(running, "ORDERS%DEV1", "GATE1", &mut 0).await;
     poll(async || running.status().await.area.messages > before).await;
-    // Batches are synced in order.
+    // Batches are synced in order, so once this put is acknowledged, the transfer is durable too.
     put(running, "DEV.QUEUE.3", "", &mut 0).await;
 }
 
-/// Puts a message as soon as [`after_sync`] holds the disk.
+/// Puts a message as soon as [`after_sync`] has suspended disk syncs.
 async fn put_once_held(running: &Running, queue: &str, q_mgr: &str) {
     poll(async || running.disk.is_held()).await;
     put(running, queue, q_mgr, &mut 0).await;
 }
 
-/// Sends a packet, and returns the first byte and the body of the next one, which must be short.
+/// Sends an MQTT packet, and returns the first byte and the body of the next packet, which must be short.
 async fn exchange(client: &mut TcpStream, packet: &[u8]) -> (u8, Vec<u8>) {
     client.write_all(packet).await.unwrap();
     let [first, length] = client.read_u16().await.unwrap().to_be_bytes();
@@ -162,7 +165,8 @@ async fn mqtt_responses_wait_for_the_disk() {
     running.end().await;
 }
 
-/// A short message is written together with the response behind it, whose own wait would hide a fault.
+/// Uses a large message, because a small one is written together with the response that follows it, whose own
+/// wait would hide a bug.
 #[tokio::test]
 async fn a_long_message_waits_for_the_record_of_its_delivery() {
     let (running, address) = start_listening(|config, address| config.mqtt.listen = Some(address)).await;

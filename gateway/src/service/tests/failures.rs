@@ -1,4 +1,4 @@
-//! The admin API's responses when the journal fails or the core has stopped.
+//! Tests of the admin API's responses when the journal fails or the core has stopped.
 
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -36,7 +36,7 @@ async fn an_operation_whose_write_fails_has_an_unknown_outcome() {
         ("/v1/operate", json!({ "do": "reload" })),
         ("/v1/mqsc", json!({ "command": "DEFINE QLOCAL(NEW)" })),
     ] {
-        // Waits for the previous recovery.
+        // The status query waits for the previous recovery to finish.
         running.status().await;
         running.disk.fail_next();
         let status = request(&running, path, Some(body.clone())).await;

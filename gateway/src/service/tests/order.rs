@@ -1,4 +1,5 @@
-//! Frames of a device's connection in the order in which the core made them, when a body among them is slow (exactly-once.md#general-rules).
+//! Tests that a device receives frames in the order in which the core produced them, even if one body is slow
+//! to read (exactly-once.md#general-rules).
 
 use mqe::frame::{Decoded, Frame, Hello, Splitter, VERSION};
 use mqe::{Incarnation, RequestId, SessionId};
@@ -8,7 +9,7 @@ use tokio::net::TcpStream;
 use super::*;
 use crate::core::OutboxCommand;
 
-/// A device that says what the test wants it to say.
+/// A device connection that sends and receives raw frames.
 struct Frames {
     stream: TcpStream,
     splitter: Splitter,
@@ -56,15 +57,16 @@ async fn row_a_body_that_is_slow_to_read_holds_the_answers_behind_it() {
     let report = async || running.service.backend.device("DEV1").await.ok().map(|found| found.device);
     until(async || report().await.is_some_and(|device| device.waiting == 1)).await;
     let mut frames = Frames::connect(&running, "DEV1").await;
-    // Whoever reads a body waits until there is room for it.
+    // Exhaust the memory budget, so that reading a body has to wait.
     let bodies = &running.service.devices.bodies;
     let all: Vec<_> = std::iter::from_fn(|| bodies.try_share(1)).collect();
     assert!(!all.is_empty());
-    // In one piece: with the first one under way the connection reads nothing more.
+    // Send both requests in one write, because the connection reads nothing more while the first is in
+    // progress.
     let get = Frame::Get { messages: 10, bytes: 1 << 20, wait_ms: 0 };
     frames.write(&[&get, &get]).await;
     until(async || report().await.is_some_and(|device| device.in_doubt == 1)).await;
-    // The core has answered the second one too, which needs no body.
+    // After this round trip, the core has also responded to the second request, which needs no body.
     let depths = |answer| Command::Outbox { command: OutboxCommand::Depths { answer } };
     running.service.core.newest().await.unwrap().ask(Lane::Intake, depths).await.unwrap();
     drop(all);

@@ -1,4 +1,4 @@
-//! Reloads, where they need a journal that fails or a listener that is not on loopback.
+//! The reload tests that need a failing journal or a listener that is not on loopback.
 
 use std::sync::Arc;
 
@@ -35,7 +35,7 @@ async fn a_listener_that_others_can_reach_goes_on_needing_tokens() {
     let in_force = &running.service.backend.reloader.in_force;
     Arc::make_mut(&mut in_force.lock().await.config).devices.listen = "0.0.0.0:7414".parse().unwrap();
     reload(&running, "[devices]\nrequire_token = true").await.unwrap();
-    // That the file says loopback does not close the socket.
+    // The file now specifies loopback, but the exposed socket stays open.
     assert!(reload(&running, "").await.unwrap_err().contains("without a token"));
     running.end().await;
 }

@@ -1,12 +1,13 @@
-//! A gateway with a remote source on a store that fails, and its queue manager on one that does not: wherever a generation ends,
-//! each message is there once, both ways (exactly-once.md#device-to-mq).
+//! Tests of a gateway with a remote source. The gateway's store has injected failures, and the remote queue
+//! manager's does not. Wherever a generation ends, each message must be delivered exactly once in both
+//! directions (exactly-once.md#device-to-mq).
 
 use super::*;
 
 const DEFINITIONS: &str = "DEFINE QLOCAL(GATE1) USAGE(XMITQ)\nDEFINE QLOCAL(MQE.SYNCQ) DEFPSIST(YES)\n";
 const TEXTS: [&str; 3] = ["one", "two", "three"];
 
-/// The queue manager of the applications.
+/// Starts the remote queue manager that the applications use.
 pub(super) async fn queue_manager() -> Running {
     Running::start_with(|config, folder| {
         config.queue_manager.name = QMgrName::new("HQ").unwrap();
@@ -18,7 +19,7 @@ pub(super) async fn queue_manager() -> Running {
     .await
 }
 
-/// What makes a gateway of a configuration.
+/// Returns a function that adds `hq` to a configuration as a remote source.
 pub(super) fn source(hq: &Running) -> impl FnOnce(&mut Config, &Path) {
     let (host, port) = hq.service.backend.listeners.mq.rsplit_once(':').unwrap();
     let connect = format!("DEV.ADMIN.SVRCONN/TCP/{host}({port})").parse().unwrap();
@@ -41,7 +42,7 @@ pub(super) async fn until_running(gateway: &Running) {
     .await;
 }
 
-/// Messages for a device, one that nobody takes, in one unit of work.
+/// Puts three messages for a device and one undeliverable message, in one unit of work.
 async fn put_batch(hq: &Running) {
     let mut connection = Connection::connect(&hq.mq()).await.unwrap();
     let addressed = TEXTS.map(|text| ("ORDERS%DEV1", text));
@@ -53,7 +54,7 @@ async fn put_batch(hq: &Running) {
     connection.disconnect().await.unwrap();
 }
 
-/// The device takes what comes until it has as many as there are, and answers each.
+/// Connects as the device, receives all expected messages and replies to each.
 async fn take(gateway: &Running) -> Vec<String> {
     let options = DeviceOptions {
         pause_first: Duration::from_millis(5),
@@ -84,7 +85,7 @@ pub(super) async fn depth(hq: &Running, queue: &str) -> u64 {
     status.queues.iter().find(|report| report.name == queue).map_or(0, |report| report.depth)
 }
 
-/// All of it arrives, once and in order.
+/// Asserts that all messages and replies arrive exactly once and in order.
 async fn arrives(hq: &Running, gateway: &Running, what: &str) {
     assert_eq!(take(gateway).await, TEXTS, "{what}");
     until(async || depth(hq, "DEV.QUEUE.1").await >= TEXTS.len() as u64).await;
@@ -124,11 +125,11 @@ async fn row_a_batch_of_a_remote_source_is_there_once_wherever_the_journal_fails
         gateway.end().await;
         hq.end().await;
     }
-    // How many batches there are depends on what goes together: the last ones may not be reached.
+    // The number of batches depends on how writes are grouped, so the last failure points may not be reached.
     assert!(recovered >= (total - begun) * 2 / 3, "{recovered} of {}", total - begun);
 }
 
-/// MQDISC would commit what no journal has.
+/// Without a back-out, MQDISC would commit gets that are not in the journal.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn row_a_stop_backs_out_what_is_not_on_disk_before_it_disconnects() {
     for written in [true, false] {
@@ -137,8 +138,8 @@ async fn row_a_stop_backs_out_what_is_not_on_disk_before_it_disconnects() {
         until_running(&gateway).await;
         gateway.disk.hold(true);
         put_batch(&hq).await;
-        // All that the queue manager has to do but MQCMIT is done: four gets, a dead letter, and the new sync message for the
-        // old one.
+        // Wait until only MQCMIT remains: the unit holds four gets, a dead letter, and the replacement of the
+        // sync message.
         until(async || {
             let status = hq.status().await;
             let of = |queue: &str| status.queues.iter().find(|report| report.name == queue);
@@ -165,7 +166,7 @@ async fn row_a_stop_backs_out_what_is_not_on_disk_before_it_disconnects() {
     }
 }
 
-/// How often what is on the transmission queue was backed out.
+/// Returns the backout count of each message on the transmission queue.
 async fn backouts(hq: &Running) -> Vec<i32> {
     let mut connection = Connection::connect(&hq.mq()).await.unwrap();
     let od = Mqod { object_name: ObjectName(Chars::cut("GATE1")), ..Mqod::default() };

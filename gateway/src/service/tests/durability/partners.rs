@@ -1,4 +1,5 @@
-//! A remote queue manager, a channel's partner or another gateway learns only of what is durable here.
+//! Tests that a remote queue manager, a channel partner or another gateway observes only state that is
+//! durable locally.
 
 use mq_wire::ReportOptions;
 
@@ -10,7 +11,7 @@ fn source_operation(act: SourceAct, new_queue_manager: bool) -> Operation {
     Operation::Source { name: Some("hq".to_owned()), act, new_queue_manager, outbox: None }
 }
 
-/// Counts the tasks of the source that are of one of these kinds and in this state.
+/// Counts the source tasks that are of one of these kinds and in this state.
 async fn count_in_state(gateway: &Running, kinds: &[&str], state: &str) -> usize {
     let sources = gateway.status().await.sources;
     sources.iter().filter(|source| kinds.contains(&&*source.kind) && source.state == state).count()
@@ -90,7 +91,7 @@ async fn an_outbox_that_was_paused_during_a_recovery_repeats_no_batch() {
         poll(async || depth(&hq, "DEV.QUEUE.1").await > 0).await;
     })
     .await;
-    // The remote commit is complete, and the local record of it is lost.
+    // The remote commit has completed. Now lose the local record of it.
     gateway.disk.hold(true);
     admin.try_operate(source_operation(SourceAct::Pause, false)).await.unwrap();
     poll(async || admin.sources.reports().iter().any(|task| task.kind == "outbox" && task.state == "PAUSED"))
@@ -183,7 +184,7 @@ async fn a_move_waits_for_both_disks() {
     for device in ["DEV1", "DEV2"] {
         old_admin.try_operate(Operation::AddDevice { device: device.to_owned() }).await.unwrap();
     }
-    // Straight to the core, because the admin API would itself wait for the disk.
+    // Send the operation directly to the core, because the admin API would itself wait for the disk.
     let start_move = async |device: &str| {
         let operation = Operation::MoveDevice { device: device.to_owned(), to: "GATE1".to_owned() };
         old.service
@@ -200,7 +201,7 @@ async fn a_move_waits_for_both_disks() {
         assert!(!new.disk.has_pending(), "the new gateway responded before its sync");
     })
     .await;
-    // The new gateway's response cannot cause further writes while its own disk is held.
+    // Suspend the new gateway's syncs, so that its response cannot cause further writes.
     new.disk.hold(true);
     on_disk_after(&old, async {
         start_move("DEV2").await;
